@@ -106,8 +106,8 @@ func (s *supervisor) serve(ctx context.Context, l net.Listener, lock *os.File) e
 	defer end()
 	api := &http.Server{Handler: s.handler(end), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
+	s.restore() // first, or it would take a new deployment for one that the former supervisor lost
 	go func() { served <- api.Serve(l) }()
-	s.restore()
 	s.log.Info("serving")
 	every := time.NewTicker(time.Second)
 	defer every.Stop()
