@@ -63,6 +63,15 @@ func TestAnAdvisoryHasTheWorstThatIsSaidOfIt(t *testing.T) {
 	}
 }
 
+func TestAnAdvisoryIsAboutGoHoweverThatIsSpelled(t *testing.T) {
+	for spelled, want := range map[string]bool{"Go": true, " GO\u00a0": true, "Go.": true, "Ｇｏ": true, "golang": true, "npm": false, "Cargo": false, "Google": false, "": false} {
+		a, err := readAdvisory([]byte(`{"id":"X","affected":[{"package":{"ecosystem":"` + spelled + `","name":"m"}}]}`))
+		if err != nil || (a != nil) != want {
+			t.Errorf("%q: %+v, %v", spelled, a, err)
+		}
+	}
+}
+
 func TestRangesAreReadByTheirVersionsNotTheirOrder(t *testing.T) {
 	r := osvRange{Type: "SEMVER", Events: []osvEvent{{Introduced: "2.0.0"}, {Fixed: "1.5.0"}, {Fixed: "2.1.0-rc.2"}, {Introduced: "0"}}}
 	for version, want := range map[string]struct {

@@ -1,7 +1,6 @@
 package scan
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -9,12 +8,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/mod/semver"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+	"golang.org/x/text/unicode/norm"
 )
 
 // advisory is an entry in the OSV format, as far as Go modules need it
@@ -47,13 +48,16 @@ type osvAffected struct {
 }
 
 // ecosystem is where a package comes from. In entries that people write it is
-// spelled in more than one way.
+// spelled in more than one way, and one that is not known would match nothing.
 type ecosystem string
 
 const goModules ecosystem = "Go"
 
+var goSpelled = regexp.MustCompile(`(?i)^\PL*go(lang)?\PL*$`)
+
 func (e *ecosystem) UnmarshalText(text []byte) error {
-	if *e = ecosystem(bytes.TrimSpace(text)); strings.EqualFold(string(*e), string(goModules)) {
+	*e = ecosystem(text)
+	if goSpelled.Match(norm.NFKC.Bytes(text)) {
 		*e = goModules
 	}
 	return nil
