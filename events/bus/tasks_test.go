@@ -88,14 +88,10 @@ func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := make(chan *TaskMessage, 1)
+	ended := make(chan error, 1)
 	go func() {
-		for t.Context().Err() == nil {
-			list, _ := s.Fetch(t.Context(), 1, time.Minute)
-			for _, m := range list {
-				got <- m
-			}
-		}
+		_, err := s.Fetch(t.Context(), 1, time.Hour)
+		ended <- err
 	}()
 	for waiting := 0; waiting == 0; {
 		info, err := consumer.Info(soon(t))
@@ -107,15 +103,22 @@ func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
 	if err := c.nc.ForceReconnect(); err != nil {
 		t.Fatal(err)
 	}
-	in.send(t, in.key, build("1"))
 	select {
-	case m := <-got:
-		if err := m.Ack(t.Context()); err != nil {
-			t.Error(err)
+	case err := <-ended:
+		if err != nil {
+			t.Fatal(err)
 		}
-	case <-time.After(50 * time.Second):
-		t.Error("the task lies there")
+	case <-soon(t).Done():
+		t.Fatal("Fetch still waits for the answer to a lost request")
 	}
+	in.send(t, in.key, build("1")) // not sooner: a task that goes to the closing connection comes again after 30 s
+	eventually(t, "the task comes", func() bool {
+		got, err := s.Fetch(soon(t), 1, time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(got) == 1
+	})
 }
 
 func TestTaskThatTheEngineDidNotSignIsNeverGiven(t *testing.T) {
