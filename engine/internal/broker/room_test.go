@@ -1,11 +1,14 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -225,6 +228,25 @@ func TestEnginesThatStartTogetherFindTheRoomOfACluster(t *testing.T) {
 	for range 2 {
 		if err := <-found; err != "<nil>" {
 			t.Error(err)
+		}
+	}
+}
+
+func TestATinyServerApartIsWorthAWarning(t *testing.T) {
+	t.Parallel()
+	for mib, warned := range map[int64]bool{64: true, 512: false} {
+		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { log.Close() })
+		o := small(t, mib)
+		o.Log = slog.New(slog.NewTextHandler(log, nil))
+		if err := startIn(t, o).EnsureStreams(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if said, err := os.ReadFile(log.Name()); err != nil || bytes.Contains(said, []byte("raise max_file_store")) != warned {
+			t.Errorf("with %d MiB: %s, %v", mib, said, err)
 		}
 	}
 }

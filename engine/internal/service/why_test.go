@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/penstock-cd/penstock/engine/internal/index"
@@ -9,6 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
 // A run starts a child run by a message, so it knows the child a moment before there is one.
@@ -28,5 +30,48 @@ func TestAChildRunThatIsNamedCanBeAskedFor(t *testing.T) {
 	waiting = []events.WaitReason{child}
 	if s.complete(t.Context(), nil, run.Definitions{}, outer, waiting); !s.o.Index.Has("inner") || waiting[0].Summary != child.Summary || len(waiting[0].Next) != 1 {
 		t.Errorf("when it begins: %+v", waiting[0])
+	}
+}
+
+func TestAnApprovalSaysThatNoWorkerWouldDeployAfterIt(t *testing.T) {
+	set, problems := parse.Files([]parse.File{{Name: "d.yaml", Content: []byte(`apiVersion: penstock/v1
+kind: Environment
+metadata: {name: far}
+spec: {target: {kubernetes: {}}}
+---
+apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: w}
+spec:
+  initial: ship
+  states:
+    ship: {deploy: {environment: far, strategy: recreate, artifact: 'sha256:aa'}, next: done, onFail: stopped}
+    done: {final: succeeded}
+    stopped: {final: failed}
+`)}})
+	d := run.Definitions{Now: set.Catalog(), Workflow: set.Catalog().Workflows["w"]}
+	if d.Workflow == nil {
+		t.Fatal(problems)
+	}
+	s := &Service{workers: newWorkerList()}
+	said := func() string {
+		var w events.WaitReason
+		s.inVain(d, &run.State{}, &w)
+		return w.Summary
+	}
+	hello := func(target string) {
+		s.workers.hello(events.DefaultPool, events.Hello{Worker: target, Kinds: []string{"deploy"}, TargetKinds: []string{target}})
+	}
+	hello("local")
+	if got := said(); got != "" {
+		t.Errorf("before all workers could say hello: %s", got)
+	}
+	s.workers.from = s.workers.from.Add(-workerSilence)
+	if got := said(); !strings.Contains(got, "no live worker deploys to a target kubernetes") {
+		t.Errorf("with a worker of another target: %q", got)
+	}
+	hello("kubernetes")
+	if got := said(); got != "" {
+		t.Errorf("with a worker of the target: %s", got)
 	}
 }
