@@ -4,9 +4,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
 func TestInitOffersContainersWhereDockerRuns(t *testing.T) {
@@ -29,5 +34,113 @@ func TestInitOffersContainersWhereDockerRuns(t *testing.T) {
 		if got.code != exitOK || strings.Contains(got.stderr, "--image") != c.offered {
 			t.Errorf("%s at %s: exit %d: %s", c.file, c.host, got.code, got.stderr)
 		}
+	}
+}
+
+// started builds a project with the command that init writes for it, and starts
+// the artifact on port 8123. It gives what that prints. Tools are shell scripts
+// that stand in for programs.
+func started(t *testing.T, files, tools map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	source := filepath.Join(dir, "shop [1]") // a name is no pattern
+	put := func(path, text string) {
+		t.Helper()
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, text := range files {
+		put(filepath.Join(source, name), text)
+	}
+	for name, script := range tools {
+		put(filepath.Join(dir, "bin", name), "#!/bin/sh\n"+script+"\n")
+	}
+	put(filepath.Join(dir, "instance", "started"), "")
+	t.Setenv("HOME", dir)
+	t.Setenv("XDG_STATE_HOME", filepath.Join(dir, "state")) // which servers run here is not asked
+	t.Setenv("PENSTOCK_DATA", "")
+	t.Setenv("PENSTOCK_CREDENTIAL", "")
+	if got := penstock(t, "init", source, "--name", "shop"); got.code != 0 {
+		t.Fatal(got.stderr)
+	}
+	written, err := parse.Dir(filepath.Join(source, "penstock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	set, _ := parse.Files(written)
+	build := set.Catalog().Workflows["shop"].Spec.States["build"]
+	if build.Task != "build" {
+		t.Fatal("init does not know the project")
+	}
+	command, err := build.With["command"].Eval(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", filepath.Join(dir, "bin")+":"+os.Getenv("PATH"))
+	t.Setenv("TMPDIR", t.TempDir())
+	t.Setenv("PORT", "8123")
+	run := func(in string, name string, args ...string) string {
+		t.Helper()
+		cmd := exec.Command(name, args...)
+		cmd.Dir = in
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return string(out)
+	}
+	list := command.([]any)
+	run(source, list[0].(string), list[1].(string), list[2].(string))
+	return run(filepath.Join(dir, "instance"), filepath.Join(source, "release.sh"))
+}
+
+// What init packs has the application, without its history, and unpacks where it
+// is started.
+func TestAPackedApplicationIsTheApplicationAlone(t *testing.T) {
+	got := started(t, map[string]string{"package.json": `{"name": "shop", "scripts": {"start": "node ."}}`, ".git/config": ""},
+		map[string]string{"npm": `[ "$1" != start ] || ls -A`})
+	if got != "package.json\nstarted\n" {
+		t.Errorf("the application has\n%s", got)
+	}
+	if left, err := os.ReadDir(os.Getenv("TMPDIR")); err != nil || len(left) > 0 {
+		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestAPythonProgramIsStartedSoThatItListensOnItsPort(t *testing.T) {
+	const (
+		guard   = "if __name__ == '__main__':\n    "
+		flask   = "from flask import Flask\nshop = Flask(__name__)\n" + guard
+		factory = "import flask\ndef create_app():\n    app = flask.Flask(__name__)\n"
+		manage  = guard + "from django.core.management import execute_from_command_line\n"
+	)
+	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // by PowerShell
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The stand-in for pip installs the program serve.
+	python := `[ "$2" = pip ] || exec echo python3 "$@"
+mkdir -p .packages/bin && printf '#!/bin/sh\necho serve "$@"' > .packages/bin/serve && chmod +x .packages/bin/serve`
+	for want, files := range map[string]map[string]string{
+		"python3 my shop.py":  {"my shop.py": guard + "serve()", "test_shop.py": guard + "unittest.main()"},
+		"python3 -m app.main": {"app/main.py": "serve()"},
+		"python3 app.py":      {"app.py": flask + "shop.run(port=os.environ['PORT'])"},
+		"python3 -m flask --app app:shop run --host 127.0.0.1 --port 8123":         {"app.py": flask + "shop.run()"},
+		"python3 -m flask --app app:create_app() run --host 127.0.0.1 --port 8123": {"app.py": factory},
+		"python3 -m gunicorn --bind 127.0.0.1:8123 main:shop":                      {"main.py": flask + "shop.run()", "requirements.txt": frozen},
+		"python3 -m uvicorn app.main:api --host 127.0.0.1 --port 8123":             {"app/main.py": "api: FastAPI = fastapi.FastAPI(\r\n)"},
+		"python3 manage.py runserver --noreload 127.0.0.1:8123":                    {"manage.py": manage, "shop/wsgi.py": ""},
+		"python3 -m gunicorn --bind 127.0.0.1:8123 shop.wsgi":                      {"manage.py": manage, "shop/wsgi.py": "", "requirements.txt": "gunicorn"},
+		"serve :8123 shop:make()":                                                  {"Procfile": "release: migrate\r\nweb: serve :$PORT 'shop:make()'\r\n", "requirements.txt": "serve"},
+	} {
+		t.Run(want, func(t *testing.T) {
+			if got := started(t, files, map[string]string{"python3": python}); got != want+"\n" {
+				t.Errorf("it runs %s", got)
+			}
+		})
 	}
 }

@@ -15,8 +15,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
 // process is the binary with a command line.
@@ -118,60 +116,5 @@ func TestAServerWritesNothingButItsLog(t *testing.T) {
 		if !json.Valid([]byte(line)) {
 			t.Errorf("not JSON: %s", line)
 		}
-	}
-}
-
-// What init packs has the application, without its history, and unpacks where it
-// is started.
-func TestAPackedApplicationIsTheApplicationAlone(t *testing.T) {
-	dir := t.TempDir()
-	put := func(name, text string) {
-		t.Helper()
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	put("source/package.json", `{"name": "shop", "scripts": {"start": "node ."}}`)
-	put("source/.git/config", "")
-	t.Setenv("HOME", dir)
-	t.Setenv("XDG_STATE_HOME", filepath.Join(dir, "state")) // which servers run here is not asked
-	t.Setenv("PENSTOCK_DATA", "")
-	t.Setenv("PENSTOCK_CREDENTIAL", "")
-	put("bin/npm", "#!/bin/sh\n[ \"$1\" != start ] || ls -A\n")
-	if got := penstock(t, "init", filepath.Join(dir, "source"), "--name", "shop"); got.code != 0 {
-		t.Fatal(got.stderr)
-	}
-	files, err := parse.Dir(filepath.Join(dir, "source", "penstock"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	set, _ := parse.Files(files)
-	command, err := set.Catalog().Workflows["shop"].Spec.States["build"].With["command"].Eval(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", filepath.Join(dir, "bin")+":"+os.Getenv("PATH"))
-	t.Setenv("TMPDIR", t.TempDir())
-	run := func(in string, name string, args ...string) string {
-		t.Helper()
-		cmd := exec.Command(name, args...)
-		cmd.Dir = filepath.Join(dir, in)
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		return string(out)
-	}
-	list := command.([]any)
-	run("source", list[0].(string), list[1].(string), list[2].(string))
-	put("instance/started", "")
-	if got := run("instance", filepath.Join(dir, "source", "release.sh")); got != "package.json\nstarted\n" {
-		t.Errorf("the application has\n%s", got)
-	}
-	if left, err := os.ReadDir(os.Getenv("TMPDIR")); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
 	}
 }

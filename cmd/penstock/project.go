@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
 	"golang.org/x/text/unicode/norm"
@@ -38,13 +38,14 @@ type project struct {
 	Dockerfile bool   // there is one for it
 
 	Port    string   // that a container listens on
-	Main    string   // the Python program
+	Start   string   // the shell command that starts the Python program
 	Install []string // arguments of pip for what the Python program needs
+	Testing []string // likewise, for all that its tests need
 	Site    string   // the folder of a static site
 	Tool    string   // that builds the Java project
 	Tests   string   // "junit" for a runner that writes a report, "command" for one that does not
 	Report  string   // pattern of the reports
-	TestDir string   // of the Python tests, where its own runner does not look by itself
+	Runner  string   // arguments of Python that run the tests, where pytest does not
 
 	Commits  bool   // the repository has one
 	Unpushed bool   // the newest one is here alone
@@ -125,24 +126,29 @@ func documentName(s string) string {
 	return strings.Trim(s[:min(len(s), longestName)], "-")
 }
 
-var (
-	exposed    = regexp.MustCompile(`(?im)^\s*EXPOSE\s+([0-9]+)`)
-	mainGuard  = regexp.MustCompile(`(?m)^if\s+__name__\s*==\s*['"]__main__['"]`)
-	dependency = regexp.MustCompile(`(?m)^\s*dependencies\s*=\s*\[`)
-)
+var exposed = regexp.MustCompile(`(?im)^\s*EXPOSE\s+([0-9]+)`)
 
 // folder reads the files of a directory.
 type folder string
 
-// text is the content of a file without a byte-order mark, "" when there is none.
+// text is the content of a file as UTF-8, "" when there is none.
 func (f folder) text(name string) string {
 	b, _ := os.ReadFile(filepath.Join(string(f), name)) // what cannot be read is not known
-	return string(bytes.TrimPrefix(b, []byte("\ufeff")))
+	if text, err := events.Text(b); err == nil {
+		return string(text)
+	}
+	return string(b) // in other encodings the words that are looked for are the same
 }
 
 func (f folder) has(name string) bool {
 	_, err := os.Stat(filepath.Join(string(f), name))
 	return err == nil
+}
+
+// matches are the names that fit a pattern. The folder's own name is no pattern.
+func (f folder) matches(pattern string) []string {
+	names, _ := fs.Glob(os.DirFS(string(f)), pattern) // it fails only for a bad pattern
+	return names
 }
 
 // first is the first of the names that is there.
@@ -191,39 +197,6 @@ func (p *project) node(in folder) {
 	_ = json.Unmarshal([]byte(in.text("package.json")), &pkg) // what cannot be read is not known
 	_, p.Starts = pkg.Scripts["start"]
 	p.Sort, p.About, p.Tests = "node", join("the Node package", pkg.Name), "command"
-}
-
-// python knows a program by its usual name, or as the only file that can be
-// started.
-func (p *project) python(in folder) bool {
-	if p.Main = in.first("app.py", "main.py", "server.py", "__main__.py"); p.Main == "" {
-		var programs []string
-		names, _ := filepath.Glob(filepath.Join(string(in), "*.py"))
-		for _, name := range names {
-			if name = filepath.Base(name); mainGuard.MatchString(in.text(name)) && !strings.HasPrefix(name, "test") {
-				programs = append(programs, name)
-			}
-		}
-		if len(programs) != 1 {
-			return false
-		}
-		p.Main = programs[0]
-	}
-	p.Sort, p.About, p.Tests = "python", "the Python program "+p.Main, "command"
-	settings := in.text("pyproject.toml")
-	if in.has("requirements.txt") {
-		p.Install = []string{"-r", "requirements.txt"}
-	} else if dependency.MatchString(settings) {
-		p.Install = []string{"."}
-	}
-	if strings.Contains(settings+in.text("requirements.txt")+in.text("requirements-dev.txt")+in.text("setup.cfg")+in.text("tox.ini"), "pytest") ||
-		in.first("pytest.ini", "conftest.py", "tests/conftest.py") != "" {
-		p.Tests, p.Report = "junit", "report.xml"
-	}
-	if tests := in.first("tests", "test"); tests != "" && !in.has(tests+"/__init__.py") {
-		p.TestDir = tests
-	}
-	return true
 }
 
 func (p *project) java(in folder) bool {
@@ -275,9 +248,8 @@ func hasMain(dir string) bool {
 var packageClause = regexp.MustCompile(`(?m)^package\s+(\w+)`)
 
 func isMain(dir string) bool {
-	names, _ := filepath.Glob(filepath.Join(dir, "*.go"))
-	return slices.ContainsFunc(names, func(name string) bool {
-		m := packageClause.FindStringSubmatch(folder(dir).text(filepath.Base(name)))
+	return slices.ContainsFunc(folder(dir).matches("*.go"), func(name string) bool {
+		m := packageClause.FindStringSubmatch(folder(dir).text(name))
 		return len(m) > 1 && m[1] == "main" && !strings.HasSuffix(name, "_test.go")
 	})
 }
