@@ -5,6 +5,7 @@ import (
 	little "encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -149,7 +150,7 @@ func build(t *testing.T, plan serverPlan) *built {
 func (b *built) copied(t *testing.T) *damagedStore {
 	t.Helper()
 	x := &server{t: t, plan: b.server.plan}
-	x.plan.Dir = filepath.Join(t.TempDir(), "data")
+	x.plan.Dir = filepath.Join(t.TempDir(), "data [copy]") // a name is no pattern
 	output(t, ".", nil, "cp", "-a", b.server.plan.Dir, x.plan.Dir)
 	return &damagedStore{client: &client{t: t, s: x, promised: maps.Clone(b.promised)}, people: b.people}
 }
@@ -357,12 +358,12 @@ func messagesIn(t testing.TB, path string) (all []stored) {
 // messages is the file of a stream's messages.
 func (s *server) messages(stream string) string {
 	s.t.Helper()
-	found, err := filepath.Glob(filepath.Join(s.plan.Dir, "jetstream", "*", "streams", stream, "msgs", "*.blk"))
+	found, err := fs.Glob(os.DirFS(s.plan.Dir), "jetstream/*/streams/"+stream+"/msgs/*.blk")
 	require(s.t, err)
 	if len(found) == 0 {
 		s.t.Fatalf("stream %s has no files", stream)
 	}
-	return slices.MaxFunc(found, func(a, b string) int { return len(a) - len(b) })
+	return filepath.Join(s.plan.Dir, slices.MaxFunc(found, func(a, b string) int { return len(a) - len(b) }))
 }
 
 // untilAudited waits until the audit log has all of the record. What is younger

@@ -53,8 +53,7 @@ func (d *workDir) close() {
 func lockPath(dir string) string { return filepath.Join(dir, ".lock") }
 
 func removeAbandoned(parent string) {
-	dirs, _ := filepath.Glob(filepath.Join(parent, dirPattern))
-	for _, dir := range dirs {
+	for _, dir := range files.Glob(parent, dirPattern) {
 		if info, err := os.Lstat(dir); err != nil || !info.IsDir() {
 			continue
 		}

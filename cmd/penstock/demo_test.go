@@ -67,7 +67,7 @@ func demoHome(t *testing.T) (dir, penstock string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err = os.MkdirTemp("", "demo")
+	dir, err = os.MkdirTemp("", "demo[1]") // a name is no pattern
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,9 +91,8 @@ func demoProcess(t *testing.T, penstock string, out *watched, args ...string) *e
 // nothingLeft checks that no file and no process of a demonstration is left.
 func nothingLeft(t *testing.T, dir string) {
 	t.Helper()
-	left, err := filepath.Glob(filepath.Join(dir, "penstock-demo-*"))
-	if err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v %v", left, err)
+	if left := folder(dir).matches("penstock-demo-*"); len(left) > 0 {
+		t.Errorf("left behind: %v", left)
 	}
 	if runtime.GOOS != "linux" {
 		return
@@ -246,9 +245,8 @@ func TestAKeptDemoEndsWithAServerAndALinkToItsRun(t *testing.T) {
 	for deadline := time.Now().Add(15 * time.Second); syscall.Kill(pid, 0) == nil && time.Now().Before(deadline); {
 		time.Sleep(20 * time.Millisecond)
 	}
-	left, _ := filepath.Glob(filepath.Join(dir, "penstock-demo-*"))
-	for _, dir := range left {
-		if err := os.RemoveAll(dir); err != nil {
+	for _, name := range folder(dir).matches("penstock-demo-*") {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}
 	}

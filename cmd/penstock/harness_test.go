@@ -73,7 +73,7 @@ func newFake(t *testing.T) *fake {
 		t.Fatal(err)
 	}
 	t.Setenv("HOME", f.dir)
-	t.Setenv("XDG_STATE_HOME", filepath.Join(f.dir, "state"))
+	t.Setenv("XDG_STATE_HOME", filepath.Join(f.dir, "state [1]")) // a name is no pattern
 	for _, name := range []string{"PENSTOCK_DATA", "NATS_URL", "NATS_USER", "NATS_CREDS", "NO_COLOR"} {
 		t.Setenv(name, "")
 	}

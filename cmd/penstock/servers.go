@@ -184,8 +184,8 @@ func localServers() []localServer {
 	if err != nil {
 		return nil
 	}
-	names, _ := filepath.Glob(filepath.Join(dir, "servers", "*.json"))
-	for _, name := range names {
+	for _, name := range folder(dir).matches("servers/*.json") {
+		name = filepath.Join(dir, name)
 		var s localServer
 		p, err := os.ReadFile(name)
 		if err != nil || json.Unmarshal(p, &s) != nil {

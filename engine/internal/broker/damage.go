@@ -25,8 +25,9 @@ const farApart = 1 << 26
 // forgetWrongIndexes removes the index of each stream that has a file with
 // sequences that cannot be.
 func (b *Broker) forgetWrongIndexes() {
-	streams, _ := filepath.Glob(filepath.Join(b.opts.Dir, "jetstream", "*", "streams", "*", "msgs")) // the pattern is good
-	for _, dir := range streams {
+	streams, _ := fs.Glob(os.DirFS(b.opts.Dir), "jetstream/*/streams/*/msgs") // the pattern is good
+	for _, stream := range streams {
+		dir := filepath.Join(b.opts.Dir, stream)
 		path := newestFile(dir)
 		err := sequencesRise(path)
 		if err == nil {
@@ -47,12 +48,12 @@ func (b *Broker) forgetWrongIndexes() {
 // other at its start, and those of the record are compressed, with checksums of
 // their own.
 func newestFile(dir string) (path string) {
-	files, _ := filepath.Glob(filepath.Join(dir, "*.blk"))
+	files, _ := fs.Glob(os.DirFS(dir), "*.blk")
 	most := -1
 	for _, f := range files {
-		n, err := strconv.Atoi(strings.TrimSuffix(filepath.Base(f), ".blk"))
+		n, err := strconv.Atoi(strings.TrimSuffix(f, ".blk"))
 		if err == nil && n > most {
-			most, path = n, f
+			most, path = n, filepath.Join(dir, f)
 		}
 	}
 	return path

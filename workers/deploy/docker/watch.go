@@ -11,6 +11,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/internal/files"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
@@ -46,8 +47,7 @@ func (d *Driver) remember(r deploy.Request, c config, result events.Result) erro
 // places are the environments of the installation that this worker knows.
 func (d *Driver) places() []place {
 	var list []place
-	files, _ := filepath.Glob(filepath.Join(d.opt.Dir, "*.json"))
-	for _, path := range files {
+	for _, path := range files.Glob(d.opt.Dir, "*.json") {
 		var p place
 		text, err := os.ReadFile(path)
 		if err == nil && json.Unmarshal(text, &p) == nil && p.Installation == d.engine.Info().Installation {

@@ -56,7 +56,10 @@ type bench struct {
 
 func newBench(t *testing.T) *bench {
 	t.Helper()
-	root := t.TempDir()
+	root := filepath.Join(t.TempDir(), "targets [1]") // a name is no pattern
+	if err := os.Mkdir(root, 0o700); err != nil {
+		t.Fatal(err)
+	}
 	d := local.New(local.Options{Dir: root})
 	b := &bench{t: t, root: root, driver: d, handler: deploy.New(map[string]deploy.Driver{"local": d}),
 		artifacts: workertest.NewArtifacts(), note: &workertest.Output{}, out: &workertest.Output{},

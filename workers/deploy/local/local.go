@@ -40,6 +40,7 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
+	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
 // Options configure a Driver.
@@ -151,7 +152,7 @@ func (d *Driver) Guard(ctx context.Context) error {
 
 // Dirs are the directories of the environments below root, in the order of their names.
 func Dirs(root string) []string {
-	found, _ := filepath.Glob(filepath.Join(root, "*", lockFile))
+	found := files.Glob(root, "*/"+lockFile)
 	for i := range found {
 		found[i] = filepath.Dir(found[i])
 		if real, err := existing(found[i]); err == nil {

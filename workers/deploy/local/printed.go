@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
 const (
@@ -39,10 +40,10 @@ func (d *Driver) Output(q events.ReadDeployed) (out events.DeployedOutput, ok bo
 func printed(dir, after string) events.DeployedOutput {
 	read := map[string]int64{}
 	first := json.Unmarshal([]byte(after), &read) != nil
-	files, _ := filepath.Glob(filepath.Join(dir, logsDir, "*.log")) // the names begin with the time
+	logs := files.Glob(filepath.Join(dir, logsDir), "*.log") // the names begin with the time
 	if first {
 		left := int64(firstOutput)
-		for _, path := range slices.Backward(files) {
+		for _, path := range slices.Backward(logs) {
 			size := sizeOf(path)
 			read[filepath.Base(path)] = max(0, size-left)
 			left = max(0, left-size)
@@ -50,7 +51,7 @@ func printed(dir, after string) events.DeployedOutput {
 	}
 	next, most := map[string]int64{}, mostOutput
 	var out events.DeployedOutput
-	for _, path := range files {
+	for _, path := range logs {
 		name := filepath.Base(path)
 		from := read[name]
 		if from > sizeOf(path) { // it was full, and another one has begun

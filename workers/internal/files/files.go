@@ -5,6 +5,7 @@ package files
 import (
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 )
@@ -41,4 +42,14 @@ func SyncDir(dir string) error {
 	}
 	defer d.Close()
 	return d.Sync()
+}
+
+// Glob gives the paths below dir that fit a pattern with forward slashes, sorted.
+// Unlike with filepath.Glob, dir is no pattern: it may be called "shop [old]".
+func Glob(dir, pattern string) []string {
+	paths, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), pattern) // it fails only for a bad pattern
+	for i, name := range paths {
+		paths[i] = filepath.Join(dir, name)
+	}
+	return paths
 }

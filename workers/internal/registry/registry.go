@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
 // Codes of the errors of this package.
@@ -75,9 +76,9 @@ var certificates = "/etc/docker/certs.d"
 // Options are how to talk to a registry.
 func Options(ctx context.Context, of name.Registry) []remote.Option {
 	t := remote.DefaultTransport
-	files, _ := filepath.Glob(filepath.Join(certificates, of.RegistryStr(), "*.crt"))
-	if pool, err := x509.SystemCertPool(); err == nil && len(files) > 0 {
-		for _, file := range files {
+	authorities := files.Glob(filepath.Join(certificates, of.RegistryStr()), "*.crt")
+	if pool, err := x509.SystemCertPool(); err == nil && len(authorities) > 0 {
+		for _, file := range authorities {
 			if pem, err := os.ReadFile(file); err == nil {
 				pool.AppendCertsFromPEM(pem)
 			}

@@ -3,8 +3,9 @@ package demo
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"maps"
-	"path/filepath"
+	"os"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
@@ -86,7 +87,7 @@ func (s *story) nothingTwice(ctx context.Context) {
 		l.records, len(s.runs), len(attempts), l.repeated)
 	for _, environment := range []string{"staging", "production"} {
 		// One file for each process that was ever started there.
-		logs := must(filepath.Glob(filepath.Join(s.environment(environment), "logs", "*.log")))
+		logs := must(fs.Glob(os.DirFS(s.environment(environment)), "logs/*.log"))
 		s.claim(len(logs) == l.deploys[environment], "%s: %d deployments and %d started processes", environment, l.deploys[environment], len(logs))
 	}
 }

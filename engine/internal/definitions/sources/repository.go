@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -162,7 +163,7 @@ func (r *Repository) read(ctx context.Context, head string) (*held, error) {
 	if len(head) == 64 {
 		format, r.dir = "sha256", r.base+".sha256"
 	}
-	if packs, _ := filepath.Glob(filepath.Join(r.dir, "objects", "pack", "*.pack")); len(packs) > mostPacks {
+	if packs, _ := fs.Glob(os.DirFS(r.dir), "objects/pack/*.pack"); len(packs) > mostPacks {
 		if err := os.RemoveAll(r.dir); err != nil {
 			return nil, err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/internal/files"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
@@ -82,8 +83,7 @@ func (l *lookout) guard(ctx context.Context) {
 	every := time.NewTicker(tick)
 	defer every.Stop()
 	for {
-		files, _ := filepath.Glob(filepath.Join(l.dir(), "*.json"))
-		for _, path := range files {
+		for _, path := range files.Glob(l.dir(), "*.json") {
 			l.visit(ctx, path)
 		}
 		select {
