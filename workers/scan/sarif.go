@@ -213,7 +213,7 @@ func (run *sarifRun) completed() error {
 		incomplete = incomplete || in.Successful != nil && !*in.Successful || in.StartFailure != ""
 		reason = firstOf(reason, in.StartFailure)
 		for _, n := range append(in.Execution, in.Configuration...) {
-			if n.Level == "error" {
+			if strings.EqualFold(strings.TrimSpace(n.Level), "error") {
 				incomplete, reason = true, firstOf(reason, n.Message.format(nil), n.Exception.Message)
 			}
 		}

@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"path/filepath"
@@ -157,13 +158,19 @@ func severityOfResult(r *sarifResult, rule *sarifRule, a adapter) severity {
 	if a.unrated != 0 {
 		return a.unrated
 	}
-	switch firstOf(r.Level, rule.Default.Level, "warning") {
-	case "error":
-		return high
-	case "warning":
+	return severityOfLevel(firstOf(r.Level, rule.Default.Level, "warning"))
+}
+
+// severityOfLevel also reads levels that the specification does not have. One
+// that says nothing is no low rating, so it counts as high.
+func severityOfLevel(level string) severity {
+	switch strings.ToLower(strings.TrimSpace(level)) {
+	case "warning", "warn":
 		return medium
+	case "note", "none", "info":
+		return low
 	}
-	return low // note, none, and words that do not exist
+	return cmp.Or(severityOf(level), high)
 }
 
 func (p sarifProperties) severity() severity {

@@ -33,6 +33,7 @@ func TestAReportOfAToolThatDidNotGetToItsEndIsRefused(t *testing.T) {
 		`{"tool":{"driver":{"name":"x"}},"results":null}`:                                                                                                       "no list of results",
 		`{"results":[]},{"tool":{"driver":{"name":"second"}}}`:                                                                                                  "second has no list of results",
 		`{"results":[],"invocations":[{"processStartFailureMessage":"no such file"}]}`:                                                                          "no such file",
+		`{"results":[],"invocations":[{"toolExecutionNotifications":[{"level":"ERROR"}]}]}`:                                                                     "no reason given",
 		`{"results":[],"invocations":[{"executionSuccessful":false}]}`:                                                                                          "no reason given",
 		`{"results":[],"externalPropertyFileReferences":{"results":[{"location":{"uri":"r.json"}}]}}`:                                                           "separate files",
 		`{"results":[],"invocations":[{"toolExecutionNotifications":[{"level":"error","message":{"text":"timeout"}}]}]}`:                                        "timeout",
@@ -94,6 +95,13 @@ func TestResultsAreReadAsTheSpecificationSays(t *testing.T) {
 		// the level with which the tool was called; the rules stand behind the results
 		`"results":[{"ruleId":"A"}],"invocations":[{"ruleConfigurationOverrides":[{"descriptor":{"id":"A"},"configuration":{"level":"error"}}]}],
 "tool":{"driver":{"rules":[{"id":"A","defaultConfiguration":{"level":"note"}}]}}`: "high A",
+		// levels as tools write them that do not keep to it
+		`"results":[{"ruleId":"a","level":"ERROR"}]`:     "high a",
+		`"results":[{"ruleId":"a","level":" Warning "}]`: "medium a",
+		`"results":[{"ruleId":"a","level":"Note"}]`:      "low a",
+		`"results":[{"ruleId":"a","level":"info"}]`:      "low a",
+		`"results":[{"ruleId":"a","level":"critical"}]`:  "critical a",
+		`"results":[{"ruleId":"a","level":"fatal"}]`:     "high a",
 		// what the counts do not need may have another form
 		`"results":[{"ruleId":"a","fingerprints":{"component":{"name":"jquery"}},"partialFingerprints":[],"message":{"text":"{0}","arguments":[7]}}]`: "medium a",
 		`"results":[{"ruleId":"a","locations":[{"physicalLocation":{"artifactLocation":{"uri":"file:///C:/src/a.c"},"region":{"startLine":7.0}}}]}]`:  "medium a C:/src/a.c:7",
