@@ -115,7 +115,7 @@ func TestAPythonProgramIsStartedSoThatItListensOnItsPort(t *testing.T) {
 	const (
 		guard   = "if __name__ == '__main__':\n    "
 		flask   = "from flask import Flask\nshop = Flask(__name__)\n" + guard
-		factory = "import flask\ndef create_app():\n    app = flask.Flask(__name__)\n"
+		factory = "import flask\rdef create_app():\r    app = flask.Flask(__name__)\r"
 		manage  = guard + "from django.core.management import execute_from_command_line\n"
 	)
 	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // by PowerShell

@@ -131,13 +131,13 @@ var exposed = regexp.MustCompile(`(?im)^\s*EXPOSE\s+([0-9]+)`)
 // folder reads the files of a directory.
 type folder string
 
-// text is the content of a file as UTF-8, "" when there is none.
+// text is the content of a file as UTF-8 with line feeds, "" when there is none.
 func (f folder) text(name string) string {
 	b, _ := os.ReadFile(filepath.Join(string(f), name)) // what cannot be read is not known
-	if text, err := events.Text(b); err == nil {
-		return string(text)
+	if text, err := events.Text(b); err == nil {        // in other encodings the words that are looked for are the same
+		b = text
 	}
-	return string(b) // in other encodings the words that are looked for are the same
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b))
 }
 
 func (f folder) has(name string) bool {
