@@ -34,7 +34,7 @@ func Period(from, to string) (begin, end time.Time, err error) {
 		if day, err := time.Parse(time.DateOnly, s); err == nil {
 			return day.AddDate(0, 0, days), nil
 		}
-		at, err := time.Parse(time.RFC3339, s)
+		at, err := ParseTime(s)
 		if err != nil {
 			return at, fmt.Errorf("%q is neither a day, such as 2026-03-31, nor a time, such as 2026-03-31T18:00:00+02:00", s)
 		}

@@ -184,7 +184,7 @@ func (e *Event) UnmarshalJSON(p []byte) error {
 		}
 	}
 	if at != "" {
-		if e.Time, err = readTime(at); err != nil {
+		if e.Time, err = ParseTime(at); err != nil {
 			return fmt.Errorf("attribute \"time\" %q is not an RFC 3339 time", at)
 		}
 	}
@@ -271,13 +271,16 @@ func Parse(headers map[string][]string, body []byte) (*Event, error) {
 	return e, nil
 }
 
-// readTime reads a time as RFC 3339 has it: also with small letters, with a space
+// ParseTime reads a time as RFC 3339 has it: also with small letters, with a space
 // before the time of day, and with the second 60 in which the clocks of the world
-// wait for the Earth.
-func readTime(text string) (time.Time, error) {
+// wait for the Earth. The offset may lack its colon, as strftime writes it.
+func ParseTime(text string) (time.Time, error) {
 	text = strings.ToUpper(text)
 	if day := len("2016-12-31"); len(text) > day && text[day] == ' ' {
 		text = text[:day] + "T" + text[day+1:]
+	}
+	if at := len(text) - len("+0100"); at >= len("2016-12-31T23:59:59") && strings.IndexByte("+-", text[at]) >= 0 {
+		text = text[:at+3] + ":" + text[at+3:]
 	}
 	if at := len("2016-12-31T23:59:"); len(text) > at+2 && text[at:at+2] == "60" {
 		t, err := time.Parse(time.RFC3339Nano, text[:at]+"59"+text[at+2:])
@@ -321,7 +324,7 @@ func (e *Event) fromHeaders(headers map[string]string, body []byte) error {
 				return fmt.Errorf("header ce-specversion is %q, want %q", value, SpecVersion)
 			}
 		case attr == "time":
-			if e.Time, err = readTime(value); err != nil {
+			if e.Time, err = ParseTime(value); err != nil {
 				return fmt.Errorf("header ce-time %q is not an RFC 3339 time", value)
 			}
 		case fields[attr] != nil:

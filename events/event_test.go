@@ -116,13 +116,14 @@ func TestAnEventIsReadAsItsSenderMayWriteIt(t *testing.T) {
 		body    string
 		want    func(*Event) bool
 	}{
-		"a quoted header":          {headers("ce-foo", `"a \"b\" %20c"`), "", func(e *Event) bool { return e.Extensions["foo"] == `a "b"  c` }},
-		"a time in small letters":  {headers("ce-time", "2026-11-23t15:15:37z"), "", func(e *Event) bool { return e.Time.Second() == 37 }},
-		"a time behind a space":    {headers("ce-time", "2026-11-23 15:15:37+00:00"), "", func(e *Event) bool { return e.Time.Second() == 37 }},
-		"a leap second":            {nil, `{"specversion":"1.0","id":"1","source":"s","type":"t","time":"2016-12-31T23:59:60Z"}`, func(e *Event) bool { return e.Time.Year() == 2017 }},
-		"binary data without type": {nil, `{"specversion":"1.0","id":"1","source":"s","type":"t","data_base64":"AAEC"}`, func(e *Event) bool { return string(e.Data) == "\x00\x01\x02" }},
-		"a byte-order mark":        {nil, "\ufeff" + `{"specversion":"1.0","id":"1","source":"s","type":"t"}`, func(e *Event) bool { return e.ID == "1" }},
-		"and one before the data":  {headers("content-type", "foo/json"), "\ufeff{}", func(e *Event) bool { return string(e.Data) == "{}" }},
+		"a quoted header":           {headers("ce-foo", `"a \"b\" %20c"`), "", func(e *Event) bool { return e.Extensions["foo"] == `a "b"  c` }},
+		"a time in small letters":   {headers("ce-time", "2026-11-23t15:15:37z"), "", func(e *Event) bool { return e.Time.Second() == 37 }},
+		"a time behind a space":     {headers("ce-time", "2026-11-23 15:15:37+00:00"), "", func(e *Event) bool { return e.Time.Second() == 37 }},
+		"an offset without a colon": {headers("ce-time", "2026-11-23T15:15:37.5-0130"), "", func(e *Event) bool { return e.Time.UTC().Format("15:04:05") == "16:45:37" }},
+		"a leap second":             {nil, `{"specversion":"1.0","id":"1","source":"s","type":"t","time":"2016-12-31T23:59:60Z"}`, func(e *Event) bool { return e.Time.Year() == 2017 }},
+		"binary data without type":  {nil, `{"specversion":"1.0","id":"1","source":"s","type":"t","data_base64":"AAEC"}`, func(e *Event) bool { return string(e.Data) == "\x00\x01\x02" }},
+		"a byte-order mark":         {nil, "\ufeff" + `{"specversion":"1.0","id":"1","source":"s","type":"t"}`, func(e *Event) bool { return e.ID == "1" }},
+		"and one before the data":   {headers("content-type", "foo/json"), "\ufeff{}", func(e *Event) bool { return string(e.Data) == "{}" }},
 	} {
 		if e, err := Parse(c.headers, []byte(c.body)); err != nil || !c.want(e) {
 			t.Errorf("%s: %+v, %v", name, e, err)

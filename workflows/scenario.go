@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows/internal/keys"
 )
 
@@ -151,7 +151,7 @@ func (k *check) scenario(s *Scenario) {
 	}
 	w := k.c.Workflows[s.Spec.Workflow]
 	if s.Spec.Start != "" {
-		if _, err := time.Parse(time.RFC3339, s.Spec.Start); err != nil {
+		if _, err := events.ParseTime(s.Spec.Start); err != nil {
 			k.value("spec.start", "bad-time", "write it as '2026-01-05T09:00:00Z'", "%s is not a timestamp", s.Spec.Start)
 		}
 	}

@@ -177,7 +177,7 @@ func (a *app) send(ctx context.Context, d events.Decide) error {
 
 // later reads a time, or how far it is from now.
 func (a *app) later(s string) (time.Time, error) {
-	if t, err := time.Parse(time.RFC3339, s); err == nil {
+	if t, err := events.ParseTime(s); err == nil {
 		return t.UTC(), nil
 	}
 	d, err := workflows.ParseDuration(s)

@@ -161,7 +161,7 @@ func lifetime(s string) (l events.Lifetime, err error) {
 		l.ExpiresAt = day.AddDate(0, 0, 1)
 		return l, nil
 	}
-	if l.ExpiresAt, err = time.Parse(time.RFC3339, s); err == nil {
+	if l.ExpiresAt, err = events.ParseTime(s); err == nil {
 		return l, nil
 	}
 	d, err := workflows.ParseDuration(s)

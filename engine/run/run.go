@@ -78,7 +78,7 @@ type Transition struct {
 // change by which the same definitions, state and input give another
 // transition, texts included. A record that another version decided may come out
 // otherwise when it is decided again, which says nothing about the record.
-const CoreVersion = 11
+const CoreVersion = 12
 
 // coreOfResults is the first version whose runs know run.error and who approved.
 const coreOfResults = 6

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
@@ -214,11 +215,25 @@ func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.
 	return out, nil
 }
 
+// strictTime gives a time in the form that expressions and workers read. People
+// also write it as Penstock prints it, with a space. Other text stays as it is.
+func strictTime(text string) string {
+	if _, err := workflows.Type("timestamp").Conform(text); err != nil {
+		if at, err := events.ParseTime(text); err == nil {
+			return at.Format(time.RFC3339Nano)
+		}
+	}
+	return text
+}
+
 func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 	if decl.Secret {
 		return readMask(v)
 	}
 	t := workflows.Type(decl.Type)
+	if s, isText := v.(string); isText && t == "timestamp" {
+		v = strictTime(s)
+	}
 	var err error
 	if s, isText := v.(string); isText && text {
 		v, err = t.ParseInput(s)

@@ -81,7 +81,7 @@ func newWorld(c *workflows.Catalog, s *workflows.Scenario) *world {
 		told: map[*actor]bool{}, notified: map[string]int{}, seen: seen{states: map[string]bool{}, arms: map[string]bool{}}, refusedActs: map[int]bool{}}
 	w.cat = withAuthors(c, s.Spec.Facts.Authors)
 	w.start = firstMonday.UnixMilli()
-	if at, err := time.Parse(time.RFC3339, s.Spec.Start); err == nil {
+	if at, err := events.ParseTime(s.Spec.Start); err == nil {
 		w.start = at.UnixMilli()
 	}
 	w.now = w.start
