@@ -128,7 +128,7 @@ mkdir -p .packages/bin && printf '#!/bin/sh\necho serve "$@"' > .packages/bin/se
 	for want, files := range map[string]map[string]string{
 		"python3 my shop.py":  {"my shop.py": guard + "serve()", "test_shop.py": guard + "unittest.main()"},
 		"python3 -m app.main": {"app/main.py": "serve()"},
-		"python3 app.py":      {"app.py": flask + "shop.run(port=os.environ['PORT'])"},
+		"python3 app.py":      {"app.py": flask + "shop.run(port=os.environ['PORT'])", "requirements.txt": "gunicorn"},
 		"python3 -m flask --app app:shop run --host 127.0.0.1 --port 8123":         {"app.py": flask + "shop.run()"},
 		"python3 -m flask --app app:create_app() run --host 127.0.0.1 --port 8123": {"app.py": factory},
 		"python3 -m gunicorn --bind 127.0.0.1:8123 main:shop":                      {"main.py": flask + "shop.run()", "requirements.txt": frozen},

@@ -79,12 +79,12 @@ func (f folder) pythonProgram(needs string) (about, start string) {
 	about = "the " + cmp.Or(framework, "Python") + " program " + main
 	startsItself := framework == "" || readsPort.MatchString(text) && mainGuard.MatchString(text)
 	switch {
-	case framework == "Flask" && hasGunicorn:
-		return about, gunicorn + application
 	case startsItself && strings.Contains(main, "/"):
 		return about, "python3 -m " + module
 	case startsItself:
 		return about, "python3 " + shellWord(main)
+	case framework == "Flask" && hasGunicorn:
+		return about, gunicorn + application
 	case framework == "Flask":
 		return about, "python3 -m flask --app " + application + " run" + address
 	}
