@@ -134,8 +134,8 @@ func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
 	// As every client does, it asks again: a worker whose permissions change is
 	// disconnected for a moment, and the answer may be under way just then.
 	var m *nats.Msg
-	err := errors.New("not asked")
-	for deadline := time.Now().Add(30 * time.Second); err != nil && time.Now().Before(deadline); {
+	err, tries := errors.New("not asked"), 0
+	for deadline := time.Now().Add(30 * time.Second); err != nil && time.Now().Before(deadline); tries++ {
 		m, err = nc.Request(subject, p, 3*time.Second)
 	}
 	if err != nil {
@@ -144,6 +144,9 @@ func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
 	var a events.Answer
 	if err := json.Unmarshal(m.Data, &a); err != nil {
 		s.Fatal(err)
+	}
+	if tries > 1 && a.Status == events.StatusAlready {
+		a.Status = events.StatusApplied // by the try whose answer was lost
 	}
 	return a
 }
