@@ -491,11 +491,11 @@ func TestSecondSupervisorIsRefused(t *testing.T) {
 func TestDownLeavesNoProcess(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	url := b.mustDeploy("blue-green", "v1", "stubborn")
+	b.mustDeploy("blue-green", "v1", "stubborn")
 	st := b.status()
 	children := marked(t, st.Dir)
-	if len(children) < 2 {
-		t.Fatalf("the instance has no child: %v", children)
+	if len(children) < 2 || st.Supervisor == 0 {
+		t.Fatalf("the instance has no child, or no supervisor: %v, %+v", children, st)
 	}
 	for range 2 { // a repeat is no error
 		if err := local.Down(t.Context(), b.dir()); err != nil {
@@ -508,9 +508,7 @@ func TestDownLeavesNoProcess(t *testing.T) {
 	if st := b.status(); st.Live != nil || st.Supervisor != 0 {
 		t.Errorf("status: %+v", st)
 	}
-	if _, err := http.Get(url); err == nil {
-		t.Error("the router answers")
-	}
+	// The router has ended with the supervisor. Its port says nothing: another test may have it by now.
 }
 
 // marked are the processes that belong to the environment in dir.
