@@ -97,12 +97,15 @@ func (a *app) followEvents(ctx context.Context, o bus.FollowOptions, all bool, p
 	defer end(nil)
 	go a.endLockedOut(ctx, end)
 	printed := map[string]bool{}
-	if all {
-		after, err := a.printKept(ctx, o, printed, print)
+	for all && o.After == 0 {
+		var err error
+		if o.After, err = a.printKept(ctx, o, printed, print); err == nil && o.After == 0 {
+			// Nothing is stored yet. To Follow, 0 means from now on, which would miss what comes just now.
+			_, err = a.ask(ctx, events.VerbEvents, events.ReadEvents{Limit: 1, Wait: 2000}, nil)
+		}
 		if err != nil {
 			return a.followEnd(ctx, err)
 		}
-		o.After = after
 	}
 	return a.followEnd(ctx, a.conn.Follow(ctx, o, func(_ context.Context, e *events.Event) error {
 		if printed[e.ID] {
@@ -155,7 +158,7 @@ func (a *app) printKept(ctx context.Context, o bus.FollowOptions, printed map[st
 		}
 		for i := range page.Events {
 			e := &page.Events[i]
-			if !fits(o, e) {
+			if !fits(o, e) || printed[e.ID] {
 				continue
 			}
 			if err := print(e); err != nil {
