@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -91,10 +93,17 @@ func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, 
 			return false, fmt.Errorf("a message of stream %s belongs to record %d, of %d", stream, v, len(s.steps))
 		}
 		msgs := list(&s.steps[v-1])
-		*msgs = append(*msgs, journal.Message{Subject: m.Subject(), Header: m.Headers(), Data: m.Data()})
+		*msgs = append(*msgs, journal.Message{Subject: m.Subject(), Header: unbatched(m.Headers()), Data: m.Data()})
 		n--
 		return n > 0, nil
 	})
+}
+
+// unbatched leaves out the headers of the batch in which a message was stored.
+// The server would refuse a copy that has them.
+func unbatched(h nats.Header) nats.Header {
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Nats-Batch-") })
+	return h
 }
 
 func taskRecord(p []byte) (string, int64, error) {
