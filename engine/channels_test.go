@@ -29,6 +29,9 @@ func TestAChannelHearsOfRunsWhoseWorkflowDoesNotNameIt(t *testing.T) {
 	quiet := strings.Replace(heard, "about:", "templates: {}, about: [] #", 1)
 	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: quiet}}}, nil)
 	before := start("before")
+	soon(t, "the end of the first run is no news any more", func() bool {
+		return slices.ContainsFunc(m.told(t), func(e string) bool { return strings.Contains(e, events.RunFinished) })
+	})
 	m.asks(t, events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "d.yaml", Content: heard}}}, nil)
 	soon(t, "the engine follows what happens", func() bool {
 		at, _, err := connect.NewMemory(m.mirrors, "channels").Load(t.Context())

@@ -63,17 +63,20 @@ func TestWorkflowsTalkByEvents(t *testing.T) {
 	if data, _ := sent.Data.(map[string]any); sent.Cause.Type != "com.acme.asked" || data["n"] != 42.0 {
 		t.Errorf("subscribers see %+v", sent)
 	}
-	var page events.EventPage
-	m.asks(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.matched"}}, &page)
 	n := 0
-	for i := range page.Events {
-		if h, err := events.DecodeHappening(&page.Events[i]); err == nil && h.Cause.ID == sent.Cause.ID {
-			n++
-			if types, answer := history(h.Runs[0]); len(h.Runs) != 1 || answer == nil || answer.Cause.Type != "com.acme.answered" {
-				t.Errorf("it started %v: %v", h.Runs, types)
+	soon(t, "subscribers hear that the event matched", func() bool {
+		var page events.EventPage
+		m.asks(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.matched"}}, &page)
+		for i := range page.Events {
+			if h, err := events.DecodeHappening(&page.Events[i]); err == nil && h.Cause.ID == sent.Cause.ID {
+				n++
+				if types, answer := history(h.Runs[0]); len(h.Runs) != 1 || answer == nil || answer.Cause.Type != "com.acme.answered" {
+					t.Errorf("it started %v: %v", h.Runs, types)
+				}
 			}
 		}
-	}
+		return n > 0
+	})
 	if n != 1 {
 		t.Errorf("the event was recorded %d times", n)
 	}

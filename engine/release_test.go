@@ -43,7 +43,6 @@ func TestARunGivesUsersAFlag(t *testing.T) {
 	}
 	var first, second events.RunView
 	m.asks(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "reveal"}, &first)
-	m.asks(t, events.VerbStart, events.StartRun{ID: "2", Workflow: "reveal"}, &second)
 	waits := func(run, what string) func() bool {
 		return func() bool {
 			var v events.RunView
@@ -59,6 +58,7 @@ func TestARunGivesUsersAFlag(t *testing.T) {
 		}
 	}
 	soon(t, "people are asked at the second step", waits(first.ID, "approval"))
+	m.asks(t, events.VerbStart, events.StartRun{ID: "2", Workflow: "reveal"}, &second)
 	soon(t, "the other run waits for the flag", waits(second.ID, "lock"))
 	users(30)
 	m.asks(t, events.VerbCancel, events.CancelRun{ID: "c", Run: first.ID}, nil)

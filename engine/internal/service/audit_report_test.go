@@ -234,7 +234,11 @@ func TestAReportInPartsIsTheSameReport(t *testing.T) {
 		run := a.start(version, "release", map[string]any{"version": version})
 		a.does(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
 		a.approve(run, a.marta)
-		runs = append(runs, run)
+		if runs = append(runs, run); len(runs) == 1 { // they get the environment in this order
+			a.waits(run, "worker")
+		} else {
+			a.waits(run, "lock")
+		}
 	}
 	for i, run := range runs {
 		a.does(run, map[string]any{"exitCode": 0})

@@ -48,9 +48,10 @@ func TestTheListOfEnvironmentsSaysWhatRunsWaitsAndComes(t *testing.T) {
 		if runs = append(runs, r.ID); version == "1" {
 			d.deploys(r.ID, version)
 			d.ran(version)
+		} else if version == "2" {
+			d.waits(r.ID, "worker") // it has the lock before the next one asks
 		}
 	}
-	d.waits(runs[1], "worker") // it has the lock
 	d.waits(runs[2], "lock")
 
 	find := func(a events.Answer) events.EnvironmentView {

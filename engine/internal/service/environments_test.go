@@ -40,15 +40,16 @@ func (s *stand) shipped() (run string, ask func(verb string, req any) events.Ans
 	return view.ID, ask
 }
 
-// waits waits until a run waits for something of a kind.
+// waits waits until a run waits for something of a kind; for a lock, until it has
+// its place in the queue.
 func (s *stand) waits(run, what string) events.WaitReason {
 	s.Helper()
 	var why events.WhyView
-	q := events.ReadEvents{Run: run, Wait: 1000}
+	q := events.ReadEvents{Run: run, Wait: 100}
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
 		s.asAdmin(events.VerbWhy, events.GetRun{Run: run}, &why)
 		for _, r := range why.Waiting {
-			if r.What == what {
+			if r.What == what && (what != "lock" || r.Place > 0) {
 				return r
 			}
 		}

@@ -43,7 +43,7 @@ func TestARunGoesOnWhileItsEnvironmentIsRenamed(t *testing.T) {
 		}
 	}
 	var page events.EventPage
-	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: first, Types: []string{events.ShortType(events.EnvironmentDeployed)}}, &page)
+	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: first, Types: []string{events.ShortType(events.EnvironmentDeployed)}, Wait: 20_000}, &page)
 	if len(page.Events) != 1 || !strings.Contains(string(page.Events[0].Data), `"environment":"shop"`) {
 		t.Errorf("the first run tells %s", page.Events)
 	}

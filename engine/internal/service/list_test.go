@@ -114,6 +114,9 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 		{paused, events.DoingPaused, "waiting", "ask was paused by admin"},
 		{ended, "", "done", "cancelled in state ask: cancelled by admin: too late"},
 	} {
+		if c.doing == events.DoingQueued {
+			s.waits(c.run, "lock") // its place in the queue is part of the text
+		}
 		v := s.settles(c.run, c.doing)
 		if v.Status != c.status || !strings.HasPrefix(v.Short, c.short) || c.doing != "" && v.Since == nil || v.Steps == 0 || (v.Seats != nil) != (c.doing == events.DoingPeople) {
 			t.Errorf("%+v, want %+v", v, c)

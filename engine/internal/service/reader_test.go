@@ -60,6 +60,7 @@ func newTeams(t *testing.T) *team {
 func TestEventsAreReadAsTheirRunsAre(t *testing.T) {
 	t.Parallel()
 	s := newTeams(t)
+	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: s.pay.ID, Wait: 20_000}, nil) // until the start of the last run is published
 	read := func(who string) (about []string) {
 		var after uint64
 		for {

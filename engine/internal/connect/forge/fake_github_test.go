@@ -80,7 +80,9 @@ func gitHubLike(f *fake, handle func(string, func(*http.Request, fields) (int, a
 		case f.statuses > 1000:
 			return wrong("", "This SHA and context has reached the maximum number of statuses.")
 		}
-		f.state, f.link = text(in, "state"), text(in, "target_url")
+		if f.state = text(in, "state"); text(in, "context") == "penstock/release" {
+			f.link = text(in, "target_url")
+		}
 		f.show("%s %s: %s", text(in, "context"), f.state, text(in, "description"))
 		return 201, fields{}
 	})

@@ -27,7 +27,7 @@ type fake struct {
 
 	statuses int
 	state    string // of the latest status
-	link     string // its own
+	link     string // of the status of the workflow release
 	places   []*fakePlace
 	remarks  []*fakeRemark
 	merged   bool // merge request 7 has brought the commit
