@@ -256,7 +256,7 @@ func (e *Engine) lookAgain() {
 
 func (e *Engine) definitionsChanged(ctx context.Context) {
 	e.o.Log.Info("definitions changed", "catalog", e.defs.Current().Digest)
-	if err := e.changed(ctx); err != nil {
+	if err := e.changed(ctx); err != nil && ctx.Err() == nil {
 		e.o.Log.Error("could not update the consumers of task kinds or the schedules", "error", err)
 	}
 }

@@ -347,7 +347,9 @@ func (f *follower) save(ctx context.Context) {
 	f.savedAt = time.Now()
 	if mark := f.mark(); mark != f.saved {
 		if err := f.Memory.Save(ctx, mark); err != nil {
-			f.Log.Warn("cannot store up to where runs are shown; retrying", "error", err)
+			if !errors.Is(err, context.Canceled) { // else the engine stops
+				f.Log.Warn("cannot store up to where runs are shown; retrying", "error", err)
+			}
 			return
 		}
 		f.saved = mark

@@ -226,7 +226,9 @@ const followEvery = 10 * time.Second
 func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 	w, err := s.kv.Watch(ctx, currentKey, jetstream.UpdatesOnly())
 	if err != nil {
-		s.log.Warn("cannot watch other engines for changes of definitions; retrying", "error", err)
+		if !errors.Is(err, context.Canceled) { // else the engine stops
+			s.log.Warn("cannot watch other engines for changes of definitions; retrying", "error", err)
+		}
 		return
 	}
 	defer w.Stop() // its consumer ends by itself when this fails

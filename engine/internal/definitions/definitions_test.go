@@ -296,3 +296,16 @@ func TestTheSlowerOfTwoFirstEnginesLeavesTheOwnerInPlace(t *testing.T) {
 		t.Errorf("it took the installation from %v, %v; it belongs to %s", before, err, slow.Owner())
 	}
 }
+
+func TestAnEngineThatStopsAsItBeginsToFollowWarnsOfNothing(t *testing.T) {
+	var log strings.Builder
+	s, err := definitions.Open(t.Context(), natstest.Bucket(t), slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	if s.Follow(stopped, func(context.Context) {}); log.Len() > 0 {
+		t.Errorf("it logs %s", &log)
+	}
+}

@@ -273,7 +273,9 @@ func (t *routing) save(ctx context.Context) {
 		return
 	}
 	if _, err := t.Marks.Put(ctx, mark, fmt.Appendf(nil, "%d %d", pos.seq, pos.at)); err != nil {
-		t.Log.Warn("could not store the position in the stream of events", "error", err)
+		if !errors.Is(err, context.Canceled) { // else the engine stops
+			t.Log.Warn("could not store the position in the stream of events", "error", err)
+		}
 		return
 	}
 	t.saved, t.savedAt = pos, time.Now()

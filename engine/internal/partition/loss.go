@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -25,7 +26,9 @@ func (o *Owner) watchStore() {
 			seen = now
 			continue
 		}
-		o.o.Log.Warn("the connection was interrupted; cannot check yet whether the store lost data", "error", err)
+		if !errors.Is(err, context.Canceled) { // else the engine stops
+			o.o.Log.Warn("the connection was interrupted; cannot check yet whether the store lost data", "error", err)
+		}
 		if !repeat.Pause(o.ctx, time.Second) {
 			return
 		}

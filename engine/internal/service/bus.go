@@ -61,7 +61,7 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 		sub.SetClosedHandler(func(string) { work.Done() })
 		subs[i] = sub
 	}
-	if err := s.heard(ctx); err != nil {
+	if err := s.heard(ctx); err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("the server has not confirmed that it forwards requests; it will after reconnecting", "error", err)
 	}
 	listening()

@@ -74,7 +74,9 @@ func (m *Mirror) Digests(ctx context.Context) {
 				continue
 			}
 			if err := m.digest(ctx, ch, due); err != nil {
-				m.Log.Warn("cannot send the digest of a channel; retrying", "channel", name, "error", err)
+				if !errors.Is(err, context.Canceled) { // else the engine stops
+					m.Log.Warn("cannot send the digest of a channel; retrying", "channel", name, "error", err)
+				}
 				continue
 			}
 			sent[name] = due
