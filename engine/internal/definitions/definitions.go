@@ -14,6 +14,7 @@
 package definitions
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -170,13 +171,12 @@ func (s *Store) Refresh(ctx context.Context) (changed bool, err error) {
 	return s.refresh(ctx)
 }
 
+// refresh reads the owner last, because Open stores it first: an installation
+// that has just been made must not look like one without an owner.
 func (s *Store) refresh(ctx context.Context) (changed bool, err error) {
-	other, err := s.refreshOwner(ctx)
-	if err != nil {
-		return false, err
-	}
 	changed, err = s.refreshCurrent(ctx)
-	return changed || other, err
+	other, unread := s.refreshOwner(ctx)
+	return changed || other, cmp.Or(err, unread)
 }
 
 func (s *Store) refreshCurrent(ctx context.Context) (changed bool, err error) {

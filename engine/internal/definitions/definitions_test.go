@@ -255,15 +255,16 @@ func TestAllEnginesKnowTheOwner(t *testing.T) {
 }
 
 // overtaken is the bucket of an engine that another one overtakes when it has
-// just seen that the installation is new.
+// just read a key.
 type overtaken struct {
 	jetstream.KeyValue
+	at string
 	by func()
 }
 
 func (o *overtaken) Get(ctx context.Context, key string) (jetstream.KeyValueEntry, error) {
 	e, err := o.KeyValue.Get(ctx, key)
-	if by := o.by; key == "current" && by != nil {
+	if by := o.by; key == o.at && by != nil {
 		o.by = nil
 		by()
 	}
@@ -271,9 +272,15 @@ func (o *overtaken) Get(ctx context.Context, key string) (jetstream.KeyValueEntr
 }
 
 func TestTheSlowerOfTwoFirstEnginesLeavesTheOwnerInPlace(t *testing.T) {
+	for _, key := range []string{"installation", "current", "owner"} {
+		t.Run(key, func(t *testing.T) { overtakenAt(t, key) })
+	}
+}
+
+func overtakenAt(t *testing.T, key string) {
 	kv := natstest.Bucket(t)
 	const platform, team = "folder:/srv/platform", "folder:/srv/team"
-	slow, err := definitions.Open(t.Context(), &overtaken{kv, func() {
+	slow, err := definitions.Open(t.Context(), &overtaken{kv, key, func() {
 		fast := open(t, kv)
 		setOwner(t, fast, platform)
 		apply(t, fast, workflow("one", "notify"))
