@@ -287,13 +287,13 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.secrets, err = secrets.Open(ctx, e.js.engine); err != nil {
 		return err
 	}
-	if e.kv, err = e.js.engine.KeyValue(ctx, events.BucketDefs); err != nil {
+	if e.kv, err = broker.Bucket(ctx, e.js.engine, events.BucketDefs); err != nil {
 		return err
 	}
 	if e.conns, err = connect.Open(ctx, e.kv, e.secrets); err != nil {
 		return err
 	}
-	if e.mirrors, err = e.js.engine.KeyValue(ctx, events.BucketMirrors); err != nil {
+	if e.mirrors, err = broker.Bucket(ctx, e.js.engine, events.BucketMirrors); err != nil {
 		return err
 	}
 	if e.defs, err = definitions.Open(ctx, e.kv, o.Log, o.Owned); err != nil {

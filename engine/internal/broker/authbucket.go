@@ -28,9 +28,9 @@ func (b *Broker) share(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kv, err := js.KeyValue(ctx, events.BucketAuth)
+	kv, err := Bucket(ctx, js, events.BucketAuth)
 	if err != nil {
-		return fmt.Errorf("bucket %s: %w", events.BucketAuth, err)
+		return err
 	}
 	if err := b.principals.moveTo(ctx, kv, b.log.Warn); err != nil {
 		return err

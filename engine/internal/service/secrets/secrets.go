@@ -24,6 +24,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/penstock-cd/penstock/engine/internal/broker"
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
@@ -45,9 +46,9 @@ const (
 
 // Open opens the bucket. The first engine chooses the key.
 func Open(ctx context.Context, js jetstream.JetStream) (*Store, error) {
-	kv, err := js.KeyValue(ctx, events.BucketSecrets)
+	kv, err := broker.Bucket(ctx, js, events.BucketSecrets)
 	if err != nil {
-		return nil, fmt.Errorf("bucket %s: %w", events.BucketSecrets, err)
+		return nil, err
 	}
 	key := make([]byte, 32)
 	rand.Read(key)
@@ -163,7 +164,7 @@ func (s *Store) GetNamed(ctx context.Context, name string) ([]byte, error) {
 func (s *Store) RemoveNamed(ctx context.Context, name string) error {
 	stream, err := s.js.Stream(ctx, "KV_"+events.BucketSecrets)
 	if err == nil {
-		err = erase(ctx, stream, "$KV."+events.BucketSecrets+"."+named+name, func(time.Time) (bool, error) { return true, nil })
+		err = s.erase(ctx, stream, named+name, func(time.Time) (bool, error) { return true, nil })
 	}
 	if err != nil {
 		return fmt.Errorf("remove the secrets of %s: %w", name, err)
@@ -172,18 +173,18 @@ func (s *Store) RemoveNamed(ctx context.Context, name string) error {
 }
 
 // erase writes over a value and removes it, if it may go by when it was stored.
-func erase(ctx context.Context, stream jetstream.Stream, subject string, may func(stored time.Time) (bool, error)) error {
-	m, err := stream.GetLastMsgForSubject(ctx, subject)
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
+func (s *Store) erase(ctx context.Context, stream jetstream.Stream, key string, may func(stored time.Time) (bool, error)) error {
+	e, err := s.kv.Get(ctx, key)
+	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if ok, err := may(m.Time); err != nil || !ok {
+	if ok, err := may(e.Created()); err != nil || !ok {
 		return err
 	}
-	return stream.SecureDeleteMsg(ctx, m.Sequence)
+	return stream.SecureDeleteMsg(ctx, e.Revision())
 }
 
 const (
@@ -212,14 +213,15 @@ func (s *Store) Sweep(ctx context.Context, fresh time.Duration, over func(ctx co
 	}
 	var errs []error
 	for subject := range info.State.Subjects {
-		id, _, _ := strings.Cut(strings.TrimPrefix(subject, prefix), ".")
+		name := strings.TrimPrefix(subject, prefix)
+		id, _, _ := strings.Cut(name, ".")
 		may := func(stored time.Time) (bool, error) {
 			if time.Since(stored) < fresh {
 				return false, nil
 			}
 			return over(ctx, id)
 		}
-		if err := erase(ctx, stream, subject, may); err != nil {
+		if err := s.erase(ctx, stream, values+name, may); err != nil {
 			errs = append(errs, fmt.Errorf("secret inputs of run %s: %w", id, err))
 		}
 	}
