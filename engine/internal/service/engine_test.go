@@ -6,6 +6,7 @@ import (
 	"errors"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -57,6 +58,7 @@ type stand struct {
 	stop  context.CancelFunc
 	ended chan error
 	admin *nats.Conn
+	asked sync.Map // the requests so far, by subject and content
 }
 
 func newStand(t *testing.T) *stand {
@@ -145,7 +147,7 @@ func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
 	if err := json.Unmarshal(m.Data, &a); err != nil {
 		s.Fatal(err)
 	}
-	if tries > 1 && a.Status == events.StatusAlready {
+	if _, repeat := s.asked.Swap(subject+string(p), true); !repeat && tries > 1 && a.Status == events.StatusAlready {
 		a.Status = events.StatusApplied // by the try whose answer was lost
 	}
 	return a
