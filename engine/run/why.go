@@ -194,6 +194,8 @@ func Moment(ms, now int64) string {
 	return at(ms).Format(layout)
 }
 
+var shippedKinds = workflows.ShippedKinds()
+
 // startWorker gives the commands that start a worker of a kind in a pool. A
 // kind that does not come with Penstock needs a program of its own.
 func startWorker(kind, pool string) []string {
@@ -202,7 +204,7 @@ func startWorker(kind, pool string) []string {
 	if pool != events.DefaultPool {
 		before, credential = []string{fmt.Sprintf("penstock auth worker add NAME --pool %s --out worker.json", pool)}, " --credential worker.json"
 	}
-	if workflows.ShippedKinds()[kind] == nil {
+	if shippedKinds[kind] == nil {
 		return append(before, fmt.Sprintf("penstock worker exec --kind %s%s -- PROGRAM", kind, credential))
 	}
 	return append(before, command+credential)
