@@ -83,10 +83,13 @@ func (r *rig) store(rec *record.Record, crash bool) uint64 {
 	return s
 }
 
+// close waits briefly for what is not published yet. A test that depends on what
+// comes of that runs in virtual time.
 func (r *rig) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
 	r.Close(ctx)
+	r.t.Cleanup(func() { r.o.Journal.Close(context.Background()) })
 }
 
 // eventually waits until ok holds.
@@ -168,43 +171,45 @@ func TestWhatIsMadeAheadIsPublishedWhenItsRecordIsStoredAndElseNever(t *testing.
 }
 
 func TestWhatWasStoredButNotCarriedOutIsCarriedOutAfterARestart(t *testing.T) {
-	m := memory.New()
-	r := newRig(t, m)
-	r.start()
-	r.store(aRecord("a", 1), false)
-	r.store(aRecord("b", 1), true) // the engine dies between the record and the relay
-	r.store(aRecord("c", 1), false)
-	eventually(t, "a and c are published", func() bool { out := m.Published(events.StreamOut); return len(out) == 2 })
-	r.close() // stores a checkpoint, which must stay below b
+	synctest.Test(t, func(t *testing.T) {
+		m := memory.New()
+		r := newRig(t, m)
+		r.start()
+		r.store(aRecord("a", 1), false)
+		r.store(aRecord("b", 1), true) // the engine dies between the record and the relay
+		r.store(aRecord("c", 1), false)
+		eventually(t, "a and c are published", func() bool { out := m.Published(events.StreamOut); return len(out) == 2 })
+		r.close() // stores a checkpoint, which must stay below b
 
-	again := newRig(t, m)
-	again.start()
-	eventually(t, "b is published", func() bool {
-		tasks := m.Published(events.StreamTasks)
-		for _, task := range tasks {
-			if strings.Contains(string(task.Data), `"id":"b-1"`) {
-				return true
+		again := newRig(t, m)
+		again.start()
+		eventually(t, "b is published", func() bool {
+			tasks := m.Published(events.StreamTasks)
+			for _, task := range tasks {
+				if strings.Contains(string(task.Data), `"id":"b-1"`) {
+					return true
+				}
 			}
-		}
-		return false
+			return false
+		})
+		ids := map[string]map[string]bool{}
+		eventually(t, "repeats have the ids of the first", func() bool {
+			out := m.Published(events.StreamOut)
+			clear(ids)
+			for _, o := range out {
+				var e events.Event
+				if json.Unmarshal(o.Data, &e) != nil {
+					return false
+				}
+				if ids[e.Subject] == nil {
+					ids[e.Subject] = map[string]bool{}
+				}
+				ids[e.Subject][e.ID] = true
+			}
+			return len(ids) == 3 && len(ids["a"]) == 1 && len(ids["b"]) == 1 && len(ids["c"]) == 1
+		})
+		again.close()
 	})
-	ids := map[string]map[string]bool{}
-	eventually(t, "repeats have the ids of the first", func() bool {
-		out := m.Published(events.StreamOut)
-		clear(ids)
-		for _, o := range out {
-			var e events.Event
-			if json.Unmarshal(o.Data, &e) != nil {
-				return false
-			}
-			if ids[e.Subject] == nil {
-				ids[e.Subject] = map[string]bool{}
-			}
-			ids[e.Subject][e.ID] = true
-		}
-		return len(ids) == 3 && len(ids["a"]) == 1 && len(ids["b"]) == 1 && len(ids["c"]) == 1
-	})
-	again.close()
 }
 
 // audits says how the run ended whose last record was removed because of its age.
@@ -222,52 +227,56 @@ func (a audits) Ended(_ context.Context, newest map[int]uint64) (map[int]string,
 // A checkpoint is replaced when what is left has been published, also by an owner
 // that takes its first partitions.
 func TestWhatIsLeftIsPublishedBeforeACheckpointIsReplaced(t *testing.T) {
-	m := memory.New()
-	m.Inject(func(subject string, _ []byte) memory.Fault {
-		if strings.HasPrefix(subject, "penstock.task.") {
-			return memory.Full
-		}
-		return memory.None
-	})
-	r := newRig(t, m)
-	r.start()
-	r.store(aRecord("a", 1), false)
-	r.store(aRecord("a", 2), false)
-	r.close()
-	m.Inject(nil)
-	m.LoseTail(1) // as when it is removed
+	synctest.Test(t, func(t *testing.T) {
+		m := memory.New()
+		m.Inject(func(subject string, _ []byte) memory.Fault {
+			if strings.HasPrefix(subject, "penstock.task.") {
+				return memory.Full
+			}
+			return memory.None
+		})
+		r := newRig(t, m)
+		r.start()
+		r.store(aRecord("a", 1), false)
+		r.store(aRecord("a", 2), false)
+		r.close()
+		m.Inject(nil)
+		m.LoseTail(1) // as when it is removed
 
-	again := newRig(t, m)
-	again.o.Audit = audits{r.heads["a"]}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	if err := again.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if stopped := again.Stopped(); len(stopped) != 0 {
-		t.Error(stopped)
-	}
-	if tasks := m.Published(events.StreamTasks); len(tasks) != 1 {
-		t.Errorf("%d tasks were published, want 1", len(tasks))
-	}
-	again.close()
+		again := newRig(t, m)
+		again.o.Audit = audits{r.heads["a"]}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := again.Start(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if stopped := again.Stopped(); len(stopped) != 0 {
+			t.Error(stopped)
+		}
+		if tasks := m.Published(events.StreamTasks); len(tasks) != 1 {
+			t.Errorf("%d tasks were published, want 1", len(tasks))
+		}
+		again.close()
+	})
 }
 
 func TestNothingIsCarriedOutAgainAfterACleanStop(t *testing.T) {
-	m := memory.New()
-	r := newRig(t, m)
-	r.start()
-	r.store(aRecord("a", 1), false)
-	eventually(t, "a is published", func() bool { out := m.Published(events.StreamOut); return len(out) == 1 })
-	r.close()
-	again := newRig(t, m)
-	again.start()
-	again.store(aRecord("z", 1), false)
-	eventually(t, "z is published", func() bool { out := m.Published(events.StreamOut); return len(out) >= 2 })
-	if out := m.Published(events.StreamOut); len(out) != 2 {
-		t.Errorf("%d events, want 2", len(out))
-	}
-	again.close()
+	synctest.Test(t, func(t *testing.T) {
+		m := memory.New()
+		r := newRig(t, m)
+		r.start()
+		r.store(aRecord("a", 1), false)
+		eventually(t, "a is published", func() bool { out := m.Published(events.StreamOut); return len(out) == 1 })
+		r.close()
+		again := newRig(t, m)
+		again.start()
+		again.store(aRecord("z", 1), false)
+		eventually(t, "z is published", func() bool { out := m.Published(events.StreamOut); return len(out) >= 2 })
+		if out := m.Published(events.StreamOut); len(out) != 2 {
+			t.Errorf("%d events, want 2", len(out))
+		}
+		again.close()
+	})
 }
 
 func TestAMessageThatIsNotTakenIsPublishedAgain(t *testing.T) {
@@ -321,9 +330,6 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 			}
 		}
 		r.close()
-		if err := r.o.Journal.Close(t.Context()); err != nil {
-			t.Error(err)
-		}
 	})
 }
 
