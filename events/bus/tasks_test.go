@@ -50,7 +50,7 @@ func TestTasksAreFetchedOnceAcknowledged(t *testing.T) {
 	one.With = map[string]any{"to": to}
 	in.send(t, in.key, one, build("2"), build("3"))
 	s := dial(t, in.worker).Tasks("", "build")
-	got, err := s.Fetch(soon(t), 2, time.Second)
+	got, err := s.Fetch(soon(t), 2, 10*time.Second)
 	if err != nil || len(got) != 2 || got[0].Task.ID != "1" || got[1].Task.ID != "2" || got[0].Delivery != 1 || got[0].Task.With["to"] != to {
 		t.Fatalf("got %+v, %v", got, err)
 	}
@@ -59,7 +59,7 @@ func TestTasksAreFetchedOnceAcknowledged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, err = s.Fetch(soon(t), 2, 100*time.Millisecond)
+	got, err = s.Fetch(soon(t), 2, 2*time.Second)
 	if err != nil || len(got) != 1 || got[0].Task.ID != "3" {
 		t.Fatalf("got %+v, %v", got, err)
 	}

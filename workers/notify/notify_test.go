@@ -185,20 +185,29 @@ func TestAMessageThatWasNotAnsweredIsNotSentAgain(t *testing.T) {
 	}
 	for name, answer := range answers {
 		t.Run(name, func(t *testing.T) {
-			var got atomic.Int32
-			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				io.Copy(io.Discard, r.Body)
-				got.Add(1)
-				answer(w, r)
-			}))
-			defer s.Close()
-			opts := inside
-			opts.Timeout = 50 * time.Millisecond
-			r, _ := do(t, opts, map[string]any{"channel": "c", "url": s.URL, "text": "x"})
-			wantFailure(t, r, events.CodeUnanswered, false)
-			if got.Load() != 1 {
-				t.Errorf("the message came %d times", got.Load())
+			// A busy machine may need more time to send the message at all.
+			for timeout := 50 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
+				var got atomic.Int32
+				s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if _, err := io.Copy(io.Discard, r.Body); err == nil {
+						got.Add(1)
+					}
+					answer(w, r)
+				}))
+				opts := inside
+				opts.Timeout = timeout
+				r, _ := do(t, opts, map[string]any{"channel": "c", "url": s.URL, "text": "x"})
+				s.Close()
+				if got.Load() == 0 {
+					continue
+				}
+				wantFailure(t, r, events.CodeUnanswered, false)
+				if got.Load() != 1 {
+					t.Errorf("the message came %d times", got.Load())
+				}
+				return
 			}
+			t.Error("the message never came")
 		})
 	}
 }

@@ -259,28 +259,27 @@ func TestALapsedLeaseAnswersNothing(t *testing.T) {
 // the time it goes on: what it remembers is no answer then, and what is recorded
 // is one.
 func TestALeaseThatLapsesMeanwhileAnswersOnlyWhatIsRecorded(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a"), start(t, s, "b", 2)
-	for _, from := range []*node{a, b} {
+	for _, from := range []string{"a", "b"} {
 		for id, want := range map[string]string{"lapses stale": events.CodeNotOwner, "lapses recorded": ""} {
-			for how, do := range map[string]func(context.Context) events.Answer{
-				"Do": func(ctx context.Context) events.Answer {
+			for how, do := range map[string]func(context.Context, *node) events.Answer{
+				"Do": func(ctx context.Context, from *node) events.Answer {
 					return from.Peers.Do(ctx, record.Environment, in(2), input(id))
 				},
-				"Go": func(ctx context.Context) events.Answer {
+				"Go": func(ctx context.Context, from *node) events.Answer {
 					got := make(chan events.Answer, 1)
 					from.Peers.Go(ctx, record.Environment, in(2), input(id), func(a events.Answer) { got <- a })
 					return <-got
 				},
 			} {
-				b.valid.Store(true)
+				s := natsServer(t) // a request of the case before may still be on its way
+				nodes := map[string]*node{"a": start(t, s, "a"), "b": start(t, s, "b", 2)}
 				patience := 300 * time.Millisecond // what is stale is asked for until then
 				if want == "" {
 					patience = time.Minute
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), patience)
-				if got := do(ctx); got.Code != want || got.Status == events.StatusStale {
-					t.Errorf("%s, %s, %s: %+v", from.name, how, id, got)
+				if got := do(ctx, nodes[from]); got.Code != want || got.Status == events.StatusStale {
+					t.Errorf("%s, %s, %s: %+v", from, how, id, got)
 				}
 				cancel()
 			}

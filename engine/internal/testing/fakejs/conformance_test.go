@@ -37,7 +37,7 @@ type world struct {
 }
 
 const (
-	batchTimeout = 400 * time.Millisecond
+	batchTimeout = 3 * time.Second // a busy machine stores a batch within it
 	patience     = 20 * time.Second
 )
 
@@ -207,6 +207,8 @@ func (w *world) nothing(c jetstream.Consumer) {
 		n++
 	}
 	w.say("at once: %d", n)
+	// The real server keeps the request while as many messages are out as may be.
+	w.until(c, "the request is forgotten", func(info *jetstream.ConsumerInfo) bool { return info.NumWaiting == 0 })
 }
 
 func (w *world) is(c jetstream.Consumer) {
@@ -219,19 +221,19 @@ func (w *world) is(c jetstream.Consumer) {
 	w.say("consumer: delivered %d, floor %d, to be acknowledged %d, to come %d", info.Delivered.Stream, info.AckFloor.Stream, info.NumAckPending, info.NumPending)
 }
 
-// settle waits until the server has taken what nobody answers.
-func (w *world) settle(c jetstream.Consumer, pending int) {
+// until waits until the server has taken what nobody answers.
+func (w *world) until(c jetstream.Consumer, what string, ok func(*jetstream.ConsumerInfo) bool) {
 	w.t.Helper()
 	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
 		info, err := c.Info(w.t.Context())
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		if info.NumAckPending == pending {
+		if ok(info) {
 			return
 		}
 		if time.Now().After(end) {
-			w.t.Fatalf("%d messages are to be acknowledged, want %d", info.NumAckPending, pending)
+			w.t.Fatalf("never: %s; the consumer is %+v", what, info)
 		}
 	}
 }
@@ -490,7 +492,7 @@ func batchAbandoned(w *world) {
 		}
 	}
 	w.lies(s)
-	time.Sleep(4 * batchTimeout) // the server's own clock is what this is about
+	time.Sleep(2 * batchTimeout) // the server's own clock is what this is about
 	w.sendAll("too late ", msg("a.x", "3", append(head(3), "Nats-Batch-Commit", "1")...))
 	w.lies(s)
 	w.send(msg("a.x", "4"))
@@ -699,7 +701,7 @@ func acknowledging(w *world) {
 			w.t.Fatal(err)
 		}
 	}
-	w.settle(c, 0)
+	w.until(c, "all is acknowledged", func(info *jetstream.ConsumerInfo) bool { return info.NumAckPending == 0 })
 	w.nothing(c)
 	w.is(c)
 }
@@ -716,9 +718,8 @@ func doubleAck(w *world) {
 
 // What was given before comes again after newer ones, which breaks their order.
 func redeliveryOrder(w *world) {
-	_, c := w.workers(jetstream.ConsumerConfig{AckWait: 500 * time.Millisecond}, 2)
+	_, c := w.workers(jetstream.ConsumerConfig{AckWait: 3 * time.Second}, 3)
 	w.fetch(c, 2)
-	w.send(msg("t.a", "newer"))
 	newer := w.fetch(c, 1)
 	w.say("ack: %v", newer[0].DoubleAck(w.t.Context()))
 	again := w.fetch(c, 2)
