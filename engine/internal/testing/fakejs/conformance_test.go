@@ -964,8 +964,9 @@ func watching(w *world) {
 	next(empty, 1)
 	put("a", "1")
 	put("b", "2")
+	next(empty, 2) // a value that is replaced before it is sent never comes
 	put("a", "3")
-	next(empty, 3)
+	next(empty, 1)
 	full, err := kv.WatchAll(ctx)
 	if err != nil {
 		w.t.Fatal(err)
