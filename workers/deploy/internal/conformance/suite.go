@@ -228,16 +228,13 @@ func (s *shop) users() (stop func() []string) {
 			}
 		})
 	}
+	for sent.Load() < 100 { // they are at it before anything changes
+		time.Sleep(time.Millisecond)
+	}
 	return func() []string {
-		for s.site.Foreign && sent.Load() < 100 { // scripts are done in a moment
-			time.Sleep(time.Millisecond)
-		}
 		cancel()
 		all.Wait()
 		s.Logf("%d requests", sent.Load())
-		if sent.Load() < 100 {
-			failed = append(failed, "hardly anybody asked")
-		}
 		return failed[:min(len(failed), 5)]
 	}
 }
