@@ -330,6 +330,9 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 			}
 		}
 		r.close()
+		if err := r.o.Journal.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
 	})
 }
 
