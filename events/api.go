@@ -156,9 +156,10 @@ type RunView struct {
 	Authors     []string   `json:"authors,omitempty"` // who wrote the change, as far as known
 	StartedAt   time.Time  `json:"startedAt"`
 	EndedAt     *time.Time `json:"endedAt,omitempty"`
-	Records     int64      `json:"records"`          // how many records it has
-	Cause       *Cause     `json:"cause,omitempty"`  // the event that started it
-	Parent      string     `json:"parent,omitempty"` // id of the run that started this one and waits for it
+	Records     int64      `json:"records"`            // how many records it has
+	Cause       *Cause     `json:"cause,omitempty"`    // the event that started it
+	Parent      string     `json:"parent,omitempty"`   // id of the run that started this one and waits for it
+	Redeploy    string     `json:"redeploy,omitempty"` // rollback or restart, if the run is one
 	// The following say in short what it waits for, or why it ended. They stand in
 	// answers to run.list, run.get and run.why, as far as they are known in time.
 	// Doing is what it does until it is done: people (it needs a decision), working, watching
@@ -267,11 +268,12 @@ type WaitReason struct {
 	Key         string `json:"key,omitempty"`         // which concurrency key it waits for
 	Run         string `json:"run,omitempty"`         // which child run it waits for
 	// Rules are the conditions behind it, each with how it comes to its value.
-	Rules   []RuleReason `json:"rules,omitempty"`
-	Place   int          `json:"place,omitempty"`   // of a lock or key: the place in the queue, 1 for the next one
-	Holder  string       `json:"holder,omitempty"`  // of a lock or key: id of the run that has it
-	Workers *int         `json:"workers,omitempty"` // of a task that nobody took: how many live workers serve its kind
-	Next    []string     `json:"next,omitempty"`    // commands that would help
+	Rules    []RuleReason `json:"rules,omitempty"`
+	Place    int          `json:"place,omitempty"`    // of a lock or key: the place in the queue, 1 for the next one
+	Holder   string       `json:"holder,omitempty"`   // of a lock or key: id of the run that has it
+	Workers  *int         `json:"workers,omitempty"`  // of a task that nobody took: how many live workers serve its kind
+	Next     []string     `json:"next,omitempty"`     // commands that would help
+	Warnings []string     `json:"warnings,omitempty"` // what to consider before approving, such as a downgrade. The summary includes them
 	// People are everybody who is known, and whether they could decide on the approval.
 	// They and Seats say as data what Can, Cannot and Missing say in words, and stand in
 	// answers to run.get and run.why, and in no event.
@@ -935,6 +937,11 @@ type EnvironmentView struct {
 	Freeze   *FreezeView     `json:"freeze,omitempty"` // the freeze that holds now, or else the next one
 	Kept     string          `json:"kept,omitempty"`   // why `holder` keeps the lock though it has ended: somebody has to look, and free it
 	May      []string        `json:"may,omitempty"`    // what the caller may do there: hold, free
+
+	Live []ArtifactView `json:"live,omitempty"` // every artifact that is live there
+	// Behind compares the environment with each one that it promotes from.
+	Behind     []EnvironmentComparison `json:"behind,omitempty"`
+	RestartDue bool                    `json:"restartDue,omitempty"` // its target, config or secret references changed after the last deployment
 }
 
 // FreezeView is a time in which an environment lets nothing in.
@@ -948,6 +955,7 @@ type FreezeView struct {
 type ReadHistory struct {
 	Environment string `json:"environment" validate:"required"`
 	Limit       int    `json:"limit,omitempty" validate:"gte=0,lte=1000"` // how many deployments at most; 20 when 0
+	All         bool   `json:"all,omitempty"`                             // also list deployments that are in progress, failed, or were undone by their run
 }
 
 // History is what ran in an environment, newest first.
@@ -973,6 +981,18 @@ type DeploymentView struct {
 	ApprovedBy []string  `json:"approvedBy,omitempty"` // who approved before it was deployed
 	// Glass is set where the run was let past the rules of the environment.
 	Glass *GlassView `json:"glass,omitempty"`
+
+	ID        string         `json:"id,omitempty"`        // ID of the deployment
+	Kind      string         `json:"kind,omitempty"`      // deploy, rollback, restart or stop
+	Status    string         `json:"status,omitempty"`    // inProgress, live, replaced, rolledBack or failed
+	Artifacts []ArtifactView `json:"artifacts,omitempty"` // all of its artifacts; artifact is the first one
+	StartedAt *time.Time     `json:"startedAt,omitempty"` // when a worker started it
+	EndedAt   *time.Time     `json:"endedAt,omitempty"`   // when it failed, or was replaced or rolled back
+	EndedBy   string         `json:"endedBy,omitempty"`   // ID of the run that replaced it or rolled it back
+	Served    bool           `json:"served,omitempty"`    // it served or interrupted traffic
+	Restores  string         `json:"restores,omitempty"`  // of a rollback or restart: ID of the deployment that first made this version live
+	Order     string         `json:"order,omitempty"`     // older for a downgrade; unknown if its commit could not be ordered against the one that it replaced
+	Marks     []MarkView     `json:"marks,omitempty"`     // marks that keep its artifacts out of this environment
 }
 
 // StopEnvironment takes away what is deployed in an environment.

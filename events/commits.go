@@ -63,3 +63,29 @@ type HistorySince struct {
 	Bases   []string `json:"bases,omitempty"` // the newest commits that both have
 	Commits int      `json:"commits"`         // how many are new to it
 }
+
+// FactAncestry is the fact in which a build reports a CommitAncestry.
+const FactAncestry = "ancestry"
+
+// Limits of CommitAncestry.Ancestors.
+const (
+	AncestorDigits = 8   // hex digits of each commit
+	MaxAncestors   = 256 // commits that a build reports
+)
+
+// CommitAncestry is what a build reports so that the engine, which has no Git
+// access, can order two commits.
+type CommitAncestry struct {
+	// Ancestors has the first AncestorDigits digits of the newest strict ancestors,
+	// joined without a separator.
+	Ancestors string `json:"ancestors,omitempty"`
+	// Depth is the number of commits that are reachable from the commit, including
+	// itself. It is 0 if the history is incomplete.
+	Depth int `json:"depth,omitempty"`
+	// Behind lists the commits of the input running that strictly descend from the
+	// built commit, each with the number of commits that it adds.
+	Behind map[string]int `json:"behind,omitempty"`
+	// Ahead lists the commits of the input running that are strict ancestors of the
+	// built commit, each with the number of commits that it lacks.
+	Ahead map[string]int `json:"ahead,omitempty"`
+}

@@ -67,6 +67,9 @@ type Task struct {
 	// to a StartRequest with Secrets has the values.
 	Masked bool           `json:"masked,omitempty"`
 	With   map[string]any `json:"with,omitempty"` // the inputs, evaluated
+	// Redeploy is KindRollback or KindRestart for a deployment of a version that
+	// was live before. It must not run migrations or other one-time jobs.
+	Redeploy string `json:"redeploy,omitempty"`
 	// Environment is set for a task that uses one.
 	Environment *TaskEnvironment `json:"environment,omitempty"`
 	// Fence orders the effects on a target: a target refuses a task whose

@@ -25,6 +25,15 @@ type EnvironmentSpec struct {
 	PromotesFrom string            `yaml:"promotesFrom" json:"promotesFrom,omitempty"`    // only what succeeded in that environment, by digest; of several the first, and Promotion has all
 	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"` // promotesFrom where it is more than a name
 	BreakGlass   *BreakGlass       `yaml:"breakGlass" json:"breakGlass,omitempty"`
+	Rollback     *Rollback         `yaml:"rollback" json:"rollback,omitempty"` // who may roll back without waiting, or that nobody may
+}
+
+// Rollback controls rollbacks and restarts of an environment.
+type Rollback struct {
+	Disabled     bool     `yaml:"disabled" json:"disabled,omitempty"`         // reject every rollback and restart
+	Reason       string   `yaml:"reason" json:"reason,omitempty"`             // with disabled: why, and what to do instead
+	Roles        []string `yaml:"roles" json:"roles,omitempty"`               // these roles roll back to the previous version without waiting for approvals or windows
+	ReviewWithin Duration `yaml:"reviewWithin" json:"reviewWithin,omitempty"` // with roles: how soon another person must review such a rollback
 }
 
 // Promotes gives what an artifact must have done before it enters, nil for nothing.

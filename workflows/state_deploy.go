@@ -17,6 +17,7 @@ type Deploy struct {
 	Environment string           `yaml:"environment" json:"environment,omitempty"`                                                         // below forEach it may be ${{ NAME }}, the name of the member
 	Strategy    string           `yaml:"strategy" json:"strategy,omitempty" validate:"omitempty,oneof=recreate blue-green rolling canary"` // how the new version takes the place of the old one
 	Artifact    *Data            `yaml:"artifact" json:"artifact,omitempty"`
+	Artifacts   map[string]*Data `yaml:"artifacts" json:"artifacts,omitempty"` // instead of artifact: several artifacts by name. Other names stay at their live version
 	With        map[string]*Data `yaml:"with" json:"with,omitempty"`
 	Steps       []*Step          `yaml:"steps" json:"steps,omitempty" validate:"dive"`       // of canary: one after the other
 	Analysis    []*Metric        `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // what analyze steps look at

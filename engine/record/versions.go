@@ -1,0 +1,237 @@
+package record
+
+import "github.com/penstock-cd/penstock/events"
+
+// Artifact is one artifact of a version.
+type Artifact struct {
+	Name   string `json:"name,omitempty"` // its key under artifacts; empty for a deployment with artifact
+	Ref    string `json:"ref"`            // a digest, or an image with its digest
+	Source Source `json:"source,omitzero"`
+	Depth  int    `json:"depth,omitempty"` // see events.CommitAncestry.Depth
+	// Unchanged means that the digest was already live when it was deployed.
+	Unchanged bool `json:"unchanged,omitempty"`
+	// Descends means that its commit is known to contain the commit that it replaced.
+	Descends bool `json:"descends,omitempty"`
+}
+
+// DeploymentEntry is one attempt to put a version into an environment. Runs report
+// it to the environment, which owns it. Times are milliseconds since 1970 UTC.
+type DeploymentEntry struct {
+	ID string `json:"id"`
+	// Seq numbers the deployments of an environment from 1. Those imported from
+	// data format 1 count down from 0.
+	Seq       int64      `json:"seq,omitempty"`
+	Kind      string     `json:"kind"`   // events.KindDeploy and others
+	Status    string     `json:"status"` // events.DeploymentLive and others
+	Run       string     `json:"run"`
+	Workflow  string     `json:"wf,omitempty"`
+	Path      string     `json:"path,omitempty"` // of the task that deploys
+	Grant     int64      `json:"grant,omitempty"`
+	Artifacts []Artifact `json:"artifacts,omitempty"` // sorted by name; none for a stop
+	Settings  string     `json:"settings,omitempty"`  // fingerprint of the deploy settings
+	Target    string     `json:"target,omitempty"`    // fingerprint of the environment's target, config and secret references
+	URL       string     `json:"url,omitempty"`
+	EventAt   int64      `json:"eventAt,omitempty"` // the sender's time of the event that started the run
+	Canary    bool       `json:"canary,omitempty"`
+
+	StartedAt int64 `json:"t0,omitempty"`
+	ServedAt  int64 `json:"served,omitempty"` // when it first served or interrupted traffic
+	LiveAt    int64 `json:"live,omitempty"`   // when it completed
+	EndedAt   int64 `json:"t1,omitempty"`     // when it failed, or was replaced or rolled back
+
+	Unknown bool   `json:"unknown,omitempty"` // it failed, and what it left is unknown
+	Undone  bool   `json:"undone,omitempty"`  // its own run rolled it back
+	EndedBy string `json:"endedBy,omitempty"` // the run that replaced it or rolled it back
+	// Order is OrderOlder for a downgrade, and OrderUnknown if its commit could not
+	// be ordered against the one that it replaced.
+	Order    string   `json:"order,omitempty"`
+	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before it
+	Restores *Origin  `json:"restores,omitempty"` // of a rollback or restart
+}
+
+// Origin identifies the deployment that first made a version live.
+type Origin struct {
+	ID    string `json:"id"`
+	Seq   int64  `json:"seq"`
+	Grant int64  `json:"grant,omitempty"`
+}
+
+// Origin returns the deployment that first made the version of d live.
+func (d *DeploymentEntry) Origin() Origin {
+	if d.Restores != nil {
+		return *d.Restores
+	}
+	return Origin{ID: d.ID, Seq: d.Seq, Grant: d.Grant}
+}
+
+// How a commit relates to the live commit.
+const (
+	OrderOlder   = "older"
+	OrderNewer   = "newer"
+	OrderUnknown = "unknown" // divergent, or not enough ancestry was reported
+)
+
+// Report tells an environment about work of the run that holds its lock. Either
+// Deployment or Task is set.
+type Report struct {
+	Run        string           `json:"run"`
+	Grant      int64            `json:"grant"`
+	Deployment *DeploymentEntry `json:"deployment,omitempty"`
+	// Ancestry has the ancestry of the commits of a completed deployment, by commit.
+	Ancestry map[string]events.CommitAncestry `json:"ancestry,omitempty"`
+	Task     *TaskEntry                       `json:"task,omitempty"`
+}
+
+// TaskEntry is a task other than a deployment that may have changed an
+// environment, such as a migration.
+type TaskEntry struct {
+	Run    string `json:"run"`
+	Path   string `json:"path"`
+	Kind   string `json:"kind,omitempty"`
+	Grant  int64  `json:"grant,omitempty"`
+	At     int64  `json:"t,omitempty"`
+	Undone bool   `json:"undone,omitempty"`
+}
+
+// LiveArtifact is an artifact that is live in an environment.
+type LiveArtifact struct {
+	Artifact
+	Deployment string `json:"deployment"`          // ID of the deployment that put it there
+	Run        string `json:"run"`                 // of that deployment
+	Workflow   string `json:"wf,omitempty"`        // likewise
+	Since      int64  `json:"since"`               // when it went live
+	EventAt    int64  `json:"eventAt,omitempty"`   // see DeploymentEntry.EventAt
+	Ancestors  string `json:"ancestors,omitempty"` // see events.CommitAncestry.Ancestors
+}
+
+// RolledBack is an artifact that was rolled back in an environment and has not
+// been deployed there since.
+type RolledBack struct {
+	Deployment string `json:"deployment"` // ID of the deployment that had it
+	Name       string `json:"name,omitempty"`
+	Digest     string `json:"digest"`
+	Commit     string `json:"commit,omitempty"`
+	Settings   string `json:"settings,omitempty"`
+	// SettingsOnly means that the digest stayed live with other settings.
+	SettingsOnly bool   `json:"settingsOnly,omitempty"`
+	Undone       bool   `json:"undone,omitempty"` // by its own run, not by a person
+	By           string `json:"by"`               // the run that rolled it back
+	At           int64  `json:"t"`
+}
+
+// Versions is what an environment tells a run about its versions when it grants
+// the lock.
+type Versions struct {
+	Live       []LiveArtifact `json:"live,omitempty"`
+	RolledBack []RolledBack   `json:"rolledBack,omitempty"` // newest first
+}
+
+// Candidate is an artifact that a run intends to deploy.
+type Candidate struct {
+	Artifact
+	Workflow  string `json:"wf"`
+	Settings  string `json:"settings,omitempty"`
+	StartedAt int64  `json:"t0"`                // when the run, or its topmost parent, started
+	ByEvent   bool   `json:"byEvent,omitempty"` // an event started the run
+	EventAt   int64  `json:"eventAt,omitempty"`
+	// Ancestry is what the build reported.
+	Ancestry events.CommitAncestry `json:"ancestry,omitzero"`
+}
+
+// Verdict says how a candidate relates to the versions of an environment.
+type Verdict struct {
+	Name     string `json:"name,omitempty"`
+	Ref      string `json:"ref"`
+	Order    string `json:"order,omitempty"`    // OrderOlder and others; empty if there is nothing to compare
+	Outdated bool   `json:"outdated,omitempty"` // it must not be deployed
+	// RolledBack means that it is outdated because it was rolled back.
+	RolledBack bool   `json:"rolledBack,omitempty"`
+	Commits    int    `json:"commits,omitempty"` // how many an older candidate would remove; 0 if unknown
+	Live       string `json:"live,omitempty"`    // the live commit, or the live artifact if it has no commit
+	Run        string `json:"run,omitempty"`     // the run that deployed the live version, or rolled the candidate back
+}
+
+// Watch asks an environment to report when candidates become older than its live
+// version, and carries its reports.
+type Watch struct {
+	Run         string      `json:"run"`
+	Environment string      `json:"env"`
+	Candidates  []Candidate `json:"candidates,omitempty"` // of a request
+	Verdicts    []Verdict   `json:"verdicts,omitempty"`   // of a report: only candidates that are older or outdated
+	N           int64       `json:"n,omitempty"`          // of a report: increases with each one
+}
+
+// Priority lets a rollback or restart overtake the runs that wait for an environment.
+type Priority struct {
+	Preempt     bool   `json:"preempt,omitempty"`     // cancel a canary that holds the lock
+	SkipWindows bool   `json:"skipWindows,omitempty"` // windows and freezes do not apply
+	Hold        string `json:"hold,omitempty"`        // ID of a hold that does not apply
+	By          string `json:"by,omitempty"`          // who requested it
+}
+
+// Preemption asks the run that holds an environment to cancel its canary there.
+type Preemption struct {
+	Environment string `json:"env"`
+	Grant       int64  `json:"grant"`
+	Run         string `json:"run"` // the rollback
+	By          string `json:"by"`  // who requested the rollback
+}
+
+// Verification lists artifacts that a run deployed to an environment and then
+// checked with other states there.
+type Verification struct {
+	Failed []string `json:"failed,omitempty"` // a state did not succeed
+	Passed []string `json:"passed,omitempty"` // that state succeeded on a later visit
+}
+
+// Redeploy describes a run that rolls back or restarts one environment. The run
+// uses the definitions of the run that made the original deployment.
+type Redeploy struct {
+	Kind        string `json:"kind"` // events.KindRollback or events.KindRestart
+	Environment string `json:"env"`
+	Reason      string `json:"reason,omitempty"`
+
+	Restores  Origin     `json:"restores"`
+	Target    string     `json:"target"`            // ID of the deployment whose version is deployed
+	Current   string     `json:"current,omitempty"` // ID of the deployment that is rolled back or restarted
+	Artifacts []Artifact `json:"artifacts"`
+	Path      string     `json:"path"`             // of the original deploy task
+	Member    string     `json:"member,omitempty"` // its member of forEach
+	Strategy  string     `json:"strategy"`
+	// With has the recorded settings. Those that read the environment or a secret
+	// input are evaluated again.
+	With     Values  `json:"with,omitempty"`
+	Settings string  `json:"settings,omitempty"` // see DeploymentEntry.Settings
+	EventAt  int64   `json:"eventAt,omitempty"`  // see DeploymentEntry.EventAt
+	Guards   []Guard `json:"guards,omitempty"`   // in the order in which they were given
+
+	Previous  bool   `json:"previous,omitempty"`  // the target is the previous version
+	Expedited bool   `json:"expedited,omitempty"` // the requester's role skips approvals and windows
+	Hold      string `json:"hold,omitempty"`      // ID of the hold that was placed with it
+	Removes   int    `json:"removes,omitempty"`   // how many commits it removes; 0 if unknown
+}
+
+// Guard is an approval state that guarded the original deployment.
+type Guard struct {
+	Workflow string `json:"wf"`
+	State    string `json:"state"`
+	// Scope has the inputs and outputs that the approval reads if it belongs to a
+	// parent of the run that deployed.
+	Scope Values `json:"scope,omitempty"`
+}
+
+// Mark is a person's statement that an artifact is bad.
+type Mark struct {
+	ID           string   `json:"id"`
+	Digest       string   `json:"digest"`
+	By           string   `json:"by"`
+	Reason       string   `json:"why,omitempty"`
+	At           int64    `json:"t,omitempty"`
+	Environments []string `json:"envs,omitempty"` // sorted; empty for all
+}
+
+// HistoryPage is a batch of deployments that no longer fit in the state of their
+// environment, oldest first.
+type HistoryPage struct {
+	Deployments []DeploymentEntry `json:"deployments"`
+}
