@@ -2,10 +2,7 @@
 // it, and workers refuse by it what nobody has checked.
 package targets
 
-import (
-	"fmt"
-	"strings"
-)
+import "fmt"
 
 // Strategy says why a target with some settings is not deployed to by a strategy,
 // and what to write instead. Both are empty where it is, and for a kind that is
@@ -55,34 +52,8 @@ func given(settings map[string]any, key string) bool {
 		return v != ""
 	case []any:
 		return len(v) > 0
+	case map[string]any:
+		return len(v) > 0
 	}
 	return true
-}
-
-// RollbackStrategy returns the strategy that restores a version fastest, given the
-// strategy that first deployed it. If it returns canary, the rollback is one step
-// with all of the traffic.
-func RollbackStrategy(kind string, settings map[string]any, original string) string {
-	if why, _ := Strategy(kind, settings, original); why != "" { // the target has changed since
-		return "recreate"
-	}
-	if SingleArtifact(kind, settings) && original != "recreate" {
-		return "blue-green"
-	}
-	return original
-}
-
-// SingleArtifact reports whether a target runs one artifact at a time, so that
-// every deployment replaces the one before it.
-func SingleArtifact(kind string, settings map[string]any) bool {
-	return kind == "local" || kind == "docker" && !given(settings, "compose")
-}
-
-// Artifact explains why a target cannot deploy an artifact, or returns "".
-func Artifact(kind, artifact string) string {
-	image := strings.Contains(artifact, "@")
-	if kind == "local" && image {
-		return "the local target runs files, and this artifact is an image"
-	}
-	return ""
 }

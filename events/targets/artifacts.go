@@ -1,0 +1,91 @@
+package targets
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// NamedArtifacts explains why a target with some settings cannot deploy artifacts
+// with these names together, and what to write instead. Both results are empty if
+// it can, and for an unknown kind.
+func NamedArtifacts(kind string, settings map[string]any, names []string) (why, hint string) {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	all := strings.Join(names, ", ")
+	switch {
+	case kind == "command":
+		return variableConflict(names)
+	case kind == "git" && given(settings, "artifacts"):
+		if name := firstUnlisted(settings["artifacts"], names); name != "" {
+			return fmt.Sprintf("the target git has no place for the artifact %s", name), fmt.Sprintf("add %s under artifacts in the target", name)
+		}
+	case kind == "docker" && given(settings, "compose") && given(settings, "services"):
+		if name := firstUnlisted(settings["services"], names); name != "" {
+			return fmt.Sprintf("the target docker has no Compose service for the artifact %s", name), fmt.Sprintf("add %s under services in the target", name)
+		}
+	case len(names) < 2:
+	case kind == "git":
+		return fmt.Sprintf("the target git sets one value, and there are %d artifacts (%s)", len(names), all), "list each name and its place under artifacts in the target"
+	case kind == "docker" && given(settings, "compose"):
+		return fmt.Sprintf("the target docker deploys one Compose service, and there are %d artifacts (%s)", len(names), all), "map each name to its service under services in the target"
+	case kind == "local", kind == "docker":
+		return fmt.Sprintf("the target %s runs one artifact, and there are %d (%s)", kind, len(names), all), "use one environment for each artifact, or the target docker with compose"
+	case kind == "kubernetes":
+		return fmt.Sprintf("the target kubernetes does not support several artifacts yet, and there are %d (%s)", len(names), all), "use one environment for each artifact, or the target git or command"
+	}
+	return "", ""
+}
+
+// firstUnlisted returns the first name that is not a key of a mapping. A setting
+// that is not a mapping is left to the worker.
+func firstUnlisted(mapping any, names []string) string {
+	listed, ok := mapping.(map[string]any)
+	for _, name := range names {
+		if _, found := listed[name]; ok && !found {
+			return name
+		}
+	}
+	return ""
+}
+
+// variableConflict rejects two names that map to the same environment variable.
+func variableConflict(names []string) (why, hint string) {
+	seen := map[string]string{}
+	for _, name := range names {
+		variable := strings.Map(func(c rune) rune {
+			if c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
+				return c
+			}
+			return '_'
+		}, strings.ToUpper(name))
+		if other, ok := seen[variable]; ok {
+			return fmt.Sprintf("the artifacts %s and %s would share the variable PENSTOCK_ARTIFACT_%s", other, name, variable), "rename one of them"
+		}
+		seen[variable] = name
+	}
+	return "", ""
+}
+
+// SingleArtifact reports whether a target runs one artifact at a time, so that
+// every deployment replaces the one before it, whatever its name.
+func SingleArtifact(kind string, settings map[string]any) bool {
+	switch kind {
+	case "local", "kubernetes":
+		return true
+	case "docker":
+		return !given(settings, "services")
+	case "git": // without at, each image has its own value in the file
+		return given(settings, "at") && !given(settings, "artifacts")
+	}
+	return false
+}
+
+// Artifact explains why a target cannot deploy an artifact, or returns "". Only
+// local is limited: docker also runs a program without an image, kubernetes takes a
+// file as its manifests, and git and command only pass the reference on.
+func Artifact(kind, artifact string) string {
+	if kind == "local" && strings.Contains(artifact, "@") {
+		return "the local target runs files, and this artifact is an image"
+	}
+	return ""
+}

@@ -1,0 +1,20 @@
+package targets
+
+// RollbackStrategy returns the strategy that restores a version fastest, given the
+// strategy that first deployed it. If it returns canary, the rollback is one task
+// with step 1 and weight 100. An unknown kind keeps the original strategy.
+func RollbackStrategy(kind string, settings map[string]any, original string) string {
+	switch {
+	case original == "recreate": // two versions may not be able to run together
+		return original
+	case kind == "git", kind == "docker" && given(settings, "compose"):
+		return "recreate" // their only strategy
+	case kind == "local", kind == "docker":
+		return "blue-green" // rolling would keep traffic on the bad version until its last instance is replaced
+	case kind == "command" && original == "canary" && !given(settings, "shift"):
+		return "blue-green" // the target has lost shift; recreate would ask the tool for downtime
+	}
+	// A command may not know another strategy. On kubernetes, blue-green needs a
+	// Service, and only canary clears the steps of an Argo Rollout.
+	return original
+}
