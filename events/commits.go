@@ -89,3 +89,20 @@ type CommitAncestry struct {
 	// built commit, each with the number of commits that it lacks.
 	Ahead map[string]int `json:"ahead,omitempty"`
 }
+
+// FactCommitTimes is the fact in which a build reports CommitTimes.
+const FactCommitTimes = "commitTimes"
+
+// CommitTimes has the times and parents of the newest commits of a build, for DORA
+// lead time. Position 0 is the built commit, and position n is the nth commit of
+// CommitAncestry.Ancestors. The lists end with the last commit that is new to a
+// commit of the input running.
+type CommitTimes struct {
+	Times   []int64 `json:"times"`   // committer times in Unix seconds; 0 if unknown
+	Parents [][]int `json:"parents"` // positions of each commit's parents; -1 for one that is not among the ancestors
+}
+
+// FactLabelCommit is the fact in which an image task without a repository reports
+// the commit that the image's label or the task's input names. Nothing has verified
+// it, so it is only displayed.
+const FactLabelCommit = "labelCommit"

@@ -61,7 +61,8 @@ func decodeStrictly(text []byte, into any) error {
 func documentedTypes() map[string]reflect.Type {
 	types := map[string]reflect.Type{}
 	for _, v := range []any{events.Task{}, events.StartRequest{}, events.HeartbeatRequest{}, events.FinishRequest{},
-		events.Result{}, events.Answer{}, events.Chunk{}, events.Hello{}, events.ServerInfo{}} {
+		events.Result{}, events.Answer{}, events.Chunk{}, events.Hello{}, events.ServerInfo{},
+		events.CommitAncestry{}, events.CommitTimes{}} {
 		types["events."+reflect.TypeOf(v).Name()] = reflect.TypeOf(v)
 	}
 	return types

@@ -81,6 +81,7 @@ func (a *attempt) blank(r events.Result) events.Result {
 		return r
 	}
 	r.Outputs, r.Facts = b.Values(r.Outputs), b.Values(r.Facts)
+	repairAncestry(r.Facts)
 	if r.Error != nil {
 		r.Error = new(*r.Error)
 		r.Error.Code, r.Error.Message = b.Text(r.Error.Code), b.Text(r.Error.Message)

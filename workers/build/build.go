@@ -29,6 +29,8 @@
 // gitsrc.Checkout), commits (how many are new), history (the newest of these, an
 // events.CommitHistory), subject of the commit, committedAt, its time, and branch
 // and tag, where it is in the repository (left out when that could not be asked).
+// The facts ancestry (events.CommitAncestry) and commitTimes (events.CommitTimes) let
+// the engine order commits and measure lead time.
 //
 // Error codes: those of package gitsrc, bad_inputs, no_build_command,
 // build_failed, no_artifact, and store_failed, which may be tried again; for images
@@ -99,7 +101,7 @@ func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts m
 	}
 	job.Progress("fetching the source")
 	src, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: in.Repository, Commit: in.Commit, Branch: in.Branch, Since: in.Since, Running: in.Running,
-		Dir: filepath.Join(job.Dir, "src"), Note: job.Note})
+		Ancestry: true, Dir: filepath.Join(job.Dir, "src"), Note: job.Note})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -23,6 +23,13 @@ func (c *Checkout) Facts() map[string]any {
 	if reason := cmp.Or(c.Unknown, c.Whole); reason != "" {
 		facts["authorsReason"] = reason
 	}
+	// In order of priority: each gets the room that the earlier ones leave.
+	if c.Ancestry != nil {
+		addAncestry(facts, *c.Ancestry)
+	}
+	if c.Times != nil {
+		addFact(facts, events.FactCommitTimes, c.Times)
+	}
 	if c.History != nil {
 		addHistory(facts, *c.History)
 	}
@@ -43,18 +50,30 @@ func addHistory(facts map[string]any, h events.CommitHistory) {
 				}
 			}
 		}
-		var plain any
-		p, err := json.Marshal(h)
-		if err == nil {
-			err = json.Unmarshal(p, &plain) // as it is, a secret in one text would hide all of it
-		}
-		if err != nil {
+		if addFact(facts, events.FactHistory, h) {
 			return
 		}
-		facts[events.FactHistory] = plain
-		if all, err := json.Marshal(facts); err == nil && len(all) <= factsRoom {
-			return
-		}
-		delete(facts, events.FactHistory)
 	}
+}
+
+// addAncestry adds the ancestry, with as many ancestors as there is room for.
+func addAncestry(facts map[string]any, a events.CommitAncestry) {
+	for !addFact(facts, events.FactAncestry, a) && a.Ancestors != "" {
+		a.Ancestors = a.Ancestors[:len(a.Ancestors)/events.AncestorDigits/2*events.AncestorDigits]
+	}
+}
+
+// addFact adds a value as plain JSON and reports whether it fits.
+func addFact(facts map[string]any, name string, value any) bool {
+	var plain any
+	p, err := json.Marshal(value)
+	if err != nil || json.Unmarshal(p, &plain) != nil {
+		return false
+	}
+	facts[name] = plain
+	if all, err := json.Marshal(facts); err == nil && len(all) <= factsRoom {
+		return true
+	}
+	delete(facts, name)
+	return false
 }

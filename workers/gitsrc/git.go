@@ -22,6 +22,14 @@ type git struct {
 	client     *gitclient.Client
 	author     []string // variables that name the author of commits
 	refs       refs     // of the repository, as begin has found them
+	// fetched has the results of fetching deployed commits, by object name.
+	fetched map[string]fetchResult
+}
+
+// fetchResult is the commit that an object name resolved to, or why it did not.
+type fetchResult struct {
+	commit string
+	err    error
 }
 
 // refs are the objects by ref that a repository has, and its own branch.
@@ -121,7 +129,9 @@ func missing(err error) bool {
 // wholeHistory fetches all commits that the repository has, without old files.
 // The depth is git's word for all: with it a repository that is shallow itself
 // says where its history ends.
-var wholeHistory = []string{"--filter=blob:none", "--depth=2147483647"}
+var wholeHistory = []string{"--filter=blob:none", "--depth=" + unlimitedDepth}
+
+const unlimitedDepth = "2147483647"
 
 // fetch gets commit (a full name) and gives the name of the commit itself,
 // which differs when an annotated tag was named. Without history it comes

@@ -49,12 +49,14 @@ type Request struct {
 	// have Commit.
 	Branch string
 	// Since is the commit before what is new, in the same forms as Commit.
-	// Empty: only Commit itself is new, and its history is not fetched.
+	// Empty: only Commit itself is new, and the checkout has no history.
 	Since string
 	// Running are commits that run somewhere now: what is new to one of them is new.
 	Running []string
-	Dir     string    // the checkout is made here; it must not exist or be empty
-	Note    io.Writer // gets a line for each step; nil discards
+	// Ancestry requests Checkout.Ancestry and Checkout.Times.
+	Ancestry bool
+	Dir      string    // the checkout is made here; it must not exist or be empty
+	Note     io.Writer // gets a line for each step; nil discards
 }
 
 // Checkout is a commit with its files.
@@ -84,6 +86,10 @@ type Checkout struct {
 	// History has the newest of them in detail; nil where Since and Running name
 	// none, or Unknown says why.
 	History *events.CommitHistory
+	// Ancestry orders Commit against other commits, and Times has the times of the new
+	// commits. They are nil unless they were requested and could be read.
+	Ancestry *events.CommitAncestry
+	Times    *events.CommitTimes
 }
 
 // Clone makes a Checkout. The error is an *Error with one of the codes above,
@@ -103,7 +109,7 @@ func Clone(ctx context.Context, r Request) (*Checkout, error) {
 	if r.Commit == "" {
 		return nil, badSource("commit is empty: name the commit, tag or branch to fetch")
 	}
-	g := &git{dir: r.Dir, repository: r.Repository, note: r.Note}
+	g := &git{dir: r.Dir, repository: r.Repository, note: r.Note, fetched: map[string]fetchResult{}}
 	return g.clone(ctx, r)
 }
 
@@ -130,6 +136,9 @@ func (g *git) clone(ctx context.Context, r Request) (*Checkout, error) {
 	}
 	if err := g.locate(ctx, c, ref, r.Branch); err != nil {
 		return nil, err
+	}
+	if r.Ancestry {
+		g.readAncestry(ctx, c, named(append(slices.Clone(r.Running), r.Since)))
 	}
 	// So the task's own git commands find tags and submodules.
 	if _, err := g.run(ctx, "config", "remote.origin.url", gitclient.Bare(g.repository)); err != nil {

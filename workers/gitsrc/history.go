@@ -112,7 +112,9 @@ func (g *git) newSince(ctx context.Context, commit, since string) (found news, e
 	}
 	full, _, err := g.find(since)
 	if err == nil {
-		full, err = g.fetch(ctx, full, true)
+		object := full
+		full, err = g.fetch(ctx, object, true)
+		g.fetched[object] = fetchResult{full, err}
 	}
 	if e := new(Error); errors.As(err, &e) && e.Code == CodeNoSuchCommit {
 		return g.history(ctx, commit, fmt.Sprintf("the repository no longer has commit %s", short(since)))

@@ -3,7 +3,6 @@ package gitsrc
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -30,13 +29,9 @@ func (g *git) list(ctx context.Context, commit string, since []string) (*events.
 		if err != nil {
 			return nil, err
 		}
-		count, err := g.run(ctx, "rev-list", "--count", s+".."+commit, "--")
+		n, err := g.countCommits(ctx, s+".."+commit)
 		if err != nil {
-			return nil, g.failed(err)
-		}
-		n, err := strconv.Atoi(strings.TrimSpace(count))
-		if err != nil {
-			return nil, fmt.Errorf("git rev-list returned %q for a number", count)
+			return nil, err
 		}
 		h.Since[s] = events.HistorySince{Bases: common, Commits: n}
 		if len(common) > 0 {

@@ -16,6 +16,7 @@
 //
 // Facts are those of kind "build", of the commit in the repository. Whoever may push
 // an image writes its labels, so that the labels alone prove nothing about it.
+// Without a repository, the commit is reported as the unverified fact labelCommit.
 //
 // Error codes: those of packages registry and gitsrc, bad_inputs and no_platform.
 package image
@@ -25,6 +26,8 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"regexp"
+	"strings"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
@@ -88,6 +91,9 @@ func resolve(ctx context.Context, job *workers.Job) (outputs, facts map[string]a
 // maxLabel is how many bytes of a label are told: one longer is none of these.
 const maxLabel = 1000
 
+// commitPattern matches a full or abbreviated commit hash.
+var commitPattern = regexp.MustCompile(`^[0-9a-fA-F]{7,64}$`)
+
 // source finds out who wrote what is new. The address of the repository comes from
 // the workflow and never from a label, which could send the worker's login elsewhere.
 func source(ctx context.Context, job *workers.Job, in inputs, outputs map[string]any) (map[string]any, error) {
@@ -102,11 +108,15 @@ func source(ctx context.Context, job *workers.Job, in inputs, outputs map[string
 	}
 	if unknown != "" {
 		fmt.Fprintln(job.Note, "the authors are unknown: "+unknown)
-		return map[string]any{"authorsReason": unknown}, nil
+		facts := map[string]any{"authorsReason": unknown}
+		if commitPattern.MatchString(commit) {
+			facts[events.FactLabelCommit] = strings.ToLower(commit)
+		}
+		return facts, nil
 	}
 	job.Progress("fetching the source")
 	src, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: in.Repository, Commit: commit, Branch: in.Branch, Since: in.Since, Running: in.Running,
-		Dir: filepath.Join(job.Dir, "src"), Note: job.Note})
+		Ancestry: true, Dir: filepath.Join(job.Dir, "src"), Note: job.Note})
 	if err != nil {
 		return nil, err
 	}

@@ -57,7 +57,7 @@ func TestATagBecomesADigest(t *testing.T) {
 		"commit": commit, "repository": r.Dir, "version": "1.4.0", "created": "2026-11-23T12:00:00Z"}, got.Outputs); diff != "" {
 		t.Error(diff)
 	}
-	if diff := cmp.Diff([]string{"ben@acme.example"}, got.Facts["authors"]); diff != "" || got.Facts["commit"] != commit || got.Facts["branch"] != "main" {
+	if diff := cmp.Diff([]string{"ben@acme.example"}, got.Facts["authors"]); diff != "" || got.Facts["commit"] != commit || got.Facts["branch"] != "main" || got.Facts[events.FactAncestry] == nil {
 		t.Errorf("%s\n%v", diff, got.Facts)
 	}
 
@@ -80,7 +80,7 @@ func TestLabelsAloneProveNothing(t *testing.T) {
 	if got.Error != nil || got.Outputs["tag"] != "latest" || got.Outputs["repository"] != "https://git.acme.example/shop" {
 		t.Fatal(got.Outputs, got.Error)
 	}
-	if reason, _ := got.Facts["authorsReason"].(string); len(got.Facts) != 1 || !strings.Contains(reason, "set `repository`") {
+	if reason, _ := got.Facts["authorsReason"].(string); len(got.Facts) != 2 || got.Facts[events.FactLabelCommit] != strings.Repeat("a", 40) || !strings.Contains(reason, "set `repository`") {
 		t.Errorf("the facts are %v", got.Facts)
 	}
 }
