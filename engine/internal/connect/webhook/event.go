@@ -210,3 +210,10 @@ func when(text string) time.Time {
 	}
 	return time.Time{}
 }
+
+// preferTime replaces the event's time with a more exact one, if the provider sent it.
+func (e *Event) preferTime(text string) {
+	if at := when(text); !at.IsZero() {
+		e.At = at
+	}
+}

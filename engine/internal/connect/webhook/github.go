@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
@@ -50,6 +51,11 @@ func hubPushed(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	e.Commit, e.Link, e.Paths = after, cmp.Or(p.Text("compare"), p.Text("compare_url")), []string{} // the second is Gitea's
+	// Only GitHub sends the time of a push. A commit's own time is no substitute: an old
+	// commit can be pushed later.
+	if seconds := p.Int("repository.pushed_at"); seconds > 0 {
+		e.At = time.Unix(seconds, 0)
+	}
 	// Of a tag with a message, after is not the commit.
 	if head := p.In("head_commit"); head != nil {
 		e.Commit, e.Title, e.Author = cmp.Or(head.Text("id"), e.Commit), head.Text("message"), head.Text("author.email")
@@ -105,6 +111,7 @@ func hubChanged(p forgeapi.Payload, _ string) []Event {
 		"reopened": ChangeUpdated, "closed": ChangeAbandoned}[p.Text("action")]
 	if e.Type == ChangeAbandoned && c.Is("merged") {
 		e.Type, e.Commit = ChangeMerged, c.Text("merge_commit_sha")
+		e.preferTime(c.Text("merged_at"))
 	}
 	if c == nil || e.Type == "" {
 		return nil
@@ -124,9 +131,7 @@ func hubReviewed(p forgeapi.Payload, event string) []Event {
 	}
 	e := hubChange(p)
 	e.Type, e.Verdict, e.Link = ChangeReviewed, verdict, cmp.Or(p.Text("review.html_url"), e.Link)
-	if at := when(p.Text("review.submitted_at")); !at.IsZero() {
-		e.At = at
-	}
+	e.preferTime(p.Text("review.submitted_at"))
 	return []Event{e}
 }
 

@@ -73,6 +73,7 @@ func labChanged(p forgeapi.Payload, _ string) []Event {
 		e.Type, e.Verdict = ChangeReviewed, "withdrawn"
 	case "merge":
 		e.Type, e.Commit = ChangeMerged, cmp.Or(c.Text("merge_commit_sha"), c.Text("squash_commit_sha"), e.Commit) // the last one after a fast-forward
+		e.preferTime(c.Text("merged_at"))
 	case "close":
 		e.Type = ChangeAbandoned
 	default:

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,9 +36,9 @@ var pauses = []time.Duration{0, 10 * time.Minute, time.Hour, 6 * time.Hour}
 // kept is how old a delivery can be that GitHub sends again.
 const kept = 3 * 24 * time.Hour
 
-// atOnce is how many deliveries are sent again in one go. GitLab takes five in a
-// minute.
-const atOnce = 4
+// maxGitLabRedeliveries is how many redeliveries one Look requests from GitLab, which
+// allows five a minute. GitHub has only its general rate limit.
+const maxGitLabRedeliveries = 4
 
 // Missed has what one webhook could not deliver sent again. It remembers what it
 // has seen, so that a look costs no more than what is new.
@@ -49,6 +51,7 @@ type Missed struct {
 
 // failure is an event that was not delivered.
 type failure struct {
+	first delivery // orders the events: retries get new IDs and times
 	last  delivery
 	tries int
 }
@@ -64,8 +67,9 @@ func (s *Site) NewMissed(repository string, h Hook) *Missed {
 // Of reports whether this is the webhook that m looks after.
 func (m *Missed) Of(h Hook) bool { return strings.HasSuffix(m.hook, "/"+h.ID) }
 
-// Look has what is due sent again. It says how many deliveries were, and how many
-// have failed too often.
+// Look requests the redeliveries that are due, oldest event first. It returns how many
+// it requested, and how many events it gave up. After an error, such as a rate limit,
+// the next Look continues with the same event.
 func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err error) {
 	news, err := m.news(ctx, now)
 	if err != nil {
@@ -74,13 +78,16 @@ func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err e
 	for i := len(news) - 1; i >= 0; i-- { // the oldest first
 		m.take(news[i])
 	}
-	for guid, f := range m.open {
+	oldestFirst := func(a, b *failure) int {
+		return cmp.Or(a.first.At.Compare(b.first.At), cmp.Compare(a.first.ID, b.first.ID))
+	}
+	for _, f := range slices.SortedFunc(maps.Values(m.open), oldestFirst) {
 		if f.tries > len(pauses) || now.Sub(f.last.At) > kept {
-			delete(m.open, guid)
+			delete(m.open, f.first.GUID)
 			lost++
 			continue
 		}
-		if now.Sub(f.last.At) < pauses[f.tries-1] || sent == atOnce {
+		if now.Sub(f.last.At) < pauses[f.tries-1] || m.site.kind == connect.GitLab && sent == maxGitLabRedeliveries {
 			continue
 		}
 		if err := m.again(ctx, f.last.ID); err != nil {
@@ -99,7 +106,7 @@ func (m *Missed) take(d delivery) {
 	case !d.failed():
 		delete(m.open, d.GUID)
 	case f == nil:
-		m.open[d.GUID] = &failure{d, 1}
+		m.open[d.GUID] = &failure{first: d, last: d, tries: 1}
 	default:
 		f.last, f.tries = d, f.tries+1
 	}

@@ -26,6 +26,7 @@ func ReadStandard(publisher string, header http.Header, body []byte) (*events.Ev
 	var envelope struct {
 		Spec string `json:"specversion"`
 		Type any    `json:"type"`
+		Time any    `json:"timestamp"`
 	}
 	err := json.Unmarshal(body, &envelope)
 	if envelope.Spec != "" || header.Get("Ce-Specversion") != "" {
@@ -48,6 +49,10 @@ func ReadStandard(publisher string, header http.Header, body []byte) (*events.Ev
 	}
 	if seconds, err := strconv.ParseInt(header.Get("Webhook-Timestamp"), 10, 64); err == nil {
 		e.Time = time.Unix(seconds, 0).UTC()
+	}
+	// The header has the time of this attempt, and the body the time of the event.
+	if text, _ := envelope.Time.(string); !when(text).IsZero() {
+		e.Time = when(text).UTC()
 	}
 	return e, e.Validate()
 }
