@@ -69,8 +69,11 @@ func (c *Catalog) Explain(q Question) Access {
 		}
 	}
 	if e := c.breakable(q); e != nil {
-		at := e.Origin.Place("spec.breakGlass")
-		return Access{Allowed: true, Why: fmt.Sprintf("%s:%d lets %s use break-glass access to %s, which includes reading the run", at.File, at.Line, q.Who, e.Metadata.Name)}
+		at, what := e.Origin.Place("spec.rollback"), "roll back"
+		if e.allowsBreakGlass(q.Roles) {
+			at, what = e.Origin.Place("spec.breakGlass"), "use break-glass access to"
+		}
+		return Access{Allowed: true, Why: fmt.Sprintf("%s:%d lets %s %s %s, which includes reading the run", at.File, at.Line, q.Who, what, e.Metadata.Name)}
 	}
 	out := Access{Why: c.misses(q, missed), Others: c.others(q, ways)}
 	switch {
@@ -174,11 +177,15 @@ func (c *Catalog) reach(p *Permission, r Resource) reach {
 		return reach{1, scope, ""}
 	}
 	names, open := c.places(r)
-	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return c.fits(p, name) })
+	covered := func(name string) bool { return c.fits(p, name) }
+	names = slices.DeleteFunc(slices.Clone(names), covered)
+	read := slices.DeleteFunc(c.readEnvironments(r), covered)
 	why := "enters no environment"
 	switch {
 	case len(names) > 0:
 		why = "can enter " + strings.Join(names, ", ")
+	case len(read) > 0:
+		why = "reads what is deployed in " + strings.Join(read, ", ")
 	case open:
 		why = "enters environments that are known only at run time"
 	}
@@ -300,7 +307,7 @@ func (c *Catalog) place(p *Permission) string {
 }
 
 // Grants lists who may do what: each line of the Roles for each who has it, and
-// who may break the glass of environments.
+// who has break-glass access to an environment or rolls it back without approvals.
 func (c *Catalog) Grants() []events.Grant {
 	var all []events.Grant
 	add := func(origin *Origin, at string, g events.Grant, roles, sources, pools []string) {
@@ -326,8 +333,15 @@ func (c *Catalog) Grants() []events.Grant {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Environments)) {
-		if e := c.Environments[name]; e.Metadata.Name == name && e.Spec.BreakGlass != nil {
+		e := c.Environments[name]
+		if e.Metadata.Name != name {
+			continue
+		}
+		if e.Spec.BreakGlass != nil {
 			add(&e.Origin, "spec.breakGlass", events.Grant{May: []string{events.VerbBreakGlass}, For: "environments " + name}, e.Spec.BreakGlass.Roles, nil, nil)
+		}
+		if roles := e.Spec.Rollback.expeditedRoles(); len(roles) > 0 {
+			add(&e.Origin, "spec.rollback", events.Grant{May: []string{events.VerbEnvRollback}, For: "environments " + name}, roles, nil, nil)
 		}
 	}
 	kinds := []string{events.GrantPerson, events.GrantGroup, events.GrantSource, events.GrantPool}

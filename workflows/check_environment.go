@@ -27,6 +27,31 @@ func (k *check) environment(e *Environment) {
 			k.known(index("spec.breakGlass.roles", i), "role", role, k.roles())
 		}
 	}
+	k.rollback(e.Spec.Rollback)
+}
+
+// rollback checks that the rollback settings name known roles and do not
+// contradict each other.
+func (k *check) rollback(r *Rollback) {
+	if r == nil {
+		return
+	}
+	for i, role := range r.Roles {
+		at := index("spec.rollback.roles", i)
+		if role == "" {
+			k.value(at, "empty-value", "name a role, or remove the entry", "the role name is empty")
+		}
+		k.known(at, "role", role, k.roles())
+	}
+	if r.Disabled && len(r.Roles) > 0 {
+		k.fault("spec.rollback.roles", "misplaced-key", "remove roles or disabled", "rollback is disabled, so no role can roll back")
+	}
+	if !r.Disabled && r.Reason != "" {
+		k.fault("spec.rollback.reason", "misplaced-key", "add disabled: true, or remove reason", "reason explains why rollback is disabled, but it is enabled")
+	}
+	if len(r.Roles) == 0 && r.ReviewWithin != 0 {
+		k.fault("spec.rollback.reviewWithin", "misplaced-key", "add roles, or remove reviewWithin", "reviewWithin applies only to rollbacks by the listed roles, and there are none")
+	}
 }
 
 // promotion checks the environments from which changes come, and that the way

@@ -36,6 +36,32 @@ type Rollback struct {
 	ReviewWithin Duration `yaml:"reviewWithin" json:"reviewWithin,omitempty"` // with roles: how soon another person must review such a rollback
 }
 
+// describe explains the settings for the environment name, one line each.
+func (r *Rollback) describe(name string) []string {
+	switch {
+	case r.Disabled && r.Reason != "":
+		return []string{name + " cannot be rolled back or restarted: " + strings.Join(strings.Fields(r.Reason), " ")}
+	case r.Disabled:
+		return []string{name + " cannot be rolled back or restarted"}
+	case len(r.Roles) == 0:
+		return nil
+	}
+	line := fmt.Sprintf("%s may roll %s back to its previous version without waiting for approvals or windows", strings.Join(r.Roles, " or "), name)
+	if r.ReviewWithin > 0 {
+		line += ", with a review within " + r.ReviewWithin.String()
+	}
+	return []string{line}
+}
+
+// expeditedRoles returns the roles that roll back without approvals or windows.
+// r may be nil.
+func (r *Rollback) expeditedRoles() []string {
+	if r == nil || r.Disabled {
+		return nil
+	}
+	return r.Roles
+}
+
 // Promotes gives what an artifact must have done before it enters, nil for nothing.
 func (e *EnvironmentSpec) Promotes() *Promotion {
 	switch {
@@ -226,6 +252,9 @@ func (e *Environment) Words(c *Catalog, workflow string) []string {
 	}
 	if b := e.Spec.BreakGlass; b != nil {
 		lines = append(lines, fmt.Sprintf("%s may use break-glass access to %s", strings.Join(b.Roles, " or "), name))
+	}
+	if r := e.Spec.Rollback; r != nil {
+		lines = append(lines, r.describe(name)...)
 	}
 	return append(lines, name+" has one run at a time, in the order of asking")
 }

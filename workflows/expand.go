@@ -179,6 +179,9 @@ func (x *expander) deploy(path string, b *Body, as string) {
 	if text := strategies[d.Strategy]; text != "" {
 		x.say(path, text)
 	}
+	if len(d.Artifacts) > 0 {
+		x.say(path, "artifacts with other names stay at their live version")
+	}
 	if steps := d.Expanded(); len(steps) > len(d.Steps) {
 		var list []any
 		for i, s := range steps {

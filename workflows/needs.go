@@ -52,6 +52,9 @@ func (n *needs) add(kind, name, path string) {
 }
 
 func (n *needs) of(w *Workflow) {
+	for path, name := range w.deployedReads() {
+		n.add(KindEnvironment, n.c.Called(name), path)
+	}
 	for _, s := range w.Ordered() {
 		for path, b := range s.Bodies() {
 			n.body(path, b, s.ForEach)

@@ -139,7 +139,8 @@ func (c *Catalog) places(r Resource) (names []string, open bool) {
 //
 //   - workflows name runs, approvals, tasks, Workflows and their Scenarios;
 //   - environments and labels name environments, and runs, approvals and tasks
-//     that enter no other ones; they apply to Workflows as well;
+//     that enter no other ones; they apply to Workflows as well, where they also
+//     limit what deployed() reads;
 //   - definitions name definitions.
 //
 // An empty list fits nothing, but for workflows, where it means all.
@@ -159,7 +160,8 @@ func (c *Catalog) Covers(p *Permission, r Resource) bool {
 	}
 	if (p.Environments != nil || p.Labels != nil) && (r.document == "" || r.workflow != nil) {
 		names, open := c.places(r)
-		if open || r.task && len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return !c.fits(p, name) }) {
+		uncovered := func(name string) bool { return !c.fits(p, name) }
+		if open || r.task && len(names) == 0 || slices.ContainsFunc(names, uncovered) || slices.ContainsFunc(c.readEnvironments(r), uncovered) {
 			return false
 		}
 		covers = covers || r.document == "" && len(names) > 0

@@ -13,7 +13,8 @@ func (s *State) canary() bool {
 	return d != nil && d.Strategy == "canary"
 }
 
-// Placement is what a state deploys, by one or several branches, and where.
+// Placement is what a state deploys, by one or several branches, and where. Named
+// artifacts that come from different results have one placement each.
 type Placement struct {
 	Environments []string // sorted, as Catalog.Known names them
 	Artifact     *Data    // what is deployed, where that says of which state it is a result
@@ -31,19 +32,21 @@ func (c *Catalog) DeploysTo(states []*State) []Placement {
 				if b.Deploy == nil {
 					continue
 				}
-				var artifact *Data
+				artifacts := []*Data{nil}
 				if own {
-					artifact = b.Deploy.Artifact
+					artifacts = b.Deploy.artifactValues()
 				}
-				i := slices.IndexFunc(found[first:], func(p Placement) bool { return reflect.DeepEqual(p.Artifact.Refs(), artifact.Refs()) })
-				if i < 0 {
-					i = len(found) - first
-					found = append(found, Placement{Artifact: artifact})
+				for _, artifact := range artifacts {
+					i := slices.IndexFunc(found[first:], func(p Placement) bool { return reflect.DeepEqual(p.Artifact.Refs(), artifact.Refs()) })
+					if i < 0 {
+						i = len(found) - first
+						found = append(found, Placement{Artifact: artifact})
+					}
+					p := &found[first+i]
+					p.Environments = append(p.Environments, c.deploysTo(b, s.ForEach)...)
+					slices.Sort(p.Environments)
+					p.Environments = slices.Compact(p.Environments)
 				}
-				p := &found[first+i]
-				p.Environments = append(p.Environments, c.deploysTo(b, s.ForEach)...)
-				slices.Sort(p.Environments)
-				p.Environments = slices.Compact(p.Environments)
 			}
 		}
 	}

@@ -151,8 +151,8 @@ func (r *Reader) permits(action string, on Resource) bool {
 	return r.c.permits(r.roles, action, on, r.widely)
 }
 
-// breakable gives an environment whose glass somebody may break for the run that
-// they want to read; nil where there is none.
+// breakable returns an environment of the run that the user wants to read in which
+// they have emergency access, or nil.
 func (c *Catalog) breakable(q Question) *Environment {
 	if q.Action != ActRunRead || q.Widely || q.Source || q.On.workflow == nil || q.On.document != "" {
 		return nil
@@ -161,12 +161,17 @@ func (c *Catalog) breakable(q Question) *Environment {
 	return c.glass(q.Roles, names)
 }
 
-// glass gives the first of some environments whose glass a holder of roles may break.
+// glass returns the first of the environments in which one of the roles has
+// emergency access: break-glass access, or rollback without approvals.
 func (c *Catalog) glass(roles, environments []string) *Environment {
 	for _, name := range environments {
-		if e := c.Environment(name); e != nil && e.Spec.BreakGlass != nil && common(e.Spec.BreakGlass.Roles, roles) {
+		if e := c.Environment(name); e != nil && (e.allowsBreakGlass(roles) || common(e.Spec.Rollback.expeditedRoles(), roles)) {
 			return e
 		}
 	}
 	return nil
+}
+
+func (e *Environment) allowsBreakGlass(roles []string) bool {
+	return e.Spec.BreakGlass != nil && common(e.Spec.BreakGlass.Roles, roles)
 }

@@ -89,6 +89,9 @@ func (d *Deploy) Words() []string {
 		return []string{"go on with " + d.Resume}
 	}
 	first := "deploy to " + d.Environment
+	if len(d.Artifacts) > 0 {
+		first = "deploy " + strings.Join(names(d.Artifacts), ", ") + " to " + d.Environment
+	}
 	if d.Strategy != "" {
 		first += ", " + d.Strategy
 	}
@@ -133,11 +136,12 @@ func (k *check) deploy(w *Workflow, path string, b *Body, each *ForEach, s *Stat
 		set  bool
 		hint string
 	}{{"environment", d.Environment != "", "where to"}, {"strategy", d.Strategy != "", "one of recreate, blue-green, rolling, canary"},
-		{"artifact", d.Artifact != nil, "a digest, as a build gives it: '${{ build.digest }}'"}} {
+		{"artifact", d.Artifact != nil || d.Artifacts != nil, "a digest, as a build gives it: '${{ build.digest }}'"}} {
 		if !key.set {
 			k.fault(at, "missing", key.hint, "%s is missing", key.name)
 		}
 	}
+	k.namedArtifacts(at, d)
 	k.site(at+".environment", d.Environment, each)
 	a := b.Doing()
 	k.secrets(path, a, each)
@@ -166,6 +170,10 @@ func (k *check) possible(at string, b *Body, each *ForEach) {
 			settings, _ := e.Spec.Target[kind].(map[string]any)
 			if why, hint := targets.Strategy(kind, settings, b.Deploy.Strategy); why != "" && b.Deploy.Strategy != "" {
 				k.value(at+".strategy", "target-cannot", hint, "environment %s: %s", place, why)
+				return
+			}
+			if why, hint := targets.NamedArtifacts(kind, settings, names(b.Deploy.Artifacts)); why != "" {
+				k.fault(at+".artifacts", "target-cannot", hint, "environment %s: %s", place, why)
 				return
 			}
 			for i, m := range b.Deploy.Analysis {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"html/template"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,6 +33,7 @@ func workflowList(v *visit) page {
 				}
 			}
 		}
+		row.To = slices.Compact(row.To) // each named artifact has its own placement
 		rows = append(rows, row)
 	}
 	return page{Name: "workflows", Title: "Workflows", Tab: "/workflows", Command: "penstock definitions workflow", Body: rows}

@@ -176,3 +176,25 @@ func TestADocumentComparedWithItselfMeansTheSame(t *testing.T) {
 		t.Errorf("everything is gone: %v", got)
 	}
 }
+
+func TestRollbackSettings_Weaker(t *testing.T) {
+	environment := func(rollback string) *workflows.Catalog {
+		return catalog(t, "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: people}\nspec: {roles: {a: {users: [ana]}, b: {users: [ben]}}}\n---\n"+
+			"apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: production}\nspec: {rollback: {"+rollback+"}}\n")
+	}
+	for _, pair := range [][2]string{ // the second of each is weaker
+		{"disabled: true", ""},
+		{"", "roles: [a]"},
+		{"roles: [a]", "roles: [a, b]"},
+		{"roles: [a], reviewWithin: 1h", "roles: [a], reviewWithin: 2h"},
+		{"roles: [a], reviewWithin: 1h", "roles: [a]"},
+	} {
+		strict, weak := environment(pair[0]), environment(pair[1])
+		if got := Catalogs(strict, weak); len(got) != 1 || !got[0].Weaker {
+			t.Errorf("from {%s} to {%s}: %v, want one weaker change", pair[0], pair[1], got)
+		}
+		if got := Catalogs(weak, strict); len(got) != 1 || got[0].Weaker {
+			t.Errorf("from {%s} to {%s}: %v, want one change that is not weaker", pair[1], pair[0], got)
+		}
+	}
+}

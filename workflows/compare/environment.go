@@ -25,6 +25,7 @@ func (d *differ) environment(a, b *workflows.Environment) {
 	d.promotion(a.Spec.Promotes(), b.Spec.Promotes())
 	d.windows(a.Spec.Windows, b.Spec.Windows)
 	d.breakGlass(a.Spec.BreakGlass, b.Spec.BreakGlass)
+	d.rollback(orZero(a.Spec.Rollback), orZero(b.Spec.Rollback))
 }
 
 func (d *differ) promotion(before, after *workflows.Promotion) {
@@ -208,6 +209,21 @@ func (d *differ) breakGlass(a, b *workflows.BreakGlass) {
 	}
 }
 
+func (d *differ) rollback(a, b workflows.Rollback) {
+	switch {
+	case a.Disabled && !b.Disabled:
+		d.weaker("rollback and restart enabled")
+	case !a.Disabled && b.Disabled:
+		d.add("rollback and restart disabled")
+	case a.Disabled:
+		d.field("reason for disabling rollback", a.Reason, b.Reason, plainly)
+	}
+	d.set(a.Roles, b.Roles, weak("%s may roll back without approvals or windows"), plain("%s may no longer roll back without approvals or windows"))
+	if len(a.Roles) > 0 && len(b.Roles) > 0 {
+		span(d, "time to review a rollback", a.ReviewWithin, b.ReviewWithin, true, true, false)
+	}
+}
+
 func (d *differ) policy(a, b *workflows.Policy) {
 	d.rules(a.Spec.Require, b.Spec.Require)
 	var lost, won []string
@@ -290,6 +306,15 @@ func facts(c *workflows.Catalog, e *workflows.Environment) map[string]string {
 		m["breakGlass"] = list(g.Roles)
 		if g.ReviewWithin > 0 {
 			m["breakGlass"] += ", review within " + g.ReviewWithin.String()
+		}
+	}
+	switch r := orZero(e.Spec.Rollback); {
+	case r.Disabled:
+		m["rollback"] = "disabled"
+	case len(r.Roles) > 0:
+		m["rollback"] = list(r.Roles)
+		if r.ReviewWithin > 0 {
+			m["rollback"] += ", review within " + r.ReviewWithin.String()
 		}
 	}
 	if w := e.Spec.Windows; w != nil {

@@ -233,6 +233,7 @@ func (d *differ) deploy(a, b *workflows.Deploy) {
 	d.field("environment", a.Environment, b.Environment, plainly)
 	d.field("strategy", a.Strategy, b.Strategy, plainly)
 	d.field("artifact", a.Artifact, b.Artifact, plainly)
+	d.datas("artifact", a.Artifacts, b.Artifacts)
 	d.datas("with", a.With, b.With)
 	d.rollout(a, b)
 }

@@ -174,7 +174,7 @@ func (c *Cache) remember(units []*unit) {
 		return
 	}
 	dead := func(p weak.Pointer[entry]) bool { return p.Value() == nil }
-	var everything string
+	checker := sync.OnceValue(func() *workflows.Checker { return workflows.NewChecker(catalogOf(units)) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.known == nil {
@@ -190,10 +190,9 @@ func (c *Cache) remember(units []*unit) {
 		}
 		k := &entry{size: size, doc: u.doc, value: u.value, beside: u.beside, basis: u.basis, stood: u.stands, problems: slices.Clone(u.dec.problems)}
 		if Failed(k.problems) {
-			if everything == "" {
-				everything = workflows.NewChecker(catalogOf(units)).Everything()
-			}
-			k.beside = everything
+			k.beside = checker().Everything()
+		} else if w, ok := u.value.(*workflows.Workflow); ok && slices.ContainsFunc(w.Reads, readsDeployed) {
+			k.beside = checker().Beside(w) // the environments that it reads are known only after compilation
 		}
 		u.kept = k
 		c.known[u.doc.Digest] = append(slices.DeleteFunc(c.known[u.doc.Digest], dead), weak.Make(k))

@@ -192,6 +192,9 @@ func (c *compiler) body(world *world, members []string, b *workflows.Body, path 
 	if d := b.Deploy; d != nil {
 		scope := world.at("deploy", world.states, append(members, "inputs", "run", "env")...)
 		c.data(d.Artifact, scope, path+".deploy.artifact", "string")
+		for _, name := range sorted(d.Artifacts) {
+			c.data(d.Artifacts[name], scope, workflows.Join(path+".deploy.artifacts", name), "string")
+		}
 		c.with(d.With, "deploy", scope, path+".deploy.with")
 	}
 	if d := b.Rollout(); d != nil {
@@ -235,9 +238,12 @@ func (c *compiler) with(with map[string]*workflows.Data, kind string, sc *scope,
 // Expression compiles an expression that stands in no file, with all names that
 // the expressions of a run of a workflow may read in any position, those of
 // environments' rules among them. The problems have places in the source, and
-// no file; with a problem the program is nil.
+// no file; with a problem the program is nil. deployed() accepts only the
+// environments that the workflow reads or can enter, because those were checked
+// against the permissions of its source.
 func Expression(c *workflows.Catalog, w *workflows.Workflow, source string) (workflows.Program, []workflows.Problem) {
 	world := newWorld(c, w)
+	world.words[workflows.DeployedScope] = visibleEnvironments(c, w)
 	vars := maps.Clone(world.vars)
 	vars["artifact"] = artifactType
 	vars["attestations"] = cel.ListType(cel.MapType(cel.StringType, cel.DynType))

@@ -44,6 +44,7 @@ var words = map[string][]string{
 	decisionType.TypeName(): {"user", "via"},
 	envType.TypeName():      {"name"},
 	artifactType.TypeName(): {"digest"},
+	versionType.TypeName():  {"commit", "run"},
 	errorType.TypeName():    {"code"},
 	failureType.TypeName():  {"code", "state"},
 }

@@ -204,7 +204,8 @@ var positions = map[string][]string{
 	"triggers: when, inputs":  {in("  triggers: [{event: a, when: 'X'}]", ""), in("  inputs: {any: {type: any}}\n  triggers: [{event: a, inputs: {any: '${{ X }}'}}]", "")},
 	"with, undo: with": {in("", "    s: {task: command, environment: prod, with: {run: ['${{ X }}']}, next: done, onFail: done}"),
 		in("", "    s: {task: command, environment: prod, with: {run: [a]}, undo: {task: command, with: {run: ['${{ X }}']}}, next: done, onFail: done}")},
-	"deploy: artifact, with": {in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: 'x${{ X }}'}, next: done, onFail: done}"), in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: x, with: {env: {A: 'x${{ X }}'}}}, next: done, onFail: done}")},
+	"deploy: artifact, artifacts, with": {in("", "    s: {deploy: {environment: prod, strategy: recreate, artifacts: {web: 'x${{ X }}'}}, next: done, onFail: done}"),
+		in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: 'x${{ X }}'}, next: done, onFail: done}"), in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: x, with: {env: {A: 'x${{ X }}'}}}, next: done, onFail: done}")},
 	"workflow: inputs; forEach: in; wait: until": {in("", "    s: {workflow: {name: child, inputs: {any: '${{ X }}'}}, next: done, onFail: done}"),
 		in("", "    s: {forEach: {in: 'X ? [\"a\"] : [\"b\"]', as: m, do: {task: command, with: {run: [a]}}}, next: done, onFail: done}"),
 		in("", "    s: {wait: {until: 'timestamp(string(X))'}, next: done}")},
@@ -251,7 +252,7 @@ func gated(line string) string {
 
 // everyName are all names that some position knows.
 var everyName = []string{"inputs", "run", "event", "env", "outcome", "error", "attempt", "approvals", "rejections", "artifact", "state", "why", "visits()", "build", "test", "now",
-	"attestations", "value", "samples", "baseline", "elapsed", "labels", "entered()", "approved()", "outcome()", "context"}
+	"attestations", "value", "samples", "baseline", "elapsed", "labels", "entered()", "approved()", "outcome()", "context", "deployed()"}
 
 func TestEachPositionKnowsTheNamesOfTheTableAndNoOthers(t *testing.T) {
 	_, table, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "| position | names |\n")
@@ -297,6 +298,8 @@ func known(t *testing.T, text string) (names []string) {
 		switch name {
 		case "visits()":
 			expression = `visits("build") > 0`
+		case "deployed()":
+			expression = `has(deployed("prod").artifact)`
 		case "entered()":
 			expression = `entered("build")`
 		case "approved()":

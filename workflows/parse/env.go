@@ -52,6 +52,7 @@ var baseEnv = sync.OnceValue(func() *cel.Env {
 			count("visits", visitsName, types.IntZero),
 			count("entered", enteredName, types.False),
 			count("approved", approvedName, types.False),
+			deployedMacro,
 			cel.GlobalMacro("outcome", 0, func(f cel.MacroExprFactory, _ ast.Expr, _ []ast.Expr) (ast.Expr, *cel.Error) {
 				return f.NewIdent(outcomeName), nil
 			}),
@@ -131,7 +132,7 @@ func newWorld(c *workflows.Catalog, w *workflows.Workflow) *world {
 		"approvals": cel.ListType(decisionType), "rejections": cel.ListType(decisionType),
 		visitsName: cel.MapType(cel.StringType, cel.IntType), outcomeName: cel.StringType,
 		enteredName: cel.MapType(cel.StringType, cel.BoolType), approvedName: cel.MapType(cel.StringType, cel.BoolType),
-		"inputs": sh.object(inputsName, inputTypes(w)),
+		"inputs": sh.object(inputsName, inputTypes(w)), workflows.DeployedScope: deployedType,
 	}}}
 	outcomes := map[string]bool{}
 	for _, o := range workflows.RunOutcomes() {
@@ -228,7 +229,7 @@ func (w *world) at(position string, states []string, names ...string) *scope {
 }
 
 func (w *world) newScope(position string, states []string, names ...string) *scope {
-	known := map[string]bool{"now": true}
+	known := map[string]bool{"now": true, workflows.DeployedScope: true}
 	for _, name := range names {
 		known[name] = true
 	}
@@ -243,6 +244,7 @@ func (w *world) newScope(position string, states []string, names ...string) *sco
 func (w *world) invariant() *scope {
 	sc := w.newScope("an invariant", nil, "labels", enteredName, approvedName, outcomeName)
 	delete(sc.known, "now")
+	delete(sc.known, workflows.DeployedScope)
 	return sc
 }
 
@@ -261,7 +263,7 @@ func (w *world) gate(s *workflows.State) *scope {
 		return sc
 	}
 	other := &names{shapes: &shapes{Provider: w.shapes.Provider, objects: w.shapes.objects},
-		vars: map[string]*cel.Type{"now": cel.TimestampType, "run": runType, "inputs": cel.ObjectType(inputsName)}}
+		vars: map[string]*cel.Type{"now": cel.TimestampType, "run": runType, "inputs": cel.ObjectType(inputsName), workflows.DeployedScope: deployedType}}
 	for _, b := range s.Branches() {
 		if sc.known[b.Name] {
 			other.vars[b.Name] = cel.ObjectType(branchType(s, b))
@@ -381,6 +383,8 @@ var (
 	whyType      = cel.ObjectType("a reason")
 	artifactType = cel.ObjectType("an artifact")
 	firedType    = cel.ObjectType("an event of a schedule")
+	versionType  = cel.ObjectType("a live version")
+	deployedType = cel.MapType(cel.StringType, versionType)
 	labelsType   = cel.MapType(cel.StringType, cel.StringType)
 
 	fixedObjects = map[string]map[string]*cel.Type{
@@ -398,6 +402,8 @@ var (
 			"missing": cel.ListType(cel.StringType), "environments": cel.ListType(cel.StringType), "can": cel.ListType(cel.StringType)},
 		"an artifact": {"digest": cel.StringType, "repository": cel.StringType, "commit": cel.StringType,
 			"branch": cel.StringType, "tag": cel.StringType},
+		"a live version": {"artifact": cel.StringType, "artifacts": cel.MapType(cel.StringType, cel.StringType), "repository": cel.StringType,
+			"commit": cel.StringType, "branch": cel.StringType, "tag": cel.StringType, "run": cel.StringType, "at": cel.TimestampType},
 		"an event of a schedule": {"id": cel.StringType, "source": cel.StringType, "type": cel.StringType, "subject": cel.StringType,
 			"time": cel.StringType, "data": cel.ObjectType("the time of a schedule")},
 		"the time of a schedule": {"at": cel.StringType, "head": cel.StringType},

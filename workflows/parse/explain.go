@@ -165,7 +165,7 @@ func (w *partWalk) depends(e ast.Expr, names []string) bool {
 // reads reports whether an expression reads a name that is wanted.
 func (w *partWalk) reads(e ast.Expr, wanted func(string) bool) bool {
 	if macro, ok := w.info.GetMacroCall(e.ID()); ok {
-		if slices.Contains([]string{"visits", "entered", "approved", "outcome"}, macro.AsCall().FunctionName()) {
+		if slices.Contains([]string{"visits", "entered", "approved", "outcome", "deployed"}, macro.AsCall().FunctionName()) {
 			return wanted(macro.AsCall().FunctionName() + "()")
 		}
 		e = macro

@@ -261,6 +261,9 @@ func (sc *scope) explain(message, source string) (code, text, hint string) {
 
 // meantFunction guesses which function was meant.
 func meantFunction(name string) string {
+	if name == "deployed" { // with the wrong number of arguments
+		return `it takes the name of one environment: deployed("staging")`
+	}
 	near := workflows.Nearest(name, functionNames())
 	switch near {
 	case "":
@@ -287,6 +290,9 @@ var functionNames = sync.OnceValue(func() []string {
 })
 
 func (sc *scope) hint(name string) string {
+	if name == workflows.DeployedScope {
+		return deployedPositionHint
+	}
 	known := slices.Sorted(maps.Keys(sc.known))
 	for i := range known {
 		known[i] = shownAs(known[i])
@@ -306,6 +312,7 @@ type inspection struct {
 func (in *inspection) run() {
 	in.names(in.checked.Expr())
 	in.secrets()
+	in.deployedCalls()
 	in.bound = map[int64]bool{}
 	ast.PreOrderVisit(in.checked.Expr(), ast.NewExprVisitor(func(e ast.Expr) {
 		switch e.Kind() {

@@ -154,7 +154,7 @@ func (b bringer) refusal(c *workflows.Catalog, d parse.Document, do string) work
 			why = "no permission lets it send events of type " + strings.Join(w.Emits(), ", ")
 			out.Hint = fmt.Sprintf("this line in Roles would allow it: {%s, definitions: [%s]}", line, quoted(names...))
 		} else if d.Kind == workflows.KindWorkflow && w != nil {
-			why += ", and it can enter " + entered(c, w)
+			why += ", and it " + environmentUse(c, w)
 		} else {
 			why = "a permission selects environments by one of its labels, so its author could decide who may do what there"
 		}
@@ -170,13 +170,20 @@ func (b bringer) refusal(c *workflows.Catalog, d parse.Document, do string) work
 	return out
 }
 
-// entered names the environments that runs of a workflow can enter.
-func entered(c *workflows.Catalog, w *workflows.Workflow) string {
+// environmentUse names the environments that runs of a workflow can enter or read.
+func environmentUse(c *workflows.Catalog, w *workflows.Workflow) string {
 	names, open := c.Enters(w)
 	if open {
 		names = append(names, "environments that are known only at run time")
 	}
-	return strings.Join(names, ", ")
+	var uses []string
+	if len(names) > 0 {
+		uses = append(uses, "can enter "+strings.Join(names, ", "))
+	}
+	if read := c.ReadsDeployed(w); len(read) > 0 {
+		uses = append(uses, "reads what is deployed in "+strings.Join(read, ", "))
+	}
+	return strings.Join(uses, " and ")
 }
 
 // reach says where lines stand and what they are limited to.

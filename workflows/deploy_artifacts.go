@@ -1,0 +1,50 @@
+package workflows
+
+import "strings"
+
+// maxNamedArtifacts is how many named artifacts one deployment can have.
+const maxNamedArtifacts = 20
+
+// artifactValues returns the named artifacts in the order of their names, or the
+// single artifact, which is nil for a deployment with resume.
+func (d *Deploy) artifactValues() []*Data {
+	if len(d.Artifacts) == 0 {
+		return []*Data{d.Artifact}
+	}
+	values := make([]*Data, 0, len(d.Artifacts))
+	for _, name := range names(d.Artifacts) {
+		values = append(values, d.Artifacts[name])
+	}
+	return values
+}
+
+// namedArtifacts checks the artifacts key of the deployment at path.
+func (k *check) namedArtifacts(path string, d *Deploy) {
+	at := path + ".artifacts"
+	switch {
+	case d.Artifacts == nil:
+		return
+	case d.Artifact != nil:
+		k.fault(at, "misplaced-key", "keep one of them; artifact: null removes the one from a template", "a deployment has either artifact or artifacts")
+		return
+	case len(d.Artifacts) == 0:
+		k.fault(at, "too-few", "name each one: {web: '${{ build.digest }}'}", "artifacts is empty")
+		return
+	case len(d.Artifacts) > maxNamedArtifacts:
+		k.fault(at, "too-many", "deploy them in several states", "a deployment has at most %d artifacts, and this one has %d", maxNamedArtifacts, len(d.Artifacts))
+		return
+	}
+	byVariable := map[string]string{} // targets pass each name in an uppercase environment variable
+	for _, name := range names(d.Artifacts) {
+		entry, variable := Join(at, name), strings.ToUpper(name)
+		switch data := d.Artifacts[name]; {
+		case CheckField(name) != "":
+			k.field(entry, name)
+		case byVariable[variable] != "":
+			k.fault(entry, "repeated-name", "rename one of them", "the artifact names %s and %s differ only in case, so they would share an environment variable", byVariable[variable], name)
+		case data == nil || data.Value == nil || data.Value == "":
+			k.fault(entry, "empty-value", "give it a digest, such as '${{ build.digest }}', or remove it", "artifact %s has no value", name)
+		}
+		byVariable[variable] = name
+	}
+}
