@@ -16,6 +16,8 @@
 // (Facts["undone"] is true), or the outcome is inconclusive and a person has
 // to look. A cancel and a timeout undo as a failure does. There is one point
 // of no return, Rollout.Commit; after it the old release is only cleared away.
+// A deployment that did not succeed also reports events.FactServed if it served
+// or interrupted traffic.
 //
 // A deployment must not run twice. A driver therefore compares the fence of
 // the task with the highest its target has seen, remembers the result of each

@@ -23,6 +23,7 @@ type Rollout struct {
 
 	undo      []step // of what was done, in order
 	committed bool
+	served    bool // the rollout has served or interrupted traffic
 }
 
 type step struct {
@@ -34,6 +35,21 @@ type step struct {
 // first, because an effect may be there although its call returned an error.
 func (r *Rollout) Undo(what string, do func(context.Context) error) {
 	r.undo = append(r.undo, step{what, do})
+}
+
+// trafficRecorder is a Target that can remember across a crash that a rollout has
+// served or interrupted traffic.
+type trafficRecorder interface {
+	RecordServed()
+}
+
+// expose sets weights that send traffic to the new release, or to no release.
+func (r *Rollout) expose(ctx context.Context, shares map[Group]int) error {
+	if recorder, ok := r.Target.(trafficRecorder); ok && !r.served {
+		recorder.RecordServed()
+	}
+	r.served = true
+	return r.Weights(ctx, shares)
 }
 
 // Commit passes the point of no return: the group is the live release, and
@@ -88,10 +104,17 @@ func (r *Rollout) fail(ctx context.Context, err error) events.Result {
 	}
 	r.Progress(result.Error.Message)
 	if undoErr := r.undoAll(ctx); undoErr != nil {
-		return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed",
+		result = events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed",
 			Message: fmt.Sprintf("%s; the rollback failed too: %v; check the environment before the next deployment", result.Error.Message, undoErr)}}
+	} else {
+		result.Facts = map[string]any{FactUndone: true}
 	}
-	result.Facts = map[string]any{FactUndone: true}
+	if r.served {
+		if result.Facts == nil {
+			result.Facts = map[string]any{}
+		}
+		result.Facts[events.FactServed] = true
+	}
 	return result
 }
 

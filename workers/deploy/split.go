@@ -55,7 +55,11 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 		}
 		return retire(ctx, r, live, "the old version")
 	}
-	if err := r.Weights(ctx, split(live, isLive, green, c.weight)); err != nil {
+	setWeights := r.expose
+	if c.weight == 0 { // only preview requests reach it
+		setWeights = r.Weights
+	}
+	if err := setWeights(ctx, split(live, isLive, green, c.weight)); err != nil {
 		return err
 	}
 	r.Progress(fmt.Sprintf("the new version has %d %% of the traffic", c.weight))
@@ -186,7 +190,7 @@ func (rolling) Apply(ctx context.Context, r *Rollout) error {
 	})
 	for n := 1; n < want; n++ {
 		left := max(1, (had*(want-n)+want-1)/want)
-		if err := r.Weights(ctx, map[Group]int{fresh: n, old.Group: left}); err != nil {
+		if err := r.expose(ctx, map[Group]int{fresh: n, old.Group: left}); err != nil {
 			return err
 		}
 		if err := target.Scale(ctx, old.Group, left); err != nil {

@@ -60,7 +60,7 @@ func (recreate) Apply(ctx context.Context, r *Rollout) error {
 	}
 	if live {
 		r.Undo("start the old release again", func(ctx context.Context) error { return restart(ctx, r, old) })
-		if err := r.Weights(ctx, nil); err != nil {
+		if err := r.expose(ctx, nil); err != nil {
 			return err
 		}
 		if err := clear(ctx, r, old.Group); err != nil {
@@ -86,7 +86,7 @@ func (r *Rollout) printed(name string, err error) {
 
 // takeOver moves all traffic to g and makes it the live release.
 func takeOver(ctx context.Context, r *Rollout, g Group, name string) error {
-	if err := r.Weights(ctx, map[Group]int{g: 100}); err != nil {
+	if err := r.expose(ctx, map[Group]int{g: 100}); err != nil {
 		return err
 	}
 	r.Progress("switched 100 % to " + name)

@@ -57,7 +57,7 @@ func unsplit(ctx context.Context, target Splitter, beside, live Running, isLive 
 func remove(ctx context.Context, target Target, live Running, to Reporter) events.Result {
 	r := &Rollout{Target: target, Reporter: to, Release: Release{Settings: live.Release.Settings}}
 	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, map[Group]int{live.Group: 100}) })
-	err := r.Weights(ctx, nil)
+	err := r.expose(ctx, nil)
 	if err == nil {
 		err = ctx.Err() // the last moment at which a cancel still counts
 	}

@@ -15,10 +15,12 @@ import (
 // change is one deployment: a step from what there is to what is wanted.
 type change struct {
 	*tool
-	memory *memory
-	from   workers.Artifacts
-	was    *versions // nil where nobody knows
-	want   versions
+	memory    *memory
+	from      workers.Artifacts
+	was       *versions // nil where nobody knows
+	want      versions
+	served    bool // a command has affected traffic, as far as is known
+	reverting bool // the deployment has failed
 }
 
 // deploy carries the request out. In the end the wanted versions are there, or
@@ -44,6 +46,7 @@ func (x *change) deploy(ctx context.Context) events.Result {
 	now, result := &x.want, events.Result{}
 	if err := x.forward(ctx); err != nil {
 		now, result = x.back(ctx, err)
+		result = driver.WithServed(result, x.served)
 	} else {
 		result = x.succeeded(x.replaced())
 	}
@@ -146,10 +149,32 @@ func (x *change) forward(ctx context.Context) error {
 	return x.confirm(ctx)
 }
 
+// modify runs a command that changes the environment, and records whether it affects
+// traffic. With shift, apply starts a version without traffic.
+func (x *change) modify(ctx context.Context, action string, command []string, artifact, previous string, weight *int) error {
+	exposes := !x.reverting && (action == doesUndo || len(x.Shift) == 0 || weight != nil && *weight > 0)
+	if exposes {
+		x.updateAttempt(func(a *attempt) { a.Exposed = true })
+	}
+	touched := x.touched
+	x.touched = false
+	_, err := x.run(ctx, action, command, artifact, previous, weight)
+	x.served = x.served || exposes && x.touched
+	x.touched = x.touched || touched
+	return err
+}
+
+// updateAttempt saves progress for the worker that settles the attempt if this one is lost.
+func (x *change) updateAttempt(update func(*attempt)) {
+	update(x.memory.attempt(x.request.Attempt))
+	if err := x.memory.save(); err != nil {
+		x.to.Note("cannot save the progress of the deployment: " + err.Error())
+	}
+}
+
 // bring calls apply.
 func (x *change) bring(ctx context.Context, artifact, previous string) error {
-	_, err := x.run(ctx, doesApply, x.Apply, artifact, previous, nil)
-	return err
+	return x.modify(ctx, doesApply, x.Apply, artifact, previous, nil)
 }
 
 // share calls shift, where the target has it.
@@ -157,8 +182,7 @@ func (x *change) share(ctx context.Context, artifact string, weight int) error {
 	if len(x.Shift) == 0 {
 		return nil
 	}
-	_, err := x.run(ctx, doesShift, x.Shift, artifact, x.replaced(), &weight)
-	return err
+	return x.modify(ctx, doesShift, x.Shift, artifact, x.replaced(), &weight)
 }
 
 // confirm asks status whether what is wanted is there. The commands have said so:
@@ -183,7 +207,7 @@ func (x *change) restore(ctx context.Context, to versions, gone string, undo []s
 	var err error
 	switch {
 	case len(undo) > 0:
-		_, err = x.run(ctx, doesUndo, undo, to.Live, gone, nil)
+		err = x.modify(ctx, doesUndo, undo, to.Live, gone, nil)
 	case to.Live == "":
 		return fmt.Errorf("nothing was there before, and without the command undo nobody can take %s away", events.ShortArtifact(gone))
 	default:
@@ -205,6 +229,7 @@ const backTime = 10 * time.Minute
 // back takes back what a deployment did that failed for a reason, and gives what
 // there is then; nil if nobody knows.
 func (x *change) back(ctx context.Context, why error) (*versions, events.Result) {
+	x.reverting = true
 	if !x.touched {
 		return x.was, driver.Untouched(ctx, why)
 	}
@@ -224,7 +249,11 @@ func (x *change) goBack(ctx context.Context) error {
 		return errors.New("nobody knows what was there before; with the command status the target would tell")
 	}
 	if x.backAgain(ctx) {
+		x.served = false // status confirms that the commands changed nothing
 		return nil
+	}
+	if x.served {
+		x.updateAttempt(func(a *attempt) { a.Reverted = true })
 	}
 	if x.stands() && x.share(ctx, x.request.Artifact, x.was.Weight) == nil && (len(x.Status) == 0 || x.backAgain(ctx)) {
 		return nil

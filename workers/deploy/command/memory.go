@@ -31,6 +31,11 @@ func (v versions) is(o versions) bool {
 	return driver.Same(v.Live, o.Live) && v.Weight == o.Weight && (v.Weight == 0 || driver.Same(v.Beside, o.Beside))
 }
 
+// serves reports whether an artifact receives traffic.
+func (v versions) serves(artifact string) bool {
+	return driver.Same(v.Live, artifact) || v.Weight > 0 && driver.Same(v.Beside, artifact)
+}
+
 func (v versions) String() string {
 	text := "nothing"
 	if v.Live != "" {
@@ -59,7 +64,11 @@ type attempt struct {
 	Was    *versions      `json:"was,omitempty"` // nil where nobody knew
 	Want   versions       `json:"want"`
 	Result *events.Result `json:"result,omitempty"` // nil until its end
-	Swept  bool           `json:"swept,omitempty"`  // its worker was killed, and nothing of it runs any more
+	// Exposed means that a command which can affect traffic has started. Reverted
+	// means that its effect had to be reversed.
+	Exposed  bool `json:"exposed,omitempty"`
+	Reverted bool `json:"reverted,omitempty"`
+	Swept    bool `json:"swept,omitempty"` // its worker was killed, and nothing of it runs any more
 }
 
 // keepAttempts is how many attempts are remembered. A repeat comes within minutes.

@@ -21,8 +21,9 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 			return driver.Unknown(ctx, "target_unavailable", err.Error())
 		}
 	}
+	exposed := past != nil && past.Exposed
 	if len(x.Status) == 0 {
-		return driver.Unknown(ctx, "worker_lost", "the worker was lost, and the target has no command status that tells what is there; look, and then free the environment")
+		return driver.WithServed(driver.Unknown(ctx, "worker_lost", "the worker was lost, and the target has no command status that tells what is there; look, and then free the environment"), exposed)
 	}
 	var now said
 	err := x.prepare(ctx)
@@ -30,16 +31,17 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 		now, err = x.ask(ctx)
 	}
 	if err != nil {
-		return driver.Unknown(ctx, "target_unavailable", "the worker was lost, and what is there is unknown: "+err.Error())
+		return driver.WithServed(driver.Unknown(ctx, "target_unavailable", "the worker was lost, and what is there is unknown: "+err.Error()), exposed)
 	}
 	if past == nil {
 		past = x.guess(now)
 	}
 	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: there is %s instead of %s; look, and then free the environment", now.versions, past.Want))
-	there := &now.versions
+	there, served := &now.versions, exposed || now.serves(x.request.Artifact)
 	switch {
 	case past.Was != nil && now.is(*past.Was):
 		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before is there", Retryable: true})
+		served = past.Reverted
 	case past.Was != nil && now.is(past.Want):
 		x.was, x.want = past.Was, past.Want
 		result = x.succeeded(x.replaced())
@@ -48,6 +50,7 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 	default:
 		there = nil
 	}
+	result = driver.WithServed(result, served)
 	if ctx.Err() == nil && x.memory.attempt(past.ID) != nil {
 		if err := x.memory.end(past.ID, there, result); err != nil {
 			x.to.Note("this worker will not remember the deployment: " + err.Error())

@@ -176,7 +176,7 @@ func TestTheTargetConforms(t *testing.T) {
 		}))
 		t.Cleanup(front.Close)
 		s.set("ADDRESS", front.URL)
-		at := &conformance.Site{Driver: s.driver, Kind: "command", Target: s.target, Artifacts: s.artifacts, Running: s.placed, Foreign: true}
+		at := &conformance.Site{Driver: s.driver, Kind: "command", Target: s.target, Artifacts: s.artifacts, Running: s.placed, Foreign: true, Overlaps: true}
 		at.Artifact = func(version, mode string) string {
 			digest, _, err := s.artifacts.Put(t.Context(), version, strings.NewReader(version+" "+mode+"\n"))
 			if err != nil {

@@ -83,17 +83,22 @@ func (f fleet) deploy(ctx context.Context, r deploy.Request, from workers.Artifa
 		if r.Step > 0 && i < len(f)-1 { // its result does not say which weight there was
 			var err error
 			if before[i], err = m.on.Status(ctx, r); err != nil {
-				return f.back(ctx, r, before[:i], done, driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("its state is unknown: %w", err))), from, to)
+				why := driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("its state is unknown: %w", err)))
+				return driver.WithServed(f.back(ctx, r, before[:i], done, why, from, to), i > 0 && takesTraffic(r))
 			}
 		}
 		result := m.on.Deploy(ctx, r, from, f.reporter(m, to))
 		if result.Outcome != events.Succeeded {
-			return f.back(ctx, r, before[:i], done, f.named(m, result), from, to)
+			served := driver.Served(result) || i > 0 && takesTraffic(r)
+			return driver.WithServed(f.back(ctx, r, before[:i], done, f.named(m, result), from, to), served)
 		}
 		done = append(done, result)
 	}
 	return merge(done)
 }
+
+// takesTraffic reports whether a host that has completed r sends traffic to it.
+func takesTraffic(r deploy.Request) bool { return r.Step == 0 || r.Weight > 0 }
 
 // back takes r back on the hosts that have it, because of what happened on
 // another one. If nobody knows what is there, everything stays for a person.
@@ -150,10 +155,13 @@ func (f fleet) settle(ctx context.Context, r deploy.Request, to deploy.Reporter)
 		return merge(done)
 	case len(done) == 0:
 		unsure := slices.IndexFunc(failed, func(r events.Result) bool { return r.Facts[deploy.FactUndone] != true })
-		return failed[max(0, unsure)]
+		return driver.WithServed(failed[max(0, unsure)], slices.ContainsFunc(failed, driver.Served))
 	}
-	return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "half_deployed",
-		Message: fmt.Sprintf("%d of %d hosts have it, and %s does not; deploy it again, or roll it back", len(done), len(f), where)}}
+	if r.Job != nil {
+		r, _ = r.Lost() // a host has accepted these inputs
+	}
+	return driver.WithServed(events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "half_deployed",
+		Message: fmt.Sprintf("%d of %d hosts have it, and %s does not; deploy it again, or roll it back", len(done), len(f), where)}}, takesTraffic(r))
 }
 
 // watch adds up what the routers have seen. Times are those of the slowest host.

@@ -98,8 +98,14 @@ func (x *change) plan(ctx context.Context) (setter, error) {
 // finish waits until the environment runs what a commit of the attempt has brought.
 func (x *change) finish(ctx context.Context, m mark) events.Result {
 	if m.Reverts != "" {
-		return driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not finish the deployment, and nothing of it is left", Retryable: true})
+		lost := &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not finish the deployment, and nothing of it is left", Retryable: true}
+		return driver.WithServed(driver.Untouched(ctx, lost), m.Reverts != nothing)
 	}
+	return driver.WithServed(x.awaitOrRevert(ctx, m), m.Commit != "") // the environment follows the branch
+}
+
+// awaitOrRevert waits for the environment, and reverts the commit if that fails.
+func (x *change) awaitOrRevert(ctx context.Context, m mark) events.Result {
 	err := x.await(ctx, m)
 	switch {
 	case err == nil:

@@ -108,7 +108,7 @@ func TestARefusedPushSaysWhatToDo(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	c.hook("pre-receive", "echo 'Changes must be made through a merge request' >&2; exit 1")
 	r := c.do(t.Context(), c.job(bring(v1)))
-	if r.Outcome != events.Failed || r.Error.Code != "push_refused" || r.Error.Retryable || !undone(r) ||
+	if r.Outcome != events.Failed || r.Error.Code != "push_refused" || r.Error.Retryable || !undone(r) || r.Facts[events.FactServed] != nil ||
 		!strings.Contains(r.Error.Message, "through a merge request") || !strings.Contains(r.Error.Message, "allow its user to push there") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
@@ -126,8 +126,11 @@ func TestWhatDoesNotGetLiveIsTakenBack(t *testing.T) {
 			cancel(workers.ErrTimeout)
 		}
 	}
-	if r := c.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || c.git("rev-parse", "main:"+file) != before || c.commits() != "3" {
+	if r := c.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || r.Facts[events.FactServed] != true || c.git("rev-parse", "main:"+file) != before || c.commits() != "3" {
 		t.Errorf("%s %+v\n%s", r.Outcome, r.Error, c.git("log", "main"))
+	}
+	if r := c.lost(job); !undone(r) || r.Facts[events.FactServed] != true {
+		t.Errorf("after the worker was lost: %v", r.Facts)
 	}
 	if r := c.do(t.Context(), job); r.Outcome != events.Failed || !undone(r) || c.commits() != "3" {
 		t.Errorf("the attempt comes again: %s %+v", r.Outcome, r.Error)

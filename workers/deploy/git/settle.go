@@ -31,8 +31,14 @@ func (x *change) Settle(ctx context.Context) events.Result {
 		return driver.Unknown(context.WithoutCancel(ctx), "target_unavailable", "the worker was lost, and what it did is unknown: "+err.Error())
 	}
 	if m.Reverts != "" {
-		return driver.Untouched(context.WithoutCancel(ctx), &deploy.Failure{Code: "not_started", Message: "the worker was lost, and nothing of its deployment is on the branch", Retryable: true})
+		lost := &deploy.Failure{Code: "not_started", Message: "the worker was lost, and nothing of its deployment is on the branch", Retryable: true}
+		return driver.WithServed(driver.Untouched(context.WithoutCancel(ctx), lost), m.Reverts != nothing)
 	}
+	return driver.WithServed(x.settlePushed(ctx, m), true)
+}
+
+// settlePushed continues an attempt whose commit is on the branch.
+func (x *change) settlePushed(ctx context.Context, m mark) events.Result {
 	switch err := x.await(ctx, m); {
 	case err == nil:
 		return x.succeeded(ctx, m)

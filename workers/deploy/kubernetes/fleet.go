@@ -151,7 +151,13 @@ func (x *change) forward(ctx context.Context) error {
 	}
 	for _, step := range a.steps() {
 		if err := x.make(ctx, step); err != nil {
+			if step.Beside == "" && x.reachedUsers(ctx, step) {
+				x.recordServed(ctx)
+			}
 			return err
+		}
+		if step.Beside == "" || step.Weight > 0 {
+			x.recordServed(ctx)
 		}
 		if step.Beside != "" {
 			x.to.Progress(fmt.Sprintf("the new version has %d %% of the traffic", step.Weight))
@@ -175,15 +181,16 @@ func (x *change) forward(ctx context.Context) error {
 
 // back takes back what was done in clusters, because of why.
 func (f fleet) back(ctx context.Context, begun fleet, why error) events.Result {
-	result := driver.Untouched(ctx, why)
+	served := slices.ContainsFunc(begun, func(x *change) bool { return x.attempt(x.request.Attempt).Served })
+	result := driver.WithServed(driver.Untouched(ctx, why), served)
 	if len(begun) == 0 {
 		return result
 	}
 	if f, ok := errors.AsType[*deploy.Failure](why); ok && f.Code == errStale.Code { // a later one looks after it
-		return driver.Failed(ctx, why)
+		return driver.WithServed(driver.Failed(ctx, why), served)
 	}
 	limit := 2*deploy.UndoTime + time.Duration(f[0].HealthTimeout+f[0].Drain)
-	return driver.Back(ctx, begun[0].to, why, limit, func(ctx context.Context) error {
+	undone := driver.Back(ctx, begun[0].to, why, limit, func(ctx context.Context) error {
 		for _, x := range slices.Backward(begun) {
 			was := x.attempt(x.request.Attempt).Was
 			x.HealthTimeout = max(x.HealthTimeout, deploy.Span(deploy.UndoTime)) // it worked before
@@ -197,6 +204,7 @@ func (f fleet) back(ctx context.Context, begun fleet, why error) events.Result {
 		}
 		return nil
 	})
+	return driver.WithServed(undone, served)
 }
 
 // Settle implements driver.Environment. An attempt that never reached the clusters is
@@ -216,7 +224,8 @@ func (f fleet) Settle(ctx context.Context) events.Result {
 		}
 		if a := x.attempt(x.request.Attempt); a != nil {
 			if a != &x.Attempts[len(x.Attempts)-1] {
-				return driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and a later deployment has replaced what it did"})
+				replaced := &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and a later deployment has replaced what it did"}
+				return driver.WithServed(driver.Untouched(ctx, replaced), a.Served)
 			}
 			begun = append(begun, x)
 		}

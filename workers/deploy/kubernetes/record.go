@@ -36,8 +36,9 @@ type attempt struct {
 	ID     string         `json:"id"`
 	Was    arrangement    `json:"was"`
 	Want   arrangement    `json:"want"`
-	Shift  bool           `json:"shift,omitempty"` // the new release gets the traffic beside the old one, before it takes its place
-	Undo   string         `json:"undo,omitempty"`  // the artifact that it takes back
+	Shift  bool           `json:"shift,omitempty"`  // the new release gets the traffic beside the old one, before it takes its place
+	Undo   string         `json:"undo,omitempty"`   // the artifact that it takes back
+	Served bool           `json:"served,omitempty"` // it has served or interrupted traffic
 	Result *events.Result `json:"result,omitempty"`
 }
 

@@ -68,6 +68,7 @@ type pending struct {
 	Accepted time.Time `json:"accepted"`
 	Removes  bool      `json:"removes,omitempty"`  // it leaves nothing live
 	Unsplits bool      `json:"unsplits,omitempty"` // it takes away what stands beside the live release
+	Served   bool      `json:"served,omitempty"`   // it has served or interrupted traffic
 }
 
 // settled is the result of an attempt.

@@ -17,6 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/host"
 )
 
@@ -100,7 +101,7 @@ func (s *supervisor) restore() {
 			return // shut down in the middle: the next supervisor restores, and settles
 		}
 		for _, p := range lost {
-			s.settleLocked(p.Attempt, s.afterCrash(p, err))
+			s.settleLocked(p.Attempt, driver.WithServed(s.afterCrash(p, err), p.Served))
 		}
 	})
 }

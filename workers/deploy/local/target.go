@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/workers/deploy"
@@ -138,6 +139,24 @@ func (t *target) Weights(_ context.Context, shares map[deploy.Group]int) error {
 	}
 	t.s.router.setWeights(maps.Clone(shares))
 	return nil
+}
+
+// RecordServed saves that the rollout is about to serve or interrupt traffic, so
+// that the next supervisor can report it after a crash.
+func (t *target) RecordServed() {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	err := t.s.update(func(st *state) {
+		st.Pending = slices.Clone(st.Pending)
+		for i := range st.Pending {
+			if st.Pending[i].Attempt == t.attempt {
+				st.Pending[i].Served = true
+			}
+		}
+	})
+	if err != nil { // this must not delay a rollback
+		t.s.log.Warn("cannot save that an attempt serves traffic", "attempt", t.attempt, "error", err)
+	}
 }
 
 // Verify implements deploy.Target.

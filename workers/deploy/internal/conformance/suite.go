@@ -40,10 +40,13 @@ type Site struct {
 	// Foreign says that the router is not Penstock's: it counts nothing, and knows
 	// neither sessions nor previews.
 	Foreign bool
+	// Overlaps says that the target starts a version alongside the live one even
+	// with the strategy recreate.
+	Overlaps bool
 }
 
 // ours are the tests of Penstock's router.
-var ours = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is"}
+var ours = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served"}
 
 // Run runs the suite. open makes an environment that ends with the test.
 func Run(t *testing.T, open func(t *testing.T) *Site) {
@@ -56,6 +59,7 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 		"the router knows how each version does":                     figures,
 		"a canary that dies is not promoted":                         mortal,
 		"a session stays where it is":                                sticky,
+		"a failure after the switch reports that it served":          servedThenFailed,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -90,10 +94,26 @@ type shop struct {
 func (s *shop) do(ctx context.Context, with map[string]any) events.Result {
 	s.Helper()
 	s.grant++
+	return s.send(ctx, with, events.ModeRun)
+}
+
+// settle asks for the result of the last task, as if its worker was lost.
+func (s *shop) settle(with map[string]any) events.Result {
+	s.Helper()
+	with = maps.Clone(with)
+	with["attempt"] = fmt.Sprintf("task-%d", s.grant)
+	return s.send(s.Context(), with, events.ModeStatus)
+}
+
+func (s *shop) send(ctx context.Context, with map[string]any, mode string) events.Result {
+	s.Helper()
 	settings := maps.Clone(s.site.Target)
 	job := workertest.New(s.T, with)
 	job.ID, job.Run, job.Kind, job.Runs = fmt.Sprintf("task-%d", s.grant), "r-1", deploy.Kind, events.RunsOnce
 	job.Artifacts, job.Fence = s.site.Artifacts, events.Fence{Grant: s.grant, Version: 1}
+	if mode == events.ModeStatus {
+		job.ID, job.Mode, job.Fence.Version = job.ID+"-status", mode, 2
+	}
 	job.Environment = &events.TaskEnvironment{Name: "shop", Target: map[string]any{s.site.Kind: settings}}
 	r := deploy.New(map[string]deploy.Driver{s.site.Kind: s.site.Driver}).Do(ctx, job)
 	if url, _ := r.Outputs["url"].(string); url != "" {
@@ -320,6 +340,8 @@ func sick(t *testing.T, s *shop) {
 	bad := s.site.Artifact("v2", "sick")
 	if r := s.do(t.Context(), step(bad, 1, 10)); r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true {
 		t.Errorf("the first deployment: %+v", r)
+	} else {
+		s.want("the first deployment served", r.Facts[events.FactServed], nil)
 	}
 	s.only("", 0)
 	s.site.Target["healthTimeout"] = "20s"
@@ -327,9 +349,16 @@ func sick(t *testing.T, s *shop) {
 	s.must(deployment(v1, "rolling"))
 	s.site.Target["healthTimeout"] = "1s"
 	for _, with := range []map[string]any{deployment(bad, "rolling"), deployment(bad, "blue-green"), deployment(bad, "recreate"), step(bad, 1, 10)} {
-		if r := s.do(t.Context(), with); r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, "database is away") {
+		r := s.do(t.Context(), with)
+		if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, "database is away") {
 			t.Errorf("%v: %s %+v", with, r.Outcome, r.Error)
 		}
+		var served any
+		if with["strategy"] == "recreate" && !s.site.Overlaps {
+			served = true
+		}
+		s.want(fmt.Sprint(with["strategy"], " served or interrupted traffic"), r.Facts[events.FactServed], served)
+		s.want("served, after the worker was lost", s.settle(with).Facts[events.FactServed], served)
 		s.only(v1, 2)
 		s.shares("who answers", 4, map[string]int{"v1": 4})
 	}

@@ -50,6 +50,21 @@ func Untouched(ctx context.Context, err error) events.Result {
 	return r
 }
 
+// WithServed adds events.FactServed to the result of a deployment that did not
+// succeed, if it served or interrupted traffic.
+func WithServed(r events.Result, served bool) events.Result {
+	if !served || r.Outcome == events.Succeeded {
+		return r
+	}
+	facts := map[string]any{events.FactServed: true}
+	maps.Copy(facts, r.Facts)
+	r.Facts = facts
+	return r
+}
+
+// Served reports whether a result has events.FactServed.
+func Served(r events.Result) bool { return r.Facts[events.FactServed] == true }
+
 // Unknown is the result when nobody can tell what is there, or the end of ctx keeps
 // a question from being answered.
 func Unknown(ctx context.Context, code, message string) events.Result {

@@ -1,0 +1,74 @@
+package kubernetes
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+// servedTimeout bounds the calls that find and save whether an attempt served
+// traffic. They also run after a cancel, and delay the undo.
+const servedTimeout = 5 * time.Second
+
+// recordServed saves that the attempt has served or interrupted traffic.
+func (x *change) recordServed(ctx context.Context) {
+	a := x.attempt(x.request.Attempt)
+	if a.Served {
+		return
+	}
+	a.Served = true
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), servedTimeout)
+	defer cancel()
+	_ = x.save(ctx) // the save at the end of the attempt includes it, and reports the error
+}
+
+// reachedUsers reports whether an incomplete update of the live workloads has served
+// or interrupted traffic.
+func (x *change) reachedUsers(ctx context.Context, step arrangement) bool {
+	next, previous := x.Releases[step.Live], x.Releases[x.attempt(x.request.Attempt).Was.Live]
+	if next == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), servedTimeout)
+	defer cancel()
+	for _, o := range next.Objects {
+		if !next.shows(o) || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
+			continue
+		}
+		there, err := x.cluster.get(ctx, keyOf(o))
+		if err != nil || there == nil || there.GetAnnotations()[annotationRun] != x.request.Run {
+			continue
+		}
+		if affectsTraffic(there, previous.serves()) {
+			return true
+		}
+	}
+	return false
+}
+
+// affectsTraffic reports whether the update of a workload has made a new pod
+// available, or has stopped old pods before their replacements were ready.
+func affectsTraffic(o *object, hadPods bool) bool {
+	_, available := counts(o)
+	if !hadPods {
+		return available > 0
+	}
+	if strategy, _, _ := unstructured.NestedString(o.Object, "spec", "strategy", "type"); strategy == recreate {
+		return true
+	}
+	if o.GetKind() == "Pod" {
+		return true // its containers restart in place
+	}
+	if !isRollout(o) && number(o, "status", "observedGeneration") < o.GetGeneration() {
+		return false // the status describes the previous version
+	}
+	updated := number(o, "status", "updatedReplicas")
+	switch o.GetKind() {
+	case "StatefulSet":
+		return updated > 0
+	case "DaemonSet":
+		return number(o, "status", "updatedNumberScheduled") > 0
+	}
+	return available > number(o, "status", "replicas")-updated
+}
