@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/env"
@@ -51,6 +52,7 @@ func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 			if h.Busy || h.Old {
 				add(entry.Data)
 			}
+		case record.Page, record.Marks: // they name artifacts that nothing needs
 		default:
 			add(entry.Data)
 		}
@@ -88,6 +90,20 @@ func environmentNeeds(stored []byte, add func([]byte), runs map[string]bool) err
 	if d := state.Deployed; d != nil {
 		add([]byte(d.Artifact))
 		runs[d.Run] = true
+	}
+	for _, l := range state.Versions(nil).Live {
+		add([]byte(l.Ref))
+		runs[l.Run] = true
+	}
+	completed := 0
+	for _, d := range slices.Backward(state.Versions(nil).Recent) {
+		if d.LiveAt == 0 || d.Status == events.DeploymentRolledBack || completed == rollbacks {
+			continue
+		}
+		completed++
+		for _, a := range d.Artifacts {
+			add([]byte(a.Ref))
+		}
 	}
 	for i, s := range state.Succeeded {
 		if i < rollbacks || time.Since(time.UnixMilli(s.At)) < rollbackAge {

@@ -330,7 +330,7 @@ func (e *Engine) start(ctx context.Context) error {
 	others := surroundings{e}
 	e.owner = partition.New(partition.Options{Journal: e.log, Tasks: e.tasks, Out: e.out, Key: e.key, Catalogs: e.defs, Instance: e.o.Instance, URL: e.o.URL,
 		Beat: e.o.Heartbeat, BeatOut: e.o.HeartbeatTimeout, Clock: partition.Clock{Wall: e.wall, Mono: e.mono, Skew: skew}, Log: e.o.Log,
-		Index: others, Workers: others, Audit: others, Send: e.send, Full: e.broker.Full,
+		Index: others, Versions: e.index, Workers: others, Audit: others, Send: e.send, Full: e.broker.Full,
 		Lost: e.lost, Traces: traces,
 		Happened: func(rec *record.Record, ev record.Emitted) {
 			e.broker.Tell(ev.Data.Workflow)

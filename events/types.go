@@ -15,7 +15,7 @@ const TypePrefix = "dev.penstock."
 // comment names its fields beside Run, Workflow, Title and Record, and says
 // what has happened. The table in docs/events.md is made of these comments.
 const (
-	RunStarted  = "dev.penstock.run.started.v1"  // Inputs, RequestedBy, Cause: a run has started
+	RunStarted  = "dev.penstock.run.started.v1"  // Inputs, RequestedBy, Cause, Redeploy, Environment, Reason: a run has started. A rollback or restart has `redeploy`, `environment` and `reason`
 	RunFinished = "dev.penstock.run.finished.v1" // State, Outcome, Error, Text, DurationMs: a run has ended, `finally` included: succeeded, failed, rejected, expired, cancelled or superseded. `text` is the `message` of the final state
 	RunHeld     = "dev.penstock.run.held.v1"     // State, Outcome, Reason: a condition cannot be evaluated, or the next step would violate an invariant. The run waits for a new input or a retry
 	RunAuthors  = "dev.penstock.run.authors.v1"  // Authors, Reason: who wrote the change, if known
@@ -70,6 +70,11 @@ const (
 	DeploymentJudged = "dev.penstock.deployment.judged.v1" // State, Environment, Outcome, Reasons: an analysis has succeeded, failed or is inconclusive. `reasons` are the metrics that decided
 	EffectUndone     = "dev.penstock.effect.undone.v1"     // State, Environment, Artifact: the work of a state was undone. `artifact` runs again, if there was one
 
+	DeploymentSkipped = "dev.penstock.deployment.skipped.v1" // State, Environment, Artifact, Reason: a deployment did not start, because a newer version is live or this one was rolled back
+	DeploymentWarning = "dev.penstock.deployment.warning.v1" // State, Environment, Artifact, Reason: a deployment is a downgrade, or its commit cannot be ordered against the live one
+	ArtifactMarked    = "dev.penstock.artifact.marked.v1"    // Artifact, Environments, By, Reason: a person marked a digest as bad. Without `environments`, the mark applies to all of them
+	ArtifactUnmarked  = "dev.penstock.artifact.unmarked.v1"  // Artifact, Environments, By, Reason: a person cleared the marks that apply only to `environments`, or all marks
+
 	FlagChanged = "dev.penstock.flag.changed.v1" // Flag, Environment, Share, By, Reason: a flag is given to another share of the users. With `by` a person switched it off or on
 
 	EventMatched = "dev.penstock.event.matched.v1" // Cause, Runs, Reasons: an incoming event starts runs. `reasons` have a line for each trigger of its type
@@ -109,7 +114,7 @@ func Types() []string {
 		TaskRetrying, TaskRefused, GateEvaluated, ApprovalRequested, ApprovalDecided, ApprovalRefused, ApprovalStale, ApprovalReminded, ApprovalEscalated, ApprovalClosed,
 		CommandRefused, EnvironmentGranted, EnvironmentQueued, EnvironmentDeployed, EnvironmentReleased,
 		EnvironmentClosed, EnvironmentOpened, EnvironmentHeld, EnvironmentUnheld, GlassBroken, GlassReviewed, GlassReminded, DeploymentStep,
-		DeploymentJudged, EffectUndone, FlagChanged, EventMatched,
+		DeploymentJudged, EffectUndone, DeploymentSkipped, DeploymentWarning, ArtifactMarked, ArtifactUnmarked, FlagChanged, EventMatched,
 		EventIgnored, EventRefused,
 		DefinitionApplied, DefinitionRemoved, DefinitionRefused, DefinitionRecovered, DefinitionUnreachable,
 		StoreFrozen, StoreRecovered,
@@ -166,6 +171,8 @@ type Happening struct {
 	Flag         string   `json:"flag,omitempty"`         // name of the flag
 	Share        *int     `json:"share,omitempty"`        // percentage of the users who get the flag
 	Child        string   `json:"child,omitempty"`        // id of the run that this one waits for
+
+	Redeploy string `json:"redeploy,omitempty"` // `rollback` or `restart`
 
 	Cause       *Cause   `json:"cause,omitempty"`       // `id`, `source` and `type` of the incoming event; empty if it could not be read. `depth`: how many runs have led to it by events of their own
 	Runs        []string `json:"runs,omitempty"`        // ids of runs

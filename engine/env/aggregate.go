@@ -25,6 +25,10 @@ func Load(typ string, state []byte) (any, error) {
 		return LoadKey(state)
 	case record.Schedule:
 		return LoadSchedule(state)
+	case record.Page:
+		return loadPage(state)
+	case record.Marks:
+		return loadMarks(state)
 	}
 	return nil, fmt.Errorf("%w %q; run the newer version", ErrUnknown, typ)
 }
@@ -45,6 +49,12 @@ func Step(cat *workflows.Catalog, typ, id string, prev any, v int64, in record.I
 	case record.Schedule:
 		state, _ := prev.(*Schedule)
 		return StepSchedule(cat, id, state, v, in, now), nil
+	case record.Page:
+		state, _ := prev.(*Page)
+		return stepPage(state, in, now), nil
+	case record.Marks:
+		state, _ := prev.(*Marks)
+		return stepMarks(id, state, v, in, now), nil
 	}
 	return Transition{}, fmt.Errorf("%w %q", ErrUnknown, typ)
 }

@@ -12,6 +12,9 @@
 // whether it is open, and again whenever that changes. It remembers which
 // artifacts succeeded in it, and answers who asks.
 //
+// An environment owns the history of its deployments, which the run that holds
+// the lock reports. Rollbacks and restarts overtake the queue.
+//
 // An event is recorded once, by source and id, with the definitions that were
 // looked at, the runs that it starts, or why it starts none.
 package env
@@ -52,9 +55,13 @@ type Environment struct {
 	NextAt    int64          `json:"next,omitempty"`      // when it wants a timer input, in milliseconds
 	Flag      *Flag          `json:"flag,omitempty"`      // of the place of a flag: what users get
 
-	clock  int64  // of the input; see onWall
-	called string // its present name, for people
-	inFile int    // of the place of a flag: what its file gives users where no run has
+	History  *History  `json:"history,omitempty"`  // nil for a flag, and in records of data format 1; see Versions
+	Watchers []Watcher `json:"watchers,omitempty"` // oldest first
+
+	spec   *workflows.Environment // its active definition; nil if there is none
+	clock  int64                  // of the input; see onWall
+	called string                 // its present name, for people
+	inFile int                    // of the place of a flag: what its file gives users where no run has
 }
 
 // onWall is the time on the wall, by which windows and holds go. Now may be
@@ -107,6 +114,11 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		e = new(*prev)
 		e.Line = prev.Line.copied()
 		e.Holds, e.Lookers, e.Asked = slices.Clone(prev.Holds), slices.Clone(prev.Lookers), slices.Clone(prev.Asked)
+		e.Watchers = slices.Clone(prev.Watchers)
+	}
+	e.spec = cat.Environment(name)
+	if _, _, flag := workflows.CutFlagPlace(name); !flag {
+		e.History = e.Versions(e.spec).clone()
 	}
 	e.Now, e.clock, e.called, e.inFile = max(now, e.Now), in.Clock, cat.Called(name), shareOfFile(cat, name)
 	e.Seen = slices.DeleteFunc(slices.Clone(e.Seen), func(s Seen) bool { return s.Until < e.Now })
@@ -127,6 +139,12 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		if !e.release(in.Release) {
 			skip(events.StatusStale, "", "the run does not hold this environment")
 		}
+	case record.InEnvReport:
+		if !e.applyReport(in.Report) {
+			skip(events.StatusStale, "", "the run does not hold this environment")
+		}
+	case record.InEnvWatch:
+		e.addWatcher(in.Watch)
 	case record.InFlagShare:
 		if status, reason := e.share(in.Share, t, v); status != events.StatusApplied {
 			skip(status, "", reason)
@@ -170,10 +188,13 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 	}
 	if t.Record {
 		e.endHolds(t, v)
-		e.soaked()
-		d := e.Door(cat.Environment(name))
-		e.grantNext(d.Open)
-		e.announce(cat.Environment(name), d, cat.Digest)
+		e.updateProofs()
+		e.notifyWatchers()
+		e.archiveDeployments()
+		d := e.Door(e.spec)
+		e.grantNext(d)
+		e.preemptCanary(d)
+		e.announce(e.spec, d, cat.Digest)
 	}
 	if in.Kind == record.InTimer && !e.changed(prev) {
 		skip(events.StatusStale, "", "nothing has changed")
@@ -194,7 +215,7 @@ func (e *Environment) request(r *record.EnvRequest) bool {
 		broken := r.Glass && !q.Glass
 		q.Glass = q.Glass || r.Glass
 		if asked {
-			q.Told = told
+			q.Told, q.Priority = told, r.Priority
 		}
 		return asked || broken
 	}
@@ -225,7 +246,13 @@ func (e *Environment) release(r *record.EnvRelease) bool {
 	}
 	if held && r.Deployed != nil {
 		e.Deployed = r.Deployed
-		e.succeed(r.Deployed)
+		e.reconcile(r.Deployed)
+		e.succeedAll(r)
+	}
+	if held {
+		e.closeDeployments(r.Grant, false)
+		e.applyChecks(r)
+		e.removeWatcher(r.Run)
 	}
 	n := len(e.Lookers)
 	if r.Grant == 0 {
@@ -271,6 +298,7 @@ func (e *Environment) free(in record.Input, t *Transition, v int64) (refusal str
 	t.Events = append(t.Events, record.Emitted{Type: events.EnvironmentReleased,
 		Data: events.Happening{Environment: e.Name, Grant: e.Holder.Grant, Run: e.Holder.Run, By: in.By, Reason: "freed by hand", Record: v}})
 	e.tell(e.Holder.Run, record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: e.Name, Grant: e.Holder.Grant}})
+	e.closeDeployments(e.Holder.Grant, true)
 	e.Holder = nil
 	e.replaced(nil)
 	return ""
@@ -281,10 +309,12 @@ func (e *Environment) tell(run string, in record.Input) { e.send(record.Environm
 
 // grantNext gives a free environment to the run that has waited longest. While
 // it is closed only those enter for which the glass was broken.
-func (e *Environment) grantNext(open bool) {
-	if h := e.next(e.Now, func(h Holder) bool { return open || h.Glass }); h != nil {
+func (e *Environment) grantNext(common Door) {
+	e.sortQueue()
+	if h := e.next(e.Now, func(h Holder) bool { return h.Glass || e.doorOf(h, common).Open }); h != nil {
 		h.Told, h.Off = "", e.switchedOff()
-		e.tell(h.Run, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: e.Name, Grant: h.Grant, Deployed: e.there(), Off: h.Off}})
+		e.tell(h.Run, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: e.Name, Grant: h.Grant, Deployed: e.there(), Off: h.Off,
+			Versions: e.History.versions()}})
 	}
 }
 

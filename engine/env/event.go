@@ -189,9 +189,12 @@ func (m *matcher) fire(wf *workflows.Workflow, i int, ev *events.Event, scope ma
 	id := record.Derive("run", m.by, ev.Source, ev.ID, name, i)
 	m.e.Runs = append(m.e.Runs, id)
 	m.e.Reasons = append(m.e.Reasons, where+" starts run "+id)
+	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: &m.e.Cause}
+	if !ev.Time.IsZero() {
+		start.EventAt = ev.Time.UnixMilli()
+	}
 	m.e.Outbox = append(m.e.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
-		ID: record.Derive("send", "event", m.by, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.by,
-		Start: &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: &m.e.Cause}}})
+		ID: record.Derive("send", "event", m.by, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.by, Start: start}})
 }
 
 // triggerInputs evaluates a trigger's inputs. One that reads what the event

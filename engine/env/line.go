@@ -31,6 +31,9 @@ type Holder struct {
 	Glass bool   `json:"glass,omitempty"` // a person has broken the glass: it enters although the environment is closed
 	Told  string `json:"told,omitempty"`  // what it was told last of whether the environment is open
 	Off   string `json:"off,omitempty"`   // and of who has switched off the flag that it releases
+
+	Priority  *record.Priority `json:"priority,omitempty"`  // of a rollback or restart
+	Preempted bool             `json:"preempted,omitempty"` // it was asked to cancel its canary
 }
 
 // granted finds the number of the grant that a message is about; ok is false
@@ -97,7 +100,7 @@ func (l *Line) answered(sent *record.Sent, now int64, of granted) (ok bool) {
 	if h := l.Holder; !taken && about && h != nil && h.Grant == grant {
 		l.Holder = nil
 		if h.Again {
-			l.Queue = append(l.Queue, Holder{Run: h.Run, State: h.State, Since: now, Glass: h.Glass})
+			l.Queue = append(l.Queue, Holder{Run: h.Run, State: h.State, Since: now, Glass: h.Glass, Priority: h.Priority})
 		}
 	}
 	return true

@@ -52,6 +52,9 @@ func (e *Environment) lost(sent *record.Sent) {
 	if i >= 0 && !taken && e.Outbox[i].Input.EnvState != nil {
 		e.forget(e.Outbox[i].ID)
 	}
+	if i >= 0 && !taken && e.Outbox[i].Input.Watch != nil {
+		e.removeWatcher(e.Outbox[i].ID)
+	}
 }
 
 // Door tells whether the environment lets anything in now: no person holds it
@@ -102,6 +105,7 @@ func (e *Environment) state(d Door) (*record.EnvState, string) {
 // that is news, and sets when to look again. Who looks is told of new
 // definitions too.
 func (e *Environment) announce(spec *workflows.Environment, d Door, defs string) {
+	e.NextAt = 0
 	state, text := e.state(d)
 	for i := range e.Lookers {
 		l := &e.Lookers[i]
@@ -115,13 +119,17 @@ func (e *Environment) announce(spec *workflows.Environment, d Door, defs string)
 		}
 	}
 	for i := range e.Queue {
-		if q := &e.Queue[i]; !q.Glass && q.Told != text && (!d.Open || q.Told != "") {
+		q := &e.Queue[i]
+		door := e.doorOf(*q, d)
+		if state, text := e.state(door); !q.Glass && q.Told != text && (!door.Open || q.Told != "") {
 			q.Told = text
 			e.tellState(q.Run, *state)
 		}
+		if q.Priority != nil {
+			e.wake(door.Until)
+		}
 	}
 	ends := e.announceEnd(spec)
-	e.NextAt = 0
 	if len(e.Queue) > 0 || slices.ContainsFunc(e.Lookers, func(l Looker) bool { return !l.Rules }) {
 		e.wake(d.Until)
 		e.wake(d.Again)
@@ -149,7 +157,7 @@ func (e *Environment) announceEnd(spec *workflows.Environment) time.Time {
 		return time.Time{}
 	}
 	d, atEnd := Door{Open: true}, ""
-	if spec != nil && spec.Spec.Windows != nil && !h.Glass {
+	if spec != nil && spec.Spec.Windows != nil && !h.Glass && (h.Priority == nil || !h.Priority.SkipWindows) {
 		if atEnd = spec.Spec.Windows.AtEnd; atEnd == "hold" || atEnd == "undo" {
 			d = LookAt(spec.Spec.Windows, time.UnixMilli(e.onWall())) // a hold keeps out; it does not stop what goes on
 		}

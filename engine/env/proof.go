@@ -6,6 +6,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	runs "github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
 )
 
 const (
@@ -22,6 +23,8 @@ type Success struct {
 	Ran      int64  `json:"ran,omitempty"`   // how long it ran here before, at the longest, in milliseconds
 
 	Source record.Source `json:"source,omitzero"` // what it was built from, as far as known
+	// Revoked is record.RevokedRolledBack or record.RevokedFailed if it no longer counts.
+	Revoked string `json:"revoked,omitempty"`
 }
 
 // SourceOf tells what an artifact that was deployed here was built from, as far
@@ -51,12 +54,12 @@ func (e *Environment) Sources() []record.Source {
 // False when the same question waits already.
 func (e *Environment) prove(p *record.Proof) bool {
 	q := record.Proof{Run: p.Run, Environment: e.Name, Artifact: p.Artifact, Soak: p.Soak}
-	if slices.ContainsFunc(e.Asked, func(a record.Proof) bool { a.Until = 0; return a == q }) {
+	if slices.ContainsFunc(e.Asked, func(a record.Proof) bool { a.Until, a.Revoked = 0, ""; return a == q }) {
 		return false
 	}
 	a := e.answer(q)
 	if !a.Proven {
-		q.Until = a.Until
+		q.Until, q.Revoked = a.Until, a.Revoked
 		if e.Asked = append(e.Asked, q); len(e.Asked) > maxAsked {
 			e.Asked = e.Asked[1:]
 		}
@@ -71,16 +74,20 @@ func (e *Environment) answer(q record.Proof) record.Proof {
 		if !runs.SameArtifact(s.Artifact, q.Artifact) {
 			continue
 		}
-		q.Source, q.Until = s.Source, 0
+		q.Source, q.Until, q.Revoked = s.Source, 0, s.Revoked
+		if s.Revoked != "" {
+			return q
+		}
 		if since := e.since(i); since > 0 && q.Soak > 0 {
 			q.Until = since + q.Soak
 		}
 		if q.Soak <= s.Ran || q.Until > 0 && q.Until <= e.onWall() {
-			q.Proven, q.By, q.Until = true, s.Run, 0
+			ancestry := e.Versions(e.spec).Ancestry(s.Artifact)
+			q.Proven, q.By, q.Until, q.Ancestors, q.Depth = true, s.Run, 0, ancestry.Ancestors, ancestry.Depth
 		}
 		return q
 	}
-	q.Until = 0
+	q.Until, q.Revoked = 0, ""
 	return q
 }
 
@@ -93,13 +100,12 @@ func (e *Environment) since(i int) int64 {
 	return s.Since
 }
 
-// soaked tells runs that wait for an artifact to have run here long enough when
-// that is so, or that it will be at another time.
-func (e *Environment) soaked() {
-	e.Asked = slices.DeleteFunc(e.Asked, func(q record.Proof) bool { return q.Soak > 0 && e.answer(q).Proven && e.tellProof(q) })
+// updateProofs notifies the runs that wait for an artifact whose answer has changed.
+func (e *Environment) updateProofs() {
+	e.Asked = slices.DeleteFunc(e.Asked, func(q record.Proof) bool { return e.answer(q).Proven && e.tellProof(q) })
 	for i, q := range e.Asked {
-		if a := e.answer(q); q.Soak > 0 && a.Until != q.Until {
-			e.Asked[i].Until = a.Until
+		if a := e.answer(q); a.Until != q.Until || a.Revoked != q.Revoked {
+			e.Asked[i].Until, e.Asked[i].Revoked = a.Until, a.Revoked
 			e.tellProof(q)
 		}
 	}
@@ -112,48 +118,94 @@ func (e *Environment) tellProof(q record.Proof) bool {
 }
 
 // replaced notes that something else runs here now; nil is something unknown.
-// Artifacts of other repositories stay beside it.
+// Artifacts that are still live alongside it keep soaking.
 func (e *Environment) replaced(by *record.Deployment) {
 	e.Succeeded = slices.Clone(e.Succeeded)
 	for i := range e.Succeeded {
 		s, since := &e.Succeeded[i], e.since(i)
-		beside := by != nil && by.Source.Repository != "" && s.Source.Repository != "" && !runs.SameRepository(by.Source.Repository, s.Source.Repository)
+		beside := by != nil && e.History != nil && e.History.isLive(s.Artifact)
 		if since > 0 && !beside && (by == nil || !runs.SameArtifact(s.Artifact, by.Artifact)) {
 			s.Since, s.Ran = 0, max(s.Ran, e.Now-since, 1)
 		}
 	}
 }
 
-// succeed remembers an artifact, and answers those who asked for it.
-func (e *Environment) succeed(d *record.Deployment) {
-	e.replaced(d)
-	if d.Artifact == "" {
-		return
-	}
-	if known := e.SourceOf(d.Artifact); d.Source.Commit == "" || known.Located && !d.Source.Located { // a run that did not build it brought it back
+// succeedAll remembers the artifacts that a run leaves live when it releases the lock.
+func (e *Environment) succeedAll(r *record.EnvRelease) {
+	d := r.Deployed
+	if known := e.SourceOf(d.Artifact); d.Artifact != "" && (d.Source.Commit == "" || known.Located && !d.Source.Located) { // a run that did not build it brought it back
 		d = new(*d)
 		d.Source = known
 		e.Deployed = d
 	}
-	now := Success{Artifact: d.Artifact, Run: d.Run, At: e.Now, Source: d.Source, Since: e.Now}
-	for i, s := range e.Succeeded {
-		if runs.SameArtifact(s.Artifact, d.Artifact) {
-			now.Since, now.Ran = cmp.Or(e.since(i), e.Now), s.Ran
+	e.replaced(d)
+	redeployed := d.Run != r.Run // an undo has restored it
+	for _, entry := range e.Versions(e.spec).Recent {
+		if entry.Grant != r.Grant || entry.Status != events.DeploymentLive {
+			continue
+		}
+		redeployed = redeployed || entry.Restores != nil
+		for _, a := range entry.Artifacts {
+			if !runs.SameArtifact(a.Ref, d.Artifact) && e.History.isLive(a.Ref) {
+				e.succeed(r.Run, a.Ref, a.Source, entry.Restores != nil)
+			}
 		}
 	}
-	kept := slices.DeleteFunc(slices.Clone(e.Succeeded), func(s Success) bool { return runs.SameArtifact(s.Artifact, d.Artifact) })
+	if d.Artifact != "" {
+		e.succeed(d.Run, d.Artifact, d.Source, redeployed)
+	}
+}
+
+// succeed remembers an artifact. A redeployment repeats no checks, so an artifact
+// that failed them stays revoked.
+func (e *Environment) succeed(run, artifact string, source record.Source, redeployed bool) {
+	now := Success{Artifact: artifact, Run: run, At: e.Now, Source: source, Since: e.Now}
+	for i, s := range e.Succeeded {
+		switch {
+		case !runs.SameArtifact(s.Artifact, artifact):
+		case s.Revoked == "":
+			now.Since, now.Ran = cmp.Or(e.since(i), e.Now), s.Ran
+		case s.Revoked == record.RevokedFailed && redeployed:
+			now.Revoked = s.Revoked
+		}
+	}
+	kept := slices.DeleteFunc(slices.Clone(e.Succeeded), func(s Success) bool { return runs.SameArtifact(s.Artifact, artifact) })
 	e.Succeeded = append([]Success{now}, kept...)
 	if len(e.Succeeded) > maxSucceeded {
 		e.Succeeded = e.Succeeded[:maxSucceeded]
 	}
-	e.Asked = slices.DeleteFunc(e.Asked, func(q record.Proof) bool {
-		if !runs.SameArtifact(q.Artifact, d.Artifact) || q.Soak > 0 {
-			return false
+}
+
+// applyChecks revokes or restores artifacts by the states that followed their deployment.
+func (e *Environment) applyChecks(r *record.EnvRelease) {
+	for _, artifact := range r.Checks.Failed {
+		e.revoke(artifact, record.RevokedFailed)
+	}
+	for _, artifact := range r.Checks.Passed {
+		if e.Revoked(artifact) == record.RevokedFailed && e.Versions(e.spec).isLive(artifact) {
+			e.succeed(r.Run, artifact, e.SourceOf(artifact), false)
 		}
-		q.Proven, q.By, q.Source = true, d.Run, d.Source
-		e.tell(q.Run, record.Input{Kind: record.InProven, Proof: &q})
-		return true
-	})
+	}
+}
+
+// revoke makes an artifact no longer count as succeeded. Its source stays known.
+func (e *Environment) revoke(artifact, reason string) {
+	e.Succeeded = slices.Clone(e.Succeeded)
+	for i, s := range e.Succeeded {
+		if runs.SameArtifact(s.Artifact, artifact) && s.Revoked != record.RevokedFailed {
+			e.Succeeded[i].Revoked = reason
+		}
+	}
+}
+
+// Revoked returns why an artifact no longer counts as succeeded here, or "".
+func (e *Environment) Revoked(artifact string) string {
+	for _, s := range e.Succeeded {
+		if runs.SameArtifact(s.Artifact, artifact) {
+			return s.Revoked
+		}
+	}
+	return ""
 }
 
 // takeBack forgets that artifacts of a run have succeeded here. What else runs

@@ -82,5 +82,5 @@ func (c *compiler) lookup(started, inForce, workflow string) (run.Definitions, e
 	if w == nil {
 		return run.Definitions{}, fmt.Errorf("the definitions %s have no workflow %s", started, workflow)
 	}
-	return run.Definitions{Workflow: w, Kinds: pinned.Kinds, Now: now}, nil
+	return run.Definitions{Workflow: w, Kinds: pinned.Kinds, Now: now, Pinned: pinned}, nil
 }

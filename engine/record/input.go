@@ -23,15 +23,19 @@ const (
 	InResume        = "run.resume"
 	InRetry         = "run.retry"
 	InBreakGlass    = "run.breakGlass"
-	InReview        = "run.review"  // somebody has looked at broken glass
-	InTell          = "run.tell"    // a channel wants to hear of it; only the engine says so
-	InSignal        = "run.signal"  // an event that the run listens for
-	InChildEnded    = "child.ended" // a run that this one has started
-	InEnvState      = "env.state"   // whether an environment lets anything in
-	InProven        = "env.proven"  // whether an artifact succeeded in an environment
-	InKeyGranted    = "key.granted" // the run may go on
-	InKeyDenied     = "key.denied"  // somebody else has the key, or has taken our place
+	InReview        = "run.review"   // somebody has looked at broken glass
+	InTell          = "run.tell"     // a channel wants to hear of it; only the engine says so
+	InSignal        = "run.signal"   // an event that the run listens for
+	InChildEnded    = "child.ended"  // a run that this one has started
+	InEnvState      = "env.state"    // whether an environment lets anything in
+	InProven        = "env.proven"   // whether an artifact succeeded in an environment
+	InKeyGranted    = "key.granted"  // the run may go on
+	InKeyDenied     = "key.denied"   // somebody else has the key, or has taken our place
+	InVerdicts      = "env.verdicts" // how the run's candidates relate to the live version
+	InPreempt       = "env.preempt"  // a rollback needs the lock that the run's canary holds
 	// Of an environment; it takes timers too.
+	InEnvReport  = "env.report" // the holder reports a deployment or a task
+	InEnvWatch   = "env.watch"  // a waiting run asks for verdicts
 	InEnvRequest = "env.request"
 	InEnvRelease = "env.release"
 	InEnvFree    = "env.free"
@@ -48,6 +52,11 @@ const (
 	InKeyRelease = "key.release"
 	// Of a schedule; it takes timers too.
 	InScheduleSet = "schedule.set" // definitions were put in force: its next time may be another one
+	// Of a history page.
+	InPageStore = "page.store"
+	// Of the marks on a digest.
+	InMark   = "artifact.mark"
+	InUnmark = "artifact.unmark"
 	// Of an event.
 	InEvent = "event.received"
 )
@@ -92,6 +101,17 @@ type Input struct {
 	Live      map[string]*Deployment  `json:"live,omitempty"`      // of a retry: what runs in the environments that the run deploys to
 	Workers   map[string]int          `json:"workers,omitempty"`   // of a timer: live workers by "pool/kind", of tasks that nobody took in time, as far as known
 	Large     int                     `json:"large,omitempty"`     // of a run: how often the record was too large to be stored, so that less is to be recorded
+
+	Report     *Report      `json:"report,omitempty"`
+	Watch      *Watch       `json:"watch,omitempty"` // of env.watch and env.verdicts
+	Preemption *Preemption  `json:"preemption,omitempty"`
+	Page       *HistoryPage `json:"page,omitempty"`
+	Mark       *Mark        `json:"mark,omitempty"` // of artifact.mark and artifact.unmark
+	// Marks and Deployed are added to the input of a run by its owner: the marks on
+	// what the run would deploy, and the live versions that deployed() may read.
+	Marks    []Mark            `json:"marks,omitempty"`
+	Deployed map[string]Values `json:"deployed,omitempty"`
+
 	// Clock is the time on the wall in milliseconds, where the record's time is
 	// ahead of it by more than a little because a clock was wrong. Calendars go
 	// by it: windows, freezes, holds and schedules. To the input of an
@@ -146,6 +166,16 @@ func (in *Input) Complete() bool {
 		return in.Proof != nil
 	case InKeyRequest, InKeyRelease, InKeyGranted, InKeyDenied:
 		return in.Key != nil
+	case InEnvReport:
+		return in.Report != nil
+	case InEnvWatch, InVerdicts:
+		return in.Watch != nil
+	case InPreempt:
+		return in.Preemption != nil
+	case InPageStore:
+		return in.Page != nil
+	case InMark, InUnmark:
+		return in.Mark != nil
 	}
 	return true
 }
@@ -179,6 +209,12 @@ type Start struct {
 	// Quotes says that the title is one line, and that messages show which lines
 	// come from inputs.
 	Quotes bool `json:"quotes,omitempty"`
+	// EventAt is the sender's time of the event in Cause, in milliseconds.
+	EventAt int64 `json:"eventAt,omitempty"`
+	// Redeploy makes the run a rollback or restart. Inherited is then the part of the
+	// original run's state that it takes over.
+	Redeploy  *Redeploy       `json:"redeploy,omitempty"`
+	Inherited json.RawMessage `json:"inherited,omitempty"`
 }
 
 // Attempt is about one attempt of a task.
@@ -198,7 +234,8 @@ type Granted struct {
 	Environment string      `json:"env"`
 	Grant       int64       `json:"grant"`
 	Deployed    *Deployment `json:"deployed,omitempty"`
-	Off         string      `json:"off,omitempty"` // who has switched off the flag whose place it is, and why
+	Off         string      `json:"off,omitempty"`      // who has switched off the flag whose place it is, and why
+	Versions    *Versions   `json:"versions,omitempty"` // nil for a flag, and in records of data format 1
 }
 
 // Parent is the run that has started another one, and the path of the work
@@ -218,6 +255,10 @@ type Parent struct {
 	Source  Source            `json:"source,omitzero"`   // what it has built
 	Built   map[string]Source `json:"built,omitempty"`   // and by artifact
 	Deploys [][]string        `json:"deploys,omitempty"` // environments that it deploys to, by state: what the child builds may go there
+
+	Ancestry  map[string]events.CommitAncestry `json:"ancestry,omitempty"` // of the commits that it has built
+	StartedAt int64                            `json:"t0,omitempty"`       // when the topmost parent started
+	Retried   bool                             `json:"retried,omitempty"`  // a person retried it, or one of its parents
 }
 
 // Tell has a run send a notification that its workflow does not ask for: about its
@@ -245,11 +286,12 @@ type ChildEnded struct {
 	Outputs Values            `json:"outputs,omitempty"`
 	Error   *events.TaskError `json:"error,omitempty"`
 
-	Source     Source            `json:"source,omitzero"` // what it has built
-	Built      map[string]Source `json:"built,omitempty"` // and by artifact
-	Authors    []string          `json:"authors,omitempty"`
-	AuthorsSet bool              `json:"authorsSet,omitempty"`
-	Unsaid     map[string]string `json:"unsaid,omitempty"` // why it is not known who wrote a part of it, by path
+	Source     Source                           `json:"source,omitzero"` // what it has built
+	Built      map[string]Source                `json:"built,omitempty"` // and by artifact
+	Authors    []string                         `json:"authors,omitempty"`
+	AuthorsSet bool                             `json:"authorsSet,omitempty"`
+	Unsaid     map[string]string                `json:"unsaid,omitempty"`   // why it is not known who wrote a part of it, by path
+	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // of the commits that it has built
 }
 
 // How the reason of an EnvState begins that is closed by a freeze, or by a hold.
@@ -280,7 +322,18 @@ type Proof struct {
 	Source      Source `json:"source,omitzero"` // what it was built from, as far as known
 	Soak        int64  `json:"soak,omitempty"`  // how long it must have run there without a break, in milliseconds
 	Until       int64  `json:"until,omitempty"` // of an answer: when that will be so if it stays, in milliseconds
+	// Revoked is RevokedRolledBack or RevokedFailed if the artifact no longer counts as succeeded.
+	Revoked string `json:"revoked,omitempty"`
+	// Ancestors and Depth are what the environment knows about its commit; see events.CommitAncestry.
+	Ancestors string `json:"ancestors,omitempty"`
+	Depth     int    `json:"depth,omitempty"`
 }
+
+// Reasons why an artifact no longer counts as succeeded in an environment.
+const (
+	RevokedRolledBack = "rolledBack"
+	RevokedFailed     = "failed" // a later state of its run did not succeed there
+)
 
 // Reasons for which a run does not get its concurrency key.
 const (
@@ -308,18 +361,20 @@ type Sent struct {
 
 // EnvRequest asks for an environment.
 type EnvRequest struct {
-	Run   string `json:"run"`
-	State string `json:"state,omitempty"`
-	Glass bool   `json:"glass,omitempty"` // a person has broken the glass: windows and holds do not count
-	Rules bool   `json:"rules,omitempty"` // of a look: rules keep the run out, and it wants to know of new definitions only
+	Run      string    `json:"run"`
+	State    string    `json:"state,omitempty"`
+	Glass    bool      `json:"glass,omitempty"`    // a person has broken the glass: windows and holds do not count
+	Rules    bool      `json:"rules,omitempty"`    // of a look: rules keep the run out, and it wants to know of new definitions only
+	Priority *Priority `json:"priority,omitempty"` // of a rollback or restart
 }
 
 // EnvRelease gives an environment back.
 type EnvRelease struct {
-	Run      string      `json:"run"`
-	Grant    int64       `json:"grant"` // 0: withdraw the request
-	Deployed *Deployment `json:"deployed,omitempty"`
-	Undone   []string    `json:"undone,omitempty"` // artifacts that the run had deployed there and has taken back
+	Run      string       `json:"run"`
+	Grant    int64        `json:"grant"` // 0: withdraw the request
+	Deployed *Deployment  `json:"deployed,omitempty"`
+	Undone   []string     `json:"undone,omitempty"` // artifacts that the run had deployed there and has taken back
+	Checks   Verification `json:"checks,omitzero"`
 }
 
 // FlagShare gives a flag to a percentage of the users.

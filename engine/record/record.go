@@ -38,6 +38,8 @@ const (
 	Event       = "event"
 	Key         = "key"
 	Schedule    = "schedule"
+	Page        = "page"  // older deployments of an environment
+	Marks       = "marks" // the marks on one digest
 )
 
 // Record is one transition as it is stored.

@@ -1,6 +1,10 @@
 package record
 
-import "github.com/penstock-cd/penstock/events"
+import (
+	"slices"
+
+	"github.com/penstock-cd/penstock/events"
+)
 
 // Artifact is one artifact of a version.
 type Artifact struct {
@@ -119,6 +123,11 @@ type RolledBack struct {
 	At           int64  `json:"t"`
 }
 
+// Matches reports whether an artifact with some settings is the version that was rolled back.
+func (r RolledBack) Matches(artifact, settings string) bool {
+	return r.Digest == events.ArtifactDigest(artifact) && (!r.SettingsOnly || r.Settings == settings)
+}
+
 // Versions is what an environment tells a run about its versions when it grants
 // the lock.
 type Versions struct {
@@ -129,6 +138,8 @@ type Versions struct {
 // Candidate is an artifact that a run intends to deploy.
 type Candidate struct {
 	Artifact
+	Run       string `json:"run"`
+	Exempt    bool   `json:"exempt,omitempty"` // of a retry, rollback or restart: it is never outdated
 	Workflow  string `json:"wf"`
 	Settings  string `json:"settings,omitempty"`
 	StartedAt int64  `json:"t0"`                // when the run, or its topmost parent, started
@@ -195,8 +206,7 @@ type Redeploy struct {
 	Target    string     `json:"target"`            // ID of the deployment whose version is deployed
 	Current   string     `json:"current,omitempty"` // ID of the deployment that is rolled back or restarted
 	Artifacts []Artifact `json:"artifacts"`
-	Path      string     `json:"path"`             // of the original deploy task
-	Member    string     `json:"member,omitempty"` // its member of forEach
+	Path      string     `json:"path"` // of the original deploy task
 	Strategy  string     `json:"strategy"`
 	// With has the recorded settings. Those that read the environment or a secret
 	// input are evaluated again.
@@ -208,7 +218,6 @@ type Redeploy struct {
 	Previous  bool   `json:"previous,omitempty"`  // the target is the previous version
 	Expedited bool   `json:"expedited,omitempty"` // the requester's role skips approvals and windows
 	Hold      string `json:"hold,omitempty"`      // ID of the hold that was placed with it
-	Removes   int    `json:"removes,omitempty"`   // how many commits it removes; 0 if unknown
 }
 
 // Guard is an approval state that guarded the original deployment.
@@ -222,12 +231,16 @@ type Guard struct {
 
 // Mark is a person's statement that an artifact is bad.
 type Mark struct {
-	ID           string   `json:"id"`
 	Digest       string   `json:"digest"`
 	By           string   `json:"by"`
 	Reason       string   `json:"why,omitempty"`
 	At           int64    `json:"t,omitempty"`
 	Environments []string `json:"envs,omitempty"` // sorted; empty for all
+}
+
+// Covers reports whether the mark applies to an environment.
+func (m Mark) Covers(environment string) bool {
+	return len(m.Environments) == 0 || slices.Contains(m.Environments, environment)
 }
 
 // HistoryPage is a batch of deployments that no longer fit in the state of their

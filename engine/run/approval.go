@@ -34,6 +34,7 @@ func (x *step) open(a *Approval, expires time.Duration) {
 	}
 	x.remindLater(a)
 	a.Content, a.Bound = x.content(a)
+	x.keepVotes(a)
 	x.s.Open = a
 	if a.Unasked = len(x.barred(a)) > 0; a.Unasked {
 		return
@@ -98,7 +99,7 @@ func (x *step) refused(a *Approval, who string, roles []string, known bool) (cod
 			return events.CannotAuthors, x.whyNoAuthors() + ", and its authors may not approve it"
 		case ex == "authors" && slices.Contains(x.authors(), x.eyes(who)):
 			return events.CannotAuthor, fmt.Sprintf("%s wrote this change%s, and its authors may not approve it", who, bracketed(x.s.AuthorsOf))
-		case ex == "starter" && x.eyes(who) == x.s.starter():
+		case ex == "starter" && x.eyes(who) == x.s.starter() && !keptVote(a, who):
 			return events.CannotStarter, fmt.Sprintf("%s started this run, and its starter may not approve it", who)
 		case x.eyes(x.nameOf(ex)) == x.eyes(who):
 			return events.CannotExcluded, fmt.Sprintf("%s is excluded from this approval by the workflow", who)
@@ -110,6 +111,13 @@ func (x *step) refused(a *Approval, who string, roles []string, known bool) (cod
 		}
 	}
 	return "", ""
+}
+
+// keptVote reports whether a person's last vote is one that a restart took over.
+// Requesting the restart does not void it.
+func keptVote(a *Approval, who string) bool {
+	vote, _ := lastWord(a.Said, who)
+	return vote.Kept && vote.Lapsed == ""
 }
 
 // noSeat says that a holder of roles can fill no seat of a quorum, or "".
@@ -157,18 +165,18 @@ func (x *step) lacking(a *Approval) (missing []string) {
 		}
 	}
 	if spec.Rule != nil {
-		ok, err := x.rule(spec.Rule, approvalPath(a, "rule"), x.people(a.Said))
+		ok, err := x.rule(spec.Rule, approvalPath(a, "rule"), x.approvalScope(a))
 		if err != nil {
 			missing = append(missing, "the rule cannot be evaluated"+x.because(err))
 		} else if !ok {
-			missing = append(missing, x.message(spec.Message, x.people(a.Said), "the rule "+spec.Rule.Source))
+			missing = append(missing, x.message(spec.Message, x.approvalScope(a), "the rule "+spec.Rule.Source))
 		}
 	}
 	if len(spec.Quorum) == 0 && spec.Rule == nil && len(x.environmentRules(a.Envs)) == 0 && len(yes) == 0 {
 		missing = append(missing, "1 approval")
 	}
 	if last := len(missing) - 1; last >= 0 && spec.Rule == nil {
-		missing[last] += prefixed(": ", x.message(spec.Message, x.people(a.Said), ""))
+		missing[last] += prefixed(": ", x.message(spec.Message, x.approvalScope(a), ""))
 	}
 	return missing
 }
@@ -223,7 +231,7 @@ func (x *step) automatic(a *Approval) bool {
 	if spec == nil || spec.Auto == nil {
 		return false
 	}
-	ok, err := x.rule(spec.Auto, approvalPath(a, "auto"), x.people(a.Said))
+	ok, err := x.rule(spec.Auto, approvalPath(a, "auto"), x.approvalScope(a))
 	return ok && err == nil
 }
 
@@ -235,7 +243,7 @@ func (x *step) rejected(a *Approval) (Decision, bool) {
 		return Decision{}, false
 	}
 	if spec := x.spec(a); spec != nil && spec.Reject != nil {
-		ok, err := x.rule(spec.Reject, approvalPath(a, "reject"), x.people(a.Said))
+		ok, err := x.rule(spec.Reject, approvalPath(a, "reject"), x.approvalScope(a))
 		x.rejectError = err
 		return no[len(no)-1], ok && err == nil
 	}
@@ -375,12 +383,12 @@ func (x *step) content(a *Approval) (digest string, bound map[string]string) {
 	}
 	if spec != nil {
 		for _, path := range spec.Binds {
-			cut := record.Cut(x.lookup(nil), [][]string{strings.Split(path, ".")})
+			cut := x.read(x.guardScope(a), [][]string{strings.Split(path, ".")})
 			binds[path] = map[string]any(cut)
 			flatten(bound, "", map[string]any(cut))
 		}
 		if r := spec.Rule; r != nil {
-			cut := record.Cut(x.changeable, r.Program.Refs())
+			cut := record.Cut(x.changeable(a), r.Program.Refs())
 			binds["rule"] = map[string]any(cut)
 			flatten(bound, "", map[string]any(cut))
 		}
@@ -395,6 +403,9 @@ func (x *step) content(a *Approval) (digest string, bound map[string]string) {
 		bound["what goes to "+env] = artifactsText(goes)
 	}
 	of := record.Values{"run": x.s.ID, "definition": x.s.Def, "state": a.State, "visit": int64(a.Visit), "binds": binds, "artifacts": artifacts}
+	if t := x.asking(); a.Step > 0 && t != nil && len(t.Named) > 0 {
+		of["named"] = texts(t.Named)
+	}
 	if a.Step > 0 {
 		of["step"], of["of"], artifacts[a.Env] = int64(a.Step), a.Of, x.rolledOut(a)
 		if what, steps := x.whoGets(a.Env); what != "" {

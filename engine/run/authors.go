@@ -129,6 +129,7 @@ func (x *step) learnSource(t *Task, facts map[string]any, outputs record.Values)
 		}
 	}
 	s := record.Source{Repository: repository, Commit: commit}
+	x.learnAncestry(commit, facts)
 	digest := record.Text(outputs["digest"])
 	if x.s.Core >= coreOfSources {
 		branch, located := facts["branch"].(string)
@@ -168,6 +169,9 @@ func (x *step) builtOf(artifacts map[string]record.Source) {
 // trusts that, so it is not located.
 func (x *step) sourceOf(artifact string) record.Source {
 	if s := x.builtFrom(artifact); s.Commit != "" {
+		return s
+	}
+	if s, read := x.sourceOfRead(artifact); read {
 		return s
 	}
 	s := x.s.Source

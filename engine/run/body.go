@@ -76,7 +76,9 @@ func (x *step) activityOf(b *workflows.Body, as, member string) workflows.Activi
 		if a.With == nil {
 			a.With = map[string]*workflows.Data{}
 		}
-		a.With["artifact"] = d.Artifact
+		if addNamedInputs(a.With, d.Artifacts); len(d.Artifacts) == 0 {
+			a.With["artifact"] = d.Artifact
+		}
 		a.With["strategy"] = &workflows.Data{Value: d.Strategy}
 	}
 	if b.Release != nil {

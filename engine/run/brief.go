@@ -160,7 +160,7 @@ func CanApprove(d Definitions, s *State, in record.Input, now int64) bool {
 	if s.Open == nil || s.Open.Unasked {
 		return false
 	}
-	x := &step{ctx: context.Background(), d: d, s: s.clone(), in: in, as: in.By, now: max(now, s.Now), mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, as: in.By, now: max(now, s.Now), mute: true}
 	x.in.Decide = &events.Decide{Decision: events.Approve, Content: s.Open.Content}
 	x.rename()
 	x.lapse(x.s.Open)

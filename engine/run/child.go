@@ -28,7 +28,7 @@ func (x *step) startChild(t *Task, c *workflows.Child) {
 	t.Child = record.Derive("run", "child", t.ID)
 	t.Status, t.BeganAt = taskChild, x.now
 	x.send(record.Run, t.Child, record.Input{Kind: record.InStart, Start: &record.Start{Run: t.Child, Workflow: c.Name, Inputs: inputs,
-		Cause: x.s.Cause, Catalog: x.s.Catalog, Parent: x.parentOf(t)}})
+		Cause: x.s.Cause, EventAt: x.s.EventAt, Catalog: x.s.Catalog, Parent: x.parentOf(t)}})
 	x.emit(events.ChildStarted, events.Happening{State: t.Path, Kind: childKind, Child: t.Child})
 }
 
@@ -38,6 +38,9 @@ func (x *step) parentOf(t *Task) *record.Parent {
 	p.Source, p.Starter = x.s.Source, x.s.Starter
 	if x.s.Core >= coreOfSources {
 		p.Built = x.s.Built
+	}
+	if x.s.Core >= coreOfVersions {
+		p.Ancestry, p.StartedAt, p.Retried = x.s.Ancestry, x.s.rootStartedAt(), x.s.Retried
 	}
 	if x.masks() != nil {
 		p.Keeper = x.s.Keeper()
@@ -64,7 +67,8 @@ func (x *step) inherit(p *record.Parent) {
 		return
 	}
 	x.s.Parent = new(*p)
-	x.s.Parent.Built = nil // it is the state's own now
+	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // they are the state's own now
+	x.s.Ancestry, x.s.Retried = cloneMap(p.Ancestry), p.Retried
 	x.s.RequestedBy, x.s.Starter, x.s.Authors, x.s.AuthorsSet, x.s.Source = p.RequestedBy, p.Starter, p.Authors, p.AuthorsSet, p.Source
 	x.s.Built = cloneMap(p.Built)
 }
@@ -133,6 +137,7 @@ func (x *step) learnOfChild(t *Task, c *record.ChildEnded) {
 	if x.s.Core >= coreOfSources {
 		x.builtOf(c.Built)
 	}
+	x.addAncestry(c.Ancestry)
 }
 
 // tellParent tells the run that waits for this one how it ended.
@@ -142,7 +147,7 @@ func (x *step) tellParent() {
 		return
 	}
 	ended := &record.ChildEnded{Run: x.s.ID, Task: p.Task, Outcome: x.s.Outcome, Outputs: x.s.Outputs, Error: x.s.Error,
-		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid}
+		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry}
 	if x.s.Core >= coreOfSources {
 		ended.Built = x.s.Built
 	}

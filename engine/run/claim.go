@@ -64,13 +64,18 @@ func (x *step) deployed(t *Task, outputs record.Values) {
 	url, _ := outputs["url"].(string)
 	delete(x.s.Kept, t.Env) // whatever was unknown before, this is there now
 	x.s.Back = ""
+	delete(x.s.FailedChecks, t.Env)
 	if t.releases() { // its place tells how many users get it
 		set(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: t.Artifact, Grant: x.s.Grants[t.Env], At: x.now, Share: x.effectOf(t).Weight})
 		x.proveOwn(t.Env, t.Artifact)
 		return
 	}
 	set(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: artifact, URL: url, Grant: x.s.Grants[t.Env], At: x.now, Source: x.sourceOf(artifact)})
+	x.reportLive(t, artifact, url)
 	x.proveOwn(t.Env, artifact)
+	for _, name := range sortedKeys(t.Named) {
+		x.proveOwn(t.Env, t.Named[name])
+	}
 	x.emit(events.EnvironmentDeployed, events.Happening{State: t.Path, Environment: t.Env, Grant: x.s.Grants[t.Env], Artifact: artifact, URL: url})
 }
 
@@ -131,7 +136,7 @@ func (x *step) release(env string) {
 	}
 	grant := x.s.Grants[env]
 	x.send(record.Environment, env, record.Input{Kind: record.InEnvRelease,
-		Release: &record.EnvRelease{Run: x.s.ID, Grant: grant, Deployed: x.s.Put[env], Undone: x.s.Undone[env]}})
+		Release: &record.EnvRelease{Run: x.s.ID, Grant: grant, Deployed: x.s.Put[env], Undone: x.s.Undone[env], Checks: x.s.Tracked[env].Checks}})
 	x.forgetGrant(env)
 	x.emit(events.EnvironmentReleased, events.Happening{Environment: env, Grant: grant})
 }
@@ -146,6 +151,9 @@ func (x *step) forgetGrant(env string) {
 	delete(s.Kept, env)
 	delete(s.Put, env)
 	delete(s.There, env)
+	delete(s.Tracked, env)
+	delete(s.Rechecks, env)
+	delete(s.Preempted, env)
 }
 
 // environmentsOf lists the environments that a state works on.

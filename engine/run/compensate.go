@@ -231,11 +231,14 @@ func (x *step) takenBack(e *Effect) {
 		return
 	}
 	x.forgetEffect(e)
+	x.reportUndone(e)
 	if e.Deploys {
-		maps.DeleteFunc(x.s.Proofs, func(_ string, p *record.Proof) bool {
-			return p.Environment == e.Env && SameArtifact(p.Artifact, e.Artifact) && (p.Soak == 0 || p.Proven) // the environment still answers the others
-		})
-		set(&x.s.Undone, e.Env, append(slices.Clone(x.s.Undone[e.Env]), e.Artifact))
+		for _, artifact := range e.artifacts() {
+			if !slices.Contains(slices.Collect(maps.Values(e.PreviousNamed)), artifact) { // a name that did not change stays live
+				x.forgetProofs(e.Env, artifact)
+				set(&x.s.Undone, e.Env, append(slices.Clone(x.s.Undone[e.Env]), artifact))
+			}
+		}
 		x.putBack(e)
 	} else if strings.HasPrefix(x.s.Kept[e.Env], e.Path+" ") {
 		delete(x.s.Kept, e.Env)
@@ -265,7 +268,9 @@ func (x *step) undoActivity(path, member string) workflows.Activity {
 	u := of.Undo
 	if u == nil {
 		with := maps.Clone(of.With)
-		delete(with, "artifact")
+		maps.DeleteFunc(with, func(key string, _ *workflows.Data) bool {
+			return key == "artifact" || strings.HasPrefix(key, namedInput)
+		})
 		return workflows.Activity{Task: of.Task, With: with, Environment: of.Environment, Secrets: of.Secrets, Pool: of.Pool,
 			StartTimeout: cmp.Or(of.StartTimeout, workflows.Duration(undoStart)), Timeout: cmp.Or(of.Timeout, workflows.Duration(undoTimeout))}
 	}
@@ -278,6 +283,7 @@ func (x *step) undoActivity(path, member string) workflows.Activity {
 func (x *step) undoWith(t *Task, with map[string]any) {
 	if e := x.effectUndoneBy(t); e != nil && t.Kind == "deploy" && e.Deploys {
 		with["artifact"], with["undo"] = e.Previous, e.Artifact
+		restoreNamed(e, with)
 	}
 }
 

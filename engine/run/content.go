@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -64,18 +65,21 @@ func (x *step) rolloutsIn(st *workflows.State, env string) (found []rollout) {
 func (x *step) artifactsIn(st *workflows.State, env string) []string {
 	var artifacts []string
 	for _, d := range x.rolloutsIn(st, env) {
-		if d.Artifact == nil {
-			continue
+		data := slices.Collect(maps.Values(d.Artifacts))
+		if d.Artifact != nil {
+			data = append(data, d.Artifact)
 		}
 		extra := map[string]any{"env": x.envScope(env)}
 		if d.as != "" {
 			extra[d.as] = d.member
 		}
-		text := ""
-		if v, err := x.data("artifact", d.Artifact, extra); err == nil {
-			text = strings.TrimSpace(record.Text(v))
+		for _, artifact := range data {
+			text := ""
+			if v, err := x.data("artifact", artifact, extra); err == nil {
+				text = strings.TrimSpace(record.Text(v))
+			}
+			artifacts = append(artifacts, text)
 		}
-		artifacts = append(artifacts, text)
 	}
 	slices.Sort(artifacts)
 	return slices.Compact(artifacts)
@@ -136,11 +140,16 @@ func artifactsText(artifacts []string) string {
 const maxShown = 5
 
 // changeable finds what a rule reads and people see: inputs and outputs.
-func (x *step) changeable(name string) (any, bool) {
-	if name == "inputs" {
-		return map[string]any(x.s.Inputs), true
+func (x *step) changeable(a *Approval) func(name string) (any, bool) {
+	return func(name string) (any, bool) {
+		if v, ok := x.guardScope(a)[name]; ok {
+			return v, true
+		}
+		if name == "inputs" {
+			return map[string]any(x.s.Inputs), true
+		}
+		return x.results(name)
 	}
-	return x.results(name)
 }
 
 // maxBound is how many values an approval keeps to say what changed.

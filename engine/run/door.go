@@ -27,7 +27,7 @@ func (x *step) enterEnvironment(t *Task) {
 		return
 	}
 	t.Status = taskLocked
-	t.Artifact = "" // what it puts there is judged anew
+	t.Artifact, t.Named = "", nil // what it puts there is judged anew
 	x.approach(t)
 }
 
@@ -65,7 +65,7 @@ func (x *step) before(t *Task) string {
 		return beforeProof
 	}
 	anew, people := x.s.Anew[t.Env], len(x.unmet(t.Env, true)) > 0 || x.vacated(t.Env) != nil
-	if anew || x.s.Grants[t.Env] == 0 && (people || x.skips(t)) {
+	if anew || x.s.Grants[t.Env] == 0 && (people || x.skips(t)) && x.s.Redeploy == nil { // approvals for a rollback are requested right away
 		if d := x.look(t.Env, t.Path); d.Asked || !d.Open {
 			return beforeDoor
 		}
@@ -169,7 +169,7 @@ func (x *step) environmentState(e *record.EnvState) {
 
 // promotion is what an environment asks of artifacts before, nil for nothing.
 func (x *step) promotion(env string) *workflows.Promotion {
-	if e := x.d.Now.Environment(env); e != nil {
+	if e := x.d.Now.Environment(env); e != nil && x.s.Redeploy == nil {
 		return e.Spec.Promotes()
 	}
 	return nil
@@ -242,6 +242,9 @@ func (x *step) notPromoted(env string) (why string, until int64) {
 		if artifact == "" || x.accepted(p, artifact) {
 			continue
 		}
+		if why := x.revokedText(p, artifact); why != "" {
+			return fmt.Sprintf("%s, and %s", accepts, why), 0
+		}
 		if p.Soak == 0 {
 			return fmt.Sprintf("%s, and %s has not", accepts, shortText(artifact)), 0
 		}
@@ -252,6 +255,20 @@ func (x *step) notPromoted(env string) (why string, until int64) {
 		return fmt.Sprintf("%s, and %s does not run in %s", accepts, shortText(artifact), strings.Join(x.called(absent...), " or ")), 0
 	}
 	return accepts + ", and the artifact is not known yet", 0
+}
+
+// revokedText explains why an artifact no longer counts where it was deployed, or returns "".
+func (x *step) revokedText(p *workflows.Promotion, artifact string) string {
+	for _, from := range x.known(p.Environments...) {
+		switch proof := x.s.Proofs[soakKey(from, artifact, p.Soak.D().Milliseconds())]; {
+		case proof == nil:
+		case proof.Revoked == record.RevokedRolledBack:
+			return fmt.Sprintf("%s was rolled back in %s", shortText(artifact), x.d.Now.Called(from))
+		case proof.Revoked == record.RevokedFailed:
+			return fmt.Sprintf("a state failed after %s was deployed to %s", shortText(artifact), x.d.Now.Called(from))
+		}
+	}
+	return ""
 }
 
 // soaksUntil tells when an artifact will have run for long enough where it must,
@@ -301,9 +318,15 @@ func (x *step) proven(p *record.Proof) {
 		x.unrecorded(events.StatusStale, "", "the run does not ask for it")
 		return
 	}
-	if !p.Proven && p.Until == x.s.Proofs[key].Until { // as it is taken to be until the environment says otherwise
+	was := x.s.Proofs[key]
+	if !p.Proven && p.Until == was.Until && p.Revoked == was.Revoked && !x.rechecking(key) { // as it is taken to be until the environment says otherwise
 		x.unrecorded(events.StatusAlready, "", "")
 		return
 	}
+	if p.Source.Commit == "" {
+		p = new(*p)
+		p.Source = was.Source
+	}
 	set(&x.s.Proofs, key, p)
+	x.finishRecheck(key)
 }

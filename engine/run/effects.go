@@ -47,6 +47,7 @@ func (x *step) noteBegun(t *Task) {
 	t.Place = nil
 	if t.Deploys && !e.there() {
 		e.Artifact, e.Before = t.Artifact, x.there(t.Env)
+		e.Named, e.PreviousNamed = t.Named, x.s.Tracked[t.Env].Named
 		if e.Before != nil {
 			e.Previous = e.Before.Artifact
 		}

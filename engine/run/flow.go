@@ -144,6 +144,11 @@ func (x *step) leave(outcome string, err *events.TaskError) {
 		x.stopped(err)
 		return
 	}
+	if isOutdated(outcome, err) { // no transition is taken, so nothing is compensated
+		x.left(outcome, err, "")
+		x.finish(outcome, err)
+		return
+	}
 	to, held := x.way(outcome, err)
 	of := ""
 	if held == nil {
@@ -220,6 +225,7 @@ func (x *step) left(outcome string, err *events.TaskError, to string) {
 		h.Outputs = v
 	}
 	x.emit(events.StateLeft, h)
+	x.recordChecks(outcome, err)
 	x.releaseAfter(to)
 }
 

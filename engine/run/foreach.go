@@ -115,7 +115,7 @@ func (x *step) eachOutcome(st *workflows.State) (string, *events.TaskError, bool
 		if !stop && !e.Asleep && x.beginMembers(st) {
 			continue // one may have ended at once
 		}
-		if stop && f.FailFast {
+		if stop && f.FailFast && !decidesNothing(e.Outcome, e.Error) {
 			x.cancelTasks()
 			x.absorb(st)
 		}
@@ -124,6 +124,8 @@ func (x *step) eachOutcome(st *workflows.State) (string, *events.TaskError, bool
 			return "", nil, false
 		case stop || through && e.Error != nil:
 			return cmp.Or(e.Outcome, events.Failed), e.Error, true
+		case through && e.Outdated > 0 && e.Outdated+len(e.Skipped) == len(e.Members):
+			return events.Superseded, e.Superseded, true
 		case through:
 			return events.Succeeded, nil, true
 		case e.Next < e.WaveEnd || e.Asleep:
@@ -181,7 +183,11 @@ func (x *step) absorb(st *workflows.State) {
 		return done
 	})
 	for _, t := range over {
-		if t.Outcome != events.Succeeded {
+		switch {
+		case isOutdated(t.Outcome, t.Error):
+			e.Outdated++
+			e.Superseded = cmp.Or(e.Superseded, t.Error)
+		case t.Outcome != events.Succeeded:
 			e.Failed++
 			x.memberFailed(t)
 		}

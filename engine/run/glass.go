@@ -9,6 +9,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // breakGlass passes the rules, policies, windows and holds of an environment
@@ -21,22 +22,27 @@ func (x *step) breakGlass(b *events.BreakGlass) {
 		return
 	}
 	set(&x.s.Glass, b.Environment, &Cancelled{By: x.in.By, Reason: b.Reason, At: x.now})
-	g := &Glass{Env: b.Environment, By: x.in.By, Reason: b.Reason, At: x.now}
-	h := events.Happening{State: x.s.At, Environment: b.Environment, By: x.in.By, Roles: x.roles(), Reason: b.Reason}
-	if d := x.d.Now.Environment(b.Environment).Spec.BreakGlass.ReviewWithin; d > 0 {
-		g.ReviewBy = x.now + d.D().Milliseconds()
+	x.recordGlass(b.Environment, b.Reason, x.d.Now.Environment(b.Environment).Spec.BreakGlass.ReviewWithin)
+	for _, t := range x.s.Tasks {
+		if t.Status == taskLocked && t.Env == b.Environment && t.Before == "" { // it waits for the lock already
+			x.send(record.Environment, t.Env, record.Input{Kind: record.InEnvRequest,
+				Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: true, Priority: x.priority()}})
+			break
+		}
+	}
+}
+
+// recordGlass records access that another person must review.
+func (x *step) recordGlass(env, reason string, reviewWithin workflows.Duration) {
+	g := &Glass{Env: env, By: x.in.By, Reason: reason, At: x.now}
+	h := events.Happening{State: x.s.At, Environment: env, By: x.in.By, Roles: x.roles(), Reason: reason}
+	if reviewWithin > 0 {
+		g.ReviewBy = x.now + reviewWithin.D().Milliseconds()
 		h.ReviewBy = timePtr(g.ReviewBy)
 	}
 	x.s.Broken = append(x.s.Broken, g)
 	x.know(g.By)
 	x.emit(events.GlassBroken, h)
-	for _, t := range x.s.Tasks {
-		if t.Status == taskLocked && t.Env == b.Environment && t.Before == "" { // it waits for the lock already
-			x.send(record.Environment, t.Env, record.Input{Kind: record.InEnvRequest,
-				Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: true}})
-			break
-		}
-	}
 }
 
 // noGlass says why the glass may not be broken, or "".

@@ -125,7 +125,7 @@ func (x *step) requestLock(t *Task) {
 	}
 	if !asked {
 		x.send(record.Environment, t.Env, record.Input{Kind: record.InEnvRequest,
-			Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: x.s.Glass[t.Env] != nil}})
+			Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: x.s.Glass[t.Env] != nil, Priority: x.priority()}})
 		x.emit(events.EnvironmentQueued, events.Happening{State: t.Path, Environment: t.Env})
 	}
 }
@@ -158,9 +158,17 @@ func (x *step) granted(g *record.Granted) {
 	delete(x.s.Doors, g.Environment)
 	delete(x.s.Off, g.Environment)
 	x.switched(g.Environment, waiting[0].Path, g.Off)
-	cleared := x.cleared(g.Environment)
-	if !cleared && !slices.ContainsFunc(waiting, x.undoes) {
+	if waiting = x.admit(g, waiting); len(waiting) == 0 {
+		x.release(g.Environment)
+		return
+	}
+	cleared, undoing := x.cleared(g.Environment), slices.ContainsFunc(waiting, x.undoes)
+	switch {
+	case undoing:
+	case !cleared:
 		x.release(g.Environment) // what held when we queued does not hold any more: that is waited for without the lock
+	case x.recheckPromotion(g):
+		cleared = false
 	}
 	for _, t := range waiting {
 		if cleared || x.undoes(t) { // what is undone there needs nobody's leave

@@ -361,7 +361,7 @@ func withoutName(channel, reason string) string {
 // template it is that of a rule of the workflow that names the channel, one that
 // holds before others. It decides nothing.
 func Message(d Definitions, s *State, now int64, channel, template string) (events.ChannelMessage, error) {
-	x := &step{ctx: context.Background(), d: d, s: s.clone(), now: max(now, s.Now), mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), mute: true}
 	x.rename()
 	if template == "" {
 		template = x.templateFor(channel)

@@ -42,9 +42,14 @@ func (x *step) join(st *workflows.State) (string, *events.TaskError, bool) {
 		return branchOutcome(t.Outcome), branchError(x.s.Winner, t), true
 	}
 	var failed []string
+	var outdated []*events.TaskError
 	for _, b := range st.Branches() {
 		t := x.s.taskAt(st.Name + "." + b.Name)
 		if t == nil || t.Outcome == events.Succeeded {
+			continue
+		}
+		if isOutdated(t.Outcome, t.Error) {
+			outdated = append(outdated, t.Error)
 			continue
 		}
 		if st.Join != "any" {
@@ -54,6 +59,9 @@ func (x *step) join(st *workflows.State) (string, *events.TaskError, bool) {
 	}
 	if len(failed) > 0 { // of any, none has succeeded
 		return events.Failed, &events.TaskError{Code: "no_branch", Message: "no branch succeeded: " + strings.Join(failed, ", ")}, true
+	}
+	if len(outdated) == len(st.Parallel) {
+		return events.Superseded, outdated[0], true
 	}
 	return events.Succeeded, nil, true
 }
@@ -77,7 +85,7 @@ func (x *step) decideJoin(st *workflows.State) {
 	var first *Task // while the run was paused several may have ended
 	for _, b := range st.Branches() {
 		t := x.s.taskAt(st.Name + "." + b.Name)
-		if t == nil || t.Status != taskDone || !decides(st, t.Outcome) {
+		if t == nil || t.Status != taskDone || !decides(st, t.Outcome) || decidesNothing(t.Outcome, t.Error) {
 			continue
 		}
 		if first == nil || t.EndedAt < first.EndedAt {
@@ -156,8 +164,9 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 // each wait for what the other one has finished with would wait for ever.
 func (x *step) releaseIdle() {
 	if len(x.s.Grants) == 0 || x.state().Kind() != "parallel" ||
-		!slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked }) {
+		len(x.s.Preempted) == 0 && !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked }) {
 		return
 	}
+	x.recordFailedBranches()
 	x.releaseAll()
 }

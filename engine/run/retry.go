@@ -35,6 +35,8 @@ func (x *step) retry(r *events.RetryRun) {
 		return
 	}
 	x.takeSecrets(r.Secrets)
+	x.s.Retried, x.s.Orders = true, nil
+	x.resetRedeploy()
 	if x.s.Back = x.newerText(); x.s.Back != "" {
 		x.s.RolledBackBy, x.s.Starter = x.in.By, nil
 		x.knowStarter()
@@ -275,6 +277,7 @@ func reads(st *workflows.State) []string {
 		data(b.With)
 		if b.Deploy != nil {
 			see(b.Deploy.Artifact.Refs())
+			data(b.Deploy.Artifacts)
 			data(b.Deploy.With)
 		}
 		if b.Workflow != nil {

@@ -27,7 +27,7 @@ func (x *step) beginResume(path string, b *workflows.Body, member string) *Task 
 			Message: fmt.Sprintf("no %s of %s is unfinished", map[bool]string{true: "release", false: "deployment"}[b.Release != nil], of)})
 		return t
 	}
-	t.Resumes, t.Env, t.Artifact = e.Path, e.Env, e.Artifact
+	t.Resumes, t.Env, t.Artifact, t.Named = e.Path, e.Env, e.Artifact, e.Named
 	t.Member = cmp.Or(e.Member, member)
 	if steps := x.steps(t); len(steps) > 0 {
 		t.Roll = &Roll{Step: e.Step}
@@ -100,6 +100,10 @@ func (x *step) deployWith(t *Task, with map[string]any) {
 	if !t.Deploys || t.Of != "" {
 		return
 	}
+	if e := x.effectOf(t); e != nil && len(t.Named) == 0 {
+		t.Named = e.Named
+	}
+	x.collectNamed(t, with)
 	if e := x.effectOf(t); e != nil && e.Artifact != "" && (e.there() || t.Resumes != "") {
 		with["artifact"] = e.Artifact
 	} else if t.Artifact != "" {
@@ -148,6 +152,9 @@ func (x *step) standsStill(t *Task) string {
 	}
 	if x.s.rests(t) {
 		return x.s.Off[t.Env]
+	}
+	if p, e := x.s.Preempted[t.Env], x.effectOf(t); p != nil && e != nil && e.Status != effectUnknown {
+		return "rollback " + p.Run + " waits for " + x.named(t.Env)
 	}
 	if d := x.s.Doors[t.Env]; d != nil && !d.Open && d.AtEnd == "hold" {
 		return fmt.Sprintf("%s is closed: %s", x.named(t.Env), d.Reason)

@@ -45,7 +45,9 @@ func (x *step) environmentRules(envs []string) []envRule {
 		}
 		add := func(of string, list []*workflows.Rule) {
 			for i, r := range list {
-				rules = append(rules, envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r})
+				if rule := (envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}); !x.expedited() || !rule.asksPeople() {
+					rules = append(rules, rule)
+				}
 			}
 		}
 		add(ofEnvironment+own, e.Spec.Require)

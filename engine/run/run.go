@@ -38,6 +38,9 @@
 //   - rollout.go, analysis.go and watch.go have deployments in steps, release.go
 //     those of flags, child.go runs of other workflows.
 //   - lock.go, door.go, rules.go and glass.go have environments, key.go concurrency keys.
+//   - order.go, candidates.go, admission.go and outdated.go order deployments against
+//     the live version. report.go, named.go and checks.go report them to the environment.
+//   - redeploy.go, redeploy_plan.go and preempt.go have rollbacks and restarts.
 //   - decide.go, lapse.go, content.go and remind.go have what people decide.
 //   - pause.go, cancel.go and retry.go have commands, signal.go events, notify.go and
 //     tell.go notifications.
@@ -60,6 +63,11 @@ type Definitions struct {
 	Workflow *workflows.Workflow
 	Kinds    map[string]*workflows.TaskKind
 	Now      *workflows.Catalog
+	// Pinned is the catalog that the run was started with. A rollback reads the
+	// approvals of the original run's parents from it.
+	Pinned *workflows.Catalog
+
+	original *workflows.Workflow // what Workflow was derived from; see For
 }
 
 // Transition is what a step decided. With Record false nothing changed and
@@ -78,7 +86,7 @@ type Transition struct {
 // change by which the same definitions, state and input give another
 // transition, texts included. A record that another version decided may come out
 // otherwise when it is decided again, which says nothing about the record.
-const CoreVersion = 12
+const CoreVersion = 13
 
 // coreOfResults is the first version whose runs know run.error and who approved.
 const coreOfResults = 6
@@ -86,6 +94,9 @@ const coreOfResults = 6
 // coreOfSources is the first version whose runs know of each artifact that they
 // have built what it was built from.
 const coreOfSources = 7
+
+// coreOfVersions is the first version whose runs watch the live versions while they wait.
+const coreOfVersions = 13
 
 // Periods that no definition sets.
 const (

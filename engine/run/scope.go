@@ -27,6 +27,8 @@ func (x *step) lookup(extra map[string]any) func(string) (any, bool) {
 			return x.runScope(), true
 		case "now":
 			return at(x.now), true
+		case workflows.DeployedScope:
+			return x.deployedScope(), true
 		case "visits__":
 			visits := map[string]any{}
 			for name := range x.d.Workflow.Spec.States {
@@ -34,7 +36,10 @@ func (x *step) lookup(extra map[string]any) func(string) (any, bool) {
 			}
 			return visits, true
 		}
-		if x.d.Workflow.Spec.States[name] == nil {
+		if v, ok := x.s.Values[name]; ok && x.s.Redeploy != nil { // inherited
+			return v, true
+		}
+		if x.d.Workflow.Spec.States[name] == nil && (x.d.original == nil || x.d.original.Spec.States[name] == nil) {
 			return nil, false
 		}
 		if v, ok := x.results(name); ok {
@@ -135,7 +140,7 @@ func mapOr(m map[string]any) map[string]any {
 // evalBool evaluates a rule and records the decision: the rule, what it read
 // and what it gave.
 func (x *step) evalBool(of, rule string, e *workflows.Expr, extra map[string]any) (bool, error) {
-	in := record.Cut(x.lookup(extra), e.Program.Refs())
+	in := x.read(extra, e.Program.Refs())
 	ok, err := e.Bool(x.ctx, in)
 	if x.mute {
 		return ok, err
@@ -152,7 +157,7 @@ func (x *step) evalBool(of, rule string, e *workflows.Expr, extra map[string]any
 
 // value evaluates an expression that decides something, and records the decision.
 func (x *step) value(e *workflows.Expr, rule string, extra map[string]any) (any, error) {
-	in := record.Cut(x.lookup(extra), e.Program.Refs())
+	in := x.read(extra, e.Program.Refs())
 	v, err := e.Program.Eval(x.ctx, in)
 	if err != nil {
 		err = fmt.Errorf("%s: %q: %w", e.Pos, e.Source, err)
@@ -179,7 +184,7 @@ func (x *step) data(_ string, d *workflows.Data, extra map[string]any) (any, err
 	if d.Program == nil {
 		return workflows.Normal(d.Value), nil
 	}
-	return d.Eval(x.ctx, record.Cut(x.lookup(extra), d.Refs()))
+	return d.Eval(x.ctx, x.read(extra, d.Refs()))
 }
 
 // message gives a text for people, or fallback when there is none or it cannot be made.
@@ -219,7 +224,7 @@ func joinLines(lines []string) string { return strings.Join(lines, "; ") }
 // moment, with the value of each part. An environment's rules see what they
 // would if the run entered it; environment may be empty. It decides nothing.
 func Inspect(d Definitions, s *State, p workflows.Program, environment string, now int64) *workflows.Explanation {
-	x := &step{ctx: context.Background(), d: d, s: s.clone(), now: max(now, s.Now), mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), mute: true}
 	x.rename()
 	in := record.Cut(x.lookup(x.everything(environment)), p.Refs())
 	if e, ok := p.(workflows.Explainer); ok {
@@ -236,7 +241,7 @@ func Inspect(d Definitions, s *State, p workflows.Program, environment string, n
 // GoesTo gives the digests of what a run would deploy to an environment, as far
 // as they are known. It decides nothing.
 func GoesTo(d Definitions, s *State, environment string, now int64) []string {
-	x := &step{ctx: context.Background(), d: d, s: s.clone(), now: max(now, s.Now), mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), mute: true}
 	x.rename()
 	return slices.DeleteFunc(x.artifactsFor(environment), func(digest string) bool { return digest == "" })
 }

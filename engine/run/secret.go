@@ -150,7 +150,7 @@ func (s *State) Keeper() string {
 // SecretsOfTask gives the masks that stand for values in a task that a worker has, and
 // the run for which the values are kept.
 func SecretsOfTask(d Definitions, s *State, task, worker string) (keeper string, masks []string) {
-	x := &step{d: d, s: s, mute: true}
+	x := &step{d: d.For(s), s: s, mute: true}
 	t := s.task(task)
 	if t == nil || t.Worker != worker || t.Status != taskRunning && t.Status != taskCancelling {
 		return "", nil
@@ -165,7 +165,7 @@ func SecretsOfTask(d Definitions, s *State, task, worker string) (keeper string,
 // SecretsToRetry lists the secret inputs that a run which has ended needs again to
 // begin at a state: their values are gone. No state is the last one.
 func SecretsToRetry(d Definitions, s *State, from string) []string {
-	x := &step{d: d, s: s, mute: true, in: record.Input{Retry: &events.RetryRun{}}}
+	x := &step{d: d.For(s), s: s, mute: true, in: record.Input{Retry: &events.RetryRun{}}}
 	if from == "" {
 		from = x.lastState()
 	}

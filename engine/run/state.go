@@ -112,6 +112,18 @@ type State struct {
 	Whole    map[string]int64              `json:"whole,omitempty"`    // by state: the record in which all of its outputs stand, where Values has a part
 
 	RemindedAt int64 `json:"remindedAt,omitempty"` // when people were last reminded of broken glass
+
+	Redeploy     *record.Redeploy                 `json:"redeploy,omitempty"`     // set for a rollback or restart
+	KeptVotes    []*Approval                      `json:"keptVotes,omitempty"`    // of a restart: the approvals of the live deployment, until they are used
+	EventAt      int64                            `json:"eventAt,omitempty"`      // the sender's time of the event that started the run
+	Retried      bool                             `json:"retried,omitempty"`      // a person retried it or a parent, so its deployments are never outdated
+	Ancestry     map[string]events.CommitAncestry `json:"ancestry,omitempty"`     // by commit
+	Reads        map[string]record.Values         `json:"reads,omitempty"`        // the values of deployed(), by name
+	Orders       map[string]Order                 `json:"orders,omitempty"`       // by environment
+	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // by environment whose lock it holds
+	Rechecks     map[string][]string              `json:"rechecks,omitempty"`     // by environment: keys of the proofs that were requested again with its lock
+	FailedChecks map[string][]string              `json:"failedChecks,omitempty"` // by environment: states that did not succeed after a deployment there
+	Preempted    map[string]*record.Preemption    `json:"preempted,omitempty"`    // by environment: the rollback that waits for it
 }
 
 // Visited is one visit of a state.
@@ -184,6 +196,11 @@ type Task struct {
 	Lines    []int             `json:"lines,omitempty"`   // with retryOn: by failed attempt the line that counted, from 1; 0 is retry
 	Note     *Note             `json:"note,omitempty"`    // of a notification: what it says
 	Place    *Place            `json:"place,omitempty"`   // where it works, since its first attempt; its effect has it, where there is one
+
+	Named    map[string]string `json:"named,omitempty"`    // the named artifacts that it deploys; never changed in place
+	Target   string            `json:"target,omitempty"`   // of a deployment: see TargetFingerprint
+	Reported bool              `json:"reported,omitempty"` // its environment knows that it has started
+	Served   bool              `json:"served,omitempty"`   // and that it has served traffic
 }
 
 // Place is an environment as it was defined when work on it began.
@@ -204,15 +221,17 @@ type Key struct {
 
 // Each is the progress of a forEach state.
 type Each struct {
-	Members []string          `json:"members"`
-	Next    int               `json:"next"`              // index of the first member that was not begun
-	Wave    int               `json:"wave"`              // from 0
-	WaveEnd int               `json:"waveEnd"`           // index behind the last member of this wave
-	Skipped map[string]string `json:"skipped,omitempty"` // member → why it was left out
-	Failed  int               `json:"failed,omitempty"`
-	Asleep  bool              `json:"asleep,omitempty"` // between two waves
-	Error   *events.TaskError `json:"e,omitempty"`      // of the first members that failed, or why there are none
-	Outcome string            `json:"o,omitempty"`      // of the first member that failed
+	Members    []string          `json:"members"`
+	Next       int               `json:"next"`              // index of the first member that was not begun
+	Wave       int               `json:"wave"`              // from 0
+	WaveEnd    int               `json:"waveEnd"`           // index behind the last member of this wave
+	Skipped    map[string]string `json:"skipped,omitempty"` // member → why it was left out
+	Failed     int               `json:"failed,omitempty"`
+	Asleep     bool              `json:"asleep,omitempty"`     // between two waves
+	Error      *events.TaskError `json:"e,omitempty"`          // of the first members that failed, or why there are none
+	Outcome    string            `json:"o,omitempty"`          // of the first member that failed
+	Outdated   int               `json:"outdated,omitempty"`   // how many members were skipped as outdated
+	Superseded *events.TaskError `json:"superseded,omitempty"` // why the first of them was
 }
 
 // Effect is work that was granted to a worker and may have changed something.
@@ -237,6 +256,9 @@ type Effect struct {
 	Undo     int                `json:"undo,omitempty"`  // number of the task that undoes it
 	Stuck    bool               `json:"stuck,omitempty"` // its undo has failed
 	Place    *Place             `json:"place,omitempty"` // where it is
+
+	Named         map[string]string `json:"named,omitempty"`         // the named artifacts that it deploys
+	PreviousNamed map[string]string `json:"previousNamed,omitempty"` // all that were live before it
 }
 
 // Undoing is a compensation that goes on: effects are undone from the last to
@@ -360,6 +382,7 @@ type Decision struct {
 	NotBefore int64    `json:"notBefore,omitempty"` // of deferred: when it begins to count
 	Content   string   `json:"content,omitempty"`   // digest of what it was about; the approval's own where empty
 	Stale     bool     `json:"stale,omitempty"`     // what it was about is another thing now
+	Kept      bool     `json:"kept,omitempty"`      // a restart took it over from the live deployment
 }
 
 // Held says why a run does not go on although nothing is asked of anybody.
@@ -458,7 +481,8 @@ func (s *State) clone() *State {
 func (s *State) cloneProgress(c *State) {
 	c.Heard, c.Off, c.Anew, c.Undone = cloneMap(s.Heard), cloneMap(s.Off), cloneMap(s.Anew), cloneMap(s.Undone)
 	c.People, c.Unsaid, c.Built = cloneMap(s.People), cloneMap(s.Unsaid), cloneMap(s.Built)
-	c.Groups = cloneMap(s.Groups)
+	c.Groups, c.Ancestry, c.Reads, c.Orders = cloneMap(s.Groups), cloneMap(s.Ancestry), cloneMap(s.Reads), cloneMap(s.Orders)
+	c.Tracked, c.Rechecks, c.FailedChecks, c.Preempted = cloneMap(s.Tracked), cloneMap(s.Rechecks), cloneMap(s.FailedChecks), cloneMap(s.Preempted)
 	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.broken()
 	for name, d := range c.Doors {
 		c.Doors[name] = new(*d)

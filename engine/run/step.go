@@ -41,7 +41,10 @@ type step struct {
 // v is the version that the new record will have; now is logical time in
 // milliseconds. prev is not changed.
 func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Transition {
-	x := &step{ctx: context.Background(), d: d, v: v, in: in, as: in.By, now: now}
+	if prev == nil && in.Start != nil {
+		d = d.forRedeploy(in.Start.Redeploy)
+	}
+	x := &step{ctx: context.Background(), d: d.For(prev), v: v, in: in, as: in.By, now: now}
 	x.out.Record = true
 	x.out.Answer.Status = events.StatusApplied
 	if prev != nil {
@@ -115,6 +118,10 @@ func (x *step) dispatch() {
 		x.environmentState(in.EnvState)
 	case record.InProven:
 		x.proven(in.Proof)
+	case record.InVerdicts:
+		x.takeVerdicts(in.Watch)
+	case record.InPreempt:
+		x.takePreemption(in.Preemption)
 	case record.InKeyGranted:
 		x.keyGranted(in.Key)
 	case record.InKeyDenied:
@@ -133,13 +140,18 @@ func (x *step) start(prev *State) {
 	}
 	x.in.By = x.d.Now.Person(x.as)
 	wf := x.d.Workflow
-	inputs, err := ReadInputs(wf, x.in.Start.Inputs, x.in.Start.Text)
+	inputs, action, what := x.in.Start.Inputs, workflows.ActRunRetry, "roll back or restart deployments of "
+	var err error
+	if x.in.Start.Redeploy == nil {
+		action, what = workflows.ActRunStart, "start "
+		inputs, err = ReadInputs(wf, inputs, x.in.Start.Text)
+	}
 	if err != nil {
 		x.unrecorded(events.StatusError, events.CodeInvalid, err.Error())
 		return
 	}
-	if !x.may(workflows.ActRunStart) {
-		x.unrecorded(events.StatusError, events.CodeDenied, x.denied("start "+wf.Metadata.Name))
+	if !x.may(action) {
+		x.unrecorded(events.StatusError, events.CodeDenied, x.denied(what+wf.Metadata.Name))
 		return
 	}
 	if err = x.tooMuchInput(inputs); err != nil {
@@ -150,7 +162,16 @@ func (x *step) start(prev *State) {
 		Inputs: inputs, RequestedBy: x.in.By, Cause: x.in.Start.Cause, StartedAt: x.now, Now: x.now, Phase: phaseRunning}
 	x.s.ID, x.s.Ran, x.s.Beside = x.in.Start.Run, x.in.Start.Running, x.in.Start.Beside
 	x.s.Origin = originOf(wf.Origin)
+	x.s.EventAt = x.in.Start.EventAt
 	x.inherit(x.in.Start.Parent)
+	initial, started := wf.Spec.Initial, events.Happening{Inputs: inputs, RequestedBy: x.s.RequestedBy, Cause: x.in.Start.Cause}
+	if r := x.in.Start.Redeploy; r != nil {
+		if initial, err = x.startRedeploy(x.in.Start); err != nil {
+			x.unrecorded(events.StatusError, events.CodeConflict, err.Error())
+			return
+		}
+		started.Redeploy, started.Environment, started.Reason = r.Kind, r.Environment, r.Reason
+	}
 	if x.s.Parent == nil && x.d.Now.OnlyReleases(wf) { // there is nothing that somebody has written
 		x.s.AuthorsSet = true
 	}
@@ -167,17 +188,18 @@ func (x *step) start(prev *State) {
 	x.s.Title = x.title()
 	key, err := x.key()
 	if err == nil {
-		err = x.forbidden(wf.Spec.Initial, "")
+		err = x.forbidden(initial, "")
 	}
 	if err != nil {
 		x.unrecorded(events.StatusError, events.CodeInvalid, err.Error())
 		return
 	}
-	x.emit(events.RunStarted, events.Happening{Inputs: inputs, RequestedBy: x.s.RequestedBy, Cause: x.in.Start.Cause})
+	x.emit(events.RunStarted, started)
+	x.recordExpedited()
 	if key != "" {
 		x.s.Key = &Key{Key: key}
 	}
-	x.enterWithKey(wf.Spec.Initial)
+	x.enterWithKey(initial)
 	x.settle()
 }
 
@@ -276,6 +298,9 @@ func inputList(wf *workflows.Workflow) string {
 
 // title is what people call the run.
 func (x *step) title() string {
+	if x.s.Redeploy != nil {
+		return x.redeployTitle()
+	}
 	if t := x.d.Workflow.Spec.Title; t != nil {
 		if v, err := x.data("title", t, nil); err == nil && x.s.Quotes {
 			return strings.Join(strings.Fields(record.Text(v)), " ")
@@ -363,10 +388,12 @@ func (x *step) settle() {
 			x.again(t)
 		}
 	}
+	x.yieldToRollbacks()
 	x.rollOn()
 	switch x.s.Phase {
 	case phaseRunning:
 		x.proceed()
+		x.watchVersions()
 	case phaseFinally:
 		x.implicitApproval()
 		x.closeIfFinished()

@@ -72,7 +72,7 @@ func (x *step) queue(t *Task) {
 		return
 	}
 	x.tellRunning(t, with)
-	if !x.fits(t, with) {
+	if x.blockDeployment(t) || !x.fits(t, with) {
 		return
 	}
 	t.ID = x.taskID(t)
@@ -91,6 +91,12 @@ func (x *step) queue(t *Task) {
 	if t.Lost != "" {
 		task.Mode, task.Runs = events.ModeStatus, events.RunsRepeatable
 		task.With["attempt"] = t.Lost
+	}
+	if r := x.s.Redeploy; r != nil && t.Deploys && t.Of == "" {
+		task.Redeploy = r.Kind
+	}
+	if t.Deploys && t.Target == "" && x.tracks(t.Env) {
+		t.Target = TargetFingerprint(x.d.Now.Environment(t.Env))
 	}
 	if env != "" {
 		task.Environment = x.taskEnvironment(t, env, a.Secrets)
@@ -194,6 +200,7 @@ func (x *step) attemptStart(a *record.Attempt) {
 			t.RunBy = x.now + timeout.D().Milliseconds() + x.s.BeatLimit
 		}
 		x.noteBegun(t)
+		x.reportStarted(t)
 		x.emit(events.TaskStarted, events.Happening{State: t.Path, Kind: t.Kind, Attempt: t.Attempt, Worker: a.Worker})
 	case t.Worker == a.Worker:
 		x.out.At = t.V
@@ -316,6 +323,7 @@ func (x *step) conclude(t *Task, r events.Result, outputs record.Values) {
 	}
 	x.noteEnvironment(t, r, outputs)
 	x.noteEffect(t, r, outputs)
+	x.reportResult(t, r)
 	switch {
 	case told:
 	case r.Outcome == events.Cancelled:
@@ -455,6 +463,7 @@ func (x *step) end(t *Task, outcome string, outputs record.Values, err *events.T
 		h.DurationMs = x.now - t.BeganAt
 	}
 	x.emit(events.TaskFinished, h)
+	x.reportEnded(t)
 	switch {
 	case t.Detached:
 		x.notified(t)

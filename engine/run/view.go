@@ -37,6 +37,9 @@ func View(s *State, records int64) events.RunView {
 	if s.Parent != nil {
 		v.Parent = s.Parent.Run
 	}
+	if s.Redeploy != nil {
+		v.Redeploy = s.Redeploy.Kind
+	}
 	return v
 }
 

@@ -24,7 +24,7 @@ func why(d Definitions, s *State, now int64, terse bool) []events.WaitReason {
 	if s.Done() {
 		return nil
 	}
-	x := &step{ctx: context.Background(), d: d, s: s.clone(), now: max(now, s.Now), terse: terse, asked: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), terse: terse, asked: true}
 	x.rename()
 	if x.s.Open != nil {
 		x.lapse(x.s.Open)
@@ -67,6 +67,10 @@ func (x *step) why() []events.WaitReason {
 		}
 	}
 	if len(reasons) > 0 {
+		if first := &reasons[0]; len(x.warnings()) > 0 {
+			first.Warnings = x.warnings()
+			first.Summary += ". " + strings.TrimSuffix(strings.Join(first.Warnings, " "), ".")
+		}
 		reasons = append(reasons, x.whyClaims()...)
 	}
 	return reasons
@@ -329,6 +333,7 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 	if c := s.Cancel; c != nil {
 		v.Ended = append(v.Ended, c.text())
 	}
+	v.Ended = append(v.Ended, (&step{d: d.For(s), s: s}).warnings()...)
 	for _, env := range sortedKeys(s.Kept) {
 		v.Ended = append(v.Ended, workflows.PlaceInWords(d.Now.Called(env))+StaysLocked+s.Kept[env])
 	}

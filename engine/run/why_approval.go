@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -96,7 +95,7 @@ func (x *step) wf() string { return "Workflow/" + x.s.Workflow }
 func (x *step) approvalRules(a *Approval) []events.RuleReason {
 	var rules []events.RuleReason
 	if spec := x.spec(a); spec != nil {
-		people := x.people(a.Said)
+		people := x.approvalScope(a)
 		for i, empty := range seated(spec.Quorum, inForce(a.Said, events.Approve, x.now)) {
 			seat := spec.Quorum[i]
 			r := events.RuleReason{Name: "quorum", Of: x.wf(), Source: fmt.Sprintf("%d × %s", seat.Count, seat.Role), Value: empty == 0}
@@ -152,7 +151,7 @@ func (x *step) explainEnvironment(env string, said []Decision, which func(envRul
 // explain tells how a condition comes to its value. open names what may still
 // change.
 func (x *step) explain(name, of string, e *workflows.Expr, extra map[string]any, open ...string) events.RuleReason {
-	in := record.Cut(x.lookup(extra), e.Program.Refs())
+	in := x.read(extra, e.Program.Refs())
 	if x.terse {
 		if v, err := e.Program.Eval(x.ctx, in); err == nil {
 			return events.RuleReason{Name: name, Of: of, Source: e.Source, Value: v}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // whyLocked says what a task waits for before it is in its environment.
@@ -27,9 +28,18 @@ func (x *step) whyLocked(t *Task, r *events.WaitReason) {
 		}
 		r.Summary += x.whyLater(x.rulesReadNow(t.Env))
 	case beforeProof:
+		if x.promotion(t.Env) == nil { // the definitions have changed
+			r.What, r.Summary = "promotion", fmt.Sprintf("%s no longer requires a promotion", env)
+			break
+		}
 		why, until := x.notPromoted(t.Env)
 		r.What, r.Until = "promotion", timePtr(until)
 		r.Summary = fmt.Sprintf("%s cannot be entered: %s", env, why)
+		if len(x.s.Rechecks[t.Env]) > 0 {
+			r.Summary = fmt.Sprintf("checks again whether the artifact may be promoted to %s", r.Environment)
+		} else if _, _, flag := workflows.CutFlagPlace(t.Env); until == 0 && !flag && x.asked {
+			r.Next = []string{"deploy it to " + x.promotion(t.Env).Places() + ", and this run continues", "penstock cancel " + x.s.ID}
+		}
 	case beforeDoor:
 		r.What = "environment"
 		r.Summary = fmt.Sprintf("checks whether %s is open", env)

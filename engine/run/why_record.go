@@ -17,6 +17,9 @@ import (
 // each condition that was evaluated with how it came to its value on what it
 // read then, and what happened. d are the definitions that it was decided with.
 func ExplainRecord(d Definitions, r *record.Record) *events.RecordWhy {
+	if s, err := Load(r.State); err == nil {
+		d = d.For(s)
+	}
 	why := &events.RecordWhy{Record: r.V, Time: at(r.T), Cause: causeText(&r.In, d.Now.Called)}
 	if r.Answer.Status == events.StatusRefused || r.Answer.Status == events.StatusError || r.Answer.Status == events.StatusStale {
 		why.Answer = strings.TrimSuffix(fmt.Sprintf("%s: %s", r.Answer.Status, r.Answer.Reason), ": ")
@@ -167,7 +170,14 @@ func causeText(in *record.Input, called func(string) string) string {
 		}
 		return withReason(place+" reported that it is closed", in.EnvState.Reason)
 	case record.InProven:
+		if !in.Proof.Proven {
+			return text("environment %s reported that %s cannot be promoted from there yet", called(in.Proof.Environment), shortText(in.Proof.Artifact))
+		}
 		return text("environment %s reported that %s succeeded there, by run %s", called(in.Proof.Environment), shortText(in.Proof.Artifact), in.Proof.By)
+	case record.InVerdicts:
+		return text("environment %s compared the run's artifacts with its live version", called(in.Watch.Environment))
+	case record.InPreempt:
+		return text("rollback %s needs environment %s", in.Preemption.Run, called(in.Preemption.Environment))
 	case record.InTell:
 		return text("channel %s wants to hear of the run", in.Tell.Channel)
 	case record.InSignal:
@@ -233,6 +243,10 @@ func happened(e record.Emitted) string {
 		return "the run began"
 	case events.RunFinished:
 		return withReason(text("the run ended in %s: %s", h.State, h.Outcome), failure)
+	case events.DeploymentSkipped:
+		return withReason(text("skipped the deployment to %s", h.Environment), h.Reason)
+	case events.DeploymentWarning:
+		return h.Reason
 	case events.RunHeld:
 		return withReason(text("the run is held at %s", s), h.Reason)
 	case events.RunAuthors:

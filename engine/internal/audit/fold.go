@@ -155,6 +155,6 @@ func Lookup(defs Catalogs) run.Lookup {
 		if wf == nil {
 			return run.Definitions{}, errors.New("definitions " + started + " have no workflow " + workflow)
 		}
-		return run.Definitions{Workflow: wf, Kinds: pinned.Kinds, Now: now}, nil
+		return run.Definitions{Workflow: wf, Kinds: pinned.Kinds, Now: now, Pinned: pinned}, nil
 	}
 }

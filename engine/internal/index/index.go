@@ -31,6 +31,8 @@ type Index struct {
 	mu        sync.RWMutex
 	runs      *runs
 	envs      map[string]environment
+	marks     map[string]marks // by digest
+	marked    atomic.Int64     // how many digests have marks
 	listeners *listeners
 	schedules map[string]bool // identities of all that ever were
 	last      map[int]uint64  // sequence of the last record by partition
@@ -52,7 +54,7 @@ type Page struct {
 
 // New makes an empty index.
 func New() *Index {
-	return &Index{runs: newRuns(), envs: map[string]environment{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
+	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
 }
 
 // Observe takes an aggregate after a record; it is an partition.Observer.
@@ -73,6 +75,8 @@ func (x *Index) Observe(e partition.Entry) {
 				x.flagged.Add(1)
 			}
 		}
+	case record.Marks:
+		x.observeMarks(e)
 	case record.Schedule:
 		x.schedules[e.ID] = true
 	}

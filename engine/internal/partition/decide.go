@@ -125,6 +125,9 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 		if in.Kind == record.InRetry && prev != nil && o.o.Index != nil {
 			r.In.Live = o.live(d)
 		}
+		if o.o.Versions != nil {
+			o.addVersions(d, prev, &r.In)
+		}
 		if prev != nil {
 			r.T = max(now, prev.Now)
 		}
@@ -210,6 +213,23 @@ func (o *Owner) live(d run.Definitions) map[string]*record.Deployment {
 	return found
 }
 
+// addVersions adds to the input of a run the live versions that it may read, and
+// the marks on what it could deploy.
+func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input) {
+	in.Deployed, in.Marks = nil, nil
+	for _, name := range run.UnreadEnvironments(d, prev) {
+		if in.Deployed == nil {
+			in.Deployed = map[string]record.Values{}
+		}
+		in.Deployed[name] = o.o.Versions.Environment(d.Now.Known(name)).Scope()
+	}
+	if o.o.Versions.HasMarks() {
+		for _, digest := range run.LockedArtifacts(d, prev, *in) {
+			in.Marks = append(in.Marks, o.o.Versions.MarksOn(digest)...)
+		}
+	}
+}
+
 // serving tells how many live workers take the tasks that nobody took in time.
 func (o *Owner) serving(late [][2]string) map[string]int {
 	if len(late) == 0 || o.o.Workers == nil {
@@ -255,7 +275,7 @@ func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, 
 	if wf == nil {
 		return run.Definitions{}, &unknownWorkflow{name}
 	}
-	return run.Definitions{Workflow: wf, Kinds: pinned.Kinds, Now: now}, nil
+	return run.Definitions{Workflow: wf, Kinds: pinned.Kinds, Now: now, Pinned: pinned}, nil
 }
 
 type unknownWorkflow struct{ name string }

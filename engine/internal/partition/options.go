@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
@@ -27,9 +28,10 @@ type Options struct {
 	Clock    Clock
 	Log      *slog.Logger
 
-	Index   Index
-	Workers Workers
-	Audit   Audit
+	Index    Index
+	Versions Versions // may be nil
+	Workers  Workers
+	Audit    Audit
 	// Send has a command carried out by whoever owns its partition; Do of
 	// this owner when nil.
 	Send func(ctx context.Context, agg, id string, in record.Input) events.Answer
@@ -71,6 +73,16 @@ type Index interface {
 	// Absent reports whether it is certain that an aggregate of a partition that is
 	// owned here has no record.
 	Absent(agg, id string) bool
+}
+
+// Versions provides the live versions of environments and the marks on artifacts.
+type Versions interface {
+	// Environment returns the state of an environment, or nil if it was never used.
+	Environment(name string) *env.Environment
+	// HasMarks reports whether any artifact is marked as bad.
+	HasMarks() bool
+	// MarksOn returns the marks on a digest.
+	MarksOn(digest string) []record.Mark
 }
 
 // Workers are those who take tasks.

@@ -12,8 +12,9 @@ import (
 // summarized is the state of any aggregate.
 type summarized interface{ Summary() record.Summary }
 
-// known are the types of aggregates.
-var known = []string{record.Run, record.Environment, record.Event, record.Key, record.Schedule}
+// known are the types of aggregates whose state is only read while they are busy.
+// Marks are not listed, because the index needs their state.
+var known = []string{record.Run, record.Environment, record.Event, record.Key, record.Schedule, record.Page}
 
 // EntryOf reads a stored record. The state of an aggregate that nothing is to
 // be done for stays unread: a million of them wait at little cost.

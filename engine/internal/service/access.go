@@ -139,6 +139,9 @@ func (s *Service) explained(ctx context.Context, who Principal, id string, in re
 	if in.Decide != nil && in.Decide.Decision == events.NameAuthors {
 		action = workflows.ActRunAuthors
 	}
+	if in.Start != nil && in.Start.Redeploy != nil {
+		action = workflows.ActRunRetry
+	}
 	if strings.HasPrefix(action, "run.") {
 		w := s.o.Definitions.Current().Workflows[s.workflowOf(ctx, id, in)]
 		if w == nil {

@@ -31,6 +31,7 @@ func (s *Service) environments(ctx context.Context, who Principal, _ none) (*eve
 			}
 		}
 		s.tellRuns(ctx, name, &v, reads)
+		s.addVersions(&v, name)
 		return v, nil
 	})
 	if err != nil {
@@ -68,10 +69,7 @@ func (s *Service) tellRuns(ctx context.Context, name string, v *events.Environme
 	if e == nil {
 		return
 	}
-	if e.Deployed != nil {
-		d, _, _ := s.deployment(ctx, replaced{d: e.Deployed}, e.Name, reads)
-		v.Deployed = &d
-	}
+	v.Deployed = s.deploymentLog(ctx, name, e).deployedView(reads)
 	for _, id := range v.Queue[:min(len(v.Queue), maxQueued)] {
 		if line, ok := s.o.Index.Run(id); ok && reads(line.Workflow) {
 			if r, _, err := s.last(ctx, line); err == nil && r.ID != "" {

@@ -26,3 +26,8 @@ var exampleChange = object{"id": exampleID + "/2", "kind": "deploy", "environmen
 
 var exampleConnection = object{"name": "github", "kind": "github", "address": "https://penstock.acme.example/v1/webhooks/github", "repositories": []any{"acme/checkout"},
 	"secrets": []any{"token", "webhook"}, "by": "ana", "at": "2026-11-23T15:15:37Z"}
+
+var examplePlan = object{"id": exampleID, "environment": "production", "commitsRemoved": 3,
+	"current":   object{"at": "2026-05-04T09:30:00Z", "artifact": exampleDigest, "run": exampleID, "status": "live"},
+	"target":    object{"at": "2026-05-03T14:00:00Z", "artifact": exampleDigest, "run": exampleID, "status": "replaced"},
+	"approvals": []any{object{"state": "approve", "missing": []string{"1 more release-manager"}, "can": []string{"li"}}}}

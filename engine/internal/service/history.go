@@ -3,7 +3,10 @@ package service
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"iter"
 	"slices"
+	"strings"
 
 	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/record"
@@ -11,58 +14,181 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// past tells what ran in an environment, newest first.
-//
-// Every run knows what each of its deployments has replaced, so the way back
-// leads from run to run. Where a run does not know it, the artifacts follow that
-// the environment itself remembers.
-func (s *Service) past(ctx context.Context, who Principal, req events.ReadHistory) (*events.History, error) {
+// deploymentLog reads the deployments of one environment for one request. It loads
+// history pages and imports older deployments only as far as they are needed.
+type deploymentLog struct {
+	s       *Service
+	ctx     context.Context
+	name    string
+	state   *env.Environment // nil if the environment was never used
+	history *env.History
+	err     error // the first one; it ends every iteration
+
+	bySeq    map[int64]record.DeploymentEntry
+	nextPage int
+	importer *importer
+	runs     map[string]*run.State
+}
+
+func (s *Service) deploymentLog(ctx context.Context, name string, state *env.Environment) *deploymentLog {
+	h := state.Versions(s.o.Definitions.Current().Environment(name))
+	l := &deploymentLog{s: s, ctx: ctx, name: name, state: state, history: h, nextPage: h.Pages,
+		bySeq: map[int64]record.DeploymentEntry{}, runs: map[string]*run.State{}}
+	l.importer = &importer{log: l, next: replaced{d: h.Imported}, done: h.Imported == nil}
+	l.add(h.Recent)
+	return l
+}
+
+func (l *deploymentLog) add(entries []record.DeploymentEntry) {
+	for _, d := range entries {
+		l.bySeq[d.Seq] = d
+	}
+}
+
+// all yields the deployments, newest first.
+func (l *deploymentLog) all() iter.Seq[record.DeploymentEntry] {
+	return func(yield func(record.DeploymentEntry) bool) {
+		for seq := l.history.Count; l.err == nil; {
+			d, loaded := l.bySeq[seq]
+			switch {
+			case loaded:
+				if !yield(d) {
+					return
+				}
+				seq--
+			case seq > 0:
+				l.err = l.loadPage()
+			case l.importer.done:
+				return
+			default:
+				l.err = l.importer.importNext()
+			}
+		}
+	}
+}
+
+// loadPage loads the newest history page that is not loaded yet.
+func (l *deploymentLog) loadPage() error {
+	n := l.nextPage
+	l.nextPage--
+	if page := l.state.PendingPage(n); page != nil {
+		l.add(page.Deployments)
+		return nil
+	}
+	state, _, err := l.s.o.Owner.State(l.ctx, record.Page, env.PageID(l.name, n))
+	if err != nil {
+		return err
+	}
+	page, _ := state.(*env.Page)
+	if page == nil {
+		return fmt.Errorf("page %d of the history of %s is missing; run penstock audit verify --all", n, l.s.called(l.name))
+	}
+	l.add(page.Deployments)
+	return nil
+}
+
+// runState returns the last state of a run, or nil if it is no longer stored.
+func (l *deploymentLog) runState(id string) (*run.State, error) {
+	if st, cached := l.runs[id]; cached {
+		return st, nil
+	}
+	st, err := l.s.lastState(l.ctx, id)
+	if err == nil {
+		l.runs[id] = st
+	}
+	return st, err
+}
+
+// listDeployments returns the history of an environment, newest first.
+func (s *Service) listDeployments(ctx context.Context, who Principal, req events.ReadHistory) (*events.History, error) {
 	if err := s.known(req.Environment); err != nil {
 		return nil, err
 	}
-	e := s.o.Index.Environment(req.Environment)
 	out := events.History{Environment: s.called(req.Environment), Deployments: []events.DeploymentView{}}
-	if e == nil {
-		return &out, nil
-	}
-	limit, reads := cmp.Or(req.Limit, 20), s.reads(who)
-	at := replaced{d: e.Deployed}
-	for at.d != nil && len(out.Deployments) < limit {
-		view, next, err := s.deployment(ctx, at, e.Name, reads)
+	log, reads := s.deploymentLog(ctx, req.Environment, s.o.Index.Environment(req.Environment)), s.reads(who)
+	for d := range log.all() {
+		if !req.All && (d.LiveAt == 0 || d.Undone) {
+			continue
+		}
+		view, err := log.view(d, reads)
 		if err != nil {
 			return nil, err
 		}
-		out.Deployments = append(out.Deployments, view)
-		at = next
+		if out.Deployments = append(out.Deployments, view); len(out.Deployments) == cmp.Or(req.Limit, 20) {
+			break
+		}
 	}
-	out.Deployments = slices.Concat(out.Deployments, remembered(e, out.Deployments))
-	out.Deployments = out.Deployments[:min(limit, len(out.Deployments))]
-	return &out, nil
+	return &out, log.err
 }
 
-// deployment tells of a deployment what a reader may know, and what it has replaced.
-func (s *Service) deployment(ctx context.Context, at replaced, environment string, reads func(workflow string) bool) (view events.DeploymentView, before replaced, err error) {
-	view = deploymentView(at.d)
-	st, err := s.lastState(ctx, at.d.Run)
-	if err != nil || st == nil {
-		return view, before, err
+// view returns a deployment with what the reader may know about its run.
+func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
+	at := cmp.Or(d.LiveAt, d.StartedAt, d.EndedAt)
+	v := events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status, Run: d.Run, URL: d.URL, StartedAt: milli(d.StartedAt), EndedAt: milli(d.EndedAt),
+		EndedBy: d.EndedBy, Served: d.ServedAt > 0, Order: d.Order}
+	if at > 0 {
+		v.At = *milli(at)
 	}
-	effect, i := at.by(st, environment)
-	if effect != nil {
-		before = replaced{effect.Before, st.ID, i}
+	if d.Restores != nil {
+		v.Restores = d.Restores.ID
 	}
-	if !reads(st.Workflow) {
-		return view, before, nil
+	for _, a := range d.Artifacts {
+		v.Artifacts = append(v.Artifacts, artifactView(a))
+		v.Marks = append(v.Marks, l.s.markViews(l.s.marksIn(l.name, a.Ref))...)
 	}
-	given, err := s.given(ctx, st, at.d.At)
-	if err != nil {
-		return view, before, err
+	if len(d.Artifacts) > 0 {
+		first := d.Artifacts[0]
+		v.Artifact, v.Commit, v.Repository = first.Ref, first.Source.Commit, first.Source.Repository
 	}
-	describe(&view, st, effect, given)
-	if view.Glass != nil {
-		view.Glass.Environment = s.called(environment)
+	st, err := l.runState(d.Run)
+	if err != nil || st == nil || !reads(st.Workflow) {
+		return v, err
 	}
-	return view, before, nil
+	given, err := l.s.given(l.ctx, st, at)
+	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.Authors, approvers(given, at)
+	if state, _, _ := strings.Cut(d.Path, "."); st.Visits[state] > 0 {
+		v.State = state
+	}
+	if v.Glass = st.GlassOf(l.name, at); v.Glass != nil {
+		v.Glass.Environment = l.s.called(l.name)
+	}
+	return v, err
+}
+
+// deployedView returns the deployment that was live when the lock was last released.
+func (l *deploymentLog) deployedView(reads func(workflow string) bool) *events.DeploymentView {
+	deployed := l.state.Deployed
+	if deployed == nil {
+		return nil
+	}
+	entry := importedEntry(deployed)
+	for d := range l.all() {
+		if d.LiveAt > 0 && d.Run == deployed.Run && d.Grant == deployed.Grant {
+			entry = d
+			break
+		}
+		if d.Seq <= 0 || d.Seq <= l.history.Count-int64(len(l.history.Recent)) { // the list of environments loads no pages
+			break
+		}
+	}
+	view, _ := l.view(entry, reads) // the rest is still useful if the run cannot be read
+	return &view
+}
+
+func artifactView(a record.Artifact) events.ArtifactView {
+	return events.ArtifactView{Name: a.Name, Artifact: a.Ref, Repository: a.Source.Repository, Commit: a.Source.Commit, Branch: a.Source.Branch}
+}
+
+// approvers returns who had approved by a time.
+func approvers(given []*run.Approval, at int64) (users []string) {
+	for _, a := range given {
+		for _, d := range a.Said {
+			if d.Decision == events.Approve && d.At <= at && !(d.Kept && d.Lapsed != "") && !slices.Contains(users, d.User) {
+				users = append(users, d.User)
+			}
+		}
+	}
+	return users
 }
 
 // lastState is the state of a run, nil where it is not known any more.
@@ -100,57 +226,6 @@ func (s *Service) given(ctx context.Context, st *run.State, at int64) ([]*run.Ap
 		return then.Given, nil
 	}
 	return st.Given, nil
-}
-
-// replaced is a deployment that another one has replaced: the i-th effect of a run.
-type replaced struct {
-	d   *record.Deployment
-	run string
-	i   int
-}
-
-// by finds the effect by which a run has made the deployment.
-func (r replaced) by(st *run.State, environment string) (*run.Effect, int) {
-	effects := st.Effects
-	if st.ID == r.run { // which has deployed more than once: what it replaced was earlier
-		effects = effects[:r.i]
-	}
-	for i, e := range slices.Backward(effects) {
-		if e.Deploys && e.Env == environment && e.Grant == r.d.Grant {
-			return e, i
-		}
-	}
-	return nil, 0
-}
-
-func deploymentView(d *record.Deployment) events.DeploymentView {
-	return events.DeploymentView{Artifact: d.Artifact, At: *milli(d.At), URL: d.URL, Run: d.Run, Commit: d.Source.Commit, Repository: d.Source.Repository}
-}
-
-// describe adds who and what was behind a deployment.
-func describe(v *events.DeploymentView, st *run.State, effect *run.Effect, given []*run.Approval) {
-	v.Workflow, v.Title, v.StartedBy, v.Authors = st.Workflow, st.Title, st.RequestedBy, st.Authors
-	if effect != nil {
-		v.State, v.Glass = effect.State, st.GlassOf(effect.Env, v.At.UnixMilli())
-	}
-	for _, a := range given {
-		for _, d := range a.Said {
-			if d.Decision == events.Approve && d.At <= v.At.UnixMilli() && !slices.Contains(v.ApprovedBy, d.User) {
-				v.ApprovedBy = append(v.ApprovedBy, d.User)
-			}
-		}
-	}
-}
-
-// remembered are the artifacts that ran in an environment before the oldest
-// deployment of a list.
-func remembered(e *env.Environment, known []events.DeploymentView) (list []events.DeploymentView) {
-	for _, a := range e.Succeeded {
-		if len(known) == 0 || a.At < known[len(known)-1].At.UnixMilli() {
-			list = append(list, events.DeploymentView{Artifact: a.Artifact, Run: a.Run, At: *milli(a.At)})
-		}
-	}
-	return list
 }
 
 // stateIn reads a record of a run, and the state of the run after it.

@@ -53,7 +53,7 @@ func (s *Service) sum(ctx context.Context, keys func() []string, who Principal, 
 // workflow is still the same, the definitions in force say enough.
 func (s *Service) decidedBy(ctx context.Context, st *run.State) (run.Definitions, bool) {
 	now := s.o.Definitions.Current()
-	if w := now.Workflows[st.Workflow]; w != nil && w.Origin.Digest == st.Def {
+	if w := now.Workflows[st.Workflow]; w != nil && w.Origin.Digest == st.Def && st.Redeploy == nil {
 		return run.Definitions{Workflow: w, Kinds: now.Kinds, Now: now}, true
 	}
 	if st.Done() || ctx.Err() != nil {
@@ -63,7 +63,7 @@ func (s *Service) decidedBy(ctx context.Context, st *run.State) (run.Definitions
 	go func() {
 		defer close(found)
 		if d, err := s.Definitions(st.Catalog, now.Digest, st.Workflow); err == nil {
-			found <- d
+			found <- d.For(st)
 		}
 	}()
 	select {

@@ -279,12 +279,49 @@ var Operations = []Operation{
 			About:    "The environments: what is deployed in each and who brought it, who has the lock and who waits for it, when it is open, and what the caller may do there.",
 			Answered: object{"environments": []any{object{"name": "production", "artifact": exampleDigest, "run": exampleID}}}},
 	}},
-	{Verb: events.VerbEnvHistory, contract: on((*Service).past), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvHistory, contract: on((*Service).listDeployments), Reads: true, HTTP: []Route{
 		{ID: "list-deployments", Path: "GET /v1/environments/{environment}/history", Summary: "List deployments",
-			About:  "The deployments of an environment, newest first, each with its commit and artifact, the run that made it, who started that and who approved it.",
-			Fields: "limit=20",
+			About:  "The deployments of an environment, newest first, each with its commit and artifact, the run that made it, who started that and who approved it. With all, it also lists those that are in progress, failed, or were undone by their run.",
+			Fields: "limit=20 all",
 			Answered: object{"environment": "production", "deployments": []any{object{"at": "2026-05-04T09:30:00Z", "artifact": exampleDigest,
 				"commit": "1f2e3d4c5b6a79880123456789abcdef01234567", "run": exampleID, "workflow": "release", "state": "production", "startedBy": "marta", "approvedBy": []string{"li"}}}}},
+	}},
+	{Verb: events.VerbEnvRollbackPlan, contract: on((*Service).planRollback), Reads: true, HTTP: []Route{
+		{ID: "plan-rollback", Path: "GET /v1/environments/{environment}/rollback", Summary: "Plan a rollback",
+			About:  "Summarizes a rollback without starting it: the two versions, the commits removed, the tasks that ran since, and who has to approve. A rollback that cannot work is an error.",
+			Errors: []int{409}, Answered: examplePlan},
+	}},
+	{Verb: events.VerbEnvRollback, contract: on((*Service).rollBack), Noted: true, HTTP: []Route{
+		{ID: "roll-back-environment", Path: "POST /v1/environments/{environment}/rollback", Summary: "Roll back an environment",
+			About: "Starts a new run that deploys the previous version, or the one named by to, to this environment only. It needs run.retry on the workflow that deployed that version.",
+			Body:  "RollbackBody", Sent: object{"reason": "checkout fails", "hold": true},
+			Answered: object{"run": exampleRun, "plan": examplePlan}},
+	}},
+	{Verb: events.VerbEnvRestart, contract: on((*Service).restart), Noted: true, HTTP: []Route{
+		{ID: "restart-environment", Path: "POST /v1/environments/{environment}/restart", Summary: "Restart an environment",
+			About: "Starts a new run that deploys the live version again, with the environment's current target, config and secrets. It needs run.retry on the workflow that deployed it.",
+			Body:  "RestartBody", Sent: object{"reason": "new certificates"},
+			Answered: object{"run": exampleRun, "plan": examplePlan}},
+	}},
+	{Verb: events.VerbEnvCompare, contract: on((*Service).compareEnvironments), Reads: true, HTTP: []Route{
+		{ID: "compare-environments", Path: "GET /v1/environments/{environment}/compare", Summary: "Compare two environments",
+			About:    "Says for each live artifact how many commits the environment is behind or ahead of another one.",
+			Answered: object{"environment": "production", "with": "staging", "artifacts": []any{object{"relation": "behind", "commits": 3}}}},
+	}},
+	{Verb: events.VerbArtifactMarks, contract: on((*Service).listMarks), Reads: true, HTTP: []Route{
+		{ID: "list-marks", Path: "GET /v1/marks", Summary: "List bad artifacts",
+			About:    "Lists the artifacts that are marked as bad, newest first.",
+			Answered: object{"marks": []any{object{"artifact": exampleDigest, "by": "marta", "reason": "corrupts orders", "at": "2026-05-04T09:30:00Z"}}}},
+	}},
+	{Verb: events.VerbArtifactMark, contract: on((*Service).markArtifact), Noted: true, HTTP: []Route{
+		{ID: "mark-artifact", Path: "POST /v1/marks", Summary: "Mark an artifact as bad",
+			About: "Keeps an artifact out of the environments that the caller may hold. A mark never blocks an undo or a restart.",
+			Body:  "MarkBody", Sent: object{"artifact": exampleDigest, "reason": "corrupts orders"}},
+	}},
+	{Verb: events.VerbArtifactUnmark, contract: on((*Service).unmarkArtifact), Noted: true, HTTP: []Route{
+		{ID: "clear-marks", Path: "POST /v1/marks/clear", Summary: "Clear the marks of an artifact",
+			About: "Clears the marks of an artifact if the caller may hold all of their environments.",
+			Body:  "UnmarkBody", Sent: object{"artifact": exampleDigest, "reason": "the database was at fault"}},
 	}},
 	{Verb: events.VerbEnvOutput, contract: on((*Service).deployedOutput), Reads: true, HTTP: []Route{
 		{ID: "get-deployed-output", Path: "GET /v1/environments/{environment}/output", Summary: "Read the output of the application",

@@ -74,7 +74,7 @@ func (s *Service) state(ctx context.Context, id string) (*run.State, int64, run.
 		return nil, 0, run.Definitions{}, refuse(events.CodeNotFound, "there is no run %s", id)
 	}
 	d, err := s.Definitions(st.Catalog, s.o.Definitions.Current().Digest, st.Workflow)
-	return st, v, d, err
+	return st, v, d.For(st), err
 }
 
 // Definitions finds what a run is decided by; it is a run.Lookup.

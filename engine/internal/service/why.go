@@ -66,7 +66,7 @@ func (s *Service) whyAt(ctx context.Context, who Principal, req events.GetRun) (
 	if err != nil {
 		return nil, err
 	}
-	view := run.Explain(d, st, n, r.T)
+	view := run.Explain(d.For(st), st, n, r.T)
 	view.At = run.ExplainRecord(d, r)
 	return &view, nil
 }
@@ -87,6 +87,7 @@ func (s *Service) complete(ctx context.Context, keys func() []string, d run.Defi
 		case "approval":
 			s.withoutLogin(w)
 			s.inVain(d, st, w)
+			s.warnOfMarks(d, st, w)
 		case "child":
 			if !s.begun(brief, w.Run) {
 				w.Summary, w.Next = w.Summary+"; it has not begun yet", nil

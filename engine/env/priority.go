@@ -1,0 +1,67 @@
+package env
+
+import (
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// DoorFor is Door for a rollback or restart, which may skip the windows and its own hold.
+func (e *Environment) DoorFor(spec *workflows.Environment, p record.Priority) Door {
+	view := Environment{Now: e.Now, clock: e.clock}
+	view.Holds = slices.DeleteFunc(slices.Clone(e.Holds), func(h Hold) bool { return p.Hold != "" && h.ID == p.Hold })
+	if p.SkipWindows {
+		spec = nil
+	}
+	return view.Door(spec)
+}
+
+// doorOf returns the door for a waiting run. common is the door for ordinary runs.
+func (e *Environment) doorOf(h Holder, common Door) Door {
+	if h.Priority == nil {
+		return common
+	}
+	return e.DoorFor(e.spec, *h.Priority)
+}
+
+// sortQueue moves rollbacks to the front of the queue, followed by restarts.
+func (e *Environment) sortQueue() {
+	rank := func(h Holder) int {
+		switch {
+		case h.Priority == nil:
+			return 2
+		case h.Priority.Preempt:
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(e.Queue, func(a, b Holder) int { return rank(a) - rank(b) })
+}
+
+// preemptCanary asks the holder, once, to cancel its canary if a rollback waits
+// for nothing but the lock.
+func (e *Environment) preemptCanary(common Door) {
+	h := e.Holder
+	if h == nil || h.Preempted || h.Priority != nil || e.History == nil || e.History.Canary() == nil {
+		return
+	}
+	for _, q := range e.Queue {
+		if q.Priority != nil && q.Priority.Preempt && (q.Glass || e.doorOf(q, common).Open) {
+			h.Preempted = true
+			e.tell(h.Run, record.Input{Kind: record.InPreempt, Preemption: &record.Preemption{Environment: e.Name, Grant: h.Grant, Run: q.Run, By: q.Priority.By}})
+			return
+		}
+	}
+}
+
+// Canary returns the canary that is in progress, or nil.
+func (h *History) Canary() *record.DeploymentEntry {
+	for _, d := range slices.Backward(h.Recent) {
+		if d.Canary && d.Status == events.DeploymentInProgress {
+			return &d
+		}
+	}
+	return nil
+}

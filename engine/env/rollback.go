@@ -1,0 +1,199 @@
+package env
+
+import (
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	runs "github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// Errors of a Selector.
+var (
+	ErrNoVersion = errors.New("no such version")
+	ErrAmbiguous = errors.New("several runs or deployments match")
+)
+
+// Selection is the version that a rollback or restart deploys.
+type Selection struct {
+	Current *record.DeploymentEntry // what is rolled back or restarted; nil if the environment is stopped
+	// Sources are the deployments that the artifacts come from, newest first. The
+	// first one provides the settings.
+	Sources   []record.DeploymentEntry
+	Artifacts []record.Artifact // sorted by name
+	Unmatched []string          // names that Current added, which have no earlier version
+}
+
+// Selector chooses versions from the history of an environment.
+type Selector struct {
+	Spec    *workflows.Environment
+	History *History
+	// Deployments yields the whole history, newest first. It is read only as far as needed.
+	Deployments iter.Seq[record.DeploymentEntry]
+	Marked      func(artifact string) bool // reports whether a mark keeps an artifact out
+}
+
+// Previous selects the version for a plain rollback. During a deployment, or after
+// one with an unknown result, that is the live version. It never selects a version
+// that was rolled back or is marked as bad.
+func (s Selector) Previous() (Selection, error) {
+	current := s.current()
+	if current == nil {
+		return s.selectBefore(nil, nil)
+	}
+	changed := current.Artifacts
+	for d := range s.Deployments {
+		if d.ID == current.Origin().ID {
+			changed = d.Artifacts
+		}
+		if d.Seq <= current.Origin().Seq {
+			break
+		}
+	}
+	if slices.ContainsFunc(changed, func(a record.Artifact) bool { return !a.Unchanged }) {
+		changed = slices.DeleteFunc(slices.Clone(changed), func(a record.Artifact) bool { return a.Unchanged })
+	}
+	return s.selectBefore(current, changed)
+}
+
+// current returns the deployment that a rollback reverts: an unfinished one, or
+// else the live one whose version is newest.
+func (s Selector) current() *record.DeploymentEntry {
+	for _, d := range slices.Backward(s.History.Recent) {
+		if d.LiveAt > 0 && !d.Undone {
+			break
+		}
+		if d.Kind == events.KindDeploy && (d.Status == events.DeploymentInProgress || d.Unknown) {
+			return &d
+		}
+	}
+	var newest *record.DeploymentEntry
+	for _, d := range s.live() {
+		if newest == nil || d.Origin().Seq > newest.Origin().Seq {
+			newest = &d
+		}
+	}
+	return newest
+}
+
+// live returns the deployments that have a live artifact, newest first.
+func (s Selector) live() (live []record.DeploymentEntry) {
+	missing := map[string]bool{}
+	for _, l := range s.History.Live {
+		missing[l.Deployment] = true
+	}
+	for _, d := range slices.Backward(s.History.Recent) {
+		if missing[d.ID] {
+			live = append(live, d)
+			delete(missing, d.ID)
+		}
+	}
+	if len(missing) == 0 {
+		return live
+	}
+	for d := range s.Deployments { // the others are imported
+		if missing[d.ID] {
+			live = append(live, d)
+			delete(missing, d.ID)
+		}
+		if len(missing) == 0 {
+			break
+		}
+	}
+	return live
+}
+
+// selectBefore finds what each changed artifact of current replaced. Without
+// current, it selects the last version that was live.
+func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record.Artifact) (Selection, error) {
+	sel := Selection{Current: current}
+	changed = slices.Clone(changed)
+	for d := range s.Deployments {
+		if d.LiveAt == 0 || d.Status == events.DeploymentRolledBack || current != nil && d.Origin().Seq >= current.Origin().Seq {
+			continue
+		}
+		restored := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
+			return current != nil && !slices.ContainsFunc(changed, func(c record.Artifact) bool { return replaces(s.Spec, c, a) })
+		})
+		if len(restored) == 0 || slices.ContainsFunc(restored, func(a record.Artifact) bool { return s.excluded(a, d) }) || sameVersion(current, d, restored) {
+			continue
+		}
+		sel.Sources, sel.Artifacts = append(sel.Sources, d), append(sel.Artifacts, restored...)
+		changed = slices.DeleteFunc(changed, func(c record.Artifact) bool {
+			return slices.ContainsFunc(restored, func(a record.Artifact) bool { return replaces(s.Spec, c, a) })
+		})
+		if len(changed) == 0 {
+			break
+		}
+	}
+	if len(sel.Sources) == 0 {
+		return sel, ErrNoVersion
+	}
+	if sel.Artifacts[0].Name != "" { // one task deploys either named artifacts or an unnamed one
+		sel.Artifacts = slices.DeleteFunc(sel.Artifacts, func(a record.Artifact) bool { return a.Name == "" })
+	} else {
+		sel.Artifacts = sel.Artifacts[:1]
+	}
+	slices.SortFunc(sel.Artifacts, func(a, b record.Artifact) int { return strings.Compare(a.Name, b.Name) })
+	for _, c := range changed {
+		sel.Unmatched = append(sel.Unmatched, c.Name)
+	}
+	return sel, nil
+}
+
+// excluded reports whether an artifact of d was rolled back or is marked as bad.
+func (s Selector) excluded(a record.Artifact, d record.DeploymentEntry) bool {
+	return s.Marked(a.Ref) || slices.ContainsFunc(s.History.RolledBack, func(r record.RolledBack) bool { return r.Matches(a.Ref, d.Settings) })
+}
+
+// sameVersion reports whether restoring artifacts of d would change nothing.
+// Imported deployments have no settings on record, so only their digests count.
+func sameVersion(current *record.DeploymentEntry, d record.DeploymentEntry, restored []record.Artifact) bool {
+	if current == nil || current.LiveAt == 0 || current.Settings != d.Settings && current.Settings != "" && d.Settings != "" {
+		return false
+	}
+	return !slices.ContainsFunc(restored, func(a record.Artifact) bool {
+		return !slices.ContainsFunc(current.Artifacts, func(c record.Artifact) bool { return c.Name == a.Name && runs.SameArtifact(c.Ref, a.Ref) })
+	})
+}
+
+// ByID selects the newest completed deployment whose ID, or whose run's ID, starts with prefix.
+func (s Selector) ByID(prefix string) (Selection, error) {
+	sel := Selection{Current: s.current()}
+	for d := range s.Deployments {
+		if d.LiveAt == 0 || len(d.Artifacts) == 0 || !strings.HasPrefix(d.ID, prefix) && !strings.HasPrefix(d.Run, prefix) {
+			continue
+		}
+		if len(sel.Sources) == 0 {
+			sel.Sources, sel.Artifacts = []record.DeploymentEntry{d}, d.Artifacts
+		} else if d.Run != sel.Sources[0].Run {
+			return sel, ErrAmbiguous
+		}
+		if d.ID == prefix || d.Run == prefix {
+			break
+		}
+	}
+	if len(sel.Sources) == 0 {
+		return sel, ErrNoVersion
+	}
+	return sel, nil
+}
+
+// Live selects the version for a restart: the newest live deployment, or the last
+// version that was live if the environment is stopped.
+func (s Selector) Live() (Selection, error) {
+	live := s.live()
+	if len(live) == 0 {
+		s.Marked = func(string) bool { return false } // a mark never blocks a restart
+		return s.selectBefore(nil, nil)
+	}
+	d := live[0]
+	artifacts := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
+		return !slices.ContainsFunc(s.History.Live, func(l record.LiveArtifact) bool { return l.Deployment == d.ID && l.Name == a.Name })
+	})
+	return Selection{Current: &d, Sources: []record.DeploymentEntry{d}, Artifacts: artifacts}, nil
+}

@@ -1,0 +1,140 @@
+package service
+
+import (
+	"context"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// compareEnvironments says how many commits one environment is behind another.
+func (s *Service) compareEnvironments(ctx context.Context, _ Principal, req events.CompareEnvironments) (*events.EnvironmentComparison, error) {
+	other := s.o.Definitions.Current().Known(req.With)
+	for _, name := range []string{req.Environment, other} {
+		if err := s.known(name); err != nil {
+			return nil, err
+		}
+	}
+	out := s.compareVersions(req.Environment, other)
+	for i := range out.Artifacts {
+		c := &out.Artifacts[i]
+		if c.Commits > 0 || c.Relation == events.RelationSame || c.Here == nil || c.There == nil {
+			continue
+		}
+		for relation, pair := range map[string][2]*events.ArtifactView{events.RelationBehind: {c.Here, c.There}, events.RelationAhead: {c.There, c.Here}} {
+			n, err := s.countFromBuild(ctx, pair[0], pair[1], req.Environment, other)
+			if err != nil {
+				return nil, err
+			}
+			if n > 0 {
+				c.Relation, c.Commits = relation, n
+			}
+		}
+	}
+	return &out, nil
+}
+
+// countFromBuild returns how many commits newer adds to its ancestor older according
+// to the history that its build reported, or 0. It serves versions without ancestry.
+func (s *Service) countFromBuild(ctx context.Context, older, newer *events.ArtifactView, environments ...string) (int, error) {
+	var builders []string
+	for _, name := range environments {
+		for _, l := range s.o.Index.Environment(name).Versions(nil).Live {
+			if l.Ref == newer.Artifact {
+				builders = append(builders, l.Run)
+			}
+		}
+	}
+	if older.Commit == "" || newer.Commit == "" {
+		return 0, nil
+	}
+	h, err := s.historyOf(ctx, newer.Commit, builders)
+	if err != nil || h == nil {
+		return 0, err
+	}
+	if since, told := h.Since[older.Commit]; told && !slices.Contains(since.Bases, older.Commit) { // they diverged
+		return 0, nil
+	}
+	_, total, _, _ := between(h, older.Commit)
+	return total, nil
+}
+
+// compareVersions compares two environments by what their own states hold.
+func (s *Service) compareVersions(name, other string) events.EnvironmentComparison {
+	cat := s.o.Definitions.Current()
+	here, there := s.o.Index.Environment(name), s.o.Index.Environment(other)
+	ours := withSources(here.Versions(cat.Environment(name)).Live, there)
+	theirs := withSources(there.Versions(cat.Environment(other)).Live, here)
+	out := events.EnvironmentComparison{Environment: cat.Called(name), With: cat.Called(other), Artifacts: []events.ArtifactComparison{}}
+	for _, a := range ours {
+		c := events.ArtifactComparison{Name: a.Name, Here: new(artifactView(a.Artifact)), Relation: events.RelationUnknown}
+		if i := slices.IndexFunc(theirs, func(b record.LiveArtifact) bool { return a.Name == b.Name && run.SameSlot(a.Artifact, b.Artifact) }); i >= 0 {
+			c.There = new(artifactView(theirs[i].Artifact))
+			c.Relation, c.Commits = relationOf(a, theirs[i])
+			theirs = slices.Delete(theirs, i, i+1)
+		}
+		out.Artifacts = append(out.Artifacts, c)
+	}
+	for _, b := range theirs {
+		out.Artifacts = append(out.Artifacts, events.ArtifactComparison{Name: b.Name, There: new(artifactView(b.Artifact)), Relation: events.RelationUnknown})
+	}
+	return out
+}
+
+// withSources returns a copy of live in which artifacts that were promoted by digest
+// have the source and ancestry that the other environment knows.
+func withSources(live []record.LiveArtifact, other *env.Environment) []record.LiveArtifact {
+	live = slices.Clone(live)
+	for i := range live {
+		l := &live[i]
+		if other != nil && l.Source.Commit == "" {
+			l.Source = other.SourceOf(l.Ref)
+		}
+		if l.Ancestors == "" && l.Depth == 0 {
+			ancestry := other.Versions(nil).Ancestry(l.Ref)
+			l.Ancestors, l.Depth = ancestry.Ancestors, ancestry.Depth
+		}
+	}
+	return live
+}
+
+func relationOf(a, b record.LiveArtifact) (relation string, commits int) {
+	order, commits := run.OrderCommits(record.Candidate{Artifact: a.Artifact, Ancestry: events.CommitAncestry{Ancestors: a.Ancestors}}, b)
+	switch {
+	case order == record.OrderOlder:
+		return events.RelationBehind, commits
+	case order == record.OrderNewer:
+		return events.RelationAhead, commits
+	case order == "" || run.SameArtifact(a.Ref, b.Ref):
+		return events.RelationSame, 0
+	}
+	return events.RelationUnknown, 0
+}
+
+// addVersions adds the live artifacts to the view of an environment, how far it is
+// behind those that it promotes from, and whether a restart is due.
+func (s *Service) addVersions(v *events.EnvironmentView, name string) {
+	cat := s.o.Definitions.Current()
+	spec := cat.Environment(name)
+	h := s.o.Index.Environment(name).Versions(spec)
+	for _, l := range h.Live {
+		v.Live = append(v.Live, artifactView(l.Artifact))
+	}
+	if spec == nil {
+		return
+	}
+	for _, d := range slices.Backward(h.Recent) {
+		if h.HasLive(d.ID) {
+			v.RestartDue = d.Target != "" && d.Target != run.TargetFingerprint(spec)
+			break
+		}
+	}
+	if p := spec.Spec.Promotes(); p != nil {
+		for _, from := range p.Environments {
+			v.Behind = append(v.Behind, s.compareVersions(name, cat.Known(from)))
+		}
+	}
+}

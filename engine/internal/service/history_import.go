@@ -1,0 +1,123 @@
+package service
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// importer reconstructs the deployments that were stored in data format 1, newest
+// first. Every run knows what each of its deployments replaced, so the chain leads
+// from run to run. Where it ends, the artifacts that the environment remembers follow.
+type importer struct {
+	log  *deploymentLog
+	next replaced
+	done bool
+
+	seq      int64 // of the next deployment
+	newer    record.DeploymentEntry
+	ids      []string
+	restored *run.State // a run that was retried to roll back, until its first deployment is reached
+}
+
+// importNext adds at least one deployment to the log, or sets done.
+func (im *importer) importNext() error {
+	if im.next.d == nil {
+		im.importRemembered()
+		im.done = true
+		return nil
+	}
+	at := im.next
+	st, err := im.log.runState(at.d.Run)
+	if err != nil {
+		return err
+	}
+	d := importedEntry(at.d)
+	im.next = replaced{}
+	if st != nil {
+		d.Workflow = st.Workflow
+		if effect, i := at.by(st, im.log.name); effect != nil {
+			d.Path, im.next = effect.Path, replaced{effect.Before, st.ID, i}
+			im.findRollback(&d, st, st.Effects[:i])
+		}
+	}
+	im.add(d)
+	return nil
+}
+
+// findRollback recognizes a rollback of an earlier release, which retried the run of
+// the older version, and the deployments that it reverted. earlier are the run's
+// effects before this deployment.
+func (im *importer) findRollback(d *record.DeploymentEntry, st *run.State, earlier []*run.Effect) {
+	if im.restored != nil && st.StartedAt > im.restored.StartedAt {
+		d.Status = events.DeploymentRolledBack
+	} else {
+		im.restored = nil
+	}
+	repeated := len(d.Artifacts) > 0 && slices.ContainsFunc(earlier, func(e *run.Effect) bool {
+		return e.Deploys && e.Env == im.log.name && run.SameArtifact(e.Artifact, d.Artifacts[0].Ref)
+	})
+	if repeated && im.restored == nil {
+		im.restored = st
+	}
+}
+
+func (im *importer) importRemembered() {
+	for _, s := range im.log.state.Succeeded {
+		if s.At < im.newer.LiveAt {
+			im.add(importedEntry(&record.Deployment{Run: s.Run, Artifact: s.Artifact, At: s.At, Source: s.Source}))
+		}
+	}
+}
+
+// add numbers a deployment and sets the status that it has today.
+func (im *importer) add(d record.DeploymentEntry) {
+	h := im.log.history
+	if slices.Contains(im.ids, d.ID) { // its run deployed the same artifact again later
+		d.ID = record.Derive(d.ID, fmt.Sprint(im.seq))
+	}
+	d.Seq, d.EndedAt, d.EndedBy = im.seq, im.newer.LiveAt, im.newer.Run
+	i := slices.IndexFunc(h.RolledBack, func(r record.RolledBack) bool { return r.Deployment == d.ID })
+	switch {
+	case h.HasLive(d.ID) || d.Kind == events.KindStop && d.Seq == 0 && h.Count == 0:
+		d.Status, d.EndedAt, d.EndedBy = events.DeploymentLive, 0, ""
+	case i >= 0:
+		d.Status, d.EndedAt, d.EndedBy = events.DeploymentRolledBack, h.RolledBack[i].At, h.RolledBack[i].By
+	}
+	im.log.add([]record.DeploymentEntry{d})
+	im.seq, im.newer, im.ids = im.seq-1, d, append(im.ids, d.ID)
+}
+
+func importedEntry(d *record.Deployment) record.DeploymentEntry {
+	entry := record.DeploymentEntry{ID: env.ImportedID(d.Run, d.Artifact), Kind: events.KindStop, Status: events.DeploymentReplaced,
+		Run: d.Run, Grant: d.Grant, URL: d.URL, ServedAt: d.At, LiveAt: d.At}
+	if d.Artifact != "" {
+		entry.Kind, entry.Artifacts = events.KindDeploy, []record.Artifact{{Ref: d.Artifact, Source: d.Source}}
+	}
+	return entry
+}
+
+// replaced is a deployment that another one has replaced: the i-th effect of a run.
+type replaced struct {
+	d   *record.Deployment
+	run string
+	i   int
+}
+
+// by finds the effect by which a run has made the deployment.
+func (r replaced) by(st *run.State, environment string) (*run.Effect, int) {
+	effects := st.Effects
+	if st.ID == r.run { // which has deployed more than once: what it replaced was earlier
+		effects = effects[:r.i]
+	}
+	for i, e := range slices.Backward(effects) {
+		if e.Deploys && e.Env == environment && e.Grant == r.d.Grant {
+			return e, i
+		}
+	}
+	return nil, 0
+}

@@ -1,0 +1,352 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/targets"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// redeployment is a rollback or restart that has passed every check and can start.
+type redeployment struct {
+	log       *deploymentLog
+	spec      *workflows.Environment
+	selection env.Selection
+	defs      run.Definitions // of the original run
+	start     record.Start
+	plan      events.RollbackPlan
+}
+
+func (s *Service) planRollback(ctx context.Context, who Principal, req events.PlanRollback) (*events.RollbackPlan, error) {
+	r, err := s.prepareRedeployment(ctx, who, events.KindRollback, req.Environment, req.To)
+	if err != nil {
+		return nil, err
+	}
+	return &r.plan, nil
+}
+
+func (s *Service) rollBack(ctx context.Context, who Principal, req events.RollbackEnvironment) (*events.Redeployment, error) {
+	return s.redeploy(ctx, who, events.KindRollback, req)
+}
+
+func (s *Service) restart(ctx context.Context, who Principal, req events.RestartEnvironment) (*events.Redeployment, error) {
+	return s.redeploy(ctx, who, events.KindRestart, events.RollbackEnvironment{ID: req.ID, Environment: req.Environment, Reason: req.Reason, Secrets: req.Secrets})
+}
+
+// redeploy starts a rollback or restart. A repeated request returns the same run.
+func (s *Service) redeploy(ctx context.Context, who Principal, kind string, req events.RollbackEnvironment) (*events.Redeployment, error) {
+	id := record.Derive(kind, who.Kind, who.Name, req.ID, req.Environment)
+	if st, err := s.lastState(ctx, id); err != nil || st != nil {
+		return s.repeatRedeployment(ctx, who, st, err)
+	}
+	r, err := s.prepareRedeployment(ctx, who, kind, req.Environment, req.To)
+	if err != nil {
+		return nil, err
+	}
+	name := r.plan.Environment
+	if req.Expect != "" && req.Expect != r.plan.ID {
+		return nil, refuse(events.CodeConflict, "%s has changed since the rollback was planned, so nothing was started; review the new plan and try again", name)
+	}
+	if req.Hold && !r.plan.MayHold {
+		return nil, refuse(events.CodeDenied, "%s may not hold %s, so nothing was started: %s", who.Name, name, s.whyNot(who, workflows.ActEnvHold, workflows.EnvironmentOf(req.Environment)))
+	}
+	r.start.Run, r.start.Redeploy.Reason = id, req.Reason
+	if err := s.addSecretInputs(ctx, who, r, req.Secrets); err != nil {
+		return nil, err
+	}
+	if req.Hold {
+		request := events.HoldEnvironment{ID: "rollback-" + id, Environment: req.Environment, Reason: "rollback " + id + prefixed(", ", req.Reason)}
+		answer, err := hold(record.InEnvHold)(s, ctx, who, request)
+		if err = cmp.Or(err, applied(answer)); err != nil {
+			return nil, err
+		}
+		r.start.Redeploy.Hold = request.ID
+	}
+	view, err := s.startRun(ctx, who, req.ID, r.start)
+	if p, ok := errors.AsType[*problem](err); ok && req.Hold {
+		p.answer.Reason += fmt.Sprintf("; %s stays held until penstock environments unhold %s", name, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &events.Redeployment{Run: *view, Plan: r.plan}, nil
+}
+
+// repeatRedeployment responds to a request whose run has already started.
+func (s *Service) repeatRedeployment(ctx context.Context, who Principal, st *run.State, err error) (*events.Redeployment, error) {
+	if err != nil {
+		return nil, err
+	}
+	view, err := s.details(ctx, who, st.ID)
+	if err != nil {
+		return nil, err
+	}
+	r := st.Redeploy
+	log, sel := s.deploymentLog(ctx, r.Environment, s.o.Index.Environment(r.Environment)), env.Selection{Artifacts: r.Artifacts}
+	for d := range log.all() {
+		if d.ID == r.Current {
+			sel.Current = &d
+		}
+		if d.ID == r.Target {
+			sel.Sources = append(sel.Sources, d)
+		}
+		if len(sel.Sources) > 0 && (r.Current == "" || sel.Current != nil) {
+			break
+		}
+	}
+	out := &events.Redeployment{Run: *view, Plan: events.RollbackPlan{Environment: s.called(r.Environment)}}
+	if len(sel.Sources) > 0 {
+		err = log.describeVersions(&out.Plan, sel, s.reads(who))
+	}
+	return out, cmp.Or(log.err, err)
+}
+
+// addSecretInputs masks the secret inputs that the deployment reads and stores their values.
+func (s *Service) addSecretInputs(ctx context.Context, who Principal, r *redeployment, values map[string]string) error {
+	if missing := slices.DeleteFunc(slices.Clone(r.plan.Secrets), func(name string) bool { return values[name] != "" }); len(missing) > 0 {
+		return needed("secret inputs are deleted when a run ends; provide these again", missing)
+	}
+	given := record.Values{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if in := r.defs.Workflow.Spec.Inputs[name]; in == nil || !in.Secret {
+			return refuse(events.CodeInvalid, "workflow %s has no secret input %q", r.start.Workflow, name)
+		}
+		given[name] = values[name]
+	}
+	masked, err := s.hide(ctx, who, workflows.ActRunRetry, r.start.Run, r.defs.Workflow, given)
+	maps.Copy(r.start.Inputs, masked)
+	return err
+}
+
+// prepareRedeployment selects the version and checks everything that can be known
+// before the run starts. It changes nothing.
+func (s *Service) prepareRedeployment(ctx context.Context, who Principal, kind, name, to string) (*redeployment, error) {
+	r, err := s.selectVersion(ctx, kind, name, to)
+	if err != nil {
+		return nil, err
+	}
+	original, err := s.findOriginal(ctx, who, r)
+	if err != nil {
+		return nil, err
+	}
+	source := r.selection.Sources[0]
+	kindOfTarget, settings := targetOf(r.spec)
+	strategy, _ := original.Task.With["strategy"].(string)
+	spec := *r.start.Redeploy
+	spec.Restores, spec.Target, spec.Artifacts, spec.Settings, spec.EventAt = source.Origin(), source.ID, r.selection.Artifacts, source.Settings, source.EventAt
+	spec.Strategy = targets.RollbackStrategy(kindOfTarget, settings, strategy)
+	if r.selection.Current != nil {
+		spec.Current = r.selection.Current.ID
+	}
+	if r.start, r.plan.Secrets, err = run.PrepareRedeploy(r.defs, original, spec); err != nil {
+		return nil, refuse(events.CodeConflict, "cannot repeat the deployment of run %s: %v; start a new run for that version", source.Run, err)
+	}
+	if err := s.checkDeployable(ctx, r, original.Task); err != nil {
+		return nil, err
+	}
+	preview := record.Input{Kind: record.InStart, Start: new(r.start)}
+	preview.Start.Run, preview.Start.Core = "preview", run.CoreVersion
+	s.sign(&preview, who)
+	if a := run.PreviewRedeploy(r.defs, preview, s.o.Owner.Now(), &r.plan); a.Status != events.StatusApplied {
+		return nil, refuse(a.Code, "%s", a.Reason)
+	}
+	return r, s.summarize(ctx, who, r)
+}
+
+// selectVersion chooses the version to deploy from the environment's own record,
+// which is never behind.
+func (s *Service) selectVersion(ctx context.Context, kind, name, to string) (*redeployment, error) {
+	if flag, in, ok := workflows.CutFlagPlace(s.called(name)); ok {
+		return nil, refuse(events.CodeInvalid, "%s is a feature flag, which has no versions; use penstock flags off %s --environment %s", s.called(name), flag, in)
+	}
+	if err := s.known(name); err != nil {
+		return nil, err
+	}
+	spec, called := s.o.Definitions.Current().Environment(name), s.called(name)
+	if spec == nil {
+		return nil, refuse(events.CodeConflict, "environment %s no longer exists; define it again first", called)
+	}
+	if reason := run.RollbackDisabled(spec); reason != "" {
+		return nil, refuse(events.CodeConflict, "%s", reason)
+	}
+	stored, _, err := s.o.Owner.State(ctx, record.Environment, name)
+	if err != nil {
+		return nil, err
+	}
+	state, _ := stored.(*env.Environment)
+	r := &redeployment{log: s.deploymentLog(ctx, name, state), spec: spec, plan: events.RollbackPlan{Environment: called}}
+	selector := env.Selector{Spec: spec, History: r.log.history, Deployments: r.log.all(), Marked: func(artifact string) bool { return len(s.marksIn(name, artifact)) > 0 }}
+	previous := kind == events.KindRollback
+	switch {
+	case kind == events.KindRestart:
+		r.selection, err = selector.Live()
+	case to == "":
+		r.selection, err = selector.Previous()
+	default:
+		r.selection, err = selector.ByID(to)
+		plain, plainErr := selector.Previous()
+		previous = err == nil && plainErr == nil && plain.Sources[0].Origin() == r.selection.Sources[0].Origin() && len(plain.Artifacts) == len(r.selection.Artifacts)
+	}
+	r.start.Redeploy = &record.Redeploy{Kind: kind, Environment: name, Previous: previous}
+	switch {
+	case r.log.err != nil:
+		return nil, r.log.err
+	case errors.Is(err, env.ErrAmbiguous):
+		return nil, refuse(events.CodeInvalid, "several runs or deployments in %s start with %q; use more characters of the ID", called, to)
+	case err != nil && to != "":
+		return nil, refuse(events.CodeNotFound, "no completed deployment to %s matches %q; penstock history %s lists them", called, to, called)
+	case err != nil && (kind == events.KindRestart || r.selection.Current == nil):
+		return nil, refuse(events.CodeNotFound, "nothing has been deployed to %s yet", called)
+	case err != nil && r.selection.Current.Status == events.DeploymentInProgress:
+		return nil, refuse(events.CodeNotFound, "%s has no earlier version to roll back to; to stop the deployment that is in progress, use penstock cancel %s", called, r.selection.Current.Run)
+	case err != nil:
+		return nil, refuse(events.CodeNotFound, "%s has no earlier version to roll back to, apart from any that were rolled back or marked as bad; deploy a fix, or choose a version from penstock history %s with --to", called, called)
+	}
+	return r, nil
+}
+
+// findOriginal checks the caller's permission on the runs whose artifacts are
+// restored, and reads the deployment that provides the settings.
+func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployment) (original run.Original, err error) {
+	for _, source := range slices.Backward(r.selection.Sources) {
+		st, _, d, err := s.state(ctx, source.Run)
+		if p, ok := errors.AsType[*problem](err); ok && p.Code() == events.CodeNotFound {
+			return original, refuse(events.CodeConflict, "the records of run %s, which deployed this version, are gone; start a new run for that version", source.Run)
+		}
+		if err != nil {
+			return original, err
+		}
+		if resource := workflows.RunOf(d.Workflow); !s.permits(who, workflows.ActRunRetry, resource) {
+			return original, refuse(events.CodeDenied, "%s may not roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.whyNot(who, workflows.ActRunRetry, resource))
+		}
+		if r.defs, err = s.Definitions(st.Catalog, d.Now.Digest, st.Workflow); err != nil {
+			return original, err
+		}
+	}
+	source := r.selection.Sources[0]
+	original.State, err = s.findRecord(ctx, source.Run, func(rec *record.Record) bool {
+		i := slices.IndexFunc(rec.Tasks, func(t *events.Task) bool { return deploys(t, r.log.name, source) })
+		if i >= 0 {
+			original.Task = rec.Tasks[i]
+		}
+		return i >= 0
+	})
+	if err != nil {
+		return original, err
+	}
+	if original.State == nil {
+		return original, refuse(events.CodeConflict, "run %s has no record of deploying %s to %s, so its settings are unknown; start a new run for that version",
+			source.Run, events.ShortArtifact(source.Artifacts[0].Ref), r.plan.Environment)
+	}
+	for child := original.State; child.Parent != nil; child = original.Parents[len(original.Parents)-1] {
+		parent, err := s.findRecord(ctx, child.Parent.Run, func(rec *record.Record) bool {
+			return slices.ContainsFunc(rec.Events, func(e record.Emitted) bool { return e.Type == events.ChildStarted && e.Data.Child == child.ID })
+		})
+		if err != nil {
+			return original, err
+		}
+		if parent == nil {
+			return original, refuse(events.CodeConflict, "the records of run %s are gone, so the approvals of this version are unknown; start a new run for that version", child.Parent.Run)
+		}
+		original.Parents = append(original.Parents, parent)
+	}
+	return original, nil
+}
+
+// deploys reports whether a task carried out a deployment. An imported deployment
+// may lack its path and grant.
+func deploys(t *events.Task, environment string, d record.DeploymentEntry) bool {
+	if t.Kind != "deploy" || t.Mode == events.ModeStatus || t.Environment == nil || t.Environment.Name != environment || t.With["undo"] != nil || t.With["action"] != nil {
+		return false
+	}
+	if d.Path != "" {
+		return t.State == d.Path && t.Fence.Grant == d.Grant && t.Issued.UnixMilli() <= d.LiveAt
+	}
+	return run.SameArtifact(record.Text(t.With["artifact"]), d.Artifacts[0].Ref)
+}
+
+// findRecord returns the state after the newest record of a run that matches, or nil.
+func (s *Service) findRecord(ctx context.Context, id string, match func(*record.Record) bool) (*run.State, error) {
+	entries, err := s.history(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range slices.Backward(entries) {
+		rec, err := record.Decode(e.Data)
+		if err != nil {
+			return nil, err
+		}
+		if match(rec) {
+			return run.Load(rec.State)
+		}
+	}
+	return nil, nil
+}
+
+// checkDeployable rejects a version that the environment, as it is defined now, cannot take.
+func (s *Service) checkDeployable(ctx context.Context, r *redeployment, task *events.Task) error {
+	name := r.plan.Environment
+	kind, _ := targetOf(r.spec)
+	for _, secret := range slices.Sorted(maps.Keys(task.Environment.Secrets)) {
+		if r.spec.Spec.Secrets[secret] == "" {
+			return refuse(events.CodeConflict, "this version needs the secret %q, which %s no longer defines; add it to the environment's secrets first", secret, name)
+		}
+	}
+	for _, a := range r.selection.Artifacts {
+		short := events.ShortArtifact(a.Ref)
+		if marks := s.marksIn(r.log.name, a.Ref); len(marks) > 0 && r.start.Redeploy.Kind == events.KindRollback {
+			return refuse(events.CodeConflict, "%s marked %s as bad (%s); choose another version, or clear the mark", marks[0].By, short, marks[0].Reason)
+		}
+		if _, same := task.Environment.Target[kind]; !same { // the original target took it
+			if why := targets.Artifact(kind, a.Ref); why != "" {
+				return refuse(events.CodeConflict, "%s cannot take %s anymore: %s; start a new run for that version", name, short, why)
+			}
+		}
+		deleted, err := s.artifactDeleted(ctx, a.Ref)
+		if err != nil {
+			return err
+		}
+		if deleted {
+			return refuse(events.CodeConflict, "artifact %s was deleted from the store, so nothing was changed; build it again with a new run%s, or choose another version with --to",
+				short, prefixed(" for commit ", brief(a.Source.Commit)))
+		}
+	}
+	return nil
+}
+
+// artifactDeleted reports whether the store once had an artifact and deleted it.
+// Images, and artifacts that were never stored, are left to the worker.
+func (s *Service) artifactDeleted(ctx context.Context, artifact string) (bool, error) {
+	if !wholeDigest.MatchString(artifact) {
+		return false, nil
+	}
+	store, err := s.work.ObjectStore(ctx, events.BucketBlobs)
+	if err != nil {
+		return false, err
+	}
+	info, err := store.GetInfo(ctx, artifact, jetstream.GetObjectInfoShowDeleted())
+	if errors.Is(err, jetstream.ErrObjectNotFound) {
+		return false, nil
+	}
+	return err == nil && info.Deleted, err
+}
+
+// targetOf returns the kind and settings of an environment's target.
+func targetOf(spec *workflows.Environment) (kind string, settings map[string]any) {
+	for kind, value := range spec.Spec.Target {
+		settings, _ = value.(map[string]any)
+		return kind, settings
+	}
+	return "", nil
+}

@@ -1,0 +1,188 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// summarize completes the plan that people see before a rollback or restart starts.
+func (s *Service) summarize(ctx context.Context, who Principal, r *redeployment) error {
+	plan, reads := &r.plan, s.reads(who)
+	plan.MayHold = s.permits(who, workflows.ActEnvHold, workflows.EnvironmentOf(r.log.name))
+	if err := r.log.describeVersions(plan, r.selection, reads); err != nil {
+		return err
+	}
+	cat := s.o.Definitions.Current()
+	for i := range plan.Approvals {
+		reason := events.WaitReason{Can: plan.Approvals[i].Can}
+		s.withoutLogin(&reason)
+		plan.Approvals[i].Can = reason.Can
+	}
+	if err := s.addBlockers(r, cat); err != nil || r.start.Redeploy.Kind == events.KindRestart {
+		return err
+	}
+	r.addTasks()
+	r.addWarnings()
+	return s.addRemovedCommits(ctx, r, reads)
+}
+
+// describeVersions sets the current and target versions of a plan, and its ID.
+func (l *deploymentLog) describeVersions(plan *events.RollbackPlan, sel env.Selection, reads func(workflow string) bool) (err error) {
+	target, currentID := sel.Sources[0], ""
+	target.Artifacts = sel.Artifacts
+	if plan.Target, err = l.view(target, reads); err != nil {
+		return err
+	}
+	if current := sel.Current; current != nil {
+		view, err := l.view(*current, reads)
+		if err != nil {
+			return err
+		}
+		plan.Current, currentID = &view, current.ID
+		plan.SettingsOnly = current.Settings != target.Settings && current.Settings != "" && target.Settings != "" &&
+			!slices.ContainsFunc(sel.Artifacts, func(a record.Artifact) bool {
+				return !slices.ContainsFunc(current.Artifacts, func(c record.Artifact) bool { return run.SameArtifact(c.Ref, a.Ref) })
+			})
+	}
+	plan.ID = record.Derive("plan", l.name, currentID, target.ID)
+	return nil
+}
+
+// addBlockers adds the window, hold or lock that the run would wait for.
+func (s *Service) addBlockers(r *redeployment, cat *workflows.Catalog) error {
+	plan, state := &r.plan, r.log.state
+	now := env.Environment{Now: s.o.Partitions.OnWall()}
+	now.Holds = slices.DeleteFunc(slices.Clone(state.Holds), func(h env.Hold) bool { return h.Until > 0 && h.Until <= now.Now })
+	if door := now.DoorFor(r.spec, record.Priority{SkipWindows: plan.Expedited}); !door.Open {
+		text := fmt.Sprintf("%s is closed (%s)", plan.Environment, door.Reason)
+		if !door.Until.IsZero() {
+			text += " until " + door.Until.UTC().Format(time.RFC3339)
+		}
+		if len(now.Holds) > 0 {
+			text += ". To end the hold, use penstock environments unhold " + plan.Environment
+		}
+		plan.Blockers = append(plan.Blockers, text+".")
+	}
+	if state.Holder == nil {
+		return nil
+	}
+	holder, err := r.log.runState(state.Holder.Run)
+	canary := r.log.history.Canary()
+	switch {
+	case err != nil || holder == nil:
+	case holder.Done() && holder.Kept[r.log.name] != "":
+		plan.Blockers = append(plan.Blockers, fmt.Sprintf("Run %s left %s locked. Check what is running there, then use penstock environments free %s.", holder.ID, plan.Environment, plan.Environment))
+	case holder.Done():
+	case canary != nil && r.start.Redeploy.Kind == events.KindRollback && holder.Kept[r.log.name] == "":
+		plan.Cancels = holder.ID
+	default:
+		plan.Blockers = append(plan.Blockers, fmt.Sprintf("Run %s has the lock of %s. This run is next in line.", holder.ID, cat.Called(r.log.name)))
+	}
+	return err
+}
+
+// addTasks adds the tasks that ran after the target version first went live.
+func (r *redeployment) addTasks() {
+	h, since := r.log.history, r.selection.Sources[0].Origin().Grant
+	for _, t := range h.Tasks {
+		if t.Grant > since {
+			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *milli(t.At)})
+		}
+	}
+	if since < h.TasksAfter {
+		r.plan.Warnings = append(r.plan.Warnings, "The list of tasks that ran since the target version may be incomplete. Check the runs since then for migrations.")
+	}
+}
+
+func (r *redeployment) addWarnings() {
+	plan, h, target := &r.plan, r.log.history, r.selection.Sources[0]
+	warn := func(format string, args ...any) { plan.Warnings = append(plan.Warnings, fmt.Sprintf(format, args...)) }
+	for _, a := range r.selection.Artifacts {
+		if i := slices.IndexFunc(h.RolledBack, func(b record.RolledBack) bool { return b.Matches(a.Ref, target.Settings) }); i >= 0 {
+			warn("%s was rolled back in %s before, by run %s.", events.ShortArtifact(a.Ref), plan.Environment, h.RolledBack[i].By)
+		} else if target.Status == events.DeploymentRolledBack {
+			warn("%s was rolled back in %s before.", events.ShortArtifact(a.Ref), plan.Environment)
+		}
+		if r.log.state.Revoked(a.Ref) == record.RevokedFailed {
+			warn("A state failed after %s was deployed to %s, so it does not count as succeeded there.", events.ShortArtifact(a.Ref), plan.Environment)
+		}
+	}
+	if current := r.selection.Current; current != nil && current.ID == target.ID {
+		warn("The target version is already live.")
+	}
+	if len(r.selection.Unmatched) > 0 {
+		warn("These artifacts have no earlier version and stay as they are: %s.", strings.Join(r.selection.Unmatched, ", "))
+	}
+}
+
+// addRemovedCommits counts the commits that the environment loses, for each
+// repository once. The count is left out unless it is known for every artifact.
+func (s *Service) addRemovedCommits(ctx context.Context, r *redeployment, reads func(workflow string) bool) error {
+	current := r.selection.Current
+	if current == nil {
+		return nil
+	}
+	removed := map[string]int{}
+	for _, target := range r.selection.Artifacts {
+		i := slices.IndexFunc(current.Artifacts, func(a record.Artifact) bool { return run.SameSlot(a, target) })
+		if i < 0 || target.Source.Commit == "" || current.Artifacts[i].Source.Commit == "" {
+			return nil
+		}
+		from := current.Artifacts[i]
+		change, known, err := s.commitsBetween(ctx, r.log, current, from, target)
+		if err != nil || !known {
+			return err
+		}
+		removed[from.Source.Repository] = max(removed[from.Source.Repository], change.Total)
+		for _, c := range change.Commits {
+			if reads(current.Workflow) && !slices.Contains(r.plan.Commits, c) {
+				r.plan.Commits = append(r.plan.Commits, c)
+			}
+		}
+	}
+	total := 0
+	for _, n := range removed {
+		total += n
+	}
+	r.plan.CommitsRemoved = &total
+	return nil
+}
+
+// commitsBetween returns the commits that an artifact of a deployment has and an older one lacks.
+func (s *Service) commitsBetween(ctx context.Context, log *deploymentLog, d *record.DeploymentEntry, newer, older record.Artifact) (change events.ChangeView, known bool, err error) {
+	if newer.Source.Commit == older.Source.Commit {
+		return change, true, nil
+	}
+	builder := d.Run
+	if origin := d.Origin(); origin.ID != d.ID {
+		builder = cmp.Or(log.bySeq[origin.Seq].Run, builder)
+	}
+	builders := append([]string{builder}, s.o.Index.Children(builder)...)
+	if st, err := log.runState(builder); err == nil && st != nil && st.Parent != nil {
+		builders = slices.Insert(builders, 1, st.Parent.Run)
+	}
+	history, err := s.historyOf(ctx, newer.Source.Commit, builders[:min(len(builders), maxBuilders)])
+	if err != nil {
+		return change, false, err
+	}
+	if history != nil && s.since(&change, history, older.Source.Commit) && change.Total > 0 {
+		return change, true, nil
+	}
+	live := record.LiveArtifact{Artifact: newer, Ancestors: log.history.Ancestry(newer.Ref).Ancestors}
+	order, commits := run.OrderCommits(record.Candidate{Artifact: older, Ancestry: log.history.Ancestry(older.Ref)}, live)
+	if order == record.OrderNewer { // rolling forward removes nothing
+		return events.ChangeView{}, true, nil
+	}
+	change.Total = commits
+	return change, commits > 0, nil
+}

@@ -1,0 +1,224 @@
+package run
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// admit checks the tasks that have just received an environment's lock against its
+// versions, ends those that must not start, and returns the others. It runs once
+// for each grant, so nothing is skipped between a migration and its deployment.
+func (x *step) admit(g *record.Granted, waiting []*Task) []*Task {
+	if g.Versions == nil {
+		return waiting
+	}
+	x.startTracking(g)
+	delete(x.s.Orders, g.Environment)
+	return slices.DeleteFunc(waiting, func(t *Task) bool {
+		if x.undoes(t) || t.Resumes != "" || t.Closing {
+			return false
+		}
+		outcome, err := x.checkAdmission(t, g.Versions)
+		if err != nil {
+			x.end(t, outcome, nil, err)
+		}
+		return err != nil
+	})
+}
+
+// checkAdmission returns why a task must not start, or a nil error. A task that
+// deploys nothing is judged by the deployments that follow it in its environment.
+func (x *step) checkAdmission(t *Task, versions *record.Versions) (outcome string, err *events.TaskError) {
+	if err := x.checkRedeploy(versions); err != nil {
+		return events.Failed, err
+	}
+	var outdated []record.Verdict
+	var warnings []record.Verdict
+	deployments := x.deploymentsOf(t)
+	for _, w := range deployments {
+		var verdicts []record.Verdict
+		for _, c := range x.candidatesOf(w) {
+			if err := x.checkMarks(t.Env, c.Ref); err != nil {
+				return events.Failed, err
+			}
+			verdicts = append(verdicts, Judge(c, versions))
+		}
+		if i := slices.IndexFunc(verdicts, func(v record.Verdict) bool { return v.Outdated }); i >= 0 {
+			outdated = append(outdated, verdicts[i])
+			continue
+		}
+		warnings = append(warnings, slices.DeleteFunc(verdicts, func(v record.Verdict) bool { return x.warningText(t.Env, v) == "" })...)
+	}
+	if len(outdated) > 0 && len(outdated) == len(deployments) {
+		return events.Superseded, x.skipOutdated(t.Path, t.Env, outdated[0])
+	}
+	if len(outdated) > 0 { // the task runs for the other deployments, and this one is skipped when its turn comes
+		tracked := x.s.Tracked[t.Env]
+		tracked.Outdated = slices.Concat(tracked.Outdated, outdated)
+		x.s.Tracked[t.Env] = tracked
+	}
+	x.recordWarnings(t, warnings)
+	if t.Deploys {
+		x.judgeFollowing(t, versions)
+	}
+	return "", nil
+}
+
+// judgeFollowing remembers which later deployments under the same lock are outdated.
+func (x *step) judgeFollowing(t *Task, versions *record.Versions) {
+	tracked := x.s.Tracked[t.Env]
+	for _, w := range x.deploymentsAhead(t.Env) {
+		for _, c := range x.candidatesOf(w) {
+			if v := Judge(c, versions); v.Outdated && !slices.Contains(tracked.Outdated, v) {
+				tracked.Outdated = append(slices.Clip(tracked.Outdated), v)
+			}
+		}
+	}
+	x.s.Tracked[t.Env] = tracked
+}
+
+// deploymentsOf returns a task's own deployment, or else those that follow it.
+func (x *step) deploymentsOf(t *Task) []plannedWork {
+	if !t.Deploys {
+		return x.deploymentsAhead(t.Env)
+	}
+	if w := x.workOf(t); w.body != nil && artifactData(w.body) != nil {
+		return []plannedWork{w}
+	}
+	return nil
+}
+
+// deploymentsAhead returns the deployments to an environment that follow if all goes well.
+func (x *step) deploymentsAhead(env string) (ahead []plannedWork) {
+	for _, st := range x.statesAhead(true) {
+		for _, w := range x.plannedDeployments(st) {
+			if w.env == env {
+				ahead = append(ahead, w)
+			}
+		}
+	}
+	return ahead
+}
+
+// skipOutdated reports that a deployment is skipped, and returns the error of its task.
+func (x *step) skipOutdated(path, env string, v record.Verdict) *events.TaskError {
+	reason := x.outdatedText(env, v)
+	x.emit(events.DeploymentSkipped, events.Happening{State: path, Environment: env, Artifact: v.Ref, Reason: reason})
+	return &events.TaskError{Code: events.CodeOutdated, Message: reason}
+}
+
+// recordWarnings keeps the warnings of a deployment for why, and emits each once.
+func (x *step) recordWarnings(t *Task, verdicts []record.Verdict) {
+	for _, v := range verdicts {
+		order := x.s.Orders[t.Env]
+		if slices.Contains(order.Verdicts, v) {
+			continue
+		}
+		order.Verdicts = append(slices.Clip(order.Verdicts), v)
+		set(&x.s.Orders, t.Env, order)
+		if x.s.Redeploy == nil {
+			x.emit(events.DeploymentWarning, events.Happening{State: t.Path, Environment: t.Env, Artifact: v.Ref, Reason: x.warningText(t.Env, v)})
+		}
+	}
+}
+
+// checkMarks returns an error if a mark keeps an artifact out of an environment.
+func (x *step) checkMarks(env, artifact string) *events.TaskError {
+	if r := x.s.Redeploy; r != nil && r.Kind == events.KindRestart {
+		return nil
+	}
+	for _, m := range x.in.Marks {
+		if m.Covers(env) && SameArtifact(m.Digest, artifact) {
+			return &events.TaskError{Code: events.CodeMarkedBad, Message: fmt.Sprintf("%s cannot enter %s because %s marked it as bad (%s). Deploy another version, or clear the mark",
+				shortText(artifact), x.d.Now.Called(env), m.By, m.Reason)}
+		}
+	}
+	return nil
+}
+
+// blockDeployment ends a deployment whose next attempt must not be published, and
+// reports whether it did. A mark also stops a canary at its next weight.
+func (x *step) blockDeployment(t *Task) bool {
+	if !t.Deploys || t.Of != "" || t.Lost != "" || x.isStop(t) {
+		return false
+	}
+	for _, a := range x.artifactsOf(t) {
+		if err := x.checkMarks(t.Env, a.Ref); err != nil {
+			x.drop(t, events.Failed, err)
+			return true
+		}
+		for _, v := range x.s.Tracked[t.Env].Outdated {
+			if v.Name == a.Name && v.Ref == a.Ref && !x.s.Retried {
+				x.end(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isOutdated reports whether work ended because its deployment was outdated.
+func isOutdated(outcome string, err *events.TaskError) bool {
+	return outcome == events.Superseded && err != nil && err.Code == events.CodeOutdated
+}
+
+// recheckPromotion asks again for the proofs that let a run into an environment,
+// because an artifact may have been rolled back while the run waited. It reports
+// whether the run has to wait for the responses, which it does with the lock.
+func (x *step) recheckPromotion(g *record.Granted) bool {
+	env := g.Environment
+	p := x.promotion(env)
+	if g.Versions == nil || p == nil || x.s.Glass[env] != nil {
+		return false
+	}
+	var keys []string
+	for _, artifact := range x.artifactsFor(env) {
+		for _, from := range x.known(p.Environments...) {
+			key := soakKey(from, artifact, p.Soak.D().Milliseconds())
+			proof := x.s.Proofs[key]
+			if proof == nil || !proof.Proven && !x.rechecking(key) || proof.By == x.s.ID && x.s.Put[from] != nil { // nothing changes there while the run has that lock
+				continue
+			}
+			keys = append(keys, key)
+			if proof.Proven {
+				question := record.Proof{Run: x.s.ID, Environment: from, Artifact: artifact, Soak: proof.Soak}
+				x.send(record.Environment, from, record.Input{Kind: record.InEnvProve, Proof: &question})
+				pending := question
+				pending.Source = proof.Source
+				x.s.Proofs[key] = &pending
+			}
+		}
+	}
+	if len(keys) > 0 {
+		set(&x.s.Rechecks, env, keys)
+	}
+	return len(keys) > 0
+}
+
+// rechecking reports whether a proof was requested again and has no response yet.
+func (x *step) rechecking(key string) bool {
+	for _, keys := range x.s.Rechecks {
+		if slices.Contains(keys, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// finishRecheck releases the locks that were only held for a proof which has failed.
+func (x *step) finishRecheck(key string) {
+	for _, env := range sortedKeys(x.s.Rechecks) {
+		x.s.Rechecks[env] = slices.DeleteFunc(slices.Clone(x.s.Rechecks[env]), func(k string) bool { return k == key })
+		if len(x.s.Rechecks[env]) > 0 {
+			continue
+		}
+		delete(x.s.Rechecks, env)
+		working := slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Env == env && t.Status != taskLocked && t.Status != taskDone })
+		if x.s.Grants[env] > 0 && !working && (x.paused() || !x.cleared(env)) {
+			x.release(env)
+		}
+	}
+}

@@ -1,0 +1,237 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// maxAncestry is for how many commits a run keeps ancestry.
+const maxAncestry = 20
+
+// learnAncestry keeps the ancestry that a build reported. A fact in another form is ignored.
+func (x *step) learnAncestry(commit string, facts map[string]any) {
+	var a events.CommitAncestry
+	encoded, err := json.Marshal(facts[events.FactAncestry])
+	if facts[events.FactAncestry] == nil || err != nil || json.Unmarshal(encoded, &a) != nil {
+		return
+	}
+	a.Ancestors = a.Ancestors[:min(len(a.Ancestors), events.MaxAncestors*events.AncestorDigits)]
+	x.addAncestry(map[string]events.CommitAncestry{commit: a})
+}
+
+func (x *step) addAncestry(byCommit map[string]events.CommitAncestry) {
+	for _, commit := range sortedKeys(byCommit) {
+		if len(x.s.Ancestry) < maxAncestry {
+			set(&x.s.Ancestry, commit, byCommit[commit])
+		}
+	}
+}
+
+// ancestryOf returns what a build, or else the environment that an artifact is
+// promoted from, knows about its commit.
+func (x *step) ancestryOf(a record.Artifact) events.CommitAncestry {
+	if ancestry, ok := x.s.Ancestry[a.Source.Commit]; ok {
+		return ancestry
+	}
+	for _, key := range sortedKeys(x.s.Proofs) {
+		if p := x.s.Proofs[key]; p.Source.Commit == a.Source.Commit && (p.Ancestors != "" || p.Depth > 0) {
+			return events.CommitAncestry{Ancestors: p.Ancestors, Depth: p.Depth}
+		}
+	}
+	return events.CommitAncestry{Depth: a.Depth}
+}
+
+// artifactOf returns an artifact with its source.
+func (x *step) artifactOf(name, ref string) record.Artifact {
+	if r := x.s.Redeploy; r != nil {
+		if i := slices.IndexFunc(r.Artifacts, func(a record.Artifact) bool { return a.Name == name }); i >= 0 {
+			return record.Artifact{Name: name, Ref: ref, Source: r.Artifacts[i].Source, Depth: r.Artifacts[i].Depth}
+		}
+	}
+	return record.Artifact{Name: name, Ref: ref, Source: x.sourceOf(ref)}
+}
+
+// artifactData returns the artifacts that a body deploys, by name. It returns nil
+// for other work, including resume and stop.
+func artifactData(b *workflows.Body) map[string]*workflows.Data {
+	switch d := b.Deploy; {
+	case b.Doing().With["action"] != nil:
+	case d != nil && len(d.Artifacts) > 0:
+		return d.Artifacts
+	case d != nil && d.Artifact != nil:
+		return map[string]*workflows.Data{"": d.Artifact}
+	case b.Task == "deploy" && b.With["artifact"] != nil:
+		return map[string]*workflows.Data{"": b.With["artifact"]}
+	}
+	return nil
+}
+
+// plannedWork is one body of a state, for one member if the state is a forEach.
+type plannedWork struct {
+	body            *workflows.Body
+	env, as, member string
+}
+
+// plannedDeployments returns the deployments of a state.
+func (x *step) plannedDeployments(st *workflows.State) (planned []plannedWork) {
+	for _, b := range st.Bodies() {
+		if artifactData(b) == nil {
+			continue
+		}
+		as, members := "", []string{""}
+		if st.ForEach != nil {
+			as, members = st.ForEach.As, x.membersOf(st)
+		}
+		for _, member := range members {
+			planned = append(planned, plannedWork{b, x.d.Now.Known(workflows.MemberName(b.Doing().Environment, as, member)), as, member})
+		}
+	}
+	return planned
+}
+
+// workOf returns the work that a task does. Its body is nil if no state defines it.
+func (x *step) workOf(t *Task) plannedWork {
+	w := plannedWork{env: t.Env, as: x.memberName(t.definedAt()), member: t.Member}
+	if !t.Closing {
+		w.body = x.bodyAt(t.definedAt())
+	} else if f := x.closing(t); f != nil {
+		w.body = &workflows.Body{Activity: f.Activity}
+	}
+	return w
+}
+
+func (w plannedWork) scope() map[string]any {
+	if w.as == "" {
+		return map[string]any{}
+	}
+	return map[string]any{w.as: w.member}
+}
+
+// candidatesOf returns what a deployment would deploy. The Ref of an artifact that
+// is not known yet is "".
+func (x *step) candidatesOf(w plannedWork) (candidates []record.Candidate) {
+	data, scope := artifactData(w.body), w.scope()
+	scope["env"] = x.envScope(w.env)
+	for _, name := range sortedKeys(data) {
+		c := record.Candidate{Artifact: record.Artifact{Name: name}, Run: x.s.ID, Workflow: x.s.Workflow, Settings: x.settingsOf(w),
+			StartedAt: x.s.rootStartedAt(), ByEvent: x.s.Cause != nil, EventAt: x.s.EventAt, Exempt: x.s.Retried || x.s.Redeploy != nil}
+		if v, err := x.data(name, data[name], scope); err == nil && v != nil {
+			c.Artifact = x.artifactOf(name, strings.TrimSpace(record.Text(v)))
+			c.Ancestry = x.ancestryOf(c.Artifact)
+		}
+		candidates = append(candidates, c)
+	}
+	return candidates
+}
+
+// rootStartedAt returns when the run, or its topmost parent, started.
+func (s *State) rootStartedAt() int64 {
+	if s.Parent != nil {
+		return cmp.Or(s.Parent.StartedAt, s.StartedAt)
+	}
+	return s.StartedAt
+}
+
+// settingsOf returns a fingerprint of a deployment's settings: their text and the
+// inputs and outputs that they read. Values that a rollback does not restore, or
+// that differ in every run, are left out.
+func (x *step) settingsOf(w plannedWork) string {
+	if x.s.Redeploy != nil {
+		return x.s.Redeploy.Settings
+	}
+	if w.body == nil {
+		return ""
+	}
+	a, settings := w.body.Doing(), record.Values{}
+	for name, d := range a.With {
+		if name == "artifact" || name == "strategy" {
+			continue
+		}
+		refs := slices.DeleteFunc(slices.Clone(d.Refs()), func(ref []string) bool {
+			return ref[0] == "env" || ref[0] == "run" || ref[0] == "now" || ref[0] == workflows.DeployedScope || readsSecret(x.d.Workflow, ref)
+		})
+		settings[name] = []any{workflows.Normal(d.Value), map[string]any(record.Cut(x.lookup(w.scope()), refs))}
+	}
+	return record.Derive(digestOf(settings), strings.Join(a.Secrets, ","))
+}
+
+// readsSecret reports whether a reference can reach a secret input.
+func readsSecret(w *workflows.Workflow, ref []string) bool {
+	if ref[0] != "inputs" {
+		return false
+	}
+	for name, input := range w.Spec.Inputs {
+		if input.Secret && (len(ref) == 1 || ref[1] == name) {
+			return true
+		}
+	}
+	return false
+}
+
+// TargetFingerprint identifies the target, config and secret references of an environment.
+func TargetFingerprint(e *workflows.Environment) string {
+	if e == nil {
+		return ""
+	}
+	return record.Derive(digestOf(record.Values{"target": workflows.Normal(mapOr(e.Spec.Target)), "config": workflows.Normal(mapOr(e.Spec.Config)), "secrets": texts(e.Spec.Secrets)}))
+}
+
+// statesAhead returns the current state and those that it can lead to, nearest
+// first. With successOnly, only transitions after success are followed.
+func (x *step) statesAhead(successOnly bool) []*workflows.State {
+	var states []*workflows.State
+	seen := map[string]bool{}
+	visit := func(name string) {
+		if st := x.d.Workflow.Spec.States[name]; st != nil && !seen[name] {
+			seen[name], states = true, append(states, st)
+		}
+	}
+	visit(x.s.At)
+	for i := 0; i < len(states); i++ { // states grows
+		for _, arm := range states[i].Arms() {
+			if !successOnly || arm.Takes(events.Succeeded) {
+				visit(arm.To)
+			}
+		}
+		for _, arm := range states[i].Events {
+			visit(arm.To)
+		}
+	}
+	return states
+}
+
+// LockedArtifacts returns the digests that a run could deploy to the environments
+// whose lock it has, or gets with an input. The owner looks up their marks.
+func LockedArtifacts(d Definitions, s *State, in record.Input) []string {
+	if s == nil || len(s.Grants) == 0 && in.Granted == nil {
+		return nil
+	}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, now: s.Now, mute: true}
+	digests := map[string]bool{}
+	for _, st := range x.statesAhead(false) {
+		for _, w := range x.plannedDeployments(st) {
+			if s.Grants[w.env] > 0 || in.Granted != nil && in.Granted.Environment == w.env {
+				for _, c := range x.candidatesOf(w) {
+					digests[events.ArtifactDigest(c.Ref)] = true
+				}
+			}
+		}
+	}
+	for _, e := range s.Effects { // a canary that another state resumes
+		for _, ref := range e.artifacts() {
+			digests[events.ArtifactDigest(ref)] = true
+		}
+	}
+	if a := in.Attempt; a != nil && a.Result != nil { // a build under the lock
+		digests[events.ArtifactDigest(record.Text(a.Result.Outputs["digest"]))] = true
+	}
+	return slices.Sorted(maps.Keys(digests))
+}

@@ -1,0 +1,125 @@
+package run
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// The states that follow a deployment in its environment, such as smoke tests, check
+// it. If one does not succeed, the artifact does not count as succeeded there.
+
+// recordChecks applies the outcome of the current state to the environments that it worked in.
+func (x *step) recordChecks(outcome string, err *events.TaskError) {
+	if isOutdated(outcome, err) {
+		return
+	}
+	gateFailed := err != nil && (err.Code == events.CodeGate || err.Code == events.CodeRuleError)
+	for _, env := range sortedKeys(x.s.Tracked) {
+		worked, failed := false, false
+		for _, t := range x.s.Tasks {
+			if t.Env != env || t.Of != "" {
+				continue
+			}
+			worked = true
+			if t.Deploys { // a deployment that failed says nothing about the one before it
+				failed = failed || t.Outcome == events.Succeeded && (gateFailed || x.cancelling())
+			} else {
+				failed = failed || t.Outcome != events.Succeeded || gateFailed || x.cancelling()
+			}
+		}
+		switch {
+		case failed && outcome != events.Succeeded:
+			x.failChecks(env)
+		case worked && outcome == events.Succeeded:
+			x.passChecks(env)
+		}
+	}
+}
+
+// recordFailedBranches applies failed branches before their locks are released early.
+func (x *step) recordFailedBranches() {
+	for _, t := range x.s.Tasks {
+		if x.tracks(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) {
+			x.failChecks(t.Env)
+		}
+	}
+}
+
+func (x *step) failChecks(env string) {
+	artifacts := x.ownArtifacts(env)
+	if len(artifacts) == 0 {
+		return
+	}
+	if !slices.Contains(x.s.FailedChecks[env], x.s.At) {
+		set(&x.s.FailedChecks, env, append(slices.Clip(x.s.FailedChecks[env]), x.s.At))
+	}
+	for _, artifact := range artifacts {
+		x.setCheck(env, artifact, true, false)
+		x.forgetProofs(env, artifact)
+	}
+}
+
+// passChecks restores the artifacts once every state that failed has succeeded on a later visit.
+func (x *step) passChecks(env string) {
+	if !slices.Contains(x.s.FailedChecks[env], x.s.At) {
+		return
+	}
+	x.s.FailedChecks[env] = slices.DeleteFunc(slices.Clone(x.s.FailedChecks[env]), func(state string) bool { return state == x.s.At })
+	if len(x.s.FailedChecks[env]) > 0 {
+		return
+	}
+	delete(x.s.FailedChecks, env)
+	for _, artifact := range x.ownArtifacts(env) {
+		x.setCheck(env, artifact, false, true)
+	}
+}
+
+// setCheck sets what the environment learns about an artifact when the lock is released.
+func (x *step) setCheck(env, artifact string, failed, passed bool) {
+	update := func(list []string, listed bool) []string {
+		list = slices.DeleteFunc(slices.Clone(list), func(a string) bool { return SameArtifact(a, artifact) })
+		if listed {
+			return append(list, artifact)
+		}
+		if len(list) == 0 {
+			return nil
+		}
+		return list
+	}
+	tracked := x.s.Tracked[env]
+	tracked.Checks = record.Verification{Failed: update(tracked.Checks.Failed, failed), Passed: update(tracked.Checks.Passed, passed)}
+	x.s.Tracked[env] = tracked
+}
+
+// forgetProofs drops what proves that an artifact succeeded in an environment. The
+// environment still responds to the requests that are open.
+func (x *step) forgetProofs(env, artifact string) {
+	maps.DeleteFunc(x.s.Proofs, func(_ string, p *record.Proof) bool {
+		return p.Environment == env && SameArtifact(p.Artifact, artifact) && (p.Soak == 0 || p.Proven)
+	})
+}
+
+// ownArtifacts returns the artifacts that the run has deployed to an environment
+// and has not replaced itself.
+func (x *step) ownArtifacts(env string) (artifacts []string) {
+	var newer []record.Artifact
+	for _, e := range slices.Backward(x.s.Effects) {
+		if !e.Deploys || e.Env != env || e.Status != effectDone {
+			continue
+		}
+		named := e.Named
+		if len(named) == 0 {
+			named = map[string]string{"": e.Artifact}
+		}
+		for _, name := range sortedKeys(named) {
+			a := x.artifactOf(name, named[name])
+			if !slices.ContainsFunc(newer, func(n record.Artifact) bool { return SameSlot(n, a) }) {
+				newer, artifacts = append(newer, a), append(artifacts, a.Ref)
+			}
+		}
+	}
+	return artifacts
+}

@@ -1,0 +1,67 @@
+package run
+
+import (
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// UnreadEnvironments returns the names in the workflow's calls of deployed() whose
+// value the run has not fixed yet. s is nil before the start.
+func UnreadEnvironments(d Definitions, s *State) (names []string) {
+	for _, ref := range d.Workflow.Reads {
+		if ref[0] != workflows.DeployedScope || len(ref) < 2 || slices.Contains(names, ref[1]) {
+			continue
+		}
+		if s == nil || s.Reads[ref[1]] == nil {
+			names = append(names, ref[1])
+		}
+	}
+	return names
+}
+
+// read returns what an expression with these references reads. It fixes the value
+// of deployed() at its first read.
+func (x *step) read(extra map[string]any, refs [][]string) record.Values {
+	for _, ref := range refs {
+		if ref[0] != workflows.DeployedScope || len(ref) < 2 || x.s.Reads[ref[1]] != nil {
+			continue
+		}
+		if version := x.in.Deployed[ref[1]]; version != nil {
+			set(&x.s.Reads, ref[1], version)
+		}
+	}
+	return record.Cut(x.lookup(extra), refs)
+}
+
+// withoutNewReads keeps a look at later states from fixing the value of deployed()
+// early, until restore is called.
+func (x *step) withoutNewReads() (restore func()) {
+	deployed := x.in.Deployed
+	x.in.Deployed = nil
+	return func() { x.in.Deployed = deployed }
+}
+
+// deployedScope returns the values of deployed() that the run has read.
+func (x *step) deployedScope() map[string]any {
+	scope := map[string]any{}
+	for name, version := range x.s.Reads {
+		scope[name] = map[string]any(version)
+	}
+	return scope
+}
+
+// sourceOfRead returns the source of an artifact that the run has read with
+// deployed(). It is not located, so no rule trusts it.
+func (x *step) sourceOfRead(artifact string) (source record.Source, read bool) {
+	for _, name := range sortedKeys(x.s.Reads) {
+		version := x.s.Reads[name]
+		if ref, _ := version["artifact"].(string); ref != "" && SameArtifact(ref, artifact) {
+			source.Repository, _ = version["repository"].(string)
+			source.Commit, _ = version["commit"].(string)
+			return source, true
+		}
+	}
+	return source, false
+}

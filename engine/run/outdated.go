@@ -1,0 +1,201 @@
+package run
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// maxWatched is how many environments a waiting run watches. With more, the order
+// is only checked when each lock is granted.
+const maxWatched = 50
+
+// Order is what a run knows about how its deployments relate to the live version
+// of an environment.
+type Order struct {
+	Watching string           `json:"watching,omitempty"` // fingerprint of the candidates that the environment has
+	N        int64            `json:"n,omitempty"`        // of the environment's latest report
+	Verdicts []record.Verdict `json:"verdicts,omitempty"`
+}
+
+// waitsToDeploy reports whether a run waits for people, rules, a promotion or a
+// window, with no work under way.
+func (x *step) waitsToDeploy() bool {
+	if x.s.Core < coreOfVersions || x.s.Phase != phaseRunning || x.s.Cancel != nil || x.s.Held != nil || x.s.Leaving != nil || x.s.Over != nil {
+		return false
+	}
+	waits := x.s.Open != nil
+	for _, t := range x.s.Tasks {
+		switch {
+		case t.Detached || t.Status == taskDone:
+		case t.Status != taskLocked || t.Of != "" || t.Resumes != "":
+			return false
+		case t.Before != "" && x.s.Grants[t.Env] == 0:
+			waits = true
+		}
+	}
+	return waits
+}
+
+// remainingDeployments returns the deployments that the run can still reach.
+// complete is false if it can also change environments in ways that cannot be ordered.
+func (x *step) remainingDeployments() (remaining []plannedWork, complete bool) {
+	complete = !slices.ContainsFunc(x.s.Effects, x.unfinished)
+	for _, st := range x.statesAhead(false) {
+		planned := x.plannedDeployments(st)
+		remaining = append(remaining, planned...)
+		for _, b := range st.Bodies() {
+			unknownMembers := artifactData(b) != nil && len(planned) == 0
+			startsDeployments := b.Workflow != nil && len(x.d.Now.DeploysTo([]*workflows.State{st})) > 0
+			complete = complete && !unknownMembers && !startsDeployments && b.Release == nil
+		}
+	}
+	return remaining, complete
+}
+
+// watchVersions has environments report to a waiting run when its deployments fall
+// behind, and ends the run once all that remain are outdated.
+func (x *step) watchVersions() {
+	if !x.waitsToDeploy() || x.s.Source.Commit == "" && x.s.Cause == nil && len(x.s.Proofs)+len(x.s.Reads) == 0 {
+		return
+	}
+	restore := x.withoutNewReads()
+	defer restore()
+	remaining, complete := x.remainingDeployments()
+	byEnv := map[string][]record.Candidate{}
+	var firstEnv string
+	var first record.Verdict
+	for _, w := range remaining {
+		outdated := false
+		for _, c := range x.candidatesOf(w) {
+			if c.Ref != "" && (c.Source.Commit != "" || c.ByEvent) {
+				c.Ancestry.Ancestors, c.Ancestry.Ahead = "", nil // only needed to prove that it is newer
+				byEnv[w.env] = append(byEnv[w.env], c)
+			}
+			for _, v := range x.s.Orders[w.env].Verdicts {
+				if v.Outdated && !c.Exempt && v.Name == c.Name && v.Ref == c.Ref {
+					outdated, firstEnv, first = true, cmp.Or(firstEnv, w.env), cmp.Or(first, v)
+				}
+			}
+		}
+		complete = complete && outdated
+	}
+	if complete && len(remaining) > 0 && !x.paused() {
+		restore() // finally may read
+		x.supersede(x.skipOutdated(x.s.At, firstEnv, first))
+		return
+	}
+	if len(byEnv) > maxWatched {
+		return
+	}
+	for _, env := range sortedKeys(byEnv) {
+		encoded, _ := json.Marshal(byEnv[env]) // plain values always encode
+		order := x.s.Orders[env]
+		if fingerprint := record.Derive(string(encoded)); order.Watching != fingerprint && x.d.Now.Environment(env) != nil {
+			set(&x.s.Orders, env, Order{Watching: fingerprint, N: order.N, Verdicts: x.downgradesAtStart(env, byEnv[env])})
+			x.send(record.Environment, env, record.Input{Kind: record.InEnvWatch, Watch: &record.Watch{Run: x.s.ID, Environment: env, Candidates: byEnv[env]}})
+		}
+	}
+}
+
+// downgradesAtStart returns the candidates that the build found to be older than
+// what was live when the run started. It lets the first request for approval warn
+// of a downgrade before the environment has responded.
+func (x *step) downgradesAtStart(env string, candidates []record.Candidate) (verdicts []record.Verdict) {
+	live := x.s.Ran[env].Commit
+	for _, c := range candidates {
+		if n := c.Ancestry.Behind[live]; n > 0 {
+			verdicts = append(verdicts, record.Verdict{Name: c.Name, Ref: c.Ref, Order: record.OrderOlder, Commits: n, Live: live})
+		}
+	}
+	return verdicts
+}
+
+// takeVerdicts stores what a watched environment reports.
+func (x *step) takeVerdicts(w *record.Watch) {
+	switch order := x.s.Orders[w.Environment]; {
+	case x.s.Done() || order.Watching == "":
+		x.unrecorded(events.StatusStale, "", "the run no longer waits to deploy there")
+	case w.N <= order.N:
+		x.unrecorded(events.StatusAlready, "", "")
+	default:
+		order.N, order.Verdicts = w.N, w.Verdicts
+		x.s.Orders[w.Environment] = order
+	}
+}
+
+// supersede ends a waiting run whose remaining deployments are all outdated.
+func (x *step) supersede(err *events.TaskError) {
+	x.closeApproval(events.Superseded, err.Message)
+	for _, t := range x.s.Tasks {
+		if t.Status == taskLocked {
+			x.end(t, events.Superseded, nil, err)
+		}
+	}
+	x.leave(events.Superseded, err)
+}
+
+// outdatedText explains why a deployment is outdated.
+func (x *step) outdatedText(env string, v record.Verdict) string {
+	if v.RolledBack {
+		return fmt.Sprintf("this version was rolled back in %s by run %s, and an event cannot restore it. To deploy it anyway, start a run manually", x.d.Now.Called(env), v.Run)
+	}
+	return fmt.Sprintf("%s already runs a newer version (%s, deployed by run %s)", x.d.Now.Called(env), shortVersion(v.Live), v.Run)
+}
+
+// warningText returns the warning for a deployment that proceeds, or "".
+func (x *step) warningText(env string, v record.Verdict) string {
+	env = x.d.Now.Called(env)
+	switch {
+	case v.RolledBack:
+		return fmt.Sprintf("This version was rolled back in %s and will be skipped there.", env)
+	case v.Outdated:
+		return fmt.Sprintf("A newer version (%s) is live in %s, so this one will be skipped there.", shortVersion(v.Live), env)
+	case v.Order == record.OrderUnknown && x.s.Redeploy == nil:
+		return fmt.Sprintf("This commit is not known to contain %s, which it replaces in %s. Changes may be lost.", shortVersion(v.Live), env)
+	case v.Order != record.OrderOlder:
+		return ""
+	case v.Commits == 1:
+		return fmt.Sprintf("This is a downgrade: it removes 1 commit from %s.", env)
+	case v.Commits > 1:
+		return fmt.Sprintf("This is a downgrade: it removes %d commits from %s.", v.Commits, env)
+	}
+	return fmt.Sprintf("This is a downgrade: it replaces the newer version %s in %s.", shortVersion(v.Live), env)
+}
+
+// warnings returns what people should know about the order of the run's deployments.
+func (x *step) warnings() (warnings []string) {
+	add := func(env string, verdicts []record.Verdict) {
+		for _, v := range verdicts {
+			if text := x.warningText(env, v); text != "" && !slices.Contains(warnings, text) && len(warnings) < maxShown {
+				warnings = append(warnings, text)
+			}
+		}
+	}
+	for _, env := range sortedKeys(x.s.Orders) {
+		if order := x.s.Orders[env]; !x.s.Done() || order.Watching == "" { // after the end, only what was deployed counts
+			add(env, order.Verdicts)
+		}
+	}
+	if len(x.s.Orders) == 0 && len(x.s.Ancestry) > 0 && x.s.Open != nil && x.s.Open.Step == 0 { // the approval has just opened
+		defer x.withoutNewReads()()
+		remaining, _ := x.remainingDeployments()
+		for _, w := range remaining {
+			add(w.env, x.downgradesAtStart(w.env, x.candidatesOf(w)))
+		}
+	}
+	return warnings
+}
+
+// shortVersion abbreviates a commit or an artifact.
+func shortVersion(version string) string {
+	if short := events.ShortArtifact(version); short != version || len(version) < 40 {
+		return short
+	}
+	return version[:7]
+}

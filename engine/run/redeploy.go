@@ -1,0 +1,275 @@
+package run
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// A rollback or restart is a new run with the definitions of the run that made the
+// original deployment. It walks a workflow that is derived from them: the approvals
+// that guarded the deployment, the deployment itself, and a final state.
+
+// For returns the definitions that decide a run. For a rollback or restart, their
+// workflow is the derived one.
+func (d Definitions) For(s *State) Definitions {
+	if s == nil {
+		return d
+	}
+	return d.forRedeploy(s.Redeploy)
+}
+
+func (d Definitions) forRedeploy(r *record.Redeploy) Definitions {
+	if r == nil || d.original != nil || d.Workflow == nil {
+		return d
+	}
+	w := &workflows.Workflow{Metadata: d.Workflow.Metadata, Origin: d.Workflow.Origin, Reads: d.Workflow.Reads}
+	w.Spec = workflows.WorkflowSpec{Inputs: d.Workflow.Spec.Inputs, States: map[string]*workflows.State{}}
+	for _, rule := range d.Workflow.Spec.Notify { // a template would announce a release
+		w.Spec.Notify = append(w.Spec.Notify, &workflows.NotifyRule{When: rule.When, Channel: rule.Channel})
+	}
+	names, next := redeployStates(r), &w.Spec.Initial
+	for i, name := range names {
+		st := &workflows.State{Name: name, Index: i}
+		switch i - len(r.Guards) {
+		case 0:
+			st.Body = d.redeployBody(r)
+		case 1:
+			st.Final = events.Succeeded
+		default:
+			st.Approval = d.guardApproval(r.Guards[i], r.Environment)
+		}
+		w.Spec.States[name], *next, next = st, name, &st.Next
+	}
+	d.original, d.Workflow = d.Workflow, w
+	return d
+}
+
+// redeployStates returns the names of the derived states in order: one for each
+// guard, the deployment, and the final state. They keep their original names where possible.
+func redeployStates(r *record.Redeploy) []string {
+	deploy, _, _ := strings.Cut(r.Path, ".")
+	names := []string{deploy}
+	unique := func(name string) string {
+		for n, base := 2, name; slices.Contains(names, name); n++ {
+			name = fmt.Sprint(base, n)
+		}
+		return name
+	}
+	for i, g := range r.Guards {
+		names = slices.Insert(names, i, unique(g.State))
+	}
+	if r.Kind == events.KindRestart {
+		return append(names, unique("restarted"))
+	}
+	return append(names, unique("restored"))
+}
+
+// bodyOf returns the body of a deployment's task in the original workflow, or nil.
+func bodyOf(w *workflows.Workflow, path string) *workflows.Body {
+	x := &step{d: Definitions{Workflow: w}}
+	return x.workOf(&Task{Path: path, Closing: x.bodyAt(path) == nil}).body
+}
+
+// redeployBody returns the original deployment with the recorded artifacts and
+// settings, and without its steps and analysis.
+func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
+	var a workflows.Activity
+	if b := bodyOf(d.Workflow, r.Path); b != nil {
+		a = *b.Doing()
+	}
+	deploy := &workflows.Deploy{Environment: r.Environment, Strategy: r.Strategy, With: map[string]*workflows.Data{}}
+	for name, data := range a.With {
+		if reevaluated(d.Workflow, name, data) {
+			deploy.With[name] = data
+		}
+	}
+	for name, value := range r.With {
+		deploy.With[name] = &workflows.Data{Value: value}
+	}
+	for _, artifact := range r.Artifacts {
+		if artifact.Name == "" {
+			deploy.Artifact = &workflows.Data{Value: artifact.Ref}
+		} else {
+			set(&deploy.Artifacts, artifact.Name, &workflows.Data{Value: artifact.Ref})
+		}
+	}
+	if r.Strategy == "canary" {
+		deploy.Steps = []*workflows.Step{{Weight: 100}}
+	}
+	a.Task, a.With, a.Environment, a.Undo = "", nil, "", nil
+	return workflows.Body{Activity: a, Deploy: deploy}
+}
+
+// reevaluated reports whether a setting is evaluated again rather than reused,
+// because it reads the environment or a secret input.
+func reevaluated(w *workflows.Workflow, name string, d *workflows.Data) bool {
+	return name != "artifact" && name != "strategy" && slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "env" || readsSecret(w, ref) })
+}
+
+// guardApproval returns an approval that guarded the original deployment, limited to
+// one environment. If its definition is not available, only an administrator can give it.
+func (d Definitions) guardApproval(g record.Guard, env string) *workflows.Approval {
+	w := d.Workflow
+	if g.Workflow != w.Metadata.Name {
+		w = nil
+		if d.Pinned != nil {
+			w = d.Pinned.Workflows[g.Workflow]
+		}
+	}
+	if w == nil || w.Spec.States[g.State] == nil || w.Spec.States[g.State].Approval == nil {
+		return &workflows.Approval{Quorum: []*workflows.Seat{{Role: workflows.AdministratorR, Count: 1}}}
+	}
+	a := *w.Spec.States[g.State].Approval
+	if len(a.Environments) > 0 {
+		a.Environments = []string{env}
+	}
+	return &a
+}
+
+// guardScope returns the inputs and outputs that an approval of a parent run reads.
+func (x *step) guardScope(a *Approval) map[string]any {
+	r := x.s.Redeploy
+	if r == nil {
+		return nil
+	}
+	if i := slices.Index(redeployStates(r), a.State); i >= 0 && i < len(r.Guards) {
+		return r.Guards[i].Scope
+	}
+	return nil
+}
+
+// approvalScope returns what the expressions of an approval read besides the run.
+func (x *step) approvalScope(a *Approval) map[string]any {
+	scope := x.people(a.Said)
+	maps.Copy(scope, x.guardScope(a))
+	return scope
+}
+
+// startRedeploy makes the new run a rollback or restart, and returns its first state.
+func (x *step) startRedeploy(start *record.Start) (initial string, err error) {
+	var from State
+	if err := json.Unmarshal(start.Inherited, &from); err != nil {
+		return "", fmt.Errorf("cannot read the state of the original run: %w", err)
+	}
+	s, r := x.s, new(*start.Redeploy)
+	s.Redeploy, s.Values, s.Reads, s.KeptVotes = r, from.Values, from.Reads, from.Given
+	s.Authors, s.AuthorsSet, s.AuthorsOf, s.Unsaid, s.People, s.Groups = from.Authors, from.AuthorsSet, from.AuthorsOf, from.Unsaid, from.People, from.Groups
+	s.Subject, s.Source, s.Built, s.Ancestry, s.Attested = from.Subject, from.Source, from.Built, from.Ancestry, from.Attested
+	if err := x.checkRollbackAllowed(); err != nil {
+		return "", fmt.Errorf("%s", err.Message)
+	}
+	rules := x.rollbackRules()
+	r.Expedited = r.Kind == events.KindRollback && r.Previous && slices.ContainsFunc(x.roles(), func(role string) bool { return slices.Contains(rules.Roles, role) })
+	if r.Expedited {
+		return redeployStates(r)[len(r.Guards)], nil
+	}
+	return x.d.Workflow.Spec.Initial, nil
+}
+
+// rollbackRules returns the rollback settings of the environment that the run redeploys.
+func (x *step) rollbackRules() workflows.Rollback {
+	if e := x.d.Now.Environment(x.s.Redeploy.Environment); e != nil && e.Spec.Rollback != nil {
+		return *e.Spec.Rollback
+	}
+	return workflows.Rollback{}
+}
+
+func (x *step) checkRollbackAllowed() *events.TaskError {
+	if reason := RollbackDisabled(x.d.Now.Environment(x.s.Redeploy.Environment)); reason != "" {
+		return &events.TaskError{Code: events.CodeNoRollback, Message: reason}
+	}
+	return nil
+}
+
+// RollbackDisabled explains why an environment allows no rollback or restart, or returns "".
+func RollbackDisabled(e *workflows.Environment) string {
+	if e == nil || e.Spec.Rollback == nil || !e.Spec.Rollback.Disabled {
+		return ""
+	}
+	return fmt.Sprintf("%s does not allow rollbacks or restarts. %s", e.Metadata.Name, cmp.Or(e.Spec.Rollback.Reason, "Revert the change and deploy a new version"))
+}
+
+func (x *step) redeployTitle() string {
+	r := x.s.Redeploy
+	env := x.d.Now.Called(r.Environment)
+	if r.Kind == events.KindRestart || len(r.Artifacts) == 0 {
+		return "Restart " + env
+	}
+	return fmt.Sprintf("Roll back %s to %s", env, shortVersion(cmp.Or(r.Artifacts[0].Source.Commit, r.Artifacts[0].Ref)))
+}
+
+// recordExpedited records an expedited rollback for review, like break-glass access.
+func (x *step) recordExpedited() {
+	if !x.expedited() {
+		return
+	}
+	r := x.s.Redeploy
+	reason := "expedited rollback" + prefixed(": ", r.Reason)
+	x.recordGlass(r.Environment, reason, x.rollbackRules().ReviewWithin)
+}
+
+func (x *step) expedited() bool { return x.s.Redeploy != nil && x.s.Redeploy.Expedited }
+
+// priority returns how a rollback or restart waits for its lock, and nil for other runs.
+func (x *step) priority() *record.Priority {
+	r := x.s.Redeploy
+	if r == nil {
+		return nil
+	}
+	return &record.Priority{Preempt: r.Kind == events.KindRollback, SkipWindows: r.Expedited, Hold: r.Hold, By: x.s.starter()}
+}
+
+// checkRedeploy returns an error if a rollback or restart is no longer right when it gets the lock.
+func (x *step) checkRedeploy(versions *record.Versions) *events.TaskError {
+	r := x.s.Redeploy
+	if r == nil {
+		return nil
+	}
+	if err := x.checkRollbackAllowed(); err != nil || x.s.Retried {
+		return err
+	}
+	env := x.d.Now.Called(r.Environment)
+	stillLive := slices.ContainsFunc(versions.Live, func(l record.LiveArtifact) bool { return l.Deployment == r.Current })
+	if r.Kind == events.KindRestart && !stillLive && (r.Current != "" || len(versions.Live) > 0) {
+		return &events.TaskError{Code: events.CodeVersionChanged, Message: fmt.Sprintf("%s changed while the restart waited. Request it again if it is still needed", env)}
+	}
+	for _, back := range versions.RolledBack {
+		restores := slices.ContainsFunc(r.Artifacts, func(a record.Artifact) bool { return back.Matches(a.Ref, r.Settings) })
+		if restores && r.Previous {
+			return &events.TaskError{Code: events.CodeVersionChanged, Message: fmt.Sprintf("run %s rolled this version back in %s while the rollback waited. Request it again if it is still needed", back.By, env)}
+		}
+	}
+	return nil
+}
+
+// keepVotes gives an approval of a restart the votes that were cast for the live
+// deployment, as far as they still count.
+func (x *step) keepVotes(a *Approval) {
+	i := slices.IndexFunc(x.s.KeptVotes, func(k *Approval) bool { return k.Implicit == a.Implicit && (a.Implicit || k.State == a.State) })
+	if i < 0 {
+		return
+	}
+	for _, d := range x.s.KeptVotes[i].copied().Said {
+		d.Content, d.Kept = a.Content, true
+		a.Said = append(a.Said, d)
+	}
+	x.s.KeptVotes = slices.Delete(slices.Clone(x.s.KeptVotes), i, i+1)
+	x.lapse(a)
+}
+
+// resetRedeploy makes a retried rollback or restart an ordinary one, which passes
+// approvals, windows and holds.
+func (x *step) resetRedeploy() {
+	if x.s.Redeploy != nil {
+		x.s.Redeploy = new(*x.s.Redeploy)
+		x.s.Redeploy.Expedited, x.s.Redeploy.Current, x.s.KeptVotes = false, "", nil
+	}
+}

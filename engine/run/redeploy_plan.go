@@ -1,0 +1,203 @@
+package run
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// Original is a deployment as the records of its run describe it.
+type Original struct {
+	Task    *events.Task // its deploy task
+	State   *State       // of its run when that task was published
+	Parents []*State     // of the run's parents at that time, nearest first
+}
+
+// PrepareRedeploy completes r from the original deployment and returns the start of
+// the new run, without its ID and secret inputs. It also returns the names of the
+// secret inputs that the deployment reads. d are the definitions of the original run.
+func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record.Start, secrets []string, err error) {
+	s, w := o.State, d.Workflow
+	if d.original != nil {
+		w = d.original
+	}
+	inherited := State{Values: maps.Clone(s.Values), Reads: s.Reads, Authors: s.Authors, AuthorsSet: s.AuthorsSet, AuthorsOf: s.AuthorsOf, Unsaid: s.Unsaid,
+		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested}
+	given := s.Given
+	if earlier := s.Redeploy; earlier != nil {
+		r.Path, r.With, r.Guards = earlier.Path, earlier.With, earlier.Guards
+	} else {
+		r.Path = o.Task.State
+		if t := s.task(o.Task.ID); t != nil {
+			r.Path = t.definedAt()
+			if as := (&step{d: d}).memberName(r.Path); as != "" {
+				set(&inherited.Values, as, any(t.Member))
+			}
+		}
+		given = findGuards(d, o, &r)
+	}
+	body := bodyOf(w, r.Path)
+	if body == nil {
+		return start, nil, errors.New("its workflow has no deployment at " + r.Path)
+	}
+	for name, data := range body.Doing().With {
+		value, ok := o.Task.With[name]
+		if s.Redeploy == nil && ok && name != "artifact" && name != "strategy" && !reevaluated(w, name, data) {
+			set(&r.With, name, value)
+		}
+	}
+	for _, a := range r.Artifacts { // rules read the source of a promoted artifact, too
+		if a.Source.Located && inherited.Built[events.ArtifactDigest(a.Ref)].Commit == "" {
+			set(&inherited.Built, events.ArtifactDigest(a.Ref), a.Source)
+		}
+	}
+	if r.Kind == events.KindRestart {
+		inherited.Given = standingApprovals(given, r.Environment)
+		for _, p := range o.Parents {
+			inherited.People, inherited.Groups = withMissing(inherited.People, p.People), withMissing(inherited.Groups, p.Groups)
+		}
+	}
+	start = record.Start{Workflow: s.Workflow, Catalog: s.Catalog, Inputs: maps.Clone(s.Inputs), Redeploy: &r}
+	x := &step{d: Definitions{Workflow: w}, s: s}
+	for name := range x.masks() {
+		start.Inputs[name] = ""
+	}
+	start.Inherited, err = json.Marshal(&inherited)
+	return start, x.secretsIn(body.Doing().With), err
+}
+
+// withMissing adds the entries of from that m lacks.
+func withMissing(m, from map[string][]string) map[string][]string {
+	for key, value := range from {
+		if m[key] == nil {
+			set(&m, key, value)
+		}
+	}
+	return m
+}
+
+// findGuards sets the guards of r: the approval states of the run and its parents that
+// were given for this environment or for none in particular. If nothing was approved
+// for it, the last approval that the run passed guards it. It returns the given
+// approvals under the names of the derived states.
+func findGuards(d Definitions, o Original, r *record.Redeploy) (given []*Approval) {
+	type owned struct {
+		*Approval
+		owner *State
+	}
+	var guards, others []owned
+	for _, s := range slices.Backward(slices.Concat([]*State{o.State}, o.Parents)) {
+		for _, a := range s.Given {
+			switch {
+			case a.Step > 0:
+			case a.Implicit && slices.Contains(a.Envs, r.Environment):
+				given = append(given, a)
+			case a.Implicit:
+			case len(a.Envs) == 0 || slices.Contains(a.Envs, r.Environment):
+				guards = slices.DeleteFunc(guards, func(g owned) bool { return g.owner == s && g.State == a.State }) // an earlier visit
+				guards = append(guards, owned{a, s})
+			default:
+				others = []owned{{a, s}}
+			}
+		}
+	}
+	if len(guards)+len(given) == 0 {
+		guards = others
+	}
+	for _, g := range guards {
+		guard := record.Guard{Workflow: g.owner.Workflow, State: g.State}
+		if g.owner != o.State {
+			guard.Scope = parentScope(d, g.owner)
+		}
+		r.Guards = append(r.Guards, guard)
+	}
+	for i, name := range redeployStates(r)[:len(guards)] {
+		a := guards[i].copied()
+		a.State, a.Envs = name, nil
+		given = append(given, a)
+	}
+	return given
+}
+
+// parentScope returns the inputs and outputs of a parent run.
+func parentScope(d Definitions, s *State) record.Values {
+	scope := record.Values{"inputs": mapOr(s.Inputs)}
+	if d.Pinned != nil && d.Pinned.Workflows[s.Workflow] != nil {
+		for name := range d.Pinned.Workflows[s.Workflow].Spec.States {
+			scope[name] = map[string]any{}
+		}
+	}
+	maps.Copy(scope, s.Values)
+	if len(s.Reads) > 0 {
+		scope[workflows.DeployedScope] = (&step{s: s}).deployedScope()
+	}
+	return scope
+}
+
+// standingApprovals returns the given approvals that concern an environment, newest first.
+func standingApprovals(given []*Approval, env string) (standing []*Approval) {
+	for _, a := range slices.Backward(given) {
+		if a.Step == 0 && !a.Stale && (len(a.Envs) == 0 || slices.Contains(a.Envs, env)) {
+			standing = append(standing, a)
+		}
+	}
+	return standing
+}
+
+// PreviewRedeploy adds to a plan what the run that in would start has to wait for. It
+// returns the response that the start would get, and changes nothing.
+func PreviewRedeploy(d Definitions, in record.Input, now int64, plan *events.RollbackPlan) record.Answer {
+	t := Step(d, nil, 1, in, now)
+	if !t.Record {
+		return t.Answer
+	}
+	r := t.State.Redeploy
+	x := &step{ctx: context.Background(), d: d.For(t.State), s: t.State.clone(), now: now, mute: true, asked: true}
+	plan.Expedited = r.Expedited
+	for _, missing := range x.unmet(r.Environment, false) {
+		plan.Blockers = append(plan.Blockers, "A rule does not pass: "+strings.TrimSuffix(missing, ".")+".")
+	}
+	if task := x.s.taskAt(redeployStates(r)[len(r.Guards)]); task != nil && task.Status == taskBarred {
+		plan.Blockers = append(plan.Blockers, "No worker may deploy it: "+x.keptFrom(task)+".")
+	}
+	if !r.Expedited {
+		plan.Approvals = x.pendingApprovals()
+	}
+	return t.Answer
+}
+
+// pendingApprovals returns the approvals that a new rollback or restart will request.
+func (x *step) pendingApprovals() (pending []events.PlannedApproval) {
+	r, covered := x.s.Redeploy, false
+	add := func(a *Approval) {
+		if x.s.Open != nil && x.s.Open.State == a.State {
+			a = x.s.Open
+		} else {
+			x.keepVotes(a)
+		}
+		if missing := x.missing(a); len(missing) > 0 {
+			var reason events.WaitReason
+			x.whoCan(a, &reason)
+			pending = append(pending, events.PlannedApproval{State: a.State, Missing: missing, Can: reason.Can})
+		}
+	}
+	names := redeployStates(r)
+	for _, name := range names[:len(r.Guards)] {
+		envs := x.known(x.d.Workflow.Spec.States[name].Approval.Environments...)
+		covered = covered || len(envs) > 0
+		if !slices.ContainsFunc(x.s.Given, func(a *Approval) bool { return a.State == name }) {
+			add(&Approval{State: name, Visit: 1, Envs: envs})
+		}
+	}
+	if !covered && len(x.unmet(r.Environment, true)) > 0 {
+		add(&Approval{State: names[len(r.Guards)], Visit: 1, Implicit: true, Envs: []string{r.Environment}})
+	}
+	return pending
+}

@@ -1,0 +1,216 @@
+package run
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// An environment owns the history of its deployments. The run that holds its lock
+// reports to it.
+
+// Tracking is what a run keeps about an environment while it holds the lock. A
+// step replaces it and never changes its maps or slices.
+type Tracking struct {
+	Named    map[string]string   `json:"named,omitempty"`    // the live named artifacts
+	Outdated []record.Verdict    `json:"outdated,omitempty"` // later deployments that were outdated when the lock was granted
+	Checks   record.Verification `json:"checks,omitzero"`    // sent when the lock is released
+}
+
+func (x *step) startTracking(g *record.Granted) {
+	var tracked Tracking
+	for _, l := range g.Versions.Live {
+		if l.Name != "" {
+			set(&tracked.Named, l.Name, l.Ref)
+		}
+	}
+	set(&x.s.Tracked, g.Environment, tracked)
+}
+
+// tracks reports whether the run holds a lock under which it reports its work.
+func (x *step) tracks(env string) bool {
+	_, ok := x.s.Tracked[env]
+	return ok
+}
+
+// setNamed records which named artifacts are live in an environment.
+func (x *step) setNamed(env string, named map[string]string) {
+	if tracked, ok := x.s.Tracked[env]; ok {
+		tracked.Named = cloneMap(named)
+		x.s.Tracked[env] = tracked
+	}
+}
+
+func (x *step) sendReport(env string, r record.Report) {
+	if x.tracks(env) {
+		r.Run, r.Grant = x.s.ID, x.s.Grants[env]
+		x.send(record.Environment, env, record.Input{Kind: record.InEnvReport, Report: &r})
+	}
+}
+
+func (x *step) deploymentID(path string, visit int) string {
+	return record.Derive("deployment", x.s.ID, path, visit)
+}
+
+// isStop reports whether a task stops or removes what is deployed.
+func (x *step) isStop(t *Task) bool {
+	w := x.workOf(t)
+	return w.body != nil && w.body.Doing().With["action"] != nil
+}
+
+// artifactsOf returns what a deploy task deploys, sorted by name.
+func (x *step) artifactsOf(t *Task) (artifacts []record.Artifact) {
+	for _, name := range sortedKeys(t.Named) {
+		artifacts = append(artifacts, x.artifactOf(name, t.Named[name]))
+	}
+	if len(artifacts) == 0 && t.Artifact != "" {
+		artifacts = append(artifacts, x.artifactOf("", t.Artifact))
+	}
+	return artifacts
+}
+
+// entryOf describes the deployment that a task carries out.
+func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
+	visit, e := x.s.Visit, x.effectOf(t)
+	if t.Closing {
+		visit = x.s.Ends
+	} else if e != nil {
+		visit = e.Visit
+	}
+	d := &record.DeploymentEntry{ID: x.deploymentID(t.definedAt(), visit), Kind: events.KindDeploy, Status: status, Run: x.s.ID, Workflow: x.s.Workflow,
+		Path: t.definedAt(), Grant: x.s.Grants[t.Env], Artifacts: x.artifactsOf(t), Settings: x.settingsOf(x.workOf(t)), Target: t.Target,
+		EventAt: x.s.EventAt, Canary: t.Roll != nil && x.s.Redeploy == nil, StartedAt: t.BeganAt}
+	switch r := x.s.Redeploy; {
+	case x.isStop(t):
+		d.Kind, d.Artifacts = events.KindStop, nil
+	case r != nil:
+		d.Kind, d.Restores, d.EventAt = r.Kind, &r.Restores, r.EventAt
+		if r.Current != "" {
+			d.Replaces = []string{r.Current}
+		}
+	case x.s.RolledBackBy != "" && x.deployedBefore(t, e): // a retry restores it; the environment finds its origin
+		d.Kind = events.KindRollback
+	}
+	return d
+}
+
+// deployedBefore reports whether the run has completed the same deployment in an
+// earlier visit, and another run has replaced it.
+func (x *step) deployedBefore(t *Task, current *Effect) bool {
+	there := x.s.There[t.Env]
+	return there != nil && !SameArtifact(there.Artifact, t.Artifact) && slices.ContainsFunc(x.s.Effects, func(e *Effect) bool {
+		return e != current && e.Env == t.Env && e.Status == effectDone && SameArtifact(e.Artifact, t.Artifact)
+	})
+}
+
+// reportStarted reports an attempt that a worker has started.
+func (x *step) reportStarted(t *Task) {
+	if !x.tracks(t.Env) || t.Of != "" || t.Lost != "" || t.Reported {
+		return
+	}
+	t.Reported = true
+	switch {
+	case t.Deploys:
+		x.sendReport(t.Env, record.Report{Deployment: x.entryOf(t, events.DeploymentInProgress)})
+	case t.Runs == events.RunsOnce || x.effectOf(t) != nil:
+		x.sendReport(t.Env, record.Report{Task: &record.TaskEntry{Run: x.s.ID, Path: t.Path, Kind: t.Kind, Grant: x.s.Grants[t.Env], At: x.now}})
+	}
+}
+
+// reportResult reports the first attempt of an unfinished deployment that has
+// served traffic, and a task that its worker has undone.
+func (x *step) reportResult(t *Task, r events.Result) {
+	if !x.tracks(t.Env) || t.Of != "" {
+		return
+	}
+	if !t.Deploys {
+		if undone(r) && t.Reported {
+			t.Reported = false
+			x.reportTaskUndone(t.Env, t.Path)
+		}
+		return
+	}
+	served, _ := r.Facts[events.FactServed].(bool)
+	if e := x.effectOf(t); r.Outcome == events.Succeeded {
+		served = t.Roll != nil && e != nil && e.Weight > 0
+	}
+	if served && !t.Served {
+		t.Served = true
+		d := x.entryOf(t, events.DeploymentInProgress)
+		d.ServedAt = t.BeganAt
+		if r.Outcome == events.Succeeded {
+			d.ServedAt = x.now
+		}
+		x.sendReport(t.Env, record.Report{Deployment: d})
+	}
+}
+
+func (x *step) reportTaskUndone(env, path string) {
+	x.sendReport(env, record.Report{Task: &record.TaskEntry{Run: x.s.ID, Path: path, Undone: true}})
+}
+
+// reportLive reports a completed deployment. artifact is what its worker reported.
+func (x *step) reportLive(t *Task, artifact, url string) {
+	if !x.tracks(t.Env) {
+		return
+	}
+	d := x.entryOf(t, events.DeploymentLive)
+	d.URL, d.ServedAt, d.LiveAt = url, x.now, x.now
+	switch {
+	case len(t.Named) > 0:
+		x.setNamed(t.Env, x.namedAfter(t))
+	case artifact != "":
+		d.Artifacts = []record.Artifact{x.artifactOf("", artifact)}
+		if d.Kind == events.KindStop { // the worker could not stop it
+			d.Kind, d.Status, d.LiveAt, d.ServedAt, d.EndedAt = events.KindStop, events.DeploymentFailed, 0, 0, x.now
+		}
+	}
+	r := record.Report{Deployment: d}
+	for _, a := range d.Artifacts {
+		x.setCheck(t.Env, a.Ref, false, false)
+		if a.Source.Commit != "" {
+			set(&r.Ancestry, a.Source.Commit, x.ancestryOf(a))
+		}
+	}
+	x.sendReport(t.Env, r)
+}
+
+// reportEnded reports a deployment whose task has ended without success. A canary
+// that still has its share of the traffic stays in progress.
+func (x *step) reportEnded(t *Task) {
+	if !t.Deploys || t.Of != "" || t.Outcome == events.Succeeded || !x.tracks(t.Env) {
+		return
+	}
+	e := x.effectOf(t)
+	if e == nil && (!t.Reported || t.Resumes != "") || e != nil && e.Status != effectUnknown && !e.Stuck {
+		return
+	}
+	d := x.entryOf(t, events.DeploymentFailed)
+	d.EndedAt, d.Unknown = x.now, e != nil || t.Closing && x.s.Kept[t.Env] != ""
+	x.sendReport(t.Env, record.Report{Deployment: d})
+}
+
+// reportUndone reports that the run has undone an effect.
+func (x *step) reportUndone(e *Effect) {
+	if !e.Deploys {
+		x.reportTaskUndone(e.Env, e.Path)
+		return
+	}
+	x.setNamed(e.Env, e.PreviousNamed)
+	x.sendReport(e.Env, record.Report{Deployment: &record.DeploymentEntry{ID: x.deploymentID(e.Path, e.Visit), Status: events.DeploymentRolledBack, Run: x.s.ID}})
+	for _, t := range x.s.Tasks {
+		if t.Deploys && t.Of == "" && t.definedAt() == e.Path {
+			t.Reported = false // its end has nothing to add
+		}
+	}
+}
+
+// namedAfter returns the named artifacts that are live once a deployment completes.
+func (x *step) namedAfter(t *Task) map[string]string {
+	named := map[string]string{}
+	maps.Copy(named, x.s.Tracked[t.Env].Named)
+	maps.Copy(named, t.Named)
+	return named
+}
