@@ -159,7 +159,7 @@ func emptyDir(dir string) (has []string, err error) {
 		return nil, err
 	}
 	for _, e := range list {
-		if !slices.Contains([]string{"jetstream", "auth", "broker.json", "lock", "stopped", "lost+found", taskKeyFile}, e.Name()) {
+		if !slices.Contains([]string{"jetstream", "auth", "broker.json", broker.FormatFile, "lock", "stopped", "lost+found", taskKeyFile}, e.Name()) {
 			return nil, fmt.Errorf("data directory %s is not empty (it has %s): a backup is restored to an empty one, never over what is there", dir, e.Name())
 		}
 		has = append(has, e.Name())

@@ -273,6 +273,9 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.js, err = accounts(e.broker); err != nil {
 		return err
 	}
+	if err := e.upgradeStore(ctx); err != nil {
+		return err
+	}
 	if e.log, err = journal.Open(ctx, e.js.engine, journal.Options{Sync: o.Sync}); err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ var promises = map[string]map[string]string{
 	"I23": {
 		"engine/internal/partition": "TestARecordOfANewerFormStopsItsPartitionAndOthersGoOn",
 		"engine/record":             "TestAnUnknownFormStopsTheReader",
-		"engine":                    "TestAnOlderEngineStopsAtRecordsOfANewerOneAndPassesNoneOver",
+		"engine":                    "TestAnOlderEngineStopsAtRecordsOfANewerOneAndPassesNoneOver TestRun_NewerDataDirectory TestNewerExternalStore_Rejected TestRun_WaitsForEnginesOfOlderFormat",
 		"engine/internal/audit":     "TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak",
 		"engine/internal/cluster":   "TestSingletonsBelongToThoseThatReadTheNewestFormOfARecord",
 	},

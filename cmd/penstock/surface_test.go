@@ -383,7 +383,7 @@ func exported(pkg *types.Package) (lines []string) {
 		switch o := object.(type) {
 		case *types.Const:
 			value := o.Val().ExactString()
-			if name == "CoreVersion" { // it grows with what the core decides
+			if name == "CoreVersion" || name == "FormatVersion" { // these grow from release to release
 				value = "a number"
 			}
 			add("const %s %s = %s", name, o.Type(), value)

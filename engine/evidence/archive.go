@@ -23,12 +23,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 )
 
 // format is the newest form of an archive that this version reads, and the one
-// that it writes. Fields and files are added; anything else raises it.
-const format = 1
+// that it writes. An archive contains stored records, so it has their format: an
+// older verifier then asks for a newer version instead of reporting bad records.
+const format = record.FormatVersion
 
 // Evidence is what an archive is made of.
 type Evidence struct {

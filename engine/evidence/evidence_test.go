@@ -267,7 +267,7 @@ func TestWhatIsNoEvidenceSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, err := pack(map[string][]byte{manifestFile: []byte(`{"format": 2}`)}, time.Now())
+	newer, err := pack(map[string][]byte{manifestFile: []byte(`{"format": 99}`)}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

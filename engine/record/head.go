@@ -63,7 +63,7 @@ func DecodeHead(p []byte) (Head, error) {
 	if !s.ok {
 		return decodeHead(p)
 	}
-	if format != FormatVersion {
+	if format < 1 || format > FormatVersion {
 		return Head{}, &FormatError{Aggregate: h.Aggregate, ID: h.ID, Format: int(format)}
 	}
 	return h, nil

@@ -65,7 +65,7 @@ func TestAHeadThatCannotBeReadIsAnError(t *testing.T) {
 			t.Errorf("%q was read: %+v", bad, h)
 		}
 	}
-	for _, newer := range []string{`{"f":2,"agg":"run","id":"r9","v":1,"t":1,"h":{}}`, `{"f":2,"agg":"run","id":"r9"}`} {
+	for _, newer := range []string{`{"f":99,"agg":"run","id":"r9","v":1,"t":1,"h":{}}`, `{"f":99,"agg":"run","id":"r9"}`} {
 		_, err := record.DecodeHead([]byte(newer))
 		if format := new(record.FormatError); !errors.As(err, &format) || format.ID != "r9" {
 			t.Errorf("%s: %v", newer, err)

@@ -28,8 +28,10 @@ import (
 	"github.com/penstock-cd/penstock/events/wire"
 )
 
-// FormatVersion is the newest form that this code reads and the one it writes.
-const FormatVersion = 1
+// FormatVersion is the data format that this code writes, and the newest that it
+// reads. The store, backups and evidence archives carry the same number. In format 2,
+// environments own their deployments.
+const FormatVersion = 2
 
 // Types of aggregates.
 const (

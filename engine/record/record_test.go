@@ -112,10 +112,10 @@ func TestARecordIsReadAsItWasStored(t *testing.T) {
 }
 
 func TestAnUnknownFormStopsTheReader(t *testing.T) {
-	_, err := record.Decode([]byte(`{"f":2,"agg":"run","id":"r9"}`))
+	_, err := record.Decode([]byte(`{"f":99,"agg":"run","id":"r9"}`))
 	var format *record.FormatError
-	if !errors.As(err, &format) || format.Format != 2 || format.ID != "r9" || !strings.Contains(err.Error(), "newer version") {
-		t.Errorf("form 2: %v", err)
+	if !errors.As(err, &format) || format.Format != 99 || format.ID != "r9" || !strings.Contains(err.Error(), "newer version") {
+		t.Errorf("format 99: %v", err)
 	}
 	for _, bad := range []string{``, `{`, `[]`, `{"f":0}`, `{"f":"1"}`} {
 		if _, err := record.Decode([]byte(bad)); err == nil {

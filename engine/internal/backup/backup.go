@@ -37,16 +37,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/penstock-cd/penstock/engine/internal/broker"
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Format is the newest form of a backup that this code reads, and the one that
-// it writes.
-const Format = 1
-
 // Manifest is the last entry of a backup and says what it holds.
 type Manifest struct {
-	Format     int       `json:"format"`
+	Format     int       `json:"format"`  // data format of the store: older releases cannot restore the backup
 	Version    string    `json:"version"` // of Penstock
 	Server     string    `json:"server"`  // version of nats-server
 	Began      time.Time `json:"began"`
@@ -116,7 +113,7 @@ type Options struct {
 // Write copies an installation to w.
 func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest, error) {
 	t := tar.NewWriter(w)
-	m := &Manifest{Format: Format, Version: o.Version, Server: conns[events.AccountEngine].ConnectedServerVersion(), Began: time.Now().UTC()}
+	m := &Manifest{Version: o.Version, Server: conns[events.AccountEngine].ConnectedServerVersion(), Began: time.Now().UTC()}
 	if o.Principals != nil {
 		m.Principals = digest(o.Principals)
 		if err := entry(t, principalsName, o.Principals); err != nil {
@@ -130,6 +127,11 @@ func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest,
 		}
 		s.Account = p.account
 		m.Streams = append(m.Streams, s)
+	}
+	// Read last, because an engine may upgrade the store during the copy.
+	var err error
+	if m.Format, err = broker.StoreFormat(ctx, conns[events.AccountEngine]); err != nil {
+		return nil, fmt.Errorf("backup: %w", err)
 	}
 	m.Ended = time.Now().UTC()
 	text, err := json.MarshalIndent(m, "", "  ")

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/penstock-cd/penstock/engine/internal/broker"
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 )
@@ -57,12 +58,14 @@ func Verify(r io.Reader) (*Manifest, error) {
 		return nil
 	})
 	switch {
+	case m != nil && m.Format > record.FormatVersion:
+		return nil, &broker.FormatError{What: "the backup", Format: m.Format}
 	case err != nil:
 		return nil, fmt.Errorf("backup: it is damaged or not whole: %w", err)
 	case m == nil:
 		return nil, errors.New("backup: it is not whole: it has no manifest, which is written last")
-	case m.Format != Format:
-		return nil, fmt.Errorf("backup: its format is %d, this version of Penstock reads %d", m.Format, Format)
+	case m.Format < 1:
+		return nil, errors.New("backup: its manifest is damaged: it has no data format")
 	case m.Principals != principals:
 		return nil, errors.New("backup: the principals are not those of its manifest")
 	}

@@ -143,6 +143,9 @@ func (b *Broker) start(ctx context.Context) (err error) {
 	if b.lock, err = lockDir(b.opts.Dir); err != nil {
 		return err
 	}
+	if err := b.checkFormatFile(); err != nil {
+		return err
+	}
 	if b.principals, err = openPrincipals(b.opts.Dir); err != nil {
 		return err
 	}

@@ -59,6 +59,9 @@ func (b *Broker) startEmbedded(ctx context.Context) (err error) {
 			return fmt.Errorf("embedded nats server: account %s: %w", account, err)
 		}
 	}
+	if err := b.checkStoreFormat(ctx); err != nil { // FormatFile may have been deleted
+		return err
+	}
 	recall, cancel := context.WithTimeout(ctx, time.Second) // who connects meanwhile has two
 	defer cancel()
 	if err := b.auth.recall(recall, b.Work, b.consumers); err != nil {

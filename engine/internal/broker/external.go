@@ -338,6 +338,9 @@ func (b *Broker) connectExternal(ctx context.Context) error {
 		return fmt.Errorf("external nats server %s: it is in operator mode, where accounts are named by their keys, and that of USERS is %q: "+
 			"put its public key (56 letters and digits, with an A first) into USERS.pub beside the credentials, in %s, or in accountKeys of the file", b.url, users, usersKey)
 	}
+	if err := b.awaitLeader(ctx, b.checkStoreFormat); err != nil {
+		return err
+	}
 	if err := b.awaitLeader(ctx, b.checkCluster); err != nil {
 		return err
 	}

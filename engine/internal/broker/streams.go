@@ -374,7 +374,7 @@ func drift(got, want jetstream.StreamConfig) []string {
 			list = append(list, fmt.Sprintf("%s is %v, must be %v", name, got, want))
 		}
 	}
-	differ("subjects", sorted(got.Subjects), sorted(want.Subjects))
+	differ("subjects", sorted(unmarkedSubjects(got)), sorted(want.Subjects))
 	differ("retention", got.Retention, want.Retention)
 	differ("storage", got.Storage, want.Storage)
 	differ("compression", got.Compression, want.Compression)
