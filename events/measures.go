@@ -53,7 +53,7 @@ type Measure struct {
 
 	Deployments int     `json:"deployments"`         // how many there were
 	PerWeek     float64 `json:"perWeek"`             // how many a week
-	LeadTime    Span    `json:"leadTime"`            // from a commit until it was live
+	LeadTime    Span    `json:"leadTime"`            // from commit to live, once for each commit that a deployment added
 	FromStart   int     `json:"fromStart,omitempty"` // how many lead times begin with a run, since nobody knows when the commit was made
 	Failed      int     `json:"failed"`              // how many were taken back or had to be repaired
 	FailRate    float64 `json:"failRate"`            // their part of all deployments, 0 to 1
@@ -61,6 +61,8 @@ type Measure struct {
 	Rework      int     `json:"rework"`              // how many were not planned, but repaired something
 	ReworkRate  float64 `json:"reworkRate"`          // their part of all deployments, 0 to 1
 	NeverLive   int     `json:"neverLive,omitempty"` // attempts that failed before they changed anything. They are no deployments
+	// UntimedCommits is how many deployed commits have no lead time, because no build reported their times.
+	UntimedCommits int `json:"untimedCommits,omitempty"`
 	// Few says that there are too few deployments for a rate to say anything.
 	Few bool `json:"few,omitempty"`
 

@@ -169,12 +169,15 @@ func slowText(s events.Span) string {
 
 // noteMeasures says what there is to know about the figures.
 func (a *app) noteMeasures(m events.Measures) {
-	started, never := 0, 0
+	started, never, untimed := 0, 0, 0
 	for _, e := range m.Environments {
-		started, never = started+e.FromStart, never+e.NeverLive
+		started, never, untimed = started+e.FromStart, never+e.NeverLive, untimed+e.UntimedCommits
 	}
 	if started > 0 {
 		a.note("%s counted from the start of the run: no build reported when the commit was made", count(started, "lead time"))
+	}
+	if untimed > 0 {
+		a.note("lead time omits %s whose time no build reported, so the real value may be longer", count(untimed, "older commit"))
 	}
 	if never > 0 {
 		a.note("%s failed without changing anything; these are not deployments", count(never, "attempt"))

@@ -80,6 +80,9 @@ func figuresOf(m *events.Measure) []figure {
 	if m.FromStart > 0 {
 		lead.Note = fmt.Sprintf("%d of %d begin with their run: nobody knows when the commit was made", m.FromStart, m.LeadTime.Of)
 	}
+	if m.UntimedCommits > 0 {
+		lead.Note = fmt.Sprintf("Covers %d of %d commits. No build reported the times of the others.", m.LeadTime.Of, m.LeadTime.Of+m.UntimedCommits)
+	}
 	back := figure{Name: "Until it worked again", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Recovery.Median) }, func(w *events.Measure) string { return spanText(w.Recovery) })}
 	back.Value, back.Unit, back.Note = spanFigure(m.Recovery)
 	if m.Recovery.Of == 0 {

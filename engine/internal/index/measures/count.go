@@ -31,15 +31,30 @@ const (
 	tierLabel    = "tier"
 )
 
-// live are the words for production.
-var live = []string{"production", "prod", "live"}
+var (
+	productionWords = []string{"production", "prod", "live"}
+	// nonProductionWords turn a production word in a name into something else.
+	nonProductionWords = []string{"pre", "non", "not", "test", "testing", "preview", "staging", "stage", "dev", "development",
+		"qa", "uat", "sandbox", "copy", "clone", "like"}
+)
 
-// PlaceOf describes an environment by its labels. One without a stage is production
-// when its name says so.
+// isProductionName reports whether a name has a production word, and no
+// non-production word directly before or anywhere after the last one.
+func isProductionName(name string) bool {
+	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-_./ ", r) })
+	for i, word := range slices.Backward(words) {
+		if slices.Contains(productionWords, word) {
+			return !slices.ContainsFunc(words[max(0, i-1):], func(w string) bool { return slices.Contains(nonProductionWords, w) })
+		}
+	}
+	return false
+}
+
+// PlaceOf describes an environment by its labels. The whole value of its stage
+// decides whether it is production; without a stage, its name does.
 func PlaceOf(name string, labels map[string]string) Place {
 	p := Place{Name: name, Service: labels[serviceLabel], Stage: cmp.Or(labels[stageLabel], labels[tierLabel])}
-	words := strings.FieldsFunc(strings.ToLower(cmp.Or(p.Stage, name)), func(r rune) bool { return strings.ContainsRune("-_./ ", r) })
-	p.Production = slices.ContainsFunc(words, func(w string) bool { return slices.Contains(live, w) })
+	p.Production = slices.Contains(productionWords, strings.ToLower(p.Stage)) || p.Stage == "" && isProductionName(name)
 	p.labelled = p.Service != ""
 	p.Service = cmp.Or(p.Service, name)
 	return p
@@ -155,7 +170,7 @@ func together(in map[string][]*judged, places []string) (list []*judged) {
 	known := map[brought]*judged{}
 	for _, id := range places {
 		for _, d := range in[id] {
-			k := brought{d.run.ID, d.Artifact, d.nth, d.Served > 0}
+			k := brought{d.run.ID, d.version, d.nth, d.Served > 0}
 			j := known[k]
 			if j == nil {
 				j = new(*d)
@@ -165,9 +180,7 @@ func together(in map[string][]*judged, places []string) (list []*judged) {
 			if d.at() > j.at() {
 				j.Live, j.Served = d.Live, d.Served
 			}
-			if d.lead > j.lead {
-				j.lead, j.fromStart = d.lead, d.fromStart
-			}
+			j.leads, j.untimed = mergeLeadTimes(j.leads, d.leads), max(j.untimed, d.untimed)
 			j.Failed, j.work, j.recovery = j.Failed || d.Failed, j.work || d.work, max(j.recovery, d.recovery)
 		}
 	}
@@ -214,9 +227,10 @@ func figures(list []*judged, period time.Duration) (m events.Measure) {
 			continue
 		}
 		m.Deployments++
-		if d.lead >= 0 {
-			leads = append(leads, d.lead)
-			if d.fromStart {
+		m.UntimedCommits += d.untimed
+		for _, lead := range d.leads {
+			leads = append(leads, lead.ms)
+			if lead.fromStart {
 				m.FromStart++
 			}
 		}

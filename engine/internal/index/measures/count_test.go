@@ -87,7 +87,7 @@ func TestWhatIsADeploymentAndWhatHasFailed(t *testing.T) {
 	}{
 		"nothing was deployed": {nil, counted{}},
 		"two that went well":   {[]Run{brings("v1", 2*hour), brings("v2", 4*hour)}, counted{Deployments: 2}},
-		"a restart is a line of the history, and no failure": {
+		"a new run of the live artifact is a deployment, and no failure": {
 			[]Run{brings("v1", 2*hour), again("v1", 4*hour)}, counted{Deployments: 2}},
 		"an attempt that changed nothing is none": {
 			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, noTraffic)}, counted{Deployments: 1}},
@@ -192,12 +192,15 @@ func TestOneRunInSeveralRegionsIsOneDeploymentOfTheService(t *testing.T) {
 func TestWithoutLabelsTheNameOfAnEnvironmentTells(t *testing.T) {
 	t.Parallel()
 	for name, labels := range map[string]map[string]string{
-		"production": nil, "shop-prod": nil, "eu.live": nil, "store": {"tier": "prod"}, "edge": {"stage": "Production"}} {
+		"production": nil, "shop-prod": nil, "eu.live": nil, "shop-production": nil, "prod-eu": nil, "test-runner-prod": nil, "pre-prod": {"stage": "live"},
+		"store": {"tier": "prod"}, "edge": {"stage": "Production"}} {
 		if p := PlaceOf(name, labels); !p.Production || p.Service != name {
 			t.Errorf("%s %v: %+v", name, labels, p)
 		}
 	}
-	for name, labels := range map[string]map[string]string{"staging": nil, "products": nil, "production-copy": {"stage": "staging"}, "delivery": nil} {
+	for name, labels := range map[string]map[string]string{"staging": nil, "products": nil, "production-copy": {"stage": "staging"}, "delivery": nil,
+		"pre-prod": nil, "preprod": nil, "shop-non-prod": nil, "prod-test": nil, "test-prod": nil, "live-preview": nil, "live-chat-staging": nil,
+		"qa": {"tier": "non-prod"}, "prod": {"stage": "prod-eu"}} {
 		if p := PlaceOf(name, labels); p.Production {
 			t.Errorf("%s %v is production", name, labels)
 		}

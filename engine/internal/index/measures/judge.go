@@ -12,15 +12,16 @@ const Soon = 24 * time.Hour
 // judged is a deployment, and what became of it.
 type judged struct {
 	Deployment
-	run  *Run
-	nth  int  // time that its run brought this artifact there, from 0
-	work bool // it was not planned: something had to be repaired
+	run     *Run
+	names   string // of all of its artifacts
+	version string // their names and digests
+	nth     int    // time that its run brought this version there, from 0
+	work    bool   // it was not planned: something had to be repaired
+	restart bool   // an earlier release restarted the environment by retrying the run
 
-	// In milliseconds, -1 for none.
-	lead     int64 // from the commit until it was live, where it brought something new
-	recovery int64 // until the failed deployment was taken back or repaired
-
-	fromStart bool // lead begins with a run, since nobody knows when the commit was made
+	leads    []leadTime // of the commits that it added
+	untimed  int        // added commits without a lead time
+	recovery int64      // milliseconds until the failed deployment was rolled back or repaired; -1 for none
 }
 
 // at is when it counts.
@@ -33,49 +34,132 @@ func (d *judged) broken() bool { return d.Failed && d.Restored == 0 }
 // its deployments in the history of the environment, so all of them count here.
 func judge(runs []Run) []*judged {
 	src := sourcesOf(runs)
+	all := deploymentsOf(runs, src)
+	byID := map[string]*judged{}
+	environments := map[string][]*judged{}
 	lines := map[[2]string][]*judged{} // what follows each other: by environment and repository
-	var all []*judged
+	for _, d := range all {
+		if d.ID != "" {
+			byID[d.ID] = d
+		}
+		if d.Served == 0 {
+			continue
+		}
+		key := [2]string{d.Environment, d.Repository}
+		if line := lines[key]; len(line) > 0 && d.repeats(line[len(line)-1]) {
+			d.restart = true
+			continue
+		}
+		lines[key], environments[d.Environment] = append(lines[key], d), append(environments[d.Environment], d)
+	}
+	for _, deployments := range environments {
+		src.setLeadTimes(deployments)
+		blameRollbacks(deployments, byID)
+	}
+	for _, line := range lines {
+		follow(line)
+	}
+	return slices.DeleteFunc(all, func(d *judged) bool { return d.restart })
+}
+
+// deploymentsOf returns the deployments of all runs, oldest first.
+func deploymentsOf(runs []Run, src *sources) (all []*judged) {
 	for i := range runs {
 		nth := map[[2]string]int{}
 		for _, d := range runs[i].Deployments {
-			if b, ok := src.byArtifact[d.Artifact]; ok {
-				d.Repository, d.Commit = b.Repository, b.Commit
+			j := &judged{Deployment: d, run: &runs[i], recovery: -1}
+			artifacts := d.artifacts()
+			for k, a := range artifacts {
+				artifacts[k] = src.resolve(a, d.Began)
+				j.names, j.version = j.names+a.Name+" ", j.version+a.Name+"="+a.Digest+" "
 			}
-			what := [2]string{d.Environment, d.Artifact}
-			j := &judged{Deployment: d, run: &runs[i], nth: nth[what], lead: -1, recovery: -1}
-			all = append(all, j)
-			if d.Served > 0 {
+			j.setArtifacts(artifacts)
+			what := [2]string{d.Environment, j.version}
+			if j.nth = nth[what]; d.Served > 0 {
 				nth[what]++
-				line := [2]string{d.Environment, d.Repository}
-				lines[line] = append(lines[line], j)
+			}
+			all = append(all, j)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *judged) int { return cmp.Or(cmp.Compare(a.at(), b.at()), cmp.Compare(a.run.ID, b.run.ID)) })
+	return all
+}
+
+// repeats reports whether an imported deployment only restarted the one before it.
+func (d *judged) repeats(previous *judged) bool {
+	return d.ID == "" && d.run == previous.run && d.version == previous.version && previous.Live > 0 && !previous.Failed && !d.Failed
+}
+
+// blameRollbacks marks the deployments that completed rollbacks have reverted as
+// failed. The deployments are those of one environment, in order.
+func blameRollbacks(deployments []*judged, byID map[string]*judged) {
+	firstLive := map[string]int64{} // by digest
+	for i, d := range deployments {
+		if d.Live == 0 {
+			continue
+		}
+		for _, a := range d.artifacts() {
+			if _, known := firstLive[a.Digest]; !known && !d.Rollback {
+				firstLive[a.Digest] = d.Live
+			}
+		}
+		if !d.Rollback {
+			continue
+		}
+		reverted := byID[d.Reverts]
+		if reverted == nil { // a restart, or a deployment of an earlier release
+			reverted = d.predecessor(deployments[:i])
+		}
+		if reverted == nil || reverted.Served == 0 || reverted.Rollback && d.newest(firstLive) > reverted.newest(firstLive) { // it rolls forward
+			continue
+		}
+		reverted.Failed, reverted.Restored = true, cmp.Or(reverted.Restored, d.Live)
+	}
+}
+
+// predecessor returns the latest of some earlier deployments that was still live
+// with an artifact that d replaces, or nil.
+func (d *judged) predecessor(earlier []*judged) *judged {
+	for _, e := range slices.Backward(earlier) {
+		for _, a := range e.artifacts() {
+			sameSlot := func(b Artifact) bool {
+				return a.Name == b.Name && (a.Name != "" || a.Repository == b.Repository || a.Repository == "" || b.Repository == "")
+			}
+			if e.Live > 0 && !e.Failed && slices.ContainsFunc(d.artifacts(), sameSlot) {
+				return e
 			}
 		}
 	}
-	for _, line := range lines {
-		slices.SortFunc(line, func(a, b *judged) int { return cmp.Or(cmp.Compare(a.at(), b.at()), cmp.Compare(a.run.ID, b.run.ID)) })
-		follow(line)
-		src.lead(line)
+	return nil
+}
+
+// newest returns when the newest artifact of d first went live.
+func (d *judged) newest(firstLive map[string]int64) (at int64) {
+	for _, a := range d.artifacts() {
+		at = max(at, firstLive[a.Digest])
 	}
-	return all
+	return at
 }
 
 // follow judges deployments by what came after them.
 func follow(line []*judged) {
-	first := map[string]int64{} // when an artifact came for the first time
-	var last, there *judged     // the latest one, and the latest that stayed
+	first := map[string]int64{}   // when a version came for the first time
+	there := map[string]*judged{} // by names: the latest one that stayed
+	var last *judged
 	for _, d := range line {
-		since, known := first[d.Artifact]
+		since, known := first[d.version]
 		if !known {
 			since = d.at()
-			first[d.Artifact] = since
+			first[d.version] = since
 		}
-		back := there != nil && known && since < first[there.Artifact]
-		unplanned := back || d.Glass || d.run.Hotfix
+		back := there[d.names] != nil && known && since < first[there[d.names].version]
+		repair := !d.Rollback && (back || d.Glass || d.run.Hotfix)
+		d.work = d.Rollback
 		if last != nil {
-			if unplanned && d.Live > 0 && !last.Failed && d.at()-last.at() <= Soon.Milliseconds() {
+			if repair && d.Live > 0 && !last.Failed && d.at()-last.at() <= Soon.Milliseconds() {
 				last.Failed = true
 			}
-			d.work = unplanned || last.broken()
+			d.work = d.work || repair || last.broken()
 			if last.broken() && d.Live > 0 {
 				last.Restored = d.Live
 			}
@@ -84,54 +168,12 @@ func follow(line []*judged) {
 			last = d
 		}
 		if !d.Failed {
-			there = d
+			there[d.names] = d
 		}
 	}
 	for _, d := range line {
 		if d.Failed && d.Restored > 0 {
 			d.recovery = max(0, d.Restored-d.at())
 		}
-	}
-}
-
-// sources tell where what is deployed comes from.
-type sources struct {
-	byArtifact map[string]Build
-	committed  map[string]int64 // by commit
-	started    map[string]int64 // by commit: when the first run began that built it
-}
-
-func sourcesOf(runs []Run) *sources {
-	s := &sources{map[string]Build{}, map[string]int64{}, map[string]int64{}}
-	for i := range runs {
-		for _, b := range runs[i].Builds {
-			if b.Artifact != "" {
-				s.byArtifact[b.Artifact] = b
-			}
-			if b.At > 0 {
-				s.committed[b.Commit] = b.At
-			}
-			if t, known := s.started[b.Commit]; !known || runs[i].Started < t {
-				s.started[b.Commit] = runs[i].Started
-			}
-		}
-	}
-	return s
-}
-
-// lead gives the lead times of the deployments that brought something new.
-func (s *sources) lead(line []*judged) {
-	seen := map[string]bool{}
-	for _, d := range line {
-		what := cmp.Or(d.Commit, d.Artifact)
-		if d.Live == 0 || seen[what] {
-			continue
-		}
-		seen[what] = true
-		since := s.committed[d.Commit]
-		if d.fromStart = since == 0; d.fromStart {
-			since = cmp.Or(s.started[d.Commit], d.run.Started)
-		}
-		d.lead = max(0, d.Live-since)
 	}
 }

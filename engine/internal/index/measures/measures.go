@@ -6,14 +6,12 @@
 package measures
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workflows"
 )
 
 // Run is what counts of a run. Times are milliseconds since 1970 UTC. It is stored:
@@ -36,9 +34,12 @@ type Build struct {
 	Commit     string `json:"c"`
 	Artifact   string `json:"a,omitempty"`
 	At         int64  `json:"t,omitempty"` // when it was committed; 0 where nobody knows
+	Depth      int    `json:"n,omitempty"` // see events.CommitAncestry.Depth
+	Graph      string `json:"g,omitempty"` // its newest commits; see encodeGraph
 }
 
-// Deployment is an artifact that was brought to an environment, or was to be.
+// Deployment is one attempt to put a version into an environment. Artifact,
+// Repository and Commit describe its first artifact.
 type Deployment struct {
 	Environment string `json:"e"`
 	Artifact    string `json:"a,omitempty"`
@@ -50,6 +51,35 @@ type Deployment struct {
 	Failed      bool   `json:"f,omitempty"`     // its run took it back, or nobody knew what was there
 	Restored    int64  `json:"z,omitempty"`     // when it was taken back, or a person had looked
 	Glass       bool   `json:"glass,omitempty"` // it went past the rules of the environment
+
+	// The remaining fields are empty for deployments of earlier releases.
+
+	ID       string     `json:"id,omitempty"`
+	Name     string     `json:"n,omitempty"` // of the first artifact
+	Others   []Artifact `json:"o,omitempty"` // the other named artifacts
+	Rollback bool       `json:"rb,omitempty"`
+	Reverts  string     `json:"rv,omitempty"` // of a rollback: ID of the deployment that it was requested for
+}
+
+// Artifact is one artifact of a deployment.
+type Artifact struct {
+	Name       string `json:"n,omitempty"`
+	Digest     string `json:"a"`
+	Repository string `json:"r,omitempty"`
+	Commit     string `json:"c,omitempty"`
+}
+
+// artifacts returns all artifacts of d in a new slice.
+func (d *Deployment) artifacts() []Artifact {
+	return append([]Artifact{{d.Name, d.Artifact, d.Repository, d.Commit}}, d.Others...)
+}
+
+// setArtifacts sets the artifacts of d from a list that is not empty.
+func (d *Deployment) setArtifacts(list []Artifact) {
+	d.Name, d.Artifact, d.Repository, d.Commit, d.Others = list[0].Name, list[0].Digest, list[0].Repository, list[0].Commit, nil
+	if len(list) > 1 {
+		d.Others = list[1:]
+	}
 }
 
 // Spent is time that a run spent in a state.
@@ -68,27 +98,22 @@ const (
 
 // Read makes a Run of all records of one, as they are stored, oldest first.
 func Read(stored [][]byte) (Run, error) {
-	r := reader{known: map[effect]int{}, unsure: map[int]int64{}}
+	r := reader{importer: importer{known: map[effect]int{}, unsure: map[int]int64{}}, reports: reports{grants: map[grant]bool{}, seen: map[string]bool{}}}
 	for _, p := range stored {
 		if err := r.add(p); err != nil {
 			return r.Run, err
 		}
 	}
-	return r.end(), nil
+	r.Deployments = append(r.importer.result(r.reports.grants), r.reports.result()...)
+	return r.Run, nil
 }
 
 // reader reads one record after the other.
 type reader struct {
 	Run
-	last   *run.State
-	known  map[effect]int // index of the deployment that it belongs to
-	unsure map[int]int64  // deployments of which nobody knows what came of them, since when
-}
-
-// effect identifies a deployment of a run.
-type effect struct {
-	path  string
-	visit int
+	last     *run.State
+	reports  reports
+	importer importer
 }
 
 func (r *reader) add(stored []byte) error {
@@ -109,11 +134,8 @@ func (r *reader) add(stored []byte) error {
 		r.spend(rec.T - r.last.Now)
 	}
 	r.built(rec, st)
-	r.begun(rec.T, st)
-	for i := range rec.Events {
-		r.happened(rec.T, st, rec.Events[i].Type, &rec.Events[i].Data)
-	}
-	r.doubt(rec, st)
+	r.reports.add(rec, st)
+	r.importer.add(rec, st)
 	r.last, r.V = st, rec.V
 	return nil
 }
@@ -152,6 +174,7 @@ func (r *reader) built(rec *record.Record, st *run.State) {
 		}
 	}
 	b.Repository = sourceOf(st, b.Artifact).Repository
+	b.Depth, b.Graph = encodeGraph(b.Commit, res.Facts)
 	if !slices.Contains(r.Builds, b) {
 		r.Builds = append(r.Builds, b)
 	}
@@ -163,87 +186,4 @@ func sourceOf(st *run.State, artifact string) record.Source {
 		return s
 	}
 	return st.Source
-}
-
-// begun notes deployments that a worker has begun, and those that have got traffic.
-func (r *reader) begun(at int64, st *run.State) {
-	for _, e := range st.Effects {
-		if _, _, flag := workflows.CutFlagPlace(e.Env); !e.Deploys || flag { // what users get of a version is no deployment
-			continue
-		}
-		id := effect{e.Path, e.Visit}
-		i, known := r.known[id]
-		if !known {
-			i = len(r.Deployments)
-			r.known[id] = i
-			source := sourceOf(st, e.Artifact)
-			r.Deployments = append(r.Deployments, Deployment{Environment: e.Env, Artifact: events.ArtifactDigest(e.Artifact), Began: at,
-				Repository: source.Repository, Commit: source.Commit, Glass: st.GlassOf(e.Env, at) != nil})
-		}
-		if e.Weight > 0 {
-			r.Deployments[i].Served = cmp.Or(r.Deployments[i].Served, at)
-		}
-	}
-}
-
-// happened takes an event about a deployment.
-func (r *reader) happened(at int64, st *run.State, kind string, h *events.Happening) {
-	if kind != events.EnvironmentDeployed && kind != events.EffectUndone {
-		return
-	}
-	i, found := r.latest(h.State, h.Environment)
-	if !found {
-		return
-	}
-	d := &r.Deployments[i]
-	delete(r.unsure, i)
-	if kind == events.EffectUndone {
-		d.Served, d.Failed, d.Restored = cmp.Or(d.Served, d.Began), true, at
-		return
-	}
-	source := sourceOf(st, h.Artifact)
-	d.Artifact, d.Repository, d.Commit = events.ArtifactDigest(h.Artifact), source.Repository, source.Commit
-	d.Served, d.Live = cmp.Or(d.Served, at), at
-}
-
-// latest is the latest deployment at a path.
-func (r *reader) latest(path, environment string) (index int, found bool) {
-	visit := -1
-	for id, i := range r.known {
-		if id.path == path && id.visit > visit && r.Deployments[i].Environment == environment {
-			index, visit, found = i, id.visit, true
-		}
-	}
-	return index, found
-}
-
-// doubt notes of which deployments nobody knows what they have left, and that a
-// person has looked and let others in again.
-func (r *reader) doubt(rec *record.Record, st *run.State) {
-	for _, e := range st.Effects {
-		i, known := r.known[effect{e.Path, e.Visit}]
-		if !known || r.Deployments[i].Live > 0 || st.Kept[e.Env] == "" {
-			continue
-		}
-		if _, noted := r.unsure[i]; !noted {
-			r.unsure[i] = rec.T
-		}
-	}
-	if freed := rec.In.Freed; freed != nil {
-		for i := range r.unsure {
-			if d := &r.Deployments[i]; d.Environment == freed.Environment && d.Restored == 0 {
-				d.Restored = rec.T
-			}
-		}
-	}
-}
-
-// end gives the run. What stops an application is no deployment.
-func (r *reader) end() Run {
-	for i, since := range r.unsure {
-		d := &r.Deployments[i]
-		d.Served, d.Failed = cmp.Or(d.Served, since), true
-	}
-	r.Deployments = slices.DeleteFunc(r.Deployments, func(d Deployment) bool { return d.Artifact == "" })
-	return r.Run
 }

@@ -113,6 +113,9 @@ func (c *core) read() Run {
 	if err != nil {
 		c.Fatal(err)
 	}
+	for i := range r.Deployments {
+		r.Deployments[i].ID = ""
+	}
 	return r
 }
 

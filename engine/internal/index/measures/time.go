@@ -29,7 +29,6 @@ func (q *Query) timeOf(runs []Run, list []*judged, out *events.Measures) {
 	changes := changesOf(runs, list)
 	at, waits := map[spentAt]*shares{}, map[events.Wait][]int64{}
 	var before []int64
-	committed := sourcesOf(changes).committed
 	for i := range changes {
 		r := &changes[i]
 		if !q.Reads(r.Workflow) {
@@ -37,8 +36,8 @@ func (q *Query) timeOf(runs []Run, list []*judged, out *events.Measures) {
 		}
 		q.spent(r, at, waits)
 		for _, b := range r.Builds {
-			if t := committed[b.Commit]; t > 0 {
-				before = append(before, max(0, r.Started-t))
+			if b.At > 0 {
+				before = append(before, max(0, r.Started-b.At))
 				break
 			}
 		}
