@@ -105,6 +105,7 @@ type Change struct {
 	Parent    string     `json:"parent,omitempty"`   // id of the run that started it
 	Again     *Again     `json:"again,omitempty"`    // it had ended and was begun again for this change
 	Rollback  bool       `json:"rollback,omitempty"` // it brought back what another run had replaced
+	Restart   bool       `json:"restart,omitempty"`  // it deployed the live version again
 
 	Repository string   `json:"repository,omitempty"` // where the commit is
 	Commit     string   `json:"commit,omitempty"`     // what the artifact was built from
@@ -151,6 +152,7 @@ type DecisionView struct {
 	To       string     `json:"to,omitempty"`      // who decides instead
 	From     *time.Time `json:"from,omitempty"`    // since when it counts
 	Stale    bool       `json:"stale,omitempty"`   // it was about something else than there is now
+	Kept     bool       `json:"kept,omitempty"`    // it was given for the live deployment, and a restart kept it
 }
 
 // Tests counts what tests have found.

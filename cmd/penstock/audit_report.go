@@ -214,6 +214,9 @@ func whatOf(c events.Change) string {
 	if c.Rollback {
 		return "rollback"
 	}
+	if c.Restart {
+		return "restart"
+	}
 	switch c.Kind {
 	case events.ChangeRelease:
 		return "release of flag " + c.Flag
@@ -261,6 +264,9 @@ func noteOf(c events.Change) string {
 			review = fmt.Sprintf(" (reviewed by %s: %s)", g.ReviewedBy, g.Comment)
 		}
 		notes = append(notes, fmt.Sprintf("%s used break-glass access: %s%s", g.By, g.Reason, review))
+	}
+	if slices.ContainsFunc(c.Approvals, func(d events.DecisionView) bool { return d.Kept }) {
+		notes = append(notes, "kept the approvals of the live deployment")
 	}
 	for _, d := range c.Objections {
 		notes = append(notes, join(d.By+" "+d.Decision, quoted(d.Comment)))

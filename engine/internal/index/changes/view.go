@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -42,6 +43,9 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 		v.Previous = d.Artifact
 		v.Rollback = c.again != nil && d.Run != r.ID && d.At > r.Started.UnixMilli()
 	}
+	if st.Redeploy != nil {
+		describeRedeploy(st, &v)
+	}
 	v.Glass = st.GlassOf(c.environment, c.at.UnixMilli())
 	all := slices.Concat(parents, []*Run{r})
 	for _, from := range all {
@@ -51,6 +55,30 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	}
 	v.Rules = append(v.Rules, rulesOf(c.entry.rules, c.entry.catalog, defs)...)
 	return v
+}
+
+// describeRedeploy marks a change as a rollback or restart, and adds the approvals
+// that a restart kept. Those have no events in its own records.
+func describeRedeploy(st *run.State, v *events.Change) {
+	r := st.Redeploy
+	v.Rollback, v.Restart, v.Reason = r.Kind == events.KindRollback, r.Kind == events.KindRestart, r.Reason
+	for _, a := range r.Artifacts {
+		if run.SameArtifact(a.Ref, v.Artifact) {
+			v.Repository, v.Commit = a.Source.Repository, a.Source.Commit
+		}
+	}
+	for _, approval := range st.Given {
+		for i, d := range approval.Said {
+			changed := slices.ContainsFunc(approval.Said[i+1:], func(later run.Decision) bool {
+				return later.User == d.User && later.Decision != events.Escalate
+			})
+			if !d.Kept || approval.Stale || d.Stale || d.Lapsed != "" || changed || d.Decision != events.Approve && d.Decision != events.Defer {
+				continue
+			}
+			v.Approvals = append(v.Approvals, events.DecisionView{By: d.User, Roles: d.Roles, Decision: d.Decision, At: time.UnixMilli(d.At).UTC(),
+				Comment: d.Comment, Via: d.Via, State: approval.State, Kept: true})
+		}
+	}
 }
 
 func utc(t *time.Time) *time.Time {

@@ -44,6 +44,8 @@ type core struct {
 	stored [][]byte
 	at     time.Duration
 	tasks  map[string]string // the newest id by path
+	// versions comes with each grant. Without it, as in earlier releases, the run sends no reports.
+	versions *record.Versions
 }
 
 func newCore(t *testing.T) *core {
@@ -83,7 +85,7 @@ func (c *core) do(in record.Input) {
 
 func (c *core) grant(n int64, there *record.Deployment) {
 	c.Helper()
-	c.do(record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: n, Deployed: there}})
+	c.do(record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: n, Deployed: there, Versions: c.versions}})
 }
 
 func (c *core) begin(path string) {
@@ -113,7 +115,10 @@ func (c *core) read() Run {
 	if err != nil {
 		c.Fatal(err)
 	}
-	for i := range r.Deployments {
+	for i, d := range r.Deployments {
+		if reported := d.ID != ""; reported != (c.versions != nil) {
+			c.Errorf("deployment %+v was read from the wrong source", d)
+		}
 		r.Deployments[i].ID = ""
 	}
 	return r
@@ -173,15 +178,31 @@ func TestOfRecordsCountsWhatBecameOfADeployment(t *testing.T) {
 			c.do(record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: "production", Grant: 1}})
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(6)}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCore(t)
-			c.build()
-			c.grant(1, nil)
-			tc.play(c)
-			if diff := cmp.Diff(shop(tc.want), c.read().Deployments); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
-			}
-		})
+		for source, versions := range map[string]*record.Versions{"imported": nil, "reported": {}} {
+			t.Run(name+"/"+source, func(t *testing.T) {
+				c := newCore(t)
+				c.versions = versions
+				c.build()
+				c.grant(1, nil)
+				tc.play(c)
+				if diff := cmp.Diff(shop(tc.want), c.read().Deployments); diff != "" {
+					t.Errorf("(-want +got):\n%s", diff)
+				}
+			})
+		}
+	}
+}
+
+func TestRead_FailedAfterServingTraffic(t *testing.T) {
+	t.Parallel()
+	c := newCore(t)
+	c.versions = &record.Versions{}
+	c.build()
+	c.grant(1, nil)
+	c.finish("production", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "crashed", Message: "it crashed"},
+		Facts: map[string]any{"undone": true, events.FactServed: true}}) // minutes 4 and 5
+	if diff := cmp.Diff(shop(Deployment{Served: minute(4), Failed: true, Restored: minute(5)}), c.read().Deployments); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
