@@ -12,6 +12,9 @@ type Artifact struct {
 	Ref    string `json:"ref"`            // a digest, or an image with its digest
 	Source Source `json:"source,omitzero"`
 	Depth  int    `json:"depth,omitempty"` // see events.CommitAncestry.Depth
+	// LabelCommit is the commit that an image claims to come from. It is only displayed;
+	// see events.FactLabelCommit.
+	LabelCommit string `json:"labelCommit,omitempty"`
 	// Unchanged means that the digest was already live when it was deployed.
 	Unchanged bool `json:"unchanged,omitempty"`
 	// Descends means that its commit is known to contain the commit that it replaced.

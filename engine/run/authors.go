@@ -116,6 +116,16 @@ func (x *step) authorsCount() bool {
 		slices.ContainsFunc(x.environmentRules(Enters(x.d.Workflow, x.d.Now)), func(r envRule) bool { return reads(r.Expression) })
 }
 
+// learnLabelCommit keeps the unverified commit of an image apart from the sources,
+// which rules read.
+func (x *step) learnLabelCommit(t *Task, facts map[string]any, outputs record.Values) {
+	commit, _ := facts[events.FactLabelCommit].(string)
+	digest := record.Text(outputs["digest"])
+	if commit != "" && len(commit) <= maxRef && digest != "" && x.tellsSource(t.Kind) && len(x.s.LabelCommits) < maxBuilt {
+		set(&x.s.LabelCommits, digest, commit)
+	}
+}
+
 // learnSource notes what a build was made from.
 func (x *step) learnSource(t *Task, facts map[string]any, outputs record.Values) {
 	commit, ok := facts["commit"].(string)

@@ -53,10 +53,10 @@ func (x *step) ancestryOf(a record.Artifact) events.CommitAncestry {
 func (x *step) artifactOf(name, ref string) record.Artifact {
 	if r := x.s.Redeploy; r != nil {
 		if i := slices.IndexFunc(r.Artifacts, func(a record.Artifact) bool { return a.Name == name }); i >= 0 {
-			return record.Artifact{Name: name, Ref: ref, Source: r.Artifacts[i].Source, Depth: r.Artifacts[i].Depth}
+			return record.Artifact{Name: name, Ref: ref, Source: r.Artifacts[i].Source, Depth: r.Artifacts[i].Depth, LabelCommit: r.Artifacts[i].LabelCommit}
 		}
 	}
-	return record.Artifact{Name: name, Ref: ref, Source: x.sourceOf(ref)}
+	return record.Artifact{Name: name, Ref: ref, Source: x.sourceOf(ref), LabelCommit: x.s.LabelCommits[events.ArtifactDigest(ref)]}
 }
 
 // artifactData returns the artifacts that a body deploys, by name. It returns nil

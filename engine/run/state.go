@@ -118,6 +118,7 @@ type State struct {
 	EventAt      int64                            `json:"eventAt,omitempty"`      // the sender's time of the event that started the run
 	Retried      bool                             `json:"retried,omitempty"`      // a person retried it or a parent, so its deployments are never outdated
 	Ancestry     map[string]events.CommitAncestry `json:"ancestry,omitempty"`     // by commit
+	LabelCommits map[string]string                `json:"labelCommits,omitempty"` // by digest; see record.Artifact.LabelCommit
 	Reads        map[string]record.Values         `json:"reads,omitempty"`        // the values of deployed(), by name
 	Orders       map[string]Order                 `json:"orders,omitempty"`       // by environment
 	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // by environment whose lock it holds
@@ -483,6 +484,7 @@ func (s *State) cloneProgress(c *State) {
 	c.People, c.Unsaid, c.Built = cloneMap(s.People), cloneMap(s.Unsaid), cloneMap(s.Built)
 	c.Groups, c.Ancestry, c.Reads, c.Orders = cloneMap(s.Groups), cloneMap(s.Ancestry), cloneMap(s.Reads), cloneMap(s.Orders)
 	c.Tracked, c.Rechecks, c.FailedChecks, c.Preempted = cloneMap(s.Tracked), cloneMap(s.Rechecks), cloneMap(s.FailedChecks), cloneMap(s.Preempted)
+	c.LabelCommits = cloneMap(s.LabelCommits)
 	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.broken()
 	for name, d := range c.Doors {
 		c.Doors[name] = new(*d)

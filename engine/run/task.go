@@ -280,6 +280,7 @@ func (x *step) attemptFinish(a *record.Attempt) {
 	}
 	x.learn(t, r.Facts)
 	x.learnSource(t, r.Facts, outputs)
+	x.learnLabelCommit(t, r.Facts, outputs)
 	if why := x.cutOff(t, r); why != "" {
 		x.lose(t, why)
 		return

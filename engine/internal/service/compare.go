@@ -48,7 +48,7 @@ func (s *Service) countFromBuild(ctx context.Context, older, newer *events.Artif
 			}
 		}
 	}
-	if older.Commit == "" || newer.Commit == "" {
+	if older.Commit == "" || newer.Commit == "" || older.Repository == "" || newer.Repository == "" { // without a repository, a commit is only a label
 		return 0, nil
 	}
 	h, err := s.historyOf(ctx, newer.Commit, builders)
@@ -122,6 +122,9 @@ func (s *Service) addVersions(v *events.EnvironmentView, name string) {
 	h := s.o.Index.Environment(name).Versions(spec)
 	for _, l := range h.Live {
 		v.Live = append(v.Live, artifactView(l.Artifact))
+		if v.Commit == "" && run.SameArtifact(l.Ref, v.Artifact) {
+			v.Commit = l.LabelCommit
+		}
 	}
 	if spec == nil {
 		return

@@ -137,8 +137,8 @@ func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow strin
 		v.Marks = append(v.Marks, l.s.markViews(l.s.marksIn(l.name, a.Ref))...)
 	}
 	if len(d.Artifacts) > 0 {
-		first := d.Artifacts[0]
-		v.Artifact, v.Commit, v.Repository = first.Ref, first.Source.Commit, first.Source.Repository
+		first := v.Artifacts[0]
+		v.Artifact, v.Commit, v.Repository = first.Artifact, first.Commit, first.Repository
 	}
 	st, err := l.runState(d.Run)
 	if err != nil || st == nil || !reads(st.Workflow) {
@@ -176,7 +176,7 @@ func (l *deploymentLog) deployedView(reads func(workflow string) bool) *events.D
 }
 
 func artifactView(a record.Artifact) events.ArtifactView {
-	return events.ArtifactView{Name: a.Name, Artifact: a.Ref, Repository: a.Source.Repository, Commit: a.Source.Commit, Branch: a.Source.Branch}
+	return events.ArtifactView{Name: a.Name, Artifact: a.Ref, Repository: a.Source.Repository, Commit: cmp.Or(a.Source.Commit, a.LabelCommit), Branch: a.Source.Branch}
 }
 
 // approvers returns who had approved by a time.

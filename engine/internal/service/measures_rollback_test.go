@@ -1,0 +1,65 @@
+package service_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+)
+
+// succeeds waits until a run has ended, and checks that it succeeded.
+func (a *auditor) succeeds(run string) {
+	a.Helper()
+	var r events.RunView
+	q := events.ReadEvents{Run: run, Wait: 100}
+	for deadline := time.Now().Add(time.Minute); r.EndedAt == nil && time.Now().Before(deadline); {
+		var page events.EventPage
+		a.asAdmin(events.VerbEvents, q, &page)
+		q.After = page.Next
+		a.asAdmin(events.VerbGet, events.GetRun{Run: run}, &r)
+	}
+	if r.Outcome != events.Succeeded {
+		a.Fatalf("%+v", r)
+	}
+}
+
+func TestRollbackAndRestart_InMetricsAndAuditReport(t *testing.T) {
+	t.Parallel()
+	a := newAuditor(t)
+	a.release("v1")
+	a.release("v2")
+	a.ran("v2")
+
+	var restart, rollback events.Redeployment
+	a.asAdmin(events.VerbEnvRestart, events.RestartEnvironment{ID: "restart", Environment: "place", Reason: "new config"}, &restart)
+	a.does(restart.Run.ID, deployed("v2"))
+	a.succeeds(restart.Run.ID)
+	a.asAdmin(events.VerbEnvRollback, events.RollbackEnvironment{ID: "rollback", Environment: "place", Reason: "v2 is slow"}, &rollback)
+	a.approve(rollback.Run.ID, a.as("jo"))
+	a.does(rollback.Run.ID, deployed("v1"))
+	a.ran("v1")
+
+	if m := a.measures(events.ReadMeasures{}, 3).Total; m.Failed != 1 || m.Rework != 1 || m.Recovery.Of != 1 || m.LeadTime.Of != 2 {
+		t.Errorf("two releases, a restart and a rollback: %+v", m)
+	}
+	var got []string
+	for _, c := range a.reported(events.ReadReport{Environment: "place"}) {
+		line := fmt.Sprintf("%s rollback=%t restart=%t %q", c.Artifact, c.Rollback, c.Restart, c.Reason)
+		for _, d := range c.Approvals {
+			line += fmt.Sprintf(" %s%v kept=%t", d.By, d.Roles, d.Kept)
+		}
+		got = append(got, line)
+	}
+	want := []string{
+		`v1 rollback=false restart=false "" marta[managers] kept=false`,
+		`v2 rollback=false restart=false "" marta[managers] kept=false`,
+		`v2 rollback=false restart=true "new config" marta[managers] kept=true`,
+		`v1 rollback=true restart=false "v2 is slow" jo[managers] kept=false`,
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the report has\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
