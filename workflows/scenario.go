@@ -62,12 +62,17 @@ type TaskFailure struct {
 
 // Situation is what an environment is like in a scenario.
 type Situation struct {
-	Deployed  string   `yaml:"deployed" json:"deployed,omitempty"`                    // the artifact that is there at the start
-	Succeeded []string `yaml:"succeeded" json:"succeeded,omitempty"`                  // artifacts that succeeded there before
-	LockedFor Duration `yaml:"lockedFor" json:"lockedFor,omitempty"`                  // another run has the lock until then
-	Share     int      `yaml:"share" json:"share,omitempty" validate:"min=0,max=100"` // of a flag in an environment: percentage of the users who have it at the start
-	Off       bool     `yaml:"off" json:"off,omitempty"`                              // of a flag in an environment: true: somebody has switched it off
-	Held      []*Hold  `yaml:"held" json:"held,omitempty" validate:"dive"`
+	Deployed   string            `yaml:"deployed" json:"deployed,omitempty"`                    // the artifact that is there at the start
+	Artifacts  map[string]string `yaml:"artifacts" json:"artifacts,omitempty"`                  // instead of deployed: the named artifacts that are live at the start
+	Repository string            `yaml:"repository" json:"repository,omitempty"`                // with commit: the repository of the live version
+	Commit     string            `yaml:"commit" json:"commit,omitempty"`                        // the commit that the live version was built from
+	Branch     string            `yaml:"branch" json:"branch,omitempty"`                        // with commit: the branch that had it
+	Tag        string            `yaml:"tag" json:"tag,omitempty"`                              // with commit: its tag
+	Succeeded  []string          `yaml:"succeeded" json:"succeeded,omitempty"`                  // artifacts that succeeded there before
+	LockedFor  Duration          `yaml:"lockedFor" json:"lockedFor,omitempty"`                  // another run has the lock until then
+	Share      int               `yaml:"share" json:"share,omitempty" validate:"min=0,max=100"` // of a flag in an environment: percentage of the users who have it at the start
+	Off        bool              `yaml:"off" json:"off,omitempty"`                              // of a flag in an environment: true: somebody has switched it off
+	Held       []*Hold           `yaml:"held" json:"held,omitempty" validate:"dive"`
 }
 
 // KeySituation is what the concurrency key of the run is like in a scenario.
@@ -170,6 +175,7 @@ func (k *check) scenario(s *Scenario) {
 				k.fault(at+"."+key, "no-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", name)
 			}
 		}
+		k.liveVersion(at, s.Spec.Environments[name])
 		for i, h := range s.Spec.Environments[name].Held {
 			if h.To != 0 && h.To <= h.From {
 				k.value(index(at+".held", i)+".to", "ends-before", "", "the hold ends before it begins")
@@ -339,6 +345,27 @@ func (k *check) undoOf(at, path string, a *Activity) *Activity {
 	}
 	k.fault(at, "no-task", "", "%s has no undo", path)
 	return nil
+}
+
+// liveVersion checks what a scenario says is deployed in an environment.
+func (k *check) liveVersion(at string, s *Situation) {
+	if s.Deployed != "" && len(s.Artifacts) > 0 {
+		k.fault(at+".artifacts", "misplaced-key", "keep one of them", "an environment has either deployed or artifacts")
+	}
+	for _, name := range names(s.Artifacts) {
+		entry := Join(at+".artifacts", name)
+		if k.field(entry, name); s.Artifacts[name] == "" {
+			k.fault(entry, "empty-value", "give it a digest, or remove it", "artifact %s has no value", name)
+		}
+	}
+	for _, key := range keys.Given(s, "repository", "commit", "branch", "tag") {
+		switch {
+		case s.Deployed == "" && len(s.Artifacts) == 0:
+			k.fault(at+"."+key, "misplaced-key", "add deployed or artifacts", "%s describes the live version, and nothing is deployed", key)
+		case s.Commit == "":
+			k.fault(at+"."+key, "misplaced-key", "add commit", "%s is known only together with a commit", key)
+		}
+	}
 }
 
 // answers checks what a task answers.

@@ -21,6 +21,18 @@ func UnreadEnvironments(d Definitions, s *State) (names []string) {
 	return names
 }
 
+// WithLiveVersions returns a copy of s for Inspect, in which the environments that p
+// reads and the run has not read yet have their current version.
+func WithLiveVersions(s *State, p workflows.Program, live func(environment string) record.Values) *State {
+	s = s.clone()
+	for _, ref := range p.Refs() {
+		if ref[0] == workflows.DeployedScope && len(ref) > 1 && s.Reads[ref[1]] == nil {
+			set(&s.Reads, ref[1], live(ref[1]))
+		}
+	}
+	return s
+}
+
 // read returns what an expression with these references reads. It fixes the value
 // of deployed() at its first read.
 func (x *step) read(extra map[string]any, refs [][]string) record.Values {

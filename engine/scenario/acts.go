@@ -125,7 +125,9 @@ func (w *world) key(in record.Input) {
 	if w.spec.Key == nil || wf == nil {
 		return
 	}
-	t := run.Step(run.Definitions{Workflow: wf, Kinds: w.cat.Kinds, Now: w.cat}, nil, 1, in, w.now) // only to see its key
+	defs := run.Definitions{Workflow: wf, Kinds: w.cat.Kinds, Now: w.cat}
+	in.Deployed = w.liveVersions(defs, nil)
+	t := run.Step(defs, nil, 1, in, w.now) // only to see its key
 	if t.State == nil || t.State.Key == nil {
 		return
 	}
@@ -158,17 +160,11 @@ func (w *world) key(in record.Input) {
 // deployed there, who has its lock, what keeps others out.
 func (w *world) situation(name string, s *workflows.Situation) {
 	a := w.actor(record.Environment, w.cat.Known(name))
-	before := s.Succeeded
-	if s.Deployed != "" {
-		before = append(before[:len(before):len(before)], s.Deployed)
+	before := earlierVersions(s)
+	for i, artifacts := range before {
+		w.deployEarlier(a, i+1, artifacts, nil)
 	}
 	grant := int64(0)
-	for i, artifact := range before {
-		id := fmt.Sprint(earlierRun, i+1)
-		grant = w.lock(a, id)
-		w.give(a, record.Input{ID: "release/" + id, Kind: record.InEnvRelease, By: "run:" + id, Release: &record.EnvRelease{Run: id, Grant: grant,
-			Deployed: &record.Deployment{Run: id, Artifact: artifact, Grant: grant, At: w.start}}})
-	}
 	if s.Share > 0 {
 		id := fmt.Sprint(earlierRun, len(before)+1)
 		grant = w.lock(a, id)

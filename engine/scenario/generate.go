@@ -78,6 +78,9 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 	if attested := g.attested(); len(attested) > 0 { // without them nobody is asked
 		first = append([]*workflows.Scenario{with(plain, func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })}, plain)
 	}
+	if len(c.ReadsDeployed(wf)) > 0 { // in an empty environment most reads fail
+		first = append([]*workflows.Scenario{with(first[0], g.withLiveVersions)}, first...)
+	}
 	g.try(first)
 	for len(g.queue) > 0 && g.plays < maxPlays && slices.ContainsFunc(g.items, func(it *Item) bool { return !g.covered[it.key] }) {
 		i := slices.IndexFunc(g.queue, func(c candidate) bool { return c.fresh }) // what covered something first
@@ -444,12 +447,17 @@ func (g *search) together(r *Result, state string, add func(func(*workflows.Scen
 // somewhere before, and attestations.
 func (g *search) situations(s *workflows.Scenario, r *Result, add func(func(*workflows.ScenarioSpec))) {
 	proofs := r.end.main().run().Proofs
+	missing := map[string][]string{} // by environment; a deployment may need several artifacts at once
 	for _, key := range sortedKeys(proofs) {
 		if p := proofs[key]; !p.Proven {
-			add(func(spec *workflows.ScenarioSpec) {
-				spec.Environments[p.Environment] = &workflows.Situation{Succeeded: []string{p.Artifact}}
-			})
+			missing[p.Environment] = append(missing[p.Environment], p.Artifact)
 		}
+	}
+	for _, name := range sortedKeys(missing) {
+		add(func(spec *workflows.ScenarioSpec) {
+			situation := editSituation(spec, name)
+			situation.Succeeded = slices.Concat(situation.Succeeded, missing[name])
+		})
 	}
 	if attested := g.attested(); len(attested) > 0 && s.Spec.Facts.Attestations == nil {
 		add(func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })

@@ -163,5 +163,6 @@ func (r *Result) Evaluate(p workflows.Program, environment string) (events.Evalu
 	if a.run() == nil {
 		return events.Evaluation{}, errors.New("the run is not started: " + r.end.why)
 	}
-	return run.Evaluation(run.Inspect(a.defs, a.run(), p, environment, r.end.now)), nil
+	s := run.WithLiveVersions(a.run(), p, func(name string) record.Values { return r.end.environment(name).Scope() })
+	return run.Evaluation(run.Inspect(a.defs, s, p, environment, r.end.now)), nil
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
@@ -221,10 +220,8 @@ func resolved(image string, digest any) (byDigest, tag string) {
 
 // deployed is the artifact that an environment has, as far as it knows.
 func (w *world) deployed(name string) string {
-	if a := w.byName[[2]string{record.Environment, name}]; a != nil {
-		if e, ok := a.state.(*env.Environment); ok && e.Deployed != nil {
-			return e.Deployed.Artifact
-		}
+	if e := w.environment(name); e != nil && e.Deployed != nil {
+		return e.Deployed.Artifact
 	}
 	return ""
 }

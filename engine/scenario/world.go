@@ -261,6 +261,7 @@ func (w *world) stepRun(a *actor, in record.Input) record.Answer {
 		in.Start = new(*in.Start)
 		in.Start.Core, in.Start.Quotes = run.CoreVersion, true
 	}
+	in.Deployed = w.liveVersions(a.defs, prev)
 	t := run.Step(a.defs, prev, a.v+1, in, w.now)
 	if !t.Record {
 		return t.Answer

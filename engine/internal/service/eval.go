@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
@@ -34,5 +35,6 @@ func (s *Service) eval(ctx context.Context, who Principal, req events.EvalRun) (
 	if st, err = s.whole(ctx, st); err != nil {
 		return nil, err
 	}
+	st = run.WithLiveVersions(st, p, func(name string) record.Values { return s.o.Index.Environment(d.Now.Known(name)).Scope() })
 	return new(run.Evaluation(run.Inspect(d, st, p, req.Environment, s.o.Owner.Now()))), nil
 }

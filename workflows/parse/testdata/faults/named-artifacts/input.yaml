@@ -58,3 +58,17 @@ apiVersion: penstock/v1
 kind: Environment
 metadata: {name: laptop}
 spec: {target: {local: {}}}
+---
+apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: empty}
+spec: {initial: done, states: {done: {final: succeeded}}}
+---
+apiVersion: penstock/v1
+kind: Scenario
+metadata: {name: live versions}
+spec:
+  workflow: empty
+  environments:
+    production: {deployed: a, artifacts: {web: '', Web: b}, branch: main}
+    laptop: {commit: abc}
