@@ -160,6 +160,7 @@ type RunView struct {
 	Cause       *Cause     `json:"cause,omitempty"`    // the event that started it
 	Parent      string     `json:"parent,omitempty"`   // id of the run that started this one and waits for it
 	Redeploy    string     `json:"redeploy,omitempty"` // rollback or restart, if the run is one
+	Reason      string     `json:"reason,omitempty"`   // of a rollback or restart: why it was requested
 	// The following say in short what it waits for, or why it ended. They stand in
 	// answers to run.list, run.get and run.why, as far as they are known in time.
 	// Doing is what it does until it is done: people (it needs a decision), working, watching

@@ -38,7 +38,7 @@ func View(s *State, records int64) events.RunView {
 		v.Parent = s.Parent.Run
 	}
 	if s.Redeploy != nil {
-		v.Redeploy = s.Redeploy.Kind
+		v.Redeploy, v.Reason = s.Redeploy.Kind, s.Redeploy.Reason
 	}
 	return v
 }
