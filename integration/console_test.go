@@ -333,22 +333,23 @@ func TestSomebodyRollsBackInABrowserAndSomebodyElseApprovesIt(t *testing.T) {
 	}
 
 	marta.signsIn("/environments/production")
-	marta.until("/version two.*Runs now/s.test(document.querySelector('#history tbody tr:first-child').innerText)")
-	marta.presses("#back-1 summary")
-	marta.does(chromedp.SendKeys(chromedp.ID("why-1"), "prices are wrong\r"))
-	marta.sees("An earlier version comes back")
+	marta.until("/Live.*version two/s.test(document.querySelector('#history li').innerText)")
+	marta.presses(`#history a[href*="/rollback?to="]`)
+	marta.sees("somebody else must approve")
+	marta.does(chromedp.SendKeys(chromedp.ID("reason"), "prices are wrong\r"))
+
+	run := d.nth("run.started", 3).Run
+	marta.until(fmt.Sprintf("location.pathname === %q", "/runs/"+run))
+	marta.presses(`.say a[href="/environments/production"]`)
+	marta.sees("Deployment history")
 	marta.until("window.mark = true")
 
-	run := d.nth("approval.requested", 3).Run
-	if first := d.nth("run.started", 1).Run; run != first {
-		t.Errorf("run %s begins again, not %s", run, first)
-	}
 	ana.signsIn("/runs/" + run)
 	ana.sees("prices are wrong")
 	ana.presses("button[value=approve]")
 
 	marta.sees("An earlier version runs here") // after ten seconds
-	marta.until("window.mark && /version one.*Runs now/s.test(document.querySelector('#history tbody tr:first-child').innerText)")
+	marta.until("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
 	marta.until("document.getElementById('told').textContent.includes('An earlier version runs here')") // for screen readers
 	if now := d.nth("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)

@@ -74,6 +74,9 @@ func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 	if len(approved) > 0 {
 		a.Said = anded(approved, "and") + " approved."
 	}
+	for _, warning := range w.Warnings {
+		a.add(true, "warn", warning)
+	}
 	a.commits(v, &b)
 	a.found(v, &b, now)
 }

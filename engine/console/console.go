@@ -127,7 +127,11 @@ func (c *console) routes() {
 	c.act("POST /environments/{name}/hold", "hold", environment, holdEnvironment)
 	c.act("POST /environments/{name}/unhold", "unhold", environment, unholdEnvironment)
 	c.act("POST /environments/{name}/free", "free", environment, freeEnvironment)
-	c.act("POST /environments/{name}/rollback", "rollback", environment, rollBack)
+	c.page("GET /environments/{name}/rollback", rollbackPage)
+	c.act("POST /environments/{name}/rollback", "rollback", rollbackPage, rollBack)
+	c.act("POST /environments/{name}/restart", "restart", environment, restartEnvironment)
+	c.act("POST /environments/{name}/mark", "mark", environment, markArtifact)
+	c.act("POST /environments/{name}/unmark", "unmark", environment, unmarkArtifact)
 	c.page("GET /", func(v *visit) page { return v.refuse(http.StatusNotFound, "there is no page at this address") })
 }
 

@@ -26,7 +26,6 @@ type environmentBody struct {
 	Rules    []placeRule
 	Holder   *events.RunView // the run that has the lock
 	Canary   []*metric       // what is measured of its deployment
-	Back     *events.WhyView // the run that brings back what ran before
 	// What the visitor may do.
 	Hold, Free, Retry right
 }
@@ -37,24 +36,11 @@ type right struct {
 	Why string
 }
 
-// pastDeployment is what ran in an environment for a time.
-type pastDeployment struct {
-	events.DeploymentView
-	Lasted time.Duration // 0 of what runs now
-	Back   bool          // the visitor can bring it back
-}
-
 // placeRule is a rule that holds in an environment.
 type placeRule struct {
 	*workflows.Rule
 	Of string // the policy that has it; empty for the environment's own
 }
-
-// Deployments that are listed at first, and when all are asked for.
-const (
-	someDeployments = 10
-	allDeployments  = 200
-)
 
 func environment(v *visit) page {
 	defs, list := v.inForce(), need[events.Environments](v, events.VerbEnvironments, nil)
@@ -64,7 +50,7 @@ func environment(v *visit) page {
 		return v.refuse(http.StatusNotFound, "there is no environment %s", name)
 	}
 	b := environmentBody{place: place{EnvironmentView: list.Environments[i], Definition: defs.Environments[name]}}
-	b.past(v, defs)
+	b.readHistory(v, defs)
 	if e := b.Definition; e != nil {
 		b.Calendar, b.Rules = calendarOf(e.Spec.Windows, time.Now()), defs.rules(e)
 		b.Hold, b.Free = v.may(defs, workflows.ActEnvHold, name), v.may(defs, workflows.ActEnvFree, name)
@@ -74,9 +60,6 @@ func environment(v *visit) page {
 			b.Canary, _ = metricsOf(v, b.Holder) // the page tells enough without it
 		}
 	}
-	if run := v.URL.Query().Get("back"); run != "" {
-		b.Back = seen[events.WhyView](v, events.VerbWhy, run)
-	}
 	return page{Name: "environment", Title: name, Tab: "/environments", Command: "penstock history " + name, Body: b}
 }
 
@@ -85,43 +68,6 @@ func environment(v *visit) page {
 func (f *inForce) analyses(workflow string) bool {
 	w := f.Workflows[workflow]
 	return w == nil || slices.ContainsFunc(w.Ordered(), func(s *workflows.State) bool { d := s.Rollout(); return d != nil && len(d.Analysis) > 0 })
-}
-
-// past reads what ran in the environment.
-func (b *environmentBody) past(v *visit, defs *inForce) {
-	limit := someDeployments
-	if v.URL.Query().Has("all") {
-		limit = allDeployments
-	}
-	h := need[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1})
-	if len(h.Deployments) == 0 {
-		return
-	}
-	b.Last, b.Reverted, b.Older = &h.Deployments[0], reverted(h.Deployments), len(h.Deployments) > limit
-	b.Retry = v.may(defs, workflows.ActRunRetry, b.Last.Workflow)
-	offered := map[string]bool{"": true, events.ArtifactDigest(b.Last.Artifact): true} // once each
-	for i, d := range h.Deployments[:min(limit, len(h.Deployments))] {
-		past, artifact := pastDeployment{DeploymentView: d}, events.ArtifactDigest(d.Artifact)
-		if i > 0 {
-			past.Lasted = h.Deployments[i-1].At.Sub(d.At)
-			past.Back = b.Retry.May && d.State != "" && !offered[artifact]
-			offered[artifact] = offered[artifact] || past.Back
-		}
-		b.History = append(b.History, past)
-	}
-}
-
-// reverted reports whether something else came later for the first time than what
-// runs now.
-func reverted(list []events.DeploymentView) bool {
-	first := map[string]time.Time{}
-	for _, d := range list { // newest first
-		first[events.ArtifactDigest(d.Artifact)] = d.At
-	}
-	now := events.ArtifactDigest(list[0].Artifact)
-	return now != "" && slices.ContainsFunc(list, func(d events.DeploymentView) bool {
-		return d.Artifact != "" && first[events.ArtifactDigest(d.Artifact)].After(first[now])
-	})
 }
 
 // seen asks about a run that a page is not about; nil where the visitor may not
@@ -225,30 +171,6 @@ func freeEnvironment(v *visit) (string, error) {
 	name := v.PathValue("name")
 	_, err := v.tell(events.VerbEnvFree, events.FreeEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))})
 	return environmentPath(name), err
-}
-
-// rollBack brings back what a run had deployed, as penstock rollback does.
-func rollBack(v *visit) (string, error) {
-	name, run := v.PathValue("name"), v.PostFormValue("run")
-	h, err := ask[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: name, Limit: allDeployments})
-	if err != nil {
-		return "", err
-	}
-	fits := h.Earlier(run)
-	switch {
-	case run == "" || len(fits) == 0:
-		return "", refuse(http.StatusNotFound, "run %s has no known deployment to %s", run, name)
-	case fits[0].State == "":
-		return "", refuse(http.StatusConflict, "it is unknown how run %s deployed this; penstock retry %s --from STATE begins at a state that you choose", run, run)
-	}
-	retry := fits[0].Again(commandID(v), strings.TrimSpace(v.PostFormValue("reason")))
-	if retry.Reason == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a rollback needs a reason")
-	}
-	retry.Secrets = secretsOf(v.PostForm)
-	a, err := v.tell(events.VerbRetry, retry)
-	askSecrets(v.PostForm, a)
-	return environmentPath(name) + "?back=" + url.QueryEscape(fits[0].Run), err
 }
 
 // secretField is the beginning of the names of fields with secret inputs.

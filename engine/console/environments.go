@@ -8,6 +8,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -110,6 +111,12 @@ func (f *inForce) order(stages []string) {
 		return cmp.Or(cmp.Compare(len(before[a]), len(before[b])), strings.Compare(a, b))
 	})
 }
+
+// Differences says how the environment differs from the ones that it promotes from.
+func (p place) Differences() []string { return render.Differences(p.Behind) }
+
+// LiveVersion describes the live artifacts.
+func (p place) LiveVersion() string { return render.Version(p.Live) }
 
 // Door says whether the environment lets runs in.
 func (p place) Door() look {

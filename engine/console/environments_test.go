@@ -57,9 +57,13 @@ func TestEnvironmentsAreAGridByTheirLabels(t *testing.T) {
 
 func atShop(more fake) fake {
 	at := time.Date(2026, 12, 1, 9, 0, 0, 0, time.UTC)
-	f := fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Artifact: "sha256:aa", Run: "r3", Open: true, Drift: "1 of 2 instances healthy"}}},
-		events.VerbEnvHistory: events.History{Deployments: []events.DeploymentView{{Artifact: "sha256:aaaa", Run: "r3", State: "out", At: at.Add(3 * time.Hour), Title: "third"},
-			{Artifact: "sha256:bbbb", Run: "r2", State: "out", At: at.Add(time.Hour), Title: "second"}, {Artifact: "sha256:aaaa", Run: "r1", At: at, Title: "first"}}},
+	f := fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Artifact: "sha256:aa", Run: "r3", Open: true, Drift: "1 of 2 instances healthy", RestartDue: true,
+		Behind: []events.EnvironmentComparison{{With: "staging", Artifacts: []events.ArtifactComparison{{Here: &events.ArtifactView{}, There: &events.ArtifactView{}, Relation: events.RelationBehind, Commits: 3}}}}}}},
+		events.VerbEnvHistory: events.History{Deployments: []events.DeploymentView{
+			{ID: "d4", Artifact: "sha256:aaaa", Run: "r4", At: at.Add(4 * time.Hour), Title: "fourth", Kind: events.KindRollback, Status: events.DeploymentLive, Restores: "d1"},
+			{ID: "d3", Artifact: "sha256:cccc", Run: "r3", At: at.Add(3 * time.Hour), Title: "third", Status: events.DeploymentRolledBack, Marks: []events.MarkView{{Artifact: "sha256:cccc", By: "li", Reason: "loses orders"}}},
+			{ID: "d2", Artifact: "sha256:bbbb", Run: "r2", At: at.Add(time.Hour), EndedAt: new(at.Add(3 * time.Hour)), Title: "second", Status: events.DeploymentReplaced},
+			{ID: "d1", Artifact: "sha256:aaaa", Run: "r1", At: at, Title: "first", Status: events.DeploymentReplaced}}},
 		events.VerbAccess: events.Access{Allowed: new(true), Why: "people.yaml:3 gives it"}}
 	for verb, answer := range more {
 		f[verb] = answer
@@ -71,10 +75,15 @@ func atShop(more fake) fake {
 func TestAnEnvironmentSaysWhatRanThereAndWhoMayEnter(t *testing.T) {
 	t.Parallel()
 	w := open(pagesOf(atShop(nil)), "marta's", "/environments/shop")
-	shows(t, w, "Not as deployed: 1 of 2 instances healthy", "An earlier version runs here", "third", "Runs now", "second", "2 h 0 min", "Roll back…", "Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You may hold it", "people.yaml:3")
+	shows(t, w, "Not as deployed: 1 of 2 instances healthy", "An earlier version runs here", "A restart is due", "3 commits behind staging",
+		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2 h 0 min", "/rollback?to=d2", "Mark as bad…",
+		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You may hold it", "people.yaml:3")
+	if n := strings.Count(w.Body.String(), "/rollback?to="); n != 1 {
+		t.Errorf("%d rollbacks are offered, but the other versions are live or marked", n)
+	}
 	denied := open(pagesOf(atShop(fake{events.VerbAccess: events.Access{Allowed: new(false), Why: "li may"}})), "marta's", "/environments/shop")
 	shows(t, denied, "You may not hold it", "li may")
-	if strings.Contains(denied.Body.String(), "<form method=\"post\" action=\"/environments") || strings.Contains(denied.Body.String(), "Roll back…") {
+	if strings.Contains(denied.Body.String(), "<form method=\"post\" action=\"/environments") || strings.Contains(denied.Body.String(), "/rollback") {
 		t.Error("it offers what is not allowed")
 	}
 	if w := open(pagesOf(atShop(nil)), "marta's", "/environments/other"); w.Code != 404 {
@@ -96,25 +105,6 @@ func TestAnEnvironmentWhoseDefinitionIsGoneSaysSo(t *testing.T) {
 	t.Parallel()
 	f := atShop(fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "old", Artifact: "sha256:aa", Run: "r3", Open: true, Undefined: true}}}})
 	shows(t, open(pagesOf(f), "marta's", "/environments/old"), "Its definition is gone")
-}
-
-func TestARollbackBeginsTheRunAgainAndAsksPeopleAnew(t *testing.T) {
-	t.Parallel()
-	var retry events.RetryRun
-	w := send(pagesOf(atShop(fake{events.VerbRetry: keeps(&retry)})), "/environments/shop/rollback", url.Values{"run": {"r2"}, "reason": {"prices are wrong"}})
-	if w.Code != 303 || w.Header().Get("Location") != "/environments/shop?back=r2" || retry.Run != "r2" || retry.From != "out" || !retry.Ask || retry.Reason != "prices are wrong" || retry.ID == "" {
-		t.Errorf("%d to %s with %+v", w.Code, w.Header().Get("Location"), retry)
-	}
-}
-
-func TestARollbackThatNeedsSecretsAsksForThemAndShowsNone(t *testing.T) {
-	t.Parallel()
-	needs := events.Answer{Status: events.StatusRefused, Code: events.CodeInvalid, Reason: "the secret input token is missing", Result: json.RawMessage(`{"secrets":["token"]}`)}
-	w := send(pagesOf(atShop(fake{events.VerbRetry: needs})), "/environments/shop/rollback", url.Values{"run": {"r2"}, "reason": {"again"}, "secret.old": {"hunter2"}})
-	shows(t, w, "Nothing was rolled back", "The secret input token is missing.", `value="r2"`, `value="again"`, `name="secret.token"`)
-	if strings.Contains(w.Body.String(), "hunter2") {
-		t.Error("the page holds a secret")
-	}
 }
 
 func TestAHoldHasAReasonAndAnEnd(t *testing.T) {

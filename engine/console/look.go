@@ -13,6 +13,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
 )
 
 // look is how a state is shown: as icon, word and colour.
@@ -24,7 +25,7 @@ var outcomes = map[string]look{
 	events.Rejected:   {"ban", "Rejected", "bad"},
 	events.Expired:    {"clock", "Expired", "bad"},
 	events.Cancelled:  {"slash", "Cancelled", "still"},
-	events.Superseded: {"arrow", "Replaced", "still"},
+	events.Superseded: {"arrow", "Superseded", "still"},
 }
 
 var doings = map[string]look{
@@ -134,6 +135,7 @@ var funcs = template.FuncMap{
 	},
 	"plural": plural,
 	"said":   saidIn,
+	"mark":   render.Mark,
 }
 
 func plural(n int, one, many string) string {

@@ -79,6 +79,17 @@ func (b runBody) Rolling() bool {
 	})
 }
 
+// Environment returns the environment that the run's events named last, or "".
+// A rollback or restart has only one.
+func (b runBody) Environment() string {
+	for _, t := range b.Happened {
+		if t.environment != "" {
+			return t.environment
+		}
+	}
+	return ""
+}
+
 // Top is the state that is shown, also where only one of its branches is.
 func (b runBody) Top() string {
 	top, _, _ := strings.Cut(b.State, ".")
@@ -126,13 +137,15 @@ type told struct {
 	At         time.Time
 	Tone, Icon string
 	Text       string
+
+	environment string // that the event is about
 }
 
 // interesting are the events that tell people how a run went.
 var interesting = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.RunHeard, events.RunEmitted, events.StateLeft, events.GateEvaluated, events.ApprovalRequested, events.ApprovalDecided, events.ApprovalRefused, events.ApprovalStale,
 	events.ApprovalEscalated, events.CommandRefused, events.EnvironmentClosed, events.EnvironmentDeployed, events.GlassBroken, events.GlassReviewed,
-	events.DeploymentStep, events.DeploymentJudged, events.EffectUndone, events.ChildStarted}
+	events.DeploymentStep, events.DeploymentJudged, events.DeploymentSkipped, events.DeploymentWarning, events.EffectUndone, events.ChildStarted}
 
 // happenedMost is how many events the page of a run tells; its record has all.
 const happenedMost = 200
@@ -150,7 +163,7 @@ func happenedIn(v *visit, id string) (all []told) {
 }
 
 func tell(e *events.Event, h *events.Happening) told {
-	t := told{At: e.Time, Icon: "arrow", Text: run.Happened(e.Type, *h)}
+	t := told{At: e.Time, Icon: "arrow", Text: run.Happened(e.Type, *h), environment: h.Environment}
 	switch e.Type {
 	case events.RunStarted:
 		t.Icon = "play"
@@ -158,6 +171,8 @@ func tell(e *events.Event, h *events.Happening) told {
 		t.Icon = "flag"
 	case events.ApprovalRequested:
 		t.Tone, t.Icon = "people", "person"
+	case events.DeploymentSkipped, events.DeploymentWarning:
+		t.Tone, t.Icon = "people", "warn"
 	case events.ApprovalDecided:
 		t.Icon = "person"
 	case events.ApprovalRefused, events.CommandRefused:

@@ -30,8 +30,8 @@ func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 			Says: "The same run begins again at this state, as its workflow was when it started. People are asked again where they have to approve anew."})
 	}
 	if r.Status != "done" {
-		if glass := behindGlass(r); len(glass) > 0 {
-			deeds = append(deeds, deed{Do: "glass", Name: "Break the glass", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: noGlass(v, r),
+		if glass, why := overridable(v, r); len(glass) > 0 {
+			deeds = append(deeds, deed{Do: "glass", Name: "Break the glass", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: why,
 				Says: "This run passes the rules, windows and holds of the environment. That is recorded for good, and somebody else has to review it."})
 		}
 		if slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "paused" }) {
@@ -77,41 +77,44 @@ func enteredStates(r *events.RunView) (names []string) {
 	return names
 }
 
-// throughGlass begins what run.why says of those who could break the glass.
-const throughGlass = "with break-glass access: "
-
-// behindGlass are the environments that keep a run out and have break-glass access.
-func behindGlass(r *events.RunView) (names []string) {
+// overridable returns the environments that a run waits to enter and that allow
+// break-glass access. If the visitor has that access to none of them, whyNot says
+// which role is missing; otherwise only those that the visitor can override are returned.
+func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
+	var waitsFor []string
 	for _, w := range r.Waiting {
-		if w.Environment != "" && slices.ContainsFunc(w.Can, func(who string) bool { return strings.HasPrefix(who, throughGlass) }) && !slices.Contains(names, w.Environment) {
-			names = append(names, w.Environment)
+		switch w.What {
+		case "approval": // a canary's approval names its Environment, which the run has entered already
+			if w.Environment == "" {
+				waitsFor = append(waitsFor, w.Environments...)
+			}
+		case "rule", "promotion", "environment", "window", "people":
+			waitsFor = append(waitsFor, w.Environment)
 		}
 	}
-	return names
-}
-
-// noGlass says why the visitor may break no glass for a run, or "".
-func noGlass(v *visit, r *events.RunView) string {
+	if len(waitsFor) == 0 {
+		return nil, ""
+	}
+	defs := v.inForce()
 	me, err := ask[events.Me](v, events.VerbMe, nil)
-	if err != nil {
-		return sentence(err.Error())
-	}
-	need := ""
-	for _, w := range r.Waiting {
-		for _, who := range w.Can {
-			roles, ok := strings.CutPrefix(who, throughGlass)
-			if !ok {
-				continue
-			}
-			need = roles
-			for _, role := range strings.FieldsFunc(strings.ReplaceAll(roles, " and ", ", "), func(c rune) bool { return c == ',' || c == ' ' }) {
-				if slices.Contains(me.Roles, role) {
-					return ""
-				}
-			}
+	var denied, roles []string
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(waitsFor))) {
+		e := defs.Environments[defs.Called(name)]
+		switch {
+		case e == nil || e.Spec.BreakGlass == nil:
+		case slices.ContainsFunc(e.Spec.BreakGlass.Roles, func(role string) bool { return slices.Contains(me.Roles, role) }):
+			names = append(names, name)
+		default:
+			denied, roles = append(denied, name), append(roles, e.Spec.BreakGlass.Roles...)
 		}
 	}
-	return "This takes the role " + need + "."
+	switch {
+	case len(names) > 0:
+		return names, ""
+	case err != nil:
+		return denied, sentence(err.Error())
+	}
+	return denied, "This needs the role " + anded(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
 }
 
 // doRun does what a form asks to do with the run as a whole.

@@ -37,6 +37,11 @@ func sayOf(b *runBody) say {
 		s.Tone, s.Icon = "people", "person"
 		if missing := seatsMissing(first.Seats); missing != "" {
 			s.Strong = "Needs " + missing + "."
+			if first.Environment == "" { // otherwise the summary follows, which includes them
+				for _, warning := range first.Warnings {
+					s.More = append(s.More, sentence(warning))
+				}
+			}
 		}
 		s.Strong += " " + whoCan(first.Can, b.Why.You)
 		if first.Environment != "" { // a step of a canary: which, what was measured, and what comes next
@@ -107,6 +112,8 @@ func sayEnded(b *runBody) say {
 	}
 	if s.Strong = sentence(cause); s.Strong == "" {
 		s.Strong = sentence(b.Run.Outcome)
+	} else if b.Run.Outcome == events.Superseded {
+		s.Strong = "Superseded: " + cause
 	}
 	return s
 }

@@ -62,6 +62,9 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
 		p.Class, p.Icon, p.Is = "now bad", "x", s.Outcome
+		if s.Outcome == events.Superseded { // nothing went wrong
+			p.Class, p.Icon = "now still", "slash"
+		}
 		p.Small = append([]string{s.Outcome}, p.Small...)
 	case s.Kind == "final":
 		p.Icon, p.Is = "flag", "the end"

@@ -25,7 +25,7 @@ func TestTheAddressOfTheListSaysWhichRuns(t *testing.T) {
 		asked.By != "ana" || asked.Environment != "production" || asked.Text != "it's" || asked.Mine {
 		t.Errorf("asked for %+v", asked)
 	}
-	wants(t, body, "mail: fewer retries", "Replaced", `penstock runs mail --status done --by ana --environment production --text &#39;it&#39;\&#39;&#39;s&#39;`,
+	wants(t, body, "mail: fewer retries", "Superseded", `penstock runs mail --status done --by ana --environment production --text &#39;it&#39;\&#39;&#39;s&#39;`,
 		`&amp;cursor=r7&amp;environment=production&amp;status=done&amp;text=it%27s&amp;workflow=mail" rel="next"`, "<option selected>mail</option>", `value="ana"`)
 	body = open(h, "marta's", "/runs?workflow=mail&status=failed&cursor=r9").Body.String()
 	wants(t, body, `href="/runs?workflow=mail">All`, `href="/runs?mine=true&amp;workflow=mail"`, `href="/runs?by=marta&amp;status=failed&amp;workflow=mail"`)

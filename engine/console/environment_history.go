@@ -1,0 +1,129 @@
+package console
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+// How many deployments the history lists by default, and on request.
+const (
+	someDeployments = 10
+	allDeployments  = 200
+)
+
+// pastDeployment is a row of an environment's history.
+type pastDeployment struct {
+	events.DeploymentView
+	Restorable bool // the visitor can roll back to it
+}
+
+var deploymentLooks = map[string]look{
+	events.DeploymentInProgress: {"work", "In progress", "work"},
+	events.DeploymentLive:       {"check", "Live", "good"},
+	events.DeploymentReplaced:   {"arrow", "Replaced", "still"},
+	events.DeploymentRolledBack: {"undo", "Rolled back", "bad"},
+	events.DeploymentFailed:     {"x", "Failed", "bad"},
+}
+
+// Look returns how the status is shown.
+func (d pastDeployment) Look() look {
+	return cmp.Or(deploymentLooks[d.Status], look{"flag", d.Status, "still"})
+}
+
+// KindLabel returns the kind, or "" for an ordinary deployment.
+func (d pastDeployment) KindLabel() string {
+	if kind := render.Kind(&d.DeploymentView); kind != events.KindDeploy {
+		return kind
+	}
+	return ""
+}
+
+// Duration returns how long the deployment was live, or 0.
+func (d pastDeployment) Duration() time.Duration {
+	if d.EndedAt == nil || d.Status == events.DeploymentFailed {
+		return 0
+	}
+	return d.EndedAt.Sub(d.At)
+}
+
+// AllArtifacts returns the artifacts of the deployment.
+func (d pastDeployment) AllArtifacts() []events.ArtifactView {
+	return render.ArtifactsOf(&d.DeploymentView)
+}
+
+// Unmarked returns the artifacts that are not marked as bad.
+func (d pastDeployment) Unmarked() []events.ArtifactView {
+	return slices.DeleteFunc(slices.Clone(d.AllArtifacts()), func(a events.ArtifactView) bool {
+		return slices.ContainsFunc(d.Marks, func(m events.MarkView) bool { return m.Artifact == events.ArtifactDigest(a.Artifact) })
+	})
+}
+
+// readHistory reads the environment's deployments, and which of them the visitor can restore.
+func (b *environmentBody) readHistory(v *visit, defs *inForce) {
+	limit := someDeployments
+	if v.URL.Query().Has("all") {
+		limit = allDeployments
+	}
+	completed := need[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1}).Deployments
+	all := need[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1, All: true}).Deployments
+	offerable := map[string]bool{} // by ID; each version once, and not the live one
+	if len(completed) > 0 {
+		b.Last, b.Reverted = &completed[0], reverted(completed)
+		b.Retry = b.mayRedeploy(v, defs, b.Last.Workflow)
+		seen := map[string]bool{}
+		for _, d := range completed {
+			version := cmp.Or(d.Restores, d.ID)
+			offerable[d.ID] = !seen[version] && d.Status != events.DeploymentLive && d.Artifact != "" && len(d.Marks) == 0
+			seen[version] = true
+		}
+	}
+	b.Older = len(all) > limit
+	for _, d := range all[:min(limit, len(all))] {
+		b.History = append(b.History, pastDeployment{d, offerable[d.ID] && b.mayRedeploy(v, defs, d.Workflow).May})
+	}
+}
+
+// mayRedeploy says whether the visitor may roll back to, or restart, a deployment of a workflow.
+func (b *environmentBody) mayRedeploy(v *visit, defs *inForce, workflow string) right {
+	if e := b.Definition; e != nil && e.Spec.Rollback != nil && e.Spec.Rollback.Disabled {
+		return right{Why: cmp.Or(e.Spec.Rollback.Reason, "This environment does not allow rollbacks or restarts.")}
+	}
+	return v.may(defs, workflows.ActRunRetry, workflow)
+}
+
+// reverted reports whether the live artifact was first deployed before another
+// one in the list, which is newest first.
+func reverted(list []events.DeploymentView) bool {
+	if list[0].Kind == events.KindRollback {
+		return true
+	}
+	first := map[string]time.Time{}
+	for _, d := range list {
+		first[events.ArtifactDigest(d.Artifact)] = d.At
+	}
+	now := events.ArtifactDigest(list[0].Artifact)
+	return now != "" && len(list[0].Artifacts) <= 1 && slices.ContainsFunc(list, func(d events.DeploymentView) bool {
+		return d.Artifact != "" && first[events.ArtifactDigest(d.Artifact)].After(first[now])
+	})
+}
+
+func markArtifact(v *visit) (string, error) {
+	req := events.MarkArtifact{ID: commandID(v), Artifact: v.PostFormValue("artifact"), Reason: strings.TrimSpace(v.PostFormValue("reason"))}
+	if req.Reason == "" {
+		return "", refuse(http.StatusUnprocessableEntity, "a mark needs a reason, which is shown to everyone who tries to deploy the artifact")
+	}
+	_, err := v.tell(events.VerbArtifactMark, req)
+	return environmentPath(v.PathValue("name")), err
+}
+
+func unmarkArtifact(v *visit) (string, error) {
+	_, err := v.tell(events.VerbArtifactUnmark, events.UnmarkArtifact{ID: commandID(v), Artifact: v.PostFormValue("artifact")})
+	return environmentPath(v.PathValue("name")), err
+}
