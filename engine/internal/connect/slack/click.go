@@ -121,8 +121,8 @@ func (p *person) pressed(ctx context.Context, c *slack.InteractionCallback, acti
 	id := fmt.Sprintf("slack-%s-%s", cmp.Or(c.Container.MessageTs, c.Message.Timestamp), action.ActionTs)
 	private := c.Container.IsEphemeral
 	switch action.ActionID {
-	case doRollback:
-		p.rollsBack(ctx, id, action.Value)
+	case doRollback, doRollbackAndHold:
+		p.startRollback(ctx, id, action.Value, action.ActionID == doRollbackAndHold)
 	case doReject:
 		p.asksWhy(ctx, c.TriggerID, action.Value)
 	case doApprove:

@@ -15,7 +15,7 @@ import (
 const help = "`/penstock why RUN` says what a run waits for, or why it ended\n" +
 	"`/penstock approve [RUN] [COMMENT]` shows what waits for you, with a button\n" +
 	"`/penstock runs` lists the newest runs\n" +
-	"`/penstock rollback ENVIRONMENT` shows what ran there before, with a button\n" +
+	"`/penstock rollback ENVIRONMENT` shows what a rollback would do, with a button\n" +
 	"Only you see the answers."
 
 // commanded acts on the command /penstock.
@@ -44,7 +44,7 @@ func (a *App) commanded(ctx context.Context, payload []byte) {
 	case "runs":
 		err = p.list(ctx, events.ListRuns{Limit: 10}, "There are no runs that you may read.")
 	case "rollback":
-		err = p.rollback(ctx, of)
+		err = p.showRollback(ctx, of)
 	default:
 		p.say(ctx, fmt.Sprintf("There is no command “%s”.\n%s", plain(verb), help))
 	}

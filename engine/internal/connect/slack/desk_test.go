@@ -23,18 +23,19 @@ import (
 
 // desk is an engine with one run, which waits for two people. Ana wrote the change.
 type desk struct {
-	mu      sync.Mutex
-	run     events.RunView
-	content string
-	made    []events.Decide
-	by      map[string]string // id of a decision → who made it
-	retried []events.RetryRun
-	log     []events.Event
-	more    chan struct{}
+	mu        sync.Mutex
+	run       events.RunView
+	content   string
+	made      []events.Decide
+	by        map[string]string // id of a decision → who made it
+	plan      events.RollbackPlan
+	rollbacks []events.RollbackEnvironment
+	log       []events.Event
+	more      chan struct{}
 }
 
 func newDesk() *desk {
-	d := &desk{content: "sha256:one", by: map[string]string{}, more: make(chan struct{})}
+	d := &desk{content: "sha256:one", by: map[string]string{}, more: make(chan struct{}), plan: productionPlan()}
 	d.run = events.RunView{ID: "k3f9", Workflow: "release", Title: "release v1 <!channel>", Status: "waiting", State: "approve", Doing: events.DoingPeople, RequestedBy: "ana"}
 	d.wait()
 	return d
@@ -119,8 +120,11 @@ func (d *desk) ask(who string) connect.Ask {
 		switch r := request.(type) {
 		case events.Decide:
 			return d.decide(who, r)
-		case events.RetryRun:
-			d.retried = append(d.retried, r)
+		case events.PlanRollback:
+			*result.(*events.RollbackPlan) = d.plan
+		case events.RollbackEnvironment:
+			d.rollbacks = append(d.rollbacks, r)
+			*result.(*events.Redeployment) = events.Redeployment{Run: events.RunView{ID: "r9"}, Plan: d.plan}
 		case events.GetRun:
 			if !strings.HasPrefix("k3f9", r.Run) {
 				return refusal(events.CodeNotFound, "there is no run "+r.Run)
@@ -128,11 +132,6 @@ func (d *desk) ask(who string) connect.Ask {
 			*result.(*events.RunView) = d.run
 		case events.ListRuns:
 			result.(*events.RunList).Runs = []events.RunView{d.run}
-		case events.ReadHistory:
-			then := time.Unix(1764000000, 0)
-			result.(*events.History).Environment = r.Environment
-			result.(*events.History).Deployments = []events.DeploymentView{{At: then.Add(time.Hour), Artifact: "sha256:" + strings.Repeat("b", 64), Run: "new", State: "ship"},
-				{At: then, Artifact: "sha256:" + strings.Repeat("a", 64), Commit: "1f2e3d4c5b", Run: "old", State: "ship", Title: "release v0"}}
 		case events.ReadEvents:
 			page := result.(*events.EventPage)
 			page.Next = uint64(len(d.log))

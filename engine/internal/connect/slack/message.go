@@ -30,10 +30,11 @@ type about struct {
 
 // Buttons of a message.
 const (
-	doApprove  = "approve"
-	doReject   = "reject"
-	doRollback = "rollback"
-	doOpen     = "open" // the console; Slack tells of that, too
+	doApprove         = "approve"
+	doReject          = "reject"
+	doRollback        = "rollback"
+	doRollbackAndHold = "rollback-hold"
+	doOpen            = "open" // the console; Slack tells of that, too
 )
 
 // message shows a run with what whoever asks may read of it. own is what the
@@ -91,6 +92,9 @@ const maxCommits = 5
 // approved lists what people decide on: the values, and the commits that come with them.
 func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*What is approved*"}
+	if run.Reason != "" {
+		all = append(all, fmt.Sprintf("• %s requested a %s: %s", plain(run.RequestedBy), plain(run.Redeploy), plain(run.Reason)))
+	}
 	for _, path := range slices.Sorted(maps.Keys(open.Bound)) {
 		all = append(all, fmt.Sprintf("• %s: %s", plain(path), plain(open.Bound[path])))
 	}
@@ -119,6 +123,9 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 	}
 	if len(all) == 1 {
 		all = append(all, "• that the run continues")
+	}
+	for _, warning := range open.Warnings {
+		all = append(all, ":warning: "+plain(warning))
 	}
 	return all
 }

@@ -4,93 +4,108 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"time"
+	"strings"
 
 	"github.com/slack-go/slack"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
 )
 
-// back is what a button for a rollback is about.
-type back struct {
-	Environment string    `json:"env"`
-	Run         string    `json:"run"` // that has deployed what is to come back
-	At          time.Time `json:"at"`  // when it did
-	Now         time.Time `json:"now"` // since when there is what runs there now
+// rollbackButton is the value of a button that starts a rollback.
+type rollbackButton struct {
+	Environment string `json:"env"`
+	Plan        string `json:"plan"` // ID of the plan that the message shows
 }
 
-// rollback shows what would come back to an environment.
-func (p *person) rollback(ctx context.Context, environment string) error {
+// showRollback shows the summary of a rollback, with the buttons that start it.
+func (p *person) showRollback(ctx context.Context, environment string) error {
 	if environment == "" {
-		var all events.Environments
-		if err := p.ask(ctx, events.VerbEnvironments, struct{}{}, &all); err != nil {
-			return err
-		}
-		text := "Which environment? `/penstock rollback ENVIRONMENT`"
-		for _, e := range all.Environments {
-			text += "\n• " + plain(e.Name)
-		}
-		p.say(ctx, cut(text, maxText))
-		return nil
+		return p.listEnvironments(ctx)
 	}
-	h, err := p.past(ctx, environment)
-	if err != nil {
+	var plan events.RollbackPlan
+	if err := p.ask(ctx, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: environment}, &plan); err != nil {
 		return err
 	}
-	earlier := h.Earlier("")
-	if len(earlier) == 0 || earlier[0].State == "" {
-		p.say(ctx, "Nothing is known that ran in "+plain(h.Environment)+" before and could come back.")
-		return nil
+	title := "Roll back " + plain(plan.Environment) + "?"
+	m := message{text: title, blocks: []slack.Block{section("*" + title + "*")}}
+	for _, row := range render.Rollback(&plan) {
+		m.blocks = append(m.blocks, p.summaryBlock(row))
 	}
-	now, to := h.Deployments[0], earlier[0]
-	text := fmt.Sprintf("*Roll back %s?*\nNow: %s\nThen: %s\nRun %s deploys it once more by the rules of the environment: people may have to approve.",
-		plain(h.Environment), deployed(&now), deployed(&to), link(p.o.Link(to.Run), plain(to.Run)))
-	sure := slack.NewConfirmationBlockObject(words("Roll back?"), words(cut("This deploys an earlier version to "+h.Environment+".", maxConfirm)), words("Roll back"), words("Back"))
-	button := slack.NewButtonBlockElement(doRollback, encode(back{h.Environment, to.Run, to.At, now.At}), words("Roll back")).WithStyle(slack.StyleDanger).WithConfirm(sure)
-	p.show(ctx, message{text: "Roll back " + plain(h.Environment) + "?", blocks: []slack.Block{section(text), slack.NewActionBlock("back", button)}}, false)
+	if len(plan.Secrets) > 0 {
+		m.blocks = append(m.blocks, section("Secret inputs cannot be entered in Slack. Use the console, or run `penstock rollback "+plain(plan.Environment)+"`."))
+	} else {
+		m.blocks = append(m.blocks, rollbackButtons(&plan))
+	}
+	p.show(ctx, m, false)
 	return nil
 }
 
-func (p *person) past(ctx context.Context, environment string) (h events.History, err error) {
-	err = p.ask(ctx, events.VerbEnvHistory, events.ReadHistory{Environment: environment, Limit: 200}, &h)
-	return h, err
+func (p *person) listEnvironments(ctx context.Context) error {
+	var all events.Environments
+	if err := p.ask(ctx, events.VerbEnvironments, struct{}{}, &all); err != nil {
+		return err
+	}
+	text := "Which environment? `/penstock rollback ENVIRONMENT`"
+	for _, e := range all.Environments {
+		text += "\n• " + plain(e.Name)
+	}
+	p.say(ctx, cut(text, maxText))
+	return nil
 }
 
-// deployed says what ran somewhere.
-func deployed(d *events.DeploymentView) string {
-	if d.Artifact == "" {
-		return "nothing, since " + moment(d.At)
+// maxSummaryLine is the length at which a line of a summary is truncated.
+const maxSummaryLine = 1000
+
+func (a *App) summaryBlock(row render.Row) slack.Block {
+	text := func(s string) string { return escape(strings.Join(strings.Fields(s), " "), maxSummaryLine) }
+	run := func(id string) string { return link(a.o.Link(id), plain(id)) }
+	var all []string
+	for _, line := range row.Lines {
+		all = append(all, line.Join(text, run, moment))
 	}
-	what := plain(events.ShortArtifact(d.Artifact))
-	if d.Commit != "" {
-		what = "commit " + short(d.Commit) + " (" + what + ")"
+	all[0] = "*" + row.Label + ":* " + all[0]
+	if row.Caution {
+		all[0] = ":warning: " + all[0]
 	}
-	return fmt.Sprintf("%s %s, from %s", what, plain(d.Title), moment(d.At))
+	return section(all...)
 }
 
-// rollsBack does what the button has shown, unless something else runs there by now.
-func (p *person) rollsBack(ctx context.Context, id, value string) {
-	var b back
-	if err := json.Unmarshal([]byte(value), &b); err != nil {
-		p.say(ctx, "This button is of another version of Penstock. /penstock rollback shows a new one.")
+func rollbackButtons(plan *events.RollbackPlan) slack.Block {
+	button := func(action, label, effect string) slack.BlockElement {
+		confirm := slack.NewConfirmationBlockObject(words(label+"?"), words(cut(effect, maxConfirm)), words(label), words("Cancel"))
+		return slack.NewButtonBlockElement(action, encode(rollbackButton{plan.Environment, plan.ID}), words(label)).WithStyle(slack.StyleDanger).WithConfirm(confirm)
+	}
+	effect := "This deploys an earlier version to " + plan.Environment + "."
+	buttons := []slack.BlockElement{button(doRollback, "Roll back", effect)}
+	if plan.MayHold {
+		buttons = append(buttons, button(doRollbackAndHold, "Roll back and hold", effect+" Nothing else enters until someone lifts the hold."))
+	}
+	return slack.NewActionBlock("back", buttons...)
+}
+
+// startRollback starts the rollback that a message showed, and replaces that
+// message with the new run. The engine rejects the request if the plan has changed.
+func (p *person) startRollback(ctx context.Context, id, value string, hold bool) {
+	var b rollbackButton
+	if err := json.Unmarshal([]byte(value), &b); err != nil || b.Plan == "" {
+		p.say(ctx, "This button is from another version of Penstock. Use /penstock rollback to get a new one.")
 		return
 	}
-	h, err := p.past(ctx, b.Environment)
-	if err != nil {
+	var started events.Redeployment
+	req := events.RollbackEnvironment{ID: id, Environment: b.Environment, Expect: b.Plan, Hold: hold, Reason: "rollback of " + b.Environment}
+	if err := p.ask(ctx, events.VerbEnvRollback, req, &started); err != nil {
 		p.refused(ctx, err)
 		return
 	}
-	for i := range h.Deployments {
-		d := &h.Deployments[i]
-		if d.Run != b.Run || !d.At.Equal(b.At) || !h.Deployments[0].At.Equal(b.Now) {
-			continue
-		}
-		if err := p.ask(ctx, events.VerbRetry, d.Again(id, "rollback of "+b.Environment), nil); err != nil {
-			p.refused(ctx, err)
-			return
-		}
-		p.show(ctx, message{text: fmt.Sprintf("%s rolls back: run %s deploys %s once more.", plain(b.Environment), link(p.o.Link(b.Run), plain(b.Run)), deployed(d))}, true)
-		return
+	run := plain(started.Run.ID)
+	all := []string{fmt.Sprintf("Run %s rolls back %s to %s.", link(p.o.Link(started.Run.ID), run), plain(b.Environment), plain(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
+	if hold {
+		all = append(all, fmt.Sprintf("The environment is held. To lift the hold, run `penstock environments unhold %s`.", plain(b.Environment)))
 	}
-	p.say(ctx, "Nothing was done: something else runs in "+plain(b.Environment)+" by now. /penstock rollback "+plain(b.Environment)+" shows it.")
+	if len(started.Plan.Approvals) > 0 {
+		all = append(all, fmt.Sprintf("It needs approval. Approvers can use `/penstock approve %s`.", run))
+	}
+	all = append(all, fmt.Sprintf("`/penstock why %s` shows its progress.", run))
+	p.show(ctx, message{text: strings.Join(all, "\n")}, true)
 }

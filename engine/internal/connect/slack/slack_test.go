@@ -274,15 +274,6 @@ func TestCommandsAnswerInPrivate(t *testing.T) {
 			if m := o.Command("USTRANGER", "runs"); !strings.Contains(m.Text, "slack:T1/USTRANGER") || strings.Contains(m.Text, "release") {
 				t.Errorf("a stranger is told %+v", m)
 			}
-			m = o.Command("ULI", "rollback production")
-			if !strings.Contains(m.Shown(), "commit 1f2e3d4") || len(o.retried) != 0 {
-				t.Errorf("before a rollback it shows %s", m.Shown())
-			}
-			n = len(o.Private("ULI"))
-			o.Click("ULI", m, "rollback")
-			if a := o.Answer("ULI", n); !strings.Contains(a.Text, "rolls back") || len(o.retried) != 1 || o.retried[0].Run != "old" || !o.retried[0].Ask {
-				t.Errorf("it is answered %+v; retried was %+v", a, o.retried)
-			}
 		})
 	}
 }
