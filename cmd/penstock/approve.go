@@ -269,13 +269,16 @@ func openApproval(why events.WhyView, state string) (events.WaitReason, error) {
 // showApproval says on stderr what the decision is about.
 func (a *app) showApproval(run events.RunView, r events.WaitReason, changes []events.ChangeView) {
 	shown := []string{"Run", run.ID, "Title", run.Title, "Workflow", run.Workflow, "Approval", r.State,
-		"Requested", run.RequestedBy, "Authors", strings.Join(run.Authors, ", ")}
+		"Requested", run.RequestedBy, "Reason", run.Reason, "Authors", strings.Join(run.Authors, ", ")}
 	shown = append(shown, pairs("inputs.", run.Inputs, whole)...)
 	for _, step := range run.Path {
 		shown = append(shown, pairs(step.State+".", step.Outputs, brief)...)
 	}
 	for _, c := range changes {
 		shown = append(shown, changeFields(c)...)
+	}
+	for _, warning := range r.Warnings {
+		shown = append(shown, "Warning", warning)
 	}
 	fields(a.stderr, "", append(shown, "Rule", r.Rule, "Have", strings.Join(r.Have, "; "),
 		"Missing", strings.Join(r.Missing, "; "), "Until", a.moment(r.Until, "left"), "Content", r.Content)...)

@@ -49,6 +49,7 @@ shortens it.`,
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write it to `FILE`")
 	cmd.Flags().BoolVar(&force, "force", false, "overwrite the file")
+	cmd.AddCommand(a.markCommand(), a.unmarkCommand(), a.marksCommand())
 	return cmd
 }
 

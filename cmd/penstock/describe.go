@@ -17,7 +17,7 @@ import (
 func describe(e *events.Event, h *events.Happening) string {
 	switch e.Type {
 	case events.RunStarted:
-		return join("started by", h.RequestedBy, causeText(h.Cause))
+		return join(h.Redeploy, "started by", h.RequestedBy, causeText(h.Cause), quoted(h.Reason))
 	case events.RunFinished:
 		return join("run", h.Outcome, took(h), errorText(h.Error))
 	case events.RunHeld:
@@ -108,6 +108,14 @@ func describeDecision(e *events.Event, h *events.Happening) string {
 		return join("deployment to", h.Environment+":", h.Reason)
 	case events.DeploymentJudged:
 		return join("analysis", h.Outcome, prefixed("– ", h.Reason), list("", h.Reasons))
+	case events.DeploymentSkipped:
+		return join("deployment skipped:", h.Reason)
+	case events.DeploymentWarning:
+		return join("warning:", h.Reason)
+	case events.ArtifactMarked:
+		return join(h.By, "marked", digest(h.Artifact), "as bad", prefixed("in ", strings.Join(h.Environments, ", ")), quoted(h.Reason))
+	case events.ArtifactUnmarked:
+		return join(h.By, "cleared the mark on", digest(h.Artifact), prefixed("in ", strings.Join(h.Environments, ", ")), quoted(h.Reason))
 	case events.FlagChanged:
 		return join("flag", h.Flag, "in", h.Environment, "is given to", shareText(h.Share), prefixed("by ", h.By), quoted(h.Reason))
 	case events.EffectUndone:
@@ -175,7 +183,8 @@ func describeDecision(e *events.Event, h *events.Happening) string {
 // word is the word of an event that says how it went, for its colour.
 func word(e *events.Event, h *events.Happening) string {
 	switch e.Type {
-	case events.RunHeld, events.RunPaused, events.ApprovalRequested, events.TaskRetrying, events.EnvironmentQueued, events.EnvironmentClosed, events.KeyQueued, events.ClockStepped:
+	case events.RunHeld, events.RunPaused, events.ApprovalRequested, events.TaskRetrying, events.EnvironmentQueued, events.EnvironmentClosed, events.KeyQueued, events.ClockStepped,
+		events.DeploymentSkipped, events.DeploymentWarning:
 		return "waiting"
 	case events.TaskRefused, events.ApprovalRefused, events.CommandRefused, events.EventRefused,
 		events.DefinitionRefused, events.DefinitionUnreachable, events.StoreFrozen, events.PartitionStopped, events.NotificationFailed:

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
 	"github.com/spf13/cobra"
 )
 
@@ -18,14 +19,16 @@ func (a *app) environmentsCommand() *cobra.Command {
 		Long: `Lists environments. RUNNING shows how many instances are healthy, as a worker
 beside them sees it. After "!" it says what has differed from the deployment for
 a minute: nothing runs, another artifact runs, instances are not healthy, or somebody has
-changed something else.`,
+changed something else. "restart due" means that the target, config or secret
+references changed after the last deployment. BEHIND compares an environment with
+the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return report(cmd.Context(), a, events.VerbEnvironments, nil, a.printEnvironments)
 		},
 	}
-	cmd.AddCommand(a.restartCommand(), a.stopCommand(), a.removeCommand(), a.freeCommand(), a.holdCommand(), a.unholdCommand())
+	cmd.AddCommand(a.compareCommand(), a.restartCommand(), a.stopCommand(), a.removeCommand(), a.freeCommand(), a.holdCommand(), a.unholdCommand())
 	return cmd
 }
 
@@ -34,13 +37,18 @@ func (a *app) printEnvironments(list events.Environments) {
 		a.note("no environments are defined")
 		return
 	}
-	t := table{head: []string{"ENVIRONMENT", "DEPLOYED", "COMMIT", "BY RUN", "AGE", "RUNNING", "URL", "LOCK", "WAITING", "CLOSED"}}
+	t := table{head: []string{"ENVIRONMENT", "DEPLOYED", "COMMIT", "BY RUN", "AGE", "RUNNING", "URL", "LOCK", "WAITING", "CLOSED", "BEHIND"}}
 	for _, e := range list.Environments {
 		age := ""
 		if e.At != nil {
 			age = short(a.now().Sub(*e.At))
 		}
-		t.add(e.Name, digest(e.Artifact), commit(e.Commit), e.Run, age, runningText(e), e.URL, e.Holder, strings.Join(e.Queue, ","), closedText(e))
+		running := runningText(e)
+		if e.RestartDue {
+			running = join(running, "(restart due)")
+		}
+		t.add(e.Name, cmp.Or(render.Digests(e.Live), digest(e.Artifact)), commit(e.Commit), e.Run, age, running, e.URL, e.Holder, strings.Join(e.Queue, ","),
+			closedText(e), strings.Join(render.Differences(e.Behind), "; "))
 	}
 	t.print(a.stdout, "")
 }
@@ -67,32 +75,6 @@ func closedText(e events.EnvironmentView) string {
 		return e.Closed
 	}
 	return e.Closed + ", until " + stamp(*e.Until)
-}
-
-func (a *app) restartCommand() *cobra.Command {
-	reason := ""
-	var secrets *[]string
-	cmd := &cobra.Command{
-		Use:   "restart ENVIRONMENT",
-		Short: "Restart the application in an environment",
-		Long: `Deploys the current version again, or the last one if the environment was
-stopped. The run that deployed it is restarted at its deploy state, so rules,
-windows and the lock apply. With blue-green there is no downtime. This needs the
-permission run.retry.`,
-		Example: `  penstock environments restart production --reason "new certificates"`,
-		RunE: func(cmd *cobra.Command, arg []string) error {
-			return a.again(cmd.Context(), arg[0], cmp.Or(reason, "restart of "+arg[0]), *secrets, func(h events.History) (*events.DeploymentView, error) {
-				for i := range h.Deployments {
-					if h.Deployments[i].Artifact != "" {
-						return &h.Deployments[i], nil
-					}
-				}
-				return nil, &failure{exit: exitNotFound, code: events.CodeNotFound, message: "nothing was deployed to " + arg[0] + " yet"}
-			})
-		},
-	}
-	secrets = secretFlag(cmd)
-	return reasoned(cmd, &reason)
 }
 
 func (a *app) stopCommand() *cobra.Command {

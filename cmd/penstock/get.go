@@ -41,8 +41,12 @@ func (a *app) printRun(r events.RunView) {
 	if r.EndedAt != nil {
 		ended = stamp(*r.EndedAt) + ", after " + short(r.EndedAt.Sub(r.StartedAt))
 	}
+	reason := r.Reason
+	if r.Outcome == events.Superseded {
+		reason = r.Short
+	}
 	fields(w, "", "Run", r.ID, "Title", r.Title, "Workflow", join(r.Workflow, list("", nonEmpty(digest(r.Definition)))),
-		"From", origin(r.Origin), "Status", status(r), "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
+		"From", origin(r.Origin), "Status", status(r), "Reason", reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
 		"Cause", strings.Trim(causeText(r.Cause), "()"), "Started", stamp(r.StartedAt)+" ("+short(a.now().Sub(r.StartedAt))+" ago)",
 		"Ended", ended, "Records", strconv.FormatInt(r.Records, 10))
 	for _, part := range []struct {
@@ -168,6 +172,8 @@ func runStatus(r events.RunView, waiting bool) error {
 	case r.Status == "waiting" && waiting:
 		return (&failure{exit: exitWaiting, code: "waiting", message: "run " + r.ID + " waits for people in " + r.State}).
 			withHint("penstock why %s", r.ID)
+	case r.Status == "done" && r.Outcome == events.Superseded && r.Short != "":
+		return &failure{exit: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + oneLine(r.Short)}
 	case r.Status == "done" && r.Outcome != events.Succeeded:
 		return (&failure{exit: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + r.Outcome}).
 			withHint("penstock why %s", r.ID)

@@ -4,134 +4,201 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
+	"io"
+
+	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
-func (a *app) historyCommand() *cobra.Command {
-	q := events.ReadHistory{}
-	cmd := &cobra.Command{
-		Use:   "history ENVIRONMENT",
-		Short: "List the deployments of an environment",
-		Long: `Lists the deployments of an environment, newest first: since when each ran, its
-commit, artifact and run, who started and who approved it. It also shows
-break-glass access and who reviewed it.`,
-		Example: `  penstock history production
-  penstock history production -o json | jq -r '.deployments[0].commit'`,
-		RunE: func(cmd *cobra.Command, arg []string) error {
-			q.Environment = arg[0]
-			return report(cmd.Context(), a, events.VerbEnvHistory, q, a.printHistory)
-		},
-	}
-	cmd.Flags().IntVar(&q.Limit, "limit", 20, "maximum number of `DEPLOYMENTS`")
-	return cmd
+// rollbackOptions are the flags of rollback that are not part of the request.
+type rollbackOptions struct {
+	secrets           *[]string
+	dryRun, wait, yes bool
 }
 
-func (a *app) printHistory(h events.History) {
-	if len(h.Deployments) == 0 {
-		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			a.note("no release of %s in %s has been completed yet; penstock flags says who gets it", oneLine(flag), oneLine(in))
-			return
-		}
-		a.note("nothing was deployed to %s yet", oneLine(h.Environment))
-		return
-	}
-	t := table{head: []string{"SINCE", "COMMIT", "ARTIFACT", "RUN", "TITLE", "STARTED BY", "APPROVED BY"}}
-	for _, d := range h.Deployments {
-		t.add(stamp(d.At), commit(d.Commit), cmp.Or(digest(d.Artifact), "(stopped)"), d.Run, d.Title, d.StartedBy, strings.Join(d.ApprovedBy, ", "))
-	}
-	t.print(a.stdout, "")
-	for _, d := range h.Deployments {
-		if d.Glass != nil {
-			fmt.Fprintf(a.stdout, "\n%s:", oneLine(d.Run))
-			a.printGlass([]events.GlassView{*d.Glass})
-		}
-	}
+// redeployOutput is the JSON output of a rollback or restart. A dry run has no
+// run, record or status.
+type redeployOutput struct {
+	Environment string              `json:"environment"`
+	Run         string              `json:"run,omitempty"`
+	Artifact    string              `json:"artifact"`
+	Commit      string              `json:"commit"`
+	Record      *int64              `json:"record,omitempty"`
+	Status      string              `json:"status,omitempty"`
+	Plan        events.RollbackPlan `json:"plan"`
+}
+
+func newRedeployOutput(environment string, plan events.RollbackPlan) redeployOutput {
+	return redeployOutput{Environment: environment, Artifact: plan.Target.Artifact, Commit: plan.Target.Commit, Plan: plan}
 }
 
 func (a *app) rollbackCommand() *cobra.Command {
-	var to, reason string
-	var secrets *[]string
+	var req events.RollbackEnvironment
+	var o rollbackOptions
 	cmd := &cobra.Command{
 		Use:   "rollback ENVIRONMENT",
-		Short: "Deploy the previous version to an environment again",
-		Long: `Deploys the previous version again, or the one from the run given by --to. That
-run is restarted at its deploy state, so rules, windows and the lock apply, and
-people may have to approve. This needs the permission run.retry.`,
-		Example: `  penstock rollback production
-  penstock rollback production --to k3f9 --reason "checkout is broken"`,
+		Short: "Roll an environment back to an earlier version",
+		Long: `Starts a new run that deploys the previous version, or the one given by --to, to
+this environment only. All traffic moves as soon as that version is healthy.
+
+It first shows both versions, the commits that are removed, the tasks that ran
+since and are not undone, and who must approve. On a terminal it then asks for
+confirmation. The environment's rules and windows apply, and the approval that
+guarded the original deployment is requested again.
+
+This needs the permission run.retry; --hold also needs environment.hold. With
+--wait the exit code is 7 if the rollback does not succeed.`,
+		Example: `  penstock rollback production --dry-run
+  penstock rollback production --hold --reason "checkout is broken"
+  penstock rollback production --to k3f9 --yes --wait`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if flag, in, ok := workflows.CutFlagPlace(arg[0]); ok {
-				return usagef("%s is a flag, which has no earlier version", arg[0]).withHint("penstock flags off %s --environment %s takes it from everybody at once", flag, in)
+				return usagef("%s is a flag, which has no earlier version", arg[0]).withHint("penstock flags off %s --environment %s turns it off for all users", flag, in)
 			}
-			return a.again(cmd.Context(), arg[0], cmp.Or(reason, "rollback of "+arg[0]), *secrets, func(h events.History) (*events.DeploymentView, error) {
-				return before(arg[0], to, h)
-			})
+			req.ID, req.Environment, req.Reason = commandID(), arg[0], cmp.Or(req.Reason, "rollback of "+arg[0])
+			return a.rollBack(cmd.Context(), req, o)
+		},
+	}
+	o.secrets = secretFlag(cmd)
+	f := cmd.Flags()
+	f.StringVar(&req.To, "to", "", "restore the version that this `RUN` deployed (default: the previous version)")
+	f.BoolVar(&req.Hold, "hold", false, "also hold the environment, so that only this rollback enters it")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show the summary and change nothing")
+	f.BoolVarP(&o.wait, "wait", "w", false, "follow the rollback to its end")
+	f.BoolVarP(&o.yes, "yes", "y", false, "do not ask for confirmation")
+	return reasoned(cmd, &req.Reason)
+}
+
+// rollBack shows the plan of a rollback and starts exactly that plan.
+func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o rollbackOptions) (err error) {
+	if req.Secrets, err = a.readSecrets(*o.secrets); err != nil {
+		return err
+	}
+	plan, err := fetch[events.RollbackPlan](ctx, a, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: req.Environment, To: req.To})
+	if err != nil {
+		return err
+	}
+	if req.Hold && !plan.MayHold {
+		return (&failure{exit: exitDenied, code: events.CodeDenied, message: "--hold needs the permission environment.hold for " + oneLine(plan.Environment)}).
+			withHint("nothing was rolled back; run the command without --hold")
+	}
+	summary := render.Rollback(&plan)
+	if req.Hold {
+		summary = append(summary, render.Row{Label: "Hold", Lines: []render.Line{{Text: "only this rollback enters until the hold is lifted"}}})
+	}
+	if o.dryRun {
+		return show(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { printSummary(a.stdout, plan.Environment, summary) })
+	}
+	confirm := a.attended && !o.yes
+	if confirm || a.output != "json" { // scripts read stderr as JSON
+		printSummary(a.stderr, plan.Environment, summary)
+	}
+	if confirm {
+		if err := a.confirm(ctx, "Roll back "+oneLine(plan.Environment), "nothing was rolled back"); err != nil {
+			return err
+		}
+	}
+	req.Expect = plan.ID
+	var started events.Redeployment
+	answer, err := askWith(ctx, a, events.VerbEnvRollback, req, req.Secrets, &started)
+	if err != nil {
+		return err
+	}
+	if started.Plan.ID == "" { // the response to a resent request has only part of the plan
+		started.Plan = plan
+	}
+	if err := a.showRedeployment(req.Environment, "rolls back", started, answer); err != nil {
+		return err
+	}
+	if req.Hold && a.output != "json" {
+		a.note("hint: penstock environments unhold %s lifts the hold", shellWord(oneLine(plan.Environment)))
+	}
+	return a.followRedeployment(ctx, started, o.wait)
+}
+
+func (a *app) restartCommand() *cobra.Command {
+	var req events.RestartEnvironment
+	var secrets *[]string
+	var wait bool
+	cmd := &cobra.Command{
+		Use:   "restart ENVIRONMENT",
+		Short: "Restart the application in an environment",
+		Long: `Starts a new run that deploys the live version again, or the last one if the
+environment was stopped, with the current target, config and secrets. It changes
+only this environment. Rules, windows and the lock apply, and approvals that
+still stand are kept. This needs the permission run.retry.`,
+		Example: `  penstock environments restart production --reason "new certificates"`,
+		RunE: func(cmd *cobra.Command, arg []string) (err error) {
+			req.ID, req.Environment, req.Reason = commandID(), arg[0], cmp.Or(req.Reason, "restart of "+arg[0])
+			if req.Secrets, err = a.readSecrets(*secrets); err != nil {
+				return err
+			}
+			var started events.Redeployment
+			answer, err := askWith(cmd.Context(), a, events.VerbEnvRestart, req, req.Secrets, &started)
+			if err != nil {
+				return err
+			}
+			if a.output != "json" && started.Plan.ID != "" { // the response to a resent request does not list approvals
+				printSummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
+			}
+			if err := a.showRedeployment(req.Environment, "restarts", started, answer); err != nil {
+				return err
+			}
+			return a.followRedeployment(cmd.Context(), started, wait)
 		},
 	}
 	secrets = secretFlag(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "deploy what this `RUN` had deployed")
-	return reasoned(cmd, &reason)
+	cmd.Flags().BoolVarP(&wait, "wait", "w", false, "follow the restart to its end")
+	return reasoned(cmd, &req.Reason)
 }
 
-// before finds what a rollback brings back.
-func before(environment, run string, h events.History) (*events.DeploymentView, error) {
-	fits := h.Earlier(run)
+// printSummary prints the summary of a rollback or restart, with the values aligned.
+func printSummary(w io.Writer, environment string, rows []render.Row) {
+	rows = append([]render.Row{{Label: "Environment", Lines: []render.Line{{Text: environment}}}}, rows...)
+	width := 0
+	for _, row := range rows {
+		width = max(width, len(row.Label)+1)
+	}
+	for _, row := range rows {
+		label := row.Label + ":"
+		for _, line := range row.Lines {
+			text := line.Join(oneLine, oneLine, stamp)
+			if row.Caution {
+				text = paint(w, "warning", text)
+			}
+			fmt.Fprintf(w, "%-*s %s\n", width, label, text)
+			label = ""
+		}
+	}
+}
+
+// showRedeployment reports the run that a rollback or restart started.
+func (a *app) showRedeployment(environment, verb string, started events.Redeployment, answer events.Answer) error {
+	out := newRedeployOutput(environment, started.Plan)
+	out.Run, out.Record, out.Status = started.Run.ID, new(cmp.Or(answer.Record, started.Run.Records)), answer.Status
+	return show(a, out, func(redeployOutput) {
+		fmt.Fprintf(a.stdout, "run %s %s %s\n", oneLine(out.Run), verb, oneLine(environment))
+	})
+}
+
+// followRedeployment waits for the run of a rollback or restart, or says how to follow it.
+func (a *app) followRedeployment(ctx context.Context, started events.Redeployment, wait bool) error {
+	run := started.Run.ID
 	switch {
-	case len(fits) == 0 && run != "":
-		return nil, (&failure{exit: exitNotFound, code: events.CodeNotFound, message: fmt.Sprintf("run %s has no known deployment to %s", run, environment)}).
-			withHint("penstock history %s", environment)
-	case len(fits) == 0:
-		return nil, &failure{exit: exitNotFound, code: events.CodeNotFound, message: fmt.Sprintf("there is no earlier deployment to %s to go back to", environment)}
+	case wait && a.output == "json":
+		defer func(stdout io.Writer) { a.stdout = stdout }(a.stdout)
+		a.stdout = io.Discard // stdout stays one JSON object
+		return a.watch(ctx, run, false)
+	case wait:
+		return a.watch(ctx, run, false)
+	case a.output == "json":
+		return nil
+	case len(started.Plan.Approvals) > 0:
+		a.note("hint: approvers run penstock approve %s", run)
 	}
-	for _, d := range fits {
-		if d.Run != fits[0].Run && run != "" {
-			return nil, usagef("several runs begin with %q; use more characters of the id", run)
-		}
-	}
-	return &fits[0], nil
-}
-
-// again has a deployment of an environment's history done once more, by the run
-// that had done it.
-func (a *app) again(ctx context.Context, environment, reason string, secrets []string, choose func(events.History) (*events.DeploymentView, error)) error {
-	hidden, err := a.readSecrets(secrets)
-	if err != nil {
-		return err
-	}
-	h, err := fetch[events.History](ctx, a, events.VerbEnvHistory, events.ReadHistory{Environment: environment, Limit: 200})
-	if err != nil {
-		return err
-	}
-	d, err := choose(h)
-	if err != nil {
-		return err
-	}
-	if d.State == "" {
-		if _, err := a.ask(ctx, events.VerbGet, events.GetRun{Run: d.Run}, nil); err != nil && asFailure(ctx, err).exit == exitDenied {
-			return err
-		}
-		return (&failure{exit: exitFailed, code: events.CodeConflict, message: fmt.Sprintf("%s ran in %s, but it is unknown how run %s deployed it", digest(d.Artifact), environment, d.Run)}).
-			withHint("penstock retry %s --from STATE", d.Run)
-	}
-	retry := d.Again(commandID(), reason)
-	retry.Secrets = hidden
-	answer, err := askWith(ctx, a, events.VerbRetry, retry, hidden, nil)
-	if err != nil {
-		return err
-	}
-	if a.output == "json" {
-		return a.printJSON(map[string]any{"environment": environment, "run": d.Run, "artifact": d.Artifact, "commit": d.Commit, "record": answer.Record, "status": answer.Status})
-	}
-	what := digest(d.Artifact)
-	if d.Commit != "" {
-		what = "commit " + commit(d.Commit)
-	}
-	fmt.Fprintf(a.stdout, "%s gets %s, which ran there since %s: run %s was restarted at %s (record %d)\n",
-		oneLine(environment), oneLine(what), stamp(d.At), oneLine(d.Run), oneLine(d.State), answer.Record)
-	a.note("hint: penstock why %s shows whether approval is needed; penstock watch %s shows the progress", d.Run, d.Run)
+	a.note("hint: penstock watch %s shows the progress", run)
 	return nil
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"encoding/json"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -8,58 +10,136 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// shopHistory is what ran in an environment: v2 now, and v1 before it.
+// shopHistory is the history of an environment in which v2 was rolled back to v1.
 func shopHistory() events.History {
+	v1, v2 := "sha256:"+strings.Repeat("11", 32), "sha256:"+strings.Repeat("22", 32)
 	return events.History{Environment: "production", Deployments: []events.DeploymentView{
-		{At: ago(time.Hour), Artifact: "sha256:" + strings.Repeat("22", 32), Commit: strings.Repeat("2", 40), Run: "b2b2", State: "production", Title: "shop 2", StartedBy: "marta", ApprovedBy: []string{"li", "ana"}},
-		{At: ago(3 * time.Hour), Artifact: "", Run: "c3c3", State: "stop", Title: "stop production", StartedBy: "li"},
-		{At: ago(26 * time.Hour), Artifact: "sha256:" + strings.Repeat("11", 32), Commit: strings.Repeat("1", 40), Run: "a1a1", State: "live", Title: "shop 1", StartedBy: "marta"},
-		{At: ago(50 * time.Hour), Artifact: "sha256:" + strings.Repeat("00", 32), Run: "0000"}}}
+		{At: ago(time.Minute), Artifact: v1, Commit: strings.Repeat("1", 40), Run: "d4d4", Title: "roll back production", StartedBy: "li", Kind: events.KindRollback, Status: events.DeploymentLive, Order: "older"},
+		{At: ago(time.Hour), Artifact: v2, Commit: strings.Repeat("2", 40), Run: "b2b2", Title: "shop 2", StartedBy: "marta", ApprovedBy: []string{"li", "ana"},
+			Kind: events.KindDeploy, Status: events.DeploymentRolledBack, Marks: []events.MarkView{{Artifact: v2, By: "li", Reason: "corrupts orders"}}},
+		{At: ago(3 * time.Hour), Run: "c3c3", Title: "stop production", StartedBy: "li", Kind: events.KindStop, Status: events.DeploymentReplaced},
+		{At: ago(26 * time.Hour), Artifact: v1, Commit: strings.Repeat("1", 40), Run: "a1a1", Title: "shop 1", StartedBy: "marta", Kind: events.KindDeploy, Status: events.DeploymentReplaced, Order: "older"},
+		{At: ago(50 * time.Hour), Artifact: "sha256:00", Artifacts: []events.ArtifactView{{Name: "web", Artifact: "sha256:00"}, {Name: "worker", Artifact: "sha256:01"}}, Run: "0000", Status: events.DeploymentReplaced}}}
 }
 
 func TestHistoryShowsWhatRan(t *testing.T) {
 	f := newFake(t)
 	f.gives(events.VerbEnvHistory, shopHistory())
-	args := []string{"history", "production"}
+	args := []string{"history", "production", "--all"}
 	golden(t, "history", args, penstock(t, args...))
+	if q := asked[events.ReadHistory](f, events.VerbEnvHistory); !q.All {
+		t.Errorf("--all requested %+v", q)
+	}
 }
 
-func TestRollbackDeploysWhatWasThereBefore(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEnvHistory, shopHistory())
-	f.gives(events.VerbRetry, nil)
+func shopPlan() events.RollbackPlan {
+	history := shopHistory().Deployments
+	return events.RollbackPlan{ID: "plan-1", Environment: "production", Current: &history[1], Target: history[3], MayHold: true,
+		CommitsRemoved: new(1), Commits: []events.Commit{{Commit: history[1].Commit, Subject: "raise \x1b[2Jprices", Author: "ana"}},
+		Tasks:     []events.EnvironmentTask{{Run: "b2b2", State: "migrate", Kind: "sql", At: ago(time.Hour)}},
+		Approvals: []events.PlannedApproval{{State: "approve", Missing: []string{"1 more release-manager"}, Can: []string{"ana", "li"}}}}
+}
+
+// fakeRollback is an engine that plans and starts rollbacks and restarts.
+func fakeRollback(t *testing.T) *fake {
+	f, started := newFake(t), events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()}
+	f.gives(events.VerbEnvRollbackPlan, shopPlan())
+	f.gives(events.VerbEnvRollback, started)
+	f.gives(events.VerbEnvRestart, started)
+	return f
+}
+
+func TestRollback_StartsThePlanThatItShows(t *testing.T) {
+	f := fakeRollback(t)
+	args := []string{"rollback", "production", "--to", "a1", "--hold"}
+	golden(t, "rollback", args, penstock(t, args...))
+	if r := asked[events.RollbackEnvironment](f, events.VerbEnvRollback); r.Expect != "plan-1" || r.To != "a1" || !r.Hold || r.ID == "" || r.Reason == "" {
+		t.Errorf("requested %+v", r)
+	}
+	if q := asked[events.PlanRollback](f, events.VerbEnvRollbackPlan); q.To != "a1" {
+		t.Errorf("planned %+v", q)
+	}
+}
+
+func TestRollback_Confirmation(t *testing.T) {
 	for name, c := range map[string]struct {
-		args      []string
-		run, from string
+		typed   string
+		flags   []string
+		code    int
+		started bool
 	}{
-		"the one before":     {[]string{"rollback", "production"}, "a1a1", "live"},
-		"what a run brought": {[]string{"rollback", "production", "--to", "b2"}, "b2b2", "production"},
-		"the same again":     {[]string{"environments", "restart", "production"}, "b2b2", "production"},
+		"yes":     {"y\n", nil, exitOK, true},
+		"no":      {"\n", nil, exitFailed, false},
+		"--yes":   {"n\n", []string{"--yes"}, exitOK, true},
+		"dry run": {"y\n", []string{"--dry-run"}, exitOK, false},
+		"JSON":    {"n\n", []string{"-o", "json"}, exitFailed, false},
 	} {
-		got := penstock(t, c.args...)
-		if r := asked[events.RetryRun](f, events.VerbRetry); got.code != 0 || r.Run != c.run || r.From != c.from || r.Reason == "" || !r.Ask || !strings.Contains(got.out, "run "+c.run+" was restarted at "+c.from) {
-			t.Errorf("%s: exit %d, asked %+v\n%s%s", name, got.code, r, got.out, got.stderr)
+		f := fakeRollback(t)
+		got := at(t, c.typed, false, append([]string{"rollback", "production"}, c.flags...)...)
+		if started := len(f.asks[events.VerbEnvRollback]) > 0; got.code != c.code || started != c.started || !strings.Contains(got.out+got.stderr, "Commits removed:") {
+			t.Errorf("%s: exit %d, started %v\n%s%s", name, got.code, started, got.out, got.stderr)
 		}
 	}
-	for name, c := range map[string]struct {
-		list []events.DeploymentView
-		args []string
-		want string
-	}{
-		"nothing was there before":  {shopHistory().Deployments[:2], []string{"rollback", "production"}, "there is no earlier deployment"},
-		"nothing was there at all":  {nil, []string{"rollback", "production"}, "there is no earlier deployment"},
-		"a run that deployed none":  {shopHistory().Deployments, []string{"rollback", "production", "--to", "ffff"}, "has no known deployment to production"},
-		"nobody knows how it began": {shopHistory().Deployments, []string{"rollback", "production", "--to", "0000"}, "it is unknown how run"},
-	} {
-		f.gives(events.VerbEnvHistory, events.History{Environment: "production", Deployments: c.list})
-		if got := penstock(t, c.args...); got.code == 0 || !strings.Contains(got.stderr, c.want) {
-			t.Errorf("%s: exit %d\n%s", name, got.code, got.stderr)
+}
+
+func TestRollback_HoldWithoutPermissionStartsNothing(t *testing.T) {
+	f, plan := fakeRollback(t), shopPlan()
+	plan.MayHold = false
+	f.gives(events.VerbEnvRollbackPlan, plan)
+	if got := penstock(t, "rollback", "production", "--hold"); got.code != exitDenied || len(f.asks[events.VerbEnvRollback]) > 0 {
+		t.Errorf("exit %d\n%s", got.code, got.stderr)
+	}
+}
+
+var redeployCommands = map[string][]string{
+	events.VerbEnvRollback: {"rollback", "production"},
+	events.VerbEnvRestart:  {"environments", "restart", "production"},
+}
+
+func TestRedeploy_JSONKeepsItsFields(t *testing.T) {
+	fakeRollback(t)
+	target := shopPlan().Target
+	want := map[string]any{"environment": "production", "run": "d4d4", "artifact": target.Artifact, "commit": target.Commit, "record": 14.0, "status": events.StatusApplied}
+	for _, args := range redeployCommands {
+		got := penstock(t, append(args, "-o", "json")...)
+		var out map[string]any
+		if err := json.Unmarshal([]byte(got.out), &out); err != nil || got.stderr != "" || out["plan"] == nil {
+			t.Fatalf("%q: %v\n%s%s", args, err, got.out, got.stderr)
+		}
+		if delete(out, "plan"); !maps.Equal(out, want) {
+			t.Errorf("%q printed %v, want %v", args, out, want)
 		}
 	}
-	f.gives(events.VerbEnvHistory, shopHistory())
-	f.refuses(events.VerbGet, events.CodeDenied, "marta may not read runs of shop")
-	if got := penstock(t, "rollback", "production", "--to", "0000"); got.code != exitDenied || !strings.Contains(got.stderr, "marta may not read runs of shop") {
-		t.Errorf("nothing is told to marta: exit %d\n%s", got.code, got.stderr)
+}
+
+func TestRedeploy_AsksForSecretInputs(t *testing.T) {
+	f := fakeRollback(t)
+	for verb, args := range redeployCommands {
+		f.wantsToken(verb, secretToken, events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()})
+		if got := penstock(t, args...); got.code != exitUsage || !strings.Contains(got.stderr, "--secret token=FILE") {
+			t.Errorf("%q without a terminal: exit %d\n%s", args, got.code, got.stderr)
+		}
+		if got := at(t, "y\n", false, args...); got.code != exitOK || asked[events.RestartEnvironment](f, verb).Secrets["token"] != "y" {
+			t.Errorf("%q on a terminal: exit %d\n%s", args, got.code, got.stderr)
+		}
+	}
+}
+
+func TestSupersededRunSaysWhy(t *testing.T) {
+	const reason = "superseded in state approve: production already runs a newer version"
+	newFake(t).gives(events.VerbGet, events.RunView{ID: "k3f9", Status: "done", Outcome: events.Superseded, Short: reason})
+	if got := penstock(t, "get", "k3f9", "--exit-status"); got.code != exitRunFailed || !strings.Contains(got.out, reason) || !strings.Contains(got.stderr, reason) {
+		t.Errorf("exit %d\n%s%s", got.code, got.out, got.stderr)
+	}
+}
+
+func TestApproveShowsWarnings(t *testing.T) {
+	const warning = "This is a downgrade: it removes 3 commits"
+	f, why := fakeRun(t), whyApproval("1 release-manager")
+	why.Waiting[0].Warnings = []string{warning}
+	f.gives(events.VerbWhy, why)
+	if got := at(t, "n\n", false, "approve", "k3f9"); !strings.Contains(got.stderr, warning) {
+		t.Errorf("the warning is missing:\n%s", got.stderr)
 	}
 }
 

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+)
+
+func (a *app) markCommand() *cobra.Command {
+	var req events.MarkArtifact
+	cmd := &cobra.Command{
+		Use:   "mark DIGEST --reason TEXT",
+		Short: "Mark an artifact as bad, so that it cannot be deployed",
+		Long: `Marks an artifact as bad. It then cannot enter the environments for which you
+have the permission environment.hold. Where it is live, it keeps running until
+you roll back. A mark does not block a restart or a run's own undo.
+
+DIGEST is a digest, an image with its digest, or the shortened digest that
+penstock history shows.`,
+		Example: `  penstock artifact mark sha256:98a0d532ec12 --reason "corrupts orders"`,
+		RunE: func(cmd *cobra.Command, arg []string) error {
+			if strings.TrimSpace(req.Reason) == "" {
+				return usagef("penstock artifact mark needs a reason").withHint("%s", cmd.UseLine())
+			}
+			req.ID, req.Artifact = commandID(), arg[0]
+			answer, err := a.ask(cmd.Context(), events.VerbArtifactMark, req, nil)
+			if err != nil {
+				return err
+			}
+			return a.showDone("artifact", req.Artifact, answer, "marked "+digest(req.Artifact)+" as bad")
+		},
+	}
+	cmd.Flags().StringVarP(&req.Reason, "reason", "m", "", "`TEXT` shown to everyone who tries to deploy it")
+	return cmd
+}
+
+func (a *app) unmarkCommand() *cobra.Command {
+	var req events.UnmarkArtifact
+	return reasoned(&cobra.Command{
+		Use:   "unmark DIGEST",
+		Short: "Clear the mark on an artifact",
+		Long: `Clears the marks on an artifact, so that it can be deployed again. You need the
+permission environment.hold for the environments that a mark covers.`,
+		Example: `  penstock artifact unmark sha256:98a0d532ec12 --reason "the database was at fault"`,
+		RunE: func(cmd *cobra.Command, arg []string) error {
+			req.ID, req.Artifact = commandID(), arg[0]
+			answer, err := a.ask(cmd.Context(), events.VerbArtifactUnmark, req, nil)
+			if err != nil {
+				return err
+			}
+			return a.showDone("artifact", req.Artifact, answer, "cleared the mark on "+digest(req.Artifact))
+		},
+	}, &req.Reason)
+}
+
+func (a *app) marksCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "marks",
+		Short:   "List the artifacts that are marked as bad",
+		Long:    `Lists the artifacts that are marked as bad, newest first, with the environments that they cannot enter.`,
+		Example: `  penstock artifact marks`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return report(cmd.Context(), a, events.VerbArtifactMarks, nil, a.printMarks)
+		},
+	}
+}
+
+func (a *app) printMarks(list events.ArtifactMarks) {
+	if len(list.Marks) == 0 {
+		a.note("no artifacts are marked as bad")
+		return
+	}
+	t := table{head: []string{"ARTIFACT", "MARKED", "BY", "ENVIRONMENTS", "REASON"}}
+	for _, m := range list.Marks {
+		t.add(digest(m.Artifact), stamp(m.At), m.By, cmp.Or(strings.Join(m.Environments, ","), "(all)"), m.Reason)
+	}
+	t.print(a.stdout, "")
+}

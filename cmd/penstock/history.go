@@ -1,0 +1,72 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/workflows"
+)
+
+func (a *app) historyCommand() *cobra.Command {
+	q := events.ReadHistory{}
+	cmd := &cobra.Command{
+		Use:   "history ENVIRONMENT",
+		Short: "List the deployments of an environment",
+		Long: `Lists the deployments that went live in an environment, newest first, with their
+status and who started and approved them. KIND is deploy, downgrade, rollback,
+restart or stop. Artifacts that are marked as bad and break-glass access are
+listed below the table.`,
+		Example: `  penstock history production
+  penstock history production --all
+  penstock history production -o json | jq -r '.deployments[0].commit'`,
+		RunE: func(cmd *cobra.Command, arg []string) error {
+			q.Environment = arg[0]
+			return report(cmd.Context(), a, events.VerbEnvHistory, q, a.printHistory)
+		},
+	}
+	cmd.Flags().IntVar(&q.Limit, "limit", 20, "maximum number of `DEPLOYMENTS`")
+	cmd.Flags().BoolVar(&q.All, "all", false, "also list deployments that are in progress, failed, or were undone by their run")
+	return cmd
+}
+
+func (a *app) printHistory(h events.History) {
+	if len(h.Deployments) == 0 {
+		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
+			a.note("no release of %s in %s has been completed yet; penstock flags says who gets it", oneLine(flag), oneLine(in))
+			return
+		}
+		a.note("nothing was deployed to %s yet", oneLine(h.Environment))
+		return
+	}
+	t := table{head: []string{"SINCE", "COMMIT", "ARTIFACT", "RUN", "STATUS", "KIND", "TITLE", "STARTED BY", "APPROVED BY"}}
+	var marks []string
+	for _, d := range h.Deployments {
+		status := render.Status(d.Status)
+		if len(d.Marks) > 0 {
+			status += ", marked bad"
+		}
+		for _, m := range d.Marks {
+			if text := oneLine(render.Mark(m)); !slices.Contains(marks, text) {
+				marks = append(marks, text)
+			}
+		}
+		t.add(stamp(d.At), commit(d.Commit), cmp.Or(render.Digests(render.ArtifactsOf(&d)), "(stopped)"), d.Run, status, render.Kind(&d),
+			d.Title, d.StartedBy, strings.Join(d.ApprovedBy, ", "))
+	}
+	t.print(a.stdout, "")
+	if len(marks) > 0 {
+		fmt.Fprintf(a.stdout, "\n%s\n", strings.Join(marks, "\n"))
+	}
+	for _, d := range h.Deployments {
+		if d.Glass != nil {
+			fmt.Fprintf(a.stdout, "\n%s:", oneLine(d.Run))
+			a.printGlass([]events.GlassView{*d.Glass})
+		}
+	}
+}
