@@ -18,9 +18,9 @@ func (a *app) demoCommand() *cobra.Command {
 		Short: "Watch Penstock take a real service to production",
 		Long: `Starts a server and workers, creates a Git repository with a small HTTP service,
 and takes several commits to production: builds, tests, gates, approvals,
-canaries under traffic that are judged by what users meet, rollbacks, and an
-engine that is killed midway. It needs git and the go command, but no network, containers or fixed
-ports.
+canaries under traffic, an engine that is killed midway, a bad version that a
+person rolls back, and a late event that deploys nothing. It needs git and the go
+command, but no network, containers or fixed ports.
 
 On a terminal it asks once how to approve; --yes approves everything. All files
 are in a temporary directory that is removed at the end, and no process keeps

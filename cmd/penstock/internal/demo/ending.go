@@ -14,7 +14,7 @@ import (
 
 // lookBack shows what is left of it all.
 func (s *story) lookBack(ctx context.Context) {
-	s.narrator.chapter("5. The records")
+	s.narrator.chapter("6. The records")
 	c := s.customer.close()
 	s.notes.requests, s.notes.failed = c.sent, c.failed
 	s.answeredAll(c, "the client sent %d requests, %d failed", c.sent, c.failed)

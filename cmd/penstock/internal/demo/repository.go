@@ -33,6 +33,7 @@ var subjects = []string{
 	"fix the discount, prices in the currency of the place",
 	"EUR where no currency is configured, ask the warehouse for prices",
 	"remember the prices of the warehouse",
+	"a shorter price tag",
 }
 
 // copyFiles copies a folder of files, without the ending .txt.

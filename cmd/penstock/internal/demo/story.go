@@ -79,7 +79,8 @@ func try(steps func()) (err error) {
 func (s *story) tell(ctx context.Context) error {
 	err := try(func() {
 		for _, chapter := range []func(context.Context){
-			s.setOut, s.commitArrives, s.peopleDecide, s.sideBySide, s.heldAtTheGate, s.rolledBack, s.tooSlow, s.engineKilled, s.lookBack,
+			s.setOut, s.commitArrives, s.peopleDecide, s.sideBySide, s.heldAtTheGate, s.rolledBack, s.tooSlow, s.engineKilled,
+			s.rollBackBadVersion, s.deliverLateEvent, s.lookBack,
 		} {
 			chapter(ctx)
 		}
@@ -197,8 +198,13 @@ func (s *story) live(h happened) {
 
 // push publishes the event of a commit and gives the run that it starts.
 func (s *story) push(ctx context.Context, c commit) string {
-	e := merged(c, s.repository())
 	s.narrator.line(fmt.Sprintf("ana pushes %.8s, %q; git publishes a CloudEvent", c.sha, c.subject), "penstock events follow --type 'event.*' --all")
+	return s.publish(ctx, c)
+}
+
+// publish is push without narration.
+func (s *story) publish(ctx context.Context, c commit) string {
+	e := merged(c, s.repository())
 	check(s.people["git"].Publish(ctx, e))
 	s.narrator.doingNow("the event")
 	h := s.feed.await(ctx, "a run for commit "+c.sha, func(h happened) bool {

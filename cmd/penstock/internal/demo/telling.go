@@ -39,6 +39,9 @@ func telling(h happened) (what, more string, ok bool) {
 
 func taskTelling(h happened) (what, more string) {
 	more = "penstock logs " + h.Run + " " + h.State
+	if h.Error != nil && h.Outcome == events.Superseded {
+		return "skipped: " + firstLine(h.Error.Message), "penstock why " + h.Run
+	}
 	if h.Error != nil {
 		return fmt.Sprintf("%s %s after %s: %s", h.Kind, h.Outcome, seconds(h.DurationMs), firstLine(h.Error.Message)), more
 	}

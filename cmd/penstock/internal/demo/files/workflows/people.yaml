@@ -12,6 +12,6 @@ spec:
     developer: {users: [ana]}
     bots: {users: [bot]}
   permissions: # deny by default
-    - {roles: [release-manager], allow: [run.read, run.start, run.approve, run.cancel]}
+    - {roles: [release-manager], allow: [run.read, run.start, run.approve, run.cancel, run.retry]}
     - {roles: [developer], allow: [run.read, run.start, run.approve]}
     - {roles: [bots], allow: [run.read]}
