@@ -44,7 +44,7 @@ var arrows = []arrow{
 	{"workflows/...", []string{"events", "workflows", "workflows/internal/..."}},
 	{"engine/record", []string{"events", "events/wire", "workflows"}},
 	{"engine/run", []string{"events", "events/wire", "workflows", "engine/record"}},
-	{"engine/env", []string{"events", "workflows", "engine/record", "engine/run"}},
+	{"engine/env", []string{"events", "events/targets", "workflows", "engine/record", "engine/run"}},
 	{"engine/evidence", []string{"events", "workflows", "workflows/parse", "engine/record", "engine/run"}},
 	{"engine/scenario", []string{"events", "workflows", "engine/record", "engine/run", "engine/env"}},
 	{"engine/internal/journal", []string{"events", "events/bus"}},
