@@ -889,6 +889,8 @@ type TargetInfo struct {
 	Restarts    int    `json:"restarts,omitempty"`                     // how often, in a row, an instance was started again that does not stay up
 	// Changed says what somebody has changed since the deployment, besides the artifact.
 	Changed string `json:"changed,omitempty" validate:"max=1000"`
+	// Artifacts has the named artifacts that run there, as a URL query: web=…&worker=….
+	Artifacts string `json:"artifacts,omitempty"`
 }
 
 // WorkerInfo is a live worker.

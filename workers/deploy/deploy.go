@@ -35,6 +35,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/targets"
 	"github.com/penstock-cd/penstock/workers"
 )
 
@@ -96,6 +97,9 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	if err := r.read(job.With); err != nil {
 		return untouched("invalid_input", err.Error(), false)
 	}
+	if err := checkArtifacts(r, job.Environment); err != nil {
+		return untouched("invalid_target", err.Error(), false)
+	}
 	if !r.Removes() {
 		r.Values, err = job.Secrets(ctx)
 	}
@@ -103,6 +107,20 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		return untouched(failed.Code, failed.Message, failed.Retryable)
 	}
 	return driver.Deploy(ctx, r, job.Artifacts, to)
+}
+
+// checkArtifacts returns an error if the environment's target cannot run the
+// artifacts of r.
+func checkArtifacts(r Request, e *events.TaskEnvironment) error {
+	for kind := range e.Target { // there is exactly one
+		if why, hint := targets.NamedArtifacts(kind, r.Target, slices.Collect(maps.Keys(r.Artifacts))); why != "" {
+			return fmt.Errorf("environment %q: %s; %s", e.Name, why, hint)
+		}
+		if why := targets.Artifact(kind, r.Artifact); why != "" {
+			return fmt.Errorf("environment %q: %s; deploy a file that a build stored, or use another target", e.Name, why)
+		}
+	}
+	return nil
 }
 
 // driver finds who serves the environment's target, and its configuration.

@@ -32,6 +32,12 @@ type Request struct {
 	Weight      int            `json:"weight,omitempty"` // the percentage of the traffic that the step gives
 	Action      string         `json:"action,omitempty"` // ActionStop or ActionRemove, as a person wants it; then it is an undo too
 	Config      map[string]any `json:"config,omitempty"` // of the environment
+	// Artifacts has every artifact that is to be live by name, including those that
+	// do not change. Artifact is one of them. It is nil for a deployment without names.
+	Artifacts map[string]string `json:"artifacts,omitempty"`
+	// Redeploy is events.KindRollback or events.KindRestart if the version was live
+	// before. The driver must then run no migrations or other one-time jobs.
+	Redeploy string `json:"redeploy,omitempty"`
 	// Target is the driver's part of the environment's target, Settings
 	// included; With are the settings that the task gives on top of it.
 	Target map[string]any `json:"target,omitempty"`
@@ -130,9 +136,11 @@ func (s Settings) Complete() (Settings, error) {
 // artifactForm is a digest, with the name of an image before it or without.
 var artifactForm = regexp.MustCompile(`^([^\s@]+@)?sha256:[0-9a-f]{64}$`)
 
+var artifactName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
+
 // newRequest takes from the job what does not depend on its inputs.
 func newRequest(job *workers.Job, target map[string]any) Request {
-	return Request{Attempt: job.ID, Run: job.Run, Environment: job.Environment.Name, Fence: job.Fence,
+	return Request{Attempt: job.ID, Run: job.Run, Environment: job.Environment.Name, Fence: job.Fence, Redeploy: job.Redeploy,
 		Timeout: Span(time.Duration(job.Timeout) * time.Millisecond), Config: job.Environment.Config, Secrets: job.Environment.Secrets, Target: target, Job: job}
 }
 
@@ -148,12 +156,13 @@ func (r Request) Lost() (Request, error) {
 // read takes the task's inputs and reports everything that is wrong.
 func (r *Request) read(with map[string]any) error {
 	var in struct {
-		Artifact string `json:"artifact"`
-		Strategy string `json:"strategy"`
-		Undo     string `json:"undo"`
-		Action   string `json:"action"`
-		Weight   int    `json:"weight"`
-		Step     int    `json:"step"`
+		Artifact  string            `json:"artifact"`
+		Artifacts map[string]string `json:"artifacts"`
+		Strategy  string            `json:"strategy"`
+		Undo      string            `json:"undo"`
+		Action    string            `json:"action"`
+		Weight    int               `json:"weight"`
+		Step      int               `json:"step"`
 		Settings
 	}
 	if err := Decode(with, &in); err != nil {
@@ -164,6 +173,7 @@ func (r *Request) read(with map[string]any) error {
 	var errs []error
 	switch in.Action {
 	case "":
+		errs = r.readArtifacts(in.Artifacts)
 	case ActionStop, ActionRemove: // an undo before which nothing was
 		r.Action, r.Undo, r.Artifact = in.Action, in.Artifact, ""
 	default:
@@ -182,6 +192,29 @@ func (r *Request) read(with map[string]any) error {
 		errs = append(errs, fmt.Errorf("with.strategy: %q is not one of: %s", r.Strategy, strings.Join(slices.Sorted(maps.Keys(Strategies())), ", ")))
 	}
 	return errors.Join(errs...)
+}
+
+// readArtifacts takes the named artifacts and reports everything that is wrong.
+func (r *Request) readArtifacts(artifacts map[string]string) (errs []error) {
+	if len(artifacts) == 0 {
+		return nil
+	}
+	r.Artifacts = artifacts
+	found := false
+	for _, name := range slices.Sorted(maps.Keys(artifacts)) {
+		r.Artifact = cmp.Or(r.Artifact, artifacts[name])
+		found = found || same(r.Artifact, artifacts[name])
+		if !artifactName.MatchString(name) {
+			errs = append(errs, fmt.Errorf("with.artifacts: %q is not a valid name; use letters, digits, dots, dashes and underscores", name))
+		}
+		if !artifactForm.MatchString(artifacts[name]) {
+			errs = append(errs, fmt.Errorf("with.artifacts.%s: %q is not a digest (sha256: and 64 hex digits); use the digest that a build returned", name, artifacts[name]))
+		}
+	}
+	if !found {
+		errs = append(errs, fmt.Errorf("with.artifact: %q is not one of with.artifacts", r.Artifact))
+	}
+	return errs
 }
 
 // Removes reports whether an undo leaves nothing live.
@@ -209,9 +242,12 @@ func Decode(from map[string]any, dst any) error {
 // Environ gives the variables that tell a release where and why it runs:
 // PENSTOCK_ENVIRONMENT, PENSTOCK_ARTIFACT, PENSTOCK_RUN, and the environment's
 // configuration as PENSTOCK_CONFIG_<NAME>, NAME in capitals, text as it is and
-// everything else as JSON.
+// everything else as JSON. Each named artifact is in PENSTOCK_ARTIFACT_<NAME>.
 func (r *Request) Environ() map[string]string {
 	env := map[string]string{"PENSTOCK_ENVIRONMENT": r.Environment, "PENSTOCK_ARTIFACT": r.Artifact, "PENSTOCK_RUN": r.Run}
+	for name, artifact := range r.Artifacts {
+		env["PENSTOCK_ARTIFACT_"+secret.VariableName(name)] = artifact
+	}
 	for name, v := range r.Config {
 		text, ok := v.(string)
 		if !ok {

@@ -160,13 +160,21 @@ func (b *Branch) reaches(ctx context.Context, since time.Time) (bool, error) {
 // Commit makes a commit after the tip, which Push brings to the repository. One
 // file, which is there, gets a content; with an empty name nothing changes.
 func (b *Branch) Commit(ctx context.Context, author *mail.Address, message, file string, content []byte) (commit string, err error) {
+	if file == "" {
+		return b.CommitFiles(ctx, author, message, nil)
+	}
+	return b.CommitFiles(ctx, author, message, map[string][]byte{file: content})
+}
+
+// CommitFiles is Commit for any number of files, given by path.
+func (b *Branch) CommitFiles(ctx context.Context, author *mail.Address, message string, files map[string][]byte) (commit string, err error) {
 	g := *b.git
 	for _, who := range []string{"AUTHOR", "COMMITTER"} {
 		g.author = append(g.author, "GIT_"+who+"_NAME="+author.Name, "GIT_"+who+"_EMAIL="+author.Address)
 	}
 	tree := b.Tip + "^{tree}"
-	if file != "" {
-		if tree, err = b.tree(ctx, file, content); err != nil {
+	for file, content := range files {
+		if tree, err = b.tree(ctx, tree, file, content); err != nil {
 			return "", err
 		}
 	}
@@ -178,8 +186,8 @@ func (b *Branch) Commit(ctx context.Context, author *mail.Address, message, file
 	return strings.TrimSpace(out), g.committed(err)
 }
 
-// tree makes the files of the tip with another content for one of them.
-func (b *Branch) tree(ctx context.Context, file string, content []byte) (string, error) {
+// tree makes the files of the tree base with another content for one of them.
+func (b *Branch) tree(ctx context.Context, base, file string, content []byte) (string, error) {
 	f, err := b.entry(ctx, file)
 	if err != nil {
 		return "", err
@@ -190,7 +198,7 @@ func (b *Branch) tree(ctx context.Context, file string, content []byte) (string,
 	}
 	blob, err := b.git.run(ctx, "hash-object", "-w", "--no-filters", "--", held)
 	if err == nil {
-		_, err = b.git.run(ctx, "read-tree", b.Tip)
+		_, err = b.git.run(ctx, "read-tree", base)
 	}
 	if err == nil {
 		_, err = b.git.run(ctx, "update-index", "--cacheinfo", f.mode+","+strings.TrimSpace(blob)+","+file)

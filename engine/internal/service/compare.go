@@ -114,14 +114,13 @@ func relationOf(a, b record.LiveArtifact) (relation string, commits int) {
 	return events.RelationUnknown, 0
 }
 
-// addVersions adds the live artifacts to the view of an environment, how far it is
+// addVersions adds to the view of an environment how far it is
 // behind those that it promotes from, and whether a restart is due.
 func (s *Service) addVersions(v *events.EnvironmentView, name string) {
 	cat := s.o.Definitions.Current()
 	spec := cat.Environment(name)
 	h := s.o.Index.Environment(name).Versions(spec)
 	for _, l := range h.Live {
-		v.Live = append(v.Live, artifactView(l.Artifact))
 		if v.Commit == "" && run.SameArtifact(l.Ref, v.Artifact) {
 			v.Commit = l.LabelCommit
 		}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,6 +51,9 @@ func (l *workerList) target(environment string, v *events.EnvironmentView) *even
 // isDeployed reports whether what a worker sees is what is recorded. An older
 // worker tells the run only, which is another one after an undo.
 func isDeployed(t *events.TargetInfo, v *events.EnvironmentView) bool {
+	if difference, compared := namedDrift(t, v); compared {
+		return difference == ""
+	}
 	if t.Artifact != "" {
 		return digestOf(t.Artifact) == digestOf(v.Artifact)
 	}
@@ -77,7 +81,8 @@ func (l *workerList) drift(environment string, v *events.EnvironmentView) (words
 			case t.Instances == 0:
 				words = "nothing runs"
 			case !isDeployed(&t, v):
-				words = events.ShortArtifact(t.Artifact) + " runs instead"
+				difference, _ := namedDrift(&t, v)
+				words = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" runs instead")
 			case t.Healthy < t.Instances:
 				words = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
 			case t.Changed != "":

@@ -13,6 +13,12 @@ import (
 func TestDriftIsToldWhenItStays(t *testing.T) {
 	const v1, v2 = "sha256:1111111111111111", "sha256:2222222222222222"
 	good := events.TargetInfo{Artifact: v1, Run: "r1", Instances: 2, Healthy: 2}
+	twoNames := func(v *events.EnvironmentView) {
+		v.Live = []events.ArtifactView{{Name: "web", Artifact: v1}, {Name: "worker", Artifact: v2}}
+	}
+	named := func(run string, artifacts map[string]string) events.TargetInfo {
+		return events.TargetInfo{Artifact: v2, Artifacts: events.JoinArtifacts(artifacts), Run: run, Instances: 2, Healthy: 2}
+	}
 	with := func(change func(*events.TargetInfo)) events.TargetInfo { t := good; change(&t); return t }
 	for name, c := range map[string]struct {
 		sees   events.TargetInfo
@@ -28,6 +34,10 @@ func TestDriftIsToldWhenItStays(t *testing.T) {
 		"nothing":                     {sees: with(func(t *events.TargetInfo) { t.Instances, t.Healthy = 0, 0 }), want: "nothing runs"},
 		"fewer instances":             {sees: with(func(t *events.TargetInfo) { t.Healthy = 1 }), want: "1 of 2 instances healthy"},
 		"stopped, and runs":           {sees: good, record: func(v *events.EnvironmentView) { v.Artifact = "" }, want: "sha256:111111111111 runs instead"},
+		"all names match":             {sees: named("r1", map[string]string{"web": v1, "worker": v2}), record: twoNames},
+		"one name differs":            {sees: named("r1", map[string]string{"web": v1, "worker": v1}), record: twoNames, want: "worker runs sha256:111111111111 instead"},
+		"one name is missing":         {sees: named("r1", map[string]string{"worker": v2}), record: twoNames, want: "web is not running"},
+		"a name from a later run":     {sees: named("r0", map[string]string{"worker": v2}), record: twoNames},
 		"an older worker":             {sees: with(func(t *events.TargetInfo) { t.Artifact = "" })},
 		"an older worker, other run":  {sees: with(func(t *events.TargetInfo) { t.Artifact, t.Run = "", "r2" })},
 		"a deployment under way":      {sees: with(func(t *events.TargetInfo) { t.Artifact = v2 }), record: func(v *events.EnvironmentView) { v.Holder = "r3" }},

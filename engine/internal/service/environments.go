@@ -55,6 +55,9 @@ func (s *Service) environment(name string) events.EnvironmentView {
 			v.Freeze = &events.FreezeView{From: f.From, To: f.To, Reason: f.Reason}
 		}
 	}
+	for _, l := range e.Versions(s.o.Definitions.Current().Environment(name)).Live {
+		v.Live = append(v.Live, artifactView(l.Artifact))
+	}
 	if t := s.workers.target(name, &v); t != nil {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
 	}

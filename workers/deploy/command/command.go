@@ -89,10 +89,11 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 		return info, err
 	}
 	now, err := x.ask(ctx)
-	if info.Artifact = now.Live; now.Live != "" {
+	info.Artifact, info.Artifacts = now.Live.Pick(x.primary), events.JoinArtifacts(now.Live.Named())
+	if len(now.Live) > 0 {
 		info.Instances, info.Healthy = x.count, x.count
 	}
-	if err == nil && now.Beside != "" {
+	if err == nil && len(now.Beside) > 0 {
 		err = errors.New("a canary is under way")
 	}
 	return info, err

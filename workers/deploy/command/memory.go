@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 	"github.com/penstock-cd/penstock/workers/internal/files"
 	"github.com/penstock-cd/penstock/workers/proc"
@@ -20,29 +21,26 @@ import (
 
 // versions are what an environment has.
 type versions struct {
-	Live   string `json:"artifact"`         // "" for nothing
-	Beside string `json:"beside,omitempty"` // a second one
-	Weight int    `json:"weight,omitempty"` // its percentage of the traffic
+	Live   driver.Version `json:"artifact"`         // empty for nothing
+	Beside driver.Version `json:"beside,omitempty"` // a second one
+	Weight int            `json:"weight,omitempty"` // its percentage of the traffic
 }
 
 // is reports whether the same versions get the traffic. One without any need not
 // be seen by status.
 func (v versions) is(o versions) bool {
-	return driver.Same(v.Live, o.Live) && v.Weight == o.Weight && (v.Weight == 0 || driver.Same(v.Beside, o.Beside))
+	return v.Live.Equal(o.Live) && v.Weight == o.Weight && (v.Weight == 0 || v.Beside.Equal(o.Beside))
 }
 
-// serves reports whether an artifact receives traffic.
-func (v versions) serves(artifact string) bool {
-	return driver.Same(v.Live, artifact) || v.Weight > 0 && driver.Same(v.Beside, artifact)
+// serves reports whether a version receives traffic.
+func (v versions) serves(version driver.Version) bool {
+	return v.Live.Equal(version) || v.Weight > 0 && v.Beside.Equal(version)
 }
 
 func (v versions) String() string {
-	text := "nothing"
-	if v.Live != "" {
-		text = events.ShortArtifact(v.Live)
-	}
-	if v.Beside != "" {
-		text += fmt.Sprintf(" and, with %d %% of the traffic, %s", v.Weight, events.ShortArtifact(v.Beside))
+	text := v.Live.String()
+	if len(v.Beside) > 0 {
+		text += fmt.Sprintf(" and, with %d %% of the traffic, %s", v.Weight, v.Beside)
 	}
 	return text
 }
@@ -64,6 +62,8 @@ type attempt struct {
 	Was    *versions      `json:"was,omitempty"` // nil where nobody knew
 	Want   versions       `json:"want"`
 	Result *events.Result `json:"result,omitempty"` // nil until its end
+	Files  []string       `json:"files,omitempty"`  // the artifacts that came from the artifact store
+	Undo   bool           `json:"undo,omitempty"`
 	// Exposed means that a command which can affect traffic has started. Reverted
 	// means that its effect had to be reversed.
 	Exposed  bool `json:"exposed,omitempty"`
@@ -142,9 +142,9 @@ func (m *memory) attempt(id string) *attempt {
 }
 
 // begin notes an attempt before anything changes.
-func (m *memory) begin(id string, fence events.Fence, was *versions, want versions) error {
-	m.Fence, m.Now = fence, nil
-	m.Attempts = append(m.Attempts, &attempt{ID: id, At: time.Now().UTC(), Was: was, Want: want})
+func (m *memory) begin(r deploy.Request, was *versions, want versions, files []string) error {
+	m.Fence, m.Now = r.Fence, nil
+	m.Attempts = append(m.Attempts, &attempt{ID: r.Attempt, Undo: r.Undo != "", At: time.Now().UTC(), Was: was, Want: want, Files: files})
 	m.Attempts = m.Attempts[max(0, len(m.Attempts)-keepAttempts):]
 	return m.save()
 }
@@ -167,9 +167,24 @@ func (m *memory) end(id string, now *versions, result events.Result) error {
 // blind reports whether an artifact came when nobody knew what was there.
 func (m *memory) blind(artifact string) bool {
 	for _, a := range slices.Backward(m.Attempts) {
-		if driver.Same(a.Want.Live, artifact) {
+		if a.Want.Live.Has(artifact) {
 			return a.Was == nil
 		}
 	}
 	return false
+}
+
+// hadFile reports whether an attempt fetched an artifact from the artifact store.
+func (m *memory) hadFile(artifact string) bool {
+	return slices.ContainsFunc(m.Attempts, func(a *attempt) bool { return slices.Contains(a.Files, artifact) })
+}
+
+// before returns the version that a live version replaced, if this host deployed it.
+func (m *memory) before(live driver.Version) driver.Version {
+	for _, a := range slices.Backward(m.Attempts) {
+		if !a.Undo && a.Was != nil && a.Want.Live.Equal(live) && !a.Was.Live.Equal(live) {
+			return a.Was.Live
+		}
+	}
+	return nil
 }

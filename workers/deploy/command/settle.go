@@ -37,14 +37,14 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 		past = x.guess(now)
 	}
 	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: there is %s instead of %s; look, and then free the environment", now.versions, past.Want))
-	there, served := &now.versions, exposed || now.serves(x.request.Artifact)
+	there, served := &now.versions, exposed || now.serves(x.resolve(now.Live))
 	switch {
 	case past.Was != nil && now.is(*past.Was):
 		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before is there", Retryable: true})
 		served = past.Reverted
 	case past.Was != nil && now.is(past.Want):
 		x.was, x.want = past.Was, past.Want
-		result = x.succeeded(x.replaced())
+		result = x.succeeded(x.previous())
 	case now.is(past.Want):
 		result = driver.Unknown(ctx, "worker_lost", fmt.Sprintf("the worker was lost; %s is there, but nobody knows what was there before; look, and then free the environment", now.versions))
 	default:
@@ -62,29 +62,53 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 // guess is an attempt of another host: what it wanted, and what must have been
 // there before, as far as what there is now tells.
 func (x *change) guess(now said) *attempt {
-	r, a := x.request, &attempt{Want: versions{Live: x.request.Artifact}}
-	begun := driver.Same(now.Live, r.Artifact) || now.Beside != "" && driver.Same(now.Beside, r.Artifact)
+	r, version := x.request, x.resolve(now.Live)
+	a := &attempt{Want: versions{Live: version}}
+	isCanary := len(now.Beside) > 0 && now.Beside.Equal(version)
+	begun := now.Live.Equal(version) || isCanary
 	switch {
 	case r.Undo != "":
-		if driver.Same(now.Live, r.Undo) || now.Beside != "" && driver.Same(now.Beside, r.Undo) {
+		switch {
+		case now.Beside.Has(r.Undo), now.Live.Has(r.Undo) && !begun && len(now.Live) == 1:
 			a.Was = &now.versions
-		} else {
-			a.Was = &versions{Live: r.Undo}
+		case !begun && len(now.Live) > 1:
+			a.Was = x.knownStart(now)
+		case !begun || !now.Live.Equal(driver.Unnamed(r.Undo)):
+			a.Was = &versions{Live: driver.Unnamed(r.Undo)}
+		default:
+			a.Was = &now.versions
 		}
 	case r.Step > 0 && r.Weight < 100:
-		a.Want = versions{Live: now.Live, Beside: r.Artifact, Weight: r.Weight}
+		a.Want = versions{Live: now.Live, Beside: version, Weight: r.Weight}
 		a.Was = &versions{Live: now.Live}
-		if r.Step > 1 && !now.is(a.Want) && driver.Same(now.Beside, r.Artifact) {
+		if r.Step > 1 && !now.is(a.Want) && isCanary {
 			a.Was = &now.versions
 		}
+	case !begun && len(version) > 1:
+		a.Was = x.knownStart(now)
 	case !begun:
 		a.Was = &now.versions
-	case r.Step > 1 && driver.Same(now.Beside, r.Artifact):
+	case r.Step > 1 && isCanary:
 		a.Was = &now.versions
 	case now.Previous != nil:
 		a.Was = &versions{Live: *now.Previous}
-	case x.memory.Now != nil && !driver.Same(x.memory.Now.Live, r.Artifact):
+	case x.memory.Now != nil && !x.memory.Now.Live.Equal(version):
 		a.Was = x.memory.Now
 	}
 	return a
+}
+
+// knownStart returns the current versions if an attempt with several names cannot
+// have applied a part of them, and otherwise nil. A name that already has its
+// requested artifact may have had it before, or may have been updated.
+func (x *change) knownStart(now said) *versions {
+	if x.memory.Now != nil && now.is(*x.memory.Now) {
+		return &now.versions
+	}
+	for name, artifact := range x.request.Artifacts {
+		if driver.Same(now.Live[name], artifact) {
+			return nil
+		}
+	}
+	return &now.versions
 }

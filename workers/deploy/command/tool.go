@@ -22,6 +22,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/exec"
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
+	"github.com/penstock-cd/penstock/workers/internal/secret"
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
@@ -37,28 +38,34 @@ const codeBadStatus = "bad_status"
 
 // call is what a command is told, on its standard input.
 type call struct {
-	Action      string          `json:"action"` // apply, shift, undo or status
-	Environment string          `json:"environment"`
-	Run         string          `json:"run"`
-	Task        string          `json:"task"`
-	Fence       events.Fence    `json:"fence"`
-	Strategy    string          `json:"strategy"`
-	Artifact    string          `json:"artifact"`         // that is to be there, "" for nothing
-	Previous    string          `json:"previous"`         // that it replaces
-	Weight      *int            `json:"weight,omitempty"` // of shift
-	File        string          `json:"file,omitempty"`   // with the artifact's content
-	Config      map[string]any  `json:"config"`
-	Settings    deploy.Settings `json:"settings"`
+	Action      string       `json:"action"` // apply, shift, undo or status
+	Environment string       `json:"environment"`
+	Run         string       `json:"run"`
+	Task        string       `json:"task"`
+	Fence       events.Fence `json:"fence"`
+	Strategy    string       `json:"strategy"`
+	Artifact    string       `json:"artifact"`         // that is to be there, "" for nothing
+	Previous    string       `json:"previous"`         // that it replaces
+	Weight      *int         `json:"weight,omitempty"` // of shift
+	File        string       `json:"file,omitempty"`   // with the artifact's content
+	// The same three by name, for a deployment with named artifacts.
+	Artifacts         map[string]string `json:"artifacts,omitempty"`
+	PreviousArtifacts map[string]string `json:"previousArtifacts,omitempty"`
+	Files             map[string]string `json:"files,omitempty"`
+	Redeploy          string            `json:"redeploy,omitempty"` // rollback or restart
+	Config            map[string]any    `json:"config"`
+	Settings          deploy.Settings   `json:"settings"`
 }
 
 // said is what a command may print as its last line.
 type said struct {
 	versions
-	Known     bool    `json:"-"` // whether it names an artifact
-	Previous  *string `json:"previous"`
-	URL       string  `json:"url"`
-	Instances int     `json:"instances"`
-	Changed   *bool   `json:"changed"` // false: it failed before it changed anything
+	Known     bool            `json:"-"` // whether it names an artifact
+	Artifacts driver.Version  `json:"artifacts"`
+	Previous  *driver.Version `json:"previous"`
+	URL       string          `json:"url"`
+	Instances int             `json:"instances"`
+	Changed   *bool           `json:"changed"` // false: it failed before it changed anything
 }
 
 // tool are the commands of a target, for one task.
@@ -66,6 +73,7 @@ type tool struct {
 	config
 	request deploy.Request
 	to      deploy.Reporter
+	primary string            // the name of the request's artifact
 	dir     string            // where they run
 	env     []string          // of the task
 	mark    string            // see memory
@@ -76,7 +84,8 @@ type tool struct {
 }
 
 func newTool(c config, t driver.Task, m *memory, work string) *tool {
-	return &tool{config: c, mark: m.mark(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, count: c.Instances}
+	primary, _ := driver.Requested(t.Request).NameOf(t.Artifact)
+	return &tool{primary: primary, config: c, mark: m.mark(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, count: c.Instances}
 }
 
 // prepare gets what the commands need.
@@ -117,17 +126,24 @@ func (x *change) fetch(ctx context.Context, artifact string) error {
 		return os.Remove(path)
 	}
 	if err != nil {
-		return &deploy.Failure{Code: "artifact_unavailable", Message: err.Error(), Retryable: true}
+		return driver.ArtifactUnavailable(artifact, err)
 	}
 	x.files[artifact] = path
 	return nil
 }
 
 // run runs a command of the target.
-func (t *tool) run(ctx context.Context, action string, command []string, artifact, previous string, weight *int) (said, error) {
+func (t *tool) run(ctx context.Context, action string, command []string, version, previous driver.Version, weight *int) (said, error) {
 	r, job := t.request, t.request.Job
-	c := call{Action: action, Environment: r.Environment, Run: r.Run, Task: r.Attempt, Fence: r.Fence, Strategy: r.Strategy, Artifact: artifact, Previous: previous,
-		Weight: weight, File: t.files[artifact], Config: r.Config, Settings: t.Settings}
+	c := call{Action: action, Environment: r.Environment, Run: r.Run, Task: r.Attempt, Fence: r.Fence, Strategy: r.Strategy, Redeploy: r.Redeploy,
+		Artifact: version.Pick(t.primary), Artifacts: version.Named(), Previous: previous.Pick(t.primary), PreviousArtifacts: previous.Named(),
+		Weight: weight, Files: map[string]string{}, Config: r.Config, Settings: t.Settings}
+	c.File = t.files[c.Artifact]
+	for name, artifact := range c.Artifacts {
+		if file := t.files[artifact]; file != "" {
+			c.Files[name] = file
+		}
+	}
 	text, err := json.Marshal(c)
 	if err != nil {
 		return said{}, err
@@ -139,7 +155,10 @@ func (t *tool) run(ctx context.Context, action string, command []string, artifac
 		out = io.MultiWriter(&tail, &last) // it is asked often, and answers for the worker
 	} else {
 		t.to.Note("running " + strings.Join(command, " "))
-		t.to.Progress(action + " " + events.ShortArtifact(cmp.Or(artifact, previous)))
+		if len(version) == 0 {
+			version = previous
+		}
+		t.to.Progress(action + " " + version.String())
 	}
 	err = proc.Run(ctx, proc.Command{Args: command, Dir: t.dir, Env: append(slices.Clip(t.env), t.variables(c)...), Stdin: strings.NewReader(string(text) + "\n"),
 		Stdout: out, Stderr: io.MultiWriter(job.Stderr, &tail), Grace: time.Duration(t.StopTimeout)})
@@ -160,10 +179,16 @@ func (t *tool) run(ctx context.Context, action string, command []string, artifac
 // variables are the main values of a call. Nothing of a definition replaces them.
 func (t *tool) variables(c call) []string {
 	r := t.request
-	r.Artifact = c.Artifact
+	r.Artifact, r.Artifacts = c.Artifact, c.Artifacts
 	env := r.Environ()
 	maps.Copy(env, map[string]string{"PENSTOCK_ACTION": c.Action, "PENSTOCK_PREVIOUS": c.Previous, "PENSTOCK_STRATEGY": c.Strategy,
-		"PENSTOCK_INSTANCES": strconv.Itoa(c.Settings.Instances)})
+		"PENSTOCK_INSTANCES": strconv.Itoa(c.Settings.Instances), "PENSTOCK_REDEPLOY": c.Redeploy})
+	for name, artifact := range c.PreviousArtifacts {
+		env["PENSTOCK_PREVIOUS_"+secret.VariableName(name)] = artifact
+	}
+	for name, file := range c.Files {
+		env["PENSTOCK_FILE_"+secret.VariableName(name)] = file
+	}
 	if c.Weight != nil {
 		env["PENSTOCK_WEIGHT"] = strconv.Itoa(*c.Weight)
 	}
@@ -191,8 +216,11 @@ func parse(object map[string]any) (s said, err error) {
 		err = json.Unmarshal(text, &s)
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return said{}, fmt.Errorf("%s is a %s", wrong.Field, wrong.Value)
+		return said{}, fmt.Errorf("%s is a %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
 	}
 	_, s.Known = object["artifact"].(string)
+	if _, ok := object["artifacts"].(map[string]any); ok && (len(s.Artifacts) > 0 || !s.Known) {
+		s.Live, s.Known = s.Artifacts, true
+	}
 	return s, err
 }

@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
@@ -29,78 +31,83 @@ import (
 // after 30 seconds where nobody says otherwise.
 const composeHealthTimeout = deploy.Span(2 * time.Minute)
 
-// change is one deployment of a stack: the target, and the only strategy for it.
+// change is one deployment of a stack.
 type change struct {
 	*stack
-	request deploy.Request
-	mark    mark
-	from    workers.Artifacts
-	to      deploy.Reporter
-	program []string // docker compose, or docker-compose
-	partly  error    // why the stack is not taken away as a whole
+	request   deploy.Request
+	mark      mark
+	was, want services
+	from      workers.Artifacts
+	to        deploy.Reporter
+	program   []string // docker compose, or docker-compose
+	listed    []string // all services in the file
 }
 
-// Apply implements deploy.Strategy.
-func (c *change) Apply(ctx context.Context, r *deploy.Rollout) error {
-	old, isLive, err := c.Current(ctx)
-	if err != nil {
-		return err
+// run carries the request out. In the end the stack runs the wanted services, or
+// those from before, or the result says that nobody knows.
+func (c *change) run(ctx context.Context) events.Result {
+	r, p := c.request, c.mark.plan
+	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": r.Artifact, "previous": c.mark.previous}}
+	switch {
+	case r.Undo == "", r.Removes() && len(c.was) == 0: // there may be other services
+	case !r.Removes() && len(p.Replaces)+len(p.Drops) == 0:
+		c.to.Note("nothing is to be undone: what it brings back is live")
+		return done
+	case c.was.find(r.Undo) == "":
+		return driver.Untouched(ctx, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which should be rolled back; a person must decide", c.was.version(), events.ShortArtifact(r.Undo))})
 	}
-	r.Undo("bring back what was there", func(back context.Context) error {
-		if errors.Is(context.Cause(ctx), workers.ErrStale) {
-			return errors.New("another worker looks after it")
-		}
-		if err := c.stack.current(back, c.mark.fence); err != nil {
+	if r.Removes() {
+		return c.remove(ctx, done)
+	}
+	if err := c.prepare(ctx); err != nil {
+		return driver.Untouched(ctx, err)
+	}
+	err := c.converge(ctx, c.want, r.Artifact, r.Run)
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		return done
+	}
+	served := false
+	result := driver.Back(ctx, c.to, err, deploy.UndoTime+time.Duration(c.settings(r).HealthTimeout), func(ctx context.Context) error {
+		containers, err := c.service(ctx)
+		if err != nil {
 			return err
 		}
-		if !isLive {
-			return c.down(back)
-		}
-		g, err := c.Start(back, old.Release)
-		if err == nil {
-			err = c.Healthy(back, g)
-		}
+		served = c.mark.served(containers)
+		return c.restore(ctx)
+	})
+	return driver.WithServed(result, served)
+}
+
+// remove takes the whole stack away.
+func (c *change) remove(ctx context.Context, done events.Result) events.Result {
+	if ctx.Err() != nil {
+		return driver.Untouched(ctx, ctx.Err())
+	}
+	ctx = context.WithoutCancel(ctx)
+	err := c.down(ctx)
+	switch {
+	case err == nil:
+		return done
+	case len(c.was) == 0:
+		return driver.Untouched(ctx, err)
+	}
+	return driver.WithServed(driver.Unknown(ctx, "undo_failed", fmt.Sprintf("%v; parts of the stack are gone; check the environment before the next deployment", err)), true)
+}
+
+// restore brings back the services from before the attempt.
+func (c *change) restore(ctx context.Context) error {
+	if len(c.was) > 0 {
+		labels := c.was.newest()
+		return c.converge(ctx, c.was, markOf(labels).artifact, labels[labelRun])
+	}
+	if err := c.current(ctx, c.mark.fence); err != nil {
 		return err
-	})
-	g, err := c.Start(ctx, r.Release)
-	if err == nil {
-		err = c.Healthy(ctx, g)
 	}
-	if err == nil {
-		err = ctx.Err()
-	}
-	if err == nil {
-		err = r.Commit(ctx, g)
-	}
-	return err
+	return c.down(ctx)
 }
 
-// Current implements deploy.Target. Where a deployment was cut off, the older
-// containers are what was live.
-func (c *change) Current(ctx context.Context) (live deploy.Running, ok bool, err error) {
-	containers, err := c.service(ctx)
-	if len(containers) == 0 {
-		return live, false, err
-	}
-	x := slices.MinFunc(containers, func(a, b container.InspectResponse) int {
-		if markOf(a.Config.Labels).fence.Before(markOf(b.Config.Labels).fence) {
-			return -1
-		}
-		return 1
-	})
-	labels := map[string]any{}
-	for name, value := range x.Config.Labels {
-		if strings.HasPrefix(name, "penstock.") {
-			labels[name] = value
-		}
-	}
-	m := markOf(x.Config.Labels)
-	return deploy.Running{Group: deploy.Group(m.attempt), Release: deploy.Release{Artifact: m.artifact, Run: x.Config.Labels[labelRun], Attempt: m.attempt,
-		Settings: c.settings(c.request), Options: labels}}, true, err
-}
-
-// Prepare implements deploy.Target.
-func (c *change) Prepare(ctx context.Context, r deploy.Release) error {
+// prepare checks the file and gets the images. It changes no container.
+func (c *change) prepare(ctx context.Context) error {
 	for name := range c.request.Secrets {
 		if _, ok := c.request.Values[name]; !ok {
 			return &deploy.Failure{Code: "secret_unavailable", Message: fmt.Sprintf("the secret %s could not be read, and the stack may need it", name), Retryable: true}
@@ -110,14 +117,29 @@ func (c *change) Prepare(ctx context.Context, r deploy.Release) error {
 		return err
 	}
 	var out strings.Builder
-	if err := c.compose(ctx, r, &out, "config", "--services"); err != nil {
+	if err := c.compose(ctx, c.request, &out, "config", "--services"); err != nil {
 		return err
 	}
-	if services := strings.Fields(out.String()); !slices.Contains(services, c.config.Service) {
-		return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%s has no service %q; it has: %s", c.config.Compose, c.config.Service, strings.Join(services, ", "))}
+	c.listed = strings.Fields(out.String())
+	for _, service := range slices.Sorted(maps.Keys(c.want)) {
+		if !slices.Contains(c.listed, service) {
+			return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%s has no service %q; it has: %s", c.config.Compose, service, strings.Join(c.listed, ", "))}
+		}
 	}
-	if err := c.Bring(ctx, c.request, c.from, c.to); err != nil {
-		return &deploy.Failure{Code: "artifact_unavailable", Message: err.Error(), Retryable: true}
+	for _, service := range c.mark.plan.Replaces {
+		s, r := c.want[service], c.request
+		r.Artifact = s.artifact
+		if err := c.Bring(ctx, r, c.from, c.to); err != nil {
+			return driver.ArtifactUnavailable(s.artifact, err)
+		}
+		ref, _, err := c.find(ctx, c.engine, s.artifact)
+		if err != nil {
+			return err
+		}
+		if s.image = s.artifact; ref != s.artifact || !strings.Contains(ref, "@") { // it was never in a registry
+			s.image = c.kept(s.artifact)
+		}
+		c.want[service] = s
 	}
 	return nil
 }
@@ -139,11 +161,9 @@ func (c *change) findProgram(ctx context.Context) error {
 	return nil
 }
 
-// compose runs docker compose for the stack, as r needs it. Secrets are variables of
+// compose runs docker compose for the stack, with the variables of a request. Secrets are variables of
 // this process only.
-func (c *change) compose(ctx context.Context, r deploy.Release, out io.Writer, args ...string) error {
-	request := c.request
-	request.Artifact, request.Run = r.Artifact, r.Run
+func (c *change) compose(ctx context.Context, request deploy.Request, out io.Writer, args ...string) error {
 	variables, err := secret.Environ(request.Environ(), request.Values)
 	if err != nil {
 		return err
@@ -164,57 +184,101 @@ func (c *change) compose(ctx context.Context, r deploy.Release, out io.Writer, a
 	return err
 }
 
-// Start implements deploy.Target: it brings the whole stack to what its file says,
-// and the service to r.
-func (c *change) Start(ctx context.Context, r deploy.Release) (deploy.Group, error) {
-	if err := c.stack.current(ctx, c.mark.fence); err != nil {
-		return "", err
+// converge brings the whole stack to what its file says and the deployed services to
+// want, and waits until those that changed are healthy.
+func (c *change) converge(ctx context.Context, want services, artifact, run string) error {
+	if err := c.current(ctx, c.mark.fence); err != nil {
+		return err
 	}
-	image := r.Artifact
-	if ref, _, err := c.find(ctx, c.engine, r.Artifact); err != nil {
-		return "", err
-	} else if ref != image || !strings.Contains(image, "@") { // it was never in a registry
-		image = c.kept(r.Artifact)
+	request := c.request
+	request.Artifact, request.Run = artifact, run
+	if len(c.config.Services) > 0 {
+		request.Artifacts = want.named()
 	}
-	labels := map[string]any{}
-	for name, value := range c.mark.addTo(c.labels(roleStack)) {
-		labels[name] = value
+	if err := c.up(ctx, request, want); err != nil {
+		return err
 	}
-	labels[labelRun] = r.Run
-	maps.Copy(labels, r.Options) // of a release that was there before
-	text, err := json.Marshal(map[string]any{"services": map[string]any{c.config.Service: map[string]any{"image": image, "labels": labels}}})
+	containers, err := c.service(ctx)
 	if err != nil {
-		return "", err
+		return err
+	}
+	for _, x := range containers {
+		if _, stays := want[x.Config.Labels[labelService]]; !stays {
+			if err := c.stopAndRemove(ctx, x.ID); err != nil {
+				return err
+			}
+		}
+	}
+	now, attempts := servicesOf(containers), map[string]string{}
+	for service, s := range want {
+		if slices.Contains(c.mark.plan.Replaces, service) || now[service].container != s.container { // a change in the file recreates it, too
+			attempts[service] = s.labels[labelAttempt]
+		}
+	}
+	return c.wait(ctx, attempts, c.settings(c.request))
+}
+
+// up runs docker compose up. It leaves out services that have no artifact yet.
+func (c *change) up(ctx context.Context, request deploy.Request, want services) error {
+	overrides := map[string]any{}
+	for service, s := range want {
+		overrides[service] = map[string]any{"image": s.image, "labels": s.labels}
+	}
+	text, err := json.Marshal(map[string]any{"services": overrides})
+	if err != nil {
+		return err
 	}
 	file, err := os.CreateTemp("", "penstock-*.yaml")
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer os.Remove(file.Name())
 	_, err = file.WriteString(strings.ReplaceAll(string(text), "$", "$$")) // which would be variables
 	if err := errors.Join(err, file.Close()); err != nil {
-		return "", err
+		return err
 	}
-	c.to.Progress("docker compose brings " + events.ShortArtifact(r.Artifact))
-	return deploy.Group(r.Attempt), c.compose(ctx, r, nil, "-f", file.Name(), "up", "-d", "--remove-orphans")
+	args := []string{"-f", file.Name(), "up", "-d", "--remove-orphans"}
+	started := slices.DeleteFunc(slices.Clone(c.listed), func(service string) bool { return overrides[service] == nil && c.config.deploys(service) })
+	if len(started) < len(c.listed) {
+		args = slices.Concat(args, []string{"--no-deps"}, started)
+	}
+	c.to.Progress("docker compose brings " + want.version().String())
+	return c.compose(ctx, request, nil, args...)
 }
 
-// Healthy implements deploy.Target.
-func (c *change) Healthy(ctx context.Context, g deploy.Group) error {
-	return c.wait(ctx, string(g), c.settings(c.request))
+// stopAndRemove ends a container gracefully. Its volumes stay.
+func (s *stack) stopAndRemove(ctx context.Context, id string) error {
+	_, err := s.engine.ContainerStop(ctx, id, client.ContainerStopOptions{})
+	if err == nil {
+		_, err = s.engine.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true})
+	}
+	if cerrdefs.IsNotFound(err) {
+		return nil
+	}
+	return err
 }
 
-// wait returns when the containers of an attempt are healthy, or, without a health
-// check, have run for the bake time.
-func (c *change) wait(ctx context.Context, attempt string, set deploy.Settings) error {
+// wait returns when the containers of some services are healthy, or, without a health
+// check, have run for the bake time. attempts has the attempt that made each service.
+func (c *change) wait(ctx context.Context, attempts map[string]string, set deploy.Settings) error {
 	began := time.Now()
 	return driver.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
 		containers, err := c.service(ctx)
 		if err != nil {
 			return false, err
 		}
-		ready := len(containers) > 0
+		waiting, now := "", servicesOf(containers)
+		for service := range attempts {
+			if now[service].container == "" {
+				waiting = service
+			}
+		}
 		for _, x := range containers {
+			service := x.Config.Labels[labelService]
+			attempt, watched := attempts[service]
+			if !watched {
+				continue
+			}
 			health := container.NoHealthcheck
 			if x.State.Health != nil {
 				health = x.State.Health.Status
@@ -227,13 +291,13 @@ func (c *change) wait(ctx context.Context, attempt string, set deploy.Settings) 
 			case health == container.Unhealthy:
 				return false, c.sick(ctx, x, "is unhealthy, as its health check says")
 			case health == container.Starting, health != container.Healthy && time.Since(began) < time.Duration(set.Bake):
-				ready = false
+				waiting = service
 			}
 		}
-		if !ready && time.Since(began) > time.Duration(set.HealthTimeout) {
-			return false, &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("service %s was not healthy within %s", c.config.Service, set.HealthTimeout), Retryable: true}
+		if waiting != "" && time.Since(began) > time.Duration(set.HealthTimeout) {
+			return false, &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("service %s was not healthy within %s", waiting, set.HealthTimeout), Retryable: true}
 		}
-		return ready, nil
+		return waiting == "", nil
 	})
 }
 
@@ -247,28 +311,3 @@ func (c *change) sick(ctx context.Context, x container.InspectResponse, what str
 	}
 	return &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("container %s %s", strings.TrimPrefix(x.Name, "/"), what), Retryable: true}
 }
-
-// Commit implements deploy.Target. What runs is live; without it the stack goes.
-func (c *change) Commit(ctx context.Context, g deploy.Group) error {
-	if g != "" {
-		return nil
-	}
-	c.partly = c.down(context.WithoutCancel(ctx))
-	return c.partly
-}
-
-// Weights implements deploy.Target. There is no traffic to share, but a stack of
-// which parts are gone does not get it back.
-func (c *change) Weights(_ context.Context, shares map[deploy.Group]int) error {
-	if len(shares) > 0 && c.partly != nil {
-		return errors.New("parts of the stack are gone")
-	}
-	return nil
-}
-
-// What a stack does not need of deploy.Target.
-
-func (c *change) Verify(context.Context, deploy.Group) error  { return nil }
-func (c *change) Drain(context.Context, deploy.Group) error   { return nil }
-func (c *change) Stop(context.Context, deploy.Group) error    { return nil }
-func (c *change) Forgo(context.Context, deploy.Release) error { return nil }

@@ -77,6 +77,9 @@ func (f fleet) close() {
 // deploy takes r to each host in turn. When one fails, those before it go back to
 // what they had.
 func (f fleet) deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+	if result, ok := f.prefetch(ctx, r, from, to); !ok {
+		return result
+	}
 	var done []events.Result
 	before := make([]local.State, len(f))
 	for i, m := range f {
@@ -95,6 +98,27 @@ func (f fleet) deploy(ctx context.Context, r deploy.Request, from workers.Artifa
 		done = append(done, result)
 	}
 	return merge(done)
+}
+
+// prefetch copies the artifact of a rollback or restart to every host before any of
+// them changes. It may be gone from its source and remain on only some hosts.
+func (f fleet) prefetch(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) (failure events.Result, ok bool) {
+	if len(f) < 2 || r.Redeploy == "" || r.Undo != "" {
+		return failure, true
+	}
+	for _, m := range f {
+		p, isHost := m.on.(published)
+		if !isHost {
+			continue
+		}
+		if err := p.site.connect(ctx); err != nil {
+			return f.named(m, driver.Untouched(ctx, err)), false
+		}
+		if err := p.site.Bring(ctx, r, from, f.reporter(m, to)); err != nil {
+			return f.named(m, driver.Untouched(ctx, driver.ArtifactUnavailable(r.Artifact, err))), false
+		}
+	}
+	return failure, true
 }
 
 // takesTraffic reports whether a host that has completed r sends traffic to it.

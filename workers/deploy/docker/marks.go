@@ -1,8 +1,10 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,6 +24,14 @@ type mark struct {
 	does     string
 	artifact string // that it brings, or takes away
 	previous string // what was live before
+	plan     plan   // zero in marks of earlier releases
+}
+
+// plan says which services an attempt changes.
+type plan struct {
+	Replaces []string          `json:"replaces,omitempty"`
+	Drops    []string          `json:"drops,omitempty"`
+	Before   map[string]string `json:"before,omitempty"` // a container of each service that had one, by its short ID
 }
 
 // What an attempt does.
@@ -33,9 +43,12 @@ const (
 
 // Labels of a mark, beside those of an instance.
 const (
-	labelFence    = "penstock.fence"
-	labelDoes     = "penstock.does"
-	labelPrevious = "penstock.previous"
+	labelFence        = "penstock.fence"
+	labelDoes         = "penstock.does"
+	labelPrevious     = "penstock.previous"
+	labelPlan         = "penstock.plan"
+	labelPrimary      = "penstock.primary" // the artifact of the attempt; a container has its own in labelArtifact
+	labelArtifactName = "penstock.name"
 
 	roleMark  = "attempt"
 	roleStack = "stack"
@@ -44,11 +57,14 @@ const (
 func (m mark) addTo(labels map[string]string) map[string]string {
 	labels[labelAttempt], labels[labelFence], labels[labelDoes] = m.attempt, fmt.Sprintf("%d.%d", m.fence.Grant, m.fence.Version), m.does
 	labels[labelArtifact], labels[labelPrevious] = m.artifact, m.previous
+	text, _ := json.Marshal(m.plan) // strings always encode
+	labels[labelPlan], labels[labelPrimary] = string(text), m.artifact
 	return labels
 }
 
 func markOf(labels map[string]string) mark {
-	m := mark{attempt: labels[labelAttempt], does: labels[labelDoes], artifact: labels[labelArtifact], previous: labels[labelPrevious]}
+	m := mark{attempt: labels[labelAttempt], does: labels[labelDoes], artifact: cmp.Or(labels[labelPrimary], labels[labelArtifact]), previous: labels[labelPrevious]}
+	_ = json.Unmarshal([]byte(labels[labelPlan]), &m.plan) // earlier releases wrote none
 	fmt.Sscanf(labels[labelFence], "%d.%d", &m.fence.Grant, &m.fence.Version)
 	return m
 }

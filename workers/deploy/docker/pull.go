@@ -88,14 +88,16 @@ func credentials(ctx context.Context, ref name.Reference) (string, error) {
 	return base64.URLEncoding.EncodeToString(text), err
 }
 
+const imageGoneAdvice = "the registry no longer has it; build it again, or roll back to another version with --to"
+
 // pullAdvice is what a person can do about an image that does not come. The
 // engine tells its reasons in words only.
 func pullAdvice(host string, err error) string {
 	said := strings.ToLower(err.Error())
 	for _, known := range []struct{ words, advice string }{
 		{"no matching manifest", "the image is not built for the platform of the Docker host; build it for that one too"},
-		{"manifest unknown", "the registry no longer has it; build it again"},
-		{"not found", "the registry no longer has it; build it again"},
+		{"manifest unknown", imageGoneAdvice},
+		{"not found", imageGoneAdvice},
 		{"unknown authority", "the Docker host does not trust the registry's certificate; put its CA into /etc/docker/certs.d/" + host + "/ca.crt there"},
 		{"http response to https", "the registry speaks plain HTTP, which the Docker host allows only to those in insecure-registries of its daemon.json"},
 		{"unauthorized", "run docker login " + host + " as the worker's user"},

@@ -15,14 +15,15 @@ import (
 
 // config is the "docker" part of an environment's target.
 type config struct {
-	Host       string   `json:"host,omitempty"`       // address of the engine, or the name of a docker context
-	Hosts      []string `json:"hosts,omitempty"`      // several of them
-	Port       int      `json:"port,omitempty"`       // of the host, on which the environment answers; 0 takes a free one and keeps it
-	Bind       string   `json:"bind,omitempty"`       // address of the host for port; "" for all
-	Socket     string   `json:"socket,omitempty"`     // path of the engine's socket on its host
-	Supervisor string   `json:"supervisor,omitempty"` // image of Penstock for an engine of another platform
-	Compose    string   `json:"compose,omitempty"`    // file of docker compose, on the worker's host, of which Service is deployed
-	Service    string   `json:"service,omitempty"`
+	Host       string            `json:"host,omitempty"`       // address of the engine, or the name of a docker context
+	Hosts      []string          `json:"hosts,omitempty"`      // several of them
+	Port       int               `json:"port,omitempty"`       // of the host, on which the environment answers; 0 takes a free one and keeps it
+	Bind       string            `json:"bind,omitempty"`       // address of the host for port; "" for all
+	Socket     string            `json:"socket,omitempty"`     // path of the engine's socket on its host
+	Supervisor string            `json:"supervisor,omitempty"` // image of Penstock for an engine of another platform
+	Compose    string            `json:"compose,omitempty"`    // file of docker compose, on the worker's host, of which Service is deployed
+	Service    string            `json:"service,omitempty"`
+	Services   map[string]string `json:"services,omitempty"` // the service of each named artifact
 	options
 	deploy.Settings
 }
@@ -57,7 +58,7 @@ func read(r deploy.Request) (config, error) {
 	if c.CPUs < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("cpus and stopTimeout must not be negative"))
 	}
-	if c.Compose != "" || c.Service != "" {
+	if c.Compose != "" || c.Service != "" || len(c.Services) > 0 {
 		errs = append(errs, c.stackError(r.With))
 	}
 	_, _, err := c.container()
@@ -71,10 +72,14 @@ func read(r deploy.Request) (config, error) {
 // stackError says what is wrong with the settings of a stack, whose file has most
 // of what others are for.
 func (c config) stackError(with deploy.Settings) error {
-	if !filepath.IsAbs(c.Compose) || c.Service == "" {
+	if !filepath.IsAbs(c.Compose) || c.Service == "" && len(c.Services) == 0 {
 		return errors.New("compose is the absolute path of a file on the worker's host, and service the one in it that is deployed; give both")
 	}
-	c.Settings = c.Settings.Over(with)
+	services := slices.Sorted(maps.Values(c.Services))
+	if slices.Contains(services, "") || len(slices.Compact(services)) < len(c.Services) {
+		return errors.New("services: each artifact needs its own service")
+	}
+	c.Settings, c.Services = c.Settings.Over(with), nil
 	c.Host, c.Compose, c.Service, c.HealthTimeout, c.Bake = "", "", "", 0, 0
 	if others := slices.Sorted(maps.Keys(mapping(c))); len(others) > 0 {
 		return fmt.Errorf("%s: not possible with compose; the file of the stack says how containers run", strings.Join(others, ", "))

@@ -38,7 +38,7 @@ type stack struct{ *site }
 // project is the name of the stack for docker compose, which allows no dots.
 func (s *stack) project() string { return strings.ReplaceAll(s.name(), ".", "") }
 
-func (s *stack) connect(ctx context.Context) error {
+func (s *site) connect(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.open(ctx); err != nil {
@@ -67,13 +67,11 @@ func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 		return s.Settle(ctx, r, to)
 	}
 	c := &change{stack: s, request: r, from: from, to: to}
-	live, isLive, err := c.Current(ctx)
+	if c.was, err = s.deployed(ctx); err == nil {
+		err = c.planServices()
+	}
 	if err != nil {
 		return driver.Untouched(ctx, err)
-	}
-	c.mark = mark{attempt: r.Attempt, fence: r.Fence, does: doesBring, artifact: r.Artifact, previous: live.Release.Artifact}
-	if r.Removes() {
-		c.mark.does, c.mark.artifact = doesRemove, r.Undo
 	}
 	if err := s.alien(ctx); err != nil && !r.Removes() {
 		return driver.Untouched(ctx, err)
@@ -83,26 +81,14 @@ func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 	} else if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	release := deploy.Release{Artifact: r.Artifact, Run: r.Run, Attempt: r.Attempt, Settings: s.settings(r)}
-	var result events.Result
-	switch {
-	case r.Undo == "":
-		result = deploy.Run(ctx, c, c, release, to)
-	case r.Removes() && !isLive: // there may be other services
-		if err := s.down(ctx); err != nil {
-			return driver.Untouched(ctx, err)
-		}
-		fallthrough
-	default:
-		result = deploy.Undo(ctx, c, c, release, r.Undo, to)
-	}
+	result := c.run(ctx)
 	if result.Outcome != events.Succeeded {
 		return result
 	}
 	ctx = context.WithoutCancel(ctx)
 	containers, err := s.service(ctx)
 	result.Outputs["instances"], result.Outputs["url"], result.Outputs["durationMs"] = len(containers), s.published(containers), time.Since(began).Milliseconds()
-	inUse, keep := []string{r.Artifact, live.Release.Artifact}, keepImages
+	inUse, keep := slices.AppendSeq(slices.Collect(maps.Values(c.was.version())), maps.Values(c.want.version())), keepImages
 	if r.Action == deploy.ActionRemove {
 		inUse, keep = nil, 0
 	}
@@ -125,7 +111,7 @@ func (s *stack) alien(ctx context.Context) error {
 	}
 	containers, err := s.service(ctx)
 	for _, x := range containers {
-		if name := x.Config.Labels[labelService]; name != s.config.Service {
+		if name := x.Config.Labels[labelService]; !s.config.deploys(name) {
 			before = "as service " + name
 		}
 	}
@@ -175,25 +161,31 @@ func (s *stack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 			running++
 		}
 	}
-	n := len(containers)
+	n, served := len(containers), m.served(containers)
+	complete, unchanged := m.progress(containers)
 	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": "", "previous": m.previous, "instances": n, "url": s.published(containers), "durationMs": 0}}
 	switch {
 	case m.does == doesNone:
 		return driver.Untouched(ctx, &deploy.Failure{Code: "not_started", Message: "the attempt never reached the Docker host", Retryable: true})
 	case m.does == doesRemove && len(all) == 0:
 		return done
-	case own == 0 && running == n && (n > 0 || len(all) == 0):
-		return driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before runs", Retryable: true})
-	case m.does == doesBring && n > 0 && own == n:
-		c := &change{stack: s, request: r, to: to}
-		if err = c.wait(ctx, r.Attempt, s.settings(r)); err == nil {
+	case unchanged && (n > 0 || len(all) == 0):
+		return driver.WithServed(driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before runs", Retryable: true}), served)
+	case m.does == doesBring && complete:
+		c, attempts := &change{stack: s, request: r, to: to}, map[string]string{}
+		for service, deployed := range servicesOf(containers) {
+			if deployed.labels[labelAttempt] == r.Attempt {
+				attempts[service] = r.Attempt
+			}
+		}
+		if err = c.wait(ctx, attempts, s.settings(r)); err == nil {
 			done.Outputs["artifact"] = m.artifact
 			return done
 		}
-		return driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost, and %s is there but not healthy: %v; before it there was %s; free the environment, then deploy one of them", m.artifact, err, cmp.Or(m.previous, "nothing")))
+		return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost, and %s is there but not healthy: %v; before it there was %s; free the environment, then deploy one of them", m.artifact, err, cmp.Or(m.previous, "nothing"))), served)
 	}
-	return driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: of %d containers of service %s %d run, and %d have %s; before it there was %s; free the environment, then deploy one of them, or remove it",
-		n, s.config.Service, running, own, m.artifact, cmp.Or(m.previous, "nothing")))
+	return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: of %d deployed containers %d run, and %d have %s; before it there was %s; free the environment, then deploy one of them, or remove it",
+		n, running, own, m.artifact, cmp.Or(m.previous, "nothing"))), served)
 }
 
 // containers are those of the whole stack, the service's first.
@@ -220,12 +212,12 @@ func (s *stack) containers(ctx context.Context) ([]container.InspectResponse, er
 	return all, nil
 }
 
-// ours reports whether a container is one of the service that is deployed.
+// ours reports whether a container is one of a deployed service.
 func (s *stack) ours(x container.InspectResponse) bool {
 	return x.Config.Labels[labelRole] == roleStack && x.Config.Labels[labelInstallation] == s.installation
 }
 
-// service are the containers of the service that is deployed.
+// service are the containers of the deployed services.
 func (s *stack) service(ctx context.Context) ([]container.InspectResponse, error) {
 	all, err := s.containers(ctx)
 	return slices.DeleteFunc(all, func(x container.InspectResponse) bool { return !s.ours(x) }), err
@@ -238,11 +230,7 @@ func (s *stack) down(ctx context.Context) error {
 		return err
 	}
 	for _, x := range all {
-		_, err := s.engine.ContainerStop(ctx, x.ID, client.ContainerStopOptions{})
-		if err == nil {
-			_, err = s.engine.ContainerRemove(ctx, x.ID, client.ContainerRemoveOptions{Force: true})
-		}
-		if err != nil && !cerrdefs.IsNotFound(err) {
+		if err := s.stopAndRemove(ctx, x.ID); err != nil {
 			return err
 		}
 	}
@@ -259,8 +247,11 @@ func (s *stack) down(ctx context.Context) error {
 }
 
 // published is where the service answers: at the lowest port of it that the file
-// publishes, if there is one.
+// publishes, if there is one. Of several services, the first by name with a port counts.
 func (s *stack) published(containers []container.InspectResponse) string {
+	containers = slices.SortedStableFunc(slices.Values(containers), func(a, b container.InspectResponse) int {
+		return strings.Compare(a.Config.Labels[labelService], b.Config.Labels[labelService])
+	})
 	for _, x := range containers {
 		ports := x.NetworkSettings.Ports
 		for _, port := range slices.SortedFunc(maps.Keys(ports), func(a, b network.Port) int { return cmp.Compare(a.Num(), b.Num()) }) {
@@ -285,10 +276,10 @@ func (s *stack) Status(ctx context.Context, r deploy.Request) (local.State, erro
 	}
 	containers, err := s.service(ctx)
 	group := local.GroupStatus{Weight: 100}
+	if labels := servicesOf(containers).newest(); labels != nil {
+		state.Live = &local.Live{Artifact: markOf(labels).artifact, Run: labels[labelRun], Attempt: labels[labelAttempt]}
+	}
 	for _, x := range containers {
-		if state.Live == nil {
-			state.Live = &local.Live{Artifact: x.Config.Labels[labelArtifact], Run: x.Config.Labels[labelRun], Attempt: x.Config.Labels[labelAttempt]}
-		}
 		group.Instances = append(group.Instances, local.InstanceStatus{Name: x.Name, Running: x.State.Running, Idle: x.State.Health != nil && x.State.Health.Status == container.Unhealthy})
 	}
 	state.Groups = []local.GroupStatus{group}

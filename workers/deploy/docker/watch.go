@@ -97,6 +97,13 @@ func (d *Driver) look(ctx context.Context, p place) (all events.TargetInfo, ok b
 		}
 		t := st.Info()
 		all.Environment, all.Run, all.Artifact = t.Environment, t.Run, t.Artifact
+		if s, isStack := m.on.(*stack); isStack {
+			deployed, err := s.deployed(ctx)
+			if err != nil {
+				return all, false
+			}
+			all.Artifacts = events.JoinArtifacts(deployed.named())
+		}
 		all.Instances, all.Healthy, all.Restarts = all.Instances+t.Instances, all.Healthy+t.Healthy, max(all.Restarts, t.Restarts)
 	}
 	return all, len(f) > 0

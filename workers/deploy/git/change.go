@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -24,6 +25,7 @@ type change struct {
 	request deploy.Request
 	to      deploy.Reporter
 	branch  *gitsrc.Branch
+	places  []place // that the deployment sets
 }
 
 // Deploy implements driver.Environment. In the end the value is on the branch, and the
@@ -31,6 +33,9 @@ type change struct {
 // nobody knows.
 func (x *change) Deploy(ctx context.Context) events.Result {
 	to, err := x.plan(ctx)
+	if err == nil {
+		err = x.checkImages(ctx)
+	}
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
@@ -57,42 +62,31 @@ func (x *change) mark() mark {
 	r := x.request
 	m := mark{Installation: x.engine.Installation, Run: r.Run, Task: r.Attempt, Fence: r.Fence}
 	if r.Undo == "" {
-		m.Artifact = r.Artifact
+		m.Artifact, m.Version = r.Artifact, x.version(r)
 	}
 	return m
 }
 
-// plan says which value is wanted.
-func (x *change) plan(ctx context.Context) (setter, error) {
-	r := x.request
-	if r.Undo == "" {
-		return x.brings(r.Artifact), nil
-	}
-	notOurs := func(is string) error {
-		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s has %s instead of %s, which should be rolled back; a person must decide", x.File, is, events.ShortArtifact(r.Undo))}
-	}
-	if r.Artifact != "" && x.Value == "" {
-		return func(path, was string) (string, error) {
-			switch is := x.artifact(was); {
-			case driver.Same(is, r.Artifact):
-				return was, nil
-			case !driver.Same(is, r.Undo):
-				return "", notOurs(was)
-			}
-			return x.brings(r.Artifact)(path, was)
-		}, nil
-	}
-	all, err := x.marks(ctx, time.Time{})
-	i := slices.IndexFunc(all, func(m mark) bool { return m.Artifact != "" && driver.Same(m.Artifact, r.Undo) })
-	if err == nil && i < 0 {
-		err = &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch says what was there before %s, so a person must decide", events.ShortArtifact(r.Undo))}
-	}
-	return func(_, is string) (string, error) {
-		if is != all[i].Now && is != all[i].Was {
-			return "", notOurs(is)
+// checkImages returns an error if an image is gone, unless the attempt has already
+// made its commit.
+func (x *change) checkImages(ctx context.Context) error {
+	gone := driver.CheckImages(ctx, x.request)
+	if gone != nil {
+		if _, done, _ := x.begun(ctx, x.mark()); done {
+			return nil
 		}
-		return all[i].Was, nil
-	}, err
+	}
+	return gone
+}
+
+// files lists the files of the deployment, for messages.
+func (x *change) files() string {
+	var names []string
+	for _, p := range x.places {
+		names = append(names, p.File)
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), ", ")
 }
 
 // finish waits until the environment runs what a commit of the attempt has brought.
@@ -115,7 +109,7 @@ func (x *change) awaitOrRevert(ctx context.Context, m mark) events.Result {
 	case errors.Is(context.Cause(ctx), workers.ErrStopping): // another one goes on
 		return driver.Failed(ctx, err)
 	case x.request.Undo != "": // what was there before is worse
-		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("%s has the former value again, but %v; look, and then free the environment", x.File, err))
+		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("%s has the former value again, but %v; look, and then free the environment", x.files(), err))
 	}
 	return x.back(ctx, m, err)
 }
@@ -141,7 +135,7 @@ func (x *change) back(ctx context.Context, m mark, why error) events.Result {
 		return driver.Failed(ctx, left.why)
 	}
 	if err != nil {
-		return driver.Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; going back failed too: %v; check %s before the next deployment", result.Error.Message, err, x.File))
+		return driver.Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; going back failed too: %v; check %s before the next deployment", result.Error.Message, err, x.files()))
 	}
 	result.Facts = map[string]any{deploy.FactUndone: true}
 	return result
@@ -154,30 +148,28 @@ func (x *change) revert(ctx context.Context, m mark) error {
 		return err
 	}
 	over := x.mark()
-	over.Artifact, over.Reverts = "", m.Commit
-	_, err := x.bring(ctx, over, func(_, is string) (string, error) {
-		if is != m.Now {
+	over.Artifact, over.Version, over.Reverts = "", nil, m.Commit
+	_, err := x.bring(ctx, over, func(p place, _, is string) (string, error) {
+		if is != m.Now[p.name] {
 			return is, nil
 		}
-		return m.Was, nil
+		return m.Was[p.name], nil
 	})
 	return err
 }
 
 func (x *change) succeeded(ctx context.Context, m mark) events.Result {
 	r := x.request
-	previous := r.Undo
+	previous, p := r.Undo, x.primary()
 	if previous == "" {
-		previous = x.artifact(m.Was)
+		previous = p.artifactOf(m.Was[p.name])
 	}
 	if previous == "" { // the value has no digest, but the commit that brought it may
 		all, err := x.marks(ctx, time.Time{})
 		if err != nil {
 			x.to.Note("what was there before is unknown: " + err.Error())
 		}
-		if i := slices.IndexFunc(all, func(o mark) bool { return o.Now == m.Was && o.Artifact != "" }); i >= 0 {
-			previous = all[i].Artifact
-		}
+		previous = recorded(all, p, m.Was[p.name])
 	}
 	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": r.Artifact, "previous": previous, "instances": 1, "url": x.URL, "durationMs": 0}}
 }

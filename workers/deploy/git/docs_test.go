@@ -19,7 +19,7 @@ func TestTheExamplesDeploy(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(string(text), -1)
-	if len(found) != 4 {
+	if len(found) != 5 {
 		t.Fatalf("%d examples", len(found))
 	}
 	for _, example := range found {
@@ -46,6 +46,11 @@ func TestTheExamplesDeploy(t *testing.T) {
 				}
 				with := bring(v1)
 				with["env"] = map[string]any{"VERSION": "2"}
+				if places, ok := target["artifacts"].(map[string]any); ok {
+					places["web"].(map[string]any)["live"] = map[string]any{"url": c.url}
+					c.push(map[string]string{workerFile: "image: worker:0\n"})
+					with = named(v1, workerImage("a"))
+				}
 				if live["command"] != nil {
 					with["env"] = map[string]any{"PATH": c.kubectl() + ":" + os.Getenv("PATH")}
 				}

@@ -15,7 +15,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
-	"slices"
+	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
@@ -57,9 +57,9 @@ func New(opt Options) *Driver {
 			if err != nil {
 				return nil, err
 			}
-			t.To.Progress("fetching " + c.File)
+			t.To.Progress("fetching " + cmp.Or(c.File, "the branch"))
 			branch, err := gitsrc.OpenBranch(ctx, gitsrc.Request{Repository: c.Repository, Branch: c.Branch, Dir: filepath.Join(t.Job.Dir, "branch"), Note: t.Job.Note})
-			return &change{config: c, edits: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch}, err
+			return &change{config: c, edits: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, places: c.placesOf(t.Request)}, err
 		},
 	})}
 }
@@ -70,37 +70,53 @@ func (x *change) Close() {}
 // Running implements driver.Environment: it tells what the file says, and whether the
 // environment runs it.
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
-	file, err := x.branch.File(ctx, x.File)
-	if err != nil {
-		return info, err
+	info.Instances, info.Healthy = 1, 1
+	running := driver.Version{}
+	for _, p := range x.places {
+		is, err := x.current(ctx, p)
+		if err != nil {
+			return info, err
+		}
+		if running[p.name], err = x.stands(ctx, p, is); err != nil {
+			return info, err
+		}
+		if p.Live == nil || !driver.Same(running[p.name], p.artifact) {
+			continue
+		}
+		ask, err := x.question(ctx, p, is, "")
+		if err != nil {
+			return info, err
+		}
+		if ask(ctx) != nil {
+			info.Healthy = 0
+		}
 	}
-	_, is, want, err := x.set(file, x.brings(x.request.Artifact))
-	if err != nil {
-		return info, err
-	}
-	info.Artifact, info.Instances, info.Healthy = x.request.Artifact, 1, 1
-	if is != want {
-		info.Artifact, err = x.stands(ctx, is)
-		return info, err
-	}
-	if x.Live == nil {
-		return info, nil
-	}
-	ask, err := x.question(ctx, mark{Now: is})
-	if err == nil && ask(ctx) != nil {
-		info.Healthy = 0
-	}
-	return info, err
+	info.Artifact, info.Artifacts = running[x.primary().name], events.JoinArtifacts(running.Named())
+	return info, nil
 }
 
-// stands gives the artifact for which a value is in the file, or else the value.
-func (x *change) stands(ctx context.Context, value string) (string, error) {
-	if artifact := x.artifact(value); artifact != "" {
+// current returns the value that the branch has at a place.
+func (x *change) current(ctx context.Context, p place) (string, error) {
+	file, err := x.branch.File(ctx, p.File)
+	if err != nil {
+		return "", err
+	}
+	_, is, _, err := x.set(file, p, keep)
+	return is, err
+}
+
+// stands gives the artifact for which a value is at a place, or else the value.
+func (x *change) stands(ctx context.Context, p place, value string) (string, error) {
+	if artifact := p.artifactOf(value); artifact != "" {
 		return artifact, nil
 	}
-	all, err := x.marks(ctx, x.since())
-	if i := slices.IndexFunc(all, func(m mark) bool { return m.Now == value && m.Artifact != "" }); i >= 0 {
-		return all[i].Artifact, nil
+	if want, err := driver.Expand(p.Value, x.variables(p, value)); p.Value != "" && err == nil && want == value {
+		return p.artifact, nil
 	}
-	return cmp.Or(value, "nothing"), err
+	since := x.since()
+	if p.Value != "" { // the deployment that set it may be much older than this one
+		since = time.Time{}
+	}
+	all, err := x.marks(ctx, since)
+	return cmp.Or(recorded(all, p, value), value, "nothing"), err
 }

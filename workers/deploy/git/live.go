@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,18 +26,37 @@ const liveTime = 30 * time.Minute
 // lastPause is the longest one between two questions to the environment.
 const lastPause = 10 * time.Second
 
-// await returns when the environment says that it runs what the file has.
+// await returns when the environment says that it runs what the files have. It asks
+// about the artifacts that changed, or about all if none did.
 func (x *change) await(ctx context.Context, m mark) error {
-	if x.Live == nil {
+	places := slices.DeleteFunc(slices.Clone(x.places), func(p place) bool { return m.Was[p.name] == m.Now[p.name] })
+	if len(places) == 0 {
+		places = x.places
+	}
+	var questions []func(context.Context) error
+	for _, p := range places {
+		switch {
+		case p.Live == nil:
+		case p.artifact == "":
+			x.to.Note("the environment is not asked: nobody knows which artifact it is to run")
+		default:
+			ask, err := x.question(ctx, p, m.Now[p.name], m.Commit)
+			if err != nil {
+				return err
+			}
+			questions = append(questions, ask)
+		}
+	}
+	if len(questions) == 0 {
 		return nil
 	}
-	if x.request.Artifact == "" {
-		x.to.Note("the environment is not asked: nobody knows which artifact it is to run")
+	ask := func(ctx context.Context) error {
+		for _, ask := range questions {
+			if err := ask(ctx); err != nil {
+				return err
+			}
+		}
 		return nil
-	}
-	ask, err := x.question(ctx, m)
-	if err != nil {
-		return err
 	}
 	limit := cmp.Or(time.Duration(x.request.Timeout), liveTime)
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -56,17 +76,17 @@ func (x *change) await(ctx context.Context, m mark) error {
 	return nil
 }
 
-// question gives what asks the environment once.
-func (x *change) question(ctx context.Context, m mark) (func(context.Context) error, error) {
-	variables := x.variables(x.request.Artifact, m.Now)
-	variables["PENSTOCK_COMMIT"] = m.Commit
-	if x.Live.URL != "" {
+// question gives what asks the environment once about the value at a place.
+func (x *change) question(ctx context.Context, p place, value, commit string) (func(context.Context) error, error) {
+	variables := x.variables(p, value)
+	variables["PENSTOCK_COMMIT"] = commit
+	if p.Live.URL != "" {
 		usual := "$PENSTOCK_DIGEST"
-		if x.Value != "" {
+		if p.Value != "" {
 			usual = "$PENSTOCK_VALUE"
 		}
-		want, err := driver.Expand(cmp.Or(x.Live.Contains, usual), variables)
-		return func(ctx context.Context) error { return x.get(ctx, want) }, err
+		want, err := driver.Expand(cmp.Or(p.Live.Contains, usual), variables)
+		return func(ctx context.Context) error { return x.get(ctx, p.Live.URL, want) }, err
 	}
 	env, err := x.request.Job.Environ(ctx, x.Env)
 	if err != nil {
@@ -78,15 +98,15 @@ func (x *change) question(ctx context.Context, m mark) (func(context.Context) er
 			env = append(env, name+"="+value)
 		}
 	}
-	return func(ctx context.Context) error { return x.run(ctx, proc.Env(env...)) }, nil
+	return func(ctx context.Context) error { return x.run(ctx, p.Live.Command, proc.Env(env...)) }, nil
 }
 
 // maxAnswer is how much of an answer is read, in bytes.
 const maxAnswer = 1 << 20
 
 // get asks the address.
-func (x *change) get(ctx context.Context, want string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.Live.URL, nil)
+func (x *change) get(ctx context.Context, address, want string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return err
 	}
@@ -108,9 +128,9 @@ func (x *change) get(ctx context.Context, want string) error {
 }
 
 // run asks the command.
-func (x *change) run(ctx context.Context, env []string) error {
+func (x *change) run(ctx context.Context, command, env []string) error {
 	var tail proc.Tail
-	err := proc.Run(ctx, proc.Command{Args: x.Live.Command, Dir: x.request.Job.Dir, Env: env, Stdout: &tail, Stderr: &tail})
+	err := proc.Run(ctx, proc.Command{Args: command, Dir: x.request.Job.Dir, Env: env, Stdout: &tail, Stderr: &tail})
 	if lines := tail.Lines(5); err != nil && lines != "" {
 		return fmt.Errorf("%w: %s", err, lines)
 	}

@@ -14,14 +14,63 @@ import (
 // anyImage is the path to all images in a manifest.
 const anyImage = "..image"
 
-// paths are where the value may be, the most certain first.
-func (x *change) paths() ([]string, error) {
-	if x.At != "" {
-		return []string{x.At}, nil
+// place is where the value of one artifact is on the branch.
+type place struct {
+	File  string `json:"file,omitempty"`
+	At    string `json:"at,omitempty"`
+	Value string `json:"value,omitempty"`
+	Live  *live  `json:"live,omitempty"`
+
+	name     string // its key under artifacts; "" for the target's own place
+	artifact string // that is to be there; "" if an undo removes it
+	image    string // the name of the image that belongs there; "" for a file
+}
+
+// place returns the place of a name, for an artifact that replaces or is replaced by other.
+func (c config) place(name, artifact, other string) place {
+	p := place{At: c.At, Value: c.Value}
+	if name != "" {
+		p = c.Artifacts[name]
 	}
-	name := x.image()
+	p.File, p.Live, p.name, p.artifact = cmp.Or(p.File, c.File), cmp.Or(p.Live, c.Live), name, artifact
+	p.image, _ = cutImage(cmp.Or(artifact, other))
+	return p
+}
+
+// version returns the artifacts of r by the names of their places.
+func (c config) version(r deploy.Request) driver.Version {
+	if len(c.Artifacts) == 0 {
+		return driver.Unnamed(r.Artifact)
+	}
+	return driver.Requested(r)
+}
+
+// placesOf returns the places of the artifacts of r, sorted by name.
+func (c config) placesOf(r deploy.Request) (places []place) {
+	version := c.version(r)
+	if len(version) == 0 && len(c.Artifacts) == 0 {
+		return []place{c.place("", "", r.Undo)}
+	}
+	for _, name := range version.Names() {
+		places = append(places, c.place(name, version[name], r.Undo))
+	}
+	return places
+}
+
+// primary returns the place of the artifact that the result reports.
+func (x *change) primary() place {
+	name, _ := x.version(x.request).NameOf(x.request.Artifact)
+	return x.place(name, x.request.Artifact, x.request.Undo)
+}
+
+// paths are where the value may be, the most certain first.
+func (p place) paths() ([]string, error) {
+	if p.At != "" {
+		return []string{p.At}, nil
+	}
+	name := driver.Untagged(p.image)
 	if name == "" {
-		return nil, x.misplaced("the artifact is no image, so nobody knows which value it is for")
+		return nil, p.misplaced("the artifact is no image, so nobody knows which value it is for")
 	}
 	return []string{
 		"images[newName=" + name + "].digest", "images[name=" + name + "].digest", // of a Kustomization
@@ -29,37 +78,30 @@ func (x *change) paths() ([]string, error) {
 	}, nil
 }
 
-// image is the name of the image that is deployed, without its tag.
-func (x *change) image() string {
-	return driver.Untagged(x.name())
-}
+// setter gives the value that is to be at a path of a place, for the one that is there.
+type setter func(p place, path, was string) (string, error)
 
-func (x *change) name() string {
-	name, _ := cutImage(cmp.Or(x.request.Artifact, x.request.Undo))
-	return name
-}
+// keep is the setter that only reads.
+func keep(_ place, _, was string) (string, error) { return was, nil }
 
-// setter gives the value that is to be at a path, for the one that is there.
-type setter func(path, was string) (string, error)
-
-// set gives the file with other values. All that are set were the same before.
-func (x *change) set(file []byte, to setter) (changed []byte, was, now string, err error) {
-	paths, err := x.paths()
+// set gives the file with other values at a place. All that are set were the same before.
+func (x *change) set(file []byte, p place, to setter) (changed []byte, was, now string, err error) {
+	paths, err := p.paths()
 	if err != nil {
 		return nil, "", "", err
 	}
 	for _, path := range paths {
 		found := false
 		changed, err = x.edits(file, path, func(value string) (string, error) {
-			if path == anyImage && x.At == "" && driver.Untagged(value) != x.image() {
+			if path == anyImage && p.At == "" && driver.Untagged(value) != driver.Untagged(p.image) {
 				return value, nil
 			}
 			if found && value != was {
-				return "", x.misplaced(fmt.Sprintf("there are different values, %q and %q", was, value))
+				return "", p.misplaced(fmt.Sprintf("there are different values, %q and %q", was, value))
 			}
-			next, err := to(path, value)
+			next, err := to(p, path, value)
 			if err == nil && strings.ContainsFunc(value+next, unicode.IsControl) {
-				err = x.misplaced(fmt.Sprintf("a value has no line ends: %q, %q", value, next))
+				err = p.misplaced(fmt.Sprintf("a value has no line ends: %q, %q", value, next))
 			}
 			found, was, now = true, value, next
 			return next, err
@@ -67,17 +109,17 @@ func (x *change) set(file []byte, to setter) (changed []byte, was, now string, e
 		if f, ok := errors.AsType[*deploy.Failure](err); ok {
 			err = f
 		} else if err != nil {
-			err = x.misplaced(err.Error())
+			err = p.misplaced(err.Error())
 		}
 		if err != nil || found {
 			return changed, was, now, err
 		}
 	}
-	return nil, "", "", x.absent(file, paths)
+	return nil, "", "", x.absent(file, p, paths)
 }
 
 // absent says that there is nothing at the paths, or that only the last key is missing.
-func (x *change) absent(file []byte, paths []string) error {
+func (x *change) absent(file []byte, p place, paths []string) error {
 	for _, path := range paths {
 		above, ok := strings.CutSuffix(path, "].digest")
 		there := false
@@ -85,17 +127,20 @@ func (x *change) absent(file []byte, paths []string) error {
 			_, _ = x.edits(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the path was read before
 		}
 		if there {
-			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest; write digest: '' there, once", x.File, above)}
+			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest; write digest: '' there, once", p.File, above)}
 		}
 	}
-	return x.misplaced("there is nothing at " + strings.Join(paths, ", "))
+	return p.misplaced("there is nothing at " + strings.Join(paths, ", "))
 }
 
 const codeNoValue = "no_value"
 
 // misplaced says that the file has no value to set, and why.
-func (x *change) misplaced(why string) error {
-	return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s; name the value with at, like images[name=shop].digest or spec.template.spec.containers[name=shop].image", x.File, why)}
+func (p place) misplaced(why string) error {
+	if p.name != "" {
+		why = "artifact " + p.name + ": " + why
+	}
+	return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s; name the value with at, like images[name=shop].digest or spec.template.spec.containers[name=shop].image", p.File, why)}
 }
 
 // isDigest reports whether a value is a digest alone, or is to be one.
@@ -103,29 +148,27 @@ func isDigest(path, value string) bool {
 	return strings.HasPrefix(value, "sha256:") || strings.HasSuffix(path, "igest")
 }
 
-// brings sets what stands for an artifact: its digest, an image, or Value.
-func (x *change) brings(artifact string) setter {
-	return func(path, was string) (string, error) {
-		name, digest := cutImage(artifact)
-		switch {
-		case x.Value != "":
-			return driver.Expand(x.Value, x.variables(artifact, was))
-		case isDigest(path, was):
-			return digest, nil
-		case strings.HasSuffix(path, "mage") || strings.ContainsAny(was, "/:@"):
-			return cmp.Or(name, driver.Untagged(was)) + "@" + digest, nil
-		}
-		return "", x.misplaced(fmt.Sprintf("%q is neither a digest nor an image; say with value what is to stand there", was))
+// valueOf is the setter for the artifact of a place: its digest, an image, or Value.
+func (x *change) valueOf(p place, path, was string) (string, error) {
+	name, digest := cutImage(p.artifact)
+	switch {
+	case p.Value != "":
+		return driver.Expand(p.Value, x.variables(p, was))
+	case isDigest(path, was):
+		return digest, nil
+	case strings.HasSuffix(path, "mage") || strings.ContainsAny(was, "/:@"):
+		return cmp.Or(name, driver.Untagged(was)) + "@" + digest, nil
 	}
+	return "", p.misplaced(fmt.Sprintf("%q is neither a digest nor an image; say with value what is to stand there", was))
 }
 
-// artifact is what a value in the file stands for; "" where it names no digest.
-func (x *change) artifact(value string) string {
+// artifactOf is what a value at the place stands for; "" where it names no digest.
+func (p place) artifactOf(value string) string {
 	name, digest := cutImage(value)
-	if hex, ok := strings.CutPrefix(digest, "sha256:"); !ok || len(hex) != 64 || x.Value != "" {
+	if hex, ok := strings.CutPrefix(digest, "sha256:"); !ok || len(hex) != 64 || p.Value != "" {
 		return ""
 	}
-	if name = cmp.Or(name, x.name()); name != "" {
+	if name = cmp.Or(name, p.image); name != "" {
 		name += "@"
 	}
 	return name + digest

@@ -99,21 +99,46 @@ func (x *change) commit(ctx context.Context, m *mark, to setter) (string, error)
 	if err != nil || changed == nil {
 		return "", err
 	}
-	x.to.Note(fmt.Sprintf("%s: %s becomes %s", x.File, m.Was, m.Now))
-	return x.branch.Commit(ctx, x.author, x.message(*m), x.File, changed)
+	return x.commitFiles(ctx, *m, changed)
 }
 
-// edit gives the file at the tip with other values; nil where they are there.
-func (x *change) edit(ctx context.Context, m *mark, to setter) ([]byte, error) {
-	file, err := x.branch.File(ctx, x.File)
-	if err != nil {
-		return nil, err
+// commitFiles makes the commit of a mark, and logs the values that it changes.
+func (x *change) commitFiles(ctx context.Context, m mark, files map[string][]byte) (string, error) {
+	for _, p := range x.places {
+		if was, now := m.Was[p.name], m.Now[p.name]; was != now {
+			x.to.Note(fmt.Sprintf("%s: %s becomes %s", p.File, was, now))
+		}
 	}
-	changed, was, now, err := x.set(file, to)
-	if m.Was, m.Now = was, now; was == now {
-		changed = nil
+	return x.branch.CommitFiles(ctx, x.author, x.message(m), files)
+}
+
+// edit gives the files at the tip that get other values, and puts the values into
+// the mark. It gives nil if they are all there.
+func (x *change) edit(ctx context.Context, m *mark, to setter) (changed map[string][]byte, err error) {
+	m.Was, m.Now = map[string]string{}, map[string]string{}
+	files := map[string][]byte{}
+	for _, p := range x.places {
+		file, ok := files[p.File]
+		if !ok {
+			if file, err = x.branch.File(ctx, p.File); err != nil {
+				return nil, err
+			}
+		}
+		if file, m.Was[p.name], m.Now[p.name], err = x.set(file, p, to); err != nil {
+			return nil, err
+		}
+		if m.Was[p.name] != m.Now[p.name] {
+			files[p.File], changed = file, files
+		}
 	}
-	return changed, err
+	for _, p := range x.places {
+		if file, ok := files[p.File]; ok && len(x.places) > 1 {
+			if _, is, _, err := x.set(file, p, keep); err == nil && is != m.Now[p.name] {
+				return nil, p.misplaced("another artifact sets the same value")
+			}
+		}
+	}
+	return changed, nil
 }
 
 // push pushes a commit. After a failure that may pass it fetches what is there.

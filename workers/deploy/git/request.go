@@ -201,8 +201,8 @@ func (p *proposal) get(ctx context.Context) (r *forgeapi.MergeRequest, err error
 // commit makes the branch of the request right, on top of the target branch, where
 // it is not, or again. It reports whether the values are there without it.
 func (p *proposal) commit(ctx context.Context, again bool) (needless bool, err error) {
-	file, err := p.edit(ctx, &p.mark, p.to)
-	if err != nil || file == nil {
+	files, err := p.edit(ctx, &p.mark, p.to)
+	if err != nil || files == nil {
 		return err == nil, err
 	}
 	head, err := p.head(ctx)
@@ -216,14 +216,12 @@ func (p *proposal) commit(ctx context.Context, again bool) (needless bool, err e
 		if err != nil || m.Reverts == nothing {
 			return false, cmp.Or[error](err, &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not begin the deployment in time", Retryable: true})
 		}
-		is, err := head.File(ctx, p.File)
-		if err == nil && bytes.Equal(is, file) && (m.Commit == "" || m.Was == p.mark.Was) && !again { // it is on top of the same file, or people have merged that
+		if hasFiles(ctx, head, files) && (m.Commit == "" || sameValues(m.Was, p.mark.Was)) && !again { // it is on top of the same file, or people have merged that
 			p.looked = p.branch.Tip
 			return false, nil
 		}
 	}
-	p.change.to.Note(fmt.Sprintf("%s: %s becomes %s", p.File, p.mark.Was, p.mark.Now))
-	commit, err := p.branch.Commit(ctx, p.author, p.message(p.mark), p.File, file)
+	commit, err := p.commitFiles(ctx, p.mark, files)
 	if err == nil {
 		err = p.branch.Put(ctx, p.from, tip, commit)
 	}
@@ -231,6 +229,27 @@ func (p *proposal) commit(ctx context.Context, again bool) (needless bool, err e
 		p.looked, p.made, p.pushed, p.armed = p.branch.Tip, p.branch.Tip, commit, false
 	}
 	return false, err
+}
+
+// hasFiles reports whether a branch has files with exactly this content.
+func hasFiles(ctx context.Context, b *gitsrc.Branch, files map[string][]byte) bool {
+	for name, want := range files {
+		if is, err := b.File(ctx, name); err != nil || !bytes.Equal(is, want) {
+			return false
+		}
+	}
+	return true
+}
+
+// sameValues reports whether the trailers of a commit have the values. An empty value
+// has no trailer.
+func sameValues(trailers, values map[string]string) bool {
+	for name, value := range values {
+		if trailers[name] != value {
+			return false
+		}
+	}
+	return true
 }
 
 // head is the branch of the request; nil if there is none.

@@ -29,7 +29,7 @@ func (p *proposal) ended(ctx context.Context, r *forgeapi.MergeRequest) error {
 			return nil
 		}
 	}
-	if was := parseMark("", r.Text); p.mark.Now == "" { // the merge has left no commit of ours
+	if was := parseMark("", r.Text); len(p.mark.Now) == 0 { // the merge has left no commit of ours
 		p.mark.Was, p.mark.Now = was.Was, was.Now
 	}
 	p.mark.Commit = cmp.Or(r.Commit, p.branch.Tip)
@@ -135,7 +135,7 @@ func (x *change) resume(ctx context.Context) (mark, error) {
 		return m, err
 	}
 	over := m
-	over.Artifact, over.Reverts = "", nothing
+	over.Artifact, over.Version, over.Reverts = "", nil, nothing
 	for range pushes {
 		r, err := p.get(ctx)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"net/mail"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
@@ -28,6 +29,8 @@ type config struct {
 	URL        string            `json:"url,omitempty"`    // where the application answers
 	Live       *live             `json:"live,omitempty"`
 	Env        map[string]string `json:"env,omitempty"` // variables for Value and Live
+	// Artifacts has the place of each named artifact.
+	Artifacts map[string]place `json:"artifacts,omitempty"`
 	// MergeRequest brings commits by merge requests instead of pushes.
 	MergeRequest *mergeRequest `json:"mergeRequest,omitempty"`
 
@@ -78,7 +81,7 @@ func read(r deploy.Request, commands bool) (config, error) {
 }
 
 func (c config) problems(r deploy.Request, commands bool) (errs []error) {
-	if c.Repository == "" || c.File == "" {
+	if c.Repository == "" || slices.ContainsFunc(c.placesOf(r), func(p place) bool { return p.File == "" }) {
 		errs = append(errs, errors.New("repository and file are needed: the YAML file on a branch that the environment follows"))
 	}
 	if why, hint := targets.Strategy("git", r.Target, r.Strategy); r.Undo == "" && why != "" {
@@ -100,31 +103,41 @@ func (c config) problems(r deploy.Request, commands bool) (errs []error) {
 			errs = append(errs, fmt.Errorf("mergeRequest.undo: %q is not %q; without it, what is taken back is a merge request, too", m.Undo, undoPush))
 		}
 	}
-	if l := c.Live; l != nil {
-		u, err := url.Parse(l.URL)
-		switch {
-		case (l.URL == "") == (len(l.Command) == 0):
-			errs = append(errs, errors.New("live: give either url or command"))
-		case l.URL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https"):
-			errs = append(errs, errors.New("live.url: this is not an address like https://shop.acme.example/version"))
-		case l.URL == "" && !commands:
-			errs = append(errs, errors.New("live.command: this worker does not run commands of definitions; give a url, or start the worker with the kind command"))
-		case l.URL == "" && l.Contains != "":
-			errs = append(errs, errors.New("live.contains is for a url; a command ends with 0 when the artifact runs"))
-		}
+	errs = append(errs, c.Live.problem("", commands))
+	for _, name := range slices.Sorted(maps.Keys(c.Artifacts)) {
+		errs = append(errs, c.Artifacts[name].Live.problem("artifacts."+name+".", commands))
 	}
 	return errs
 }
 
-// variables are what Value and Live can use, for an artifact and the value that the
-// file has for it.
-func (x *change) variables(artifact, value string) map[string]string {
+// problem says what is wrong with a live check; prefix leads to it in the target.
+func (l *live) problem(prefix string, commands bool) error {
+	if l == nil {
+		return nil
+	}
+	u, err := url.Parse(l.URL)
+	switch {
+	case (l.URL == "") == (len(l.Command) == 0):
+		return errors.New(prefix + "live: give either url or command")
+	case l.URL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https"):
+		return errors.New(prefix + "live.url: this is not an address like https://shop.acme.example/version")
+	case l.URL == "" && !commands:
+		return errors.New(prefix + "live.command: this worker does not run commands of definitions; give a url, or start the worker with the kind command")
+	case l.URL == "" && l.Contains != "":
+		return errors.New(prefix + "live.contains is for a url; a command ends with 0 when the artifact runs")
+	}
+	return nil
+}
+
+// variables are what Value and Live can use, for a place and the value that the
+// file has there.
+func (x *change) variables(p place, value string) map[string]string {
 	r := x.request
-	r.Artifact = artifact
+	r.Artifact = p.artifact
 	all := maps.Clone(x.Env)
 	maps.Copy(all, r.Environ())
-	_, all["PENSTOCK_DIGEST"] = cutImage(artifact)
-	all["PENSTOCK_VALUE"] = value
+	_, all["PENSTOCK_DIGEST"] = cutImage(p.artifact)
+	all["PENSTOCK_VALUE"], all["PENSTOCK_NAME"] = value, p.name
 	return all
 }
 

@@ -20,7 +20,7 @@ func (x *change) Settle(ctx context.Context) events.Result {
 		return x.judge(ctx, m, err)
 	}
 	over := x.mark()
-	over.Artifact, over.Reverts = "", nothing
+	over.Artifact, over.Version, over.Reverts = "", nil, nothing
 	m, err := x.put(ctx, over, nil)
 	refused, _ := errors.AsType[*events.TaskError](err)
 	older, _ := errors.AsType[*deploy.Failure](err)

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -97,11 +98,7 @@ func (x *change) former(ctx context.Context, live *release) (string, error) {
 		return "", nil
 	}
 	x.to.Note("the cluster no longer has the manifests of " + events.ShortArtifact(artifact) + "; those of now are used")
-	name, err := x.bring(ctx)
-	if err == nil {
-		x.Releases[name].Ran = true // an undo runs no jobs
-	}
-	return name, err
+	return x.bring(ctx)
 }
 
 // bring makes the release that the request names, and looks at what is in its place.
@@ -110,6 +107,11 @@ func (x *change) bring(ctx context.Context) (string, error) {
 	r, err := x.source.release(ctx, x.cluster.namespace)
 	if err != nil {
 		return "", err
+	}
+	if x.request.Redeploy != "" || x.request.Undo != "" {
+		for _, k := range r.skipOneTimeWork() {
+			x.to.Note(fmt.Sprintf("skipping %s: a %s runs no Jobs or hooks", k, cmp.Or(x.request.Redeploy, events.KindRollback)))
+		}
 	}
 	var found []*object
 	for _, o := range r.Objects {

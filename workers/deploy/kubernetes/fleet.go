@@ -73,6 +73,9 @@ func (f fleet) Deploy(ctx context.Context) events.Result {
 	if known, _ := f.known(); known {
 		return f.Settle(ctx)
 	}
+	if err := driver.CheckImages(ctx, f[0].request); err != nil {
+		return driver.Untouched(ctx, err)
+	}
 	var plans []attempt
 	for _, x := range f {
 		if x.request.Fence.Before(x.Fence) {

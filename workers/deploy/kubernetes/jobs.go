@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 
@@ -15,6 +16,23 @@ import (
 
 // annotationRelease says for which release a job runs.
 const annotationRelease = "penstock.release"
+
+// annotationHelmHook marks the objects that Helm would run as hooks.
+const annotationHelmHook = "helm.sh/hook"
+
+// skipOneTimeWork keeps the Jobs and the Helm hook Pods of a release from running,
+// and returns them. Jobs stay in the release so that finished ones are not pruned.
+func (r *release) skipOneTimeWork() (skipped []key) {
+	r.Ran = true
+	r.Objects = slices.DeleteFunc(r.Objects, func(o *object) bool {
+		hook := o.GetKind() == "Pod" && o.GetAnnotations()[annotationHelmHook] != ""
+		if hook || o.GetKind() == "Job" {
+			skipped = append(skipped, keyOf(o))
+		}
+		return hook
+	})
+	return skipped
+}
 
 // runJobs runs the jobs of a release that has just come, one after the other, before
 // any pod of it starts.

@@ -99,7 +99,7 @@ func (s *source) fetch(ctx context.Context) (string, error) {
 	}
 	err = errors.Join(s.from.Get(ctx, s.request.Artifact, f), f.Close())
 	if err != nil {
-		return "", &deploy.Failure{Code: "artifact_unavailable", Message: err.Error(), Retryable: !errors.Is(err, workers.ErrNoArtifact)}
+		return "", driver.ArtifactUnavailable(s.request.Artifact, err)
 	}
 	if !packed(file) {
 		return file, nil

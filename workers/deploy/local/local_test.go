@@ -627,7 +627,7 @@ func TestWhatCannotBeDeployedSaysWhy(t *testing.T) {
 		{"bad digest", func(j *workers.Job) { j.With["artifact"] = "v1" }, "invalid_input", "not a digest"},
 		{"bad strategy", func(j *workers.Job) { j.With["strategy"] = "magic" }, "invalid_input", "blue-green, canary"},
 		{"bad health", func(j *workers.Job) { j.With["health"] = "healthz" }, "invalid_target", "starts with /"},
-		{"no artifact", func(j *workers.Job) { j.With["artifact"] = "sha256:" + strings.Repeat("0", 64) }, "artifact_unavailable", "no artifact"},
+		{"no artifact", func(j *workers.Job) { j.With["artifact"] = "sha256:" + strings.Repeat("0", 64) }, "artifact_unavailable", "is not in the artifact store"},
 		{"wrong content", func(j *workers.Job) { j.Artifacts = oneArtifact("something else") }, "artifact_unavailable", "does not match"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
 // site is where the supervisor of an environment is, or will be.
@@ -132,7 +133,7 @@ func (v *visit) hand(ctx context.Context, c *client) (*events.Result, error) {
 		if ctx.Err() != nil {
 			return nil, &errUnsent{undone(workers.Interrupted(ctx))}
 		}
-		return nil, &errUnsent{undone(workers.Fail("artifact_unavailable", err.Error(), true))}
+		return nil, &errUnsent{driver.Untouched(ctx, driver.ArtifactUnavailable(v.request.Artifact, err))}
 	}
 	if err := v.reveal(ctx, c); err != nil {
 		return nil, err

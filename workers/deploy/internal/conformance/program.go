@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"os"
@@ -16,6 +17,7 @@ import (
 //	               in mode "mortal" the program ends at the fourth one
 //	POST /         the version, when the body has been read
 //	GET  /slow     the version, in two parts
+//	GET  /process  an ID that differs for each start of the program
 //	GET  /healthz  health; 500 in mode "sick"
 //
 // It listens on all addresses of its host or container, but on loopback where
@@ -51,6 +53,8 @@ func Handler(version, mode string) http.Handler {
 		time.Sleep(50 * time.Millisecond) // the work
 		fmt.Fprint(w, version[1:])
 	})
+	process := rand.Text()
+	mux.HandleFunc("/process", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, process) })
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if mode == "sick" {
 			http.Error(w, "database is away", http.StatusInternalServerError)

@@ -46,7 +46,8 @@ type Site struct {
 }
 
 // ours are the tests of Penstock's router.
-var ours = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served"}
+var ours = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served",
+	"a rollback moves all traffic together", "a restart replaces every instance", "a missing artifact changes nothing"}
 
 // Run runs the suite. open makes an environment that ends with the test.
 func Run(t *testing.T, open func(t *testing.T) *Site) {
@@ -60,6 +61,9 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 		"a canary that dies is not promoted":                         mortal,
 		"a session stays where it is":                                sticky,
 		"a failure after the switch reports that it served":          servedThenFailed,
+		"a rollback moves all traffic together":                      rollbackMovesAllTraffic,
+		"a restart replaces every instance":                          restartReplacesInstances,
+		"a missing artifact changes nothing":                         missingArtifact,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -85,9 +89,10 @@ func Tests(m *testing.M) int {
 // shop is the environment, as its users and its worker see it.
 type shop struct {
 	*testing.T
-	site  *Site
-	grant int64
-	url   string
+	site     *Site
+	grant    int64
+	url      string
+	redeploy string // of the next tasks
 }
 
 // do carries out a task.
@@ -111,6 +116,9 @@ func (s *shop) send(ctx context.Context, with map[string]any, mode string) event
 	job := workertest.New(s.T, with)
 	job.ID, job.Run, job.Kind, job.Runs = fmt.Sprintf("task-%d", s.grant), "r-1", deploy.Kind, events.RunsOnce
 	job.Artifacts, job.Fence = s.site.Artifacts, events.Fence{Grant: s.grant, Version: 1}
+	if job.Redeploy = s.redeploy; s.redeploy != "" {
+		job.Run = fmt.Sprint("r-", s.grant)
+	}
 	if mode == events.ModeStatus {
 		job.ID, job.Mode, job.Fence.Version = job.ID+"-status", mode, 2
 	}

@@ -1,0 +1,26 @@
+package service
+
+import (
+	"slices"
+
+	"github.com/penstock-cd/penstock/events"
+)
+
+// namedDrift compares each named artifact that is live with what a worker sees. It
+// describes the first difference, or returns "". compared is false if either side
+// has no names.
+func namedDrift(t *events.TargetInfo, v *events.EnvironmentView) (difference string, compared bool) {
+	if t.Artifacts == "" || !slices.ContainsFunc(v.Live, func(a events.ArtifactView) bool { return a.Name != "" }) {
+		return "", false
+	}
+	for _, live := range v.Live {
+		switch running := t.Named(live.Name); {
+		case live.Name == "":
+		case running == "" && t.Run == v.Run: // a worker that made an earlier deployment may not know the name
+			return live.Name + " is not running", true
+		case running != "" && digestOf(running) != digestOf(live.Artifact):
+			return live.Name + " runs " + events.ShortArtifact(running) + " instead", true
+		}
+	}
+	return "", true
+}

@@ -1,0 +1,38 @@
+package deploy_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/workertest"
+)
+
+// unreachable is a driver that panics when it is called.
+type unreachable struct{ deploy.Driver }
+
+func TestUnsupportedArtifactsFailBeforeTheDriver(t *testing.T) {
+	a, b := "sha256:"+strings.Repeat("a", 64), "sha256:"+strings.Repeat("b", 64)
+	both := map[string]any{"web": a, "worker": b}
+	for _, c := range []struct {
+		kind, artifact string
+		artifacts      map[string]any
+		want           string
+	}{
+		{"local", a, both, "runs one artifact"},
+		{"docker", a, both, "runs one artifact"},
+		{"kubernetes", a, both, "does not support several artifacts"},
+		{"local", "shop@" + a, nil, "this artifact is an image"},
+		{"command", a, map[string]any{"web": b}, "is not one of with.artifacts"},
+		{"command", a, map[string]any{"web": a, "worker": "latest"}, "with.artifacts.worker"},
+		{"command", a, map[string]any{"a\nb": a}, "not a valid name"},
+	} {
+		job := workertest.New(t, map[string]any{"strategy": "recreate", "artifact": c.artifact, "artifacts": c.artifacts})
+		job.Environment = &events.TaskEnvironment{Name: "shop", Target: map[string]any{c.kind: nil}}
+		r := deploy.New(map[string]deploy.Driver{c.kind: unreachable{}}).Do(t.Context(), job)
+		if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, c.want) {
+			t.Errorf("%s: %s %+v, want %q", c.kind, r.Outcome, r.Error, c.want)
+		}
+	}
+}

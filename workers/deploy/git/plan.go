@@ -1,0 +1,133 @@
+package git
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
+)
+
+// plan returns the setter for the values that the request wants.
+func (x *change) plan(ctx context.Context) (setter, error) {
+	switch {
+	case x.request.Undo == "":
+		return x.planDeploy(ctx)
+	case len(x.Artifacts) > 0:
+		return x.planNamedUndo(ctx)
+	}
+	return x.planUndo(ctx)
+}
+
+// planDeploy sets every place to its artifact. With several names, a Value may use
+// variables that only an earlier deployment had, so it is kept while its artifact
+// stays the same.
+func (x *change) planDeploy(ctx context.Context) (setter, error) {
+	if len(x.places) < 2 || !slices.ContainsFunc(x.places, func(p place) bool { return p.Value != "" }) {
+		return x.valueOf, nil
+	}
+	all, err := x.marks(ctx, time.Time{})
+	return func(p place, path, is string) (string, error) {
+		if p.Value != "" && p.name != x.primary().name && driver.Same(recorded(all, p, is), p.artifact) {
+			return is, nil
+		}
+		return x.valueOf(p, path, is)
+	}, err
+}
+
+func (x *change) notOurs(p place, is string) error {
+	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s has %s instead of %s, which should be rolled back; a person must decide", p.File, is, events.ShortArtifact(x.request.Undo))}
+}
+
+func (x *change) noCommit() error {
+	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch says what was there before %s, so a person must decide", events.ShortArtifact(x.request.Undo))}
+}
+
+// planUndo restores the only value of a target without named artifacts.
+func (x *change) planUndo(ctx context.Context) (setter, error) {
+	r := x.request
+	if r.Artifact != "" && x.Value == "" {
+		return func(p place, path, was string) (string, error) {
+			switch is := p.artifactOf(was); {
+			case driver.Same(is, r.Artifact):
+				return was, nil
+			case !driver.Same(is, r.Undo):
+				return "", x.notOurs(p, was)
+			}
+			return x.valueOf(p, path, was)
+		}, nil
+	}
+	all, err := x.marks(ctx, time.Time{})
+	i := slices.IndexFunc(all, func(m mark) bool { return m.Version.Has(r.Undo) })
+	if err == nil && i < 0 {
+		err = x.noCommit()
+	}
+	return func(p place, _, is string) (string, error) {
+		if is != all[i].Now[""] && is != all[i].Was[""] {
+			return "", x.notOurs(p, is)
+		}
+		return all[i].Was[""], nil
+	}, err
+}
+
+// planNamedUndo restores the earlier version. A name that the undone deployment
+// introduced gets back the value that it had before.
+func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
+	all, err := x.marks(ctx, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	ours := slices.DeleteFunc(slices.Clone(all), func(m mark) bool { return !m.Version.Has(x.request.Undo) })
+	if len(ours) == 0 {
+		return x.planUndoWithoutMarks(ctx)
+	}
+	undone, wanted := ours[0].Version, x.version(x.request)
+	if wanted.Named() == nil && undone.Named() != nil { // the names replaced an artifact without one
+		x.places = nil
+	}
+	for _, name := range undone.Names() {
+		if _, listed := x.Artifacts[name]; wanted[name] == "" && (listed || name == "") {
+			x.places = append(x.places, x.place(name, "", undone[name]))
+		}
+	}
+	return func(p place, path, is string) (string, error) {
+		if p.artifact != "" && (driver.Same(p.artifactOf(is), p.artifact) || driver.Same(recorded(all, p, is), p.artifact)) {
+			return is, nil
+		}
+		changed := slices.DeleteFunc(slices.Clone(ours), func(m mark) bool { return m.Was[p.name] == m.Now[p.name] })
+		i := slices.IndexFunc(changed, func(m mark) bool { return m.Now[p.name] == is })
+		switch {
+		case i >= 0 && p.artifact != "" && p.Value == "":
+			return x.valueOf(p, path, is)
+		case i >= 0:
+			return changed[i].Was[p.name], nil
+		case len(changed) == 0, p.Value != "" && changed[0].Was[p.name] == is:
+			return is, nil
+		case p.artifact == "" && slices.ContainsFunc(changed, func(m mark) bool { return m.Was[p.name] == is }):
+			return is, nil // a repeat
+		}
+		return "", x.notOurs(p, is)
+	}, nil
+}
+
+// planUndoWithoutMarks restores the earlier version after a merge has dropped the
+// trailers. That works only where the values are digests.
+func (x *change) planUndoWithoutMarks(ctx context.Context) (setter, error) {
+	current := driver.Version{}
+	for _, p := range x.places {
+		is, err := x.current(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		if current[p.name] = p.artifactOf(is); p.Value != "" {
+			return nil, x.noCommit()
+		}
+	}
+	if len(current) < len(x.Artifacts) || !current.Has(x.request.Undo) && !current.Equal(x.version(x.request)) {
+		return nil, x.noCommit()
+	}
+	return x.valueOf, nil
+}

@@ -1,0 +1,36 @@
+package kubernetes
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestSkipOneTimeWork(t *testing.T) {
+	objects, err := decode([]byte(`apiVersion: v1
+kind: List
+items:
+- {apiVersion: batch/v1, kind: Job, metadata: {name: migrate}}
+- {apiVersion: v1, kind: Pod, metadata: {name: seed, annotations: {helm.sh/hook: pre-upgrade}}}
+- {apiVersion: v1, kind: Pod, metadata: {name: plain}}
+- {apiVersion: batch/v1, kind: CronJob, metadata: {name: nightly}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &release{Objects: objects}
+	if got := r.skipOneTimeWork(); len(got) != 2 || got[0].Name != "migrate" || got[1].Name != "seed" {
+		t.Errorf("skipped %v", got)
+	}
+	x := &change{memory: &memory{record: record{Releases: map[string]*release{"r": r}}}} // it has no cluster to run a Job in
+	if err := x.runJobs(t.Context(), arrangement{Live: "r"}); err != nil {
+		t.Fatal(err)
+	}
+	applied, err := x.arrange(t.Context(), arrangement{Live: "r"}, false)
+	var names []string
+	for _, o := range applied {
+		names = append(names, o.GetName())
+	}
+	if err != nil || fmt.Sprint(names) != "[plain nightly]" {
+		t.Errorf("applied %v, %v", names, err)
+	}
+}
