@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,48 +23,73 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// testdata/format-1 is the data directory of a server of the first data format,
-// with credentials of its people and workers, and what that server said of it.
+// Each fixture in testdata has the data directory of an earlier release, the invented
+// credentials of its users and workers, and the responses of that release's server.
+// Both releases wrote data format 1.
+const (
+	fixture0962ded = "format-1"
+	fixtureEeef7c1 = "format-1-eeef7c1"
+)
 
 // TestDataOfFormat1OpensWhole looks at everything that is stored there and
 // compares it with what was said then, and lets runs go on that wait.
 func TestDataOfFormat1OpensWhole(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	unpack(t, filepath.Join("testdata", "format-1", "data.tar.gz"), dir)
-	s := open(t, dir)
-	admin := s.as("data/admin.json")
+	s := open(t, unpackFixture(t, fixture0962ded))
+	want, _ := expectedResponses(t, fixture0962ded)
+	s.compare(want)
+	s.goesOn()
+}
 
-	text, err := os.ReadFile(filepath.Join("testdata", "format-1", "expected.json"))
+func unpackFixture(t *testing.T, fixture string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	unpack(t, filepath.Join("testdata", fixture, "data.tar.gz"), dir)
+	return dir
+}
+
+// expectedResponses returns the responses of a fixture's release, without the task
+// output if that has expired, and the age of the fixture.
+func expectedResponses(t *testing.T, fixture string) (want map[string]any, age time.Duration) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("testdata", fixture, "expected.json"))
 	require(t, err)
-	var want map[string]any
 	require(t, json.Unmarshal(text, &want))
-	made := time.Unix(int64(want["made"].(float64)), 0)
+	age = time.Since(time.Unix(int64(want["made"].(float64)), 0))
 	delete(want, "made")
-	runs := want["runs"].(map[string]any)
-	if time.Since(made) > 13*24*time.Hour { // what tasks printed is kept for 14 days
-		for _, r := range runs {
+	if age > 13*24*time.Hour { // what tasks printed is kept for 14 days
+		for _, r := range want["runs"].(map[string]any) {
 			delete(r.(map[string]any), "output")
 		}
 	}
-	for _, d := range differences(want, s.tells(admin, slices.Sorted(maps.Keys(runs)))) {
-		t.Error(d)
+	return want, age
+}
+
+// compare checks the server's responses against want, and verifies every run.
+func (s *opened) compare(want map[string]any) {
+	admin, ids := s.as("data/admin.json"), slices.Sorted(maps.Keys(want["runs"].(map[string]any)))
+	for _, d := range differences(want, s.tells(admin, ids)) {
+		s.t.Error(d)
 	}
-	for id := range runs {
-		var v events.Verification
-		s.ask(admin, events.VerbVerify, events.GetRun{Run: id}, &v)
-		if !v.OK {
-			t.Errorf("run %s is not verified: %s", id, strings.Join(v.Problems, "; "))
-		}
-	}
+	s.verify(ids...)
 	var info events.ServerInfo
 	s.ask(admin, events.VerbServer, nil, &info)
 	for _, e := range info.Engines {
 		if len(e.Stopped) > 0 {
-			t.Errorf("partitions are stopped: %v", e.Stopped)
+			s.t.Errorf("partitions are stopped: %v", e.Stopped)
 		}
 	}
-	s.goesOn()
+}
+
+func (s *opened) verify(runs ...string) {
+	admin := s.as("data/admin.json")
+	for _, id := range runs {
+		var v events.Verification
+		s.ask(admin, events.VerbVerify, events.GetRun{Run: id}, &v)
+		if !v.OK {
+			s.t.Errorf("run %s is not verified: %s", id, strings.Join(v.Problems, "; "))
+		}
+	}
 }
 
 // goesOn lets the stored runs that wait be decided with the credentials of then.
@@ -126,11 +152,18 @@ type opened struct {
 	t    *testing.T
 	dir  string
 	nats string
+	http string
 	runs map[string]string // ids by name
 }
 
+// starting serializes the start of engines: each one prefers the ports that its data
+// last had, and several tests open copies of the same data.
+var starting sync.Mutex
+
 func open(t *testing.T, dir string) *opened {
 	t.Helper()
+	starting.Lock()
+	defer starting.Unlock()
 	s := &opened{t: t, dir: dir, runs: map[string]string{}}
 	names, err := os.ReadFile(filepath.Join(dir, "names"))
 	require(t, err)
@@ -138,7 +171,7 @@ func open(t *testing.T, dir string) *opened {
 		name, id, _ := strings.Cut(strings.TrimSpace(line), " ")
 		s.runs[name] = id
 	}
-	e, err := engine.New(engine.Options{Dir: filepath.Join(dir, "data"), Listen: "127.0.0.1:0", HTTP: "none", Sync: "lazy", Log: slog.New(slog.DiscardHandler)})
+	e, err := engine.New(engine.Options{Dir: filepath.Join(dir, "data"), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Sync: "lazy", Log: slog.New(slog.DiscardHandler)})
 	require(t, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)
@@ -155,7 +188,7 @@ func open(t *testing.T, dir string) *opened {
 		ended <- err
 		t.Fatalf("the engine does not start on the data: %v", err)
 	}
-	s.nats = e.Info().NATS
+	s.nats, s.http = e.Info().NATS, e.Info().HTTP
 	return s
 }
 

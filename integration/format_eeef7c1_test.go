@@ -1,0 +1,156 @@
+package integration_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/penstock-cd/penstock/engine"
+	"github.com/penstock-cd/penstock/engine/evidence"
+	"github.com/penstock-cd/penstock/events"
+)
+
+// unpackEeef7c1 unpacks the fixture and listens on the port that its connections to
+// Slack and a Git provider point to, so that the engine reaches no other program.
+func unpackEeef7c1(t *testing.T) (dir string) {
+	t.Helper()
+	var listener net.Listener
+	eventually(t, "the port of the fixture's connections is free", func() (ok bool, err error) {
+		listener, err = net.Listen("tcp", "127.0.0.1:27902")
+		return err == nil, err
+	})
+	unavailable := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })}
+	go unavailable.Serve(listener)
+	t.Cleanup(func() { unavailable.Close() })
+	return unpackFixture(t, fixtureEeef7c1)
+}
+
+func (s *opened) file(name string) []byte {
+	s.t.Helper()
+	content, err := os.ReadFile(filepath.Join(s.dir, name))
+	require(s.t, err)
+	return bytes.TrimSpace(content)
+}
+
+// fetch sends a GET request, or a POST request if there is a body, and decodes the response.
+func (s *opened) fetch(token, path, body string, response any) {
+	s.t.Helper()
+	method := http.MethodGet
+	if body != "" {
+		method = http.MethodPost
+	}
+	req, err := http.NewRequestWithContext(s.t.Context(), method, s.http+path, strings.NewReader(body))
+	require(s.t, err)
+	req.Header = http.Header{"Authorization": {"Bearer " + token}, "Content-Type": {"application/json"}}
+	resp, err := http.DefaultClient.Do(req)
+	require(s.t, err)
+	defer resp.Body.Close()
+	content, err := io.ReadAll(resp.Body)
+	require(s.t, err)
+	if resp.StatusCode != http.StatusOK {
+		s.t.Fatalf("%s: %s: %s", path, resp.Status, content)
+	}
+	require(s.t, json.Unmarshal(content, response))
+}
+
+// flagValues returns the values of all flags for the fixture's 40 users.
+func (s *opened) flagValues() (users []any) {
+	for n := 1; n <= 40; n++ {
+		var response struct{ Flags []map[string]any }
+		s.fetch(string(s.file("creds/shop.token")), "/flags/live/ofrep/v1/evaluate/flags", fmt.Sprintf(`{"context":{"targetingKey":"user-%d"}}`, n), &response)
+		values := map[string]any{}
+		for _, flag := range response.Flags {
+			values[flag["key"].(string)] = flag["value"]
+		}
+		users = append(users, values)
+	}
+	return users
+}
+
+// compareHTTP checks flags, permissions, reports and other responses of the HTTP API.
+func (s *opened) compareHTTP(want map[string]any) {
+	var admin struct {
+		Token string `json:"penstock_token"`
+	}
+	require(s.t, json.Unmarshal(s.file("data/admin.json"), &admin))
+	got := map[string]any{"values": s.flagValues()}
+	for _, path := range []string{"flags", "connections", "reviews", "access", "audit/report", "audit/definitions", "environments/shop-production/history"} {
+		var response map[string]any
+		s.fetch(admin.Token, "/v1/"+path, "", &response)
+		got[path] = response
+	}
+	got["connections"] = by(got["connections"].(map[string]any)["connections"], func(c map[string]any) any { return c["name"] })
+	for _, key := range slices.Sorted(maps.Keys(got)) {
+		for _, d := range differences(want[key], got[key], key) {
+			s.t.Error(d)
+		}
+	}
+}
+
+func TestDataOfEeef7c1OpensWhole(t *testing.T) {
+	t.Parallel()
+	s := open(t, unpackEeef7c1(t))
+	want, age := expectedResponses(t, fixtureEeef7c1)
+	more := want["more"].(map[string]any)
+	delete(want, "more")
+	delete(want, "cli") // the same responses, as the command line printed them
+	for _, p := range want["principals"].(map[string]any) {
+		delete(p.(map[string]any), "lastUsedAt")
+		if age > 6*24*time.Hour { // the secret before a renewal expires after 7 days
+			delete(p.(map[string]any), "oldUntil")
+		}
+	}
+	s.compare(want)
+	s.compareHTTP(more)
+
+	archive, err := os.ReadFile(filepath.Join(s.dir, "evidence.zip"))
+	require(t, err)
+	if report, err := evidence.Verify(archive, string(s.file("evidence.key"))); err != nil || !report.OK {
+		t.Errorf("the evidence archive is not verified: %+v, %v", report, err)
+	}
+
+	// Runs that waited continue, and their records verify across both formats.
+	s.startDeployWorker("creds/lab.json")
+	s.approve("creds/jonas.json", s.runs["canary"])
+	s.awaitSuccess(s.runs["canary"])
+	s.awaitSuccess(s.runs["queued"])
+	s.approve("creds/marta.json", s.runs["checkout"])
+	s.awaitSuccess(s.runs["checkout"])
+	s.verify(s.runs["canary"], s.runs["queued"], s.runs["checkout"])
+	if h := s.history("edge"); len(h) != 2 || h[0].Run != s.runs["queued"] || h[1].Run != s.runs["canary"] {
+		t.Errorf("the history of edge is %+v, want the queued run over the canary", h)
+	}
+}
+
+func TestBackupOfEeef7c1OpensWhole(t *testing.T) {
+	t.Parallel()
+	dir := unpackEeef7c1(t)
+	data := filepath.Join(dir, "data")
+	require(t, os.RemoveAll(data))
+	backup, err := os.Open(filepath.Join(dir, "backup.tar"))
+	require(t, err)
+	defer backup.Close()
+	_, err = engine.Restore(t.Context(), engine.Options{Dir: data, Sync: "lazy"}, backup)
+	require(t, err)
+
+	s := open(t, dir)
+	want, _ := expectedResponses(t, fixtureEeef7c1)
+	admin := s.as("data/admin.json")
+	for partition := range events.Partitions {
+		s.ask(admin, events.VerbNewEpoch, events.NewEpoch{Partition: &partition, Reason: "restored", Confirm: true}, nil)
+	}
+	s.verify(slices.Sorted(maps.Keys(want["runs"].(map[string]any)))...)
+	for _, d := range differences(want["more"].(map[string]any)["values"], s.flagValues(), "flags") {
+		t.Error(d)
+	}
+}
