@@ -48,3 +48,21 @@ func (k *check) namedArtifacts(path string, d *Deploy) {
 		byVariable[variable] = name
 	}
 }
+
+// parallelArtifacts rejects branches that deploy to the same environment if one has
+// named artifacts. Each would set the other's names back to their live version.
+func (k *check) parallelArtifacts(path string, branches []*Branch) {
+	first := map[string]*Branch{} // by environment
+	for _, b := range branches {
+		if b.Deploy == nil {
+			continue
+		}
+		environment := k.c.Known(b.Deploy.Environment)
+		if other := first[environment]; other == nil {
+			first[environment] = b
+		} else if len(b.Deploy.Artifacts)+len(other.Deploy.Artifacts) > 0 {
+			k.fault(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
+				"the branches %s and %s deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, b.Deploy.Environment)
+		}
+	}
+}

@@ -80,4 +80,5 @@ func (s parallel) check(k *check, w *Workflow, path string) {
 		}
 		k.part(w, at, "a branch", &b.Body, nil)
 	}
+	k.parallelArtifacts(path, s.Branches())
 }

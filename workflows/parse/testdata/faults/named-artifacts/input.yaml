@@ -49,6 +49,12 @@ spec:
       onFail: done
     single:
       deploy: {environment: laptop, strategy: recreate, artifacts: {web: a, worker: b}}
+      next: together
+      onFail: done
+    together:
+      parallel:
+        web: {deploy: {environment: production, strategy: recreate, artifacts: {web: a}}}
+        worker: {deploy: {environment: production, strategy: recreate, artifacts: {worker: b}}}
       next: build
       onFail: done
     build: {task: build, with: {repository: r, commit: c}, next: done, onFail: done}
