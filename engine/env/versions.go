@@ -251,10 +251,6 @@ func (e *Environment) liveArtifact(d *record.DeploymentEntry, a *record.Artifact
 			since = l.Since // the commit has not changed
 		case record.OrderNewer:
 			a.Descends, ancestors = true, mergeAncestors(ancestors, runs.AncestorPrefix(l.Source.Commit)+l.Ancestors)
-		default:
-			if d.Kind == events.KindDeploy {
-				d.Order = order
-			}
 		}
 	}
 	return record.LiveArtifact{Artifact: *a, Deployment: d.ID, Run: d.Run, Workflow: d.Workflow, Since: since, EventAt: d.EventAt, Ancestors: ancestors}
@@ -298,9 +294,12 @@ func (e *Environment) retire(l record.LiveArtifact, d *record.DeploymentEntry) {
 // rollBackEntry records that the rollback d has reverted old.
 func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 	h := e.History
-	for _, entry := range []*record.DeploymentEntry{old, h.entry(old.Origin().ID)} {
-		if entry != nil && entry.LiveAt > 0 && entry.Status != events.DeploymentRolledBack && !h.HasLive(entry.ID) {
+	for entry := old; entry != nil && entry.LiveAt > 0 && !h.HasLive(entry.ID); entry = h.entry(entry.Replaces[0]) {
+		if entry.Status != events.DeploymentRolledBack {
 			entry.Status, entry.EndedAt, entry.EndedBy = events.DeploymentRolledBack, d.LiveAt, d.Run
+		}
+		if entry.Kind != events.KindRestart || len(entry.Replaces) == 0 { // a restart stands for the deployment before it
+			break
 		}
 	}
 	for _, a := range old.Artifacts {

@@ -49,8 +49,8 @@ type DeploymentEntry struct {
 	Unknown bool   `json:"unknown,omitempty"` // it failed, and what it left is unknown
 	Undone  bool   `json:"undone,omitempty"`  // its own run rolled it back
 	EndedBy string `json:"endedBy,omitempty"` // the run that replaced it or rolled it back
-	// Order is OrderOlder for a downgrade, and OrderUnknown if its commit could not
-	// be ordered against the one that it replaced.
+	// Order is how it relates to the version that it replaced: OrderOlder and others.
+	// It is empty if there was nothing to compare.
 	Order    string   `json:"order,omitempty"`
 	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before it
 	Restores *Origin  `json:"restores,omitempty"` // of a rollback or restart

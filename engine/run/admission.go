@@ -35,49 +35,34 @@ func (x *step) checkAdmission(t *Task, versions *record.Versions) (outcome strin
 	if err := x.checkRedeploy(versions); err != nil {
 		return events.Failed, err
 	}
-	var outdated []record.Verdict
-	var warnings []record.Verdict
+	var outdated, warnings []record.Verdict
 	deployments := x.deploymentsOf(t)
 	for _, w := range deployments {
-		var verdicts []record.Verdict
-		for _, c := range x.candidatesOf(w) {
-			if err := x.checkMarks(t.Env, c.Ref); err != nil {
+		verdicts := x.judgeDeployment(w, versions)
+		for _, v := range verdicts {
+			if err := x.checkMarks(t.Env, v.Ref); err != nil {
 				return events.Failed, err
 			}
-			verdicts = append(verdicts, Judge(c, versions))
 		}
 		if i := slices.IndexFunc(verdicts, func(v record.Verdict) bool { return v.Outdated }); i >= 0 {
 			outdated = append(outdated, verdicts[i])
-			continue
+		} else {
+			warnings = append(warnings, slices.DeleteFunc(verdicts, func(v record.Verdict) bool { return x.warningText(t.Env, v) == "" })...)
 		}
-		warnings = append(warnings, slices.DeleteFunc(verdicts, func(v record.Verdict) bool { return x.warningText(t.Env, v) == "" })...)
 	}
 	if len(outdated) > 0 && len(outdated) == len(deployments) {
 		return events.Superseded, x.skipOutdated(t.Path, t.Env, outdated[0])
 	}
-	if len(outdated) > 0 { // the task runs for the other deployments, and this one is skipped when its turn comes
-		tracked := x.s.Tracked[t.Env]
-		tracked.Outdated = slices.Concat(tracked.Outdated, outdated)
-		x.s.Tracked[t.Env] = tracked
-	}
 	x.recordWarnings(t, warnings)
-	if t.Deploys {
-		x.judgeFollowing(t, versions)
-	}
 	return "", nil
 }
 
-// judgeFollowing remembers which later deployments under the same lock are outdated.
-func (x *step) judgeFollowing(t *Task, versions *record.Versions) {
-	tracked := x.s.Tracked[t.Env]
-	for _, w := range x.deploymentsAhead(t.Env) {
-		for _, c := range x.candidatesOf(w) {
-			if v := Judge(c, versions); v.Outdated && !slices.Contains(tracked.Outdated, v) {
-				tracked.Outdated = append(slices.Clip(tracked.Outdated), v)
-			}
-		}
+// judgeDeployment compares each artifact of a deployment with the versions of its environment.
+func (x *step) judgeDeployment(w plannedWork, versions *record.Versions) (verdicts []record.Verdict) {
+	for _, c := range x.candidatesOf(w) {
+		verdicts = append(verdicts, Judge(c, versions))
 	}
-	x.s.Tracked[t.Env] = tracked
+	return verdicts
 }
 
 // deploymentsOf returns a task's own deployment, or else those that follow it.
@@ -150,11 +135,9 @@ func (x *step) blockDeployment(t *Task) bool {
 			x.drop(t, events.Failed, err)
 			return true
 		}
-		for _, v := range x.s.Tracked[t.Env].Outdated {
-			if v.Name == a.Name && v.Ref == a.Ref && !x.s.Retried {
-				x.end(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
-				return true
-			}
+		if v := x.verdictOn(t.Env, a); v.Outdated && !x.s.Retried { // an earlier task under this lock ran for another deployment
+			x.end(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
+			return true
 		}
 	}
 	return false

@@ -15,7 +15,7 @@ import (
 // step replaces it and never changes its maps or slices.
 type Tracking struct {
 	Named    map[string]string   `json:"named,omitempty"`    // the live named artifacts
-	Outdated []record.Verdict    `json:"outdated,omitempty"` // later deployments that were outdated when the lock was granted
+	Verdicts []record.Verdict    `json:"verdicts,omitempty"` // on the deployments that were ahead when the lock was granted
 	Checks   record.Verification `json:"checks,omitzero"`    // sent when the lock is released
 }
 
@@ -26,7 +26,24 @@ func (x *step) startTracking(g *record.Granted) {
 			set(&tracked.Named, l.Name, l.Ref)
 		}
 	}
+	for _, w := range x.deploymentsAhead(g.Environment) {
+		for _, v := range x.judgeDeployment(w, g.Versions) {
+			if (v.Outdated || v.Order != "") && !slices.Contains(tracked.Verdicts, v) {
+				tracked.Verdicts = append(tracked.Verdicts, v)
+			}
+		}
+	}
 	set(&x.s.Tracked, g.Environment, tracked)
+}
+
+// verdictOn returns how an artifact related to the live version when the lock was granted.
+func (x *step) verdictOn(env string, a record.Artifact) record.Verdict {
+	for _, v := range x.s.Tracked[env].Verdicts {
+		if v.Name == a.Name && v.Ref == a.Ref {
+			return v
+		}
+	}
+	return record.Verdict{}
 }
 
 // tracks reports whether the run holds a lock under which it reports its work.
@@ -82,6 +99,11 @@ func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
 	d := &record.DeploymentEntry{ID: x.deploymentID(t.definedAt(), visit), Kind: events.KindDeploy, Status: status, Run: x.s.ID, Workflow: x.s.Workflow,
 		Path: t.definedAt(), Grant: x.s.Grants[t.Env], Artifacts: x.artifactsOf(t), Settings: x.settingsOf(x.workOf(t)), Target: t.Target,
 		EventAt: x.s.EventAt, Canary: t.Roll != nil && x.s.Redeploy == nil, StartedAt: t.BeganAt}
+	for _, a := range d.Artifacts {
+		if order := x.verdictOn(t.Env, a).Order; d.Order == "" || order == record.OrderOlder {
+			d.Order = order
+		}
+	}
 	switch r := x.s.Redeploy; {
 	case x.isStop(t):
 		d.Kind, d.Artifacts = events.KindStop, nil
@@ -164,7 +186,7 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 	case artifact != "":
 		d.Artifacts = []record.Artifact{x.artifactOf("", artifact)}
 		if d.Kind == events.KindStop { // the worker could not stop it
-			d.Kind, d.Status, d.LiveAt, d.ServedAt, d.EndedAt = events.KindStop, events.DeploymentFailed, 0, 0, x.now
+			d.Status, d.LiveAt, d.ServedAt, d.EndedAt = events.DeploymentFailed, 0, 0, x.now
 		}
 	}
 	r := record.Report{Deployment: d}

@@ -125,7 +125,10 @@ func (s *Service) listDeployments(ctx context.Context, who Principal, req events
 func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
 	at := cmp.Or(d.LiveAt, d.StartedAt, d.EndedAt)
 	v := events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status, Run: d.Run, URL: d.URL, StartedAt: milli(d.StartedAt), EndedAt: milli(d.EndedAt),
-		EndedBy: d.EndedBy, Served: d.ServedAt > 0, Order: d.Order}
+		EndedBy: d.EndedBy, Served: d.ServedAt > 0}
+	if d.Kind == events.KindDeploy && d.Order != record.OrderNewer {
+		v.Order = d.Order
+	}
 	if at > 0 {
 		v.At = *milli(at)
 	}

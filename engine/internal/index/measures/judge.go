@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/penstock-cd/penstock/engine/record"
 )
 
 // Soon is within what time somebody who repairs a deployment shows that it failed.
@@ -106,14 +108,16 @@ func blameRollbacks(deployments []*judged, byID map[string]*judged) {
 		if !d.Rollback {
 			continue
 		}
-		reverted := byID[d.Reverts]
-		if reverted == nil { // a restart, or a deployment of an earlier release
-			reverted = d.predecessor(deployments[:i])
+		requested, replaced := byID[d.Reverts], d.predecessor(deployments[:i]) // they differ if a version went live while the rollback waited
+		if replaced != nil && (replaced.version == d.version && replaced != requested || requested != nil && requested.at() > replaced.at()) {
+			replaced = nil
 		}
-		if reverted == nil || reverted.Served == 0 || reverted.Rollback && d.newest(firstLive) > reverted.newest(firstLive) { // it rolls forward
-			continue
+		for _, reverted := range []*judged{requested, replaced} {
+			if reverted == nil || reverted.Served == 0 || reverted.Rollback && d.newest(firstLive) > reverted.newest(firstLive) { // it rolls forward
+				continue
+			}
+			reverted.Failed, reverted.Restored = true, cmp.Or(reverted.Restored, d.Live)
 		}
-		reverted.Failed, reverted.Restored = true, cmp.Or(reverted.Restored, d.Live)
 	}
 }
 
@@ -153,6 +157,9 @@ func follow(line []*judged) {
 			first[d.version] = since
 		}
 		back := there[d.names] != nil && known && since < first[there[d.names].version]
+		if d.Order == record.OrderOlder || d.Order == record.OrderNewer {
+			back = d.Order == record.OrderOlder
+		}
 		repair := !d.Rollback && (back || d.Glass || d.run.Hotfix)
 		d.work = d.Rollback
 		if last != nil {

@@ -59,6 +59,7 @@ type Deployment struct {
 	Others   []Artifact `json:"o,omitempty"` // the other named artifacts
 	Rollback bool       `json:"rb,omitempty"`
 	Reverts  string     `json:"rv,omitempty"` // of a rollback: ID of the deployment that it was requested for
+	Order    string     `json:"or,omitempty"` // see record.DeploymentEntry.Order
 }
 
 // Artifact is one artifact of a deployment.

@@ -73,7 +73,7 @@ func (r *reports) result() (list []Deployment) {
 			continue
 		}
 		d := Deployment{ID: e.ID, Environment: e.environment, Began: e.StartedAt, Served: cmp.Or(e.ServedAt, e.LiveAt), Live: e.LiveAt,
-			Glass: e.glass, Rollback: e.Kind == events.KindRollback}
+			Glass: e.glass, Rollback: e.Kind == events.KindRollback, Order: e.Order}
 		if d.Rollback && len(e.Replaces) > 0 {
 			d.Reverts = e.Replaces[0]
 		}
