@@ -25,7 +25,7 @@ func TestEveryRuleNamesWhatShowsItAndEveryTranscriptShowsARule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests := sourceOfTests(t, "../env") + sourceOfTests(t, ".")
+	tests := sourceOfTests(t, "..") + sourceOfTests(t, "../env") + sourceOfTests(t, ".")
 	shown, section, n := map[string]bool{}, "", 0
 	for _, line := range strings.Split(string(page), "\n") {
 		if name, is := strings.CutPrefix(line, "## "); is {
@@ -47,7 +47,7 @@ func TestEveryRuleNamesWhatShowsItAndEveryTranscriptShowsARule(t *testing.T) {
 			shown[q[1]] = true
 			if strings.HasPrefix(q[1], "Test") {
 				if !strings.Contains(tests, "func "+q[1]+"(") {
-					t.Errorf("%s %d: there is no test %s in engine/env or engine/run", section, n, q[1])
+					t.Errorf("%s %d: there is no test %s in engine, engine/env or engine/run", section, n, q[1])
 				}
 			} else if _, err := os.Stat(filepath.Join("testdata", q[1]+".txtar")); err != nil {
 				t.Errorf("%s %d: there is no transcript %s", section, n, q[1])

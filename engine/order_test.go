@@ -1,0 +1,332 @@
+package engine
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+)
+
+// holdBuild leaves the build of a version waiting until release is called.
+func (s *site) holdBuild(version string) (release func()) {
+	s.held = func(t *events.Task) bool { return t.Kind == "build" && t.With["commit"] == s.commit(version) }
+	return func() { s.held = nil; s.settle() }
+}
+
+func (s *site) countStarted(state string) (n int) {
+	for _, t := range s.started {
+		if t.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+func TestOrder_OutdatedRunIsSuperseded(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "finally: [{task: command, with: {run: [clean]}}]",
+		"prepare: {task: command, with: {run: [up]}, undo: {task: command, with: {run: [down]}}, next: migrate, onFail: stopped}",
+		"migrate: {task: command, environment: production, with: {run: [up]}, next: production, transitions: [{to: undo, when: outcome != 'succeeded'}]}",
+		deployState("production", "done"), "undo: {compensate: [prepare], next: stopped, onFail: stopped}"))
+	release := s.holdBuild("v2")
+	slow := s.release("shop", "v2")
+	s.ship("v3")
+	release()
+	late := s.merge("shop", "v1", time.Now())
+
+	s.wantRun(slow, events.Superseded, "already runs a newer version")
+	s.wantRun(late, events.Superseded, "already runs a newer version")
+	s.wantDeployed("production", "v3")
+	if m, f, u := s.countStarted("migrate"), s.countStarted("finally.1"), s.countStarted("undo.prepare"); m != 1 || f != 3 || u != 0 {
+		t.Errorf("got %d migrations, %d closing tasks and %d undos, want 1, 3 and 0", m, f, u)
+	}
+	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: late}, nil)
+	s.wantDeployed("production", "v3 v1")
+	s.verifyRecords()
+}
+
+func TestOrder_OnlyTheOutdatedBranchOrMemberIsSkipped(t *testing.T) {
+	t.Parallel()
+	for name, state := range map[string]string{
+		"parallel": `regions: {parallel: {eu: {deploy: {environment: eu, strategy: recreate, artifact: '${{ build.digest }}'}},
+                      us: {deploy: {environment: us, strategy: recreate, artifact: '${{ build.digest }}'}}}, failFast: true, next: done, onFail: stopped}`,
+		"forEach": `regions: {forEach: {in: "['eu', 'us']", as: region, do: {deploy: {environment: '${{ region }}', strategy: recreate, artifact: '${{ build.digest }}'}}}, next: done, onFail: stopped}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", state), workflowDoc("hotfix", "", deployState("eu", "done")))
+			s.release("hotfix", "v3")
+			s.wantRun(s.merge("shop", "v2", time.Time{}), events.Succeeded, "")
+			s.wantRun(s.merge("shop", "v1", time.Time{}), events.Superseded, "newer version")
+			s.wantDeployed("eu", "v3")
+			s.wantDeployed("us", "v2")
+		})
+	}
+}
+
+func TestOrder_PendingApprovalEndsWhenAllDeploymentsAreOutdated(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("hotfix", "", deployState("eu", "done")),
+		workflowDoc("shop", "", approveState("eu, us", "eu"), deployState("eu", "us"), deployState("us", "done")),
+		workflowDoc("signoff", "", deployState("us", "approve"), approveState("us", "done")))
+	signoff, older := s.release("signoff", "v1"), s.release("shop", "v1")
+	s.release("hotfix", "v2")
+	s.wantRun(older, "", "will be skipped there")
+	s.restartEngine()
+	s.ship("v3")
+	s.wantRun(older, events.Superseded, "newer version")
+	s.wantRun(signoff, "", "waits for approval") // no deployment remains
+	s.verifyRecords()
+}
+
+func TestOrder_APersonCanDowngrade(t *testing.T) {
+	s := pipeline(t)
+	s.ship("v4")
+	id := s.release("shop", "v1")
+	if w := s.why(id).Waiting[0]; !slices.Contains(w.Warnings, "This is a downgrade: it removes 3 commits from production.") {
+		t.Errorf("the approval says %+v", w)
+	}
+	s.approve("li", id)
+	s.wantRun(id, events.Succeeded, "This is a downgrade: it removes 3 commits")
+	if d := s.history("production", false)[0]; d.Commit != s.commit("v1") || d.Order != "older" {
+		t.Errorf("the newest deployment is %+v", d)
+	}
+}
+
+func TestOrder_UnknownAncestryAndOtherBranchesDeploy(t *testing.T) {
+	s := direct(t)
+	s.result = func(t *events.Task) *events.Result {
+		if t.Kind != "build" {
+			return nil
+		}
+		r := s.build(t)
+		switch s.short(t.With["commit"]) {
+		case "v9":
+			r.Facts["branch"] = "feature"
+		case "v1", "v8":
+			delete(r.Facts, events.FactAncestry)
+		}
+		return &r
+	}
+	s.ship("v8")
+	s.wantRun(s.merge("shop", "v1", time.Time{}), events.Succeeded, "is not known to contain")
+	s.ship("v9")
+	s.wantRun(s.merge("shop", "v5", time.Time{}), events.Succeeded, "downgrade")
+	s.wantDeployed("production", "v8 v1 v9 v5")
+}
+
+func TestOrder_EventTimeOrdersArtifactsWithoutACommit(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), `apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: shop}
+spec:
+  inputs: {artifact: {type: string}}
+  triggers: [{event: example.merged.shop, inputs: {artifact: '${{ event.data.artifact }}'}}]
+  initial: production
+  states:
+    production: {deploy: {environment: production, strategy: recreate, artifact: '${{ inputs.artifact }}'}, next: done}
+    done: {final: succeeded}`)
+	sent := time.Now().Add(-time.Hour)
+	s.merge("shop", "v2", sent)
+	s.wantRun(s.merge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
+	s.merge("shop", "v3", sent.Add(time.Second))
+	s.rollBack("ana", toProduction)
+	s.wantRun(s.merge("shop", "v3", sent.Add(time.Second)), events.Superseded, "was rolled back")
+	s.wantRun(s.merge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
+	s.wantDeployed("production", "v2 v3 v2")
+}
+
+func TestOrder_RedeliveredEventDoesNotRepeatAnUndoneDeployment(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.ship("v1")
+	sent := time.Now().Add(-time.Hour)
+	s.do("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.merge("shop", "v2", sent)}, nil)
+	s.wantRun(s.merge("shop", "v2", sent), events.Superseded, "was rolled back")
+	s.wantRun(s.merge("shop", "v2", time.Now().Add(time.Minute)), "", "step 2")
+}
+
+func TestPromotion_IsCheckedAgainWithTheLock(t *testing.T) {
+	s := pipeline(t, "promotesFrom: staging")
+	s.ship("v1")
+	id := s.release("shop", "v2")
+	s.rollBack("ana", toStaging)
+	s.approve("li", id)
+	s.wantRun(id, "", "was rolled back in staging")
+	if e := s.index.Environment("production"); e.Holder != nil {
+		t.Errorf("the run waits with the lock: %+v", e.Holder)
+	}
+	s.wantDeployed("production", "v1")
+
+	s.release("shop", "v2") // a later successful deployment restores it
+	s.wantRun(id, events.Succeeded, "")
+	s.verifyRecords()
+}
+
+func TestPromotion_NeedsTheStatesAfterTheDeploymentToSucceed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+		workflowDoc("shop", "", deployState("staging", "smoke"), commandState("smoke", "staging", "done")))
+	s.result = func(t *events.Task) *events.Result {
+		return map[string]*events.Result{"smoke": failure("exit")}[t.State]
+	}
+	failed := s.release("shop", "v1")
+	promote := s.release("promote", "v1")
+	s.wantRun(promote, "", "a state failed after")
+	s.result = nil
+	s.restart("ana", "staging") // repeats no test
+	s.wantRun(promote, "", "a state failed after")
+	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: failed}, nil)
+	s.wantRun(promote, events.Succeeded, "")
+	s.verifyRecords()
+}
+
+func TestPromotion_ReplacedDuringSoakTimeNamesAWayOut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}", "breakGlass: {roles: [oncall]}"),
+		workflowDoc("shop", "", deployState("staging", "production"), deployState("production", "done")))
+	older, newer := s.release("shop", "v1"), s.release("shop", "v2")
+	if w := s.why(older).Waiting[0]; !slices.Contains(w.Next, "penstock cancel "+older) {
+		t.Errorf("why says %+v", w)
+	}
+	s.do("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: newer, Environment: "production", Reason: "urgent"}, nil)
+	s.wantRun(older, events.Superseded, "newer version")
+}
+
+func TestMarks_KeepADigestOut(t *testing.T) {
+	s := pipeline(t)
+	runs := s.ship("v1", "v2", "v3")
+	mark := func(version string) events.MarkArtifact {
+		return events.MarkArtifact{ID: s.id(), Artifact: s.digest(version)[:19], Reason: "corrupts orders"}
+	}
+	s.rejects("dev", events.VerbArtifactMark, mark("v2"), events.CodeDenied, "environment.hold")
+	s.do("tess", events.VerbArtifactMark, mark("v2"), nil) // only for staging
+	if got := s.rollBack("ana", toStaging).Plan.Target.Commit; got != s.commit("v1") {
+		t.Errorf("staging was rolled back to %s", s.short(got))
+	}
+	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "staging", To: runs[1]}, events.CodeConflict, "corrupts orders")
+	s.approve("li", s.rollBack("ana", toProduction).Run.ID)
+	s.wantDeployed("production", "v1 v2 v3 v2")
+
+	waiting := s.release("shop", "v4")
+	s.do("ana", events.VerbArtifactMark, mark("v4"), nil)
+	s.restartEngine()
+	s.wantRun(waiting, "", "marked it as bad")
+	s.approve("li", waiting)
+	s.wantRun(waiting, events.Failed, "ana marked it as bad (corrupts orders)")
+	s.wantRun(s.restart("ana", "staging").Run.ID, events.Succeeded, "")
+
+	unmark := events.UnmarkArtifact{ID: "u", Artifact: s.digest("v4")}
+	s.rejects("tess", events.VerbArtifactUnmark, unmark, events.CodeDenied, "may not hold")
+	s.do("li", events.VerbArtifactUnmark, unmark, nil)
+	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: waiting}, nil)
+	s.wantDeployed("production", "v1 v2 v3 v2 v4")
+	var marks events.ArtifactMarks
+	if s.do("dev", events.VerbArtifactMarks, nil, &marks); len(marks.Marks) != 1 || !slices.Equal(marks.Marks[0].Environments, []string{"staging"}) {
+		t.Errorf("the marks are %+v", marks)
+	}
+	s.verifyRecords()
+}
+
+func TestMarks_StopACanaryAndNeverItsUndo(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.ship("v1")
+	canary := s.release("shop", "v2")
+	for _, v := range []string{"v1", "v2"} {
+		s.do("ana", events.VerbArtifactMark, events.MarkArtifact{ID: s.id(), Artifact: s.digest(v), Reason: "leaks"}, nil)
+	}
+	s.approve("li", canary)
+	s.wantRun(canary, events.Failed, "marked it as bad")
+	s.wantDeployed("production", "v1@10 v1@100 v2@10 undo:v1")
+}
+
+func TestNamedArtifacts(t *testing.T) {
+	t.Parallel()
+	deploy := func(name, environment, next, artifacts string) string {
+		return workflowDoc(name, "", "second: {task: build, with: {repository: /shop, commit: '${{ inputs.commit }}', artifact: -worker}, next: deploy, onFail: stopped}",
+			"deploy: {deploy: {environment: "+environment+", strategy: recreate, artifacts: {"+artifacts+"}}, next: "+next+", onFail: stopped}",
+			map[string]string{"undo": "undo: {compensate: [deploy], next: done, onFail: stopped}"}[next])
+	}
+	web, worker := "web: '${{ build.digest }}'", "worker: '${{ second.digest }}'"
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), deploy("both", "staging", "done", web+", "+worker),
+		deploy("web", "staging", "done", web), deploy("worker", "staging", "done", worker), deploy("trial", "staging", "undo", worker), deploy("promote", "production", "done", web+", "+worker))
+	wantLive := func(web, worker string) {
+		t.Helper()
+		want := map[string]any{"web": s.digest(web), "worker": s.digest(worker + "-worker")}
+		live := map[string]any{}
+		for _, l := range s.index.Environment("staging").History.Live {
+			live[l.Name] = l.Ref
+		}
+		if got := s.done[len(s.done)-1].With["artifacts"]; !reflect.DeepEqual(got, want) || !reflect.DeepEqual(live, want) {
+			t.Errorf("the task has %v and the environment %v, want %s and %s", got, live, web, worker)
+		}
+	}
+	s.release("both", "v1")
+	s.release("worker", "v2")
+	wantLive("v1", "v2")
+	s.release("web", "v3")
+	wantLive("v3", "v2")
+	s.release("trial", "v4")
+	wantLive("v3", "v2")
+	s.wantRun(s.release("promote", "v3"), "", "has not") // its worker was never in staging
+	s.wantRun(s.merge("both", "v2", time.Time{}), events.Superseded, "newer version")
+	s.restart("ana", "staging")
+	wantLive("v3", "v2")
+
+	s.rollBack("ana", toStaging)
+	wantLive("v1", "v2")
+	s.rollBack("ana", toStaging)
+	wantLive("v1", "v1")
+	s.wantRun(s.release("promote", "v1"), events.Succeeded, "")
+	s.verifyRecords()
+}
+
+func TestDeployed_IsFixedAtItsFirstRead(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("shop", "", deployState("staging", "done")),
+		workflowDoc("promote", "", approveState("production", "deployed"),
+			`deployed: {deploy: {environment: production, strategy: recreate, artifact: '${{ deployed("staging").artifact }}'}, next: done, onFail: stopped}`))
+	s.ship("v1", "v2")
+	first := s.release("promote", "v9")
+	s.ship("v5")
+	s.approve("li", first)
+	s.wantDeployed("production", "v2")
+
+	var list events.Environments
+	var comparison events.EnvironmentComparison
+	s.do("dev", events.VerbEnvironments, nil, &list)
+	s.do("dev", events.VerbEnvCompare, events.CompareEnvironments{Environment: "staging", With: "production"}, &comparison)
+	if behind, ahead := list.Environments[0].Behind[0].Artifacts[0], comparison.Artifacts[0]; behind.Relation != events.RelationBehind || behind.Commits != 3 ||
+		ahead.Relation != events.RelationAhead || ahead.Commits != 3 {
+		t.Errorf("production is %+v, and staging %+v", behind, ahead)
+	}
+
+	second := s.release("promote", "v9")
+	s.rollBack("ana", toStaging)
+	s.approve("li", second)
+	s.wantRun(second, "", "was rolled back in staging") // the read proves nothing
+	s.verifyRecords()
+}
+
+func TestHistory_RecordsWhetherAFailureServedTraffic(t *testing.T) {
+	s := direct(t)
+	s.ship("v1")
+	for _, served := range []bool{false, true} {
+		s.result = func(t *events.Task) *events.Result {
+			r := failure("crashed")
+			r.Facts = map[string]any{"undone": true, events.FactServed: served}
+			return map[string]*events.Result{"deploy": r}[t.Kind]
+		}
+		s.release("shop", "v2")
+		if d := s.history("production", true)[0]; d.Status != events.DeploymentFailed || d.Served != served || d.EndedAt == nil {
+			t.Errorf("served %v: the newest deployment is %+v", served, d)
+		}
+	}
+	if got := s.history("production", false); len(got) != 1 || !strings.HasPrefix(got[0].Status, events.DeploymentLive) {
+		t.Errorf("the default history is %+v", got)
+	}
+}

@@ -1,0 +1,517 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/penstock-cd/penstock/engine/internal/audit/janitor"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
+)
+
+var (
+	toStaging    = events.RollbackEnvironment{ID: "rejected", Environment: "staging"}
+	toProduction = events.RollbackEnvironment{ID: "rejected", Environment: "production"}
+)
+
+// pipeline deploys to staging, and after an approval to production.
+func pipeline(t *testing.T, production ...string) *site {
+	t.Parallel()
+	return newSite(t, environmentDoc("staging"), environmentDoc("production", production...),
+		workflowDoc("shop", "", deployState("staging", "approve"), approveState("production", "production"), deployState("production", "done")))
+}
+
+// direct deploys to production without an approval.
+func direct(t *testing.T, production ...string) *site {
+	t.Parallel()
+	return newSite(t, environmentDoc("production", production...), workflowDoc("shop", "", deployState("production", "done")))
+}
+
+// ship releases versions of shop and approves each one that asks.
+func (s *site) ship(versions ...string) (runs []string) {
+	s.t.Helper()
+	for _, v := range versions {
+		id := s.release("shop", v)
+		for s.state(id).Open != nil {
+			s.approve("ana", id)
+		}
+		s.wantRun(id, events.Succeeded, "")
+		runs = append(runs, id)
+	}
+	return runs
+}
+
+func TestRollback_IsANewRunThatChangesOneEnvironment(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("eu"), environmentDoc("us"),
+		workflowDoc("shop", "finally: [{task: command, with: {run: [clean]}}]", commandState("migrate", "staging", "staging"), deployState("staging", "regions"),
+			`regions: {forEach: {in: "['eu', 'us']", as: region, do: {deploy: {environment: '${{ region }}', strategy: recreate, artifact: '${{ build.digest }}',
+              with: {env: {REGION: '${{ region }}', NAME: '${{ env.name }}'}}}}}, next: announce, onFail: stopped}`,
+			"announce: {task: command, with: {run: [announce]}, next: done, onFail: stopped}"))
+	first := s.ship("v1", "v2")[0]
+	records, tasks := s.why(first).Run.Records, len(s.started)
+
+	staging := s.rollBack("tess", toStaging).Run.ID
+	eu := s.rollBack("tess", events.RollbackEnvironment{Environment: "eu"}).Run.ID
+	s.restart("tess", "staging")
+
+	s.wantRun(staging, events.Succeeded, "")
+	s.wantRun(eu, events.Succeeded, "")
+	s.wantDeployed("staging", "v1 v2 v1 v1")
+	s.wantDeployed("eu", "v1 v2 v1")
+	s.wantDeployed("us", "v1 v2")
+	s.wantHistory("staging", "v1:replaced v2:rolledBack v1:replaced v1:live")
+	if got := s.started[tasks:]; len(got) != 3 || got[0].Redeploy != events.KindRollback || got[2].Redeploy != events.KindRestart ||
+		!reflect.DeepEqual(got[1].With["env"], map[string]any{"REGION": "eu", "NAME": "eu"}) {
+		t.Errorf("got the tasks %+v, want only the three deployments", got)
+	}
+	if got := s.why(first).Run.Records; got != records {
+		t.Errorf("the original run has %d records, had %d", got, records)
+	}
+	if view := s.why(staging).Run; view.RequestedBy != "tess" || view.Redeploy != events.KindRollback || view.Workflow != "shop" {
+		t.Errorf("the rollback is %+v", view)
+	}
+	if report := s.evidence(t, eu); !report.OK {
+		t.Errorf("the evidence of the rollback: %+v", report)
+	}
+	s.verifyRecords()
+}
+
+func TestRollback_ReusesSettingsAndReadsTheCurrentEnvironment(t *testing.T) {
+	t.Parallel()
+	deploy := func(args string) string {
+		return workflowDoc("shop", "", `production: {deploy: {environment: production, strategy: rolling, artifact: '${{ build.digest }}',
+          with: {args: `+args+`, env: {DB: '${{ env.config.db }}', TOKEN: '${{ inputs.token }}', KEY: 'secret:key'}}}, secrets: [key], pool: edge, next: done, onFail: stopped}`)
+	}
+	s := newSite(t, environmentDoc("production", "config: {db: old}", "secrets: {key: 'env:OLD'}"), deploy(`['${{ inputs.mode }}', '${{ run.id }}']`))
+	first := s.release("shop", "v1", "mode", "fast", "token", "first-token")
+	s.apply(environmentDoc("production", "config: {db: new}", "secrets: {key: 'env:NEW'}"), deploy("[changed]"))
+	var list events.Environments
+	if s.do("ana", events.VerbEnvironments, nil, &list); !list.Environments[0].RestartDue {
+		t.Error("no restart is due after the environment changed")
+	}
+	s.release("shop", "v2", "token", "second-token")
+
+	var needed events.SecretsNeeded
+	if a := s.try("ana", events.VerbEnvRollback, toProduction, &needed); !slices.Equal(needed.Secrets, []string{"token"}) {
+		t.Fatalf("without the secret input: %+v", a)
+	}
+	s.rollBack("ana", events.RollbackEnvironment{Environment: "production", Secrets: map[string]string{"token": "third-token"}})
+
+	got := s.done[len(s.done)-1]
+	want := map[string]any{"artifact": s.digest("v1"), "strategy": "rolling", "args": []any{"fast", first}, "env": map[string]any{"DB": "new", "TOKEN": "third-token", "KEY": "secret:key"}}
+	if !reflect.DeepEqual(got.With, want) || got.Pool != "edge" || got.Environment.Secrets["key"] != "env:NEW" {
+		t.Errorf("got %v in pool %s with %v, want %v", got.With, got.Pool, got.Environment.Secrets, want)
+	}
+	s.verifyRecords()
+}
+
+func TestRollback_MovesAllTrafficAndSkipsPromotion(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.ship("v1", "v2")
+	s.apply(environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}"))
+	s.wantRun(s.rollBack("ana", toProduction).Run.ID, events.Succeeded, "")
+	s.wantDeployed("production", "v1@10 v1@100 v2@10 v2@100 v1@100")
+}
+
+func TestRollback_OvertakesKeysAndTheQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "concurrency: {key: shop, policy: supersede}", deployState("production", "done")),
+		workflowDoc("job", "", commandState("backup", "production", "done")))
+	s.ship("v1", "v2")
+	s.slow = func(t *events.Task) bool { return t.State == "backup" }
+	job := s.release("job", "v2")
+	s.release("shop", "v3") // has the key, and waits for the lock
+	started := s.rollBack("ana", toProduction)
+	s.release("shop", "v4")
+	if len(started.Plan.Blockers) != 1 || !strings.Contains(started.Plan.Blockers[0], job) {
+		t.Errorf("the blockers are %q, want run %s", started.Plan.Blockers, job)
+	}
+	s.wantRun(job, "", "") // a task that runs once is not interrupted
+	s.slow = nil
+	s.settle()
+	s.wantDeployed("production", "v1 v2 v1 v3 v4")
+}
+
+func TestRollback_CancelsACanaryOnceApproved(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "onCancel: undo",
+		deployState("staging", "approve"), approveState("production", "production"), canaryState("production", "done"),
+		"undo: {compensate: [staging, production], next: stopped, onFail: stopped}"))
+	s.ship("v1", "v2")
+	s.slow = func(t *events.Task) bool { return t.With["weight"] == 10.0 }
+	canary := s.release("shop", "v3")
+	s.approve("ana", canary)
+
+	started := s.rollBack("ana", toProduction)
+	if p := started.Plan; p.Cancels != canary || p.Target.Artifact != s.digest("v2") || p.Current.Status != events.DeploymentInProgress {
+		t.Errorf("the plan is %+v", p)
+	}
+	s.approve("li", started.Run.ID)
+	if st := s.state(canary); st.Cancel != nil || st.Tasks[0].Status != "running" {
+		t.Errorf("the running step of the canary was interrupted: %+v", st.Tasks[0])
+	}
+	s.slow = nil
+	s.settle()
+
+	s.wantRun(canary, events.Cancelled, "rollback "+started.Run.ID)
+	s.wantRun(started.Run.ID, events.Succeeded, "")
+	s.wantDeployed("production", "v1@10 v1@100 v2@10 v2@100 v3@10 undo:v2 v2@100")
+	s.wantDeployed("staging", "v1 v2 v3")
+	s.wantHistory("production", "v1:replaced v2:replaced v3:rolledBack v2:live")
+	s.verifyRecords()
+}
+
+func TestRollback_LeavesACanaryAloneUntilItMayEnter(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "production"), canaryState("production", "done")))
+	s.ship("v1")
+	canary := s.release("shop", "v2")
+	s.approve("ana", canary)
+	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	rollback := s.rollBack("ana", toProduction).Run.ID
+	s.wantRun(canary, "", "step 2")
+	s.approve("li", rollback)
+	s.wantRun(canary, "", "step 2")
+	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s.wantRun(canary, events.Cancelled, "")
+	s.wantRun(rollback, events.Succeeded, "")
+}
+
+func TestRollback_CancelsOnlyTheCanaryInItsEnvironment(t *testing.T) {
+	t.Parallel()
+	canary := `{environment: %s, strategy: canary, artifact: '${{ build.digest }}', steps: [{weight: 10}, {pause: 1h}, {weight: 100}]}`
+	for name, state := range map[string]string{
+		"parallel": fmt.Sprintf("regions: {parallel: {eu: {deploy: "+canary+"}, us: {deploy: "+canary+"}}, failFast: true, next: done, onFail: stopped}", "eu", "us"),
+		"forEach":  fmt.Sprintf(`regions: {forEach: {in: "['eu', 'us']", as: region, failFast: true, do: {deploy: `+canary+"}}, next: done, onFail: stopped}", "'${{ region }}'"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", deployState("eu", "us"), deployState("us", "done")), workflowDoc("canary", "", state))
+			s.ship("v1")
+			s.release("canary", "v2")
+			s.wantRun(s.rollBack("ana", events.RollbackEnvironment{Environment: "eu"}).Run.ID, events.Succeeded, "")
+			s.wantDeployed("eu", "v1 v2@10 undo:v1 v1")
+			s.wantDeployed("us", "v1 v2@10")
+		})
+	}
+}
+
+func TestRollback_WaitsForALockThatAnInconclusiveTaskLeft(t *testing.T) {
+	s := direct(t)
+	s.ship("v1", "v2")
+	s.result = func(t *events.Task) *events.Result {
+		if t.Kind != "deploy" {
+			return nil
+		}
+		return &events.Result{Outcome: events.Inconclusive}
+	}
+	s.release("shop", "v3")
+	s.result = nil
+	started := s.rollBack("ana", toProduction)
+	s.wantRun(started.Run.ID, "", "keeps it")
+	if got := strings.Join(started.Plan.Blockers, " "); !strings.Contains(got, "penstock environments free production") {
+		t.Errorf("the blockers are %q", got)
+	}
+	s.do("ana", events.VerbEnvFree, events.FreeEnvironment{ID: "f", Environment: "production"}, nil)
+	s.wantHistory("production", "v1:replaced v2:replaced v3:failed v2:live")
+}
+
+func TestRollback_NeedsPermissionApprovalAndRules(t *testing.T) {
+	s := pipeline(t, "breakGlass: {roles: [oncall]}", `require: [{name: main, expression: "artifact.branch == 'main' && inputs.mode == '' && run.workflow == 'shop' && size(run.authors) == 1"}]`)
+	first := s.release("shop", "v1")
+	s.do("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: first, Environment: "production", Reason: "urgent"}, nil)
+	s.approve("ana", first)
+	s.ship("v2")
+
+	s.rejects("dev", events.VerbEnvRollback, toProduction, events.CodeDenied, "run.retry")
+	s.rejects("dev", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, events.CodeDenied, "run.retry")
+	started := s.rollBack("ana", toProduction)
+	id := started.Run.ID
+	if got := started.Plan.Approvals; len(got) != 1 || got[0].Missing[0] != "1 more managers" || len(started.Plan.Blockers) > 0 {
+		t.Errorf("the plan is %+v", started.Plan)
+	}
+	s.wantRun(id, "", "removes 1 commit")
+	s.rejects("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.state(id).Open.Content}, events.CodeDenied, "starter")
+	s.apply(environmentDoc("production", "windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
+	s.approve("li", id)
+	s.wantRun(id, "", "closed") // the original's break-glass access is not inherited
+	s.wantDeployed("production", "v1 v2")
+}
+
+func TestRollback_AsksForTheApprovalOfAParentRun(t *testing.T) {
+	t.Parallel()
+	child := `apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: ship}
+spec:
+  inputs: {artifact: {type: string}, mode: {type: string, default: routine}}
+  initial: production
+  states:
+    production: {deploy: {environment: production, strategy: recreate, artifact: '${{ inputs.artifact }}'}, next: done}
+    done: {final: succeeded}`
+	s := newSite(t, environmentDoc("production"), child, workflowDoc("shop", "",
+		`approve: {approval: {quorum: [{role: managers, count: 1}], auto: inputs.mode == 'routine', binds: [build.digest]}, next: ship, onFail: stopped}`,
+		`ship: {workflow: {name: ship, inputs: {artifact: '${{ build.digest }}'}}, next: done, onFail: stopped}`))
+	s.ship("v1", "v3")
+	id := s.rollBack("tess", toProduction).Run.ID
+	s.wantRun(id, "", "1 more managers")
+	s.approve("li", id)
+	s.wantDeployed("production", "v1 v3 v1")
+	s.wantRun(s.restart("tess", "production").Run.ID, events.Succeeded, "")
+
+	s.ship("v4")
+	late := s.merge("shop", "v2", time.Time{})
+	s.approve("li", late)
+	s.wantRun(late, events.Superseded, "newer version")
+	s.verifyRecords()
+}
+
+func TestRestart_KeepsApprovalsThatStillStand(t *testing.T) {
+	s := pipeline(t, "require: [{name: two, expression: size(approvals) >= 2}]")
+	id := s.release("shop", "v1")
+	s.approve("ana", id)
+	s.approve("li", id)
+	s.wantRun(s.restart("ana", "production").Run.ID, events.Succeeded, "")
+	if got := s.history("production", false)[0]; got.Kind != events.KindRestart || !slices.Equal(got.ApprovedBy, []string{"ana", "li"}) {
+		t.Errorf("the restart is %+v", got)
+	}
+
+	s.apply(strings.Replace(sitePeople, "[ana, li]", "[ana, max]", 1))
+	restart := s.restart("tess", "production").Run.ID
+	s.wantRun(restart, "", "waits for approval")
+	s.approve("max", restart)
+	s.wantDeployed("production", "v1 v1 v1")
+	s.verifyRecords()
+}
+
+func TestRestart_DoesNotReplaceWhatWentLiveMeanwhile(t *testing.T) {
+	s := direct(t)
+	s.ship("v1")
+	s.slow = func(t *events.Task) bool { return t.Kind == "deploy" }
+	s.release("shop", "v2")
+	restart := s.restart("ana", "production").Run.ID
+	s.slow = nil
+	s.settle()
+	s.wantRun(restart, events.Failed, "changed while the restart waited")
+	s.wantDeployed("production", "v1 v2")
+}
+
+func TestRestart_StartsAStoppedEnvironment(t *testing.T) {
+	s := direct(t)
+	s.ship("v1", "v2")
+	s.rollBack("ana", toProduction)
+	s.do("ana", events.VerbEnvStop, events.StopEnvironment{ID: "stop", Environment: "production"}, nil)
+	s.restart("ana", "production")
+	s.wantDeployed("production", "v1 v2 v1 stop v1")
+}
+
+func TestRollback_ExpeditedRoles(t *testing.T) {
+	s := pipeline(t)
+	first := s.ship("v1", "v2", "v3")[0]
+	s.apply(environmentDoc("production", "rollback: {roles: [oncall], reviewWithin: 24h}", "require: [{name: two, expression: size(approvals) >= 2}]",
+		"windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
+
+	for user, req := range map[string]events.RollbackEnvironment{"ana": toProduction, "jonas": {Environment: "production", To: first}} {
+		if started := s.rollBack(user, req); started.Plan.Expedited || s.state(started.Run.ID).Open == nil {
+			t.Errorf("%s skipped the approval with %+v", user, req)
+		}
+	}
+	started := s.rollBack("jonas", events.RollbackEnvironment{Environment: "production", Reason: "checkout fails"})
+	s.wantRun(started.Run.ID, events.Succeeded, "")
+	s.wantDeployed("production", "v1 v2 v3 v2")
+
+	var reviews events.Reviews
+	s.do("li", events.VerbReviews, events.ListReviews{}, &reviews)
+	if r := reviews.Reviews; !started.Plan.Expedited || len(r) != 1 || r[0].Run != started.Run.ID || r[0].ReviewBy == nil {
+		t.Errorf("the reviews are %+v", r)
+	}
+	s.rejects("jonas", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, events.CodeDenied, "must review")
+	s.do("li", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, nil)
+
+	s.do("jonas", events.VerbRetry, s.history("production", false)[0].Again("again", ""), nil)
+	s.wantRun(started.Run.ID, "", "waits for approval") // a retry is never expedited
+	s.verifyRecords()
+}
+
+func TestRollback_Summary(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "migrate"),
+		"migrate: {task: command, environment: production, with: {run: [up]}, undo: {task: command, with: {run: [down]}}, next: production, onFail: stopped}",
+		"production: {deploy: {environment: production, strategy: recreate, artifact: '${{ build.digest }}'}, next: done, onFail: undo}",
+		"undo: {compensate: [migrate], next: stopped, onFail: stopped}"))
+	runs := s.ship("v1", "v4")
+	s.result = func(t *events.Task) *events.Result {
+		return map[string]*events.Result{"deploy": failure("broken")}[t.Kind]
+	}
+	s.approve("ana", s.release("shop", "v5"))
+	s.result = nil
+
+	var plan events.RollbackPlan
+	s.do("ana", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, &plan)
+	if plan.Current.Commit != s.commit("v4") || plan.Target.Commit != s.commit("v1") || plan.CommitsRemoved == nil || *plan.CommitsRemoved != 3 ||
+		len(plan.Tasks) != 1 || plan.Tasks[0].Run != runs[1] || len(plan.Approvals) != 1 || len(plan.Warnings) > 0 || !plan.MayHold {
+		t.Errorf("the plan is %+v", plan)
+	}
+	s.ship("v6")
+	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "stale", Environment: "production", Expect: plan.ID}, events.CodeConflict, "has changed")
+}
+
+func TestRollback_Hold(t *testing.T) {
+	s := direct(t)
+	s.ship("v1", "v2", "v3")
+	req := events.RollbackEnvironment{ID: "once", Environment: "production", Hold: true}
+	s.rejects("tess", events.VerbEnvRollback, req, events.CodeDenied, "may not hold")
+
+	var first, repeat events.Redeployment
+	s.do("ana", events.VerbEnvRollback, req, &first)
+	s.do("ana", events.VerbEnvRollback, req, &repeat)
+	if repeat.Run.ID != first.Run.ID || repeat.Plan.ID != first.Plan.ID {
+		t.Errorf("a repeated request gave %+v", repeat)
+	}
+	s.wantRun(s.merge("shop", "v4", time.Time{}), "", "held by ana")
+	s.wantRun(s.rollBack("li", toProduction).Run.ID, "", "held by ana")
+	s.wantDeployed("production", "v1 v2 v3 v2")
+}
+
+func TestRollback_NeverSelectsARolledBackVersion(t *testing.T) {
+	s := direct(t)
+	runs := s.ship("v1", "v2", "v3")
+	s.rollBack("ana", toProduction)
+	s.ship("v4")
+	s.rollBack("ana", toProduction)
+	s.rollBack("ana", toProduction)
+	s.rejects("ana", events.VerbEnvRollback, toProduction, events.CodeNotFound, "no earlier version")
+	s.wantDeployed("production", "v1 v2 v3 v2 v4 v2 v1")
+	s.wantRun(s.merge("shop", "v4", time.Now()), events.Superseded, "was rolled back")
+
+	forward := s.rollBack("ana", events.RollbackEnvironment{Environment: "production", To: runs[2][:10]})
+	if got := strings.Join(forward.Plan.Warnings, " "); !strings.Contains(got, "was rolled back") {
+		t.Errorf("the warnings are %q", got)
+	}
+	s.rollBack("ana", toProduction) // rolling forward did not condemn v1
+	s.wantDeployed("production", "v1 v2 v3 v2 v4 v2 v1 v3 v1")
+}
+
+func TestRollback_OfSettingsKeepsTheArtifactPromotable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+		workflowDoc("shop", "", "staging: {deploy: {environment: staging, strategy: recreate, artifact: '${{ build.digest }}', with: {args: ['${{ inputs.mode }}']}}, next: done, onFail: stopped}"))
+	s.release("shop", "v1")
+	s.release("shop", "v2", "mode", "good")
+	s.release("shop", "v2", "mode", "bad")
+	if plan := s.rollBack("ana", toStaging).Plan; !plan.SettingsOnly || !reflect.DeepEqual(s.done[3].With["args"], []any{"good"}) {
+		t.Errorf("the plan is %+v, and the task %+v", plan, s.done[3].With)
+	}
+	s.wantRun(s.release("promote", "v2"), events.Succeeded, "")
+	s.rollBack("ana", toStaging)
+	s.wantDeployed("staging", "v1 v2 v2 v2 v1")
+}
+
+func TestRollback_FailsBeforeAnyChange(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production", "secrets: {key: 'env:KEY'}"),
+		workflowDoc("shop", "", "production: {deploy: {environment: production, strategy: recreate, artifact: '${{ build.digest }}'}, secrets: [key], next: done, onFail: stopped}"))
+	req := events.RollbackEnvironment{ID: "r", Environment: "production", Hold: true}
+	s.rejects("ana", events.VerbEnvRollback, req, events.CodeNotFound, "nothing has been deployed")
+	artifacts, err := bus.NewArtifacts(s.broker.Work)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := artifacts.Put(t.Context(), "app", strings.NewReader("shop/v1")); err != nil {
+		t.Fatal(err)
+	}
+	s.ship("v1")
+	s.rejects("ana", events.VerbEnvRollback, req, events.CodeNotFound, "no earlier version")
+	s.ship("v2")
+	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "production", To: "zzz"}, events.CodeNotFound, "penstock history")
+
+	s.apply(environmentDoc("production", "secrets: {key: 'env:KEY'}", "rollback: {disabled: true, reason: Revert the commit instead.}"))
+	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, "Revert the commit instead")
+	s.rejects("ana", events.VerbEnvRestart, events.RestartEnvironment{ID: "r", Environment: "production"}, events.CodeConflict, "Revert the commit instead")
+	s.apply(environmentDoc("production"), workflowDoc("shop", "", deployState("production", "done")))
+	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, `secret "key"`)
+
+	s.apply(environmentDoc("production", "secrets: {key: 'env:KEY'}"))
+	s.deleteAllArtifacts()
+	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, "was deleted")
+	if e := s.index.Environment("production"); len(e.Holds) > 0 || len(s.runs()) != 2 {
+		t.Errorf("a rejected rollback left %d holds and %d runs", len(e.Holds), len(s.runs()))
+	}
+}
+
+func TestRollback_AfterRecordsMovedToTheAuditLog(t *testing.T) {
+	s := direct(t)
+	var want []string
+	var runs []string
+	for i := 1; i <= 70; i++ {
+		runs = append(runs, s.ship(fmt.Sprint("v", i))...)
+		want = append(want, fmt.Sprintf("v%d:replaced", i))
+	}
+	want[69] = "v70:live"
+	s.restartEngine()
+	s.wantHistory("production", strings.Join(want, " "))
+	if h := s.index.Environment("production").History; len(h.Recent) > 32 || h.Pages == 0 {
+		t.Errorf("the environment keeps %d deployments and has %d pages", len(h.Recent), h.Pages)
+	}
+	sweeper := janitor.Records{Audit: s.audit, Log: s.js.engine, Marks: s.kv, Passed: s.carriedOut, Keep: time.Hour, Now: monthsLater, Logger: s.o.Log}
+	soon(t, "the older records of the run are only in the audit log", func() bool {
+		_, err := sweeper.Sweep(t.Context())
+		return err == nil && s.stored(t, runs[1]) <= 1
+	})
+	s.wantHistory("production", strings.Join(want, " "))
+	s.rollBack("ana", events.RollbackEnvironment{Environment: "production", To: runs[1]})
+	s.rollBack("ana", toProduction)
+	if got := s.history("production", false); got[0].Commit != s.commit("v1") || got[1].Commit != s.commit("v2") {
+		t.Errorf("the newest deployments are %+v", got[:2])
+	}
+	s.verifyRecords()
+}
+
+func TestRetry_RestoringAnOlderVersionCountsAsARollback(t *testing.T) {
+	s := direct(t)
+	s.merge("shop", "v1", time.Time{})
+	s.ship("v2")
+	h := events.History{Deployments: s.history("production", false)}
+	s.do("ana", events.VerbRetry, h.Earlier("")[0].Again("again", ""), nil)
+	s.wantHistory("production", "v1:replaced v2:rolledBack v1:live")
+}
+
+func monthsLater() time.Time { return time.Now().Add(60 * 24 * time.Hour) }
+
+// deleteAllArtifacts lets the janitor sweep a store without a limit, a year later, as if nothing were needed.
+func (s *site) deleteAllArtifacts() {
+	s.t.Helper()
+	ctx := s.t.Context()
+	stream, err := s.js.work.Stream(ctx, "OBJ_"+events.BucketBlobs)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	config := stream.CachedInfo().Config
+	config.MaxBytes = -1
+	if _, err := s.js.work.UpdateStream(ctx, config); err != nil {
+		s.t.Fatal(err)
+	}
+	sweeper := janitor.Artifacts{Work: s.js.work, Needed: func(context.Context) (map[string]bool, error) { return nil, nil },
+		Now: func() time.Time { return time.Now().AddDate(1, 0, 0) }}
+	if err := sweeper.Sweep(ctx); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestRollback_TwoServicesInOneEnvironment(t *testing.T) {
+	t.Parallel()
+	shop := workflowDoc("shop", "", deployState("production", "done"))
+	s := newSite(t, environmentDoc("production"), shop, strings.ReplaceAll(shop, "shop", "cart"))
+	s.ship("v1")
+	s.release("cart", "cart/v5")
+	s.ship("v2")
+	s.wantRun(s.merge("cart", "cart/v4", time.Time{}), events.Superseded, "newer version")
+	s.rollBack("ana", toProduction)
+	s.wantHistory("production", "v1:replaced cart/v5:live v2:rolledBack v1:live")
+}
