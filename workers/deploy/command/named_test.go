@@ -199,3 +199,12 @@ func TestRedeploy(t *testing.T) {
 		t.Errorf("an image that exists: %+v", r.Error)
 	}
 }
+
+func TestUnrelatedArtifactsKeyIsIgnored(t *testing.T) {
+	t.Parallel()
+	for _, unrelated := range []string{`["shop.zip"]`, `{"bundle": "shop.zip"}`} {
+		s := newSite(t, "apply")
+		s.target["status"] = []any{"echo", `{"artifact": "` + v1 + `", "artifacts": ` + unrelated + `}`}
+		s.must(bring(v1))
+	}
+}

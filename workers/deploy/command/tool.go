@@ -60,8 +60,8 @@ type call struct {
 // said is what a command may print as its last line.
 type said struct {
 	versions
-	Known     bool            `json:"-"` // whether it names an artifact
-	Artifacts driver.Version  `json:"artifacts"`
+	Known     bool            `json:"-"`         // whether it names an artifact
+	Artifacts json.RawMessage `json:"artifacts"` // see parse
 	Previous  *driver.Version `json:"previous"`
 	URL       string          `json:"url"`
 	Instances int             `json:"instances"`
@@ -162,7 +162,7 @@ func (t *tool) run(ctx context.Context, action string, command []string, version
 	}
 	err = proc.Run(ctx, proc.Command{Args: command, Dir: t.dir, Env: append(slices.Clip(t.env), t.variables(c)...), Stdin: strings.NewReader(string(text) + "\n"),
 		Stdout: out, Stderr: io.MultiWriter(job.Stderr, &tail), Grace: time.Duration(t.StopTimeout)})
-	answer, bad := parse(last.Object())
+	answer, bad := parse(last.Object(), len(r.Artifacts) > 0)
 	_, never := errors.AsType[*proc.StartError](err)
 	nothing := action == doesStatus || never || err != nil && answer.Changed != nil && !*answer.Changed
 	t.touched = t.touched || !nothing
@@ -209,8 +209,9 @@ func problem(action string, err error, tail *proc.Tail) error {
 }
 
 // parse reads the object of a last line, in which others than status need not mean
-// the worker.
-func parse(object map[string]any) (s said, err error) {
+// the worker. Without named artifacts, artifact has precedence over artifacts, which
+// a command may print for its own reasons.
+func parse(object map[string]any, named bool) (s said, err error) {
 	text, err := json.Marshal(object)
 	if err == nil {
 		err = json.Unmarshal(text, &s)
@@ -219,8 +220,9 @@ func parse(object map[string]any) (s said, err error) {
 		return said{}, fmt.Errorf("%s is a %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
 	}
 	_, s.Known = object["artifact"].(string)
-	if _, ok := object["artifacts"].(map[string]any); ok && (len(s.Artifacts) > 0 || !s.Known) {
-		s.Live, s.Known = s.Artifacts, true
+	var byName driver.Version
+	if _, ok := object["artifacts"].(map[string]any); ok && json.Unmarshal(s.Artifacts, &byName) == nil && (!s.Known || named && len(byName) > 0) {
+		s.Live, s.Known = byName, true
 	}
 	return s, err
 }
