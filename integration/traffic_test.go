@@ -32,3 +32,21 @@ func TestNoRequestFailsWhileTheVersionChanges(t *testing.T) {
 		t.Error("nothing was measured")
 	}
 }
+
+// TestBenchMeasuresRollbacks checks that each rollback moves all traffic, not how fast.
+func TestBenchMeasuresRollbacks(t *testing.T) {
+	long(t)
+	out, err := exec.CommandContext(t.Context(), penstock(t), "bench", "--only", "B10", "--rounds", "1", "--dir", t.TempDir(), "-o", "json").Output()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	var report engine.BenchReport
+	if err := json.Unmarshal(out, &report); err != nil || len(report.Results) < 4 {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, r := range report.Results {
+		if r.ID != "B10" || r.Value <= 0 || r.Floor <= 0 {
+			t.Errorf("%+v", r)
+		}
+	}
+}

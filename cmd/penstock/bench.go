@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime/pprof"
 	"strconv"
 	"strings"
@@ -49,7 +50,9 @@ The others start their own processes:
   B6  speed of a run with a long history
   B7  cold start and idle memory of a server
   B8  check of 1,000 workflow files, and 1,000 scenarios
-  B9  requests that fail while an application changes its version`,
+  B9  requests that fail while an application changes its version
+  B10 time until a rollback has moved all traffic, under load
+  B11 history and rollback with 500 services and 10,000 runs`,
 		Example: `  penstock bench
   penstock bench --only B4 --runs 1000000
   penstock bench --only B1 --inflight 100,1000,4000 --seconds 5
@@ -63,6 +66,9 @@ The others start their own processes:
 			}
 			o.Deployments = func(ctx context.Context, dir string) ([]engine.BenchResult, error) {
 				return benchDeployments(ctx, dir, requests, o.Progress)
+			}
+			o.Rollbacks = func(ctx context.Context, dir string) ([]engine.BenchResult, error) {
+				return benchRollbacks(ctx, dir, o.Rounds, o.Progress)
 			}
 			return a.bench(cmd.Context(), o, dir, profile)
 		},
@@ -205,21 +211,49 @@ const benchRate = 500
 // benchDeployments measures what users notice of deployments, on each target
 // that this machine has.
 func benchDeployments(ctx context.Context, dir string, requests int64, say func(string)) ([]engine.BenchResult, error) {
+	return benchTargets(ctx, "B9", dir, say, func(target traffic.Target) ([]engine.BenchResult, error) {
+		r, err := traffic.Measure(ctx, target, requests, benchRate, say)
+		if err != nil {
+			return nil, err
+		}
+		return []engine.BenchResult{benchDeployment(target, r)}, nil
+	})
+}
+
+// benchRollbackLimit is how soon after its health check a restored version must serve all traffic.
+const benchRollbackLimit = 2 * time.Second
+
+// benchRollbacks measures rollbacks under load, on each target that this machine has.
+func benchRollbacks(ctx context.Context, dir string, rounds int, say func(string)) ([]engine.BenchResult, error) {
+	return benchTargets(ctx, "B10", filepath.Join(dir, "targets"), say, func(target traffic.Target) (list []engine.BenchResult, err error) {
+		measured, err := traffic.MeasureRollbacks(ctx, target, filepath.Join(dir, target.Name), rounds, say)
+		for _, r := range measured {
+			list = append(list, engine.BenchResult{ID: "B10", What: fmt.Sprintf("rollback on %s to a %s deployment, health check to all traffic", target.Name, r.Strategy),
+				Value: r.Switch.Seconds(), Unit: "s", Target: "≤ " + benchRollbackLimit.String(), Met: r.Switch <= benchRollbackLimit,
+				Floor: r.Floor.Seconds(), Ratio: r.Switch.Seconds() / r.Floor.Seconds(), FloorIs: "a bare reverse proxy with the same health checks",
+				Note: fmt.Sprintf("the slowest of %d; %.2f s from the rollback request", rounds, r.Total.Seconds())})
+		}
+		return list, err
+	})
+}
+
+// benchTargets runs a measurement on local and docker, and skips a target that is missing.
+func benchTargets(ctx context.Context, id, dir string, say func(string), measure func(traffic.Target) ([]engine.BenchResult, error)) ([]engine.BenchResult, error) {
 	var list []engine.BenchResult
 	for _, open := range []func(context.Context, string) (traffic.Target, func() error, error){benchLocal, benchDocker} {
 		target, end, err := open(ctx, dir)
 		if errors.Is(err, errNotHere) {
-			say("B9: " + err.Error())
+			say(id + ": " + err.Error())
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		r, err := traffic.Measure(ctx, target, requests, benchRate, say)
+		results, err := measure(target)
 		if err = errors.Join(err, end()); err != nil {
 			return nil, err
 		}
-		list = append(list, benchDeployment(target, r))
+		list = append(list, results...)
 	}
 	return list, nil
 }

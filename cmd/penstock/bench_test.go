@@ -117,3 +117,15 @@ func TestBenchRefusesWhatItCannotMeasure(t *testing.T) {
 		}
 	}
 }
+
+// TestBenchComparesSizes checks that B11 gets correct responses, not how fast they are.
+func TestBenchComparesSizes(t *testing.T) {
+	if os.Getenv("PENSTOCK_BENCH") == "" {
+		t.Skip("completes 11,000 runs; PENSTOCK_BENCH=1 runs it")
+	}
+	got := penstock(t, "bench", "--only", "B11", "--dir", t.TempDir(), "-o", "json")
+	var report engine.BenchReport
+	if err := json.Unmarshal([]byte(got.out), &report); err != nil || len(report.Results) != 4 {
+		t.Fatalf("%v: %s%s", err, got.out, got.stderr)
+	}
+}

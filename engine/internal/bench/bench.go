@@ -49,7 +49,9 @@ type Options struct {
 	// Deployments measures B9, deployments under load, in a folder below Dir;
 	// nil leaves it out.
 	Deployments func(ctx context.Context, dir string) ([]Result, error)
-	// Only are the ids of what to measure, B1 to B9; all of them when empty.
+	// Rollbacks measures B10, rollbacks under load, in the same way.
+	Rollbacks func(ctx context.Context, dir string) ([]Result, error)
+	// Only are the ids of what to measure, B1 to B11; all of them when empty.
 	Only []string
 	// InFlight are numbers of runs in flight, for B1 and B2; 100 and 1000.
 	InFlight []int
@@ -101,7 +103,7 @@ type Result struct {
 }
 
 // ids are what Bench can measure.
-var ids = []string{"B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9"}
+var ids = []string{"B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "B10", "B11"}
 
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir == "" || o.Work == nil {
@@ -165,17 +167,19 @@ func Run(ctx context.Context, start Start, version string, o Options) (*Report, 
 		}
 		r.Results = append(r.Results, results...)
 	}
-	slices.SortStableFunc(r.Results, func(a, b Result) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortStableFunc(r.Results, func(a, b Result) int { return slices.Index(ids, a.ID) - slices.Index(ids, b.ID) })
 	return r, nil
 }
 
-// alone measures one of B4 to B9, in a folder of its own.
+// alone measures one of B4 to B11, in a folder of its own.
 func (o Options) alone(ctx context.Context, id string) ([]Result, error) {
 	measure := map[string]func(context.Context, Options, string) ([]Result, error){
-		"B4": measureIdle, "B5": measureTakeover, "B6": measureHistory, "B7": measureStart, "B8": measureFiles}[id]
+		"B4": measureIdle, "B5": measureTakeover, "B6": measureHistory, "B7": measureStart, "B8": measureFiles, "B11": measureScale}[id]
 	switch {
 	case id == "B9" && o.Deployments != nil:
 		return o.Deployments(ctx, filepath.Join(o.Dir, "targets"))
+	case id == "B10" && o.Rollbacks != nil:
+		return o.Rollbacks(ctx, filepath.Join(o.Dir, "rollbacks"))
 	case measure == nil:
 		return nil, nil // B1 to B3 go together
 	}

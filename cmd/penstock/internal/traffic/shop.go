@@ -1,6 +1,7 @@
 // Package traffic measures how many requests fail while an application changes
 // its version: it deploys one by every strategy, forward and back, while users
-// ask for pages, upload, follow events and keep sockets open.
+// ask for pages, upload, follow events and keep sockets open. It also measures how
+// fast a rollback moves the traffic.
 package traffic
 
 import (
@@ -11,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -23,12 +25,21 @@ const (
 	streamSize = 10                     // events of a stream, and messages on a socket
 )
 
-// Serve is the application: version is its answer. It ends at SIGTERM, when the
-// requests that it has are finished.
-func Serve(version string) error {
+// headerHealthyFor says how long ago the instance passed its first health check. A
+// duration needs no common clock.
+const headerHealthyFor = "Healthy-For"
+
+// handler is the application: version is its response.
+func handler(version string) http.Handler {
+	var healthy atomic.Pointer[time.Time]
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, version) })
+	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) { healthy.CompareAndSwap(nil, new(time.Now())) })
+	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) {
+		if since := healthy.Load(); since != nil {
+			w.Header().Set(headerHealthyFor, fmt.Sprint(time.Since(*since).Nanoseconds(), "ns"))
+		}
+		io.WriteString(w, version)
+	})
 	mux.HandleFunc("GET /slow", func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(slowTime) // its work
 		io.WriteString(w, version)
@@ -50,7 +61,12 @@ func Serve(version string) error {
 		}
 	})
 	mux.Handle("GET /socket", websocket.Handler(func(c *websocket.Conn) { io.Copy(c, c) }))
-	server := &http.Server{Addr: os.Getenv("HOST") + ":" + os.Getenv("PORT"), Handler: mux}
+	return mux
+}
+
+// Serve runs the application. It ends at SIGTERM, after its open requests.
+func Serve(version string) error {
+	server := &http.Server{Addr: os.Getenv("HOST") + ":" + os.Getenv("PORT"), Handler: handler(version)}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	defer context.AfterFunc(ctx, func() { server.Shutdown(context.Background()) })()

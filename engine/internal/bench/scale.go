@@ -1,0 +1,98 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+)
+
+const (
+	manyServices  = 500
+	maxScaleRatio = 1.5
+	scaleRepeats  = 5 // of a request that changes nothing, for each sampled service
+)
+
+// scaleRequest is a request about one service whose cost must not depend on the others.
+type scaleRequest struct {
+	what    string
+	repeats int
+	send    func(ctx context.Context, in *installation, service string) error
+}
+
+var scaleRequests = []scaleRequest{
+	{"history of an environment", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
+		var h events.History
+		_, err := in.admin.Request(ctx, events.VerbEnvHistory, events.ReadHistory{Environment: service + "-staging"}, &h)
+		return expect(err, "deployments in the history", len(h.Deployments), runsPerService)
+	}},
+	{"commits behind", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
+		var c events.EnvironmentComparison
+		_, err := in.admin.Request(ctx, events.VerbEnvCompare, events.CompareEnvironments{Environment: service + "-production", With: service + "-staging"}, &c)
+		behind := 0
+		for _, a := range c.Artifacts {
+			behind += a.Commits
+		}
+		return expect(err, "commits behind", behind, unpromoted)
+	}},
+	{"rollback plan", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
+		plan := events.RollbackPlan{CommitsRemoved: new(0)}
+		_, err := in.admin.Request(ctx, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: service + "-production"}, &plan)
+		return expect(err, "commits removed", *plan.CommitsRemoved, 1)
+	}},
+	{"start of a rollback", 1, func(ctx context.Context, in *installation, service string) error {
+		_, err := in.admin.Request(ctx, events.VerbEnvRollback, events.RollbackEnvironment{ID: service, Environment: service + "-production"}, nil)
+		return err
+	}},
+}
+
+// expect keeps a wrong response from being measured as a fast one.
+func expect(err error, what string, got, want int) error {
+	if err == nil && got != want {
+		return fmt.Errorf("%s: got %d, want %d", what, got, want)
+	}
+	return err
+}
+
+func measureScale(ctx context.Context, o Options, dir string) ([]Result, error) {
+	return compareSizes(ctx, o, dir, manyServices)
+}
+
+// compareSizes times requests in an installation and in one with a tenth of its
+// services and runs, in turns.
+func compareSizes(ctx context.Context, o Options, dir string, services int) (results []Result, err error) {
+	var sides []*installation
+	for _, n := range []int{services, services / 10} {
+		o.Progress(fmt.Sprintf("B11: completing %d runs of %d services", n*runsPerService, n))
+		in, startErr := o.newInstallation(ctx, filepath.Join(dir, fmt.Sprint(n)), n)
+		if startErr != nil {
+			return nil, startErr
+		}
+		defer func() { err = errors.Join(err, in.close()) }()
+		sides = append(sides, in)
+	}
+	small := sides[1].services
+	for _, request := range scaleRequests {
+		o.Progress("B11: " + request.what)
+		var took [2][]time.Duration
+		for n := range small * request.repeats {
+			for turn := range sides {
+				side := (n + turn) % 2 // neither always goes first
+				in, began := sides[side], time.Now()
+				if err := request.send(ctx, in, serviceName(n%small*in.services/small)); err != nil {
+					return nil, fmt.Errorf("%s: %w", request.what, err)
+				}
+				took[side] = append(took[side], time.Since(began))
+			}
+		}
+		ms := func(side int) float64 { return Median(took[side]).Seconds() * 1000 }
+		r := Result{ID: "B11", What: fmt.Sprintf("%s with %d services and %d runs", request.what, services, services*runsPerService), Unit: "ms", Value: ms(0),
+			Target: fmt.Sprint("ratio ≤ ", maxScaleRatio)}.beside(ms(1), "the same with a tenth of the services and runs")
+		r.Met = r.Ratio <= maxScaleRatio
+		results = append(results, r)
+	}
+	return results, nil
+}

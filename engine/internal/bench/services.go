@@ -1,0 +1,175 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/penstock-cd/penstock/engine/internal/broker"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
+)
+
+// serviceDefinitions are those of one service. A run builds a commit, deploys it to
+// staging, and promotes it to production unless it is told not to.
+const serviceDefinitions = `apiVersion: penstock/v1
+kind: Environment
+metadata: {name: NAME-staging}
+spec: {target: {local: {}}}
+---
+apiVersion: penstock/v1
+kind: Environment
+metadata: {name: NAME-production}
+spec: {target: {local: {}}, promotesFrom: [NAME-staging]}
+---
+apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: NAME}
+spec:
+  inputs: {commit: {type: string}, promote: {type: bool}}
+  initial: build
+  states:
+    build:
+      task: build
+      with: {repository: /srv/git/NAME, commit: '${{ inputs.commit }}'}
+      next: staging
+      onFail: failed
+    staging:
+      deploy: {environment: NAME-staging, strategy: blue-green, artifact: '${{ build.digest }}'}
+      transitions: [{when: inputs.promote, to: production}]
+      next: done
+      onFail: failed
+    production:
+      deploy: {environment: NAME-production, strategy: blue-green, artifact: '${{ build.digest }}'}
+      next: done
+      onFail: failed
+    done: {final: succeeded}
+    failed: {final: failed}
+`
+
+const (
+	runsPerService = 20
+	unpromoted     = 3 // the last runs of each service stop at staging
+	fillers        = 16
+)
+
+// installation is an engine with many services, and an administrator's connection to it.
+type installation struct {
+	*Engine
+	admin    *bus.Conn
+	services int
+}
+
+func serviceName(n int) string { return fmt.Sprint("service", n) }
+
+func commitOf(service, n int) string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, service, n)))[:40]
+}
+
+// newInstallation starts an engine and completes runsPerService runs of each service.
+func (o Options) newInstallation(ctx context.Context, dir string, services int) (*installation, error) {
+	definitions := filepath.Join(dir, "definitions")
+	err := os.MkdirAll(definitions, 0o700)
+	for n := 0; n < services && err == nil; n++ {
+		name := serviceName(n)
+		err = os.WriteFile(filepath.Join(definitions, name+".yaml"), []byte(strings.ReplaceAll(serviceDefinitions, "NAME", name)), 0o600)
+	}
+	if err != nil {
+		return nil, err
+	}
+	e, err := o.start(ctx, Setup{Dir: filepath.Join(dir, "data"), Sync: broker.SyncLazy, Workflows: definitions, Log: o.Log})
+	if err != nil {
+		return nil, err
+	}
+	in := &installation{Engine: e, services: services}
+	credential, err := e.Broker.AddPrincipal(bus.KindAdmin, "bench", "")
+	if err == nil {
+		in.admin, err = bus.Connect(ctx, &credential, bus.InProcess(e.Broker.InProcess()), bus.WithLogger(o.Log))
+	}
+	if err != nil {
+		return nil, errors.Join(err, e.Stop())
+	}
+	errs := make([]error, fillers)
+	var work sync.WaitGroup
+	for i := range fillers {
+		work.Go(func() {
+			for service := i; service < services; service += fillers {
+				for n := 0; n < runsPerService && errs[i] == nil; n++ {
+					errs[i] = in.release(ctx, service, n)
+				}
+			}
+		})
+	}
+	work.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return nil, errors.Join(err, in.close())
+	}
+	return in, nil
+}
+
+func (in *installation) close() error {
+	in.admin.Close()
+	return in.Stop()
+}
+
+// release completes the run for the nth commit of a service.
+func (in *installation) release(ctx context.Context, service, n int) error {
+	id, commit := record.Derive("bench", "release", service, n), commitOf(service, n)
+	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromoted}}
+	if a := in.Partition.Do(ctx, record.Run, id, record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: start}); a.Status != events.StatusApplied {
+		return fmt.Errorf("a run did not start: %s %s %s", a.Status, a.Code, a.Reason)
+	}
+	ancestry := events.CommitAncestry{Depth: n + 1}
+	for earlier := n - 1; earlier >= 0; earlier-- {
+		ancestry.Ancestors += commitOf(service, earlier)[:events.AncestorDigits]
+	}
+	digest := func(n int) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(commitOf(service, n)))) }
+	deployed := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": digest(n), "previous": "", "instances": 1, "url": "", "durationMs": 1}}
+	if n > 0 {
+		deployed.Outputs["previous"] = digest(n - 1)
+	}
+	return in.complete(ctx, id, map[string]events.Result{"deploy": deployed, "build": {Outcome: events.Succeeded,
+		Outputs: map[string]any{"digest": digest(n), "size": 1, "durationMs": 1, "name": "app", "commit": commit, "sbom": "", "sbomComponents": 0},
+		Facts:   map[string]any{"commit": commit, "branch": "main", events.FactAncestry: ancestry}}})
+}
+
+// complete plays the workers of a run until it has succeeded. results are by task kind.
+func (in *installation) complete(ctx context.Context, id string, results map[string]events.Result) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for {
+		state, _, err := in.Partition.State(ctx, record.Run, id)
+		s, _ := state.(*run.State)
+		switch {
+		case err != nil || s == nil:
+			return errors.Join(fmt.Errorf("run %s cannot be read", id), err)
+		case s.Done() && s.Outcome == events.Succeeded:
+			return nil
+		case s.Done():
+			return fmt.Errorf("run %s ended %s", id, s.Outcome)
+		case len(s.Tasks) == 0 || s.Tasks[0].ID == "": // it waits for a lock
+			if err := wait(ctx, time.Millisecond); err != nil {
+				return fmt.Errorf("run %s is stuck: %w", id, err)
+			}
+			continue
+		}
+		t := s.Tasks[0]
+		input := record.Input{Kind: record.InAttemptStart, By: "worker:bench", Attempt: &record.Attempt{Task: t.ID, Worker: "bench", Pool: t.Pool}}
+		if _, running := s.Running()[t.ID]; running {
+			input.Kind, input.Attempt.Result = record.InAttemptFinish, new(results[t.Kind])
+		}
+		input.ID = t.ID + "/" + input.Kind
+		if a := in.Partition.Do(ctx, record.Run, id, input); a.Status != events.StatusApplied {
+			return fmt.Errorf("run %s does not continue: %s %s %s", id, a.Status, a.Code, a.Reason)
+		}
+	}
+}
