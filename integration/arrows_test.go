@@ -38,7 +38,7 @@ var arrows = []arrow{
 	{"events/cdevents", []string{"events"}},
 	{"events/forgeapi", nil},
 	{"events/targets", nil},
-	{"internal/render", []string{"events"}},
+	{"events/render", []string{"events"}},
 	{"workflows/internal/...", nil}, // they know no definitions
 	{"workflows", []string{"events", "events/targets", "workflows/internal/..."}},
 	{"workflows/...", []string{"events", "workflows", "workflows/internal/..."}},
@@ -48,13 +48,13 @@ var arrows = []arrow{
 	{"engine/evidence", []string{"events", "workflows", "workflows/parse", "engine/record", "engine/run"}},
 	{"engine/scenario", []string{"events", "workflows", "engine/record", "engine/run", "engine/env"}},
 	{"engine/internal/journal", []string{"events", "events/bus"}},
-	{"engine/internal/...", []string{"events", "internal/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
+	{"engine/internal/...", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
 	{"engine/api", []string{"events", "events/bus", "events/sheet", "events/cdevents", "workflows", "engine/record", "engine/internal/index/flags", "engine/internal/service", "engine/internal/connect/webhook"}},
-	{"engine/console", []string{"events", "internal/render", "events/bus", "events/sheet", "workflows", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
+	{"engine/console", []string{"events", "events/render", "events/bus", "events/sheet", "workflows", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
 	{"engine", []string{"events", "events/bus", "workflows", "workflows/parse", "engine/..."}},
 	{"workers", []string{"events", "events/bus", "workers/internal/..."}},
 	{"workers/...", []string{"events", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
-	{"cmd/...", []string{"events", "internal/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
+	{"cmd/...", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
 	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import it
 	{"integration/...", nil},
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/spf13/cobra"
 )
 

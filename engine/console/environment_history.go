@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // look is how a state is shown: as icon, word and colour.

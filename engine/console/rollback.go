@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // rollbackBody is the page that summarizes a rollback and asks for confirmation.

@@ -9,7 +9,7 @@ import (
 	"github.com/slack-go/slack"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/internal/render"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // rollbackButton is the value of a button that starts a rollback.
