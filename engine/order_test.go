@@ -184,6 +184,25 @@ func TestPromotion_NeedsTheStatesAfterTheDeploymentToSucceed(t *testing.T) {
 	s.verifyRecords()
 }
 
+func TestPromotion_NeedsAResultThatATransitionAccepts(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+		workflowDoc("shop", "", deployState("staging", "suite"),
+			`suite: {task: test, environment: staging, with: {repository: /shop, commit: c}, transitions: [{when: 'outcome == "succeeded" && suite.failed == 0', to: done}, {to: stopped}]}`))
+	failed := 2
+	s.result = func(t *events.Task) *events.Result {
+		outputs := map[string]any{"passed": 5, "failed": failed, "skipped": 0, "durationMs": 1, "coverage": 0.5, "failures": []string{}}
+		return map[string]*events.Result{"suite": {Outcome: events.Succeeded, Outputs: outputs}}[t.State]
+	}
+	s.wantRun(s.release("shop", "v1"), events.Failed, "")
+	promote := s.release("promote", "v1")
+	s.wantRun(promote, "", "a state failed after")
+	failed = 0
+	s.wantRun(s.release("shop", "v1"), events.Succeeded, "")
+	s.wantRun(promote, events.Succeeded, "")
+	s.verifyRecords()
+}
+
 func TestPromotion_ReplacedDuringSoakTimeNamesAWayOut(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}", "breakGlass: {roles: [oncall]}"),
@@ -282,6 +301,14 @@ func TestNamedArtifacts(t *testing.T) {
 	s.rollBack("ana", toStaging)
 	wantLive("v1", "v1")
 	s.wantRun(s.release("promote", "v1"), events.Succeeded, "")
+	s.verifyRecords()
+}
+
+func TestDeployed_FailsIfNothingIsLive(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "",
+		`promote: {deploy: {environment: production, strategy: recreate, artifact: '${{ deployed("staging").artifact }}'}, next: done}`))
+	s.wantRun(s.release("promote", "v1"), events.Failed, "staging had no such artifact")
 	s.verifyRecords()
 }
 

@@ -6,17 +6,22 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // The states that follow a deployment in its environment, such as smoke tests, check
 // it. If one does not succeed, the artifact does not count as succeeded there.
 
-// recordChecks applies the outcome of the current state to the environments that it worked in.
-func (x *step) recordChecks(outcome string, err *events.TaskError) {
-	if isOutdated(outcome, err) {
+// recordChecks applies the outcome of the current state, which leads to the state
+// next, to the environments that it worked in.
+func (x *step) recordChecks(outcome string, err *events.TaskError, next string) {
+	if isOutdated(outcome, err) || len(x.s.Tracked) == 0 {
 		return
 	}
 	gateFailed := err != nil && (err.Code == events.CodeGate || err.Code == events.CodeRuleError)
+	if outcome == events.Succeeded && x.rejectsResult(next) {
+		outcome, gateFailed = events.Failed, true
+	}
 	for _, env := range sortedKeys(x.s.Tracked) {
 		worked, failed := false, false
 		for _, t := range x.s.Tasks {
@@ -37,6 +42,38 @@ func (x *step) recordChecks(outcome string, err *events.TaskError) {
 			x.passChecks(env)
 		}
 	}
+}
+
+// rejectsResult reports whether a transition has judged the result of the current
+// state like a gate: it leads only to failure, although another could have succeeded.
+func (x *step) rejectsResult(next string) bool {
+	return x.s.Leaving == nil && next != "" && slices.ContainsFunc(x.state().Arms(), func(arm *workflows.Transition) bool {
+		return arm.Takes(events.Succeeded) && arm.To != next && x.canSucceed(arm.To, map[string]bool{})
+	}) && !x.canSucceed(next, map[string]bool{})
+}
+
+// canSucceed reports whether a run can still succeed after entering a state.
+func (x *step) canSucceed(name string, seen map[string]bool) bool {
+	st := x.d.Workflow.Spec.States[name]
+	if st == nil || seen[name] {
+		return false
+	}
+	if seen[name] = true; st.Final != "" {
+		return st.Final == events.Succeeded
+	}
+	endsHere := true // a state without a matching transition ends the run with its outcome
+	for _, arm := range st.Arms() {
+		if x.canSucceed(arm.To, seen) {
+			return true
+		}
+		endsHere = endsHere && (arm.When != nil || !arm.Takes(events.Succeeded))
+	}
+	for _, arm := range st.Events {
+		if x.canSucceed(arm.To, seen) {
+			return true
+		}
+	}
+	return endsHere
 }
 
 // recordFailedBranches applies failed branches before their locks are released early.

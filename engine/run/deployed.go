@@ -1,9 +1,11 @@
 package run
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -45,6 +47,29 @@ func (x *step) read(extra map[string]any, refs [][]string) record.Values {
 		}
 	}
 	return record.Cut(x.lookup(extra), refs)
+}
+
+// checkDeployedReads returns an error if a task waits for the promotion of an artifact
+// that deployed() does not have. That value is fixed, so waiting cannot help.
+func (x *step) checkDeployedReads(t *Task) *events.TaskError {
+	deployments := x.deploymentsOf(t)
+	if len(deployments) != 1 { // the run may take another path
+		return nil
+	}
+	artifacts := artifactData(deployments[0].body)
+	for _, name := range sortedKeys(artifacts) {
+		refs := artifacts[name].Refs()
+		if len(refs) == 0 || slices.ContainsFunc(refs, func(ref []string) bool {
+			return ref[0] != workflows.DeployedScope || len(ref) < 2 || x.s.Reads[ref[1]] == nil
+		}) {
+			continue
+		}
+		if v, err := x.data(name, artifacts[name], nil); err != nil || v == nil || v == "" {
+			return &events.TaskError{Code: events.CodeRuleError, Message: fmt.Sprintf(
+				"%s had no such artifact when this run read it with deployed(). Deploy it there first, then start a new run", refs[0][1])}
+		}
+	}
+	return nil
 }
 
 // withoutNewReads keeps a look at later states from fixing the value of deployed()

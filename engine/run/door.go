@@ -44,6 +44,10 @@ func (x *step) approach(t *Task) {
 		x.requestLock(t)
 	case beforePeople:
 		x.want = append(x.want, t.Env)
+	case beforeRules, beforeProof:
+		if err := x.checkDeployedReads(t); err != nil {
+			x.end(t, events.Failed, nil, err)
+		}
 	}
 }
 

@@ -225,7 +225,7 @@ func (x *step) left(outcome string, err *events.TaskError, to string) {
 		h.Outputs = v
 	}
 	x.emit(events.StateLeft, h)
-	x.recordChecks(outcome, err)
+	x.recordChecks(outcome, err, to)
 	x.releaseAfter(to)
 }
 
