@@ -35,6 +35,10 @@ type Request struct {
 	// Artifacts has every artifact that is to be live by name, including those that
 	// do not change. Artifact is one of them. It is nil for a deployment without names.
 	Artifacts map[string]string `json:"artifacts,omitempty"`
+	// Keep has the names in Artifacts that the deployment does not list. The driver
+	// leaves what the target has for them, and uses their value in Artifacts only if
+	// the target has none.
+	Keep []string `json:"keep,omitempty"`
 	// Redeploy is events.KindRollback or events.KindRestart if the version was live
 	// before. The driver must then run no migrations or other one-time jobs.
 	Redeploy string `json:"redeploy,omitempty"`
@@ -158,6 +162,7 @@ func (r *Request) read(with map[string]any) error {
 	var in struct {
 		Artifact  string            `json:"artifact"`
 		Artifacts map[string]string `json:"artifacts"`
+		Keep      []string          `json:"keep"`
 		Strategy  string            `json:"strategy"`
 		Undo      string            `json:"undo"`
 		Action    string            `json:"action"`
@@ -173,7 +178,7 @@ func (r *Request) read(with map[string]any) error {
 	var errs []error
 	switch in.Action {
 	case "":
-		errs = r.readArtifacts(in.Artifacts)
+		errs = slices.Concat(r.readKeep(in.Keep, in.Artifacts), r.readArtifacts(in.Artifacts))
 	case ActionStop, ActionRemove: // an undo before which nothing was
 		r.Action, r.Undo, r.Artifact = in.Action, in.Artifact, ""
 	default:
@@ -192,6 +197,31 @@ func (r *Request) read(with map[string]any) error {
 		errs = append(errs, fmt.Errorf("with.strategy: %q is not one of: %s", r.Strategy, strings.Join(slices.Sorted(maps.Keys(Strategies())), ", ")))
 	}
 	return errors.Join(errs...)
+}
+
+// readKeep takes the kept names and reports everything that is wrong. Only an undo
+// may keep all names: it then removes those that its deployment added.
+func (r *Request) readKeep(keep []string, artifacts map[string]string) (errs []error) {
+	if len(keep) == 0 {
+		return nil
+	}
+	r.Keep = keep
+	for _, name := range keep {
+		if _, ok := artifacts[name]; !ok {
+			errs = append(errs, fmt.Errorf("with.keep: %q is not a name in with.artifacts", name))
+		}
+	}
+	listed := false
+	for _, name := range slices.Sorted(maps.Keys(artifacts)) {
+		if !slices.Contains(keep, name) {
+			r.Artifact = cmp.Or(r.Artifact, artifacts[name])
+			listed = listed || same(r.Artifact, artifacts[name])
+		}
+	}
+	if !listed && r.Undo == "" {
+		errs = append(errs, errors.New("with.artifact: it must be one of with.artifacts whose name is not in with.keep"))
+	}
+	return errs
 }
 
 // readArtifacts takes the named artifacts and reports everything that is wrong.
