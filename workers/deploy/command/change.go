@@ -74,15 +74,18 @@ func (x *change) plan(ctx context.Context) (err error) {
 	}
 	x.version = x.resolve(was.Live)
 	x.want = versions{Live: x.version}
-	switch {
+	for _, name := range r.Keep {
+		driver.NoteDrift(x.to, r, name, x.version[name])
+	}
+	switch listed := x.listed(was); {
 	case r.Undo == "" && r.Step > 0 && r.Weight < 100 && !was.Live.Equal(x.version):
 		x.want = versions{Live: was.Live, Beside: x.version, Weight: r.Weight}
 	case r.Undo == "" || x.was == nil:
-	case was.Beside.Has(r.Undo):
+	case listed.Beside.Has(r.Undo):
 		x.want = versions{Live: was.Live}
-	case was.Live.Equal(x.version):
+	case listed.Live.Equal(x.version.Without(r.Keep)):
 		x.want = was
-	case !was.Live.Has(r.Undo):
+	case !listed.Live.Has(r.Undo):
 		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("there is %s instead of %s, which should be rolled back; a person must decide", was, events.ShortArtifact(r.Undo))}
 	case len(x.Undo) == 0:
 		if name := dropped(was.Live, x.version); name != "" {
@@ -98,7 +101,7 @@ func (x *change) plan(ctx context.Context) (err error) {
 // look gives what there is: what status says, else what this worker remembers.
 func (x *change) look(ctx context.Context) (*versions, error) {
 	if len(x.Status) == 0 {
-		return x.memory.Now, nil
+		return x.remembered(), nil
 	}
 	answer, err := x.ask(ctx)
 	return &answer.versions, err
@@ -118,17 +121,19 @@ func (x *change) ask(ctx context.Context) (said, error) {
 }
 
 // resolve returns the version that the request deploys. Names that it does not list
-// keep their live artifact, and an undo gives them the one that they had before.
+// keep their live artifact, and an undo gives them the one that they had before, unless
+// the request keeps them.
 func (x *change) resolve(live driver.Version) driver.Version {
-	requested := driver.Requested(x.request)
+	requested, keep := driver.Requested(x.request), x.request.Keep
 	if requested.Named() == nil {
 		return requested
 	}
+	requested = x.withKept(requested, live)
 	if x.request.Undo != "" {
-		if live.Equal(requested) {
+		if live.Without(keep).Equal(requested.Without(keep)) {
 			return requested
 		}
-		earlier := maps.Clone(x.memory.before(live))
+		earlier := maps.Clone(x.memory.before(live, keep))
 		maps.DeleteFunc(earlier, func(name, _ string) bool { return live[name] == "" })
 		live = earlier
 	}
@@ -167,7 +172,7 @@ func (x *change) fetchAll(ctx context.Context) error {
 	}
 	requested := driver.Requested(x.request)
 	for _, name := range requested.Names() {
-		if artifact := requested[name]; x.files[artifact] == "" && x.needsFile(artifact) {
+		if artifact := requested[name]; driver.Same(artifact, x.version[name]) && x.files[artifact] == "" && x.needsFile(artifact) {
 			return driver.ArtifactGone(artifact, "the artifact store")
 		}
 	}
@@ -200,7 +205,7 @@ func (x *change) replaced() driver.Version {
 	switch undo := x.request.Undo; {
 	case undo == "":
 		return was.Live
-	case was.Beside.Named() != nil && was.Beside.Has(undo):
+	case was.Beside.Named() != nil && x.listed(was).Beside.Has(undo):
 		return was.Beside
 	case was.Live.Named() != nil && was.Live.Has(undo):
 		return was.Live
@@ -285,7 +290,7 @@ func (x *change) confirm(ctx context.Context) error {
 		x.to.Note("what is there was not confirmed: " + err.Error())
 		return nil
 	}
-	if !now.is(x.want) {
+	if !x.matches(now.versions, x.want) {
 		return &deploy.Failure{Code: "not_there", Message: fmt.Sprintf("the commands ended well, but status says that there is %s instead of %s", now.versions, x.want)}
 	}
 	return nil
@@ -363,13 +368,20 @@ func (x *change) goBack(ctx context.Context) error {
 	return nil
 }
 
-// backAgain reports whether status says that everything is as it was.
+// backAgain reports whether status says that everything is as it was. It takes over
+// what kept names have now, so that going back does not overwrite that.
 func (x *change) backAgain(ctx context.Context) bool {
 	if len(x.Status) == 0 {
 		return false
 	}
 	now, err := x.ask(ctx)
-	return err == nil && now.is(*x.was)
+	if err != nil {
+		return false
+	}
+	was := *x.was
+	was.Live = x.withKept(was.Live, now.Live)
+	x.was = &was
+	return x.matches(now.versions, was)
 }
 
 func (x *change) succeeded(previous string) events.Result {

@@ -180,9 +180,11 @@ func (m *memory) hadFile(artifact string) bool {
 }
 
 // before returns the version that a live version replaced, if this host deployed it.
-func (m *memory) before(live driver.Version) driver.Version {
+// It does not compare kept names.
+func (m *memory) before(live driver.Version, keep []string) driver.Version {
+	live = live.Without(keep)
 	for _, a := range slices.Backward(m.Attempts) {
-		if !a.Undo && a.Was != nil && a.Want.Live.Equal(live) && !a.Was.Live.Equal(live) {
+		if !a.Undo && a.Was != nil && a.Want.Live.Without(keep).Equal(live) && !a.Was.Live.Without(keep).Equal(live) {
 			return a.Was.Live
 		}
 	}

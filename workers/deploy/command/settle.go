@@ -37,15 +37,15 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 		past = x.guess(now)
 	}
 	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: there is %s instead of %s; look, and then free the environment", now.versions, past.Want))
-	there, served := &now.versions, exposed || now.serves(x.resolve(now.Live))
+	there, served := &now.versions, exposed || x.listed(now.versions).serves(x.resolve(now.Live).Without(x.request.Keep))
 	switch {
-	case past.Was != nil && now.is(*past.Was):
+	case past.Was != nil && x.matches(now.versions, *past.Was):
 		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before is there", Retryable: true})
 		served = past.Reverted
-	case past.Was != nil && now.is(past.Want):
+	case past.Was != nil && x.matches(now.versions, past.Want):
 		x.was, x.want = past.Was, past.Want
 		result = x.succeeded(x.previous())
-	case now.is(past.Want):
+	case x.matches(now.versions, past.Want):
 		result = driver.Unknown(ctx, "worker_lost", fmt.Sprintf("the worker was lost; %s is there, but nobody knows what was there before; look, and then free the environment", now.versions))
 	default:
 		there = nil
@@ -64,6 +64,7 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 func (x *change) guess(now said) *attempt {
 	r, version := x.request, x.resolve(now.Live)
 	a := &attempt{Want: versions{Live: version}}
+	now.versions, version = x.listed(now.versions), version.Without(r.Keep) // kept names show nothing about the attempt
 	isCanary := len(now.Beside) > 0 && now.Beside.Equal(version)
 	begun := now.Live.Equal(version) || isCanary
 	switch {
@@ -92,7 +93,7 @@ func (x *change) guess(now said) *attempt {
 		a.Was = &now.versions
 	case now.Previous != nil:
 		a.Was = &versions{Live: *now.Previous}
-	case x.memory.Now != nil && !x.memory.Now.Live.Equal(version):
+	case x.memory.Now != nil && !x.listed(*x.memory.Now).Live.Equal(version):
 		a.Was = x.memory.Now
 	}
 	return a
@@ -102,10 +103,10 @@ func (x *change) guess(now said) *attempt {
 // have applied a part of them, and otherwise nil. A name that already has its
 // requested artifact may have had it before, or may have been updated.
 func (x *change) knownStart(now said) *versions {
-	if x.memory.Now != nil && now.is(*x.memory.Now) {
+	if x.memory.Now != nil && now.is(x.listed(*x.memory.Now)) {
 		return &now.versions
 	}
-	for name, artifact := range x.request.Artifacts {
+	for name, artifact := range driver.Listed(x.request).Named() {
 		if driver.Same(now.Live[name], artifact) {
 			return nil
 		}

@@ -84,8 +84,7 @@ type tool struct {
 }
 
 func newTool(c config, t driver.Task, m *memory, work string) *tool {
-	primary, _ := driver.Requested(t.Request).NameOf(t.Artifact)
-	return &tool{primary: primary, config: c, mark: m.mark(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, count: c.Instances}
+	return &tool{primary: driver.Primary(t.Request), config: c, mark: m.mark(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, count: c.Instances}
 }
 
 // prepare gets what the commands need.

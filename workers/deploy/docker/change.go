@@ -37,6 +37,7 @@ type change struct {
 	request   deploy.Request
 	mark      mark
 	was, want services
+	held      services // of kept names, as they were found
 	from      workers.Artifacts
 	to        deploy.Reporter
 	program   []string // docker compose, or docker-compose
@@ -53,7 +54,7 @@ func (c *change) run(ctx context.Context) events.Result {
 	case !r.Removes() && len(p.Replaces)+len(p.Drops) == 0:
 		c.to.Note("nothing is to be undone: what it brings back is live")
 		return done
-	case c.was.find(r.Undo) == "":
+	case c.was.without(r.Keep).find(r.Undo) == "":
 		return driver.Untouched(ctx, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which should be rolled back; a person must decide", c.was.version(), events.ShortArtifact(r.Undo))})
 	}
 	if r.Removes() {
@@ -96,7 +97,7 @@ func (c *change) remove(ctx context.Context, done events.Result) events.Result {
 
 // restore brings back the services from before the attempt.
 func (c *change) restore(ctx context.Context) error {
-	if len(c.was) > 0 {
+	if len(c.was)+len(c.held) > 0 {
 		labels := c.was.newest()
 		return c.converge(ctx, c.was, markOf(labels).artifact, labels[labelRun])
 	}
@@ -127,6 +128,9 @@ func (c *change) prepare(ctx context.Context) error {
 		}
 	}
 	for _, service := range c.mark.plan.Replaces {
+		if _, ok := c.held[service]; ok { // it restarts with the image that it has
+			continue
+		}
 		s, r := c.want[service], c.request
 		r.Artifact = s.artifact
 		if err := c.Bring(ctx, r, c.from, c.to); err != nil {
@@ -194,6 +198,7 @@ func (c *change) converge(ctx context.Context, want services, artifact, run stri
 	request.Artifact, request.Run = artifact, run
 	if len(c.config.Services) > 0 {
 		request.Artifacts = want.named()
+		maps.Copy(request.Artifacts, c.held.named())
 	}
 	if err := c.up(ctx, request, want); err != nil {
 		return err
@@ -203,7 +208,7 @@ func (c *change) converge(ctx context.Context, want services, artifact, run stri
 		return err
 	}
 	for _, x := range containers {
-		if _, stays := want[x.Config.Labels[labelService]]; !stays {
+		if _, stays := want[x.Config.Labels[labelService]]; !stays && !c.mark.leaves(x.Config.Labels[labelService]) {
 			if err := c.stopAndRemove(ctx, x.ID); err != nil {
 				return err
 			}
@@ -211,6 +216,9 @@ func (c *change) converge(ctx context.Context, want services, artifact, run stri
 	}
 	now, attempts := servicesOf(containers), map[string]string{}
 	for service, s := range want {
+		if c.mark.leaves(service) {
+			continue
+		}
 		if slices.Contains(c.mark.plan.Replaces, service) || now[service].container != s.container { // a change in the file recreates it, too
 			attempts[service] = s.labels[labelAttempt]
 		}
@@ -218,7 +226,7 @@ func (c *change) converge(ctx context.Context, want services, artifact, run stri
 	return c.wait(ctx, attempts, c.settings(c.request))
 }
 
-// up runs docker compose up. It leaves out services that have no artifact yet.
+// up runs docker compose up. It leaves out services that are kept or have no artifact yet.
 func (c *change) up(ctx context.Context, request deploy.Request, want services) error {
 	overrides := map[string]any{}
 	for service, s := range want {
@@ -238,7 +246,12 @@ func (c *change) up(ctx context.Context, request deploy.Request, want services) 
 		return err
 	}
 	args := []string{"-f", file.Name(), "up", "-d", "--remove-orphans"}
-	started := slices.DeleteFunc(slices.Clone(c.listed), func(service string) bool { return overrides[service] == nil && c.config.deploys(service) })
+	started := slices.DeleteFunc(slices.Clone(c.listed), func(service string) bool {
+		return c.mark.leaves(service) || overrides[service] == nil && c.config.deploys(service)
+	})
+	if len(started) == 0 { // without names it would start all
+		return nil
+	}
 	if len(started) < len(c.listed) {
 		args = slices.Concat(args, []string{"--no-deps"}, started)
 	}

@@ -31,6 +31,7 @@ type mark struct {
 type plan struct {
 	Replaces []string          `json:"replaces,omitempty"`
 	Drops    []string          `json:"drops,omitempty"`
+	Keeps    []string          `json:"keeps,omitempty"`  // of kept names; their containers are left alone
 	Before   map[string]string `json:"before,omitempty"` // a container of each service that had one, by its short ID
 }
 

@@ -54,6 +54,13 @@ func (all services) find(artifact string) string {
 	return ""
 }
 
+// without returns the services that do not run one of some names.
+func (all services) without(names []string) services {
+	rest := maps.Clone(all)
+	maps.DeleteFunc(rest, func(_ string, s deployedService) bool { return slices.Contains(names, s.name) })
+	return rest
+}
+
 // newest returns the labels of the service that was deployed last.
 func (all services) newest() (labels map[string]string) {
 	for _, s := range all {
@@ -111,7 +118,7 @@ func (c config) requested(r deploy.Request) (services, error) {
 
 // planServices sets what the stack is to run, and the mark of the attempt. Services
 // whose artifact stays keep their containers, unless this is a restart or no
-// artifact changes.
+// artifact changes. Those of kept names change only in a restart, or if they have none.
 func (c *change) planServices() error {
 	r := c.request
 	c.mark = mark{attempt: r.Attempt, fence: r.Fence, does: doesBring, artifact: r.Artifact, previous: c.was.newest()[labelArtifact], plan: plan{Before: map[string]string{}}}
@@ -127,8 +134,18 @@ func (c *change) planServices() error {
 	if err != nil {
 		return err
 	}
-	if s, ok := c.was[requested.find(r.Artifact)]; ok {
+	listed, restart := requested.without(r.Keep), r.Undo == "" && r.Redeploy == events.KindRestart
+	if s, ok := c.was[listed.find(r.Artifact)]; ok {
 		c.mark.previous = s.artifact
+	}
+	for _, service := range slices.Sorted(maps.Keys(c.held)) {
+		if restart {
+			c.adopt(service, c.held[service])
+			requested[service] = c.held[service]
+		} else {
+			p.Keeps = append(p.Keeps, service)
+			delete(p.Before, service)
+		}
 	}
 	c.want = maps.Clone(c.was)
 	if r.Undo != "" {
@@ -142,13 +159,20 @@ func (c *change) planServices() error {
 			}
 		}
 	}
-	all := slices.Sorted(maps.Keys(requested))
+	all := slices.Sorted(maps.Keys(listed))
 	p.Replaces = slices.DeleteFunc(slices.Clone(all), func(service string) bool {
 		was, want := c.was[service], requested[service]
 		return driver.Same(was.artifact, want.artifact) && was.name == want.name
 	})
-	if r.Undo == "" && (len(p.Replaces) == 0 || r.Redeploy == events.KindRestart) {
+	if restart || r.Undo == "" && len(p.Replaces) == 0 {
 		p.Replaces = all
+	}
+	if len(p.Replaces)+len(p.Drops) > 0 {
+		for _, service := range slices.Sorted(maps.Keys(requested)) {
+			if _, ok := listed[service]; !ok && !c.mark.leaves(service) {
+				p.Replaces = append(p.Replaces, service)
+			}
+		}
 	}
 	for _, service := range p.Replaces {
 		s := requested[service]
@@ -184,6 +208,9 @@ func (m mark) progress(containers []container.InspectResponse) (complete, unchan
 	complete, unchanged = len(containers) > 0, true
 	for _, x := range containers {
 		service, own := x.Config.Labels[labelService], x.Config.Labels[labelAttempt] == m.attempt
+		if m.leaves(service) {
+			continue
+		}
 		replaced := slices.Contains(p.Replaces, service) || len(p.Replaces)+len(p.Drops) == 0
 		dropped := slices.Contains(p.Drops, service)
 		complete = complete && !dropped && (own || !replaced)

@@ -68,6 +68,9 @@ func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 	}
 	c := &change{stack: s, request: r, from: from, to: to}
 	if c.was, err = s.deployed(ctx); err == nil {
+		c.held, err = c.findKept(ctx)
+	}
+	if err == nil {
 		err = c.planServices()
 	}
 	if err != nil {

@@ -26,6 +26,7 @@ type change struct {
 	to      deploy.Reporter
 	branch  *gitsrc.Branch
 	places  []place // that the deployment sets
+	kept    []place // that it leaves as they are
 }
 
 // Deploy implements driver.Environment. In the end the value is on the branch, and the
@@ -39,7 +40,7 @@ func (x *change) Deploy(ctx context.Context) events.Result {
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	m, err := x.bring(ctx, x.mark(), to)
+	m, err := x.bring(ctx, x.mark(), x.planKept(ctx, to))
 	return x.judge(ctx, m, err)
 }
 

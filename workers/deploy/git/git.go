@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -59,7 +60,7 @@ func New(opt Options) *Driver {
 			}
 			t.To.Progress("fetching " + cmp.Or(c.File, "the branch"))
 			branch, err := gitsrc.OpenBranch(ctx, gitsrc.Request{Repository: c.Repository, Branch: c.Branch, Dir: filepath.Join(t.Job.Dir, "branch"), Note: t.Job.Note})
-			return &change{config: c, edits: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, places: c.placesOf(t.Request)}, err
+			return &change{config: c, edits: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, places: c.placesOf(t.Request), kept: c.keptPlaces(t.Request)}, err
 		},
 	})}
 }
@@ -72,7 +73,7 @@ func (x *change) Close() {}
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
 	info.Instances, info.Healthy = 1, 1
 	running := driver.Version{}
-	for _, p := range x.places {
+	for _, p := range slices.Concat(x.places, x.kept) {
 		is, err := x.current(ctx, p)
 		if err != nil {
 			return info, err
@@ -114,7 +115,7 @@ func (x *change) stands(ctx context.Context, p place, value string) (string, err
 		return p.artifact, nil
 	}
 	since := x.since()
-	if p.Value != "" { // the deployment that set it may be much older than this one
+	if p.Value != "" || slices.Contains(x.request.Keep, p.name) { // the deployment that set it may be much older than this one
 		since = time.Time{}
 	}
 	all, err := x.marks(ctx, since)

@@ -27,11 +27,11 @@ const liveTime = 30 * time.Minute
 const lastPause = 10 * time.Second
 
 // await returns when the environment says that it runs what the files have. It asks
-// about the artifacts that changed, or about all if none did.
+// about the artifacts that changed, or about all listed ones if none did.
 func (x *change) await(ctx context.Context, m mark) error {
 	places := slices.DeleteFunc(slices.Clone(x.places), func(p place) bool { return m.Was[p.name] == m.Now[p.name] })
 	if len(places) == 0 {
-		places = x.places
+		places = slices.DeleteFunc(slices.Clone(x.places), func(p place) bool { return slices.Contains(x.request.Keep, p.name) })
 	}
 	var questions []func(context.Context) error
 	for _, p := range places {

@@ -20,7 +20,7 @@ type mark struct {
 	Run, Task    string
 	Fence        events.Fence
 	Artifact     string            // that a deployment brings; "" for an undo
-	Version      driver.Version    // all artifacts that it brings, by the name of their place
+	Version      driver.Version    // the artifacts that it sets, by the name of their place
 	Was, Now     map[string]string // the values before and since, likewise
 	// Reverts says that the attempt is over without an effect: it is the commit that
 	// is taken back, or nothing if there was none.
@@ -53,7 +53,7 @@ func (x *change) message(m mark) string {
 		subject, body = "Give up a deployment to "+r.Environment, "Its worker was lost before it had changed anything. This commit is empty: it keeps that worker from going on."
 	case m.Reverts != "":
 		subject, body = "Take "+version+" back from "+r.Environment, "This reverts commit "+m.Reverts+"."
-	case r.Undo != "" && r.Artifact != "":
+	case r.Undo != "" && len(x.version(r)) > 0:
 		subject = "Roll " + r.Environment + " back to " + version
 	case r.Undo != "":
 		subject = "Roll " + r.Environment + " back from " + short(r.Undo)

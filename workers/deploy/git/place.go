@@ -37,15 +37,15 @@ func (c config) place(name, artifact, other string) place {
 	return p
 }
 
-// version returns the artifacts of r by the names of their places.
+// version returns the artifacts that r sets, by the names of their places.
 func (c config) version(r deploy.Request) driver.Version {
 	if len(c.Artifacts) == 0 {
 		return driver.Unnamed(r.Artifact)
 	}
-	return driver.Requested(r)
+	return driver.Listed(r)
 }
 
-// placesOf returns the places of the artifacts of r, sorted by name.
+// placesOf returns the places of the artifacts that r sets, sorted by name.
 func (c config) placesOf(r deploy.Request) (places []place) {
 	version := c.version(r)
 	if len(version) == 0 && len(c.Artifacts) == 0 {
@@ -57,9 +57,22 @@ func (c config) placesOf(r deploy.Request) (places []place) {
 	return places
 }
 
+// keptPlaces returns the places of the names that r keeps.
+func (c config) keptPlaces(r deploy.Request) (places []place) {
+	for _, name := range r.Keep {
+		if _, ok := c.Artifacts[name]; ok {
+			places = append(places, c.place(name, r.Artifacts[name], ""))
+		}
+	}
+	return places
+}
+
 // primary returns the place of the artifact that the result reports.
 func (x *change) primary() place {
-	name, _ := x.version(x.request).NameOf(x.request.Artifact)
+	name := ""
+	if len(x.Artifacts) > 0 {
+		name = driver.Primary(x.request)
+	}
 	return x.place(name, x.request.Artifact, x.request.Undo)
 }
 

@@ -80,11 +80,11 @@ func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
 	if err != nil {
 		return nil, err
 	}
-	ours := slices.DeleteFunc(slices.Clone(all), func(m mark) bool { return !m.Version.Has(x.request.Undo) })
+	ours := slices.DeleteFunc(slices.Clone(all), func(m mark) bool { return !m.Version.Without(x.request.Keep).Has(x.request.Undo) })
 	if len(ours) == 0 {
 		return x.planUndoWithoutMarks(ctx)
 	}
-	undone, wanted := ours[0].Version, x.version(x.request)
+	undone, wanted := ours[0].Version.Without(x.request.Keep), x.version(x.request)
 	if wanted.Named() == nil && undone.Named() != nil { // the names replaced an artifact without one
 		x.places = nil
 	}
@@ -126,7 +126,7 @@ func (x *change) planUndoWithoutMarks(ctx context.Context) (setter, error) {
 			return nil, x.noCommit()
 		}
 	}
-	if len(current) < len(x.Artifacts) || !current.Has(x.request.Undo) && !current.Equal(x.version(x.request)) {
+	if len(current)+len(x.kept) < len(x.Artifacts) || !current.Has(x.request.Undo) && !current.Equal(x.version(x.request)) {
 		return nil, x.noCommit()
 	}
 	return x.valueOf, nil

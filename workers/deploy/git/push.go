@@ -138,7 +138,7 @@ func (x *change) edit(ctx context.Context, m *mark, to setter) (changed map[stri
 			}
 		}
 	}
-	return changed, nil
+	return changed, x.checkKept(ctx, changed)
 }
 
 // push pushes a commit. After a failure that may pass it fetches what is there.

@@ -49,7 +49,7 @@ func CheckImages(ctx context.Context, r deploy.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()
-	version := Requested(r)
+	version := Listed(r)
 	for _, name := range version.Names() {
 		image, err := registry.Parse(version[name])
 		host := image.Repository.RegistryStr()

@@ -1,0 +1,118 @@
+package docker
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy"
+)
+
+func TestStackLeavesKeptNames(t *testing.T) {
+	long(t)
+	t.Parallel()
+	engine(t)
+	d := installation(t)
+	v1, v2, hotfix, bad := program(t, d, "conform", "v1", "ok"), program(t, d, "conform", "v2", "ok"), program(t, d, "conform", "v9", "ok"), program(t, d, "dial", "/nowhere")
+	target := composed(t, d, "127.0.0.1:1/none") // no registry may be asked for a placeholder
+	target["services"] = map[string]any{"web": "shop", "worker": "neighbour"}
+	delete(target, "service")
+	file := target["compose"].(string)
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, strings.NewReplacer("image: shop", "image: 127.0.0.1:1/none\n    depends_on: [neighbour]", `{PORT: "8080"}`, `{PORT: "8080", RUN: "${PENSTOCK_RUN}"}`).Replace(string(text)), file)
+	s := stackOf(t, d, target)
+	t.Cleanup(func() { s.down(context.WithoutCancel(t.Context())) })
+	var grant int64
+	request := func(web string) deploy.Request {
+		grant++
+		r := stackRequest(grant, web, target)
+		r.Run, r.Artifacts, r.Keep = fmt.Sprint("r-", grant), map[string]string{"web": web, "worker": v1}, []string{"worker"}
+		return r
+	}
+	restart := func(web string) deploy.Request {
+		r := request(web)
+		r.Redeploy = events.KindRestart
+		return r
+	}
+	run := func(r deploy.Request) events.Result { return d.Deploy(t.Context(), r, nil, quiet{t}) }
+	settle := func(r deploy.Request) events.Result {
+		r.Fence.Version++
+		return d.Settle(t.Context(), r, quiet{t})
+	}
+	worker := func() container.InspectResponse {
+		t.Helper()
+		all, err := s.containers(t.Context())
+		for _, x := range all {
+			if x.Config.Labels[labelService] == "neighbour" && x.State.Running {
+				return x
+			}
+		}
+		t.Fatalf("no worker runs: %v", err)
+		return container.InspectResponse{}
+	}
+	byHand := func() container.InspectResponse {
+		t.Helper()
+		override := filepath.Join(t.TempDir(), "hotfix.yaml")
+		write(t, fmt.Sprintf("services: {neighbour: {image: %q}}", digestOf(hotfix)), override)
+		person := &change{stack: s}
+		if err := person.findProgram(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := person.compose(t.Context(), deploy.Request{}, nil, "-f", override, "up", "-d", "neighbour"); err != nil {
+			t.Fatal(err)
+		}
+		return worker()
+	}
+
+	must(t, run(request(v1))) // the worker is missing, so it gets the recorded artifact
+	first := worker()
+	if must(t, run(request(v1))); worker().ID != first.ID || first.Config.Labels[labelArtifact] != v1 {
+		t.Fatal("the worker was recreated, or does not have the recorded artifact")
+	}
+
+	fixed := byHand()
+	deployment, failing, undo := request(v2), request(bad), request(v1)
+	undo.Undo = v2
+	for _, r := range []deploy.Request{deployment, failing, undo} {
+		for _, result := range []events.Result{run(r), settle(r)} {
+			if fails := r.Artifact == bad; fails && result.Facts[deploy.FactUndone] != true || !fails && result.Outcome != events.Succeeded {
+				t.Fatalf("%s: %s %+v", r.Run, result.Outcome, result.Error)
+			}
+		}
+		if worker().ID != fixed.ID {
+			t.Fatalf("%s replaced the hotfix", r.Run)
+		}
+	}
+
+	if result := run(restart(bad)); result.Facts[deploy.FactUndone] != true || worker().Image != fixed.Image {
+		t.Fatalf("a failed restart: %s %+v", result.Outcome, result.Error)
+	}
+	fixed = byHand()
+	r := restart(v1)
+	must(t, run(r))
+	must(t, settle(r))
+	restarted := worker()
+	if restarted.ID == fixed.ID || restarted.Image != fixed.Image {
+		t.Fatalf("a restart gave the container %s the image %s", restarted.ID, restarted.Image)
+	}
+	if info, ok := d.look(t.Context(), d.places()[0]); !ok || info.Named("worker") != fixed.Image {
+		t.Errorf("drift is not reported: %+v", info)
+	}
+
+	added := request(v1) // the undo of a deployment that only added web
+	added.Undo = v1
+	delete(added.Artifacts, "web")
+	must(t, run(added))
+	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 || worker().ID != restarted.ID {
+		t.Errorf("%+v, %v", live, err)
+	}
+}
