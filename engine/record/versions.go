@@ -54,6 +54,18 @@ type DeploymentEntry struct {
 	Order    string   `json:"order,omitempty"`
 	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before it
 	Restores *Origin  `json:"restores,omitempty"` // of a rollback or restart
+
+	// Change is nil if these facts must be read from the run, as for imported deployments.
+	Change *DeployedChange `json:"change,omitempty"`
+}
+
+// DeployedChange is what the history shows of a deployment's run. Keeping it in the
+// entry saves reading one run for each row.
+type DeployedChange struct {
+	Title      string   `json:"title,omitempty"`
+	StartedBy  string   `json:"by,omitempty"`
+	Authors    []string `json:"authors,omitempty"`
+	ApprovedBy []string `json:"approvedBy,omitempty"`
 }
 
 // Origin identifies the deployment that first made a version live.

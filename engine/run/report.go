@@ -98,7 +98,7 @@ func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
 	}
 	d := &record.DeploymentEntry{ID: x.deploymentID(t.definedAt(), visit), Kind: events.KindDeploy, Status: status, Run: x.s.ID, Workflow: x.s.Workflow,
 		Path: t.definedAt(), Grant: x.s.Grants[t.Env], Artifacts: x.artifactsOf(t), Settings: x.settingsOf(x.workOf(t)), Target: t.Target,
-		EventAt: x.s.EventAt, Canary: t.Roll != nil && x.s.Redeploy == nil, StartedAt: t.BeganAt}
+		EventAt: x.s.EventAt, Canary: t.Roll != nil && x.s.Redeploy == nil, StartedAt: t.BeganAt, Change: x.deployedChange(t)}
 	for _, a := range d.Artifacts {
 		if order := x.verdictOn(t.Env, a).Order; d.Order == "" || order == record.OrderOlder {
 			d.Order = order
@@ -116,6 +116,29 @@ func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
 		d.Kind = events.KindRollback
 	}
 	return d
+}
+
+// Every record of an environment repeats its recent entries, so they must stay small.
+const (
+	maxChangePeople = 20
+	maxChangeTitle  = 200 // bytes
+)
+
+// deployedChange returns nil for the rare deployments whose facts stay in the run: those
+// under finally, over a limit, or with break-glass access, which is reviewed later.
+func (x *step) deployedChange(t *Task) *record.DeployedChange {
+	c := &record.DeployedChange{Title: x.s.Title, StartedBy: x.s.RequestedBy, Authors: slices.Clone(x.s.Authors)}
+	for _, a := range x.s.Given {
+		for _, d := range a.Said {
+			if d.Decision == events.Approve && !(d.Kept && d.Lapsed != "") && !slices.Contains(c.ApprovedBy, d.User) {
+				c.ApprovedBy = append(c.ApprovedBy, d.User)
+			}
+		}
+	}
+	if t.Closing || x.s.GlassOf(t.Env, x.now) != nil || len(c.Authors)+len(c.ApprovedBy) > maxChangePeople || len(c.Title) > maxChangeTitle {
+		return nil
+	}
+	return c
 }
 
 // deployedBefore reports whether the run has completed the same deployment in an

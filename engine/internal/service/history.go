@@ -143,13 +143,20 @@ func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow strin
 		first := v.Artifacts[0]
 		v.Artifact, v.Commit, v.Repository = first.Artifact, first.Commit, first.Repository
 	}
+	state, _, _ := strings.Cut(d.Path, ".")
+	if c := d.Change; c != nil {
+		if reads(d.Workflow) {
+			v.Workflow, v.State, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = d.Workflow, state, c.Title, c.StartedBy, c.Authors, c.ApprovedBy
+		}
+		return v, nil
+	}
 	st, err := l.runState(d.Run)
 	if err != nil || st == nil || !reads(st.Workflow) {
 		return v, err
 	}
 	given, err := l.s.given(l.ctx, st, at)
 	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.Authors, approvers(given, at)
-	if state, _, _ := strings.Cut(d.Path, "."); st.Visits[state] > 0 {
+	if st.Visits[state] > 0 {
 		v.State = state
 	}
 	if v.Glass = st.GlassOf(l.name, at); v.Glass != nil {
