@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"strings"
 
 	"github.com/penstock-cd/penstock/engine/internal/audit"
 	"github.com/penstock-cd/penstock/engine/record"
@@ -85,13 +87,26 @@ func (s *Service) gist(body []byte) string {
 // mostName is how many bytes a name has that is noted.
 const mostName = 200
 
-// about is what a request asks for, as far as it fits. It is for what was done to
-// credentials, clocks and environments, whose requests hold no secret.
+// withoutSecrets removes the field secrets, in any letter case, from a JSON object.
+func withoutSecrets(body []byte) []byte {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(body, &fields) != nil {
+		return body
+	}
+	count := len(fields)
+	maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool { return strings.EqualFold(name, "secrets") })
+	if len(fields) < count {
+		body, _ = json.Marshal(fields) // valid JSON always encodes
+	}
+	return body
+}
+
+// about returns a request for the audit log, without its secrets, or its digest if it is too long.
 func about(body []byte) string {
-	var compact json.RawMessage
-	if json.Unmarshal(body, &compact) != nil {
+	if !json.Valid(body) {
 		return fmt.Sprintf("%d bytes that are no JSON", len(body))
 	}
+	body = withoutSecrets(body)
 	if len(body) > mostAbout {
 		return fmt.Sprintf("a request of %d bytes with the digest sha256:%s", len(body), record.Hash(body))
 	}
