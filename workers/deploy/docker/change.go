@@ -128,9 +128,6 @@ func (c *change) prepare(ctx context.Context) error {
 		}
 	}
 	for _, service := range c.mark.plan.Replaces {
-		if _, ok := c.held[service]; ok { // it restarts with the image that it has
-			continue
-		}
 		s, r := c.want[service], c.request
 		r.Artifact = s.artifact
 		if err := c.Bring(ctx, r, c.from, c.to); err != nil {

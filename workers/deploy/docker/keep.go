@@ -50,16 +50,5 @@ func (c *change) findKept(ctx context.Context) (services, error) {
 	return kept, nil
 }
 
-// adopt makes a kept service one that a failed restart brings back with its image.
-func (c *change) adopt(service string, s deployedService) {
-	if was, ok := c.was[service]; ok {
-		s.labels = was.labels
-	} else {
-		s.labels = c.labels(roleStack)
-		s.labels[labelArtifact], s.labels[labelArtifactName] = s.artifact, s.name
-	}
-	c.was[service] = s
-}
-
 // leaves reports whether the attempt must not touch a service.
 func (m mark) leaves(service string) bool { return slices.Contains(m.plan.Keeps, service) }

@@ -93,18 +93,13 @@ func TestStackLeavesKeptNames(t *testing.T) {
 		}
 	}
 
-	if result := run(restart(bad)); result.Facts[deploy.FactUndone] != true || worker().Image != fixed.Image {
-		t.Fatalf("a failed restart: %s %+v", result.Outcome, result.Error)
-	}
-	fixed = byHand()
 	r := restart(v1)
 	must(t, run(r))
 	must(t, settle(r))
-	restarted := worker()
-	if restarted.ID == fixed.ID || restarted.Image != fixed.Image {
-		t.Fatalf("a restart gave the container %s the image %s", restarted.ID, restarted.Image)
+	if worker().ID != fixed.ID {
+		t.Fatal("a restart with the settings of web recreated the worker")
 	}
-	if info, ok := d.look(t.Context(), d.places()[0]); !ok || info.Named("worker") != fixed.Image {
+	if info, ok := d.look(t.Context(), d.places()[0]); !ok || info.Named("worker") == v1 {
 		t.Errorf("drift is not reported: %+v", info)
 	}
 
@@ -112,7 +107,7 @@ func TestStackLeavesKeptNames(t *testing.T) {
 	added.Undo = v1
 	delete(added.Artifacts, "web")
 	must(t, run(added))
-	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 || worker().ID != restarted.ID {
+	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 || worker().ID != fixed.ID {
 		t.Errorf("%+v, %v", live, err)
 	}
 }

@@ -118,7 +118,7 @@ func (c config) requested(r deploy.Request) (services, error) {
 
 // planServices sets what the stack is to run, and the mark of the attempt. Services
 // whose artifact stays keep their containers, unless this is a restart or no
-// artifact changes. Those of kept names change only in a restart, or if they have none.
+// artifact changes. Those of kept names change only if they have no container.
 func (c *change) planServices() error {
 	r := c.request
 	c.mark = mark{attempt: r.Attempt, fence: r.Fence, does: doesBring, artifact: r.Artifact, previous: c.was.newest()[labelArtifact], plan: plan{Before: map[string]string{}}}
@@ -139,13 +139,8 @@ func (c *change) planServices() error {
 		c.mark.previous = s.artifact
 	}
 	for _, service := range slices.Sorted(maps.Keys(c.held)) {
-		if restart {
-			c.adopt(service, c.held[service])
-			requested[service] = c.held[service]
-		} else {
-			p.Keeps = append(p.Keeps, service)
-			delete(p.Before, service)
-		}
+		p.Keeps = append(p.Keeps, service)
+		delete(p.Before, service)
 	}
 	c.want = maps.Clone(c.was)
 	if r.Undo != "" {
