@@ -69,11 +69,15 @@ func (s *site) startEngine() {
 	s.member = alone(s.t, func(e *Engine) { e.o.Dir, e.observe, e.o.HeartbeatTimeout = s.dir, s.observe, time.Hour })
 }
 
-func (s *site) restartEngine() {
+func (s *site) stopEngine() {
 	s.stop()
 	if err := <-s.ended; err != nil {
 		s.t.Fatal(err)
 	}
+}
+
+func (s *site) restartEngine() {
+	s.stopEngine()
 	s.startEngine()
 	s.settle()
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -166,6 +165,22 @@ func TestPromotion_IsCheckedAgainWithTheLock(t *testing.T) {
 	s.verifyRecords()
 }
 
+func TestOrder_ALaterCommitMayHaveARolledBackDigest(t *testing.T) {
+	s := direct(t)
+	s.result = func(t *events.Task) *events.Result {
+		if t.Kind != "build" || t.With["commit"] == s.commit("v1") {
+			return nil
+		}
+		r := s.build(t)
+		r.Outputs["digest"] = s.digest("v3") // these commits have the same content
+		return &r
+	}
+	s.ship("v1", "v3")
+	s.rollBack("ana", toProduction)
+	s.wantRun(s.merge("shop", "v2", time.Now().Add(time.Minute)), events.Superseded, "rolled back")
+	s.wantRun(s.merge("shop", "v4", time.Time{}), events.Succeeded, "")
+}
+
 func TestPromotion_NeedsTheStatesAfterTheDeploymentToSucceed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
@@ -261,47 +276,6 @@ func TestMarks_StopACanaryAndNeverItsUndo(t *testing.T) {
 	s.approve("li", canary)
 	s.wantRun(canary, events.Failed, "marked it as bad")
 	s.wantDeployed("production", "v1@10 v1@100 v2@10 undo:v1")
-}
-
-func TestNamedArtifacts(t *testing.T) {
-	t.Parallel()
-	deploy := func(name, environment, next, artifacts string) string {
-		return workflowDoc(name, "", "second: {task: build, with: {repository: /shop, commit: '${{ inputs.commit }}', artifact: -worker}, next: deploy, onFail: stopped}",
-			"deploy: {deploy: {environment: "+environment+", strategy: recreate, artifacts: {"+artifacts+"}}, next: "+next+", onFail: stopped}",
-			map[string]string{"undo": "undo: {compensate: [deploy], next: done, onFail: stopped}"}[next])
-	}
-	web, worker := "web: '${{ build.digest }}'", "worker: '${{ second.digest }}'"
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), deploy("both", "staging", "done", web+", "+worker),
-		deploy("web", "staging", "done", web), deploy("worker", "staging", "done", worker), deploy("trial", "staging", "undo", worker), deploy("promote", "production", "done", web+", "+worker))
-	wantLive := func(web, worker string) {
-		t.Helper()
-		want := map[string]any{"web": s.digest(web), "worker": s.digest(worker + "-worker")}
-		live := map[string]any{}
-		for _, l := range s.index.Environment("staging").History.Live {
-			live[l.Name] = l.Ref
-		}
-		if got := s.done[len(s.done)-1].With["artifacts"]; !reflect.DeepEqual(got, want) || !reflect.DeepEqual(live, want) {
-			t.Errorf("the task has %v and the environment %v, want %s and %s", got, live, web, worker)
-		}
-	}
-	s.release("both", "v1")
-	s.release("worker", "v2")
-	wantLive("v1", "v2")
-	s.release("web", "v3")
-	wantLive("v3", "v2")
-	s.release("trial", "v4")
-	wantLive("v3", "v2")
-	s.wantRun(s.release("promote", "v3"), "", "has not") // its worker was never in staging
-	s.wantRun(s.merge("both", "v2", time.Time{}), events.Superseded, "newer version")
-	s.restart("ana", "staging")
-	wantLive("v3", "v2")
-
-	s.rollBack("ana", toStaging)
-	wantLive("v1", "v2")
-	s.rollBack("ana", toStaging)
-	wantLive("v1", "v1")
-	s.wantRun(s.release("promote", "v1"), events.Succeeded, "")
-	s.verifyRecords()
 }
 
 func TestDeployed_FailsIfNothingIsLive(t *testing.T) {

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -10,6 +12,8 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/internal/audit/janitor"
+	"github.com/penstock-cd/penstock/engine/internal/broker"
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 )
@@ -107,6 +111,14 @@ func TestRollback_ReusesSettingsAndReadsTheCurrentEnvironment(t *testing.T) {
 	want := map[string]any{"artifact": s.digest("v1"), "strategy": "rolling", "args": []any{"fast", first}, "env": map[string]any{"DB": "new", "TOKEN": "third-token", "KEY": "secret:key"}}
 	if !reflect.DeepEqual(got.With, want) || got.Pool != "edge" || got.Environment.Secrets["key"] != "env:NEW" {
 		t.Errorf("got %v in pool %s with %v, want %v", got.With, got.Pool, got.Environment.Secrets, want)
+	}
+	var log json.RawMessage
+	soon(t, "the audit log has the rollback", func() bool {
+		s.asks(t, events.VerbAuditLog, events.ReadAudit{}, &log)
+		return strings.Contains(string(log), events.VerbEnvRollback)
+	})
+	if strings.Contains(string(log), "third-token") {
+		t.Errorf("the audit log has the secret: %s", log)
 	}
 	s.verifyRecords()
 }
@@ -377,6 +389,87 @@ func TestRollback_Hold(t *testing.T) {
 	s.wantRun(s.merge("shop", "v4", time.Time{}), "", "held by ana")
 	s.wantRun(s.rollBack("li", toProduction).Run.ID, "", "held by ana")
 	s.wantDeployed("production", "v1 v2 v3 v2")
+}
+
+func TestRollback_HoldTakesOverFromAFailedRollback(t *testing.T) {
+	s := direct(t)
+	s.ship("v1", "v2")
+	req := events.RollbackEnvironment{Environment: "production", Hold: true}
+	s.result = func(*events.Task) *events.Result { return failure("broken") }
+	s.wantRun(s.rollBack("ana", req).Run.ID, events.Failed, "")
+	s.result = nil
+	s.wantRun(s.rollBack("ana", req).Run.ID, events.Succeeded, "")
+	s.wantRun(s.merge("shop", "v3", time.Time{}), "", "held by ana")
+}
+
+func TestRollback_CanceledOneLeavesTheQueue(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.ship("v1")
+	canary := s.release("shop", "v2")
+	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	s.do("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.rollBack("ana", toProduction).Run.ID}, nil)
+	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s.wantRun(canary, "", "step 2")
+	s.verifyRecords()
+}
+
+func TestRollback_IsNoLongerExpeditedWithoutTheRole(t *testing.T) {
+	s := pipeline(t, "rollback: {roles: [oncall]}")
+	s.ship("v1", "v2")
+	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	rollback := s.rollBack("jonas", toProduction).Run.ID
+	s.apply(strings.ReplaceAll(sitePeople, "jonas", "jonah"))
+	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s.wantRun(rollback, events.Failed, "may no longer")
+	s.wantDeployed("production", "v1 v2")
+}
+
+// loseRecords makes a partition look as it does after a restore: its checkpoint is ahead of its records.
+func loseRecords(t *testing.T, dir string, vp int) {
+	b, err := broker.Start(t.Context(), broker.Options{Dir: dir, Listen: broker.ListenNot, Sync: broker.SyncAlways})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = b.Engine.RequestWithContext(t.Context(), events.CkptSubject(vp), []byte(`{"seq":1000000,"last":1000000}`))
+	if err := errors.Join(err, b.Close(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRollback_AfterARestore(t *testing.T) {
+	s := direct(t)
+	s.ship("v1", "v2")
+	lost := s.done[1].Fence
+	lost.Grant += 1000 // what the target saw after the backup
+	vp := events.Partition(record.Environment, "production")
+	s.stopEngine()
+	loseRecords(t, s.dir, vp)
+	s.startEngine()
+	s.asks(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "restored", Confirm: true}, nil)
+	s.rollBack("ana", toProduction)
+	if got := s.done[2].Fence; got.Before(lost) {
+		t.Errorf("the rollback has the fence %v, which a target that saw %v rejects", got, lost)
+	}
+}
+
+func TestRollback_WarnsApprovers(t *testing.T) {
+	s := pipeline(t)
+	wantWarning := func(id, text string) {
+		t.Helper()
+		if got := s.why(id).Waiting[0].Warnings; len(got) != 1 || !strings.Contains(got[0], text) {
+			t.Errorf("the warnings are %q, want %q", got, text)
+		}
+	}
+	s.ship("v1", "v2")
+	rollback := s.rollBack("ana", toProduction).Run.ID
+	wantWarning(rollback, "downgrade")
+	fix := s.ship("v3")[0]
+	wantWarning(rollback, "Run "+fix+" deployed")
+	s.approve("li", rollback)
+	s.wantDeployed("production", "v1 v2 v3 v1")
+	wantWarning(s.release("shop", "v3"), "rolled back in production by run "+rollback)
+	s.verifyRecords()
 }
 
 func TestRollback_NeverSelectsARolledBackVersion(t *testing.T) {

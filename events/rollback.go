@@ -93,6 +93,8 @@ type RollbackPlan struct {
 	Commits        []Commit `json:"commits,omitempty"` // the removed commits that are known, newest first
 	// Tasks ran in the environment after the target version and are not undone, such as migrations. Oldest first.
 	Tasks []EnvironmentTask `json:"tasks,omitempty"`
+	// TasksIncomplete means that more tasks may have run than Tasks lists.
+	TasksIncomplete bool `json:"tasksIncomplete,omitempty"`
 	// Approvals are still needed before the version is deployed.
 	Approvals []PlannedApproval `json:"approvals,omitempty"`
 	Expedited bool              `json:"expedited,omitempty"` // the caller's role skips approvals and windows, and another person must review that

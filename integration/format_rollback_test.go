@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -162,6 +163,11 @@ func TestRollbackOfEeef7c1KeepsWorking(t *testing.T) {
 	var plan events.RollbackPlan
 	if _, err := s.as("creds/marta.json").Request(t.Context(), events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "shop-production"}, &plan); err == nil {
 		t.Errorf("a plain rollback of production selects %+v, but its only other version was rolled back", plan.Target)
+	}
+	// The history lacks a canary that the earlier release started, so its live version is not what to roll back.
+	if _, err := s.as("data/admin.json").Request(t.Context(), events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "edge"}, &plan); err == nil ||
+		!strings.Contains(err.Error(), "penstock cancel "+s.runs["canary"]) {
+		t.Errorf("a plain rollback during the earlier release's canary gives %v", err)
 	}
 	s.rollBack(events.RollbackEnvironment{Environment: "shop-production", To: second}, production[1], "creds/jonas.json", tasks)
 }

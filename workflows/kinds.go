@@ -46,9 +46,9 @@ func ShippedKinds() map[string]*TaskKind {
 		"deploy": {Runs: events.RunsOnce, Status: true,
 			Inputs: map[string]string{"artifact": "string", "strategy": "string", "args": "list(string)?", "env": "map(string)?",
 				"health": "string?", "healthCommand": "list(string)?", "sticky": "bool?", "preview": "string?", "healthTimeout": "duration?", "bake": "duration?", "drain": "duration?", "instances": "int?",
-				"artifacts": "map(string)?",                             // given by the engine
-				"action":    "string?",                                  // "stop" or "remove" takes the artifact away again
-				"weight":    "int?", "step": "int?", "undo": "string?"}, // given by the engine: a part of the traffic, the step of a canary, what is taken back
+				"artifacts": "map(string)?", "keep": "list(string)?", // given by the engine
+				"action": "string?",                                  // "stop" or "remove" takes the artifact away again
+				"weight": "int?", "step": "int?", "undo": "string?"}, // given by the engine: a part of the traffic, the step of a canary, what is taken back
 			Outputs: map[string]string{"url": "string", "artifact": "string", "previous": "string", "instances": "int", "durationMs": "int",
 				"requests": "int?", "errors": "int?"}}, // answered by the new version until now
 		"sample": {Runs: events.RunsRepeatable,
@@ -118,6 +118,7 @@ var shippedInputs = map[string]map[string]string{
 	"deploy": {
 		"artifact":      "Digest of the artifact to deploy.",
 		"artifacts":     "Every named artifact that must be live afterward. Set by the engine for a deployment with artifacts.",
+		"keep":          "The names in artifacts that this deployment must leave as they are. Set by the engine.",
 		"strategy":      "How the new version replaces the old one: recreate, rolling, blue-green or canary.",
 		"args":          "Arguments for the application.",
 		"env":           "Environment variables for the application, in addition to PORT. The value secret:db becomes the secret db of the state.",

@@ -171,8 +171,8 @@ func (k *check) with(path string, a *Activity, given ...string) {
 		switch {
 		case slices.Contains(given, name):
 			k.fault(at, "misplaced-key", "", "%s stands in the deploy itself", name)
-		case a.Task == "deploy" && name == "artifacts" && kind.Origin.Digest == "":
-			k.fault(at, "misplaced-key", "list them under deploy.artifacts", "with.artifacts is set by the engine")
+		case a.Task == "deploy" && (name == "artifacts" || name == "keep") && kind.Origin.Digest == "":
+			k.fault(at, "misplaced-key", "list them under deploy.artifacts", "with.%s is set by the engine", name)
 		case kind.Spec.Inputs[name] == "":
 			k.fault(at, "unknown-input", meant(name, names(kind.Spec.Inputs)), "the task kind %s has no input %s", a.Task, name)
 		}

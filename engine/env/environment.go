@@ -145,6 +145,10 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		}
 	case record.InEnvWatch:
 		e.addWatcher(in.Watch)
+	case record.InEnvResumed:
+		// Targets reject a grant below the highest that they have seen, which may be among the
+		// lost records. Seconds since 1970 are above it, also after a second restore.
+		e.Last = max(e.Last, e.Now/1000)
 	case record.InFlagShare:
 		if status, reason := e.share(in.Share, t, v); status != events.StatusApplied {
 			skip(status, "", reason)

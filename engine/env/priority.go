@@ -2,16 +2,23 @@ package env
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// DoorFor is Door for a rollback or restart, which may skip the windows and its own hold.
+// DoorFor is Door for a rollback or restart, which may skip the windows, its own
+// hold, and the holds of earlier rollbacks, which its own takes over from.
 func (e *Environment) DoorFor(spec *workflows.Environment, p record.Priority) Door {
 	view := Environment{Now: e.Now, clock: e.clock}
-	view.Holds = slices.DeleteFunc(slices.Clone(e.Holds), func(h Hold) bool { return p.Hold != "" && h.ID == p.Hold })
+	own := slices.IndexFunc(e.Holds, func(h Hold) bool { return p.Hold != "" && h.ID == p.Hold })
+	for i, h := range e.Holds {
+		if i > own || !strings.HasPrefix(h.ID, record.RollbackHold) {
+			view.Holds = append(view.Holds, h)
+		}
+	}
 	if p.SkipWindows {
 		spec = nil
 	}

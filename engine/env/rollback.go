@@ -26,6 +26,11 @@ type Selection struct {
 	Sources   []record.DeploymentEntry
 	Artifacts []record.Artifact // sorted by name
 	Unmatched []string          // names that Current added, which have no earlier version
+
+	// A restart also covers the live names in Restarts, which have the same
+	// settings, but not the artifacts in Skipped.
+	Restarts []string
+	Skipped  []record.LiveArtifact
 }
 
 // Selector chooses versions from the history of an environment.
@@ -43,12 +48,12 @@ type Selector struct {
 func (s Selector) Previous() (Selection, error) {
 	current := s.current()
 	if current == nil {
-		return s.selectBefore(nil, nil)
+		return s.beforeStop()
 	}
-	changed := current.Artifacts
+	changed, replaced := current.Artifacts, current.Replaces
 	for d := range s.Deployments {
 		if d.ID == current.Origin().ID {
-			changed = d.Artifacts
+			changed, replaced = d.Artifacts, d.Replaces
 		}
 		if d.Seq <= current.Origin().Seq {
 			break
@@ -57,7 +62,53 @@ func (s Selector) Previous() (Selection, error) {
 	if slices.ContainsFunc(changed, func(a record.Artifact) bool { return !a.Unchanged }) {
 		changed = slices.DeleteFunc(slices.Clone(changed), func(a record.Artifact) bool { return a.Unchanged })
 	}
+	if len(changed) == 1 && changed[0].Name == "" {
+		if named := s.namesReplacedBy(current, changed[0], replaced); len(named) > 0 {
+			changed = named
+		}
+	}
 	return s.selectBefore(current, changed)
+}
+
+// beforeStop selects what was live before the environment was stopped.
+func (s Selector) beforeStop() (Selection, error) {
+	for _, d := range slices.Backward(s.History.Recent) {
+		if d.Kind == events.KindStop && d.LiveAt > 0 && !d.Undone && len(d.Replaces) > 0 {
+			return s.selectBefore(nil, s.namesReplacedBy(&d, record.Artifact{}, d.Replaces))
+		} else if d.Kind != events.KindStop && d.LiveAt > 0 && !d.Undone {
+			break
+		}
+	}
+	return s.selectBefore(nil, nil)
+}
+
+// namesReplacedBy returns one artifact for each name that an unnamed artifact of
+// current has replaced, in the deployments with the given IDs, or is about to replace.
+func (s Selector) namesReplacedBy(current *record.DeploymentEntry, unnamed record.Artifact, ids []string) (named []record.Artifact) {
+	add := func(a record.Artifact) {
+		if a.Name != "" && replaces(s.Spec, unnamed, a) && !slices.ContainsFunc(named, func(n record.Artifact) bool { return n.Name == a.Name }) {
+			named = append(named, a)
+		}
+	}
+	if current.LiveAt == 0 {
+		for _, l := range s.History.Live {
+			add(l.Artifact)
+		}
+		return named
+	}
+	missing := len(ids)
+	for d := range s.Deployments {
+		if slices.Contains(ids, d.ID) {
+			missing--
+			for _, a := range d.Artifacts {
+				add(a)
+			}
+		}
+		if missing == 0 || d.Seq <= 1 { // imported deployments have no names
+			break
+		}
+	}
+	return named
 }
 
 // current returns the deployment that a rollback reverts: an unfinished one, or
@@ -108,7 +159,7 @@ func (s Selector) live() (live []record.DeploymentEntry) {
 }
 
 // selectBefore finds what each changed artifact of current replaced. Without
-// current, it selects the last version that was live.
+// changed artifacts, it selects the last version that was live.
 func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record.Artifact) (Selection, error) {
 	sel := Selection{Current: current}
 	changed = slices.Clone(changed)
@@ -117,7 +168,7 @@ func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record
 			continue
 		}
 		restored := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
-			return current != nil && !slices.ContainsFunc(changed, func(c record.Artifact) bool { return replaces(s.Spec, c, a) })
+			return len(changed) > 0 && !slices.ContainsFunc(changed, func(c record.Artifact) bool { return replaces(s.Spec, c, a) })
 		})
 		if len(restored) == 0 || slices.ContainsFunc(restored, func(a record.Artifact) bool { return s.excluded(a, d) }) || sameVersion(current, d, restored) {
 			continue
@@ -180,7 +231,20 @@ func (s Selector) ByID(prefix string) (Selection, error) {
 	if len(sel.Sources) == 0 {
 		return sel, ErrNoVersion
 	}
+	if sel.Current != nil && sel.Current.LiveAt > 0 && !s.losesArtifact(*sel.Current, sel.Artifacts) {
+		live := s.live()
+		if i := slices.IndexFunc(live, func(d record.DeploymentEntry) bool { return s.losesArtifact(d, sel.Artifacts) }); i >= 0 {
+			sel.Current = &live[i]
+		}
+	}
 	return sel, nil
+}
+
+// losesArtifact reports whether deploying some artifacts replaces a live artifact of d.
+func (s Selector) losesArtifact(d record.DeploymentEntry, artifacts []record.Artifact) bool {
+	return slices.ContainsFunc(s.History.Live, func(l record.LiveArtifact) bool {
+		return l.Deployment == d.ID && slices.ContainsFunc(artifacts, func(a record.Artifact) bool { return replaces(s.Spec, l.Artifact, a) })
+	})
 }
 
 // Live selects the version for a restart: the newest live deployment, or the last
@@ -189,11 +253,42 @@ func (s Selector) Live() (Selection, error) {
 	live := s.live()
 	if len(live) == 0 {
 		s.Marked = func(string) bool { return false } // a mark never blocks a restart
-		return s.selectBefore(nil, nil)
+		return s.beforeStop()
 	}
 	d := live[0]
 	artifacts := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
 		return !slices.ContainsFunc(s.History.Live, func(l record.LiveArtifact) bool { return l.Deployment == d.ID && l.Name == a.Name })
 	})
-	return Selection{Current: &d, Sources: []record.DeploymentEntry{d}, Artifacts: artifacts}, nil
+	sel := Selection{Current: &d, Sources: []record.DeploymentEntry{d}, Artifacts: artifacts}
+	for _, l := range s.History.Live {
+		switch last := s.History.lastDeployed(l.Name); {
+		case l.Name == "" || l.Deployment == d.ID:
+		case last != nil && last.Settings == d.Settings:
+			sel.Restarts = append(sel.Restarts, l.Name)
+		default:
+			sel.Skipped = append(sel.Skipped, l)
+		}
+	}
+	return sel, nil
+}
+
+// lastDeployed returns the newest completed deployment that lists a name, or nil.
+func (h *History) lastDeployed(name string) *record.DeploymentEntry {
+	for _, d := range slices.Backward(h.Recent) {
+		if d.LiveAt > 0 && !d.Undone && slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return a.Name == name }) {
+			return &d
+		}
+	}
+	return nil
+}
+
+// RestartDue reports whether a live artifact was last deployed or restarted with
+// another fingerprint of the target than the given one.
+func (h *History) RestartDue(target string) bool {
+	return slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool {
+		last := h.lastDeployed(l.Name)
+		return last != nil && last.Target != "" && last.Target != target && !slices.ContainsFunc(h.Recent, func(d record.DeploymentEntry) bool {
+			return d.Seq > last.Seq && d.Kind == events.KindRestart && d.LiveAt > 0 && d.Settings == last.Settings && d.Target == target
+		})
+	})
 }

@@ -209,6 +209,11 @@ func (e *Environment) makeLive(d *record.DeploymentEntry, ancestry map[string]ev
 	if d.Kind == events.KindStop {
 		removed, h.Live = h.Live, nil
 	}
+	for i := range h.Recent {
+		if stop := &h.Recent[i]; stop.Kind == events.KindStop && stop.Status == events.DeploymentLive && stop.ID != d.ID {
+			stop.Status, stop.EndedAt, stop.EndedBy = events.DeploymentReplaced, d.LiveAt, d.Run
+		}
+	}
 	h.Live = append(h.Live, added...)
 	h.Live = h.Live[max(0, len(h.Live)-maxLive):]
 	h.RolledBack = slices.DeleteFunc(h.RolledBack, func(r record.RolledBack) bool {
@@ -308,7 +313,7 @@ func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 		if !restored || settingsOnly && old.Settings == d.Settings {
 			continue
 		}
-		h.addRolledBack(record.RolledBack{Deployment: old.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit,
+		h.addRolledBack(record.RolledBack{Deployment: old.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 			Settings: old.Settings, SettingsOnly: settingsOnly, By: d.Run, At: d.LiveAt})
 		if !settingsOnly {
 			e.revoke(a.Ref, record.RevokedRolledBack)
@@ -339,7 +344,7 @@ func (e *Environment) undoDeployment(d *record.DeploymentEntry) {
 	}
 	for _, a := range d.Artifacts {
 		if !h.isLive(a.Ref) && d.Kind == events.KindDeploy {
-			h.addRolledBack(record.RolledBack{Deployment: d.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit,
+			h.addRolledBack(record.RolledBack{Deployment: d.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 				Settings: d.Settings, Undone: true, By: d.Run, At: e.Now})
 			e.revoke(a.Ref, record.RevokedRolledBack)
 		}
@@ -443,7 +448,11 @@ func (e *Environment) Scope() record.Values {
 	}
 	l := live[len(live)-1]
 	scope["artifact"], scope["artifacts"], scope["run"], scope["at"] = l.Ref, named, l.Run, time.UnixMilli(l.Since).UTC()
-	if s := l.Source; s.Commit != "" {
+	if len(named) > 1 { // no one artifact stands for the others
+		delete(scope, "artifact")
+	}
+	mixed := len(named) > 1 && slices.ContainsFunc(live, func(o record.LiveArtifact) bool { return o.Source != l.Source })
+	if s := l.Source; s.Commit != "" && !mixed {
 		scope["repository"], scope["commit"] = s.Repository, s.Commit
 		if s.Located {
 			scope["branch"], scope["tag"] = s.Branch, s.Tag

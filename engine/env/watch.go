@@ -44,7 +44,7 @@ func (e *Environment) notifyWatchers() {
 		w := &e.Watchers[i]
 		var verdicts []record.Verdict
 		for _, c := range w.Candidates {
-			if v := runs.Judge(c, versions); v.Outdated || v.Order == record.OrderOlder {
+			if v := runs.Judge(c, versions); v.NeedsNotice() {
 				verdicts = append(verdicts, v)
 			}
 		}

@@ -34,8 +34,9 @@ const (
 	InVerdicts      = "env.verdicts" // how the run's candidates relate to the live version
 	InPreempt       = "env.preempt"  // a rollback needs the lock that the run's canary holds
 	// Of an environment; it takes timers too.
-	InEnvReport  = "env.report" // the holder reports a deployment or a task
-	InEnvWatch   = "env.watch"  // a waiting run asks for verdicts
+	InEnvReport  = "env.report"  // the holder reports a deployment or a task
+	InEnvWatch   = "env.watch"   // a waiting run asks for verdicts
+	InEnvResumed = "env.resumed" // its partition continues after records were lost
 	InEnvRequest = "env.request"
 	InEnvRelease = "env.release"
 	InEnvFree    = "env.free"

@@ -130,6 +130,7 @@ type RolledBack struct {
 	Name       string `json:"name,omitempty"`
 	Digest     string `json:"digest"`
 	Commit     string `json:"commit,omitempty"`
+	Depth      int    `json:"depth,omitempty"` // of the commit
 	Settings   string `json:"settings,omitempty"`
 	// SettingsOnly means that the digest stayed live with other settings.
 	SettingsOnly bool   `json:"settingsOnly,omitempty"`
@@ -160,6 +161,8 @@ type Candidate struct {
 	StartedAt int64  `json:"t0"`                // when the run, or its topmost parent, started
 	ByEvent   bool   `json:"byEvent,omitempty"` // an event started the run
 	EventAt   int64  `json:"eventAt,omitempty"`
+	// Reverts is the ID of the deployment that a rollback was requested for.
+	Reverts string `json:"reverts,omitempty"`
 	// Ancestry is what the build reported.
 	Ancestry events.CommitAncestry `json:"ancestry,omitzero"`
 }
@@ -175,6 +178,14 @@ type Verdict struct {
 	Commits    int    `json:"commits,omitempty"` // how many an older candidate would remove; 0 if unknown
 	Live       string `json:"live,omitempty"`    // the live commit, or the live artifact if it has no commit
 	Run        string `json:"run,omitempty"`     // the run that deployed the live version, or rolled the candidate back
+
+	RolledBackBy string `json:"rolledBackBy,omitempty"` // the run that rolled back a candidate that may be deployed anyway
+	Unplanned    bool   `json:"unplanned,omitempty"`    // the candidate is a rollback, and the live version is newer than its request
+}
+
+// NeedsNotice reports whether a waiting run must hear of the verdict.
+func (v Verdict) NeedsNotice() bool {
+	return v.Outdated || v.Order == OrderOlder || v.RolledBackBy != "" || v.Unplanned
 }
 
 // Watch asks an environment to report when candidates become older than its live
@@ -191,7 +202,7 @@ type Watch struct {
 type Priority struct {
 	Preempt     bool   `json:"preempt,omitempty"`     // cancel a canary that holds the lock
 	SkipWindows bool   `json:"skipWindows,omitempty"` // windows and freezes do not apply
-	Hold        string `json:"hold,omitempty"`        // ID of a hold that does not apply
+	Hold        string `json:"hold,omitempty"`        // ID of its own hold; with one, the holds of rollbacks do not apply
 	By          string `json:"by,omitempty"`          // who requested it
 }
 
@@ -233,7 +244,13 @@ type Redeploy struct {
 	Previous  bool   `json:"previous,omitempty"`  // the target is the previous version
 	Expedited bool   `json:"expedited,omitempty"` // the requester's role skips approvals and windows
 	Hold      string `json:"hold,omitempty"`      // ID of the hold that was placed with it
+
+	Roles    []string `json:"roles,omitempty"`    // the requester's roles that expedite it
+	Restarts []string `json:"restarts,omitempty"` // names of other live artifacts that a restart covers
 }
+
+// RollbackHold is the prefix of the ID of a hold that was placed with a rollback.
+const RollbackHold = "rollback-"
 
 // Guard is an approval state that guarded the original deployment.
 type Guard struct {

@@ -104,7 +104,7 @@ func (x *step) recordWarnings(t *Task, verdicts []record.Verdict) {
 		}
 		order.Verdicts = append(slices.Clip(order.Verdicts), v)
 		set(&x.s.Orders, t.Env, order)
-		if x.s.Redeploy == nil {
+		if x.s.Redeploy == nil || v.Unplanned {
 			x.emit(events.DeploymentWarning, events.Happening{State: t.Path, Environment: t.Env, Artifact: v.Ref, Reason: x.warningText(t.Env, v)})
 		}
 	}

@@ -123,6 +123,9 @@ func (x *step) candidatesOf(w plannedWork) (candidates []record.Candidate) {
 	for _, name := range sortedKeys(data) {
 		c := record.Candidate{Artifact: record.Artifact{Name: name}, Run: x.s.ID, Workflow: x.s.Workflow, Settings: x.settingsOf(w),
 			StartedAt: x.s.rootStartedAt(), ByEvent: x.s.Cause != nil, EventAt: x.s.EventAt, Exempt: x.s.Retried || x.s.Redeploy != nil}
+		if r := x.s.Redeploy; r != nil && r.Kind == events.KindRollback {
+			c.Reverts = r.Current
+		}
 		if v, err := x.data(name, data[name], scope); err == nil && v != nil {
 			c.Artifact = x.artifactOf(name, strings.TrimSpace(record.Text(v)))
 			c.Ancestry = x.ancestryOf(c.Artifact)

@@ -163,6 +163,9 @@ func (x *step) ours(e *Effect) bool {
 	if !e.Deploys || e.Grant == x.s.Grants[e.Env] {
 		return true
 	}
+	if len(e.Named) > 0 && x.tracks(e.Env) {
+		return x.namesStillLive(e)
+	}
 	d := x.there(e.Env)
 	return d != nil && d.Run == x.s.ID && SameArtifact(d.Artifact, e.Artifact)
 }
@@ -250,6 +253,9 @@ func (x *step) takenBack(e *Effect) {
 // the lock is given back.
 func (x *step) putBack(e *Effect) {
 	delete(x.s.Kept, e.Env)
+	if len(e.Named) > 0 && e.Grant != x.s.Grants[e.Env] && x.putBackNamed(e) {
+		return
+	}
 	known := e.Before != nil && SameArtifact(e.Before.Artifact, e.Previous) || e.Before == nil && e.Previous == ""
 	switch there := x.s.There[e.Env]; {
 	case known && (there == nil && e.Before == nil || there != nil && e.Before != nil && there.Run == e.Before.Run && there.Grant == e.Before.Grant):
@@ -283,7 +289,7 @@ func (x *step) undoActivity(path, member string) workflows.Activity {
 func (x *step) undoWith(t *Task, with map[string]any) {
 	if e := x.effectUndoneBy(t); e != nil && t.Kind == "deploy" && e.Deploys {
 		with["artifact"], with["undo"] = e.Previous, e.Artifact
-		restoreNamed(e, with)
+		x.restoreNamed(e, with)
 	}
 }
 

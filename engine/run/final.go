@@ -49,6 +49,7 @@ func (x *step) finish(outcome string, err *events.TaskError) {
 	if n := len(x.s.Path); n > 0 && x.s.Path[n-1].Out == 0 {
 		x.s.Path[n-1].Out = x.now
 	}
+	x.leaveQueue()
 	x.releaseAll()
 	for i, f := range x.d.Workflow.Spec.Finally {
 		x.beginClosing(i, f)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -35,20 +36,85 @@ func (x *step) collectNamed(t *Task, with map[string]any) {
 	}
 	maps.DeleteFunc(with, func(key string, _ any) bool { return strings.HasPrefix(key, namedInput) })
 	with["artifact"], with["artifacts"] = t.Named[names[0]], texts(x.namedAfter(t))
+	x.addKept(with, x.namedAfter(t), t.Named)
 }
 
-// restoreNamed makes the undo of a deployment restore the named artifacts that were live before it.
-func restoreNamed(e *Effect, with map[string]any) {
-	if len(e.PreviousNamed) == 0 {
-		return
-	}
-	with["artifacts"] = texts(e.PreviousNamed)
-	for _, name := range slices.Concat(sortedKeys(e.Named), sortedKeys(e.PreviousNamed)) {
-		if previous, ok := e.PreviousNamed[name]; ok {
-			with["artifact"] = previous
-			return
+// addKept tells the worker which of the named artifacts it must leave as they are.
+func (x *step) addKept(with map[string]any, all, listed map[string]string) {
+	var kept []any
+	for _, name := range sortedKeys(all) {
+		if _, ok := listed[name]; !ok && (x.s.Redeploy == nil || !slices.Contains(x.s.Redeploy.Restarts, name)) {
+			kept = append(kept, name)
 		}
 	}
+	if len(kept) > 0 {
+		with["keep"] = kept
+	}
+}
+
+// namedAfterUndo returns the named artifacts that are live once a deployment is undone.
+// Names that it did not list may have been deployed since.
+func (x *step) namedAfterUndo(e *Effect) map[string]string {
+	if len(e.Named) == 0 {
+		return e.PreviousNamed
+	}
+	named := map[string]string{}
+	maps.Copy(named, x.s.Tracked[e.Env].Named)
+	for name := range e.Named {
+		if delete(named, name); e.PreviousNamed[name] != "" {
+			named[name] = e.PreviousNamed[name]
+		}
+	}
+	return named
+}
+
+// restoreNamed makes the undo of a deployment restore the named artifacts that it replaced.
+func (x *step) restoreNamed(e *Effect, with map[string]any) {
+	named := x.namedAfterUndo(e)
+	if len(named) == 0 {
+		return
+	}
+	with["artifacts"], with["artifact"] = texts(named), firstNamed(e, named)
+	if len(e.Named) > 0 {
+		x.addKept(with, named, e.Named)
+	}
+}
+
+// firstNamed returns the artifact that stands for named in the undo of a deployment.
+func firstNamed(e *Effect, named map[string]string) string {
+	for _, name := range slices.Concat(sortedKeys(e.Named), sortedKeys(named)) {
+		if artifact, ok := named[name]; ok {
+			return artifact
+		}
+	}
+	return ""
+}
+
+// putBackNamed notes a live artifact for the release of the lock, after an undo under
+// a later grant. It reports false if what preceded the deployment is still right.
+func (x *step) putBackNamed(e *Effect) bool {
+	named := x.s.Tracked[e.Env].Named
+	live := func(d *record.Deployment) bool {
+		return d != nil && slices.ContainsFunc(slices.Collect(maps.Values(named)), func(a string) bool { return SameArtifact(a, d.Artifact) })
+	}
+	switch {
+	case live(x.there(e.Env)):
+	case live(e.Before) || len(named) == 0 && e.Before == nil:
+		return false
+	default:
+		set(&x.s.Put, e.Env, &record.Deployment{Run: x.s.ID, Artifact: firstNamed(e, named), Grant: x.s.Grants[e.Env], At: x.now})
+	}
+	return true
+}
+
+// namesStillLive reports whether every named artifact of a deployment is live.
+func (x *step) namesStillLive(e *Effect) bool {
+	for name, artifact := range e.Named {
+		if !SameArtifact(x.s.Tracked[e.Env].Named[name], artifact) {
+			return false
+		}
+	}
+	return len(e.Named) > 0
 }
 
 // artifacts returns what a deployment has deployed.

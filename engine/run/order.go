@@ -72,11 +72,17 @@ func Judge(c record.Candidate, versions *record.Versions) record.Verdict {
 		v.Outdated, v.RolledBack, v.Run = true, true, versions.RolledBack[i].By
 		return v
 	}
+	for _, r := range versions.RolledBack {
+		if !c.Exempt && !r.Undone && r.By != c.Run && sameVersion(c, r) {
+			v.RolledBackBy = cmp.Or(v.RolledBackBy, r.By)
+		}
+	}
 	for _, live := range slices.Backward(versions.Live) {
 		if live.Name != c.Name || !SameSlot(c.Artifact, live.Artifact) {
 			continue
 		}
 		v.Live, v.Run = cmp.Or(live.Source.Commit, live.Ref), live.Run
+		v.Unplanned = c.Reverts != "" && live.Deployment != c.Reverts && live.Since > c.StartedAt && !SameArtifact(c.Ref, live.Ref)
 		comparable := true
 		switch {
 		case c.Source.Commit != "" && live.Source.Commit != "":
@@ -95,7 +101,24 @@ func Judge(c record.Candidate, versions *record.Versions) record.Verdict {
 // back. After a run has undone its own deployment, only an event that is not newer
 // than the undo counts as a redelivery; a newer one is a new attempt.
 func wouldRestore(c record.Candidate, r record.RolledBack) bool {
-	if !c.ByEvent || c.Exempt || r.By == c.Run || r.Name != c.Name || r.Undone && c.EventAt > r.At {
+	return c.ByEvent && !c.Exempt && r.By != c.Run && (!r.Undone || c.EventAt <= r.At) && sameVersion(c, r) && !laterCommit(c, r)
+}
+
+// laterCommit reports whether a candidate is a new commit, such as a revert, although
+// a reproducible build may give it the digest that was rolled back.
+func laterCommit(c record.Candidate, r record.RolledBack) bool {
+	if c.Source.Commit == "" || r.Commit == "" || c.Source.Commit == r.Commit {
+		return false
+	}
+	if depth := cmp.Or(c.Ancestry.Depth, c.Depth); depth > 0 && r.Depth > 0 {
+		return depth > r.Depth
+	}
+	return c.EventAt > r.At
+}
+
+// sameVersion reports whether a candidate is the version that was rolled back, or a rebuild of it.
+func sameVersion(c record.Candidate, r record.RolledBack) bool {
+	if r.Name != c.Name {
 		return false
 	}
 	sameCommit := r.Commit != "" && r.Commit == c.Source.Commit && !r.SettingsOnly

@@ -61,7 +61,7 @@ func (x *step) remainingDeployments() (remaining []plannedWork, complete bool) {
 // watchVersions has environments report to a waiting run when its deployments fall
 // behind, and ends the run once all that remain are outdated.
 func (x *step) watchVersions() {
-	if !x.waitsToDeploy() || x.s.Source.Commit == "" && x.s.Cause == nil && len(x.s.Proofs)+len(x.s.Reads) == 0 {
+	if !x.waitsToDeploy() || x.s.Source.Commit == "" && x.s.Cause == nil && x.s.Redeploy == nil && len(x.s.Proofs)+len(x.s.Reads) == 0 {
 		return
 	}
 	restore := x.withoutNewReads()
@@ -73,7 +73,7 @@ func (x *step) watchVersions() {
 	for _, w := range remaining {
 		outdated := false
 		for _, c := range x.candidatesOf(w) {
-			if c.Ref != "" && (c.Source.Commit != "" || c.ByEvent) {
+			if c.Ref != "" && (c.Source.Commit != "" || c.ByEvent || c.Reverts != "") {
 				c.Ancestry.Ancestors, c.Ancestry.Ahead = "", nil // only needed to prove that it is newer
 				byEnv[w.env] = append(byEnv[w.env], c)
 			}
@@ -156,6 +156,11 @@ func (x *step) warningText(env string, v record.Verdict) string {
 		return fmt.Sprintf("This version was rolled back in %s and will be skipped there.", env)
 	case v.Outdated:
 		return fmt.Sprintf("A newer version (%s) is live in %s, so this one will be skipped there.", shortVersion(v.Live), env)
+	case v.Unplanned:
+		return fmt.Sprintf("Run %s deployed %s to %s after this rollback was requested, and the rollback removes that version too. If it is the fix, cancel the rollback.",
+			v.Run, shortVersion(v.Live), env)
+	case v.RolledBackBy != "":
+		return fmt.Sprintf("This version was rolled back in %s by run %s.", env, v.RolledBackBy)
 	case v.Order == record.OrderUnknown && x.s.Redeploy == nil:
 		return fmt.Sprintf("This commit is not known to contain %s, which it replaces in %s. Changes may be lost.", shortVersion(v.Live), env)
 	case v.Order != record.OrderOlder:

@@ -166,12 +166,43 @@ func (x *step) startRedeploy(start *record.Start) (initial string, err error) {
 	if err := x.checkRollbackAllowed(); err != nil {
 		return "", fmt.Errorf("%s", err.Message)
 	}
-	rules := x.rollbackRules()
-	r.Expedited = r.Kind == events.KindRollback && r.Previous && slices.ContainsFunc(x.roles(), func(role string) bool { return slices.Contains(rules.Roles, role) })
-	if r.Expedited {
+	if r.Kind == events.KindRollback && r.Previous {
+		r.Roles = x.expeditingRoles(x.roles())
+	}
+	if r.Expedited = len(r.Roles) > 0; r.Expedited {
+		x.knowGroups()
 		return redeployStates(r)[len(r.Guards)], nil
 	}
 	return x.d.Workflow.Spec.Initial, nil
+}
+
+// expeditingRoles returns those of some roles that may roll back without approval.
+func (x *step) expeditingRoles(roles []string) (expediting []string) {
+	for _, role := range x.rollbackRules().Roles {
+		if slices.Contains(roles, role) {
+			expediting = append(expediting, role)
+		}
+	}
+	return expediting
+}
+
+// checkExpedited returns an error if the requester of an expedited rollback has lost
+// that right while it waited. Like a vote, it does not outlive the role.
+func (x *step) checkExpedited() *events.TaskError {
+	r, who := x.s.Redeploy, x.s.RequestedBy
+	held := append(slices.Clip(x.d.Now.RolesOf(who, x.s.Groups[who]...)), workflows.AdministratorR)
+	if !r.Expedited || slices.ContainsFunc(x.expeditingRoles(held), func(role string) bool { return slices.Contains(r.Roles, role) }) {
+		return nil
+	}
+	return &events.TaskError{Code: events.CodeDenied, Message: fmt.Sprintf("%s may no longer roll back %s without approval. Request the rollback again", who, x.d.Now.Called(r.Environment))}
+}
+
+// leaveQueue withdraws the request of a rollback or restart that ends without
+// the lock. It would otherwise still cancel a canary.
+func (x *step) leaveQueue() {
+	if r := x.s.Redeploy; r != nil && x.s.Grants[r.Environment] == 0 && x.s.Outcome != events.Succeeded {
+		x.send(record.Environment, r.Environment, record.Input{Kind: record.InEnvRelease, Release: &record.EnvRelease{Run: x.s.ID}})
+	}
 }
 
 // rollbackRules returns the rollback settings of the environment that the run redeploys.
@@ -203,6 +234,13 @@ func (x *step) redeployTitle() string {
 	if r.Kind == events.KindRestart || len(r.Artifacts) == 0 {
 		return "Restart " + env
 	}
+	var names []string
+	for _, a := range r.Artifacts {
+		names = append(names, a.Name)
+	}
+	if len(names) > 1 {
+		return fmt.Sprintf("Roll back %s in %s", artifactsText(names), env)
+	}
 	return fmt.Sprintf("Roll back %s to %s", env, shortVersion(cmp.Or(r.Artifacts[0].Source.Commit, r.Artifacts[0].Ref)))
 }
 
@@ -233,7 +271,7 @@ func (x *step) checkRedeploy(versions *record.Versions) *events.TaskError {
 	if r == nil {
 		return nil
 	}
-	if err := x.checkRollbackAllowed(); err != nil || x.s.Retried {
+	if err := cmp.Or(x.checkRollbackAllowed(), x.checkExpedited()); err != nil || x.s.Retried {
 		return err
 	}
 	env := x.d.Now.Called(r.Environment)

@@ -243,7 +243,7 @@ func (x *step) reportUndone(e *Effect) {
 		x.reportTaskUndone(e.Env, e.Path)
 		return
 	}
-	x.setNamed(e.Env, e.PreviousNamed)
+	x.setNamed(e.Env, x.namedAfterUndo(e))
 	x.sendReport(e.Env, record.Report{Deployment: &record.DeploymentEntry{ID: x.deploymentID(e.Path, e.Visit), Status: events.DeploymentRolledBack, Run: x.s.ID}})
 	for _, t := range x.s.Tasks {
 		if t.Deploys && t.Of == "" && t.definedAt() == e.Path {

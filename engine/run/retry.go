@@ -91,7 +91,9 @@ func (x *step) cannotRetry(from string) string {
 	if missing := x.missingFor(from); len(missing) > 0 {
 		return fmt.Sprintf("%s needs the outputs of %s, which this run does not have; retry from an earlier state", from, joinWords(missing))
 	}
-	if why := x.shutBefore(from); why != "" {
+	if why := x.shutBefore(from); why != "" && x.expedited() {
+		return "a rollback that skipped its approvals cannot be retried; request a new rollback"
+	} else if why != "" {
 		return why + prefixed("; ", x.newerText())
 	}
 	if err := x.forbidden(from, ""); err != nil {

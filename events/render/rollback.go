@@ -31,7 +31,7 @@ const (
 
 // Rollback summarizes what a rollback will do.
 func Rollback(p *events.RollbackPlan) []Row {
-	rows := []Row{currentRow(p.Current), versionRow("Roll back to", &p.Target), commitsRow(p), tasksRow(p.Tasks)}
+	rows := []Row{currentRow(p.Current), versionRow("Roll back to", &p.Target), commitsRow(p), tasksRow(p.Tasks, p.TasksIncomplete)}
 	return append(rows, conditionRows(p)...)
 }
 
@@ -90,8 +90,11 @@ func commitsRow(p *events.RollbackPlan) Row {
 }
 
 // tasksRow lists the newest tasks, oldest first.
-func tasksRow(tasks []events.EnvironmentTask) Row {
+func tasksRow(tasks []events.EnvironmentTask, incomplete bool) Row {
 	const label = "Tasks not undone"
+	if len(tasks) == 0 && incomplete {
+		return textRow(label, "unknown")
+	}
 	if len(tasks) == 0 {
 		return textRow(label, "none")
 	}

@@ -128,12 +128,7 @@ func (s *Service) addVersions(v *events.EnvironmentView, name string) {
 	if spec == nil {
 		return
 	}
-	for _, d := range slices.Backward(h.Recent) {
-		if h.HasLive(d.ID) {
-			v.RestartDue = d.Target != "" && d.Target != run.TargetFingerprint(spec)
-			break
-		}
-	}
+	v.RestartDue = h.RestartDue(run.TargetFingerprint(spec))
 	if p := spec.Spec.Promotes(); p != nil {
 		for _, from := range p.Environments {
 			v.Behind = append(v.Behind, s.compareVersions(name, cat.Known(from)))

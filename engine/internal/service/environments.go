@@ -58,6 +58,7 @@ func (s *Service) environment(name string) events.EnvironmentView {
 	for _, l := range e.Versions(s.o.Definitions.Current().Environment(name)).Live {
 		v.Live = append(v.Live, artifactView(l.Artifact))
 	}
+	slices.SortStableFunc(v.Live, func(a, b events.ArtifactView) int { return strings.Compare(a.Name, b.Name) })
 	if t := s.workers.target(name, &v); t != nil {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
 	}

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -99,6 +100,7 @@ func (s *Service) epoch(ctx context.Context, by string, vp int, why error, req e
 		return e, refuse(events.CodeConflict, "partition %d stays stopped: %v", vp, err)
 	}
 	e.Resumed = true
+	e.Problems = append(e.Problems, s.advanceGrants(ctx, vp)...)
 	h := events.Happening{By: by, Reason: fmt.Sprintf("partition %d: %s", vp, req.Reason), Reasons: e.Lost}
 	for _, a := range report.Lost {
 		if a.Aggregate == record.Run {
@@ -108,6 +110,21 @@ func (s *Service) epoch(ctx context.Context, by string, vp int, why error, req e
 	h.Runs = fitting(h.Runs)
 	s.Emit(events.PartitionResumed, h)
 	return e, nil
+}
+
+// advanceGrants keeps the environments of a resumed partition from reusing the
+// numbers of lost grants. It returns a problem for each one where that failed.
+func (s *Service) advanceGrants(ctx context.Context, vp int) (problems []string) {
+	for _, name := range s.o.Index.Environments(s.o.Definitions.Current()) {
+		if events.Partition(record.Environment, name) != vp {
+			continue
+		}
+		in := record.Input{ID: rand.Text(), Kind: record.InEnvResumed, By: "engine"}
+		if a := s.o.Owner.Do(ctx, record.Environment, name, in); a.Status != events.StatusApplied {
+			problems = append(problems, fmt.Sprintf("deployments to %s may fail with stale_fence until they are retried often enough: %s", s.called(name), a.Reason))
+		}
+	}
+	return problems
 }
 
 // checkpoint is the newest record of a partition that is known to have been stored.

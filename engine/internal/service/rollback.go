@@ -66,7 +66,7 @@ func (s *Service) redeploy(ctx context.Context, who Principal, kind string, req 
 		return nil, err
 	}
 	if req.Hold {
-		request := events.HoldEnvironment{ID: "rollback-" + id, Environment: req.Environment, Reason: "rollback " + id + prefixed(", ", req.Reason)}
+		request := events.HoldEnvironment{ID: record.RollbackHold + id, Environment: req.Environment, Reason: "rollback " + id + prefixed(", ", req.Reason)}
 		answer, err := hold(record.InEnvHold)(s, ctx, who, request)
 		if err = cmp.Or(err, applied(answer)); err != nil {
 			return nil, err
@@ -132,20 +132,24 @@ func (s *Service) addSecretInputs(ctx context.Context, who Principal, r *redeplo
 // prepareRedeployment selects the version and checks everything that can be known
 // before the run starts. It changes nothing.
 func (s *Service) prepareRedeployment(ctx context.Context, who Principal, kind, name, to string) (*redeployment, error) {
-	r, err := s.selectVersion(ctx, kind, name, to)
-	if err != nil {
-		return nil, err
-	}
-	original, err := s.findOriginal(ctx, who, r)
+	r, err := s.selectVersion(ctx, who, kind, name, to)
 	if err != nil {
 		return nil, err
 	}
 	source := r.selection.Sources[0]
+	original, defs, err := s.findOriginal(ctx, who, r, source)
+	if err != nil {
+		return nil, err
+	}
+	r.defs = defs
+	if err := s.checkOtherSources(ctx, who, r); err != nil {
+		return nil, err
+	}
 	kindOfTarget, settings := targetOf(r.spec)
 	strategy, _ := original.Task.With["strategy"].(string)
 	spec := *r.start.Redeploy
 	spec.Restores, spec.Target, spec.Artifacts, spec.Settings, spec.EventAt = source.Origin(), source.ID, r.selection.Artifacts, source.Settings, source.EventAt
-	spec.Strategy = targets.RollbackStrategy(kindOfTarget, settings, strategy)
+	spec.Restarts, spec.Strategy = r.selection.Restarts, targets.RollbackStrategy(kindOfTarget, settings, strategy)
 	if r.selection.Current != nil {
 		spec.Current = r.selection.Current.ID
 	}
@@ -166,7 +170,7 @@ func (s *Service) prepareRedeployment(ctx context.Context, who Principal, kind, 
 
 // selectVersion chooses the version to deploy from the environment's own record,
 // which is never behind.
-func (s *Service) selectVersion(ctx context.Context, kind, name, to string) (*redeployment, error) {
+func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, to string) (*redeployment, error) {
 	if flag, in, ok := workflows.CutFlagPlace(s.called(name)); ok {
 		return nil, refuse(events.CodeInvalid, "%s is a feature flag, which has no versions; use penstock flags off %s --environment %s", s.called(name), flag, in)
 	}
@@ -186,6 +190,11 @@ func (s *Service) selectVersion(ctx context.Context, kind, name, to string) (*re
 	}
 	state, _ := stored.(*env.Environment)
 	r := &redeployment{log: s.deploymentLog(ctx, name, state), spec: spec, plan: events.RollbackPlan{Environment: called}}
+	if to == "" {
+		if err := r.checkHolderReports(); err != nil {
+			return nil, err
+		}
+	}
 	selector := env.Selector{Spec: spec, History: r.log.history, Deployments: r.log.all(), Marked: func(artifact string) bool { return len(s.marksIn(name, artifact)) > 0 }}
 	previous := kind == events.KindRollback
 	switch {
@@ -199,6 +208,13 @@ func (s *Service) selectVersion(ctx context.Context, kind, name, to string) (*re
 		previous = err == nil && plainErr == nil && plain.Sources[0].Origin() == r.selection.Sources[0].Origin() && len(plain.Artifacts) == len(r.selection.Artifacts)
 	}
 	r.start.Redeploy = &record.Redeploy{Kind: kind, Environment: name, Previous: previous}
+	if current := r.selection.Current; err != nil && current != nil { // other advice is of no use without the permission
+		if st, _, d, err := s.state(ctx, current.Run); err == nil {
+			if err := s.checkMayRedeploy(who, st, d); err != nil {
+				return nil, err
+			}
+		}
+	}
 	switch {
 	case r.log.err != nil:
 		return nil, r.log.err
@@ -216,82 +232,24 @@ func (s *Service) selectVersion(ctx context.Context, kind, name, to string) (*re
 	return r, nil
 }
 
-// findOriginal checks the caller's permission on the runs whose artifacts are
-// restored, and reads the deployment that provides the settings.
-func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployment) (original run.Original, err error) {
-	for _, source := range slices.Backward(r.selection.Sources) {
-		st, _, d, err := s.state(ctx, source.Run)
-		if p, ok := errors.AsType[*problem](err); ok && p.Code() == events.CodeNotFound {
-			return original, refuse(events.CodeConflict, "the records of run %s, which deployed this version, are gone; start a new run for that version", source.Run)
-		}
-		if err != nil {
-			return original, err
-		}
-		if resource := workflows.RunOf(d.Workflow); !s.permits(who, workflows.ActRunRetry, resource) {
-			return original, refuse(events.CodeDenied, "%s may not roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.whyNot(who, workflows.ActRunRetry, resource))
-		}
-		if r.defs, err = s.Definitions(st.Catalog, d.Now.Digest, st.Workflow); err != nil {
-			return original, err
-		}
+// checkHolderReports rejects a request while a run that got the lock from an earlier
+// release has deployed under it. The history lacks that deployment until the lock is released.
+func (r *redeployment) checkHolderReports() error {
+	state := r.log.state
+	if state == nil || state.Holder == nil {
+		return nil
 	}
-	source := r.selection.Sources[0]
-	original.State, err = s.findRecord(ctx, source.Run, func(rec *record.Record) bool {
-		i := slices.IndexFunc(rec.Tasks, func(t *events.Task) bool { return deploys(t, r.log.name, source) })
-		if i >= 0 {
-			original.Task = rec.Tasks[i]
-		}
-		return i >= 0
-	})
-	if err != nil {
-		return original, err
+	holder, err := r.log.runState(state.Holder.Run)
+	if err != nil || holder == nil {
+		return err
 	}
-	if original.State == nil {
-		return original, refuse(events.CodeConflict, "run %s has no record of deploying %s to %s, so its settings are unknown; start a new run for that version",
-			source.Run, events.ShortArtifact(source.Artifacts[0].Ref), r.plan.Environment)
+	grant := holder.Grants[r.log.name]
+	if _, reports := holder.Tracked[r.log.name]; reports || grant == 0 ||
+		!slices.ContainsFunc(holder.Effects, func(e *run.Effect) bool { return e.Deploys && e.Env == r.log.name && e.Grant == grant }) {
+		return nil
 	}
-	for child := original.State; child.Parent != nil; child = original.Parents[len(original.Parents)-1] {
-		parent, err := s.findRecord(ctx, child.Parent.Run, func(rec *record.Record) bool {
-			return slices.ContainsFunc(rec.Events, func(e record.Emitted) bool { return e.Type == events.ChildStarted && e.Data.Child == child.ID })
-		})
-		if err != nil {
-			return original, err
-		}
-		if parent == nil {
-			return original, refuse(events.CodeConflict, "the records of run %s are gone, so the approvals of this version are unknown; start a new run for that version", child.Parent.Run)
-		}
-		original.Parents = append(original.Parents, parent)
-	}
-	return original, nil
-}
-
-// deploys reports whether a task carried out a deployment. An imported deployment
-// may lack its path and grant.
-func deploys(t *events.Task, environment string, d record.DeploymentEntry) bool {
-	if t.Kind != "deploy" || t.Mode == events.ModeStatus || t.Environment == nil || t.Environment.Name != environment || t.With["undo"] != nil || t.With["action"] != nil {
-		return false
-	}
-	if d.Path != "" {
-		return t.State == d.Path && t.Fence.Grant == d.Grant && t.Issued.UnixMilli() <= d.LiveAt
-	}
-	return run.SameArtifact(record.Text(t.With["artifact"]), d.Artifacts[0].Ref)
-}
-
-// findRecord returns the state after the newest record of a run that matches, or nil.
-func (s *Service) findRecord(ctx context.Context, id string, match func(*record.Record) bool) (*run.State, error) {
-	entries, err := s.history(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range slices.Backward(entries) {
-		rec, err := record.Decode(e.Data)
-		if err != nil {
-			return nil, err
-		}
-		if match(rec) {
-			return run.Load(rec.State)
-		}
-	}
-	return nil, nil
+	return refuse(events.CodeConflict, "run %[1]s was deploying to %[2]s before Penstock was upgraded, so the current version is unknown; "+
+		"use penstock cancel %[1]s, which undoes a canary, or choose a version from penstock history %[2]s with --to", holder.ID, r.plan.Environment)
 }
 
 // checkDeployable rejects a version that the environment, as it is defined now, cannot take.

@@ -28,8 +28,17 @@ func (s *Service) summarize(ctx context.Context, who Principal, r *redeployment)
 		s.withoutLogin(&reason)
 		plan.Approvals[i].Can = reason.Can
 	}
-	if err := s.addBlockers(r, cat); err != nil || r.start.Redeploy.Kind == events.KindRestart {
+	if err := s.addBlockers(r, cat); err != nil {
 		return err
+	}
+	if drift := s.environment(r.log.name).Drift; drift != "" {
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s differs from its history (%s). This summary shows the history.", plan.Environment, drift))
+	}
+	if r.start.Redeploy.Kind == events.KindRestart {
+		for _, l := range r.selection.Skipped {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s is not restarted, because it was deployed with other settings. To deploy it again, use penstock rollback %s --to %s.", l.Name, plan.Environment, l.Run))
+		}
+		return nil
 	}
 	r.addTasks()
 	r.addWarnings()
@@ -68,7 +77,10 @@ func (s *Service) addBlockers(r *redeployment, cat *workflows.Catalog) error {
 		if !door.Until.IsZero() {
 			text += " until " + door.Until.UTC().Format(time.RFC3339)
 		}
-		if len(now.Holds) > 0 {
+		byRollbacks := !slices.ContainsFunc(now.Holds, func(h env.Hold) bool { return !strings.HasPrefix(h.ID, record.RollbackHold) })
+		if len(now.Holds) > 0 && byRollbacks && r.start.Redeploy.Kind == events.KindRollback {
+			text += ". A rollback that also holds the environment (--hold) passes that hold"
+		} else if len(now.Holds) > 0 {
 			text += ". To end the hold, use penstock environments unhold " + plan.Environment
 		}
 		plan.Blockers = append(plan.Blockers, text+".")
@@ -99,7 +111,7 @@ func (r *redeployment) addTasks() {
 			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *milli(t.At)})
 		}
 	}
-	if since < h.TasksAfter {
+	if r.plan.TasksIncomplete = since < h.TasksAfter; r.plan.TasksIncomplete {
 		r.plan.Warnings = append(r.plan.Warnings, "The list of tasks that ran since the target version may be incomplete. Check the runs since then for migrations.")
 	}
 }
@@ -160,7 +172,9 @@ func (s *Service) addRemovedCommits(ctx context.Context, r *redeployment, reads 
 
 // commitsBetween returns the commits that an artifact of a deployment has and an older one lacks.
 func (s *Service) commitsBetween(ctx context.Context, log *deploymentLog, d *record.DeploymentEntry, newer, older record.Artifact) (change events.ChangeView, known bool, err error) {
-	if newer.Source.Commit == older.Source.Commit {
+	replaced := log.bySeq[d.Seq-1]
+	if newer.Source.Commit == older.Source.Commit || d.Order == record.OrderOlder && len(d.Artifacts) == 1 && slices.Contains(d.Replaces, replaced.ID) &&
+		slices.ContainsFunc(replaced.Artifacts, func(a record.Artifact) bool { return a.Ref == older.Ref }) { // it reverts a downgrade
 		return change, true, nil
 	}
 	builder := d.Run
