@@ -119,6 +119,8 @@ var reading = []request{
 	{"definition.read", `{}`, "", "", "", "", "stand-in", unlessOwned(readsRoles)},
 
 	{"environment.list", `{}`, "GET /v1/environments", "", "environment", "", "ENVIRONMENT", unlessOwned(anything)},
+	{"environment.compare", `{"environment":"ENVIRONMENT","with":"shop-staging"}`, "GET /v1/environments/ENVIRONMENT/compare?with=shop-staging", "", "environment", "", "", unlessOwned(anything)},
+	{"artifact.marks", `{}`, "GET /v1/marks", "", "", "", "", unlessOwned(anything)},
 	{"environment.history", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/history", "", "environment", "", "", unlessOwned(anything)},
 	{"environment.output", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/output", "", "environment", "", "", ofDeployed(reads)},
 	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", unlessOwned(anything)},

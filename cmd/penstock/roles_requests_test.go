@@ -47,6 +47,12 @@ var steering = []request{
 	{"environment.free", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/free", `{}`, "environment", "", "", action("environment.free")},
 	{"flag.off", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/off", `{"environment":"ENVIRONMENT"}`, "environment", "", "", action("environment.hold")},
 	{"flag.on", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/on", `{"environment":"ENVIRONMENT"}`, "environment", "", "", action("environment.hold")},
+	// These three are rejected after the permission is checked, so that they start no run.
+	{"environment.rollbackPlan", `{"environment":"ENVIRONMENT","to":"none"}`, "GET /v1/environments/ENVIRONMENT/rollback?to=none", "", "environment", "", "", ofDeployed(action("run.retry"))},
+	{"environment.rollback", `{"id":"ID","environment":"ENVIRONMENT","to":"none"}`, "POST /v1/environments/ENVIRONMENT/rollback", `{"to":"none"}`, "environment", "", "", ofDeployed(action("run.retry"))},
+	{"environment.restart", `{"id":"ID","environment":"ENVIRONMENT","secrets":{"none":"x"}}`, "POST /v1/environments/ENVIRONMENT/restart", `{"secrets":{"none":"x"}}`, "environment", "", "", ofDeployed(action("run.retry"))},
+	{"artifact.mark", `{"id":"ID","artifact":"000000000000","reason":"a drill"}`, "POST /v1/marks", `{"artifact":"000000000000","reason":"a drill"}`, "", "", "", holdsAny},
+	{"artifact.unmark", `{"id":"ID","artifact":"000000000000"}`, "POST /v1/marks/clear", `{"artifact":"000000000000"}`, "", "", "", holdsAny},
 	{"environment.stop", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/stop", `{}`, "environment", "", "", ofDeployed(stops)},
 
 	{"event.publish", `{"specversion":"1.0","id":"ID","source":"anywhere","type":"test"}`, "POST /v1/events", `{"specversion":"1.0","id":"ID","source":"anywhere","type":"test"}`, "", "", "", action("event.publish")},
@@ -141,6 +147,11 @@ func ofDeployed(may func(*asker, thing) bool) func(*asker, thing) bool {
 		by := map[string]string{"shop-staging": "shop-release", "shop-production": "shop-release", "payroll-production": "payroll"}[t.environment]
 		return may(p, thing{workflow: by, enters: subjects[by]})
 	}
+}
+
+// holdsAny reports whether p may hold at least one environment.
+func holdsAny(p *asker, _ thing) bool {
+	return slices.ContainsFunc(things(request{about: "environment"}), func(t thing) bool { return action("environment.hold")(p, t) })
 }
 
 // stops: a new run of the workflow that has deployed an application stops it.
