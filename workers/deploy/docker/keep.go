@@ -31,6 +31,7 @@ func (c *change) findKept(ctx context.Context) (services, error) {
 			return x.Config.Labels[labelService] != service || x.Config.Labels[labelOneOff] == "True"
 		})
 		if len(own) == 0 {
+			c.to.Note("service " + service + " has no container; deploy " + name + " to start it")
 			continue
 		}
 		x := own[max(0, slices.IndexFunc(own, func(x container.InspectResponse) bool { return x.State.Running }))]

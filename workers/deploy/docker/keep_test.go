@@ -73,7 +73,13 @@ func TestStackLeavesKeptNames(t *testing.T) {
 		return worker()
 	}
 
-	must(t, run(request(v1))) // the worker is missing, so it gets the recorded artifact
+	must(t, run(request(v1)))
+	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 {
+		t.Fatalf("a deployment of web started the missing worker: %+v, %v", live, err)
+	}
+	both := request(v1)
+	both.Keep = nil
+	must(t, run(both))
 	first := worker()
 	if must(t, run(request(v1))); worker().ID != first.ID || first.Config.Labels[labelArtifact] != v1 {
 		t.Fatal("the worker was recreated, or does not have the recorded artifact")
@@ -107,7 +113,7 @@ func TestStackLeavesKeptNames(t *testing.T) {
 	added.Undo = v1
 	delete(added.Artifacts, "web")
 	must(t, run(added))
-	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 || worker().ID != fixed.ID {
+	if live, err := s.deployed(t.Context()); err != nil || len(live) != 0 || worker().ID != fixed.ID {
 		t.Errorf("%+v, %v", live, err)
 	}
 }

@@ -118,7 +118,7 @@ func (c config) requested(r deploy.Request) (services, error) {
 
 // planServices sets what the stack is to run, and the mark of the attempt. Services
 // whose artifact stays keep their containers, unless this is a restart or no
-// artifact changes. Those of kept names change only if they have no container.
+// artifact changes. Those of kept names are not even started, because the task may lack their secrets.
 func (c *change) planServices() error {
 	r := c.request
 	c.mark = mark{attempt: r.Attempt, fence: r.Fence, does: doesBring, artifact: r.Artifact, previous: c.was.newest()[labelArtifact], plan: plan{Before: map[string]string{}}}
@@ -138,7 +138,8 @@ func (c *change) planServices() error {
 	if s, ok := c.was[listed.find(r.Artifact)]; ok {
 		c.mark.previous = s.artifact
 	}
-	for _, service := range slices.Sorted(maps.Keys(c.held)) {
+	for _, name := range r.Keep {
+		service := c.config.Services[name]
 		p.Keeps = append(p.Keeps, service)
 		delete(p.Before, service)
 	}
@@ -161,13 +162,6 @@ func (c *change) planServices() error {
 	})
 	if restart || r.Undo == "" && len(p.Replaces) == 0 {
 		p.Replaces = all
-	}
-	if len(p.Replaces)+len(p.Drops) > 0 {
-		for _, service := range slices.Sorted(maps.Keys(requested)) {
-			if _, ok := listed[service]; !ok && !c.mark.leaves(service) {
-				p.Replaces = append(p.Replaces, service)
-			}
-		}
 	}
 	for _, service := range p.Replaces {
 		s := requested[service]
