@@ -66,7 +66,9 @@ func TestNamedArtifacts(t *testing.T) {
 	s.wantNamed("v3", "v2")
 	s.wantRun(s.release("promote", "v3"), "", "has not") // its worker was never in staging
 	s.wantRun(s.merge("both", "v2", time.Time{}), events.Superseded, "newer version")
-	s.restart("ana", "staging")
+	if plan := s.restart("ana", "staging").Plan; len(plan.Target.Artifacts) != 2 {
+		t.Errorf("the summary of a restart of both names has %+v", plan.Target.Artifacts)
+	}
 	s.wantKept()
 	s.wantNamed("v3", "v2")
 

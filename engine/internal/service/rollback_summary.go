@@ -48,7 +48,12 @@ func (s *Service) summarize(ctx context.Context, who Principal, r *redeployment)
 // describeVersions sets the current and target versions of a plan, and its ID.
 func (l *deploymentLog) describeVersions(plan *events.RollbackPlan, sel env.Selection, reads func(workflow string) bool) (err error) {
 	target, currentID := sel.Sources[0], ""
-	target.Artifacts = sel.Artifacts
+	target.Artifacts = slices.Clone(sel.Artifacts)
+	for _, live := range l.history.Live {
+		if slices.Contains(sel.Restarts, live.Name) {
+			target.Artifacts = append(target.Artifacts, live.Artifact)
+		}
+	}
 	if plan.Target, err = l.view(target, reads); err != nil {
 		return err
 	}
