@@ -183,7 +183,7 @@ type Verdict struct {
 	Unplanned    bool   `json:"unplanned,omitempty"`    // the candidate is a rollback, and the live version is newer than its request
 }
 
-// NeedsNotice reports whether a waiting run must hear of the verdict.
+// NeedsNotice reports whether a waiting run must be notified of the verdict.
 func (v Verdict) NeedsNotice() bool {
 	return v.Outdated || v.Order == OrderOlder || v.RolledBackBy != "" || v.Unplanned
 }

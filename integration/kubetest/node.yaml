@@ -120,5 +120,5 @@ spec:
       - {key: .status.startTime, operator: Exists}
       - {key: .status.message, operator: DoesNotExist}
   next:
-    event: {type: Warning, reason: Unhealthy, message: 'Readiness probe failed: database is away'}
+    event: {type: Warning, reason: Unhealthy, message: 'Readiness probe failed: database is down'}
     statusTemplate: 'message: unready'

@@ -38,7 +38,7 @@ live= beside= weight=0
 if [ -s traffic ]; then { read -r live _; read -r beside weight || true; } < traffic; fi
 place() {
 	if [ -n "${PENSTOCK_FILE-}" ]; then read -r version mode < "$PENSTOCK_FILE"; else version=$PENSTOCK_ARTIFACT mode=ok; fi
-	[ "$mode" != sick ] || { echo 'database is away' >&2; exit 1; }
+	[ "$mode" != sick ] || { echo 'database is down' >&2; exit 1; }
 	echo "$version $PENSTOCK_INSTANCES" > "placed/$PENSTOCK_ARTIFACT"
 }
 route() { # LIVE SHARE [BESIDE SHARE]; others end

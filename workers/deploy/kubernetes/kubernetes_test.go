@@ -94,7 +94,7 @@ func TestTheReasonIsToldWhenARolloutSticks(t *testing.T) {
 	for name, test := range map[string]struct{ manifests, more, code, says string }{
 		"image": {ill(kubetest.PullFails), "", "image_unavailable", "Back-off pulling image"},
 		"crash": {ill(kubetest.Crashes), "", "crashed", "ended with exit code 1"},
-		"probe": {ill(kubetest.Unready), "", "never_healthy", "is not ready: Readiness probe failed: database is away (Deployment shop: 1 of 2 pods are"},
+		"probe": {ill(kubetest.Unready), "", "never_healthy", "is not ready: Readiness probe failed: database is down (Deployment shop: 1 of 2 pods are"},
 		"node":  {strings.Replace(shop, "      containers:", "      nodeSelector: {disk: fast}\n      containers:", 1), "", "no_node", "didn't match Pod's node affinity/selector"},
 		"quota": {shop, "apiVersion: v1\nkind: ResourceQuota\nmetadata: {name: few}\nspec: {hard: {pods: '2'}}\n", "quota", "exceeded quota: few"},
 		"yaml":  {strings.Replace(shop, "image: shop", "image: [", 1), "", "invalid_manifests", "yaml"},

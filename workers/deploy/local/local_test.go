@@ -146,7 +146,7 @@ func TestInstanceSeesItsSettingsAndNotTheWorkers(t *testing.T) {
 
 func TestNeverHealthyLeavesTheOldReleaseServing(t *testing.T) {
 	for _, c := range []struct{ mode, timeout, want string }{
-		{"sick", "1s", "500 Internal Server Error database is away"},
+		{"sick", "1s", "500 Internal Server Error database is down"},
 		{"mute", "1s", "500 Internal Server Error;"},
 		{"crash", "20s", "exit status 7"},
 	} {

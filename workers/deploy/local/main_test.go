@@ -95,7 +95,7 @@ func service(version, mode string) {
 	mux.HandleFunc("/exit", func(http.ResponseWriter, *http.Request) { os.Exit(3) })
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, r *http.Request) {
 		if mode == "sick" || mode == "gated" && !exists(os.Getenv("GATE")) {
-			http.Error(w, "database is away", http.StatusInternalServerError)
+			http.Error(w, "database is down", http.StatusInternalServerError)
 			return
 		}
 		if mode == "mute" {

@@ -57,7 +57,7 @@ func Handler(version, mode string) http.Handler {
 	mux.HandleFunc("/process", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, process) })
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if mode == "sick" {
-			http.Error(w, "database is away", http.StatusInternalServerError)
+			http.Error(w, "database is down", http.StatusInternalServerError)
 		}
 	})
 	return mux

@@ -358,7 +358,7 @@ func sick(t *testing.T, s *shop) {
 	s.site.Target["healthTimeout"] = "1s"
 	for _, with := range []map[string]any{deployment(bad, "rolling"), deployment(bad, "blue-green"), deployment(bad, "recreate"), step(bad, 1, 10)} {
 		r := s.do(t.Context(), with)
-		if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, "database is away") {
+		if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, "database is down") {
 			t.Errorf("%v: %s %+v", with, r.Outcome, r.Error)
 		}
 		var served any
