@@ -15,9 +15,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// BenchmarkAppend keeps a number of records in flight, each on a subject of
-// its own, and does the same with bare nats.go on the same server: "floor"
-// is how long a record takes there, "ratio" is floor/journal; 1 is as fast.
+// BenchmarkAppend keeps a number of records in flight, each on its own subject, and
+// does the same with plain nats.go on the same server. "floor" is the time per record
+// with plain nats.go, and "ratio" is floor/journal, so 1 means equally fast.
 func BenchmarkAppend(b *testing.B) {
 	for _, mode := range []string{journal.SyncAlways, journal.SyncLazy} {
 		for _, inFlight := range []int{1, 100, 500, 4000} {
@@ -28,26 +28,26 @@ func BenchmarkAppend(b *testing.B) {
 	}
 }
 
-const benchVPs = 16
+const benchPartitions = 16
 
 var benchData = make([]byte, 400)
 
 func benchAppend(b *testing.B, mode string, inFlight int) {
 	s := newBroker(b, mode)
 	nc := s.connect("", nats.InProcessServer(s.server))
-	j := s.open(b, nc, slow)
-	vps := make([]int, benchVPs)
+	j := s.open(b, nc, generousTimeout)
+	vps := make([]int, benchPartitions)
 	for i := range vps {
 		vps[i] = i
 	}
 	if err := j.Own(b.Context(), vps, []byte("bench")); err != nil {
 		b.Fatal(err)
 	}
-	fence := make([]uint64, benchVPs)
+	fence := make([]uint64, benchPartitions)
 	for i := range fence {
 		fence[i], _ = j.Fence(i)
 	}
-	// In turns, because the machine may be busy with other things as well.
+	// Alternate between the two, because the machine's load may vary.
 	const turns = 8
 	var bare time.Duration
 	b.ReportAllocs()
@@ -56,11 +56,11 @@ func benchAppend(b *testing.B, mode string, inFlight int) {
 		n := b.N*(turn+1)/turns - b.N*turn/turns
 		b.StopTimer()
 		began := time.Now()
-		floor(b, nc, mode, fence, n, inFlight)
+		runBaseline(b, nc, mode, fence, n, inFlight)
 		bare += time.Since(began)
 		b.StartTimer()
 		keepInFlight(n, inFlight, func(slot, i int, done func()) {
-			vp := slot % benchVPs
+			vp := slot % benchPartitions
 			j.Append(vp, benchSubject("j", vp, slot), benchData, func(_ uint64, err error) {
 				if err != nil {
 					b.Error(err)
@@ -80,8 +80,8 @@ func benchSubject(who string, vp, slot int) string {
 	return "penstock.log." + strconv.Itoa(vp) + "." + who + "." + strconv.Itoa(slot)
 }
 
-// keepInFlight calls do n times, at most so many at once; do's slot is free
-// again when it calls done.
+// keepInFlight calls do n times, with at most slots calls outstanding. A slot is freed
+// when do calls done.
 func keepInFlight(n, slots int, do func(slot, i int, done func())) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -101,9 +101,9 @@ func keepInFlight(n, slots int, do func(slot, i int, done func())) {
 	wg.Wait()
 }
 
-// floor is the best bare loop known: it gathers what waits while two groups
-// are on their way, and sends few records singly and many as a batch.
-func floor(b *testing.B, nc *nats.Conn, mode string, fence []uint64, n, inFlight int) {
+// runBaseline is the fastest known loop with plain nats.go. It queues records while two
+// groups are in flight, and sends small groups singly and large ones as a batch.
+func runBaseline(b *testing.B, nc *nats.Conn, mode string, fence []uint64, n, inFlight int) {
 	type item struct {
 		vp, slot int
 		done     func()
@@ -213,7 +213,7 @@ func floor(b *testing.B, nc *nats.Conn, mode string, fence []uint64, n, inFlight
 		}
 	})
 	keepInFlight(n, inFlight, func(slot, _ int, done func()) {
-		queue <- item{slot % benchVPs, slot, done}
+		queue <- item{slot % benchPartitions, slot, done}
 	})
 	close(stop)
 	sender.Wait()

@@ -17,9 +17,9 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-// TestAClusterStoresUnderTheFence appends under a few fences at once, which a
-// cluster refuses while another commit under the same fence is in process.
-func TestAClusterStoresUnderTheFence(t *testing.T) {
+// TestFencingInCluster appends under several fences concurrently. A cluster rejects a
+// commit while another one under the same fence is in progress.
+func TestFencingInCluster(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("three servers")
@@ -35,10 +35,10 @@ func TestAClusterStoresUnderTheFence(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		within(t, func(ctx context.Context) error {
+		eventually(t, func(ctx context.Context) error {
 			return journal.EnsureStreams(ctx, js, journal.Streams(3)...)
 		})
-		j, err := journal.Open(t.Context(), js, journal.Options{AckTimeout: slow})
+		j, err := journal.Open(t.Context(), js, journal.Options{AckTimeout: generousTimeout})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,8 +76,8 @@ func own(t *testing.T, j journal.Journal, vps ...int) {
 	}
 }
 
-// appendAll appends n records to the partitions 1 to vps, each to a subject
-// of its own, and gives the errors by subject.
+// appendAll appends n records to partitions 1 to vps, each on its own subject, and
+// returns the errors by subject.
 func appendAll(t *testing.T, j journal.Journal, id string, n, vps int) map[string]error {
 	t.Helper()
 	var mu sync.Mutex
@@ -100,7 +100,7 @@ func appendAll(t *testing.T, j journal.Journal, id string, n, vps int) map[strin
 	return failed
 }
 
-func within(t *testing.T, f func(context.Context) error) {
+func eventually(t *testing.T, f func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

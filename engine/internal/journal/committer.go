@@ -10,74 +10,75 @@ import (
 	"time"
 )
 
-// policy says how to send; it depends on the server.
-type policy struct {
-	batchFrom int // as many waiting records go as an atomic batch
-	groups    int // so many groups may be on their way at once
-	alongside int // as many must wait for a group to go alongside another
-	window    int // so many records may be
+// sendPolicy controls batching and pipelining. It depends on the server.
+type sendPolicy struct {
+	minBatch   int // queue length at which records are sent as an atomic batch
+	maxGroups  int // maximum groups in flight
+	minOverlap int // queue length required to send a group while another is in flight
+	window     int // maximum records in flight
 }
 
-// A batch costs the server some milliseconds by itself and saves a sync for
-// each record; the numbers are where that begins to pay.
-func choose(sync string, replicas int) policy {
+// policyFor returns the policy for a sync mode and replica count. A batch has a fixed
+// cost of a few milliseconds on the server and saves one sync per record; the
+// thresholds are the break-even points.
+func policyFor(sync string, replicas int) sendPolicy {
 	switch {
 	case replicas > 1:
-		// The leader refuses a write that names a subject which another write
-		// in process names too: one commit at a time.
-		return policy{batchFrom: 2, groups: 1, window: maxBatch}
+		// The leader rejects a write that refers to the same subject as another write in
+		// progress, so commit one group at a time.
+		return sendPolicy{minBatch: 2, maxGroups: 1, window: maxBatch}
 	case sync == SyncLazy:
-		// Without a sync for each record a batch only costs.
-		return policy{batchFrom: math.MaxInt, groups: math.MaxInt, window: 1000}
+		// Without a sync per record, batching is pure overhead.
+		return sendPolicy{minBatch: math.MaxInt, maxGroups: math.MaxInt, window: 1000}
 	default:
-		// Halves of what could go as one cost a sync more than they gain.
-		return policy{batchFrom: many, groups: 2, alongside: maxBatch, window: 2 * maxBatch}
+		// Splitting a batch in two costs an extra sync, which outweighs the gain.
+		return sendPolicy{minBatch: batchThreshold, maxGroups: 2, minOverlap: maxBatch, window: 2 * maxBatch}
 	}
 }
 
 const (
-	many          = 16      // records: a batch pays from here on
-	maxBatch      = 500     // records; the server's limit is 1,000
-	maxBatchBytes = 4 << 20 // of data
-	maxAttempts   = 10      // of a batch that is refused for some of its records
+	batchThreshold = 16      // record count at which a batch pays off
+	maxBatch       = 500     // records; the server's limit is 1,000
+	maxBatchBytes  = 4 << 20 // record data only
+	maxAttempts    = 10      // retries of a batch that is rejected because of some of its records
 )
 
-// committer gathers records while others are on their way and sends them as
-// groups: a few singly, many as one atomic batch.
+// committer queues records while others are in flight and sends them in groups: small
+// groups one record at a time, large ones as an atomic batch.
 type committer struct {
-	wire    *wire
-	policy  policy
-	max     int // of the queue
-	gathers time.Duration
-	ordered bool // keep the order of each subject, come what may
-	check   func(*record) error
-	sort    func([]*record) (rest, stale []*record, err error) // who is it that was fenced?
+	sender      *sender
+	policy      sendPolicy
+	maxQueue    int
+	gatherDelay time.Duration
+	ordered     bool // preserve the order within each subject, even on failure
+	check       func(*record) error
+	splitFenced func([]*record) (rest, stale []*record, err error) // identifies the records that were fenced
 
 	wake chan struct{}
 	stop chan struct{}
 	wg   sync.WaitGroup
 
-	mu       sync.Mutex
-	queue    []*record
-	head     int
-	flying   map[string]uint64    // subject → group, when ordered
-	held     map[string][]*record // behind a record of the same subject in flight
-	heldN    int
-	group    uint64
-	groups   int
-	inFlight int
-	failing  time.Time // of the first failure that no success came after; zero when there is none
-	why      error
-	closing  bool
-	idle     chan struct{} // closed when closing and nothing is left
-	batches  atomic.Uint64 // sent, for tests and benchmarks
+	mu            sync.Mutex
+	queue         []*record
+	head          int
+	inFlightGroup map[string]uint64    // subject → group, when ordered
+	held          map[string][]*record // waiting for an in-flight record of the same subject
+	heldCount     int
+	lastGroupID   uint64
+	activeGroups  int
+	inFlight      int
+	failingSince  time.Time // first failure since the last success; zero if none
+	lastErr       error
+	closing       bool
+	idle          chan struct{} // closed once the committer is closing and drained
+	batches       atomic.Uint64 // batches sent, for tests and benchmarks
 }
 
-func newCommitter(w *wire, p policy, o Options) *committer {
+func newCommitter(w *sender, p sendPolicy, o Options) *committer {
 	return &committer{
-		wire: w, policy: p, max: o.MaxQueue, gathers: o.Gather,
+		sender: w, policy: p, maxQueue: o.MaxQueue, gatherDelay: o.Gather,
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), idle: make(chan struct{}),
-		flying: map[string]uint64{}, held: map[string][]*record{},
+		inFlightGroup: map[string]uint64{}, held: map[string][]*record{},
 	}
 }
 
@@ -95,19 +96,19 @@ func (c *committer) add(records ...*record) {
 		return
 	}
 	for _, r := range records {
-		if r.err == nil && len(c.queue)-c.head+c.heldN >= c.max {
-			// It still goes through the queue, so that what was appended
-			// after it is not stored without it.
-			r.err = fmt.Errorf("%s: %d records wait already: %w", r.subject, c.max, ErrFull)
+		if r.err == nil && len(c.queue)-c.head+c.heldCount >= c.maxQueue {
+			// The record still goes through the queue, so that later records are not stored
+			// without it.
+			r.err = fmt.Errorf("%s: %d records wait already: %w", r.subject, c.maxQueue, ErrFull)
 			r.data, r.header = nil, nil
 		}
 		c.queue = append(c.queue, r)
 	}
 	c.mu.Unlock()
-	c.nudge()
+	c.wakeUp()
 }
 
-func (c *committer) nudge() {
+func (c *committer) wakeUp() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -122,51 +123,51 @@ func (c *committer) run() {
 		case <-c.wake:
 		}
 		for {
-			if c.mayGrow() {
+			if c.shouldWaitForMore() {
 				select {
-				case <-time.After(c.gathers):
+				case <-time.After(c.gatherDelay):
 				case <-c.stop:
 					return
 				}
 			}
-			group, id, batch, failed := c.gather()
-			c.fail(failed)
+			group, id, batch, failed := c.nextGroup()
+			c.failUnsent(failed)
 			if len(group) == 0 {
 				if len(failed) == 0 {
 					break
 				}
 				continue
 			}
-			c.launch(group, id, batch)
+			c.sendGroup(group, id, batch)
 		}
 	}
 }
 
-// mayGrow reports whether it pays to wait for more records: there are many, and
-// not as many as a group takes.
-func (c *committer) mayGrow() bool {
-	if c.gathers == 0 {
+// shouldWaitForMore reports whether it is worth waiting for more records: the queue is
+// long enough for a batch, but the batch would not be full.
+func (c *committer) shouldWaitForMore() bool {
+	if c.gatherDelay == 0 {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	waiting := len(c.queue) - c.head
-	return waiting >= max(many, c.policy.batchFrom) && waiting < maxBatch && !c.closing
+	return waiting >= max(batchThreshold, c.policy.minBatch) && waiting < maxBatch && !c.closing
 }
 
-// gather takes the next group from the queue, and with it the records that
-// need not be sent.
-func (c *committer) gather() (group []*record, id uint64, batch bool, failed []*record) {
+// nextGroup dequeues the next group, along with any records that failed before being
+// sent.
+func (c *committer) nextGroup() (group []*record, id uint64, batch bool, failed []*record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	room := min(c.policy.window-c.inFlight, maxBatch)
 	waiting := len(c.queue) - c.head
-	if waiting == 0 || room <= 0 || c.groups >= c.policy.groups || c.groups > 0 && waiting < c.policy.alongside {
+	if waiting == 0 || room <= 0 || c.activeGroups >= c.policy.maxGroups || c.activeGroups > 0 && waiting < c.policy.minOverlap {
 		return nil, 0, false, nil
 	}
-	c.group++
-	id = c.group
-	batch = waiting >= c.policy.batchFrom
+	c.lastGroupID++
+	id = c.lastGroupID
+	batch = waiting >= c.policy.minBatch
 	bytes := 0
 	for c.head < len(c.queue) && len(group) < room {
 		r := c.queue[c.head]
@@ -178,45 +179,44 @@ func (c *committer) gather() (group []*record, id uint64, batch bool, failed []*
 		if r.err == nil && c.check != nil {
 			r.err = c.check(r)
 		}
-		if c.hold(r, id, batch && r.err == nil) {
+		if c.holdBack(r, id, batch && r.err == nil) {
 			bytes -= len(r.data)
 			continue
 		}
 		if r.err != nil {
-			// It fails, with what was appended after it, before anything
-			// else of its subject is looked at.
+			// Fail it and its successors before handling any other record of its subject.
 			failed = append(failed, r)
 			c.inFlight++
 			break
 		}
 		group = append(group, r)
 	}
-	c.compact()
+	c.compactQueue()
 	c.inFlight += len(group)
 	if len(group) > 0 {
-		c.groups++
+		c.activeGroups++
 	}
-	// Held back records may have left too few for a batch to pay.
+	// Holding records back may have left too few for a batch.
 	return group, id, batch && len(group) > 1, failed
 }
 
-// hold keeps r back while a record of its subject is on its way, except in
-// the same batch, and marks the subject otherwise.
-func (c *committer) hold(r *record, id uint64, sameBatch bool) bool {
+// holdBack sets r aside and returns true if a record of its subject is in flight,
+// unless both are in the same batch. Otherwise it marks the subject as in flight.
+func (c *committer) holdBack(r *record, id uint64, sameBatch bool) bool {
 	if !c.ordered {
 		return false
 	}
-	_, behind := c.held[r.subject]
-	if other, ok := c.flying[r.subject]; behind || ok && (other != id || !sameBatch) {
+	_, hasHeld := c.held[r.subject]
+	if other, ok := c.inFlightGroup[r.subject]; hasHeld || ok && (other != id || !sameBatch) {
 		c.held[r.subject] = append(c.held[r.subject], r)
-		c.heldN++
+		c.heldCount++
 		return true
 	}
-	c.flying[r.subject] = id
+	c.inFlightGroup[r.subject] = id
 	return false
 }
 
-func (c *committer) compact() {
+func (c *committer) compactQueue() {
 	if c.head == len(c.queue) {
 		c.queue, c.head = c.queue[:0], 0
 	} else if c.head > 1024 && c.head > len(c.queue)/2 {
@@ -226,68 +226,67 @@ func (c *committer) compact() {
 	}
 }
 
-// sending is a group on its way; it is over when all its records are.
-type sending struct {
-	id       uint64
-	left     int // guarded by committer.mu
-	attempts atomic.Int32
+// activeGroup is a group in flight. It completes when all its records have.
+type activeGroup struct {
+	id        uint64
+	remaining int // guarded by committer.mu
+	attempts  atomic.Int32
 }
 
-func (c *committer) launch(group []*record, id uint64, batch bool) {
-	s := &sending{id: id, left: len(group)}
+func (c *committer) sendGroup(group []*record, id uint64, batch bool) {
+	s := &activeGroup{id: id, remaining: len(group)}
 	if batch {
-		c.batch(s, group)
+		c.sendBatch(s, group)
 		return
 	}
 	for _, r := range group {
-		c.single(s, r, nil)
+		c.sendSingle(s, r, nil)
 	}
 }
 
-func (c *committer) batch(s *sending, group []*record) {
+func (c *committer) sendBatch(s *activeGroup, group []*record) {
 	c.batches.Add(1)
-	c.wire.send(group, true, func(first uint64, err error) {
+	c.sender.send(group, true, func(first uint64, err error) {
 		if err == nil {
 			c.finish(s, group, first, nil)
 			return
 		}
-		_, refused := errors.AsType[*refusal](err)
+		_, rejected := errors.AsType[*rejectionError](err)
 		switch {
-		case outdated(err):
-			go c.sortOut(s, group, err)
-		case !refused, errors.Is(err, ErrUnknown), errors.Is(err, ErrFull):
+		case isSequenceConflict(err):
+			go c.resendUnfenced(s, group, err)
+		case !rejected, errors.Is(err, ErrUnknown), errors.Is(err, ErrFull):
 			c.finish(s, group, 0, err)
 		default:
-			// One record spoils the batch and the answer does not say which:
-			// each one for itself, one after the other.
-			c.single(s, group[0], group[1:])
+			// One record caused the rejection, and the response does not say which. Send them
+			// individually, in order.
+			c.sendSingle(s, group[0], group[1:])
 		}
 	})
 }
 
-// sortOut sends a refused batch again without the records of partitions
-// that somebody else owns by now. Where there are none, who has refused it was
-// wrong: a server that leads no longer and does not know it yet. The one that
-// leads may have stored the batch.
-func (c *committer) sortOut(s *sending, group []*record, refused error) {
-	if c.sort == nil || !stale(refused) || s.attempts.Add(1) > maxAttempts {
-		c.finish(s, group, 0, fmt.Errorf("%w: %w", refused, ErrUnknown))
+// resendUnfenced resends a rejected batch without the records of partitions that
+// another engine now owns. If there are none, the rejection came from a deposed leader
+// that does not know it yet, and the current leader may have stored the batch.
+func (c *committer) resendUnfenced(s *activeGroup, group []*record, rejected error) {
+	if c.splitFenced == nil || !isStaleSequence(rejected) || s.attempts.Add(1) > maxAttempts {
+		c.finish(s, group, 0, fmt.Errorf("%w: %w", rejected, ErrUnknown))
 		return
 	}
-	rest, stale, err := c.sort(group)
+	rest, stale, err := c.splitFenced(group)
 	if err != nil {
-		c.finish(s, group, 0, fmt.Errorf("%w, and who owns the partitions cannot be read: %w: %w", refused, err, ErrUnknown))
+		c.finish(s, group, 0, fmt.Errorf("%w, and who owns the partitions cannot be read: %w: %w", rejected, err, ErrUnknown))
 		return
 	}
 	if len(stale) == 0 {
-		c.finish(s, group, 0, fmt.Errorf("%w, and nobody else owns the partitions: %w", refused, ErrUnknown))
+		c.finish(s, group, 0, fmt.Errorf("%w, and nobody else owns the partitions: %w", rejected, ErrUnknown))
 		return
 	}
-	c.finish(s, stale, 0, fmt.Errorf("%w: %w", refused, ErrFenced))
+	c.finish(s, stale, 0, fmt.Errorf("%w: %w", rejected, ErrFenced))
 	good := rest[:0]
 	for _, r := range rest {
-		if gone := c.check(r); gone != nil {
-			c.finish(s, []*record{r}, 0, gone)
+		if fenceErr := c.check(r); fenceErr != nil {
+			c.finish(s, []*record{r}, 0, fenceErr)
 		} else {
 			good = append(good, r)
 		}
@@ -295,33 +294,34 @@ func (c *committer) sortOut(s *sending, group []*record, refused error) {
 	switch len(good) {
 	case 0:
 	case 1:
-		c.single(s, good[0], nil)
+		c.sendSingle(s, good[0], nil)
 	default:
-		c.batch(s, good)
+		c.sendBatch(s, good)
 	}
 }
 
-// single sends r, and the rest singly after it. What is refused is not sent
-// again: it may be stored all the same.
-func (c *committer) single(s *sending, r *record, rest []*record) {
-	c.wire.send([]*record{r}, false, func(seq uint64, err error) {
-		over := []*record{r}
+// sendSingle sends r and then each record in rest, one at a time. A rejected record is
+// not resent, because it may have been stored anyway.
+func (c *committer) sendSingle(s *activeGroup, r *record, rest []*record) {
+	c.sender.send([]*record{r}, false, func(seq uint64, err error) {
+		finished := []*record{r}
 		if err != nil && c.ordered {
-			over, rest = withFollowers(r, rest)
+			finished, rest = splitBySubject(r, rest)
 		}
-		c.finish(s, over, seq, err)
-		c.next(s, rest)
+		c.finish(s, finished, seq, err)
+		c.sendNext(s, rest)
 	})
 }
 
-func (c *committer) next(s *sending, rest []*record) {
+func (c *committer) sendNext(s *activeGroup, rest []*record) {
 	if len(rest) > 0 {
-		c.single(s, rest[0], rest[1:])
+		c.sendSingle(s, rest[0], rest[1:])
 	}
 }
 
-// withFollowers splits rest into what shares r's subject, with r, and others.
-func withFollowers(r *record, rest []*record) (same, others []*record) {
+// splitBySubject returns r plus the records in rest with the same subject, and the
+// other records.
+func splitBySubject(r *record, rest []*record) (same, others []*record) {
 	same = []*record{r}
 	for _, x := range rest {
 		if x.subject == r.subject {
@@ -333,21 +333,21 @@ func withFollowers(r *record, rest []*record) (same, others []*record) {
 	return same, others
 }
 
-// fail ends records that were never sent.
-func (c *committer) fail(records []*record) {
+// failUnsent fails records that were never sent.
+func (c *committer) failUnsent(records []*record) {
 	for _, r := range records {
 		c.finish(nil, []*record{r}, 0, r.err)
 	}
 }
 
-// finish says what became of records: they are stored from sequence first
-// on, or err. With failed ones their followers fail, before any done is
-// called, so that what a done appends comes after them.
-func (c *committer) finish(s *sending, records []*record, first uint64, err error) {
+// finish reports the outcome of records: stored starting at sequence first, or failed
+// with err. On failure, later records of the same subjects are dequeued before any done
+// callback runs, so records that a callback appends do not fail with them.
+func (c *committer) finish(s *activeGroup, records []*record, first uint64, err error) {
 	var followers []*record
 	if c.ordered {
 		c.mu.Lock()
-		followers = c.release(records, err != nil)
+		followers = c.releaseSubjects(records, err != nil)
 		c.mu.Unlock()
 	}
 
@@ -361,35 +361,35 @@ func (c *committer) finish(s *sending, records []*record, first uint64, err erro
 	for _, r := range followers {
 		r.done(0, fmt.Errorf("%s: not sent, because the record before it failed: %w", r.subject, err))
 	}
-	// Only now: what the dones append shall go as one group, not as one for
-	// the first and one for the rest.
+	// Free the window only now, so that the records appended by the callbacks go out as
+	// one group, not as one for the first record and one for the rest.
 	c.mu.Lock()
-	if c.why = err; err == nil {
-		c.failing = time.Time{}
-	} else if c.failing.IsZero() {
-		c.failing = time.Now()
+	if c.lastErr = err; err == nil {
+		c.failingSince = time.Time{}
+	} else if c.failingSince.IsZero() {
+		c.failingSince = time.Now()
 	}
 	c.inFlight -= len(records)
 	if s != nil {
-		if s.left -= len(records); s.left == 0 {
-			c.groups--
+		if s.remaining -= len(records); s.remaining == 0 {
+			c.activeGroups--
 		}
 	}
 	c.mu.Unlock()
-	c.settled()
-	c.nudge()
+	c.signalIfDrained()
+	c.wakeUp()
 }
 
-// release takes the subjects of records out of flight and puts what they
-// held back in front of the queue, or, when they failed, gives it back
-// together with what else of these subjects waits.
-func (c *committer) release(records []*record, failed bool) (followers []*record) {
+// releaseSubjects marks the subjects of records as no longer in flight and moves the
+// records held behind them to the front of the queue. If records failed, it instead
+// returns the held records and all queued records of those subjects.
+func (c *committer) releaseSubjects(records []*record, failed bool) (followers []*record) {
 	var front []*record
 	for _, r := range records {
-		delete(c.flying, r.subject)
+		delete(c.inFlightGroup, r.subject)
 		if held, ok := c.held[r.subject]; ok {
 			delete(c.held, r.subject)
-			c.heldN -= len(held)
+			c.heldCount -= len(held)
 			if failed {
 				followers = append(followers, held...)
 			} else {
@@ -424,11 +424,11 @@ func (c *committer) removeQueued(records []*record) (removed []*record) {
 	return removed
 }
 
-// settled tells close that nothing is left.
-func (c *committer) settled() {
+// signalIfDrained wakes close once no records remain.
+func (c *committer) signalIfDrained() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closing && c.head == len(c.queue) && c.heldN == 0 && c.inFlight == 0 {
+	if c.closing && c.head == len(c.queue) && c.heldCount == 0 && c.inFlight == 0 {
 		select {
 		case <-c.idle:
 		default:
@@ -445,22 +445,22 @@ func (c *committer) close(ctx context.Context) error {
 	if was {
 		return nil
 	}
-	c.settled()
+	c.signalIfDrained()
 	var err error
 	select {
 	case <-c.idle:
 	case <-ctx.Done():
-		err = fmt.Errorf("stream %s: not everything was stored before closing: %w", c.wire.stream, ctx.Err())
+		err = fmt.Errorf("stream %s: not everything was stored before closing: %w", c.sender.stream, ctx.Err())
 	}
 	close(c.stop)
 	c.wg.Wait()
-	c.wire.close()
-	c.abandon()
+	c.sender.close()
+	c.failQueued()
 	return err
 }
 
-// abandon fails what was never sent.
-func (c *committer) abandon() {
+// failQueued fails all queued and held records with ErrClosed.
+func (c *committer) failQueued() {
 	c.mu.Lock()
 	left := c.queue[c.head:]
 	c.queue, c.head = nil, 0
@@ -468,7 +468,7 @@ func (c *committer) abandon() {
 		left = append(left, held...)
 	}
 	clear(c.held)
-	c.heldN = 0
+	c.heldCount = 0
 	c.mu.Unlock()
 	for _, r := range left {
 		r.done(0, fmt.Errorf("%s: %w", r.subject, ErrClosed))

@@ -11,21 +11,21 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// echo is a transport behind which everything is stored at once.
-type echo struct {
+// ackTransport is a transport that acknowledges everything immediately.
+type ackTransport struct {
 	Transport
-	heard nats.MsgHandler
-	seq   int
+	handler nats.MsgHandler
+	seq     int
 }
 
-func (e *echo) Connected() bool                           { return true }
-func (e *echo) Interrupted() (<-chan nats.Status, func()) { return nil, func() {} }
-func (e *echo) Listen(fn nats.MsgHandler) (string, func(), error) {
-	e.heard = fn
+func (e *ackTransport) Connected() bool                           { return true }
+func (e *ackTransport) Interrupted() (<-chan nats.Status, func()) { return nil, func() {} }
+func (e *ackTransport) Listen(fn nats.MsgHandler) (string, func(), error) {
+	e.handler = fn
 	return "inbox.", func() {}, nil
 }
 
-func (e *echo) Send(m *nats.Msg) error {
+func (e *ackTransport) Send(m *nats.Msg) error {
 	e.seq++
 	if m.Reply == "" {
 		return nil
@@ -34,20 +34,20 @@ func (e *echo) Send(m *nats.Msg) error {
 	if n := m.Header["Nats-Batch-Sequence"]; n != nil {
 		ack = fmt.Appendf(nil, `{"stream":"PENSTOCK_LOG","seq":%d,"batch":"b","count":%s}`, e.seq, n[0])
 	}
-	go e.heard(&nats.Msg{Subject: m.Reply, Data: ack})
+	go e.handler(&nats.Msg{Subject: m.Reply, Data: ack})
 	return nil
 }
 
-// BenchmarkCommit is the committer and the wire without a server: a group of
-// records from being added to being called stored.
+// BenchmarkCommit measures the committer and sender without a server, from adding a
+// group of records to their acknowledgment.
 func BenchmarkCommit(b *testing.B) {
 	for _, n := range []int{1, 256} {
 		b.Run("group="+strconv.Itoa(n), func(b *testing.B) {
-			w, err := newWire(&echo{}, "PENSTOCK_LOG", 1, time.Minute)
+			w, err := newSender(&ackTransport{}, "PENSTOCK_LOG", 1, time.Minute)
 			if err != nil {
 				b.Fatal(err)
 			}
-			c := newCommitter(w, choose(SyncAlways, 1), Options{}.withDefaults())
+			c := newCommitter(w, policyFor(SyncAlways, 1), Options{}.withDefaults())
 			c.ordered = true
 			c.start()
 			defer c.close(context.Background())

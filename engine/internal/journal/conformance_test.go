@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/journaltest"
 )
 
-func TestJetStreamKeepsThePromises(t *testing.T) {
+func TestJetStreamConformance(t *testing.T) {
 	for _, sync := range []string{journal.SyncAlways, journal.SyncLazy} {
 		t.Run(sync, func(t *testing.T) {
 			t.Parallel()
@@ -26,7 +26,7 @@ func TestJetStreamKeepsThePromises(t *testing.T) {
 	}
 }
 
-// broker is a server on a port of its own, which it keeps across restarts.
+// broker is a NATS server that keeps its port across restarts.
 type broker struct {
 	t      testing.TB
 	sync   string
@@ -104,11 +104,11 @@ func closeJournal(t testing.TB, j journal.Journal) {
 	}
 }
 
-const slow = 30 * time.Second // a busy machine is no lost answer
+const generousTimeout = 30 * time.Second // so that a busy machine is not mistaken for a lost response
 
 func (b *broker) harness() journaltest.Harness {
 	return journaltest.Harness{
-		Open: func(t *testing.T) journal.Journal { return b.open(t, b.connect(b.server.ClientURL()), slow) },
+		Open: func(t *testing.T) journal.Journal { return b.open(t, b.connect(b.server.ClientURL()), generousTimeout) },
 		OpenShaky: func(t *testing.T) (journal.Journal, func(), func()) {
 			p := newProxy(t, b.server.Addr().String())
 			j := b.open(t, b.connect("nats://"+p.addr(), nats.PingInterval(time.Hour)), 2*time.Second)
@@ -137,8 +137,8 @@ func (b *broker) harness() journaltest.Harness {
 	}
 }
 
-// proxy passes bytes between clients and the server; muted, it swallows what
-// the server says.
+// proxy forwards bytes between clients and the server. When muted, it drops the
+// server's output.
 type proxy struct {
 	t    *testing.T
 	l    net.Listener
@@ -170,13 +170,13 @@ func newProxy(t *testing.T, to string) *proxy {
 			p.mu.Lock()
 			p.conns = append(p.conns, client, srv)
 			p.mu.Unlock()
-			wg.Go(func() { p.pass(srv, client, false) })
-			wg.Go(func() { p.pass(client, srv, true) })
+			wg.Go(func() { p.forward(srv, client, false) })
+			wg.Go(func() { p.forward(client, srv, true) })
 		}
 	})
 	t.Cleanup(func() {
 		l.Close()
-		p.cut()
+		p.closeAll()
 		wg.Wait()
 	})
 	return p
@@ -184,12 +184,12 @@ func newProxy(t *testing.T, to string) *proxy {
 
 func (p *proxy) addr() string { return p.l.Addr().String() }
 
-func (p *proxy) pass(to io.Writer, from io.Reader, answers bool) {
+func (p *proxy) forward(to io.Writer, from io.Reader, answers bool) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
 		if err != nil {
-			p.cutOne(to)
+			p.closeConn(to)
 			return
 		}
 		if answers && p.mute.Load() {
@@ -201,9 +201,9 @@ func (p *proxy) pass(to io.Writer, from io.Reader, answers bool) {
 	}
 }
 
-func (p *proxy) cutOne(c io.Writer) { _ = c.(net.Conn).Close() }
+func (p *proxy) closeConn(c io.Writer) { _ = c.(net.Conn).Close() }
 
-func (p *proxy) cut() {
+func (p *proxy) closeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
@@ -212,9 +212,9 @@ func (p *proxy) cut() {
 	p.conns = nil
 }
 
-// heal lets answers through again, on a new connection: bytes are missing in
-// the old one.
+// heal unmutes the proxy and forces a reconnect, because the old connection has lost
+// bytes.
 func (p *proxy) heal() {
 	p.mute.Store(false)
-	p.cut()
+	p.closeAll()
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Count counts what the stream of the record holds, without probes.
+// Count returns the number of messages in the log stream, excluding probes.
 func Count(ctx context.Context, js jetstream.JetStream) (uint64, error) {
 	s, err := js.Stream(ctx, events.StreamLog)
 	if err != nil {

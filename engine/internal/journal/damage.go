@@ -14,17 +14,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// What of a stream's files is damaged while their index is whole, the server
-// finds when it reads it: a consumer stands still before such a message, or
-// passes over it without a word, and a question for the message is answered as
-// if there were none. So whoever reads the last of each subject counts what
-// ought to come, and says what does not. Of what is read in order the end is
-// known to be missing; a gap before it shows in the versions of the records.
+// If a stream's files are damaged but their index is intact, the server notices only
+// when it reads the message. A consumer then stalls at that message or silently skips
+// it, and a request for the message returns "not found". A last-per-subject read
+// therefore counts the expected subjects and reports the missing ones. A sequential
+// read detects a missing end; an earlier gap shows up in the records' versions.
 
-// pastDamage looks whether nothing comes because there is nothing. Where it is
-// because the server cannot read a message, that is told, and the reading goes
-// on behind it.
-func (r *reader) pastDamage(ctx context.Context) error {
+// skipDamaged checks whether the reader is idle because the server cannot read the next
+// message. If so, it delivers a damaged entry and advances the reader past it.
+func (r *reader) skipDamaged(ctx context.Context) error {
 	next := max(r.next, 1)
 	s, err := r.l.t.Stream(ctx, r.stream)
 	if err != nil {
@@ -35,13 +33,13 @@ func (r *reader) pastDamage(ctx context.Context) error {
 		return nil
 	}
 	if readable, err := r.readable(ctx, next); err != nil || readable {
-		return err // it is on its way
+		return err // the message is in transit
 	}
-	if there, err := r.l.matching(ctx, r.stream, r.filter(), 0); err != nil || len(there.Subjects) == 0 {
+	if state, err := r.l.querySubjects(ctx, r.stream, r.filter(), 0); err != nil || len(state.Subjects) == 0 {
 		return err
 	}
-	// From every sequence up to the damaged one the server finds nothing;
-	// from the next one on it does.
+	// Search for the boundary: a lookup finds nothing from any sequence up to the damaged
+	// one, and succeeds after it.
 	low, high := next, last+1
 	for step := uint64(1); low+step <= last; step *= 2 {
 		found, err := r.readable(ctx, low+step)
@@ -67,28 +65,28 @@ func (r *reader) pastDamage(ctx context.Context) error {
 		}
 	}
 	if err := r.fn(Entry{Seq: high - 1, Damaged: true}); err != nil {
-		if errors.Is(err, errEnough) {
+		if errors.Is(err, errStopReading) {
 			return err
 		}
-		return final{err}
+		return permanentError{err}
 	}
 	r.next = high
 	return fmt.Errorf("stream %s: reading: a message up to %d cannot be read", r.stream, high-1)
 }
 
-// readable reports whether the server finds the first message from a sequence
-// on that is to be read.
+// readable reports whether the server can return the first matching message at or after
+// seq.
 func (r *reader) readable(ctx context.Context, seq uint64) (bool, error) {
-	one, cancel := oneRequest(ctx)
+	reqCtx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	_, err := r.l.get(one, r.stream, r.filter(), map[string]any{"seq": seq, "next_by_subj": r.filter()})
+	_, err := r.l.getMessage(reqCtx, r.stream, r.filter(), map[string]any{"seq": seq, "next_by_subj": r.filter()})
 	if errors.Is(err, ErrNotFound) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// filter is that of a reader that has one at most.
+// filter returns the subject filter of a reader that has at most one.
 func (r *reader) filter() string {
 	if len(r.filters) == 0 {
 		return ">"
@@ -96,9 +94,9 @@ func (r *reader) filter() string {
 	return r.filters[0]
 }
 
-// MendCheckpoints puts another checkpoint in the place of each that cannot be
-// read: the server takes nothing in its place, so all are stored anew. Nobody
-// else may store any meanwhile. It gives the partitions.
+// MendCheckpoints replaces each unreadable checkpoint with instead, and returns the
+// affected partitions. The server does not allow overwriting an unreadable message, so
+// all checkpoints are rewritten. No other writer may store checkpoints meanwhile.
 func (l *Log) MendCheckpoints(ctx context.Context, js jetstream.JetStream, instead []byte) (vps []int, err error) {
 	all, err := l.LoadCheckpoints(ctx)
 	if err != nil {
@@ -113,11 +111,11 @@ func (l *Log) MendCheckpoints(ctx context.Context, js jetstream.JetStream, inste
 	if len(vps) == 0 {
 		return nil, nil
 	}
-	one, cancel := oneRequest(ctx)
+	reqCtx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	s, err := js.Stream(one, events.StreamCkpt)
+	s, err := js.Stream(reqCtx, events.StreamCkpt)
 	if err == nil {
-		err = s.Purge(one)
+		err = s.Purge(reqCtx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("stream %s: removing what cannot be read: %w", events.StreamCkpt, err)
@@ -126,86 +124,86 @@ func (l *Log) MendCheckpoints(ctx context.Context, js jetstream.JetStream, inste
 	return vps, l.Checkpoint(ctx, all)
 }
 
-// state is what the server says of a stream.
-type state struct {
-	Last     uint64            `json:"last_seq"`
-	All      uint64            `json:"num_subjects"`
-	Subjects map[string]uint64 `json:"subjects"` // those that were asked for
-	Lost     *struct {
+// streamState is a stream's state as reported by the server.
+type streamState struct {
+	LastSeq     uint64            `json:"last_seq"`
+	NumSubjects uint64            `json:"num_subjects"`
+	Subjects    map[string]uint64 `json:"subjects"` // subjects that match the requested filter
+	Lost        *struct {
 		Bytes uint64 `json:"bytes"`
-	} `json:"lost"` // what it cut off when it started
+	} `json:"lost"` // data that the server truncated at startup
 }
 
-// Damaged reports whether the server has found the files of LOG damaged, and
-// has cut off what comes behind the damage in each. Between its files records
-// may be missing then that no later one tells of.
+// Damaged reports whether the server found damaged files in LOG and truncated each at
+// the damage. Records may then be missing between files, with no later record to reveal
+// it.
 func Damaged(ctx context.Context, js jetstream.JetStream) (bool, error) {
-	now, err := (&Log{t: On(js)}).matching(ctx, events.StreamLog, probeLog, 0)
+	now, err := (&Log{t: On(js)}).querySubjects(ctx, events.StreamLog, probeLog, 0)
 	return now.Lost != nil, err
 }
 
-// matching asks for the subjects that match a filter, from an offset on as many
-// as the server tells at once.
-func (l *Log) matching(ctx context.Context, stream, filter string, offset int) (state, error) {
-	ctx, cancel := oneRequest(ctx)
+// querySubjects returns the stream state with one page of the subjects that match
+// filter, starting at offset.
+func (l *Log) querySubjects(ctx context.Context, stream, filter string, offset int) (streamState, error) {
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	body, err := json.Marshal(map[string]any{"subjects_filter": filter, "offset": offset})
 	if err != nil {
-		return state{}, err
+		return streamState{}, err
 	}
 	answer, err := l.t.API(ctx, "STREAM.INFO."+stream, body)
 	if err != nil {
-		return state{}, fmt.Errorf("stream %s: looking at %s: %w", stream, filter, err)
+		return streamState{}, fmt.Errorf("stream %s: looking at %s: %w", stream, filter, err)
 	}
 	var got struct {
-		Error *refusal `json:"error"`
-		State state    `json:"state"`
+		Error *rejectionError `json:"error"`
+		State streamState     `json:"state"`
 	}
 	if err := json.Unmarshal(answer, &got); err != nil {
-		return state{}, fmt.Errorf("stream %s: looking at %s: unreadable answer: %w", stream, filter, err)
+		return streamState{}, fmt.Errorf("stream %s: looking at %s: unreadable answer: %w", stream, filter, err)
 	}
 	if got.Error != nil {
 		got.Error.stream = stream
-		return state{}, fmt.Errorf("looking at %s: %w", filter, got.Error)
+		return streamState{}, fmt.Errorf("looking at %s: %w", filter, got.Error)
 	}
 	return got.State, nil
 }
 
-// subjects counts those that match filters, no two of which match the same.
-func (l *Log) subjects(ctx context.Context, filters []string) (n uint64, err error) {
-	if slices.Equal(filters, []string{AllRecords}) { // without a list of all
-		now, err := l.matching(ctx, events.StreamLog, "penstock.own.>", 0)
-		return now.records(), err
+// countSubjects counts the subjects that match filters, which must not overlap.
+func (l *Log) countSubjects(ctx context.Context, filters []string) (n uint64, err error) {
+	if slices.Equal(filters, []string{AllRecords}) { // avoids listing every subject
+		now, err := l.querySubjects(ctx, events.StreamLog, "penstock.own.>", 0)
+		return now.recordSubjects(), err
 	}
-	if len(filters) > fewQuestions {
-		now, err := l.matching(ctx, events.StreamLog, probeLog, 0)
+	if len(filters) > maxFilterQueries {
+		now, err := l.querySubjects(ctx, events.StreamLog, probeLog, 0)
 		if err != nil {
 			return 0, err
 		}
-		if now.All <= fewSubjects {
-			return l.among(ctx, filters)
+		if now.NumSubjects <= maxFullListSubjects {
+			return l.countFromFullList(ctx, filters)
 		}
 	}
-	err = l.pages(ctx, events.StreamLog, filters, func(page map[string]uint64) error {
+	err = l.forEachSubjectPage(ctx, events.StreamLog, filters, func(page map[string]uint64) error {
 		n += uint64(len(page))
 		return nil
 	})
 	return n, err
 }
 
-// pages calls fn with the subjects that match filters, as many at a time as the
-// server tells at once. An error of fn ends that and is returned.
-func (l *Log) pages(ctx context.Context, stream string, filters []string, fn func(page map[string]uint64) error) error {
+// forEachSubjectPage calls fn with each page of subjects that match filters. An error
+// from fn stops the iteration and is returned.
+func (l *Log) forEachSubjectPage(ctx context.Context, stream string, filters []string, fn func(page map[string]uint64) error) error {
 	for _, f := range filters {
 		for offset := 0; ; {
-			page, err := l.matching(ctx, stream, f, offset)
+			page, err := l.querySubjects(ctx, stream, f, offset)
 			if err == nil {
 				err = fn(page.Subjects)
 			}
 			if err != nil {
 				return err
 			}
-			if offset += len(page.Subjects); len(page.Subjects) < mostSubjects {
+			if offset += len(page.Subjects); len(page.Subjects) < subjectPageSize {
 				break
 			}
 		}
@@ -213,15 +211,18 @@ func (l *Log) pages(ctx context.Context, stream string, filters []string, fn fun
 	return nil
 }
 
-// records is how many subjects have records, at least: the server counts all
-// subjects first and lists the owner records then, and somebody may have stored
-// more of these in between.
-func (s state) records() uint64 { return s.All - min(s.All, uint64(len(s.Subjects))) }
+// recordSubjects returns a lower bound on the number of subjects with records. The
+// server counts all subjects before it lists the owner records, and more owner records
+// may be stored in between.
+func (s streamState) recordSubjects() uint64 {
+	return s.NumSubjects - min(s.NumSubjects, uint64(len(s.Subjects)))
+}
 
-// among is subjects by a list of all: one question, where there are few.
-func (l *Log) among(ctx context.Context, filters []string) (n uint64, err error) {
-	list, err := l.matching(ctx, events.StreamLog, AllRecords, 0)
-	matches := matcher(filters)
+// countFromFullList counts matching subjects by listing all of them, which takes a
+// single request if the stream has few.
+func (l *Log) countFromFullList(ctx context.Context, filters []string) (n uint64, err error) {
+	list, err := l.querySubjects(ctx, events.StreamLog, AllRecords, 0)
+	matches := subjectMatcher(filters)
 	for subject := range list.Subjects {
 		if matches(subject) {
 			n++
@@ -230,20 +231,20 @@ func (l *Log) among(ctx context.Context, filters []string) (n uint64, err error)
 	return n, err
 }
 
-// matcher reports whether a subject matches one of many filters, most of which
-// are all that begins with something.
-func matcher(filters []string) func(subject string) bool {
-	begins, others := map[string]bool{}, []string{}
+// subjectMatcher returns a function that reports whether a subject matches any of
+// filters. It is optimized for many filters that are mostly prefixes.
+func subjectMatcher(filters []string) func(subject string) bool {
+	prefixes, others := map[string]bool{}, []string{}
 	for _, f := range filters {
 		if prefix, all := strings.CutSuffix(f, ">"); all && !strings.Contains(prefix, "*") {
-			begins[prefix] = true
+			prefixes[prefix] = true
 		} else {
 			others = append(others, f)
 		}
 	}
 	return func(subject string) bool {
 		for i := range subject {
-			if subject[i] == '.' && begins[subject[:i+1]] {
+			if subject[i] == '.' && prefixes[subject[:i+1]] {
 				return true
 			}
 		}
@@ -252,32 +253,33 @@ func matcher(filters []string) func(subject string) bool {
 }
 
 const (
-	fewSubjects  = 10_000
-	mostSubjects = 100_000 // the server tells at once
+	maxFullListSubjects = 10_000
+	subjectPageSize     = 100_000 // the most subjects the server returns per request
 )
 
-// unread tells of the subjects whose last message was not given because it
-// cannot be read, and gives all others, since one may have been passed over for
-// a request that ran out. It reads all of them once more: it is rarely asked.
-func (l *Log) unread(ctx context.Context, stream string, filters []string, fn func(Entry) error) error {
-	due, err := l.subjects(ctx, filters)
+// readMissed reports the subjects whose last message was not delivered because it is
+// unreadable. It also delivers all the others, since the server may have skipped one
+// when a fetch expired. It rereads everything, which is acceptable because it is rarely
+// needed.
+func (l *Log) readMissed(ctx context.Context, stream string, filters []string, fn func(Entry) error) error {
+	expected, err := l.countSubjects(ctx, filters)
 	if err != nil {
 		return err
 	}
 	seen := map[string]bool{}
-	again := &reader{l: l, stream: stream, filters: filters, lasts: true, due: due, fn: func(e Entry) error {
+	rereader := &reader{l: l, stream: stream, filters: filters, lastPerSubject: true, expected: expected, fn: func(e Entry) error {
 		seen[e.Subject] = true
-		return fn(e) // the one that was not given may be given now
+		return fn(e) // may be the message that was skipped earlier
 	}}
-	if err := again.untilLasts(ctx); err != nil {
+	if err := rereader.readLastPerSubject(ctx); err != nil {
 		return err
 	}
-	return l.pages(ctx, stream, filters, func(page map[string]uint64) error {
+	return l.forEachSubjectPage(ctx, stream, filters, func(page map[string]uint64) error {
 		for _, subject := range slices.Sorted(maps.Keys(page)) {
 			if seen[subject] {
 				continue
 			}
-			if err := l.look(ctx, stream, subject, fn); err != nil {
+			if err := l.deliverLast(ctx, stream, subject, fn); err != nil {
 				return err
 			}
 		}
@@ -285,41 +287,41 @@ func (l *Log) unread(ctx context.Context, stream string, filters []string, fn fu
 	})
 }
 
-// look gives the last message of a subject, which may be damaged; nothing when
-// there is none.
-func (l *Log) look(ctx context.Context, stream, subject string, fn func(Entry) error) error {
-	e, err := l.last(ctx, stream, subject)
+// deliverLast calls fn with the last message of a subject, which may be damaged. It
+// does nothing if the subject has no messages.
+func (l *Log) deliverLast(ctx context.Context, stream, subject string, fn func(Entry) error) error {
+	e, err := l.lastMessage(ctx, stream, subject)
 	if !errors.Is(err, ErrNotFound) {
 		if err != nil {
 			return err
 		}
 		return fn(e)
 	}
-	if there, err := l.matching(ctx, stream, subject, 0); err != nil || len(there.Subjects) == 0 {
+	if state, err := l.querySubjects(ctx, stream, subject, 0); err != nil || len(state.Subjects) == 0 {
 		return err
 	}
-	one, cancel := oneRequest(ctx)
+	reqCtx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	r := &reader{l: l, stream: stream, filters: []string{subject}, lasts: true}
-	cons, err := r.consumer(one)
+	r := &reader{l: l, stream: stream, filters: []string{subject}, lastPerSubject: true}
+	cons, err := r.createConsumer(reqCtx)
 	if err != nil {
 		return err
 	}
-	defer r.drop(cons)
+	defer r.deleteConsumer(cons)
 	return fn(Entry{Seq: cons.CachedInfo().Delivered.Stream + 1, Subject: subject, Damaged: true})
 }
 
-// missedCheckpoints adds the checkpoints that were not given: they are read
-// one by one, and one that cannot be read is empty, which is no checkpoint and
-// not none.
-func (l *Log) missedCheckpoints(ctx context.Context, all map[int][]byte) error {
-	there, err := l.matching(ctx, events.StreamCkpt, ckptFilter, 0)
-	for subject := range there.Subjects {
-		vp, probe, err := checkpointOf(subject)
+// addMissedCheckpoints reads the checkpoints that the consumer did not deliver, one by
+// one, and adds them to all. An unreadable checkpoint is added as an empty value, to
+// distinguish it from one that does not exist.
+func (l *Log) addMissedCheckpoints(ctx context.Context, all map[int][]byte) error {
+	state, err := l.querySubjects(ctx, events.StreamCkpt, ckptFilter, 0)
+	for subject := range state.Subjects {
+		vp, probe, err := parseCheckpointSubject(subject)
 		if err != nil || probe || all[vp] != nil {
 			continue
 		}
-		e, err := l.last(ctx, events.StreamCkpt, subject)
+		e, err := l.lastMessage(ctx, events.StreamCkpt, subject)
 		switch {
 		case err == nil:
 			all[vp] = e.Data

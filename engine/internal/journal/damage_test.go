@@ -14,12 +14,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// damaged gives a journal whose file had a bit changed while the server did
-// not run: in the record that holds what.
-func damaged(t *testing.T, records [][2]string, what ...string) journal.Journal {
+// openDamaged returns a journal in which each record that contains one of what had a
+// bit flipped while the server was stopped.
+func openDamaged(t *testing.T, records [][2]string, what ...string) journal.Journal {
 	t.Helper()
 	b := newBroker(t, journal.SyncAlways)
-	j := b.open(t, b.connect(b.server.ClientURL()), slow)
+	j := b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
 	if err := j.Own(t.Context(), []int{0, 1, 2}, []byte("owner")); err != nil {
 		t.Fatal(err)
 	}
@@ -32,10 +32,11 @@ func damaged(t *testing.T, records [][2]string, what ...string) journal.Journal 
 	}
 	closeJournal(t, j)
 	b.damage(t, events.StreamLog, what...)
-	return b.open(t, b.connect(b.server.ClientURL()), slow)
+	return b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
 }
 
-// damage changes a bit of each of some messages while the server does not run.
+// damage stops the server, flips a bit in each message that contains one of what, and
+// restarts it.
 func (b *broker) damage(t *testing.T, stream string, what ...string) {
 	t.Helper()
 	b.stop()
@@ -60,8 +61,8 @@ func (b *broker) damage(t *testing.T, stream string, what ...string) {
 	b.start()
 }
 
-// told is what a reading gave, in short.
-func told(list *[]string) func(journal.Entry) error {
+// collectEntries returns a callback that appends a summary of each entry to list.
+func collectEntries(list *[]string) func(journal.Entry) error {
 	return func(e journal.Entry) error {
 		if e.Damaged {
 			*list = append(*list, fmt.Sprintf("%d damaged %s", e.Seq, e.Subject))
@@ -72,18 +73,18 @@ func told(list *[]string) func(journal.Entry) error {
 	}
 }
 
-var some = [][2]string{{"penstock.log.0.run.a", "a-1"}, {"penstock.log.0.run.b", "b-1"}, {"penstock.log.1.run.c", "c-1"},
+var sampleRecords = [][2]string{{"penstock.log.0.run.a", "a-1"}, {"penstock.log.0.run.b", "b-1"}, {"penstock.log.1.run.c", "c-1"},
 	{"penstock.log.0.run.a", "a-2"}, {"penstock.log.0.run.d", "d-1"}}
 
-// The server passes over a message that it cannot read when it gives the last
-// ones, and says that there is none when it is asked for it.
-func TestTheLastRecordOfASubjectThatCannotBeReadIsTold(t *testing.T) {
+// In a last-per-subject read the server skips an unreadable message, and a request for
+// that message returns "not found".
+func TestLastPerSubject_ReportsDamagedRecord(t *testing.T) {
 	t.Parallel()
-	j := damaged(t, some, "b-1", "a-2")
+	j := openDamaged(t, sampleRecords, "b-1", "a-2")
 	want := []string{"5 damaged penstock.log.0.run.b", "6 c-1", "7 damaged penstock.log.0.run.a", "8 d-1"}
 	for _, filters := range [][]string{{"penstock.log.>"}, {"penstock.log.0.>", "penstock.log.1.>", "penstock.log.2.>"}} {
 		var got []string
-		if err := j.LastPerSubject(t.Context(), filters, told(&got)); err != nil {
+		if err := j.LastPerSubject(t.Context(), filters, collectEntries(&got)); err != nil {
 			t.Fatal(err)
 		}
 		if slices.Sort(got); !slices.Equal(got, want) {
@@ -92,10 +93,10 @@ func TestTheLastRecordOfASubjectThatCannotBeReadIsTold(t *testing.T) {
 	}
 }
 
-// What nothing else is beside, nothing that is read tells the end of.
-func TestAPartitionWhoseOnlyRecordCannotBeReadIsRead(t *testing.T) {
+// With no readable record in the partition, nothing signals the end of the read.
+func TestRead_OnlyRecordOfPartitionDamaged(t *testing.T) {
 	t.Parallel()
-	j := damaged(t, some, "c-1")
+	j := openDamaged(t, sampleRecords, "c-1")
 	for _, read := range []func(context.Context, func(journal.Entry) error) error{
 		func(ctx context.Context, fn func(journal.Entry) error) error {
 			return j.LastPerSubject(ctx, []string{"penstock.log.1.>"}, fn)
@@ -104,9 +105,9 @@ func TestAPartitionWhoseOnlyRecordCannotBeReadIsRead(t *testing.T) {
 			return j.Select(ctx, "penstock.log.1.>", 1, fn)
 		},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), slow)
+		ctx, cancel := context.WithTimeout(t.Context(), generousTimeout)
 		var got []string
-		err := read(ctx, told(&got))
+		err := read(ctx, collectEntries(&got))
 		cancel()
 		if err != nil || len(got) != 1 || !strings.Contains(got[0], " damaged ") {
 			t.Errorf("it gives %q, %v", got, err)
@@ -114,17 +115,17 @@ func TestAPartitionWhoseOnlyRecordCannotBeReadIsRead(t *testing.T) {
 	}
 }
 
-// A consumer stands still before a message that the server cannot read.
-func TestAReadingEndsWhereTheLastRecordCannotBeRead(t *testing.T) {
+// A consumer stalls at a message that the server cannot read.
+func TestRead_EndsAtDamagedLastRecord(t *testing.T) {
 	t.Parallel()
-	j := damaged(t, some, "d-1")
+	j := openDamaged(t, sampleRecords, "d-1")
 	for filter, want := range map[string][]string{"": {"4 a-1", "5 b-1", "6 c-1", "7 a-2", "8 damaged "}, "penstock.log.0.>": {"4 a-1", "5 b-1", "7 a-2", "8 damaged "}} {
 		var got []string
 		var err error
 		if filter == "" {
-			err = j.From(t.Context(), 4, told(&got))
+			err = j.From(t.Context(), 4, collectEntries(&got))
 		} else {
-			err = j.Select(t.Context(), filter, 1, told(&got))
+			err = j.Select(t.Context(), filter, 1, collectEntries(&got))
 		}
 		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("of %q it gives %q, %v; want %q", filter, got, err, want)
@@ -132,11 +133,11 @@ func TestAReadingEndsWhereTheLastRecordCannotBeRead(t *testing.T) {
 	}
 }
 
-// A checkpoint that cannot be read is there, and another one takes its place.
-func TestADamagedCheckpointIsToldAndReplaced(t *testing.T) {
+// An unreadable checkpoint is reported as present and can be replaced.
+func TestDamagedCheckpointIsReportedAndReplaced(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, journal.SyncAlways)
-	j := b.open(t, b.connect(b.server.ClientURL()), slow)
+	j := b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
 	if err := j.Checkpoint(t.Context(), map[int][]byte{1: []byte("first"), 2: []byte("second"), 3: []byte("third")}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +145,7 @@ func TestADamagedCheckpointIsToldAndReplaced(t *testing.T) {
 	b.damage(t, events.StreamCkpt, "second")
 	for mended, want := range []string{"", "instead"} {
 		nc := b.connect(b.server.ClientURL())
-		j := b.open(t, nc, slow)
+		j := b.open(t, nc, generousTimeout)
 		got, err := j.LoadCheckpoints(t.Context())
 		if err != nil || len(got) != 3 || string(got[1]) != "first" || got[2] == nil || string(got[2]) != want || string(got[3]) != "third" {
 			t.Errorf("the checkpoints are %v, %v; want %q as that of partition 2", got, err, want)
@@ -159,10 +160,10 @@ func TestADamagedCheckpointIsToldAndReplaced(t *testing.T) {
 	}
 }
 
-// The end of one subject may lie in the middle of the stream.
-func TestASubjectWhoseLastRecordCannotBeReadIsReadToItsEnd(t *testing.T) {
+// A subject's last record may be in the middle of the stream.
+func TestSelect_DamagedLastRecordMidStream(t *testing.T) {
 	t.Parallel()
-	j := damaged(t, some, "a-2")
+	j := openDamaged(t, sampleRecords, "a-2")
 	if err := j.Own(t.Context(), []int{0, 1, 2}, []byte("owner")); err != nil {
 		t.Fatal(err)
 	}
@@ -173,10 +174,10 @@ func TestASubjectWhoseLastRecordCannotBeReadIsReadToItsEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), slow)
+	ctx, cancel := context.WithTimeout(t.Context(), generousTimeout)
 	defer cancel()
 	var got []string
-	if err := j.Select(ctx, "penstock.log.0.run.a", 1, told(&got)); err != nil || len(got) != 2 || got[0] != "4 a-1" || !strings.Contains(got[1], " damaged ") {
+	if err := j.Select(ctx, "penstock.log.0.run.a", 1, collectEntries(&got)); err != nil || len(got) != 2 || got[0] != "4 a-1" || !strings.Contains(got[1], " damaged ") {
 		t.Errorf("it gives %q, %v", got, err)
 	}
 }

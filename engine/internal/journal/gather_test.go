@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-func TestManyRecordsWaitForMoreAndFewDoNot(t *testing.T) {
+func TestGatherDelaysOnlyLargeGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, err := newWire(&echo{}, "PENSTOCK_OUT", 1, time.Minute)
+		w, err := newSender(&ackTransport{}, "PENSTOCK_OUT", 1, time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := newCommitter(w, choose(SyncAlways, 1), Options{Gather: time.Second}.withDefaults())
+		c := newCommitter(w, policyFor(SyncAlways, 1), Options{Gather: time.Second}.withDefaults())
 		c.start()
 		defer c.close(context.Background())
 		var stored atomic.Int64
@@ -27,7 +27,7 @@ func TestManyRecordsWaitForMoreAndFewDoNot(t *testing.T) {
 		if add(1); stored.Load() != 1 {
 			t.Error("one record waits")
 		}
-		list := make([]*record, many)
+		list := make([]*record, batchThreshold)
 		for i := range list {
 			list[i] = &record{subject: "penstock.out.x", vp: -1, done: func(uint64, error) { stored.Add(1) }}
 		}
@@ -37,7 +37,7 @@ func TestManyRecordsWaitForMoreAndFewDoNot(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if n, groups := stored.Load(), c.batches.Load(); n != 1+many+10 || groups != 1 {
+		if n, groups := stored.Load(), c.batches.Load(); n != 1+batchThreshold+10 || groups != 1 {
 			t.Errorf("%d records are stored, in %d groups", n, groups)
 		}
 	})

@@ -9,9 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 )
 
-// A server that was killed has forgotten the consumer of a reader. One that has waited
-// in vain for a while notices that as well.
-func TestAnIdleReaderNoticesThatTheServerWasKilled(t *testing.T) {
+// A killed server loses the reader's consumer. A reader that has been idle for a while
+// must notice that too.
+func TestIdleReaderDetectsKilledServer(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
@@ -24,8 +24,8 @@ func TestAnIdleReaderNoticesThatTheServerWasKilled(t *testing.T) {
 	got, over := make(chan journal.Entry, 100), make(chan error, 1)
 	go func() { over <- l.Tail(ctx, 1, func(e journal.Entry) error { got <- e; return nil }) }()
 	<-got
-	time.Sleep(9 * time.Second) // its requests take longer the longer nothing comes: by then the longest
-	p.mute.Store(true)          // a server that is killed says nothing
+	time.Sleep(9 * time.Second) // the fetch timeout grows while idle and has reached its maximum by then
+	p.mute.Store(true)          // a killed server sends nothing
 	b.stop()
 	b.start()
 	p.heal()

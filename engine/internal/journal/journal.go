@@ -1,26 +1,23 @@
-// Package journal keeps the record of Penstock: what was decided, in the
-// order in which it was decided, and nothing from anybody who is no longer
-// entitled to write it.
+// Package journal stores Penstock's record: every decision, in the order it was made.
+// It rejects writes from an engine that no longer owns the partition.
 //
-// A record is opaque bytes on a subject of its partition. The journal knows
-// nothing of runs or environments; it promises
+// A record is opaque bytes on a subject of its partition. The journal knows nothing
+// about runs or environments. It guarantees that:
 //
-//   - that a record whose done was called without an error is stored, and on
-//     disk when the server syncs before it answers;
-//   - that the records of a subject are stored in the order in which they
-//     were appended, and that none is stored behind a failed one that it was
-//     appended after without waiting;
-//   - that as soon as somebody else has stored an owner record for a
-//     partition, no record of the former owner gets in (the fence);
-//   - that every error other than ErrUnknown means: nothing was stored.
+//   - a record whose done callback got no error is stored, and is on disk if the server
+//     syncs before it acknowledges;
+//   - the records of a subject are stored in append order, and a record that was
+//     appended while an earlier one was pending is not stored if that one fails;
+//   - once another engine has stored an owner record for a partition, no record from
+//     the previous owner is accepted (the fence);
+//   - any error other than ErrUnknown means that nothing was stored.
 //
-// Open gives the journal on JetStream, OpenOn the same code on another
-// Transport, such as the fake one of simulations and tests. Checkpoints lie in a stream of their
-// own, so that a lost tail of the record does not take the proof of its loss
-// with it.
+// Open returns a journal on JetStream. OpenOn runs the same code on another Transport,
+// such as the fake used in simulations and tests. Checkpoints have their own stream, so
+// losing the tail of the log does not also lose the evidence of that loss.
 //
-// Publisher is the same group commit for what leaves the engine: tasks and
-// notifications, in other streams and under no fence.
+// Publisher uses the same group commit for the engine's outgoing messages (tasks and
+// notifications), in other streams and without a fence.
 package journal
 
 import (
@@ -29,30 +26,29 @@ import (
 	"time"
 )
 
-// What can go wrong with a record. Errors are wrapped; use errors.Is.
-// Every one of them but ErrUnknown means that nothing was stored.
+// Errors returned by the journal. They are wrapped; use errors.Is. All except
+// ErrUnknown mean that nothing was stored.
 var (
-	// ErrFenced: somebody else owns the partition, or this journal never did.
-	// Drop the partition. In a cluster it may be ErrUnknown as well: a server
-	// that leads no longer refuses so what the leader stores.
+	// ErrFenced means that another engine owns the partition, or that this journal never
+	// did. Drop the partition. In a cluster the error may also match ErrUnknown, because a
+	// deposed leader can reject a write that the current leader stores.
 	ErrFenced = errors.New("not the owner of the partition")
-	// ErrUnknown: the record may be stored, or may yet be. Own the partition
-	// again (that fences what is still on its way), reload and compare.
+	// ErrUnknown means that the record may have been stored, or may still be. Own the
+	// partition again, which fences writes still in flight, then reload and compare.
 	ErrUnknown = errors.New("the outcome is unknown")
-	// ErrFull: a limit of the stream or of the server is reached, or the
-	// server takes no more for now. Try again later.
+	// ErrFull means that a stream or server limit was reached, or that the server is
+	// temporarily not accepting writes. Retry later.
 	ErrFull = errors.New("the stream takes no more")
-	// ErrUnavailable: the stream cannot be reached or has no leader. Try
-	// again later.
+	// ErrUnavailable means that the stream is unreachable or has no leader. Retry later.
 	ErrUnavailable = errors.New("the stream is not available")
-	// ErrTooLarge: the record is over the size limit; it will never be taken.
+	// ErrTooLarge means that the record exceeds the size limit. Do not retry.
 	ErrTooLarge = errors.New("the record is too large")
-	// ErrNotFound: there is no record on the subject.
+	// ErrNotFound means that the subject has no record.
 	ErrNotFound = errors.New("no record")
-	// ErrLost: the stream ends before what has been read of it already: its
-	// tail was lost and its sequences are being used again. Stop.
+	// ErrLost means that the stream ends before a sequence that was already read: its tail
+	// was lost and sequences are being reused. The caller must stop.
 	ErrLost = errors.New("the tail of the record was lost")
-	// ErrClosed: the journal or publisher is closed.
+	// ErrClosed means that the journal or publisher is closed.
 	ErrClosed = errors.New("closed")
 )
 
@@ -60,109 +56,103 @@ var (
 type Entry struct {
 	Seq     uint64    // its sequence in the stream
 	Subject string    //
-	Data    []byte    // not shared with anybody
+	Data    []byte    // owned by the caller
 	Time    time.Time // when the server stored it, by the server's clock
-	// Damaged says that the server has a record there and cannot read it: there
-	// is no Data. Where the reading goes in order, Subject is not known, and it
-	// may be several, of which the last has the sequence Seq.
+	// Damaged means that the server has a record here but cannot read it, so Data is
+	// empty. In a sequential read, Subject is unknown and the entry may stand for several
+	// records, the last of which has sequence Seq.
 	Damaged bool
 }
 
-// AllRecords is a filter for the records of all partitions. A Log counts what
-// matches it without a list of all subjects.
+// AllRecords is the filter for the records of all partitions. A Log can count its
+// matches without listing every subject.
 const AllRecords = "penstock.log.>"
 
-// Journal is the record and its checkpoints. All methods may be called from
-// several goroutines at once.
+// Journal stores records and their checkpoints. It is safe for concurrent use.
 type Journal interface {
-	// Own stores an owner record, owner, for each of the partitions and from
-	// then on appends under its fence. Records of former owners that have not
-	// been stored by then, including this journal's own, are refused by the
-	// server. Nothing can be appended to the partitions while Own runs or
-	// after it failed. One call for many partitions is one commit.
+	// Own stores owner as the owner record of each partition, and fences later appends
+	// with it. The server rejects any records from previous owners that are not stored by
+	// then, including this journal's own. Appends to the partitions fail while Own is
+	// running and after it has failed. One call is one commit, regardless of the number of
+	// partitions.
 	Own(ctx context.Context, vps []int, owner []byte) error
 
-	// Renew stores a new owner record for a partition, as Own does, but only
-	// while the one that stands has sequence expect: who was taken over does
-	// not take back. Else it gives ErrFenced.
+	// Renew stores a new owner record for a partition, like Own, but only if the current
+	// one has sequence expect. Otherwise it returns ErrFenced, so a replaced owner cannot
+	// take the partition back.
 	Renew(ctx context.Context, vp int, expect uint64, owner []byte) error
 
-	// Disown forgets the fences of partitions: what is appended to them from
-	// now on, or waits and has not been sent, fails with ErrFenced.
+	// Disown clears the fences of the partitions. Later appends, and queued records that
+	// have not been sent, fail with ErrFenced.
 	Disown(vps []int)
 
-	// Fence gives the sequence of the owner record under which this journal
-	// appends to the partition; false when it does not own it.
+	// Fence returns the sequence of the owner record that fences this journal's appends to
+	// the partition, or false if it does not own the partition.
 	Fence(vp int) (seq uint64, owned bool)
 
-	// Interruptions grows whenever the connection to the server was lost. A
-	// server that comes back may have lost the end of what it acknowledged.
+	// Interruptions counts lost connections to the server. A restarted server may have
+	// lost the last writes that it acknowledged.
 	Interruptions() uint64
 
-	// Append hands a record to the group committer and returns at once. data
-	// must not be changed afterwards. done is called once, never before
-	// Append was called and never in the caller's goroutine, with the
-	// record's sequence or with an error. It must not block; it may call
-	// Append. A record goes under the fence that its partition had when it
-	// was appended. When a record fails, the records of the same subject that
-	// were appended after it, and before its done was called, fail with it.
+	// Append queues a record for group commit and returns immediately. The caller must not
+	// modify data afterward. done is called exactly once, never in the caller's goroutine,
+	// with the record's sequence or an error. It must not block, but it may call Append. A
+	// record uses the fence that its partition had when it was appended. If a record
+	// fails, so do the records of the same subject that were appended after it and before
+	// its done was called.
 	Append(vp int, subject string, data []byte, done func(seq uint64, err error))
 
-	// Last gives the last record of a subject, or ErrNotFound. It asks the
-	// stream's leader, so it sees every acknowledged record.
+	// Last returns the last record of a subject, or ErrNotFound. It queries the stream's
+	// leader, so it sees every acknowledged record.
 	Last(ctx context.Context, subject string) (Entry, error)
 
-	// At gives the record with a sequence: ErrNotFound when it was removed,
-	// ErrLost when the stream ends before it.
+	// At returns the record with the given sequence. It returns ErrNotFound if the record
+	// was removed, and ErrLost if the stream ends before it.
 	At(ctx context.Context, seq uint64) (Entry, error)
 
-	// History gives all records of a subject, oldest first.
+	// History returns all records of a subject, oldest first.
 	History(ctx context.Context, subject string) ([]Entry, error)
 
-	// LastPerSubject calls fn with the last record of each subject that
-	// matches one of the filters (wildcards allowed, no two of which may
-	// match the same subject), by rising sequence. Records that
-	// are stored meanwhile may be given too; the last one given for a subject
-	// counts. An error of fn ends the reading and is returned.
+	// LastPerSubject calls fn, in ascending sequence order, with the last record of each
+	// subject that matches a filter. Filters may contain wildcards but must not overlap.
+	// Records stored during the read may be delivered too; the last one delivered for a
+	// subject wins. An error from fn stops the read and is returned.
 	LastPerSubject(ctx context.Context, filters []string, fn func(Entry) error) error
 
-	// From calls fn with every record from sequence seq on (0 and 1 are the
-	// beginning), up to the last one that was stored when From was called, and
-	// with the probes among them. It gives ErrLost when the stream ends before
-	// seq-1.
+	// From calls fn with every record and probe from sequence seq (0 and 1 both mean the
+	// start) to the last one stored when From was called. It returns ErrLost if the stream
+	// ends before seq-1.
 	From(ctx context.Context, seq uint64, fn func(Entry) error) error
 
-	// Select calls fn with the records from sequence seq on whose subject
-	// matches filter, wildcards allowed, up to the last one that was stored
-	// when Select was called.
+	// Select calls fn with the records whose subject matches filter (wildcards allowed),
+	// from sequence seq to the last one stored when Select was called.
 	Select(ctx context.Context, filter string, seq uint64, fn func(Entry) error) error
 
-	// Tail is From going on: it calls fn with every record from seq on, each
-	// once and in order, across reconnects and restarts of the server, until
-	// ctx ends (it returns ctx's error) or fn gives an error (which it
-	// returns). It also ends when the stream is gone, and with ErrLost.
+	// Tail is like From but keeps following the stream. It calls fn with every record from
+	// seq on, once and in order, across reconnects and server restarts, until ctx is done
+	// or fn fails, and returns that error. It also stops if the stream is deleted, and on
+	// ErrLost.
 	Tail(ctx context.Context, seq uint64, fn func(Entry) error) error
 
-	// Checkpoint stores a checkpoint for each of the partitions, replacing
-	// the one before. A checkpoint of a former owner does not replace one
-	// that the present owner has stored: ErrFenced, for those partitions
-	// only.
+	// Checkpoint stores a checkpoint for each partition, replacing the previous one. A
+	// previous owner cannot replace a checkpoint that the current owner has stored; only
+	// those partitions fail, with ErrFenced.
 	Checkpoint(ctx context.Context, data map[int][]byte) error
 
-	// LoadCheckpoints gives the checkpoints of all partitions that have one;
-	// an empty one is there and cannot be read.
+	// LoadCheckpoints returns the checkpoint of each partition that has one. An empty
+	// value means that the checkpoint exists but is unreadable.
 	LoadCheckpoints(ctx context.Context) (map[int][]byte, error)
 
-	// Close sends what waits, waits for what is on its way until ctx ends,
-	// and fails the rest: ErrUnknown what was sent, ErrClosed what was not.
+	// Close sends queued records and waits for acknowledgments until ctx is done.
+	// Remaining records fail with ErrUnknown if they were sent, and ErrClosed if not.
 	Close(ctx context.Context) error
 }
 
 // Message is what a Publisher sends.
 type Message struct {
 	Subject string
-	Header  map[string][]string // may be nil; must not be changed afterwards
-	Data    []byte              // must not be changed afterwards
+	Header  map[string][]string // may be nil; must not be changed afterward
+	Data    []byte              // must not be changed afterward
 	// Done is called once, never in the caller's goroutine, with the
 	// message's sequence or with an error. It must not block. It may be nil.
 	Done func(seq uint64, err error)
@@ -171,11 +161,9 @@ type Message struct {
 // Publisher sends messages to one stream, grouped and pipelined. After
 // ErrUnknown a message may be sent again: it is then stored once or twice.
 type Publisher interface {
-	// Publish queues messages and returns at once. Messages are stored in
-	// the order of their queueing, except that one which was refused and is
-	// published again comes later.
+	// Publish queues messages and returns immediately. Messages are stored in queue order,
+	// except that a rejected message that is published again comes later.
 	Publish(msgs ...Message)
-	// Close sends what waits and waits for what is on its way, as
-	// Journal.Close does.
+	// Close sends queued messages and waits for acknowledgments, like Journal.Close.
 	Close(ctx context.Context) error
 }

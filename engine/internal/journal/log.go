@@ -21,11 +21,11 @@ import (
 type Log struct {
 	t      Transport
 	c      *committer
-	limit  int // of a record, in bytes
+	limit  int // maximum record size in bytes
 	fences fences
 
-	ckptMu lock           // one Checkpoint at a time, so that expectations hold
-	ckptAt map[int]uint64 // last sequence of a partition's checkpoint, as far as known
+	ckptMu  chanMutex      // serializes Checkpoint, so that expected sequences stay valid
+	ckptSeq map[int]uint64 // last known sequence of each partition's checkpoint
 }
 
 var _ Journal = (*Log)(nil)
@@ -43,30 +43,31 @@ func OpenOn(ctx context.Context, t Transport, opts Options) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	w, err := newWire(t, events.StreamLog, lim.replicas, opts.AckTimeout)
+	w, err := newSender(t, events.StreamLog, lim.replicas, opts.AckTimeout)
 	if err != nil {
 		return nil, err
 	}
 	l := &Log{
 		t: t, limit: min(MaxRecord, lim.maxSize-headerRoom),
-		c:      newCommitter(w, choose(opts.Sync, lim.replicas), opts),
-		ckptMu: make(lock, 1), ckptAt: map[int]uint64{},
+		c:      newCommitter(w, policyFor(opts.Sync, lim.replicas), opts),
+		ckptMu: make(chanMutex, 1), ckptSeq: map[int]uint64{},
 	}
 	l.c.ordered = true
 	l.c.check = l.fences.check
-	l.c.sort = l.sortFenced
+	l.c.splitFenced = l.splitFenced
 	l.c.start()
 	return l, nil
 }
 
-// lock is a lock that is held while others are waited for. Who waits for it
-// waits for a channel, which a simulation can tell from a goroutine that runs.
-type lock chan struct{}
+// chanMutex is a mutex that may be held across blocking calls. Waiters block on a
+// channel, which a simulation can distinguish from a running goroutine.
+type chanMutex chan struct{}
 
-func (l lock) lock()   { l <- struct{}{} }
-func (l lock) unlock() { <-l }
+func (l chanMutex) lock()   { l <- struct{}{} }
+func (l chanMutex) unlock() { <-l }
 
-// fences are the owner records under which a journal appends.
+// fences holds the sequence of the owner record for each partition that the journal
+// owns.
 type fences struct {
 	mu  sync.RWMutex
 	seq [events.Partitions]uint64 // 0: not the owner
@@ -89,8 +90,8 @@ func (f *fences) set(vps []int, seq func(i int) uint64) {
 	}
 }
 
-// lose forgets the fence of vp if it still is seq.
-func (f *fences) lose(vp int, seq uint64) {
+// clearIfEqual clears the fence of vp if it is still seq.
+func (f *fences) clearIfEqual(vp int, seq uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.seq[vp] == seq {
@@ -98,8 +99,8 @@ func (f *fences) lose(vp int, seq uint64) {
 	}
 }
 
-// check refuses what was appended under a fence that is no longer ours: the
-// server would refuse it too, and with it the batch that it is in.
+// check rejects a record whose fence is no longer current. The server would reject it
+// too, along with the rest of its batch.
 func (f *fences) check(r *record) error {
 	if f.get(r.vp) != r.expect || r.expect == 0 {
 		return fmt.Errorf("partition %d: %w", r.vp, ErrFenced)
@@ -165,16 +166,16 @@ func (l *Log) Renew(ctx context.Context, vp int, expect uint64, owner []byte) er
 	return nil
 }
 
-// send sends records outside of the queue, as one commit, and waits.
+// send bypasses the queue, sends records as one commit, and waits for the result.
 func (l *Log) send(ctx context.Context, records []*record) (first uint64, err error) {
 	type answer struct {
 		seq uint64
 		err error
 	}
-	landed := make(chan answer, 1)
-	l.c.wire.send(records, len(records) > 1, func(seq uint64, err error) { landed <- answer{seq, err} })
+	results := make(chan answer, 1)
+	l.c.sender.send(records, len(records) > 1, func(seq uint64, err error) { results <- answer{seq, err} })
 	select {
-	case a := <-landed:
+	case a := <-results:
 		return a.seq, a.err
 	case <-ctx.Done():
 		return 0, fmt.Errorf("%w: %w", ctx.Err(), ErrUnknown)
@@ -195,7 +196,7 @@ func (l *Log) Fence(vp int) (uint64, bool) {
 }
 
 // Interruptions implements Journal.
-func (l *Log) Interruptions() uint64 { return l.c.wire.interruptions.Load() }
+func (l *Log) Interruptions() uint64 { return l.c.sender.interruptions.Load() }
 
 // Append implements Journal.
 func (l *Log) Append(vp int, subject string, data []byte, done func(uint64, error)) {
@@ -210,20 +211,20 @@ func newRecord(f *fences, vp int, subject string, data []byte, limit int, done f
 	case !strings.HasPrefix(subject, "penstock.log."):
 		r.err = errors.New("a record's subject begins with penstock.log")
 	case len(data) > limit:
-		r.err = tooLarge(len(data), limit)
+		r.err = tooLargeError(len(data), limit)
 	default:
 		r.expectOn = ownSubjects[vp]
 	}
 	return r
 }
 
-func tooLarge(size, limit int) error {
+func tooLargeError(size, limit int) error {
 	return fmt.Errorf("%d bytes, at most %d; store large values as artifacts and refer to them: %w", size, limit, ErrTooLarge)
 }
 
-// sortFenced reads who owns the partitions of records now: of the stale ones
-// somebody has since.
-func (l *Log) sortFenced(records []*record) (rest, stale []*record, err error) {
+// splitFenced reads the current owner record of each record's partition. It returns as
+// stale the records whose partition has a newer one.
+func (l *Log) splitFenced(records []*record) (rest, stale []*record, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	owned := map[int]uint64{}
@@ -238,7 +239,7 @@ func (l *Log) sortFenced(records []*record) (rest, stale []*record, err error) {
 			owned[r.vp] = at
 		}
 		if at > r.expect {
-			l.fences.lose(r.vp, r.expect)
+			l.fences.clearIfEqual(r.vp, r.expect)
 			stale = append(stale, r)
 		} else {
 			rest = append(rest, r)
@@ -249,43 +250,43 @@ func (l *Log) sortFenced(records []*record) (rest, stale []*record, err error) {
 
 // Last implements Journal.
 func (l *Log) Last(ctx context.Context, subject string) (Entry, error) {
-	return l.last(ctx, events.StreamLog, subject)
+	return l.lastMessage(ctx, events.StreamLog, subject)
 }
 
-// last asks the stream's leader. It does not use direct reads, which a
-// replica may answer that lags behind.
-func (l *Log) last(ctx context.Context, stream, subject string) (Entry, error) {
-	ctx, cancel := oneRequest(ctx)
+// lastMessage returns the last message of a subject from the stream's leader. It avoids
+// direct gets, which a lagging replica may answer.
+func (l *Log) lastMessage(ctx context.Context, stream, subject string) (Entry, error) {
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	return l.get(ctx, stream, subject, map[string]any{"last_by_subj": subject})
+	return l.getMessage(ctx, stream, subject, map[string]any{"last_by_subj": subject})
 }
 
 // At implements Journal.
 func (l *Log) At(ctx context.Context, seq uint64) (Entry, error) {
-	ctx, cancel := oneRequest(ctx)
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	e, err := l.get(ctx, events.StreamLog, fmt.Sprint("sequence ", seq), map[string]any{"seq": seq})
+	e, err := l.getMessage(ctx, events.StreamLog, fmt.Sprint("sequence ", seq), map[string]any{"seq": seq})
 	if !errors.Is(err, ErrNotFound) {
 		return e, err
 	}
-	s, looked := l.t.Stream(ctx, events.StreamLog)
-	if looked != nil {
-		return Entry{}, fmt.Errorf("stream %s: %w", events.StreamLog, looked)
+	s, lookupErr := l.t.Stream(ctx, events.StreamLog)
+	if lookupErr != nil {
+		return Entry{}, fmt.Errorf("stream %s: %w", events.StreamLog, lookupErr)
 	}
-	if gone := endsBefore(events.StreamLog, s.CachedInfo().State.LastSeq, seq+1); gone != nil {
-		return Entry{}, gone
+	if tailErr := checkTail(events.StreamLog, s.CachedInfo().State.LastSeq, seq+1); tailErr != nil {
+		return Entry{}, tailErr
 	}
 	return Entry{}, err
 }
 
-// get asks the stream's leader for a message.
-func (l *Log) get(ctx context.Context, stream, what string, query map[string]any) (Entry, error) {
+// getMessage requests a message from the stream's leader.
+func (l *Log) getMessage(ctx context.Context, stream, what string, query map[string]any) (Entry, error) {
 	body, err := json.Marshal(query)
 	if err != nil {
 		return Entry{}, err
 	}
 	answer, err := l.t.API(ctx, "STREAM.MSG.GET."+stream, body)
-	if unreachable(err) {
+	if isUnreachable(err) {
 		return Entry{}, fmt.Errorf("stream %s: reading %s: %w: %w", stream, what, err, ErrUnavailable)
 	}
 	if err != nil {
@@ -296,7 +297,7 @@ func (l *Log) get(ctx context.Context, stream, what string, query map[string]any
 
 func parseStored(stream, subject string, data []byte) (Entry, error) {
 	var got struct {
-		Error   *refusal `json:"error"`
+		Error   *rejectionError `json:"error"`
 		Message *struct {
 			Subject string    `json:"subject"`
 			Seq     uint64    `json:"seq"`
@@ -338,9 +339,9 @@ func (l *Log) Checkpoint(ctx context.Context, data map[int][]byte) error {
 	records := make([]*record, 0, len(vps))
 	for _, vp := range vps {
 		if len(data[vp]) > l.limit {
-			return fmt.Errorf("checkpoint of partition %d: %w", vp, tooLarge(len(data[vp]), l.limit))
+			return fmt.Errorf("checkpoint of partition %d: %w", vp, tooLargeError(len(data[vp]), l.limit))
 		}
-		at, err := l.checkpointAt(ctx, vp)
+		at, err := l.checkpointSeq(ctx, vp)
 		if err != nil {
 			return err
 		}
@@ -349,11 +350,11 @@ func (l *Log) Checkpoint(ctx context.Context, data map[int][]byte) error {
 	}
 	if len(records) > 1 {
 		err := l.storeCheckpoints(ctx, records)
-		if !outdated(err) {
+		if !isSequenceConflict(err) {
 			return err
 		}
 	}
-	// Somebody else's checkpoint spoils the batch: each one for itself.
+	// Another owner's checkpoint caused the batch to be rejected. Store them individually.
 	var problems []error
 	for _, r := range records {
 		problems = append(problems, l.storeCheckpoints(ctx, []*record{r}))
@@ -366,12 +367,12 @@ func (l *Log) storeCheckpoints(ctx context.Context, records []*record) error {
 	for i, r := range records {
 		switch {
 		case err == nil:
-			l.ckptAt[r.vp] = first + uint64(i)
-		case stale(err) && len(records) == 1:
-			l.lostCheckpoint(ctx, r.vp)
-		case outdated(err): // the next one will tell
+			l.ckptSeq[r.vp] = first + uint64(i)
+		case isStaleSequence(err) && len(records) == 1:
+			l.resyncCheckpoint(ctx, r.vp)
+		case isSequenceConflict(err): // the next attempt will resolve it
 		case errors.Is(err, ErrUnknown):
-			delete(l.ckptAt, r.vp) // look again
+			delete(l.ckptSeq, r.vp) // reread it next time
 		}
 	}
 	if err != nil && len(records) == 1 {
@@ -380,32 +381,33 @@ func (l *Log) storeCheckpoints(ctx context.Context, records []*record) error {
 	return err
 }
 
-// lostCheckpoint looks whether a partition of which a checkpoint was refused is
-// still ours. Then a power cut has taken the one before it, and the next replaces
-// what there was when it was still ours: never one of a new owner.
-func (l *Log) lostCheckpoint(ctx context.Context, vp int) {
-	at, err := l.last(ctx, events.StreamCkpt, events.CkptSubject(vp))
+// resyncCheckpoint handles a rejected checkpoint. If this journal still owns the
+// partition, the previous checkpoint was lost in a power failure, so the expected
+// sequence is reset. That sequence is read before ownership is confirmed, so a new
+// owner's checkpoint is never replaced.
+func (l *Log) resyncCheckpoint(ctx context.Context, vp int) {
+	at, err := l.lastMessage(ctx, events.StreamCkpt, events.CkptSubject(vp))
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return
 	}
 	own, err := l.Last(ctx, ownSubjects[vp])
 	if err == nil && own.Seq == l.fences.get(vp) {
-		l.ckptAt[vp] = at.Seq
+		l.ckptSeq[vp] = at.Seq
 	}
 }
 
-// checkpointAt gives the sequence of the checkpoint that vp's next replaces.
-// It is read once for each time that the partition is owned: a former owner
-// goes on expecting its own and is refused.
-func (l *Log) checkpointAt(ctx context.Context, vp int) (uint64, error) {
-	if at, ok := l.ckptAt[vp]; ok {
+// checkpointSeq returns the sequence of the checkpoint that the next one for vp will
+// replace. It is read once per period of ownership, so a previous owner keeps expecting
+// its own checkpoint and is rejected.
+func (l *Log) checkpointSeq(ctx context.Context, vp int) (uint64, error) {
+	if at, ok := l.ckptSeq[vp]; ok {
 		return at, nil
 	}
-	e, err := l.last(ctx, events.StreamCkpt, events.CkptSubject(vp))
+	e, err := l.lastMessage(ctx, events.StreamCkpt, events.CkptSubject(vp))
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return 0, fmt.Errorf("checkpoint of partition %d: %w", vp, err)
 	}
-	l.ckptAt[vp] = e.Seq
+	l.ckptSeq[vp] = e.Seq
 	return e.Seq, nil
 }
 
@@ -413,34 +415,34 @@ func (l *Log) forgetCheckpoints(vps []int) {
 	l.ckptMu.lock()
 	defer l.ckptMu.unlock()
 	for _, vp := range vps {
-		delete(l.ckptAt, vp)
+		delete(l.ckptSeq, vp)
 	}
 }
 
 // LoadCheckpoints implements Journal.
 func (l *Log) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
 	all := map[int][]byte{}
-	r := &reader{l: l, stream: events.StreamCkpt, filters: []string{ckptFilter}, lasts: true, fn: records(func(e Entry) error {
+	r := &reader{l: l, stream: events.StreamCkpt, filters: []string{ckptFilter}, lastPerSubject: true, fn: skipProbes(func(e Entry) error {
 		if e.Damaged {
 			return nil
 		}
-		vp, _, err := checkpointOf(e.Subject)
+		vp, _, err := parseCheckpointSubject(e.Subject)
 		if err != nil {
 			return err
 		}
 		all[vp] = e.Data
 		return nil
 	})}
-	if err := r.untilLasts(ctx); err != nil {
+	if err := r.readLastPerSubject(ctx); err != nil {
 		return all, err
 	}
-	return all, l.missedCheckpoints(ctx, all)
+	return all, l.addMissedCheckpoints(ctx, all)
 }
 
 const ckptFilter = "penstock.ckpt.*"
 
-// checkpointOf gives the partition whose checkpoints lie on a subject.
-func checkpointOf(subject string) (vp int, probe bool, err error) {
+// parseCheckpointSubject returns the partition that a checkpoint subject belongs to.
+func parseCheckpointSubject(subject string) (vp int, probe bool, err error) {
 	if subject == probeCkpt {
 		return 0, true, nil
 	}

@@ -2,26 +2,25 @@ package journal
 
 import "time"
 
-// How the server stores before it acknowledges. It is the server's setting;
-// the journal is told because another way of sending is fastest with each.
+// Sync modes. The mode is a server setting; the journal needs to know it because the
+// fastest way to send differs between them.
 const (
-	SyncAlways = "always" // the server syncs to disk before it answers
-	SyncLazy   = "lazy"   // the server syncs now and then
+	SyncAlways = "always" // the server syncs to disk before it acknowledges
+	SyncLazy   = "lazy"   // the server syncs periodically
 )
 
-// Options say how to send. The zero value is for an embedded server that
-// syncs always.
+// Options configure sending. The zero value suits an embedded server that always syncs.
 type Options struct {
 	// Sync is SyncAlways (when empty) or SyncLazy.
 	Sync string
-	// AckTimeout is how long to wait for the server's answer before a
-	// record's outcome counts as unknown; 5 s when 0.
+	// AckTimeout is how long to wait for an acknowledgment before a record's outcome is
+	// considered unknown. The default is 5s.
 	AckTimeout time.Duration
-	// MaxQueue is how many records may wait to be sent; one more fails with
-	// ErrFull. 100,000 when 0.
+	// MaxQueue is the maximum number of queued records. Further records fail with ErrFull.
+	// The default is 100,000.
 	MaxQueue int
-	// Gather is how long 16 records or more wait for others, so that one group
-	// takes them all. Fewer are sent without waiting.
+	// Gather is how long a queue of 16 or more records waits for more, so that they can be
+	// sent as one group. Shorter queues are sent without waiting.
 	Gather time.Duration
 }
 

@@ -11,23 +11,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A stream can take nothing more and still answer every question about itself:
-// after an error of the disk, or when its replicas do not agree. Only a write
-// tells. Probe writes a message to a subject on which nothing else is. Who reads
-// the log in the order of its sequences is given it, so that no sequence seems
-// to be missing (see IsProbe); who asks for records is not.
+// A stream can stop accepting writes and still answer every status request, for example
+// after a disk error or when its replicas disagree. Only a write reveals this, so Probe
+// writes to a dedicated subject. Sequential readers of the log receive probes, so that
+// they see no gaps (see IsProbe). Record queries do not.
 
 const (
 	probeLog  = "penstock.own.probe"
 	probeCkpt = "penstock.ckpt.probe"
 )
 
-// Probed are the streams that Probe can write to.
+// Probed lists the streams that Probe can write to.
 var Probed = []string{events.StreamLog, events.StreamCkpt}
 
-// Probe stores a message in one of the streams of the record and waits for the
-// acknowledgement. It returns an error that wraps ErrFull when a limit is
-// reached: the stream works then, and takes no more.
+// Probe writes a message to one of the journal's streams and waits for the
+// acknowledgment. An error that wraps ErrFull means that the stream works but has
+// reached a limit.
 func Probe(ctx context.Context, js jetstream.JetStream, stream string) error {
 	subject := map[string]string{events.StreamLog: probeLog, events.StreamCkpt: probeCkpt}[stream]
 	if subject == "" {
@@ -35,17 +34,17 @@ func Probe(ctx context.Context, js jetstream.JetStream, stream string) error {
 	}
 	_, err := js.PublishMsg(ctx, &nats.Msg{Subject: subject}, jetstream.WithRetryAttempts(0), jetstream.WithExpectStream(stream))
 	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
-		return &refusal{APIError: *api, stream: stream}
+		return &rejectionError{APIError: *api, stream: stream}
 	}
 	return err
 }
 
-// IsProbe reports whether a message of the log is a probe, and no record.
+// IsProbe reports whether a log entry is a probe rather than a record.
 func IsProbe(e Entry) bool { return e.Subject == probeLog || e.Subject == probeCkpt }
 
-// ForgetProbes removes the probes of LOG up to a sequence, all of which the
-// audit log has passed. The very last message of the stream stays: it says
-// where LOG ends. Of the other streams only the last probe is kept anyway.
+// ForgetProbes purges the probes in LOG up to sequence upTo, which the audit log must
+// already have passed. It keeps the stream's last message, which marks where LOG ends.
+// The other streams keep only their last probe anyway.
 func ForgetProbes(ctx context.Context, js jetstream.JetStream, upTo uint64) error {
 	s, err := js.Stream(ctx, events.StreamLog)
 	if err != nil {
@@ -61,8 +60,8 @@ func ForgetProbes(ctx context.Context, js jetstream.JetStream, upTo uint64) erro
 	return nil
 }
 
-// records is fn without the probes.
-func records(fn func(Entry) error) func(Entry) error {
+// skipProbes wraps fn so that it is not called for probes.
+func skipProbes(fn func(Entry) error) func(Entry) error {
 	return func(e Entry) error {
 		if IsProbe(e) {
 			return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// NewPublisher gives a publisher for one stream in the account of js, with a
-// connection of its own if what it sends shall not wait for others.
+// NewPublisher returns a publisher for one stream in the account of js. Give it a
+// dedicated connection if its messages must not wait behind other traffic.
 func NewPublisher(ctx context.Context, js jetstream.JetStream, stream string, opts Options) (*Relay, error) {
 	return NewPublisherOn(ctx, On(js), stream, opts)
 }
@@ -21,14 +21,14 @@ func NewPublisherOn(ctx context.Context, t Transport, stream string, opts Option
 	if err != nil {
 		return nil, err
 	}
-	w, err := newWire(t, stream, lim.replicas, opts.AckTimeout)
+	w, err := newSender(t, stream, lim.replicas, opts.AckTimeout)
 	if err != nil {
 		return nil, err
 	}
 	if lim.async {
 		opts.Sync = SyncLazy
 	}
-	p := &Relay{c: newCommitter(w, choose(opts.Sync, lim.replicas), opts), limit: lim.maxSize - headerRoom}
+	p := &Relay{c: newCommitter(w, policyFor(opts.Sync, lim.replicas), opts), limit: lim.maxSize - headerRoom}
 	p.c.start()
 	return p, nil
 }
@@ -48,7 +48,7 @@ func (p *Relay) Publish(msgs ...Message) {
 			r.done = func(uint64, error) {}
 		}
 		if size := m.size(); size > p.limit {
-			r.err = tooLarge(size, p.limit)
+			r.err = tooLargeError(size, p.limit)
 		} else if m.Subject == "" {
 			r.err = fmt.Errorf("message without a subject")
 		}
@@ -57,7 +57,7 @@ func (p *Relay) Publish(msgs ...Message) {
 	p.c.add(records...)
 }
 
-// size is that of the data and headers as the server counts them.
+// size returns the size of the data and headers, as the server counts it.
 func (m Message) size() int {
 	n := len(m.Data)
 	for k, vs := range m.Header {
@@ -71,22 +71,22 @@ func (m Message) size() int {
 // Close implements Publisher.
 func (p *Relay) Close(ctx context.Context) error { return p.c.close(ctx) }
 
-// Waiting is how many messages are not stored yet.
+// Waiting returns the number of messages that are not stored yet.
 func (p *Relay) Waiting() int {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	return len(p.c.queue) - p.c.head + p.c.heldN + p.c.inFlight
+	return len(p.c.queue) - p.c.head + p.c.heldCount + p.c.inFlight
 }
 
-// Stuck says why nothing has been published for a while, nil when it moves.
+// Stuck returns an error if publishing has been failing for a while, and nil otherwise.
 func (p *Relay) Stuck() error {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	if since := p.c.failing; !since.IsZero() && time.Since(since) >= stuckAfter {
-		return fmt.Errorf("nothing could be published to stream %s since %s: %w", p.c.wire.stream, since.UTC().Format(time.RFC3339), p.c.why)
+	if since := p.c.failingSince; !since.IsZero() && time.Since(since) >= stuckThreshold {
+		return fmt.Errorf("nothing could be published to stream %s since %s: %w", p.c.sender.stream, since.UTC().Format(time.RFC3339), p.c.lastErr)
 	}
 	return nil
 }
 
-// stuckAfter is for how long nothing could be published before it counts.
-const stuckAfter = 30 * time.Second
+// stuckThreshold is how long publishing must fail before Stuck reports it.
+const stuckThreshold = 30 * time.Second

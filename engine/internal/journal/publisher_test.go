@@ -13,13 +13,13 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 )
 
-const relayed = "RELAYED"
+const relayStream = "RELAYED"
 
-func newRelayed(t *testing.T, sync string, maxMsgs int64) (*broker, jetstream.JetStream) {
+func newRelayStream(t *testing.T, sync string, maxMsgs int64) (*broker, jetstream.JetStream) {
 	b := newBroker(t, sync)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
-		Name: relayed, Subjects: []string{"relayed.>"}, AllowAtomicPublish: true,
+		Name: relayStream, Subjects: []string{"relayed.>"}, AllowAtomicPublish: true,
 		Discard: jetstream.DiscardNew, MaxMsgs: maxMsgs, MaxMsgSize: 64 << 10,
 	})
 	if err != nil {
@@ -29,7 +29,7 @@ func newRelayed(t *testing.T, sync string, maxMsgs int64) (*broker, jetstream.Je
 }
 
 func newPublisher(t *testing.T, js jetstream.JetStream, sync string) journal.Publisher {
-	p, err := journal.NewPublisher(t.Context(), js, relayed, journal.Options{Sync: sync, AckTimeout: slow})
+	p, err := journal.NewPublisher(t.Context(), js, relayStream, journal.Options{Sync: sync, AckTimeout: generousTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func closePublisher(t *testing.T, p journal.Publisher) {
 	}
 }
 
-// publish publishes all at once and gives what each done was told.
+// publish publishes msgs in one call and returns the result passed to each Done.
 func publish(p journal.Publisher, msgs []journal.Message) (seqs []uint64, errs []error) {
 	seqs, errs = make([]uint64, len(msgs)), make([]error, len(msgs))
 	var wg sync.WaitGroup
@@ -61,12 +61,12 @@ func publish(p journal.Publisher, msgs []journal.Message) (seqs []uint64, errs [
 	return seqs, errs
 }
 
-func TestPublisherStoresEachMessageWhereItSays(t *testing.T) {
+func TestPublisher_ReportsStoredSequences(t *testing.T) {
 	t.Parallel()
 	for _, sync := range []string{journal.SyncAlways, journal.SyncLazy} {
 		for _, n := range []int{1, 15, 1700} {
 			t.Run(fmt.Sprint(sync, n), func(t *testing.T) {
-				_, js := newRelayed(t, sync, -1)
+				_, js := newRelayStream(t, sync, -1)
 				msgs := make([]journal.Message, n)
 				for i := range msgs {
 					msgs[i] = journal.Message{
@@ -79,7 +79,7 @@ func TestPublisherStoresEachMessageWhereItSays(t *testing.T) {
 				if err := errors.Join(errs...); err != nil {
 					t.Fatal(err)
 				}
-				s, err := js.Stream(t.Context(), relayed)
+				s, err := js.Stream(t.Context(), relayStream)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -100,8 +100,8 @@ func TestPublisherStoresEachMessageWhereItSays(t *testing.T) {
 	}
 }
 
-func TestPublisherSaysFullAndStoresWhatFits(t *testing.T) {
-	_, js := newRelayed(t, journal.SyncAlways, 10)
+func TestPublisher_FullStream(t *testing.T) {
+	_, js := newRelayStream(t, journal.SyncAlways, 10)
 	p := newPublisher(t, js, journal.SyncAlways)
 	msgs := make([]journal.Message, 10)
 	for i := range msgs {
@@ -110,7 +110,7 @@ func TestPublisherSaysFullAndStoresWhatFits(t *testing.T) {
 	if _, errs := publish(p, msgs); errors.Join(errs...) != nil {
 		t.Fatal(errs)
 	}
-	_, errs := publish(p, make40("relayed.b"))
+	_, errs := publish(p, fortyMessages("relayed.b"))
 	for _, err := range errs {
 		if !errors.Is(err, journal.ErrFull) {
 			t.Fatalf("error is %v, want %v", err, journal.ErrFull)
@@ -118,7 +118,7 @@ func TestPublisherSaysFullAndStoresWhatFits(t *testing.T) {
 	}
 }
 
-func make40(subject string) []journal.Message {
+func fortyMessages(subject string) []journal.Message {
 	msgs := make([]journal.Message, 40)
 	for i := range msgs {
 		msgs[i] = journal.Message{Subject: subject, Data: fmt.Append(nil, i)}
@@ -126,13 +126,13 @@ func make40(subject string) []journal.Message {
 	return msgs
 }
 
-func TestOneBadMessageDoesNotHoldBackTheOthers(t *testing.T) {
+func TestPublisher_BadMessageDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	_, js := newRelayed(t, journal.SyncAlways, -1)
+	_, js := newRelayStream(t, journal.SyncAlways, -1)
 	p := newPublisher(t, js, journal.SyncAlways)
-	msgs := make40("relayed.a")
+	msgs := fortyMessages("relayed.a")
 	msgs[5].Data = make([]byte, 65<<10)
-	msgs[7].Header = map[string][]string{"Nats-Expected-Stream": {"ANOTHER"}} // which only the server can know
+	msgs[7].Header = map[string][]string{"Nats-Expected-Stream": {"ANOTHER"}} // only the server can detect this error
 	_, errs := publish(p, msgs)
 	for i, err := range errs {
 		switch i {
@@ -152,13 +152,13 @@ func TestOneBadMessageDoesNotHoldBackTheOthers(t *testing.T) {
 	}
 }
 
-func TestPublishingToNoStreamIsUnavailable(t *testing.T) {
-	_, js := newRelayed(t, journal.SyncAlways, -1)
+func TestPublisher_MissingStreamIsUnavailable(t *testing.T) {
+	_, js := newRelayStream(t, journal.SyncAlways, -1)
 	p := newPublisher(t, js, journal.SyncAlways)
-	if err := js.DeleteStream(t.Context(), relayed); err != nil {
+	if err := js.DeleteStream(t.Context(), relayStream); err != nil {
 		t.Fatal(err)
 	}
-	_, errs := publish(p, make40("relayed.a"))
+	_, errs := publish(p, fortyMessages("relayed.a"))
 	for _, err := range errs {
 		if !errors.Is(err, journal.ErrUnavailable) {
 			t.Fatalf("error is %v, want %v", err, journal.ErrUnavailable)
@@ -166,22 +166,22 @@ func TestPublishingToNoStreamIsUnavailable(t *testing.T) {
 	}
 }
 
-func TestClosingAPublisherSendsWhatWaits(t *testing.T) {
-	_, js := newRelayed(t, journal.SyncAlways, -1)
-	p, err := journal.NewPublisher(t.Context(), js, relayed, journal.Options{AckTimeout: slow})
+func TestPublisher_CloseFlushesQueue(t *testing.T) {
+	_, js := newRelayStream(t, journal.SyncAlways, -1)
+	p, err := journal.NewPublisher(t.Context(), js, relayStream, journal.Options{AckTimeout: generousTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Publish(make40("relayed.a")...)
+	p.Publish(fortyMessages("relayed.a")...)
 	closePublisher(t, p)
-	s, err := js.Stream(t.Context(), relayed)
+	s, err := js.Stream(t.Context(), relayStream)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := s.CachedInfo().State.Msgs; got != 40 {
 		t.Fatalf("%d messages are stored, want 40", got)
 	}
-	_, errs := publish(p, make40("relayed.a"))
+	_, errs := publish(p, fortyMessages("relayed.a"))
 	if !errors.Is(errs[0], journal.ErrClosed) {
 		t.Fatalf("error is %v, want %v", errs[0], journal.ErrClosed)
 	}

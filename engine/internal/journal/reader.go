@@ -13,62 +13,61 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// errEnough ends a reading from within.
-var errEnough = errors.New("read enough")
+// errStopReading is returned by a callback to end a read without an error.
+var errStopReading = errors.New("read enough")
 
-// reader reads a stream in order with a consumer that the server keeps no
-// state for: when anything is amiss it makes a new one behind what it has
-// given out.
+// reader reads a stream in order with an ephemeral consumer. On any error it creates a
+// new consumer that resumes after the last delivered record.
 type reader struct {
-	l       *Log
-	stream  string
-	filters []string // none for all
-	lasts   bool     // only the last record of each subject
-	next    uint64   // sequence of the next record to give out, at least
-	last    Entry    // that was given out
-	fn      func(Entry) error
-	idle    func(context.Context) error // called when nothing came for a while; may be nil
-	began   func(context.Context) error // called when there is a consumer, and what it gives first is settled; may be nil
-	patient bool                        // outlast errors until the context ends
+	l              *Log
+	stream         string
+	filters        []string // empty means all subjects
+	lastPerSubject bool     // only the last record of each subject
+	next           uint64   // lowest sequence that may be delivered next
+	last           Entry    // last record delivered
+	fn             func(Entry) error
+	onIdle         func(context.Context) error // called when nothing has arrived for a while; may be nil
+	onStart        func(context.Context) error // called once a consumer exists and its initial messages are fixed; may be nil
+	retryForever   bool                        // retry until the context is done
 
-	gave   []uint64 // the sequences of last records that were given out, rising
-	given  uint64   // by the present consumer
-	listed uint64   // of the last records: how many the present consumer has to give, at least
-	due    uint64   // of the last records: how many subjects there are, at least
-	misses uint64   // how often nothing came though some of them were due
+	deliveredSeqs []uint64 // lastPerSubject: delivered sequences, ascending
+	received      uint64   // messages received from the current consumer
+	listed        uint64   // lastPerSubject: minimum number of messages the current consumer will deliver
+	expected      uint64   // lastPerSubject: minimum number of subjects
+	misses        uint64   // empty fetches while messages were still expected
 }
 
 const (
 	fetchSize = 500
 	fetchWait = time.Second
-	// fetchIdleWait is how long a request waits that follows others in vain. What
-	// comes is given at once; only a lost message is noticed later. A server that has
-	// forgotten the consumer is noticed by two heartbeats that do not come.
-	fetchIdleWait = 8 * time.Second
-	fetchBeat     = 2 * time.Second
+	// fetchIdleWait is the fetch timeout after repeated empty fetches. New messages are
+	// still delivered immediately; only a lost message takes longer to detect. Two missed
+	// heartbeats reveal that the server has lost the consumer.
+	fetchIdleWait  = 8 * time.Second
+	fetchHeartbeat = 2 * time.Second
 
 	missWait   = 20 * time.Millisecond
-	retryPause = 200 * time.Millisecond
+	retryDelay = 200 * time.Millisecond
 
-	// Where there is much, much is asked for at a time: the server gives
-	// nothing between one request and the next.
-	fetchMost      = 8000
-	fetchMostBytes = 16 << 20 // about, by the records before
-	fetchMostWait  = 2 * time.Second
-	// Of the last records as much is to come before a request runs out: the one
-	// that the server has in its hands then is given to nobody, now or later. It
-	// is found to be missing at the end, which costs another reading of all.
-	fetchLastsWait = 10 * time.Second
+	// A large backlog is fetched in large batches, because the server sends nothing
+	// between requests.
+	maxFetchSize   = 8000
+	maxFetchBytes  = 16 << 20 // approximate, estimated from the previous batch
+	largeFetchWait = 2 * time.Second
+	// A last-per-subject fetch should complete before it expires, because the message that
+	// the server is handling at expiry is never delivered. The gap is detected at the end,
+	// and costs a second full read.
+	lastPerSubjectFetchWait = 10 * time.Second
 
-	// fewQuestions is for how many filters the server is asked for each: more
-	// would keep a partition from being taken for seconds, in a cluster.
-	fewQuestions = 8
+	// maxFilterQueries is the largest number of filters that are queried individually. In
+	// a cluster, more would delay taking over a partition by seconds.
+	maxFilterQueries = 8
 )
 
 func (r *reader) read(ctx context.Context) error {
 	failures := 0
 	for {
-		progress, err := r.session(ctx)
+		progress, err := r.consume(ctx)
 		if progress {
 			failures = 0
 		}
@@ -76,61 +75,61 @@ func (r *reader) read(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, errEnough):
+		case errors.Is(err, errStopReading):
 			return nil
-		case isFinal(err), !r.patient && failures > 25:
+		case isPermanent(err), !r.retryForever && failures > 25:
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(retryPause):
+		case <-time.After(retryDelay):
 		}
 	}
 }
 
-// final marks an error that no new attempt will mend.
-type final struct{ error }
+// permanentError marks an error that retrying will not fix.
+type permanentError struct{ error }
 
-func (f final) Unwrap() error { return f.error }
+func (f permanentError) Unwrap() error { return f.error }
 
-func isFinal(err error) bool {
-	_, ok := errors.AsType[final](err)
+func isPermanent(err error) bool {
+	_, ok := errors.AsType[permanentError](err)
 	return ok
 }
 
-// session reads with one consumer until something is amiss.
-func (r *reader) session(ctx context.Context) (progress bool, err error) {
-	cons, err := r.consumer(ctx)
+// consume reads with one consumer until an error occurs.
+func (r *reader) consume(ctx context.Context) (progress bool, err error) {
+	cons, err := r.createConsumer(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer r.drop(cons)
-	r.given, r.misses, r.listed = 0, 0, cons.CachedInfo().NumPending
-	if r.began != nil {
-		if err := r.began(ctx); err != nil {
+	defer r.deleteConsumer(cons)
+	r.received, r.misses, r.listed = 0, 0, cons.CachedInfo().NumPending
+	if r.onStart != nil {
+		if err := r.onStart(ctx); err != nil {
 			return false, err
 		}
 	}
 	size, wait, idle := fetchSize, fetchWait, fetchWait
 	for ctx.Err() == nil {
 		opts := []jetstream.FetchOpt{jetstream.FetchMaxWait(wait)}
-		if wait == idle && idle >= 2*fetchBeat {
-			opts = append(opts, jetstream.FetchHeartbeat(fetchBeat))
+		if wait == idle && idle >= 2*fetchHeartbeat {
+			opts = append(opts, jetstream.FetchHeartbeat(fetchHeartbeat))
 		}
 		batch, err := cons.Fetch(size, opts...)
 		if err != nil {
 			return progress, fmt.Errorf("stream %s: reading: %w", r.stream, err)
 		}
-		n, bytes, err := r.giveAll(ctx, batch)
+		n, bytes, err := r.deliverBatch(ctx, batch)
 		progress = progress || n > 0
 		if err != nil {
-			// Reading on would give out a gap.
+			// Continuing would leave a gap.
 			go drain(batch)
 			return progress, err
 		}
 		if n == 0 {
-			if err := r.quiet(ctx, cons); err != nil {
+			if err := r.checkIdle(ctx, cons); err != nil {
 				return progress, err
 			}
 			idle = min(2*idle, fetchIdleWait)
@@ -140,17 +139,17 @@ func (r *reader) session(ctx context.Context) (progress bool, err error) {
 		if size, wait = fetchSize, idle; r.misses > 0 {
 			wait = missWait
 		} else if n >= fetchSize {
-			size, wait = max(1, min(fetchMost, fetchMostBytes*n/max(1, bytes))), fetchMostWait
-			if r.lasts {
-				wait = fetchLastsWait
+			size, wait = max(1, min(maxFetchSize, maxFetchBytes*n/max(1, bytes))), largeFetchWait
+			if r.lastPerSubject {
+				wait = lastPerSubjectFetchWait
 			}
 		}
 	}
 	return progress, ctx.Err()
 }
 
-// giveAll gives out a batch as it comes.
-func (r *reader) giveAll(ctx context.Context, batch jetstream.MessageBatch) (n, bytes int, err error) {
+// deliverBatch delivers the messages of a batch as they arrive.
+func (r *reader) deliverBatch(ctx context.Context, batch jetstream.MessageBatch) (n, bytes int, err error) {
 	messages := batch.Messages()
 	for {
 		select {
@@ -161,7 +160,7 @@ func (r *reader) giveAll(ctx context.Context, batch jetstream.MessageBatch) (n, 
 				}
 				return n, bytes, nil
 			}
-			if err := r.give(msg); err != nil {
+			if err := r.deliver(msg); err != nil {
 				return n, bytes, err
 			}
 			n++
@@ -180,80 +179,79 @@ func drain(batch jetstream.MessageBatch) {
 	}
 }
 
-func (r *reader) give(msg jetstream.Msg) error {
+func (r *reader) deliver(msg jetstream.Msg) error {
 	meta, err := msg.Metadata()
 	if err != nil {
 		return fmt.Errorf("stream %s: reading: %w", r.stream, err)
 	}
-	if r.given++; meta.Sequence.Consumer != r.given {
+	if r.received++; meta.Sequence.Consumer != r.received {
 		return fmt.Errorf("stream %s: reading: a message is missing before %d", r.stream, meta.Sequence.Stream)
 	}
 	e := Entry{Seq: meta.Sequence.Stream, Subject: msg.Subject(), Data: msg.Data(), Time: meta.Timestamp}
 	if e.Seq == r.last.Seq && (e.Subject != r.last.Subject || !bytes.Equal(e.Data, r.last.Data)) {
-		return final{fmt.Errorf("stream %s: %d is another record than the one that has been read already: %w", r.stream, e.Seq, ErrLost)}
+		return permanentError{fmt.Errorf("stream %s: %d is another record than the one that has been read already: %w", r.stream, e.Seq, ErrLost)}
 	}
 	if e.Seq < r.next {
 		return nil // from before this consumer
 	}
-	if r.lasts {
-		r.gave = append(r.gave, e.Seq)
+	if r.lastPerSubject {
+		r.deliveredSeqs = append(r.deliveredSeqs, e.Seq)
 	}
 	if err := r.fn(e); err != nil {
-		if errors.Is(err, errEnough) {
+		if errors.Is(err, errStopReading) {
 			return err
 		}
-		return final{err}
+		return permanentError{err}
 	}
 	r.next, r.last = e.Seq+1, e
 	return nil
 }
 
-// quiet looks whether nothing came because there is nothing: a server that
-// was restarted has forgotten the consumer, and a message that was lost on its
-// way is missed by nobody while none comes after it.
-func (r *reader) quiet(ctx context.Context, cons jetstream.Consumer) error {
-	var over error
-	if r.idle != nil {
-		over = r.idle(ctx)
+// checkIdle verifies that an empty fetch really means that there is nothing to read. A
+// restarted server has lost the consumer, and a message lost in transit would otherwise
+// go unnoticed until another one follows it.
+func (r *reader) checkIdle(ctx context.Context, cons jetstream.Consumer) error {
+	var idleErr error
+	if r.onIdle != nil {
+		idleErr = r.onIdle(ctx)
 	}
-	if over != nil && r.given >= r.due {
-		return over
+	if idleErr != nil && r.received >= r.expected {
+		return idleErr
 	}
-	ctx, cancel := oneRequest(ctx)
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	info, err := cons.Info(ctx)
 	if err != nil {
 		return fmt.Errorf("stream %s: reading: %w", r.stream, err)
 	}
-	if info.Delivered.Consumer != r.given {
+	if info.Delivered.Consumer != r.received {
 		return fmt.Errorf("stream %s: reading: a message was lost on its way", r.stream)
 	}
-	if r.given < r.due {
-		// The server passes over one that it cannot read, and gives nothing
-		// more until it is asked again.
+	if r.received < r.expected {
+		// The server skips an unreadable message and sends nothing more until the next fetch.
 		switch r.misses++; {
-		case r.misses <= r.due-r.given:
+		case r.misses <= r.expected-r.received:
 			return nil
-		case over != nil:
-			return over
+		case idleErr != nil:
+			return idleErr
 		}
-		return fmt.Errorf("stream %s: reading: %d messages are due, %d came, and there is another one", r.stream, r.due, r.given)
+		return fmt.Errorf("stream %s: reading: %d messages are due, %d came, and there is another one", r.stream, r.expected, r.received)
 	}
-	return r.pastDamage(ctx)
+	return r.skipDamaged(ctx)
 }
 
-func (r *reader) consumer(ctx context.Context) (jetstream.Consumer, error) {
-	one, cancel := oneRequest(ctx)
+func (r *reader) createConsumer(ctx context.Context) (jetstream.Consumer, error) {
+	reqCtx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	s, err := r.l.t.Stream(one, r.stream)
+	s, err := r.l.t.Stream(reqCtx, r.stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		return nil, final{fmt.Errorf("stream %s: reading: %w", r.stream, err)}
+		return nil, permanentError{fmt.Errorf("stream %s: reading: %w", r.stream, err)}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("stream %s: reading: %w", r.stream, err)
 	}
-	if err := endsBefore(r.stream, s.CachedInfo().State.LastSeq, r.next); err != nil {
-		return nil, final{err}
+	if err := checkTail(r.stream, s.CachedInfo().State.LastSeq, r.next); err != nil {
+		return nil, permanentError{err}
 	}
 	cfg := jetstream.ConsumerConfig{
 		AckPolicy:         jetstream.AckNonePolicy,
@@ -264,45 +262,45 @@ func (r *reader) consumer(ctx context.Context) (jetstream.Consumer, error) {
 		Replicas:          1,
 		InactiveThreshold: 30 * time.Second,
 	}
-	if r.last.Seq > 0 { // once more, to see that it is the same: the stream may have lost its end and be as long again
+	if r.last.Seq > 0 { // reread it to verify that it is unchanged: the stream may have lost its tail and regrown
 		cfg.OptStartSeq = r.last.Seq
 	}
-	if r.lasts {
+	if r.lastPerSubject {
 		cfg.DeliverPolicy, cfg.OptStartSeq = jetstream.DeliverLastPerSubjectPolicy, 0
 	}
-	making, cancel := context.WithTimeout(ctx, makingTakes(s.CachedInfo().State.Msgs))
+	createCtx, cancel := context.WithTimeout(ctx, createConsumerTimeout(s.CachedInfo().State.Msgs))
 	defer cancel()
-	cons, err := s.CreateConsumer(making, cfg)
+	cons, err := s.CreateConsumer(createCtx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("stream %s: reading: %w", r.stream, err)
 	}
 	return cons, nil
 }
 
-// makingTakes is how long the server may take to make a consumer, for which it
-// looks through what the stream has.
-func makingTakes(messages uint64) time.Duration {
-	const each, most = 20 * time.Microsecond, time.Minute
-	return requestTimeout + min(most, each*time.Duration(min(messages, uint64(most/each))))
+// createConsumerTimeout returns how long the server may take to create a consumer,
+// which requires scanning the stream.
+func createConsumerTimeout(messages uint64) time.Duration {
+	const perMessage, maxExtra = 20 * time.Microsecond, time.Minute
+	return requestTimeout + min(maxExtra, perMessage*time.Duration(min(messages, uint64(maxExtra/perMessage))))
 }
 
-func endsBefore(stream string, last, next uint64) error {
+func checkTail(stream string, last, next uint64) error {
 	if next <= last+1 {
 		return nil
 	}
 	return fmt.Errorf("stream %s ends at %d, but %d has been read already: %w", stream, last, next-1, ErrLost)
 }
 
-// drop removes the consumer; the server does so by itself when this fails.
-func (r *reader) drop(cons jetstream.Consumer) {
+// deleteConsumer deletes the consumer. If that fails, the server expires it.
+func (r *reader) deleteConsumer(cons jetstream.Consumer) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = r.l.t.DeleteConsumer(ctx, r.stream, cons.CachedInfo().Name)
 }
 
-// until reads up to the record that is the last one now.
-func (r *reader) until(ctx context.Context) error {
-	end, err := r.end(ctx)
+// readToEnd reads up to the record that is currently last.
+func (r *reader) readToEnd(ctx context.Context) error {
+	end, err := r.lastSeq(ctx)
 	if err != nil {
 		return err
 	}
@@ -312,37 +310,36 @@ func (r *reader) until(ctx context.Context) error {
 	fn := r.fn
 	r.fn = func(e Entry) error {
 		if e.Seq > end && !e.Damaged {
-			return errEnough
+			return errStopReading
 		}
 		if err := fn(e); err != nil {
 			return err
 		}
 		if e.Seq >= end {
-			return errEnough
+			return errStopReading
 		}
 		return nil
 	}
-	r.endsEarly()
-	return unwrapFinal(r.read(ctx))
+	r.stopWhenExhausted()
+	return unwrapPermanent(r.read(ctx))
 }
 
-// untilLasts reads the last record of each subject. The server makes a list of
-// them with the consumer, and gives it by rising sequence; then it goes on with
-// what was stored later, as do servers that lag behind. What is the last record
-// when the list is there is therefore behind all of it. Had that been asked
-// before, a subject recorded in between would stand in the list behind it, and
-// nowhere else.
-func (r *reader) untilLasts(ctx context.Context) error {
+// readLastPerSubject reads the last record of each subject. The server lists them when
+// it creates the consumer and delivers them in ascending sequence order, followed by
+// anything stored later, as do lagging servers. The end sequence is therefore queried
+// after the list exists. If it were queried earlier, a subject written in between would
+// be listed only after that sequence, and would be missed.
+func (r *reader) readLastPerSubject(ctx context.Context) error {
 	var end uint64
-	few := len(r.filters) <= fewQuestions // else the consumer is believed: a question for each takes long
-	r.began = func(ctx context.Context) (err error) {
+	few := len(r.filters) <= maxFilterQueries // otherwise trust the consumer's count: a query per filter is slow
+	r.onStart = func(ctx context.Context) (err error) {
 		none := r.listed == 0
 		if few {
-			end, err = r.end(ctx)
+			end, err = r.lastSeq(ctx)
 			none = end < max(r.next, 1)
 		}
-		if err == nil && none && r.due == 0 {
-			return errEnough
+		if err == nil && none && r.expected == 0 {
+			return errStopReading
 		}
 		return err
 	}
@@ -351,39 +348,39 @@ func (r *reader) untilLasts(ctx context.Context) error {
 		if err := fn(e); err != nil {
 			return err
 		}
-		if all := few && e.Seq >= end || !few && r.given >= r.listed; all && r.given >= r.due {
-			return errEnough
+		if all := few && e.Seq >= end || !few && r.received >= r.listed; all && r.received >= r.expected {
+			return errStopReading
 		}
 		return nil
 	}
-	r.endsEarly()
-	return unwrapFinal(r.read(ctx))
+	r.stopWhenExhausted()
+	return unwrapPermanent(r.read(ctx))
 }
 
-// endsEarly ends the reading when there is nothing more: what was the last
-// record may have been purged meanwhile.
-func (r *reader) endsEarly() {
-	r.idle = func(ctx context.Context) error {
-		if now, err := r.end(ctx); err == nil && now < max(r.next, 1) {
-			return errEnough
+// stopWhenExhausted ends the read when nothing remains, because the record that was
+// last may have been purged meanwhile.
+func (r *reader) stopWhenExhausted() {
+	r.onIdle = func(ctx context.Context) error {
+		if now, err := r.lastSeq(ctx); err == nil && now < max(r.next, 1) {
+			return errStopReading
 		}
 		return nil
 	}
 }
 
-// end asks the stream's leader for the last sequence that there is to read; 0
-// when there is none.
-func (r *reader) end(ctx context.Context) (end uint64, err error) {
+// lastSeq queries the stream's leader for the last sequence to read. It returns 0 if
+// there is none.
+func (r *reader) lastSeq(ctx context.Context) (end uint64, err error) {
 	filters := r.filters
 	if len(filters) == 0 {
 		filters = []string{">"}
 	}
 	for _, f := range filters {
-		e, err := r.l.last(ctx, r.stream, f)
-		if errors.Is(err, ErrNotFound) && !r.lasts { // or it cannot be read
-			var there state
-			if there, err = r.l.matching(ctx, r.stream, f, 0); len(there.Subjects) > 0 {
-				e.Seq = there.Last
+		e, err := r.l.lastMessage(ctx, r.stream, f)
+		if errors.Is(err, ErrNotFound) && !r.lastPerSubject { // the message may exist but be unreadable
+			var state streamState
+			if state, err = r.l.querySubjects(ctx, r.stream, f, 0); len(state.Subjects) > 0 {
+				e.Seq = state.LastSeq
 			}
 		}
 		if err != nil && !errors.Is(err, ErrNotFound) {
@@ -394,8 +391,8 @@ func (r *reader) end(ctx context.Context) (end uint64, err error) {
 	return end, nil
 }
 
-func unwrapFinal(err error) error {
-	if f, ok := errors.AsType[final](err); ok {
+func unwrapPermanent(err error) error {
+	if f, ok := errors.AsType[permanentError](err); ok {
 		return f.error
 	}
 	return err
@@ -405,28 +402,28 @@ func unwrapFinal(err error) error {
 func (l *Log) History(ctx context.Context, subject string) ([]Entry, error) {
 	var all []Entry
 	r := &reader{l: l, stream: events.StreamLog, filters: []string{subject}, fn: func(e Entry) error {
-		if !e.Damaged { // it is a gap
+		if !e.Damaged { // a damaged record is left as a gap
 			all = append(all, e)
 		}
 		return nil
 	}}
-	err := r.until(ctx)
+	err := r.readToEnd(ctx)
 	return all, err
 }
 
 // LastPerSubject implements Journal.
 func (l *Log) LastPerSubject(ctx context.Context, filters []string, fn func(Entry) error) error {
-	due, err := l.subjects(ctx, filters)
+	expected, err := l.countSubjects(ctx, filters)
 	if err != nil {
 		return err
 	}
-	r := &reader{l: l, stream: events.StreamLog, filters: filters, lasts: true, due: due, fn: records(fn)}
-	if err := r.untilLasts(ctx); err != nil || r.given >= r.due {
+	r := &reader{l: l, stream: events.StreamLog, filters: filters, lastPerSubject: true, expected: expected, fn: skipProbes(fn)}
+	if err := r.readLastPerSubject(ctx); err != nil || r.received >= r.expected {
 		return err
 	}
-	fn = records(fn)
-	return l.unread(ctx, events.StreamLog, filters, func(e Entry) error {
-		if _, before := slices.BinarySearch(r.gave, e.Seq); before {
+	fn = skipProbes(fn)
+	return l.readMissed(ctx, events.StreamLog, filters, func(e Entry) error {
+		if _, before := slices.BinarySearch(r.deliveredSeqs, e.Seq); before {
 			return nil
 		}
 		return fn(e)
@@ -435,20 +432,20 @@ func (l *Log) LastPerSubject(ctx context.Context, filters []string, fn func(Entr
 
 // From implements Journal.
 func (l *Log) From(ctx context.Context, seq uint64, fn func(Entry) error) error {
-	one, cancel := oneRequest(ctx)
-	s, err := l.t.Stream(one, events.StreamLog)
+	reqCtx, cancel := withRequestTimeout(ctx)
+	s, err := l.t.Stream(reqCtx, events.StreamLog)
 	cancel()
 	if err != nil {
 		return fmt.Errorf("stream %s: reading: %w", events.StreamLog, err)
 	}
-	if err := endsBefore(events.StreamLog, s.CachedInfo().State.LastSeq, seq); err != nil {
+	if err := checkTail(events.StreamLog, s.CachedInfo().State.LastSeq, seq); err != nil {
 		return err
 	}
-	return (&reader{l: l, stream: events.StreamLog, next: seq, fn: fn}).until(ctx)
+	return (&reader{l: l, stream: events.StreamLog, next: seq, fn: fn}).readToEnd(ctx)
 }
 
 // Tail implements Journal.
 func (l *Log) Tail(ctx context.Context, seq uint64, fn func(Entry) error) error {
-	r := &reader{l: l, stream: events.StreamLog, next: seq, fn: fn, patient: true}
-	return unwrapFinal(r.read(ctx))
+	r := &reader{l: l, stream: events.StreamLog, next: seq, fn: fn, retryForever: true}
+	return unwrapPermanent(r.read(ctx))
 }

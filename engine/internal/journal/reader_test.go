@@ -13,24 +13,24 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 )
 
-// meddling does something before a consumer is made.
-type meddling struct {
+// hookedTransport runs a hook before a consumer is created.
+type hookedTransport struct {
 	journal.Transport
 	before func()
-	fetch  func(jetstream.Consumer, int) (jetstream.MessageBatch, error) // of the next consumer; may be nil
+	fetch  func(jetstream.Consumer, int) (jetstream.MessageBatch, error) // replaces Fetch on the next consumer; may be nil
 }
 
-func (m *meddling) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
+func (m *hookedTransport) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
 	s, err := m.Transport.Stream(ctx, name)
-	return &meddled{s, m}, err
+	return &hookedStream{s, m}, err
 }
 
-type meddled struct {
+type hookedStream struct {
 	jetstream.Stream
-	m *meddling
+	m *hookedTransport
 }
 
-func (s *meddled) CreateConsumer(ctx context.Context, cfg jetstream.ConsumerConfig) (jetstream.Consumer, error) {
+func (s *hookedStream) CreateConsumer(ctx context.Context, cfg jetstream.ConsumerConfig) (jetstream.Consumer, error) {
 	if before := s.m.before; before != nil {
 		s.m.before = nil
 		before()
@@ -38,25 +38,25 @@ func (s *meddled) CreateConsumer(ctx context.Context, cfg jetstream.ConsumerConf
 	cons, err := s.Stream.CreateConsumer(ctx, cfg)
 	if fetch := s.m.fetch; fetch != nil && err == nil {
 		s.m.fetch = nil
-		return &passing{cons, fetch}, nil
+		return &hookedConsumer{cons, fetch}, nil
 	}
 	return cons, err
 }
 
-// passing is a consumer of which others do the fetching.
-type passing struct {
+// hookedConsumer is a consumer with a replaced Fetch.
+type hookedConsumer struct {
 	jetstream.Consumer
 	fetch func(jetstream.Consumer, int) (jetstream.MessageBatch, error)
 }
 
-func (p *passing) Fetch(n int, _ ...jetstream.FetchOpt) (jetstream.MessageBatch, error) {
+func (p *hookedConsumer) Fetch(n int, _ ...jetstream.FetchOpt) (jetstream.MessageBatch, error) {
 	return p.fetch(p.Consumer, n)
 }
 
-// meddledLog is a journal that owns partition 1, below which somebody meddles.
-func meddledLog(t *testing.T) (*journal.Log, *meddling) {
+// openHookedLog returns a journal that owns partition 1 and uses a hookedTransport.
+func openHookedLog(t *testing.T) (*journal.Log, *hookedTransport) {
 	b := newBroker(t, journal.SyncLazy)
-	m := &meddling{Transport: journal.On(b.jetStream(b.connect(b.server.ClientURL())))}
+	m := &hookedTransport{Transport: journal.On(b.jetStream(b.connect(b.server.ClientURL())))}
 	l, err := journal.OpenOn(t.Context(), m, journal.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -74,10 +74,10 @@ func store(t *testing.T, l *journal.Log, id string, data []byte) {
 	}
 }
 
-// What is recorded when the reading has begun, and the server has not looked
-// yet what there is, moves behind everything else.
-func TestNoSubjectIsMissedThatIsRecordedWhileTheReadingBegins(t *testing.T) {
-	l, m := meddledLog(t)
+// A subject that is written after the read starts, but before the server lists the
+// subjects, moves to the end of the list.
+func TestLastPerSubject_SubjectWrittenAsReadStarts(t *testing.T) {
+	l, m := openHookedLog(t)
 	store(t, l, "a", []byte("1"))
 	store(t, l, "b", []byte("1"))
 	m.before = func() { store(t, l, "a", []byte("2")) }
@@ -91,11 +91,11 @@ func TestNoSubjectIsMissedThatIsRecordedWhileTheReadingBegins(t *testing.T) {
 	}
 }
 
-// The server is asked for more at a time where there is more, and for less
-// where records are large; what is given is the same.
-func TestManyRecordsAndLargeOnesAreReadInOrder(t *testing.T) {
+// The fetch size grows with the backlog and shrinks for large records. The result must
+// be the same.
+func TestRead_ManyAndLargeRecordsInOrder(t *testing.T) {
 	t.Parallel()
-	l, _ := meddledLog(t)
+	l, _ := openHookedLog(t)
 	var want []string
 	for i := range 3000 {
 		want = append(want, fmt.Sprintf("penstock.log.1.run.r%04d", i))
@@ -130,11 +130,11 @@ func TestManyRecordsAndLargeOnesAreReadInOrder(t *testing.T) {
 	}
 }
 
-// The server gives a record to nobody when the request for which it has taken
-// it off its list ends just then. It is given all the same.
-func TestNoSubjectIsMissedThatTheServerPassesOver(t *testing.T) {
+// The server drops a record if the fetch expires just after the record was dequeued.
+// The reader must deliver it anyway.
+func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 	t.Parallel()
-	// A request that may have less than a record has bytes ends in that way.
+	// A fetch with a byte limit below the record size has the same effect.
 	passOver := func(c jetstream.Consumer) error {
 		b, err := c.FetchBytes(1, jetstream.FetchMaxWait(time.Second))
 		if err != nil {
@@ -148,7 +148,7 @@ func TestNoSubjectIsMissedThatTheServerPassesOver(t *testing.T) {
 	const records = 10
 	for name, before := range map[string]int{"when a request runs out": 3, "unnoticed": 0, "the last of all": records - 1} {
 		t.Run(name, func(t *testing.T) {
-			l, m := meddledLog(t)
+			l, m := openHookedLog(t)
 			at := min(before, 1)
 			for i := range records {
 				store(t, l, fmt.Sprint("r", i), []byte("x"))
@@ -156,7 +156,7 @@ func TestNoSubjectIsMissedThatTheServerPassesOver(t *testing.T) {
 			fetches := 0
 			m.fetch = func(c jetstream.Consumer, n int) (jetstream.MessageBatch, error) {
 				if fetches++; fetches <= at {
-					return c.Fetch(before) // less than is asked for
+					return c.Fetch(before) // fewer than requested
 				}
 				if fetches == at+1 {
 					if err := passOver(c); err != nil {
@@ -166,7 +166,7 @@ func TestNoSubjectIsMissedThatTheServerPassesOver(t *testing.T) {
 				return c.Fetch(n, jetstream.FetchMaxWait(time.Second))
 			}
 			got := map[string]int{}
-			ctx, cancel := context.WithTimeout(t.Context(), slow)
+			ctx, cancel := context.WithTimeout(t.Context(), generousTimeout)
 			defer cancel()
 			err := l.LastPerSubject(ctx, []string{"penstock.log.>"}, func(e journal.Entry) error {
 				got[e.Subject]++

@@ -23,10 +23,10 @@ const (
 	headerRoom = 1 << 10
 )
 
-// Streams gives the configuration of the streams of the record: LOG and
-// CKPT, stored replicas times (1 for an embedded server, 3 in a cluster).
-// Nothing in them can be deleted, rolled up or expire; when they are full
-// they refuse what is new instead of dropping what is old.
+// Streams returns the configuration of the journal's streams, LOG and CKPT, with the
+// given replica count (1 for an embedded server, 3 in a cluster). Their messages cannot
+// be deleted, rolled up or expired. When full, they reject new messages instead of
+// dropping old ones.
 func Streams(replicas int) []jetstream.StreamConfig {
 	base := jetstream.StreamConfig{
 		Retention:          jetstream.LimitsPolicy,
@@ -50,14 +50,14 @@ func Streams(replicas int) []jetstream.StreamConfig {
 	ckpt.Description = "How far each partition has come; apart from the record, so that a lost tail of it is noticed"
 	ckpt.Subjects = []string{"penstock.ckpt.*"}
 	ckpt.MaxMsgsPerSubject = 1
-	// One checkpoint replaces another: DiscardNew concerns the size only.
+	// A new checkpoint replaces the old one; DiscardNew applies only to the size limit.
 	return []jetstream.StreamConfig{log, ckpt}
 }
 
-// EnsureStreams creates the streams that do not exist and compares the
-// others with what is wanted. One that differs in anything that matters is
-// an error that lists every difference; nothing is changed then, because a
-// stream that somebody has changed may no longer keep what it promised.
+// EnsureStreams creates missing streams and compares existing ones with the wanted
+// configuration. If a stream differs in a setting that matters, it returns an error
+// that lists every difference and leaves the stream unchanged, because a modified
+// stream may no longer meet the journal's guarantees.
 func EnsureStreams(ctx context.Context, js jetstream.JetStream, want ...jetstream.StreamConfig) error {
 	var problems []error
 	for _, cfg := range want {
@@ -69,12 +69,12 @@ func EnsureStreams(ctx context.Context, js jetstream.JetStream, want ...jetstrea
 }
 
 func ensureStream(ctx context.Context, js jetstream.JetStream, cfg jetstream.StreamConfig) error {
-	ctx, cancel := oneRequest(ctx)
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	s, err := js.Stream(ctx, cfg.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Two engines may start at once: creating with the same configuration
-		// is no error, and with another one it is.
+		// Two engines may start concurrently. Creating a stream twice is an error only if the
+		// configurations differ.
 		if s, err = js.CreateStream(ctx, cfg); err != nil {
 			return fmt.Errorf("stream %s cannot be created: %w", cfg.Name, err)
 		}
@@ -82,17 +82,16 @@ func ensureStream(ctx context.Context, js jetstream.JetStream, cfg jetstream.Str
 	if err != nil {
 		return fmt.Errorf("stream %s cannot be looked up: %w", cfg.Name, err)
 	}
-	if diff := drift(cfg, s.CachedInfo().Config); len(diff) > 0 {
+	if diff := configDiff(cfg, s.CachedInfo().Config); len(diff) > 0 {
 		return fmt.Errorf("stream %s is not configured as Penstock needs it:\n  %s\nset it back, for example with \"nats stream edit\", then start again",
 			cfg.Name, strings.Join(diff, "\n  "))
 	}
 	return nil
 }
 
-// drift lists how a stream differs from what is wanted, in what matters for
-// correctness or security. Raising or lowering MaxBytes and describing the
-// stream is the operator's business.
-func drift(want, have jetstream.StreamConfig) []string {
+// configDiff lists the differences that affect correctness or security. Operators are
+// free to change MaxBytes and the description.
+func configDiff(want, have jetstream.StreamConfig) []string {
 	var diff []string
 	check := func(name string, want, have any) {
 		if w, h := fmt.Sprint(want), fmt.Sprint(have); w != h {
@@ -107,8 +106,8 @@ func drift(want, have jetstream.StreamConfig) []string {
 	check("num_replicas", max(want.Replicas, 1), have.Replicas)
 	check("max_age", want.MaxAge, have.MaxAge)
 	check("max_msg_size", want.MaxMsgSize, have.MaxMsgSize)
-	check("max_msgs", unlimited(want.MaxMsgs), unlimited(have.MaxMsgs))
-	check("max_msgs_per_subject", unlimited(want.MaxMsgsPerSubject), unlimited(have.MaxMsgsPerSubject))
+	check("max_msgs", normalizeLimit(want.MaxMsgs), normalizeLimit(have.MaxMsgs))
+	check("max_msgs_per_subject", normalizeLimit(want.MaxMsgsPerSubject), normalizeLimit(have.MaxMsgsPerSubject))
 	check("discard_new_per_subject", want.DiscardNewPerSubject, have.DiscardNewPerSubject)
 	check("no_ack", want.NoAck, have.NoAck)
 	check("sealed", want.Sealed, have.Sealed)
@@ -125,34 +124,34 @@ func drift(want, have jetstream.StreamConfig) []string {
 	check("persist_mode", want.PersistMode, have.PersistMode)
 	check("mirror", want.Mirror != nil, have.Mirror != nil)
 	check("sources", len(want.Sources), len(have.Sources))
-	check("subject_transform", show(want.SubjectTransform), show(have.SubjectTransform))
-	check("republish", show(want.RePublish), show(have.RePublish))
+	check("subject_transform", formatOptional(want.SubjectTransform), formatOptional(have.SubjectTransform))
+	check("republish", formatOptional(want.RePublish), formatOptional(have.RePublish))
 	return diff
 }
 
-func unlimited(n int64) int64 {
+func normalizeLimit(n int64) int64 {
 	if n <= 0 {
 		return -1
 	}
 	return n
 }
 
-func show[T any](p *T) string {
+func formatOptional[T any](p *T) string {
 	if p == nil {
 		return "none"
 	}
 	return fmt.Sprintf("%+v", *p)
 }
 
-// limits of a stream that the sender must know.
+// limits holds the stream settings that the sender must know.
 type limits struct {
 	replicas int
-	maxSize  int  // of a message with its headers, in bytes
-	async    bool // the server answers before a message is on disk
+	maxSize  int  // maximum message size in bytes, including headers
+	async    bool // the server acknowledges before a message is on disk
 }
 
 func streamLimits(ctx context.Context, t Transport, name string) (limits, error) {
-	ctx, cancel := oneRequest(ctx)
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	s, err := t.Stream(ctx, name)
 	if err != nil {
@@ -170,15 +169,15 @@ func streamLimits(ctx context.Context, t Transport, name string) (limits, error)
 	return limits{replicas: max(cfg.Replicas, 1), maxSize: size, async: async}, nil
 }
 
-// requestTimeout is how long a single request to the server may take: one
-// that was lost, for example while a cluster has no leader, is not answered.
+// requestTimeout limits a single request to the server. A lost request, for example
+// while a cluster has no leader, never gets a response.
 const requestTimeout = 5 * time.Second
 
-func oneRequest(ctx context.Context) (context.Context, context.CancelFunc) {
+func withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, requestTimeout)
 }
 
-// unreachable says that err means nobody got the request.
-func unreachable(err error) bool {
+// isUnreachable reports whether err means that no server received the request.
+func isUnreachable(err error) bool {
 	return errors.Is(err, nats.ErrNoResponders) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, nats.ErrConnectionClosed)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestEnsuringStreamsTwiceChangesNothing(t *testing.T) {
+func TestEnsureStreams_Idempotent(t *testing.T) {
 	b := newBroker(t, journal.SyncLazy)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	if err := journal.EnsureStreams(t.Context(), js, journal.Streams(1)...); err != nil {
@@ -16,7 +16,7 @@ func TestEnsuringStreamsTwiceChangesNothing(t *testing.T) {
 	}
 }
 
-func TestAChangedStreamIsRefusedWithEveryDifference(t *testing.T) {
+func TestEnsureStreams_ListsEveryDifference(t *testing.T) {
 	b := newBroker(t, journal.SyncLazy)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	s, err := js.Stream(t.Context(), events.StreamLog)
@@ -45,7 +45,7 @@ func TestAChangedStreamIsRefusedWithEveryDifference(t *testing.T) {
 func TestRecordsCannotBeDeleted(t *testing.T) {
 	b := newBroker(t, journal.SyncLazy)
 	nc := b.connect(b.server.ClientURL())
-	j := b.open(t, nc, slow)
+	j := b.open(t, nc, generousTimeout)
 	if err := j.Own(t.Context(), []int{1}, []byte("me")); err != nil {
 		t.Fatal(err)
 	}

@@ -11,27 +11,27 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// refusing is a transport whose connection is gone while err is set.
-type refusing struct {
-	echo
+// failingTransport is a transport whose Send fails while err is set.
+type failingTransport struct {
+	ackTransport
 	err error
 }
 
-func (r *refusing) Send(m *nats.Msg) error {
+func (r *failingTransport) Send(m *nats.Msg) error {
 	if r.err != nil {
 		return r.err
 	}
-	return r.echo.Send(m)
+	return r.ackTransport.Send(m)
 }
 
-func TestAStreamThatTakesNothingIsTold(t *testing.T) {
+func TestPublisher_ReportsStuckStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := &refusing{err: errors.New("broken pipe")}
-		w, err := newWire(server, "PENSTOCK_TASKS", 1, time.Minute)
+		server := &failingTransport{err: errors.New("broken pipe")}
+		w, err := newSender(server, "PENSTOCK_TASKS", 1, time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := &Relay{c: newCommitter(w, choose(SyncAlways, 1), Options{}.withDefaults()), limit: 1000}
+		p := &Relay{c: newCommitter(w, policyFor(SyncAlways, 1), Options{}.withDefaults()), limit: 1000}
 		p.c.start()
 		defer p.Close(context.Background())
 		told := 0
@@ -43,9 +43,9 @@ func TestAStreamThatTakesNothingIsTold(t *testing.T) {
 		if err := publish(); err != nil {
 			t.Errorf("at once: %v", err)
 		}
-		time.Sleep(stuckAfter)
+		time.Sleep(stuckThreshold)
 		if err := publish(); err == nil || !strings.Contains(err.Error(), "nothing could be published to stream PENSTOCK_TASKS since 2000-01-01T00:00:00Z: ") || !strings.Contains(err.Error(), "broken pipe") {
-			t.Errorf("after %v: %v", stuckAfter, err)
+			t.Errorf("after %v: %v", stuckThreshold, err)
 		}
 		server.err = nil
 		if err := publish(); err != nil || told != 3 || p.Waiting() != 0 {

@@ -8,33 +8,33 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Transport is what the journal needs of JetStream and of the connection to
-// it. On gives the real one. A simulation puts a fake below, so that all of
-// the journal, its committer, its fences and its reader, is in the simulation.
+// Transport is the part of JetStream and its connection that the journal uses. On
+// returns the real implementation. Simulations substitute a fake, so that they exercise
+// the whole journal, including its committer, fences and reader.
 type Transport interface {
-	// Connected says whether what is sent now may arrive.
+	// Connected reports whether a message sent now could arrive.
 	Connected() bool
-	// MaxPayload is how many bytes a message may have.
+	// MaxPayload returns the maximum message size in bytes.
 	MaxPayload() int64
-	// Send puts a message on its way and does not wait. It must not keep m.
-	// Messages of one sender arrive in their order, or not at all.
+	// Send sends a message without waiting. It must not retain m. Messages from one sender
+	// arrive in order or not at all.
 	Send(m *nats.Msg) error
-	// Listen has fn called, once at a time, with what comes to subjects that
-	// begin with inbox. stop ends it.
+	// Listen calls fn, one message at a time, for subjects that start with inbox. stop
+	// unsubscribes.
 	Listen(fn nats.MsgHandler) (inbox string, stop func(), err error)
-	// Interrupted gives a channel that gets a value when the connection was
-	// lost, with the answers that were on their way. stop gives it back.
+	// Interrupted returns a channel that receives a value when the connection is lost,
+	// along with any responses in flight. stop releases the channel.
 	Interrupted() (lost <-chan nats.Status, stop func())
-	// API asks the leader: name is a request of JetStream's API without its
-	// prefix, and the answer is its JSON.
+	// API sends a JetStream API request to the leader and returns the JSON response. name
+	// is the request subject without the API prefix.
 	API(ctx context.Context, name string, body []byte) ([]byte, error)
-	// Stream gives a stream as it is now.
+	// Stream returns a stream with its current state.
 	Stream(ctx context.Context, name string) (jetstream.Stream, error)
 	// DeleteConsumer removes a consumer.
 	DeleteConsumer(ctx context.Context, stream, consumer string) error
 }
 
-// On gives the transport over the connection of js.
+// On returns a Transport that uses the connection of js.
 func On(js jetstream.JetStream) Transport { return &transport{JetStream: js, nc: js.Conn()} }
 
 type transport struct {
@@ -52,7 +52,8 @@ func (t *transport) Listen(fn nats.MsgHandler) (string, func(), error) {
 	if err != nil {
 		return "", nil, err
 	}
-	// Answers are small, but a slow consumer would turn them into unknown outcomes.
+	// Acknowledgments are small, and dropping them as a slow consumer would cause unknown
+	// outcomes.
 	if err := sub.SetPendingLimits(-1, -1); err != nil {
 		return "", nil, err
 	}
