@@ -43,7 +43,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/broker": "TestPoisonedDuplicateWindowLosesNoEvent",
 	},
 	"I8": {
-		"engine/internal/broker":           "TestNobodyAsksInAnothersName TestRequestsNameWhoAskedAndCannotLie TestPermissionMatrix",
+		"engine/internal/broker":           "TestCannotRequestAsAnotherPrincipal TestRequesterIdentityCannotBeForged TestPermissionMatrix",
 		"engine/internal/testing/contract": "TestDirectGetStoresAForgedMessageOnAnothersSubject",
 	},
 	"I9": {

@@ -13,9 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Account is one of the accounts of Penstock: who shares what with whom. The
-// embedded server's configuration, the one that is printed for a server of
-// one's own, and the accounts of one in operator mode are all made from this.
+// Account describes a NATS account and what it shares with the others. It is the source
+// for the embedded server's configuration, the printed configuration for an external
+// server, and the accounts of a server in operator mode.
 type Account struct {
 	Name      string  `json:"name"`
 	About     string  `json:"about"`
@@ -25,66 +25,64 @@ type Account struct {
 	Users     []User  `json:"users,omitempty"`
 }
 
-// Share is a subject that one account offers (Account is who may have it) or
-// takes from another (Account is whose it is). The import of a service has to
-// share who asks.
+// Share is a subject that an account exports (Account is the importer) or imports
+// (Account is the exporter). A service import must share the requester's identity.
 type Share struct {
 	Kind    string `json:"kind"` // "service", for requests, or "stream", for messages
 	Subject string `json:"subject"`
 	Account string `json:"account"`
 }
 
-// User is a login. One without permissions may do anything in its account.
+// User is a login. A user with no permissions listed is unrestricted in its account.
 type User struct {
 	Name      string   `json:"name"`
 	Publish   []string `json:"publish,omitempty"`
 	Subscribe []string `json:"subscribe,omitempty"`
 
-	variable string // of the environment, with the password
+	passwordVar string // environment variable that holds the password
 }
 
 const (
-	service = "service"
-	stream  = "stream"
+	shareService = "service"
+	shareStream  = "stream"
 )
 
-// accounts are all of them, without users.
-func accounts() []Account {
+// baseAccounts returns all accounts, without users.
+func baseAccounts() []Account {
 	user, admin := events.UserPrefix+">", events.AdminPrefix+">"
 	worker := events.WorkerPrefix + events.Token(events.DefaultDomain) + ".>"
 	return []Account{
 		{Name: events.AccountSystem, About: "The servers themselves. Nobody's, but for looking at them."},
 		{Name: events.AccountEngine, About: "The record. Engines only.", JetStream: true, Exports: []Share{
-			{service, user, events.AccountUsers}, {service, admin, events.AccountUsers}, {service, worker, events.AccountWork}}},
+			{shareService, user, events.AccountUsers}, {shareService, admin, events.AccountUsers}, {shareService, worker, events.AccountWork}}},
 		{Name: events.AccountWork, About: "Tasks, artifacts and output.", JetStream: true, Imports: []Share{
-			{service, worker, events.AccountEngine}}},
+			{shareService, worker, events.AccountEngine}}},
 		{Name: events.AccountNotify, About: "What happened, for those who follow.", JetStream: true, Exports: []Share{
-			{stream, live, events.AccountUsers}}},
+			{shareStream, liveSubjects, events.AccountUsers}}},
 		{Name: events.AccountExt, About: "Events of other services.", JetStream: true},
 		{Name: events.AccountUsers, About: "People and bots. No JetStream.", Imports: []Share{
-			{service, user, events.AccountEngine}, {service, admin, events.AccountEngine}, {stream, live, events.AccountNotify}}},
+			{shareService, user, events.AccountEngine}, {shareService, admin, events.AccountEngine}, {shareStream, liveSubjects, events.AccountNotify}}},
 	}
 }
 
-// Accounts are all accounts, with a user for the engine where it needs one and
-// for every member.
+// Accounts returns all accounts, with the engine's users and a user for each member.
 func Accounts(members []Member) ([]Account, error) {
 	users, err := serverUsers(members)
-	all := accounts()
+	all := baseAccounts()
 	for i := range all {
 		all[i].Users = users[all[i].Name]
 	}
 	return all, err
 }
 
-// live is where users follow what happens.
-const live = "penstock.live.>"
+// liveSubjects matches the subjects on which users receive live events.
+const liveSubjects = "penstock.live.>"
 
-// embeddedConf is the configuration of the accounts without users: those of
-// the embedded server are asked for by its authenticator.
+// embeddedConf returns the account configuration without users. The embedded server
+// gets its users from the authenticator.
 func embeddedConf() string {
 	var b strings.Builder
-	writeAccounts(&b, accounts())
+	writeAccounts(&b, baseAccounts())
 	return b.String()
 }
 
@@ -98,13 +96,13 @@ func writeAccounts(b *strings.Builder, all []Account) {
 		if a.JetStream {
 			b.WriteString("    jetstream: enabled\n")
 		}
-		writeList(b, "users", lines(a.Users, userLine))
-		writeList(b, "exports", lines(a.Exports, func(s Share) string {
+		writeList(b, "users", formatEach(a.Users, userLine))
+		writeList(b, "exports", formatEach(a.Exports, func(s Share) string {
 			return fmt.Sprintf("{ %s: %q, accounts: [%s] }", s.Kind, s.Subject, s.Account)
 		}))
-		writeList(b, "imports", lines(a.Imports, func(s Share) string {
+		writeList(b, "imports", formatEach(a.Imports, func(s Share) string {
 			shared := ""
-			if s.Kind == service { // so that the engine is told who asks
+			if s.Kind == shareService { // gives the engine the requester's identity
 				shared = ", share: true"
 			}
 			return fmt.Sprintf("{ %s: { account: %s, subject: %q }%s }", s.Kind, s.Account, s.Subject, shared)
@@ -114,7 +112,7 @@ func writeAccounts(b *strings.Builder, all []Account) {
 	b.WriteString("}\n")
 }
 
-func lines[T any](list []T, line func(T) string) []string {
+func formatEach[T any](list []T, line func(T) string) []string {
 	var out []string
 	for _, s := range list {
 		out = append(out, line(s))
@@ -133,31 +131,30 @@ func writeList(b *strings.Builder, name string, list []string) {
 	b.WriteString("    ]\n")
 }
 
-// Member is somebody who has a user at a server of one's own.
+// Member is a principal that has a user on an external server.
 type Member struct {
 	Kind, Name string
-	Pool       string   // of a worker
-	Kinds      []string // of a worker: the kinds whose tasks it may take; the shipped ones when there are none
+	Pool       string   // workers only
+	Kinds      []string // workers only: allowed task kinds; empty means the built-in kinds
 }
 
-// Cluster says what the configuration of a server of one's own is made for.
+// Cluster describes the external server or cluster to generate a configuration for.
 type Cluster struct {
 	Members []Member
-	Routes  []string // of a cluster: where its servers find each other, as nats://host:6222
+	Routes  []string // cluster routes, as nats://host:6222
 }
 
-// Configuration is what a nats-server of one's own needs: the accounts that the
-// embedded server has, with a user for the engine in each and for every
-// member with no more permissions than that has. Passwords are variables of
-// the environment.
+// Configuration returns the configuration for an external nats-server: the same
+// accounts as the embedded server, with the engine's users and a least-privilege user
+// for each member. Passwords come from environment variables.
 func Configuration(c Cluster) (string, error) {
 	all, err := Accounts(c.Members)
 	if err != nil {
 		return "", err
 	}
 	var b strings.Builder
-	b.WriteString(confHead)
-	for _, name := range variables(all) {
+	b.WriteString(confHeader)
+	for _, name := range envVariables(all) {
 		b.WriteString("#   " + name + "\n")
 	}
 	b.WriteByte('\n')
@@ -167,29 +164,29 @@ func Configuration(c Cluster) (string, error) {
 	return b.String(), nil
 }
 
-// variables are those that the configuration reads.
-func variables(all []Account) []string {
+// envVariables returns the environment variables that the configuration reads.
+func envVariables(all []Account) []string {
 	list := []string{"PENSTOCK_SERVER_NAME", "PENSTOCK_STORE_DIR"}
 	for _, a := range all {
 		for _, u := range a.Users {
-			if !slices.Contains(list, u.variable) {
-				list = append(list, u.variable)
+			if !slices.Contains(list, u.passwordVar) {
+				list = append(list, u.passwordVar)
 			}
 		}
 	}
 	return list
 }
 
-// serverConf is the configuration but for the accounts.
+// serverConf returns the configuration without the accounts.
 func serverConf(name, dir string, routes []string) string {
-	conf := fmt.Sprintf(serverText, name, dir)
+	conf := fmt.Sprintf(serverTemplate, name, dir)
 	if len(routes) > 0 {
 		conf += fmt.Sprintf("\ncluster {\n  name: penstock\n  listen: \"0.0.0.0:6222\"\n  routes: [%s]\n}\n", strings.Join(quoted(routes), ", "))
 	}
 	return conf
 }
 
-const confHead = `# A NATS server of one's own for Penstock (nats-server 2.14 or newer), as
+const confHeader = `# A NATS server of one's own for Penstock (nats-server 2.14 or newer), as
 # penstock admin bootstrap prints it:
 #
 #   nats-server -c nats.conf
@@ -213,7 +210,7 @@ const confHead = `# A NATS server of one's own for Penstock (nats-server 2.14 or
 #
 `
 
-const serverText = `server_name: %s
+const serverTemplate = `server_name: %s
 listen: "0.0.0.0:4222"
 max_payload: 4MB
 
@@ -235,13 +232,13 @@ jetstream {
 }
 `
 
-// serverUsers are the users by account.
+// serverUsers returns the users of each account.
 func serverUsers(members []Member) (map[string][]User, error) {
-	users := map[string][]User{events.AccountSystem: {{Name: "sys", variable: "PENSTOCK_SYS_PASSWORD"}}}
-	taken := map[string]bool{"sys": true}
-	for _, n := range needed {
-		taken[engineName+n.suffix] = true
-		users[n.account] = []User{{Name: engineName + n.suffix, variable: "PENSTOCK_ENGINE_PASSWORD"}}
+	users := map[string][]User{events.AccountSystem: {{Name: "sys", passwordVar: "PENSTOCK_SYS_PASSWORD"}}}
+	usedNames := map[string]bool{"sys": true}
+	for _, n := range engineAccounts {
+		usedNames[engineName+n.suffix] = true
+		users[n.account] = []User{{Name: engineName + n.suffix, passwordVar: "PENSTOCK_ENGINE_PASSWORD"}}
 	}
 	variables := map[string]bool{"PENSTOCK_ENGINE_PASSWORD": true, "PENSTOCK_SYS_PASSWORD": true}
 	var errs []error
@@ -254,19 +251,20 @@ func serverUsers(members []Member) (map[string][]User, error) {
 			continue
 		}
 		variable := passwordVariable(m, variables)
-		if taken[m.Name] || variables[variable] {
+		if usedNames[m.Name] || variables[variable] {
 			errs = append(errs, fmt.Errorf("%s %q: another user has that name, or one that is the same in the variable %s", m.Kind, m.Name, variable))
 			continue
 		}
-		taken[m.Name], variables[variable] = true, true
+		usedNames[m.Name], variables[variable] = true, true
 		account := accountOf(m.Kind)
-		users[account] = append(users[account], userOf(m, variable))
+		users[account] = append(users[account], memberUser(m, variable))
 	}
 	return users, errors.Join(errs...)
 }
 
-// passwordVariable names the variable for a password after the user, and of
-// the first worker and publisher after what they are.
+// passwordVariable returns the name of the variable that holds a member's password. It
+// is based on the user name, except that the first worker and the first publisher use
+// their kind.
 func passwordVariable(m Member, used map[string]bool) string {
 	name := strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
@@ -280,7 +278,7 @@ func passwordVariable(m Member, used map[string]bool) string {
 	return "PENSTOCK_" + name + "_PASSWORD"
 }
 
-func userOf(m Member, variable string) User {
+func memberUser(m Member, variable string) User {
 	kinds := m.Kinds
 	if len(kinds) == 0 {
 		kinds = slices.Sorted(maps.Keys(workflows.ShippedKinds()))
@@ -289,17 +287,17 @@ func userOf(m Member, variable string) User {
 	return User{m.Name, p.Publish.Allow, p.Subscribe.Allow, variable}
 }
 
-// userLine is a user of the configuration.
+// userLine formats a user entry for the configuration.
 func userLine(u User) string {
 	if len(u.Publish)+len(u.Subscribe) == 0 {
-		return fmt.Sprintf("{ user: %q, password: $%s }", u.Name, u.variable)
+		return fmt.Sprintf("{ user: %q, password: $%s }", u.Name, u.passwordVar)
 	}
 	return fmt.Sprintf("{ user: %q, password: $%s, permissions: {\n    publish: { allow: [%s] }\n    subscribe: { allow: [%s] }\n} }",
-		u.Name, u.variable, subjects(u.Publish), subjects(u.Subscribe))
+		u.Name, u.passwordVar, formatSubjects(u.Publish), formatSubjects(u.Subscribe))
 }
 
-// subjects writes a list in one line where it is short.
-func subjects(list []string) string {
+// formatSubjects formats a list of subjects, on one line if it is short.
+func formatSubjects(list []string) string {
 	list = quoted(list)
 	if len(list) <= 2 {
 		return strings.Join(list, ", ")

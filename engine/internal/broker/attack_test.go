@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// requestInfo is what the server says of who asks, across accounts.
+// requestInfo is the requester identity that the server adds to cross-account requests.
 type requestInfo struct {
 	Account string `json:"acc"`
 	User    string `json:"user"`
@@ -34,8 +34,8 @@ func infoOf(t *testing.T, m *nats.Msg) requestInfo {
 	return i
 }
 
-// listen gives what reaches the engine's API in the engine's account.
-func listen(t *testing.T, in *installation) *nats.Subscription {
+// subscribeAPI subscribes to the requests that reach the API in the engine's account.
+func subscribeAPI(t *testing.T, in *installation) *nats.Subscription {
 	t.Helper()
 	sub, err := in.Engine.SubscribeSync("penstock.api.>")
 	if err != nil {
@@ -47,7 +47,7 @@ func listen(t *testing.T, in *installation) *nats.Subscription {
 	return sub
 }
 
-func next(t *testing.T, sub *nats.Subscription) *nats.Msg {
+func nextMsg(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	t.Helper()
 	m, err := sub.NextMsg(10 * time.Second)
 	if err != nil {
@@ -56,7 +56,7 @@ func next(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	return m
 }
 
-// marker sends a last request as the bot and gives what came before it.
+// untilMarker sends a marker request as the bot and returns the messages before it.
 func untilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before []*nats.Msg) {
 	t.Helper()
 	nc := connect(t, in.bot)
@@ -64,7 +64,7 @@ func untilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before
 		t.Fatal(err)
 	}
 	for {
-		m := next(t, sub)
+		m := nextMsg(t, sub)
 		if m.Subject == "penstock.api.u.bot.marker" {
 			return before
 		}
@@ -72,11 +72,11 @@ func untilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before
 	}
 }
 
-// P1, P2: the server itself says who asks, whatever the asker claims.
-func TestRequestsNameWhoAskedAndCannotLie(t *testing.T) {
+// P1, P2: the server identifies the requester, regardless of what the requester claims.
+func TestRequesterIdentityCannotBeForged(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
-		api := listen(t, in)
+	forEachServer(t, func(t *testing.T, in *installation) {
+		api := subscribeAPI(t, in)
 		for _, c := range []struct {
 			cred             bus.Credential
 			subject, account string
@@ -91,19 +91,19 @@ func TestRequestsNameWhoAskedAndCannotLie(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := requestInfo{Account: c.account, User: c.cred.User, Kind: "Client"}
-			if got := infoOf(t, next(t, api)); got != want {
+			if got := infoOf(t, nextMsg(t, api)); got != want {
 				t.Errorf("%s: the server says %+v, want %+v", c.subject, got, want)
 			}
 		}
 	})
 }
 
-// P3, P4: nobody reaches the API below another's subject, not by having the
-// engine answer there either.
-func TestNobodyAsksInAnothersName(t *testing.T) {
+// P3, P4: a principal cannot reach the API on another's subject, even by directing the
+// engine's reply there.
+func TestCannotRequestAsAnotherPrincipal(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
-		api := listen(t, in)
+	forEachServer(t, func(t *testing.T, in *installation) {
+		api := subscribeAPI(t, in)
 		nc := connect(t, in.bot)
 		if err := nc.Publish("penstock.api.u.admin.run.decide", []byte("{}")); err != nil {
 			t.Fatal(err)
@@ -114,7 +114,7 @@ func TestNobodyAsksInAnothersName(t *testing.T) {
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		m := next(t, api)
+		m := nextMsg(t, api)
 		if m.Subject != "penstock.api.u.bot.echo" {
 			t.Fatalf("got a request on %s", m.Subject)
 		}
@@ -127,12 +127,12 @@ func TestNobodyAsksInAnothersName(t *testing.T) {
 	})
 }
 
-// T1, T1b: a worker has JetStream answer on the subject of another worker.
-// Whatever arrives there is not from a client, by the server's own word, and
-// its body is not the attacker's.
-func TestWorkerCannotSpeakForAnotherWorkerThroughJetStream(t *testing.T) {
+// T1, T1b: a worker directs JetStream replies to another worker's subject. The server
+// does not attribute those messages to a client, and the attacker does not control
+// their body.
+func TestWorkerCannotImpersonateWorkerThroughJetStream(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		forged := `{"task":"t1","run":"r1","worker":"other","result":{"outcome":"succeeded"}}`
 		victim := "penstock.api.w.default.default.other.attempt.finish"
 		nc := connect(t, in.worker)
@@ -143,7 +143,7 @@ func TestWorkerCannotSpeakForAnotherWorkerThroughJetStream(t *testing.T) {
 		if _, err := nc.RequestMsg(m, 5*time.Second); err != nil {
 			t.Fatal(err)
 		}
-		api := listen(t, in)
+		api := subscribeAPI(t, in)
 		for subject, body := range map[string]string{
 			"$O.PENSTOCK_ARTIFACTS.C.evil":                                 forged,
 			"penstock.output.r1.build.1":                                   forged,
@@ -161,8 +161,8 @@ func TestWorkerCannotSpeakForAnotherWorkerThroughJetStream(t *testing.T) {
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		// JetStream answers in its own time: a last call through the same
-		// stream, whose answer comes after those before it.
+		// JetStream replies asynchronously. The reply to a final request on the same stream
+		// arrives after the earlier ones.
 		if _, err := nc.Request("$JS.API.STREAM.MSG.GET.OBJ_PENSTOCK_ARTIFACTS", []byte(`{"seq":1}`), 5*time.Second); err != nil {
 			t.Fatal(err)
 		}
@@ -181,11 +181,11 @@ func TestWorkerCannotSpeakForAnotherWorkerThroughJetStream(t *testing.T) {
 	})
 }
 
-// What a worker can make JetStream put on a task's subject is not signed by
-// the engine, so no worker takes it.
+// A message that a worker makes JetStream publish on a task subject is not signed by
+// the engine, so no worker accepts it.
 func TestForgedTaskIsNeverTaken(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		pub, key, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			t.Fatal(err)
@@ -197,7 +197,7 @@ func TestForgedTaskIsNeverTaken(t *testing.T) {
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the forged message is stored", func() bool { return stored(t, in.Work, events.StreamTasks) == 1 })
+		eventually(t, "the forged message is stored", func() bool { return messageCount(t, in.Work, events.StreamTasks) == 1 })
 		good, _ := json.Marshal(events.Task{ID: "good", Pool: "default", Kind: "build"})
 		m := nats.NewMsg(events.TaskSubject("default", "build", 7))
 		m.Data = good
@@ -236,11 +236,10 @@ func TestForgedTaskIsNeverTaken(t *testing.T) {
 	})
 }
 
-// T3: no worker can wipe the artifacts, which an ordinary object store lets
-// every writer do.
+// T3: workers cannot wipe the artifacts, as any writer can in an ordinary object store.
 func TestWorkerCannotWipeArtifacts(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		publish(t, in.Work, "$O.PENSTOCK_ARTIFACTS.C.mine", "precious")
 		nc := connect(t, in.worker)
 		m := nats.NewMsg("$O.PENSTOCK_ARTIFACTS.C.evil")
@@ -252,19 +251,19 @@ func TestWorkerCannotWipeArtifacts(t *testing.T) {
 		if !strings.Contains(string(reply.Data), "rollup not permitted") {
 			t.Errorf("the server answers %s", reply.Data)
 		}
-		if n := stored(t, in.Work, artifactStream); n != 1 {
+		if n := messageCount(t, in.Work, artifactStream); n != 1 {
 			t.Errorf("%d messages are left, want 1", n)
 		}
 	})
 }
 
-// T4: somebody uses the id of another's event first. The event is stored all
-// the same.
+// T4: an attacker uses another publisher's event ID first. The real event is still
+// stored.
 func TestPoisonedDuplicateWindowLosesNoEvent(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		event := &events.Event{ID: "7", Source: "ci", Type: "org.example.built", Data: []byte(`{"commit":"abc"}`)}
-		// The engine's own user stands for another publisher of the tenant.
+		// The engine's own user stands in for another publisher of the tenant.
 		poison := nats.NewMsg("penstock.ev.default.mallory.x.y")
 		poison.Header.Set(jetstream.MsgIDHeader, events.MessageID(events.DefaultTenant, event.Source, event.ID))
 		js, err := jetstream.New(in.Ext)
@@ -296,11 +295,11 @@ func TestPoisonedDuplicateWindowLosesNoEvent(t *testing.T) {
 	})
 }
 
-// A publisher that has its acknowledgement sent to another source's subject
-// leaves there what is no event.
+// A publisher that redirects its acknowledgment to another source's subject does not
+// produce a valid event there.
 func TestPublisherCannotForgeAnotherSourcesEvent(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		nc := connect(t, in.ci)
 		body := `{"specversion":"1.0","id":"1","source":"bank","type":"org.example.paid"}`
 		if err := nc.PublishRequest("penstock.ev.default.ci.k.t", "penstock.ev.default.bank.k.t", []byte(body)); err != nil {
@@ -309,7 +308,7 @@ func TestPublisherCannotForgeAnotherSourcesEvent(t *testing.T) {
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "both messages are stored", func() bool { return stored(t, in.Ext, events.StreamIngress) == 2 })
+		eventually(t, "both messages are stored", func() bool { return messageCount(t, in.Ext, events.StreamIngress) == 2 })
 		js, err := jetstream.New(in.Ext)
 		if err != nil {
 			t.Fatal(err)
@@ -332,32 +331,32 @@ func TestPublisherCannotForgeAnotherSourcesEvent(t *testing.T) {
 // only those; a worker restricted to kinds gets no other.
 func TestDeclaredKindsReachTheirPoolOnly(t *testing.T) {
 	t.Parallel()
-	in := prepared(t, embedded(t))
+	in := withStreams(t, embedded(t))
 	other := mustAdd(t, in.Broker, bus.KindWorker, "other", "gpu")
 	narrow := mustAdd(t, in.Broker, bus.KindWorker, "narrow", "", "build")
 	here, there, few := connect(t, in.worker), connect(t, other), connect(t, narrow)
 	pull := "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-render"
-	if try(t, here, pull) == nil {
+	if tryCall(t, here, pull) == nil {
 		t.Fatal("a kind that nobody declared is allowed")
 	}
 	if err := in.EnsureTaskConsumer(t.Context(), "default", "render"); err != nil {
 		t.Fatal(err)
 	}
-	// The worker was connected: it comes back with the new permissions.
+	// The connected worker reconnects with the new permissions.
 	again := pull + ""
 	eventually(t, "the worker may take the new kind", func() bool {
 		nc := connect(t, in.worker)
 		defer nc.Close()
-		return try(t, nc, again) == nil
+		return tryCall(t, nc, again) == nil
 	})
 	eventually(t, "the worker's connection is up again", func() bool { return here.Stats().Reconnects > 0 && here.IsConnected() })
-	if try(t, there, pull) == nil {
+	if tryCall(t, there, pull) == nil {
 		t.Error("a worker of another pool may take it")
 	}
-	if try(t, few, pull) == nil || try(t, few, "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-deploy") == nil {
+	if tryCall(t, few, pull) == nil || tryCall(t, few, "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-deploy") == nil {
 		t.Error("a worker for builds only may take more")
 	}
-	if err := try(t, few, "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-build"); err != nil {
+	if err := tryCall(t, few, "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-build"); err != nil {
 		t.Error(err)
 	}
 	if events.TaskConsumer("a-b", "c") == events.TaskConsumer("a", "b-c") {
@@ -365,12 +364,12 @@ func TestDeclaredKindsReachTheirPoolOnly(t *testing.T) {
 	}
 }
 
-// A worker that comes back as soon as the server listens takes tasks of a
-// declared kind at once.
+// A worker that reconnects as soon as the server listens can immediately take tasks of
+// a declared kind.
 func TestDeclaredKindsAreKnownAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	b := startIn(t, Options{Dir: dir})
+	b := startBroker(t, Options{Dir: dir})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -380,8 +379,8 @@ func TestDeclaredKindsAreKnownAfterARestart(t *testing.T) {
 	cred := mustAdd(t, b, bus.KindWorker, "worker", "my pool")
 	stop(t, b)
 
-	cred.URL = startIn(t, Options{Dir: dir}).URL()
-	if err := try(t, connect(t, cred), "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS."+events.TaskConsumer("my pool", "render.3d")); err != nil {
+	cred.URL = startBroker(t, Options{Dir: dir}).URL()
+	if err := tryCall(t, connect(t, cred), "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS."+events.TaskConsumer("my pool", "render.3d")); err != nil {
 		t.Error(err)
 	}
 }

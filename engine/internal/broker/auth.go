@@ -20,7 +20,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// authenticator decides who connects to the embedded server, and as what.
+// authenticator authenticates connections to the embedded server and assigns their
+// account and permissions.
 type authenticator struct {
 	principals *principals
 	log        *slog.Logger
@@ -28,42 +29,42 @@ type authenticator struct {
 
 	mu     sync.RWMutex
 	engine map[string]engineLogin // by user
-	kinds  map[string][]string    // by pool: kinds that are not shipped and have a consumer
+	kinds  map[string][]string    // by pool: custom task kinds that have a consumer
 
-	ears      sync.RWMutex    // of the next two; held until a client is noted with what it hears
-	hearing   Hearing         // nil: everybody hears everything
-	workflows map[string]bool // that live events were about
+	liveMu     sync.RWMutex    // guards the next two; held until a client is registered with its denied subjects
+	livePolicy Hearing         // nil allows all live events
+	workflows  map[string]bool // workflows that live events may refer to
 
-	clients  map[uint64]client // that were let in, by the server's number of the connection
-	recalled chan struct{}     // closed when kinds has those of before the start; principals wait for it
+	clients     map[uint64]client // authenticated clients, by connection ID
+	kindsLoaded chan struct{}     // closed once kinds is loaded at startup; principals wait for it
 }
 
-// client is a principal that was let in, with the hash of the secret and the live
-// subjects that are kept from it.
+// client is an authenticated connection, with the hash of its secret and the live
+// subjects that it is denied.
 type client struct {
 	user, secret string
-	unheard      []string
+	deniedLive   []string
 }
 
-// engineLogin lets this process in. It is made anew at each start.
+// engineLogin is a login for this process. It is regenerated at each start.
 type engineLogin struct{ hash, account string }
 
 func newAuthenticator(p *principals, log *slog.Logger) *authenticator {
-	return &authenticator{principals: p, log: log, engine: map[string]engineLogin{}, kinds: map[string][]string{}, workflows: map[string]bool{}, clients: map[uint64]client{}, recalled: make(chan struct{})}
+	return &authenticator{principals: p, log: log, engine: map[string]engineLogin{}, kinds: map[string][]string{}, workflows: map[string]bool{}, clients: map[uint64]client{}, kindsLoaded: make(chan struct{})}
 }
 
-// admit lets a user of this process into an account, without restrictions.
-func (a *authenticator) admit(user, secret, account string) {
+// addEngineLogin gives a user of this process unrestricted access to an account.
+func (a *authenticator) addEngineLogin(user, secret, account string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.engine[user] = engineLogin{hashSecret(secret), account}
 }
 
-// Check is asked by the server about each connection.
+// Check is called by the server to authenticate each connection.
 func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	o := c.GetOpts()
-	// A name given beside the password would stand in the server's request
-	// information in the place of the name that was proved.
+	// Any other identity sent along with the password would replace the authenticated name
+	// in the server's request info.
 	if c.Kind() != server.CLIENT || o.Nkey != "" || o.JWT != "" || o.Token != "" || o.Username == "" {
 		return false
 	}
@@ -74,26 +75,26 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		return subtle.ConstantTimeCompare([]byte(login.hash), []byte(hashSecret(o.Password))) == 1 &&
 			a.register(c, &server.User{Username: o.Username}, login.account)
 	}
-	<-a.recalled
+	<-a.kindsLoaded
 	h, now := hashSecret(o.Password), a.principals.now()
-	// Held until the client is noted, so that a revocation either comes before or
-	// finds the client to disconnect.
+	// Hold the lock until the client is registered, so that a revocation either happens
+	// first or finds the client and disconnects it.
 	a.principals.mu.RLock()
 	defer a.principals.mu.RUnlock()
 	p := a.principals.known[o.Username]
-	if p == nil || p.Kind == bus.KindClient || !p.takes(h, now) {
+	if p == nil || p.Kind == bus.KindClient || !p.acceptsSecret(h, now) {
 		return false
 	}
-	a.principals.noteUse(p, h)
-	a.ears.RLock()
-	defer a.ears.RUnlock()
-	unheard := a.unheard(p)
+	a.principals.recordUse(p, h)
+	a.liveMu.RLock()
+	defer a.liveMu.RUnlock()
+	denied := a.deniedLiveSubjects(p)
 	a.mu.Lock()
-	a.clients[c.GetID()] = client{o.Username, h, unheard}
+	a.clients[c.GetID()] = client{o.Username, h, denied}
 	a.mu.Unlock()
-	may := permissions(p, a.kindsOf(p))
-	may.Subscribe.Deny = unheard
-	return a.register(c, &server.User{Username: o.Username, Permissions: may}, accountOf(p.Kind))
+	perms := permissions(p, a.allowedKinds(p))
+	perms.Subscribe.Deny = denied
+	return a.register(c, &server.User{Username: o.Username, Permissions: perms}, accountOf(p.Kind))
 }
 
 func (a *authenticator) register(c server.ClientAuthentication, u *server.User, account string) bool {
@@ -107,9 +108,9 @@ func (a *authenticator) register(c server.ClientAuthentication, u *server.User, 
 	return true
 }
 
-// kindsOf are the kinds whose tasks a worker may take: those that it was
-// restricted to, else the shipped ones and those its pool has tasks for.
-func (a *authenticator) kindsOf(p *principal) []string {
+// allowedKinds returns the task kinds that a worker may take: those it is restricted
+// to, or else the built-in kinds plus those that its pool has tasks for.
+func (a *authenticator) allowedKinds(p *principal) []string {
 	if p.Kind != bus.KindWorker {
 		return nil
 	}
@@ -122,10 +123,10 @@ func (a *authenticator) kindsOf(p *principal) []string {
 	return slices.Concat(kinds, a.kinds[p.Pool])
 }
 
-// learn takes note that a pool has tasks of a kind. Workers of the pool that
-// are connected got their permissions before; they are disconnected, and come
-// back by themselves with the new ones.
-func (a *authenticator) learn(pool, kind string) error {
+// addTaskKind records that a pool has tasks of a kind. The pool's connected workers
+// have outdated permissions, so they are disconnected and reconnect automatically with
+// the new ones.
+func (a *authenticator) addTaskKind(pool, kind string) error {
 	if _, shipped := workflows.ShippedKinds()[kind]; shipped {
 		return nil
 	}
@@ -144,11 +145,12 @@ func (a *authenticator) learn(pool, kind string) error {
 	})
 }
 
-// recall learns the kinds that have a consumer from before the start, or are to have
-// it again. Workers that come back at once take their tasks with the right permissions.
-func (a *authenticator) recall(ctx context.Context, work *nats.Conn, again []place) error {
-	for _, p := range again {
-		if err := a.learn(p.pool, p.kind); err != nil {
+// loadTaskKinds loads the task kinds whose consumers exist from before this start or
+// are about to be recreated, so that workers that reconnect immediately get the right
+// permissions.
+func (a *authenticator) loadTaskKinds(ctx context.Context, work *nats.Conn, recreated []poolKind) error {
+	for _, p := range recreated {
+		if err := a.addTaskKind(p.pool, p.kind); err != nil {
 			return err
 		}
 	}
@@ -165,20 +167,20 @@ func (a *authenticator) recall(ctx context.Context, work *nats.Conn, again []pla
 	}
 	list := s.ListConsumers(ctx)
 	for c := range list.Info() {
-		place := strings.Split(c.Config.FilterSubject, ".") // penstock.task.<pool>.<kind>.*
-		if len(place) != 5 {
+		tokens := strings.Split(c.Config.FilterSubject, ".") // penstock.task.<pool>.<kind>.*
+		if len(tokens) != 5 {
 			continue
 		}
-		pool, noPool := events.Untoken(place[2])
-		kind, noKind := events.Untoken(place[3])
-		if noPool == nil && noKind == nil {
-			err = errors.Join(err, a.learn(pool, kind))
+		pool, poolErr := events.Untoken(tokens[2])
+		kind, kindErr := events.Untoken(tokens[3])
+		if poolErr == nil && kindErr == nil {
+			err = errors.Join(err, a.addTaskKind(pool, kind))
 		}
 	}
 	return errors.Join(err, list.Err())
 }
 
-// disconnect ends the connections that match.
+// disconnect closes the connections that match.
 func (a *authenticator) disconnect(match func(client) bool) error {
 	a.mu.RLock()
 	all := maps.Clone(a.clients)
@@ -194,27 +196,27 @@ func (a *authenticator) disconnect(match func(client) bool) error {
 	return nil
 }
 
-// lookAgain is how often the connections are looked at even when none is about to
-// end: the clock may have stepped, or the machine slept.
-const lookAgain = 10 * time.Second
+// expiryCheckInterval is how often connections are checked even if none is about to
+// expire, because the clock may have jumped or the machine may have slept.
+const expiryCheckInterval = 10 * time.Second
 
-// endClients ends each connection when the secret that it was made with does,
-// until ctx ends.
-func (a *authenticator) endClients(ctx context.Context) {
+// disconnectExpired closes each connection when its secret expires. It runs until ctx
+// is done.
+func (a *authenticator) disconnectExpired(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed, now := a.principals.changed(), a.principals.now()
 		err := a.disconnect(func(c client) bool {
 			p := a.principals.find(c.user)
-			if p == nil || p.Revoked { // who revokes it disconnects it
+			if p == nil || p.Revoked { // revocation disconnects the client itself
 				return false
 			}
-			return !p.takes(c.secret, now)
+			return !p.acceptsSecret(c.secret, now)
 		})
 		if err != nil {
 			a.log.Error("a client with an expired credential is still connected; restart the server", "error", err)
 		}
-		a.forgetGone()
-		timer := time.NewTimer(min(a.principals.nextEnd(now), lookAgain))
+		a.pruneClients()
+		timer := time.NewTimer(min(a.principals.untilNextExpiry(now), expiryCheckInterval))
 		select {
 		case <-timer.C:
 		case <-changed:
@@ -224,8 +226,8 @@ func (a *authenticator) endClients(ctx context.Context) {
 	}
 }
 
-// forgetGone forgets connections that have ended.
-func (a *authenticator) forgetGone() {
+// pruneClients removes the entries of closed connections.
+func (a *authenticator) pruneClients() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.clients, func(id uint64, _ client) bool { return a.server.GetClient(id) == nil })

@@ -14,16 +14,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// With an external server several engines serve one installation, so who has
-// a token is kept where all of them see it: in a bucket, one key for each
-// principal. Every engine watches it, and what it changes is what it has read.
+// With an external server, several engines serve one installation, so principals are
+// stored in a shared bucket with one key each. Every engine watches the bucket and
+// updates an entry only at the revision that it read.
 
 // authTimeout is how long storing a principal may take.
 const authTimeout = 10 * time.Second
 
-// share moves the principals of the data directory into the bucket and from
-// then on keeps them there.
-func (b *Broker) share(ctx context.Context) error {
+// sharePrincipals moves the principals from the data directory to the bucket, and
+// stores them there from then on.
+func (b *Broker) sharePrincipals(ctx context.Context) error {
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
 		return err
@@ -32,25 +32,25 @@ func (b *Broker) share(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.principals.moveTo(ctx, kv, b.log.Warn); err != nil {
+	if err := b.principals.migrateToBucket(ctx, kv, b.log.Warn); err != nil {
 		return err
 	}
 	return b.watchPrincipals(ctx, kv)
 }
 
-// moveTo stores what the data directory has. What the bucket has already
-// counts. Names that were revoked stay behind: the configuration of the server
-// says anew who is let in.
-func (s *principals) moveTo(ctx context.Context, kv jetstream.KeyValue, warn func(string, ...any)) error {
-	s.changing.Lock()
-	defer s.changing.Unlock()
+// migrateToBucket copies the data directory's principals to the bucket. Existing bucket
+// entries win. Revoked names are not copied, because the server's configuration now
+// decides who may connect.
+func (s *principals) migrateToBucket(ctx context.Context, kv jetstream.KeyValue, warn func(string, ...any)) error {
+	s.updateMu.Lock()
+	defer s.updateMu.Unlock()
 	s.kv = kv
 	taken := errors.New("taken")
 	for user, p := range s.known {
 		if p.Revoked || p.revision > 0 {
 			continue
 		}
-		err := s.changeShared(ctx, user, func(before *principal) (*principal, error) {
+		err := s.updateInBucket(ctx, user, func(before *principal) (*principal, error) {
 			if before != nil {
 				return nil, taken
 			}
@@ -74,8 +74,8 @@ func (s *principals) moveTo(ctx context.Context, kv jetstream.KeyValue, warn fun
 	return err
 }
 
-// changeShared is change for the bucket. The caller holds changing.
-func (s *principals) changeShared(ctx context.Context, user string, f func(*principal) (*principal, error)) error {
+// updateInBucket implements update for the bucket. The caller must hold updateMu.
+func (s *principals) updateInBucket(ctx context.Context, user string, f func(*principal) (*principal, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, authTimeout)
 	defer cancel()
 	failed := func(err error) error {
@@ -86,7 +86,7 @@ func (s *principals) changeShared(ctx context.Context, user string, f func(*prin
 		var before *principal
 		e, err := s.kv.Get(ctx, key)
 		if err == nil {
-			before, _ = readPrincipal(e) // what cannot be read may do nothing, and is replaced
+			before, _ = readPrincipal(e) // an unreadable entry counts as revoked and is replaced
 		} else if !errors.Is(err, jetstream.ErrKeyNotFound) {
 			return failed(err)
 		}
@@ -109,12 +109,11 @@ func (s *principals) changeShared(ctx context.Context, user string, f func(*prin
 		}
 		if !errors.Is(err, jetstream.ErrKeyExists) && !errors.Is(err, jetstream.ErrKeyRevisionMismatch) {
 			return failed(err)
-		} // else another engine was faster
+		} // another engine updated it first; retry
 	}
 }
 
-// readPrincipal reads an entry of the bucket. One that cannot be read counts as
-// revoked.
+// readPrincipal decodes a bucket entry. An unreadable entry counts as revoked.
 func readPrincipal(e jetstream.KeyValueEntry) (*principal, error) {
 	var p principal
 	err := json.Unmarshal(e.Value(), &p)
@@ -125,8 +124,8 @@ func readPrincipal(e jetstream.KeyValueEntry) (*principal, error) {
 	return &p, err
 }
 
-// watchPrincipals follows the bucket until the broker is closed. It returns
-// when everything that the bucket had has been seen.
+// watchPrincipals watches the bucket until the broker is closed. It returns once the
+// existing entries have been loaded.
 func (b *Broker) watchPrincipals(ctx context.Context, kv jetstream.KeyValue) error {
 	w, err := kv.WatchAll(b.lost)
 	if err != nil {
@@ -136,11 +135,11 @@ func (b *Broker) watchPrincipals(ctx context.Context, kv jetstream.KeyValue) err
 	seen := make(chan struct{})
 	go func() {
 		for e := range w.Updates() {
-			if e == nil { // the present ones have been given
+			if e == nil { // end of the initial values
 				close(seen)
 				continue
 			}
-			if err := b.principals.observe(e); err != nil {
+			if err := b.principals.applyEntry(e); err != nil {
 				b.log.Error("cannot read a principal, which therefore has no permissions", "key", e.Key(), "error", err)
 			}
 		}
@@ -153,8 +152,8 @@ func (b *Broker) watchPrincipals(ctx context.Context, kv jetstream.KeyValue) err
 	}
 }
 
-// observe takes a change of the bucket over, unless a newer one is known.
-func (s *principals) observe(e jetstream.KeyValueEntry) error {
+// applyEntry applies a bucket change, unless a newer revision is already known.
+func (s *principals) applyEntry(e jetstream.KeyValueEntry) error {
 	user, err := events.Untoken(e.Key())
 	if err != nil {
 		return err
@@ -173,8 +172,8 @@ func (s *principals) observe(e jetstream.KeyValueEntry) error {
 	return err
 }
 
-// CredentialsAt is the newest change of credentials that this engine has made
-// or seen.
+// CredentialsAt returns the revision of the latest credential change that this engine
+// has made or seen.
 func (b *Broker) CredentialsAt() uint64 {
 	b.principals.mu.RLock()
 	defer b.principals.mu.RUnlock()
@@ -185,13 +184,13 @@ func (b *Broker) CredentialsAt() uint64 {
 	return newest
 }
 
-// AwaitCredentials waits until this engine has seen a change of another one,
-// which CredentialsAt gave there.
+// AwaitCredentials waits until this engine has seen the revision that CredentialsAt
+// returned on another engine.
 func (b *Broker) AwaitCredentials(ctx context.Context, newest uint64) error {
 	s := b.principals
 	for {
 		s.mu.RLock()
-		seen, changed := s.seen, s.news
+		seen, changed := s.seen, s.changeSignal
 		s.mu.RUnlock()
 		if seen >= newest {
 			return nil

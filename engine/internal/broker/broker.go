@@ -1,21 +1,20 @@
-// Package broker gives the engine its connections to NATS, one for each of
-// the accounts that it works in, on a server in this process or on an
-// external one, and decides who else may connect and do what.
+// Package broker provides the engine's NATS connections, one per account, to an
+// embedded or external server. It also controls who else may connect and what they may
+// do.
 //
-// The security model is the same for both. Accounts are the boundary: nobody
-// but the engine is in ENGINE, NOTIFY holds what users may see, workers and
-// publishers have an account of their own with JetStream, and people and bots
-// are in USERS, which has none. The engine's API crosses accounts by service
-// imports, below a subject that belongs to each principal alone, so the token
-// in that subject is who asks.
+// The security model is the same for both. Accounts are the boundary: only the engine
+// is in ENGINE, NOTIFY holds what users may see, workers and publishers have their own
+// accounts with JetStream, and people and bots are in USERS, which has no JetStream.
+// The engine's API crosses accounts through service imports. Each principal has its own
+// subject prefix, so the token in the subject identifies the requester.
 //
-// With the embedded server principals are data: AddPrincipal and
-// RevokePrincipal take effect at once. With an external one they are that
-// server's configuration (see Configuration), and only the tokens for HTTP are
-// kept here, in a bucket that all engines of the installation share; the engine
-// asks Admit before it does anything for whom that server has let in.
+// With the embedded server, principals are data: AddPrincipal and RevokePrincipal take
+// effect immediately. With an external server they are part of that server's
+// configuration (see Configuration), and only HTTP tokens are stored here, in a bucket
+// shared by all engines of the installation. The engine calls Admit before it acts for
+// a principal that the server has authenticated.
 //
-// A data directory belongs to one process: a second one is refused.
+// Only one process at a time can use a data directory.
 package broker
 
 import (
@@ -38,84 +37,84 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// How the embedded server stores before it acknowledges.
+// Sync modes of the embedded server.
 const (
-	SyncAlways = "always" // on disk before the acknowledgement
-	SyncLazy   = "lazy"   // every two minutes: a power cut loses what was acknowledged
+	SyncAlways = "always" // sync to disk before acknowledging
+	SyncLazy   = "lazy"   // sync every two minutes; a power failure loses acknowledged writes
 )
 
-// DefaultListen is where the embedded server listens.
+// DefaultListen is the embedded server's default listen address.
 const DefaultListen = "127.0.0.1:4222"
 
-// ListenNot keeps the embedded server from listening: only this process
-// reaches it.
+// ListenNot disables the embedded server's listener, so that only this process can
+// reach it.
 const ListenNot = "none"
 
-// Options say what to start.
+// Options configure Start.
 type Options struct {
-	// Dir is the data directory. It is made when there is none. It must be
-	// on a local disk.
+	// Dir is the data directory, which is created if needed. It must be on a local disk.
 	Dir string
-	// Listen is host:port of the embedded server, DefaultListen when empty;
-	// port 0 takes a free one. See ListenNot.
+	// Listen is the embedded server's host:port, DefaultListen if empty. Port 0 picks a
+	// free port. See also ListenNot.
 	Listen string
-	// TLS is for who connects to the embedded server; nil without. CA has the
-	// certificates of a CA of one's own, which credentials bring along.
+	// TLS secures connections to the embedded server; nil disables TLS. CA holds the
+	// certificates of a private CA, which are included in credentials.
 	TLS *tls.Config
 	CA  string
 	// Sync is SyncAlways (when empty) or SyncLazy.
 	Sync string
-	// MaxStore is how much the embedded server may store, in bytes. When 0 it
-	// is 80 % of what is free at the first start, and that stays.
+	// MaxStore is the embedded server's storage limit in bytes. If 0, it is set to 80% of
+	// the free space at the first start and keeps that value.
 	MaxStore int64
-	// Replicas of every stream. When 0 an external cluster of three servers has
-	// 3, or as many as it has already; everything else has 1.
+	// Replicas is the replica count of every stream. If 0, an external server keeps its
+	// existing count, a new cluster of three or more servers uses 3, and everything else
+	// uses 1.
 	Replicas int
 	// External is the server to use instead of the embedded one.
 	External *External
-	// Strict refuses an external server that could lose what it has
-	// acknowledged, or does not let that be seen; else that is a warning.
+	// Strict rejects an external server that could lose acknowledged writes, or whose
+	// settings cannot be checked. Otherwise this is only a warning.
 	Strict bool
-	// Log gets what the server and the connections report.
+	// Log receives messages from the server and the connections.
 	Log *slog.Logger
 }
 
-// Broker holds the engine's connections. A connection that is lost is made
-// again, however long that takes; one that is closed for good ends Lost.
+// Broker holds the engine's connections. Lost connections are retried indefinitely. A
+// permanently closed connection cancels Lost.
 type Broker struct {
 	Engine *nats.Conn // account ENGINE
 	Work   *nats.Conn // account WORK_default
 	Notify *nats.Conn // account NOTIFY
 	Ext    *nats.Conn // account EXT_default
 
-	opts       Options
-	log        *slog.Logger
-	lock       *os.File
-	principals *principals
-	watcher    jetstream.KeyWatcher // of the principals of an external server
-	auth       *authenticator       // nil when external
-	server     *server.Server       // nil when external
-	url        string
-	named      map[string]string // keys of accounts, of a server in operator mode
-	maxStore   int64
-	turn       bool    // to find out what there is; see takeTurn
-	consumers  []place // of tasks, which are to be made again; nil when external
-	space      *space  // nil when external
-	brokenMu   sync.Mutex
-	broken     map[string]error // streams that take no writes
-	full       map[string]error // streams that refuse them because there is no room
-	store      atomic.Pointer[Store]
-	lost       context.Context
-	lose       context.CancelCauseFunc
-	closing    atomic.Bool
-	closeOnce  sync.Once
-	closeErr   error
+	opts            Options
+	log             *slog.Logger
+	lock            *os.File
+	principals      *principals
+	watcher         jetstream.KeyWatcher // watches the principals bucket of an external server
+	auth            *authenticator       // nil when external
+	server          *server.Server       // nil when external
+	url             string
+	accountKeys     map[string]string // account public keys, for a server in operator mode
+	maxStore        int64
+	holdsSizingLock bool       // see acquireSizingLock
+	consumers       []poolKind // task consumers to recreate; nil when external
+	disk            *diskGuard // nil when external
+	brokenMu        sync.Mutex
+	broken          map[string]error // streams whose writes fail
+	full            map[string]error // streams that reject writes because they are full
+	store           atomic.Pointer[Store]
+	lost            context.Context
+	markLost        context.CancelCauseFunc
+	closing         atomic.Bool
+	closeOnce       sync.Once
+	closeErr        error
 }
 
 const readyTimeout = 30 * time.Second
 
-// Start starts the embedded server or reaches the external one, and connects.
-// It does not make streams: see EnsureStreams.
+// Start starts the embedded server, if there is no external one, and connects. It does
+// not create streams; see EnsureStreams.
 func Start(ctx context.Context, o Options) (*Broker, error) {
 	o.Listen = cmp.Or(o.Listen, DefaultListen)
 	o.Sync = cmp.Or(o.Sync, SyncAlways)
@@ -129,7 +128,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 		return nil, errors.New("data directory: none is given")
 	}
 	b := &Broker{opts: o, log: o.Log}
-	b.lost, b.lose = context.WithCancelCause(context.Background())
+	b.lost, b.markLost = context.WithCancelCause(context.Background())
 	if err := b.start(ctx); err != nil {
 		return nil, errors.Join(err, b.Close(context.WithoutCancel(ctx)))
 	}
@@ -149,7 +148,7 @@ func (b *Broker) start(ctx context.Context) (err error) {
 	if b.principals, err = openPrincipals(b.opts.Dir); err != nil {
 		return err
 	}
-	go b.keepUses()
+	go b.storeUsesLoop()
 	if b.opts.External != nil {
 		return b.connectExternal(ctx)
 	}
@@ -157,21 +156,21 @@ func (b *Broker) start(ctx context.Context) (err error) {
 	return b.startEmbedded(ctx)
 }
 
-// Replicas is how many copies every stream has.
+// Replicas returns the replica count of every stream.
 func (b *Broker) Replicas() int { return b.opts.Replicas }
 
-// CA has the certificates by which clients know the engine, if any.
+// CA returns the certificates that clients use to verify the engine, if any.
 func (b *Broker) CA() string { return b.opts.CA }
 
-// URL is where clients reach NATS; empty when the server does not listen.
+// URL returns the NATS URL for clients, or "" if the server does not listen.
 func (b *Broker) URL() string { return b.url }
 
-// Lost ends when a connection was closed for good, with the cause, or when the
-// broker is closed.
+// Lost returns a context that is canceled, with the cause, when a connection is
+// permanently closed. Closing the broker also cancels it.
 func (b *Broker) Lost() context.Context { return b.lost }
 
-// InProcess is how clients in this process reach the embedded server; nil
-// when the server is an external one.
+// InProcess returns the provider of in-process connections to the embedded server, or
+// nil if the server is external.
 func (b *Broker) InProcess() nats.InProcessConnProvider {
 	if b.server == nil {
 		return nil
@@ -179,7 +178,7 @@ func (b *Broker) InProcess() nats.InProcessConnProvider {
 	return b.server
 }
 
-// conns are the connections by account.
+// conns returns the connections by account.
 func (b *Broker) conns() map[string]**nats.Conn {
 	return map[string]**nats.Conn{
 		events.AccountEngine: &b.Engine,
@@ -189,7 +188,7 @@ func (b *Broker) conns() map[string]**nats.Conn {
 	}
 }
 
-// connOptions are those of every connection of the engine.
+// connOptions returns the options shared by all of the engine's connections.
 func (b *Broker) connOptions(account string) []nats.Option {
 	host, _ := os.Hostname()
 	log := b.log.With("account", account)
@@ -197,7 +196,7 @@ func (b *Broker) connOptions(account string) []nats.Option {
 	return append(back.Options(),
 		nats.Name("penstock/engine/"+host),
 		nats.ErrorHandler(func(_ *nats.Conn, sub *nats.Subscription, err error) {
-			if bus.IsRefused(err) { // Reconnects tells
+			if bus.IsRefused(err) { // Reconnects logs these
 				return
 			}
 			subject := ""
@@ -212,15 +211,15 @@ func (b *Broker) connOptions(account string) []nats.Option {
 				log.Warn("lost the connection to nats; reconnecting", "error", err)
 			}
 		}),
-		// Nothing connects a closed connection again, and the engine cannot do
-		// without: it ends, and is started again.
+		// A closed connection never reconnects, and the engine cannot work without it. The
+		// engine exits so that it can be restarted.
 		nats.ClosedHandler(func(nc *nats.Conn) {
 			if b.closing.Load() {
 				return
 			}
 			err := fmt.Errorf("the connection to nats, account %s, was closed: %w", account, cmp.Or(nc.LastError(), nats.ErrConnectionClosed))
 			log.Error("the engine cannot continue", "error", err)
-			b.lose(err)
+			b.markLost(err)
 		}),
 		nats.ReconnectHandler(func(nc *nats.Conn) {
 			back.Connected()
@@ -228,9 +227,8 @@ func (b *Broker) connOptions(account string) []nats.Option {
 		}))
 }
 
-// Close sends what waits in the connections, closes them and stops the
-// embedded server, waiting until it has written everything. What still uses
-// the connections must have ended before.
+// Close flushes and closes the connections, stops the embedded server, and waits until
+// it has written everything. All users of the connections must have stopped first.
 func (b *Broker) Close(ctx context.Context) error {
 	b.closeOnce.Do(func() { b.closeErr = b.close(ctx) })
 	return b.closeErr
@@ -238,9 +236,9 @@ func (b *Broker) Close(ctx context.Context) error {
 
 func (b *Broker) close(ctx context.Context) error {
 	b.closing.Store(true)
-	b.lose(nil)
-	if b.space != nil {
-		b.space.close()
+	b.markLost(nil)
+	if b.disk != nil {
+		b.disk.close()
 	}
 	if b.principals != nil {
 		last, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -250,11 +248,11 @@ func (b *Broker) close(ctx context.Context) error {
 		cancel()
 	}
 	if b.watcher != nil {
-		_ = b.watcher.Stop() // else it ends with its connection
+		_ = b.watcher.Stop() // on failure, it stops with its connection
 	}
-	if b.turn { // it was only to be looked, or the start has failed
+	if b.holdsSizingLock { // the broker was only used for inspection, or startup failed
 		last, cancel := context.WithTimeout(ctx, 2*time.Second)
-		_ = b.endTurn(last) // else the next engine waits a while
+		_ = b.releaseSizingLock(last) // on failure, the next engine waits for the lock to expire
 		cancel()
 	}
 	for _, nc := range b.conns() {
@@ -263,7 +261,7 @@ func (b *Broker) close(ctx context.Context) error {
 		}
 		if (*nc).IsConnected() {
 			flush, cancel := context.WithTimeout(ctx, 2*time.Second)
-			_ = (*nc).FlushWithContext(flush) // who needs an acknowledgement has waited for it
+			_ = (*nc).FlushWithContext(flush) // callers that need an acknowledgment have already waited for it
 			cancel()
 		}
 		(*nc).Close()
@@ -278,8 +276,8 @@ func (b *Broker) close(ctx context.Context) error {
 		}()
 		select {
 		case <-stopped:
-			if !errors.Is(context.Cause(b.lost), ErrFrozen) { // else it may not have written everything
-				err = b.noteStopped()
+			if !errors.Is(context.Cause(b.lost), ErrFrozen) { // a frozen server may not have written everything
+				err = b.markCleanStop()
 			}
 		case <-ctx.Done():
 			err = fmt.Errorf("embedded nats server: did not stop in time: %w", context.Cause(ctx))

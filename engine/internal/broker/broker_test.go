@@ -18,8 +18,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// startIn starts a broker with lazy sync: these tests cut no power.
-func startIn(t *testing.T, o Options) *Broker {
+// startBroker starts a broker with lazy sync, since these tests simulate no power
+// failures.
+func startBroker(t *testing.T, o Options) *Broker {
 	t.Helper()
 	if o.Listen == "" {
 		o.Listen = "127.0.0.1:0"
@@ -65,7 +66,7 @@ func connect(t *testing.T, c bus.Credential, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// eventually waits until ok says true.
+// eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -77,9 +78,9 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestSecondServerOnTheSameDirectoryIsRefusedAndTold(t *testing.T) {
+func TestStart_DirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
-	startIn(t, Options{Dir: dir})
+	startBroker(t, Options{Dir: dir})
 	_, err := Start(t.Context(), Options{Dir: dir, Listen: "127.0.0.1:0"})
 	if err == nil || !strings.Contains(err.Error(), "in use by another penstock server") || !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
 		t.Fatalf("got %v, want a refusal that names process %d", err, os.Getpid())
@@ -87,7 +88,7 @@ func TestSecondServerOnTheSameDirectoryIsRefusedAndTold(t *testing.T) {
 }
 
 // Between fork and exec a child process has copies of all files.
-func TestADirectoryIsFreeAlthoughAChildProcessIsJustBeingStarted(t *testing.T) {
+func TestUnlockDir_WhileChildHoldsDescriptor(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := lockDir(dir)
 	if err != nil {
@@ -107,8 +108,8 @@ func TestADirectoryIsFreeAlthoughAChildProcessIsJustBeingStarted(t *testing.T) {
 	lock.Close()
 }
 
-func TestPortInUseIsSaid(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+func TestStart_PortInUse(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	_, err := Start(t.Context(), Options{Dir: t.TempDir(), Listen: strings.TrimPrefix(b.URL(), "nats://")})
 	if err == nil || !strings.Contains(err.Error(), "address already in use") {
 		t.Fatalf("got %v, want that the address is in use", err)
@@ -118,7 +119,7 @@ func TestPortInUseIsSaid(t *testing.T) {
 func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	b := startIn(t, Options{Dir: dir})
+	b := startBroker(t, Options{Dir: dir})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +132,7 @@ func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 	before := b.ListPrincipals()
 	stop(t, b)
 
-	b = startIn(t, Options{Dir: dir})
+	b = startBroker(t, Options{Dir: dir})
 	if b.maxStore != limit {
 		t.Errorf("limit of the store is %d, was %d", b.maxStore, limit)
 	}
@@ -141,27 +142,27 @@ func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if n := stored(t, b.Ext, events.StreamIngress); n != 1 {
+	if n := messageCount(t, b.Ext, events.StreamIngress); n != 1 {
 		t.Errorf("%d events are left, want 1", n)
 	}
 	if p, ok := b.AuthenticateToken(cred.Token); !ok || p.Name != "alice" {
 		t.Errorf("token of alice gives %v, %v", p, ok)
 	}
-	cred.URL = b.URL() // the port is another one
+	cred.URL = b.URL() // the port has changed
 	connect(t, cred)
 }
 
-func TestRestartWithAnotherLimitUsesAndKeepsThatOne(t *testing.T) {
+func TestRestartSavesNewStorageLimit(t *testing.T) {
 	dir := t.TempDir()
-	stop(t, startIn(t, Options{Dir: dir, MaxStore: 100 << 20}))
-	stop(t, startIn(t, Options{Dir: dir, MaxStore: 200 << 20}))
-	if b := startIn(t, Options{Dir: dir}); b.maxStore != 200<<20 {
+	stop(t, startBroker(t, Options{Dir: dir, MaxStore: 100 << 20}))
+	stop(t, startBroker(t, Options{Dir: dir, MaxStore: 200 << 20}))
+	if b := startBroker(t, Options{Dir: dir}); b.maxStore != 200<<20 {
 		t.Errorf("limit is %d, want the last one that was asked for", b.maxStore)
 	}
 }
 
-func TestRevokeDisconnectsAndKeepsOut(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+func TestRevokeDisconnectsAndBlocksPrincipal(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	alice, bob := mustAdd(t, b, bus.KindUser, "alice", ""), mustAdd(t, b, bus.KindUser, "bob", "")
 	gone := make(chan struct{}, 8)
 	connect(t, alice, nats.NoReconnect(), nats.ClosedHandler(func(*nats.Conn) { gone <- struct{}{} }))
@@ -189,9 +190,9 @@ func TestRevokeDisconnectsAndKeepsOut(t *testing.T) {
 	}
 }
 
-func TestRevokedProgramIsToldSo(t *testing.T) {
+func TestRevokedClientGetsRevocationError(t *testing.T) {
 	t.Parallel()
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	cred := mustAdd(t, b, bus.KindUser, "alice", "")
 	conn, err := bus.Connect(t.Context(), &cred)
 	if err != nil {
@@ -209,10 +210,10 @@ func TestRevokedProgramIsToldSo(t *testing.T) {
 	})
 }
 
-// A program that has its file read again goes on when the former secret ends.
-func TestARenewedFileCountsWithoutARestart(t *testing.T) {
+// A program that rereads its credential file keeps working when the old secret expires.
+func TestRenewedCredentialFileIsUsedWithoutRestart(t *testing.T) {
 	t.Parallel()
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	file := filepath.Join(t.TempDir(), "alice.json")
 	cred := mustAdd(t, b, bus.KindUser, "alice", "")
 	if err := cred.Write(file); err != nil {
@@ -231,8 +232,8 @@ func TestARenewedFileCountsWithoutARestart(t *testing.T) {
 	eventually(t, "it uses the new secret", func() bool { return conn.Connected() && b.principals.uses.isProven(hashSecret(renewed.Password)) })
 }
 
-func TestWrongSecretsAreRefused(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+func TestWrongSecretsAreRejected(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	alice, bob := mustAdd(t, b, bus.KindUser, "alice", ""), mustAdd(t, b, bus.KindUser, "bob", "")
 	for name, opts := range map[string][]nats.Option{
 		"no user":             {},
@@ -251,7 +252,7 @@ func TestWrongSecretsAreRefused(t *testing.T) {
 }
 
 func TestPrincipalsAreCheckedAndTheirFileIsPrivate(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	c := mustAdd(t, b, bus.KindUser, "alice", "")
 	for _, bad := range []struct{ kind, name, pool string }{
 		{bus.KindUser, "alice", ""}, {bus.KindAdmin, "alice", ""}, // one person, one name
@@ -275,8 +276,8 @@ func TestPrincipalsAreCheckedAndTheirFileIsPrivate(t *testing.T) {
 	}
 }
 
-func TestAConnectionThatTheServerClosesForGoodIsNoticed(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+func TestPermanentlyClosedConnectionCancelsLost(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.Lost().Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -295,7 +296,7 @@ func TestAConnectionThatTheServerClosesForGoodIsNoticed(t *testing.T) {
 
 func TestDriftIsListedAndNothingIsChanged(t *testing.T) {
 	t.Parallel()
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -320,10 +321,10 @@ func TestDriftIsListedAndNothingIsChanged(t *testing.T) {
 	}
 }
 
-func TestFullStoreRefusesClearlyAndLosesNothing(t *testing.T) {
+func TestFullStoreRejectsWritesWithoutDataLoss(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	b := startIn(t, Options{Dir: dir, MaxStore: 8 << 20})
+	b := startBroker(t, Options{Dir: dir, MaxStore: 8 << 20})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -350,11 +351,11 @@ func TestFullStoreRefusesClearlyAndLosesNothing(t *testing.T) {
 	if acked == 0 || refusal == nil {
 		t.Fatalf("%d events were taken, refusal %v", acked, refusal)
 	}
-	// The record has room still, whatever others have filled.
+	// The journal still has room, no matter what the other streams use.
 	publish(t, b.Engine, "penstock.audit.202601.7", "record")
 	stop(t, b)
-	b = startIn(t, Options{Dir: dir})
-	if n := stored(t, b.Ext, events.StreamIngress); n != uint64(acked) {
+	b = startBroker(t, Options{Dir: dir})
+	if n := messageCount(t, b.Ext, events.StreamIngress); n != uint64(acked) {
 		t.Errorf("%d events are stored, %d were acknowledged", n, acked)
 	}
 }
@@ -370,7 +371,7 @@ func publish(t *testing.T, nc *nats.Conn, subject, body string) {
 	}
 }
 
-func stored(t *testing.T, nc *nats.Conn, stream string) uint64 {
+func messageCount(t *testing.T, nc *nats.Conn, stream string) uint64 {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {

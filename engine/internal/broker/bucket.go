@@ -12,23 +12,23 @@ import (
 )
 
 const (
-	// readIn is how long one read waits for its answer. A cluster that has lost
-	// its leader gives none.
-	readIn = 5 * time.Second
-	// electionIn is how long a read is tried again.
-	electionIn = 10 * time.Second
+	// readTimeout limits a single read. A cluster that has lost its leader does not
+	// respond.
+	readTimeout = 5 * time.Second
+	// electionTimeout is how long a read is retried.
+	electionTimeout = 10 * time.Second
 )
 
-// Bucket opens a key-value bucket whose Get gives what was stored last, by any
-// engine. The client's own Get asks any replica, and one that lags behind gives
-// an older value or none. The buckets go on allowing that, since engines of
-// earlier versions refuse a bucket that does not.
+// Bucket opens a key-value bucket whose Get returns the latest value stored by any
+// engine. The NATS client's Get queries any replica, and a lagging one returns a stale
+// value or none. Buckets still allow direct gets, because older engines reject a bucket
+// that does not.
 func Bucket(ctx context.Context, js jetstream.JetStream, name string) (jetstream.KeyValue, error) {
 	kv, err := js.KeyValue(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", name, err)
 	}
-	leader, err := js.Conn().JetStream() // this API lets the caller choose who answers
+	leader, err := js.Conn().JetStream() // this API can read from the leader
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", name, err)
 	}
@@ -40,7 +40,7 @@ type leaderBucket struct {
 	leader nats.JetStreamManager
 }
 
-// validKey is what the client takes as a key. A wildcard is none.
+// validKey matches the keys that the NATS client accepts. Wildcards are not valid.
 var validKey = regexp.MustCompile(`^[-/=\w]+(\.[-/=\w]+)*$`)
 
 // Get implements jetstream.KeyValue.
@@ -49,8 +49,8 @@ func (b *leaderBucket) Get(ctx context.Context, key string) (jetstream.KeyValueE
 		return nil, jetstream.ErrInvalidKey
 	}
 	var m *nats.RawStreamMsg
-	err := awaitLeader(ctx, electionIn, func(error) {}, func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, readIn)
+	err := awaitLeader(ctx, electionTimeout, func(error) {}, func(ctx context.Context) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		m, err = b.leader.GetLastMsg(bucketStream(b.Bucket()), "$KV."+b.Bucket()+"."+key, nats.Context(ctx))
 		if api, ok := errors.AsType[*nats.APIError](err); ok {

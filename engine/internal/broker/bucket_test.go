@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-func TestABucketIsReadAtItsLeaderAndGivesWhatTheClientWould(t *testing.T) {
+func TestBucketGet_ReadsFromLeaderAndMatchesClient(t *testing.T) {
 	t.Parallel()
 	ctx, js := t.Context(), natstest.JetStream(t)
 	must := func(err error) {
@@ -55,13 +55,13 @@ func TestABucketIsReadAtItsLeaderAndGivesWhatTheClientWould(t *testing.T) {
 	}
 }
 
-// electing is a cluster that has a leader from the second request on.
-type electing struct {
+// electingCluster is a cluster that has no leader until the second request.
+type electingCluster struct {
 	nats.JetStreamManager
 	asked bool
 }
 
-func (e *electing) GetLastMsg(string, string, ...nats.JSOpt) (*nats.RawStreamMsg, error) {
+func (e *electingCluster) GetLastMsg(string, string, ...nats.JSOpt) (*nats.RawStreamMsg, error) {
 	if !e.asked {
 		e.asked = true
 		return nil, &nats.APIError{Code: 503, ErrorCode: 10008, Description: "JetStream system temporarily unavailable"}
@@ -69,9 +69,9 @@ func (e *electing) GetLastMsg(string, string, ...nats.JSOpt) (*nats.RawStreamMsg
 	return &nats.RawStreamMsg{Data: []byte("value")}, nil
 }
 
-func TestAReadOfABucketOutlastsAnElection(t *testing.T) {
+func TestBucketGet_RetriesDuringElection(t *testing.T) {
 	t.Parallel()
-	kv := &leaderBucket{natstest.Bucket(t), &electing{}}
+	kv := &leaderBucket{natstest.Bucket(t), &electingCluster{}}
 	if e, err := kv.Get(t.Context(), "key"); err != nil || string(e.Value()) != "value" {
 		t.Errorf("got %v, %v", e, err)
 	}

@@ -20,25 +20,26 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// What an external server must be at least: batches and what the journal and
-// the streams use. The API level is JetStream's own count of its features.
+// Minimum requirements for an external server, which must support batches and the other
+// features that the journal and streams use. The API level is JetStream's own feature
+// version.
 const (
 	minVersion  = "2.14.0"
 	minAPILevel = 4
 )
 
-// enough is how many copies of a stream survive the loss of a server without
-// a gap.
-const enough = 3
+// safeReplicas is the replica count at which a stream survives the loss of a server
+// without interruption.
+const safeReplicas = 3
 
-// checkAccount reports what keeps an account of the server from serving.
+// checkAccount returns an error if the engine cannot use the connection's account.
 func (b *Broker) checkAccount(ctx context.Context, nc *nats.Conn, account string) error {
 	if v := nc.ConnectedServerVersion(); olderThan(v, minVersion) {
 		return fmt.Errorf("nats-server %s is too old, at least %s is needed", v, minVersion)
 	}
 	switch got := accountName(ctx, nc); {
 	case isAccountKey(got):
-		b.named[account] = got
+		b.accountKeys[account] = got
 	case got != "" && got != account:
 		return fmt.Errorf("the user belongs to account %s", got)
 	}
@@ -59,13 +60,13 @@ func (b *Broker) checkAccount(ctx context.Context, nc *nats.Conn, account string
 	return nil
 }
 
-// member is a server of the cluster, as far as it can be seen.
-type member struct {
+// clusterServer holds what is known about a server in the cluster.
+type clusterServer struct {
 	Name, Version string
-	JetStream     *jetStreamOf // nil when it cannot be seen
+	JetStream     *jetStreamInfo // nil if unknown
 }
 
-type jetStreamOf struct {
+type jetStreamInfo struct {
 	Config *struct {
 		SyncAlways bool `json:"sync_always"`
 	} `json:"config"`
@@ -76,11 +77,11 @@ type jetStreamOf struct {
 	} `json:"stats"`
 }
 
-// checkCluster looks at every server that can be seen, chooses the number of
-// copies where none was given, and tells what makes an acknowledgement worth
-// less than it should be. With Strict that is an error.
+// checkCluster inspects every visible server, chooses the replica count if none was
+// given, and warns about settings that could lose acknowledged writes. With Strict,
+// those warnings are errors.
 func (b *Broker) checkCluster(ctx context.Context) error {
-	members, whole, err := b.members(ctx)
+	members, whole, err := b.listServers(ctx)
 	if err != nil {
 		return err
 	}
@@ -89,7 +90,7 @@ func (b *Broker) checkCluster(ctx context.Context) error {
 		return err
 	}
 	b.opts.Replicas = chooseReplicas(b.opts.Replicas, stored, len(members))
-	faults, doubts := judge(members, whole, b.opts.Replicas, stored)
+	faults, doubts := assessServers(members, whole, b.opts.Replicas, stored)
 	if len(faults) > 0 {
 		return fmt.Errorf("external nats server %s: %s", b.url, strings.Join(faults, "; "))
 	}
@@ -106,11 +107,11 @@ func (b *Broker) checkCluster(ctx context.Context) error {
 	return nil
 }
 
-// judge says what is wrong with the servers (faults), and what makes them less
-// safe than they could be (doubts). whole says that all of them were seen from
-// inside. Streams of stored copies are there already; those may well miss a
-// server, which is what the copies are for.
-func judge(members map[string]member, whole bool, replicas, stored int) (faults, doubts []string) {
+// assessServers returns the servers' fatal problems (faults) and durability risks
+// (doubts). whole means that all servers were inspected through the system account.
+// stored is the replica count of the existing streams, which can tolerate a missing
+// server.
+func assessServers(members map[string]clusterServer, whole bool, replicas, stored int) (faults, doubts []string) {
 	var lazy []string
 	for _, id := range slices.Sorted(maps.Keys(members)) {
 		m := members[id]
@@ -130,8 +131,8 @@ func judge(members map[string]member, whole bool, replicas, stored int) (faults,
 	if replicas > max(len(members), stored) {
 		faults = append(faults, fmt.Sprintf("%d copies of each stream are wanted and %d servers are seen: start more of them, name them all in the url, or say --replicas %d", replicas, len(members), len(members)))
 	}
-	if replicas < enough {
-		doubts = append(doubts, fmt.Sprintf("a stream has %d copies: with fewer than %d the loss of one server stops everything, or loses it (--replicas)", replicas, enough))
+	if replicas < safeReplicas {
+		doubts = append(doubts, fmt.Sprintf("a stream has %d copies: with fewer than %d the loss of one server stops everything, or loses it (--replicas)", replicas, safeReplicas))
 	}
 	if len(lazy) > 0 {
 		doubts = append(doubts, fmt.Sprintf("sync_interval is not \"always\" on %s: a power cut loses what was acknowledged", strings.Join(lazy, ", ")))
@@ -142,9 +143,9 @@ func judge(members map[string]member, whole bool, replicas, stored int) (faults,
 	return faults, doubts
 }
 
-// members are the servers by their id. With a login in SYS they are seen from
-// inside (whole), else by connecting to each.
-func (b *Broker) members(ctx context.Context) (list map[string]member, whole bool, err error) {
+// listServers returns the servers by ID. With a SYS login it queries their full status
+// and sets whole. Otherwise it connects to each one.
+func (b *Broker) listServers(ctx context.Context) (list map[string]clusterServer, whole bool, err error) {
 	x := b.opts.External
 	if _, ok := x.Accounts[events.AccountSystem]; ok {
 		nc, err := x.dial(events.AccountSystem, nats.Name("penstock/engine/look"), nats.NoReconnect())
@@ -152,24 +153,24 @@ func (b *Broker) members(ctx context.Context) (list map[string]member, whole boo
 			return nil, false, err
 		}
 		defer nc.Close()
-		if list, err = askAll(ctx, nc); err != nil {
+		if list, err = pingServers(ctx, nc); err != nil {
 			return nil, false, fmt.Errorf("external nats server: account %s: the servers do not say how they are: %w; is it the system_account?", events.AccountSystem, err)
 		}
 		return list, true, nil
 	}
-	return b.lookAtEach(), false, nil
+	return b.dialEachServer(), false, nil
 }
 
-// lookAtEach connects to each address that the cluster names, all at once: a
-// server has addresses that cannot be reached from here, and each takes as
-// long as is waited for it.
-func (b *Broker) lookAtEach() map[string]member {
-	list := map[string]member{b.Engine.ConnectedServerId(): {Name: b.Engine.ConnectedServerName(), Version: b.Engine.ConnectedServerVersion()}}
+// dialEachServer connects to every address that the cluster advertises. It does so
+// concurrently, because some addresses are unreachable from here and each of those
+// takes the full timeout.
+func (b *Broker) dialEachServer() map[string]clusterServer {
+	list := map[string]clusterServer{b.Engine.ConnectedServerId(): {Name: b.Engine.ConnectedServerName(), Version: b.Engine.ConnectedServerVersion()}}
 	var mu sync.Mutex
-	var looks sync.WaitGroup
+	var dials sync.WaitGroup
 	for _, server := range unique(b.Engine.Servers()) {
-		looks.Go(func() {
-			nc, err := b.opts.External.dial(events.AccountEngine, append(one(server), nats.Name("penstock/engine/look"))...)
+		dials.Go(func() {
+			nc, err := b.opts.External.dial(events.AccountEngine, append(singleServerOptions(server), nats.Name("penstock/engine/look"))...)
 			if err != nil {
 				b.log.Info("cannot reach an address of the cluster", "url", server, "error", err)
 				return
@@ -180,18 +181,19 @@ func (b *Broker) lookAtEach() map[string]member {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			list[nc.ConnectedServerId()] = member{Name: nc.ConnectedServerName(), Version: nc.ConnectedServerVersion()}
+			list[nc.ConnectedServerId()] = clusterServer{Name: nc.ConnectedServerName(), Version: nc.ConnectedServerVersion()}
 		})
 	}
-	looks.Wait()
+	dials.Wait()
 	return list
 }
 
-// quiet is for how long no further server may answer before all have.
-const quiet = 500 * time.Millisecond
+// pingQuietPeriod is how long to wait for another response before assuming that all
+// servers have responded.
+const pingQuietPeriod = 500 * time.Millisecond
 
-// askAll asks every server how it is; those with JetStream are given.
-func askAll(ctx context.Context, nc *nats.Conn) (map[string]member, error) {
+// pingServers requests the status of every server and returns those with JetStream.
+func pingServers(ctx context.Context, nc *nats.Conn) (map[string]clusterServer, error) {
 	inbox := nc.NewRespInbox()
 	sub, err := nc.SubscribeSync(inbox)
 	if err != nil {
@@ -201,8 +203,8 @@ func askAll(ctx context.Context, nc *nats.Conn) (map[string]member, error) {
 	if err := nc.PublishRequest("$SYS.REQ.SERVER.PING.VARZ", inbox, nil); err != nil {
 		return nil, err
 	}
-	list := map[string]member{}
-	for wait := 5 * time.Second; ; wait = quiet {
+	list := map[string]clusterServer{}
+	for wait := 5 * time.Second; ; wait = pingQuietPeriod {
 		limited, cancel := context.WithTimeout(ctx, wait)
 		m, err := sub.NextMsgWithContext(limited)
 		cancel()
@@ -212,7 +214,7 @@ func askAll(ctx context.Context, nc *nats.Conn) (map[string]member, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(m.Data) == 0 { // nobody listens
+		if len(m.Data) == 0 { // no responders
 			return nil, nats.ErrNoResponders
 		}
 		var answer struct {
@@ -223,20 +225,20 @@ func askAll(ctx context.Context, nc *nats.Conn) (map[string]member, error) {
 				Version string `json:"ver"`
 			} `json:"server"`
 			Data struct {
-				JetStream *jetStreamOf `json:"jetstream"`
+				JetStream *jetStreamInfo `json:"jetstream"`
 			} `json:"data"`
 		}
 		if err := json.Unmarshal(m.Data, &answer); err != nil {
 			return nil, err
 		}
 		if js := answer.Data.JetStream; js != nil && js.Config != nil && answer.Server.Cluster == nc.ConnectedClusterName() {
-			list[answer.Server.ID] = member{Name: answer.Server.Name, Version: answer.Server.Version, JetStream: js}
+			list[answer.Server.ID] = clusterServer{Name: answer.Server.Name, Version: answer.Server.Version, JetStream: js}
 		}
 	}
 }
 
-// storedReplicas is how many copies the record has already; 0 when there is no
-// record.
+// storedReplicas returns the replica count of the log stream, or 0 if it does not
+// exist.
 func (b *Broker) storedReplicas(ctx context.Context) (int, error) {
 	s, err := streamInfo(ctx, b.Engine, events.StreamLog)
 	if err != nil {
@@ -248,15 +250,14 @@ func (b *Broker) storedReplicas(ctx context.Context) (int, error) {
 	return max(s.Config.Replicas, 1), nil
 }
 
-// chooseReplicas gives how many copies every stream has: as many as were
-// asked for, else as many as are stored already, else three where there are
-// three servers.
-func chooseReplicas(asked, stored, servers int) int {
-	if n := cmp.Or(asked, stored); n > 0 {
+// chooseReplicas returns the replica count for all streams: the requested count, else
+// the existing count, else three if there are at least three servers, else one.
+func chooseReplicas(requested, stored, servers int) int {
+	if n := cmp.Or(requested, stored); n > 0 {
 		return n
 	}
-	if servers >= enough {
-		return enough
+	if servers >= safeReplicas {
+		return safeReplicas
 	}
 	return 1
 }
@@ -281,20 +282,20 @@ func accountName(ctx context.Context, nc *nats.Conn) string {
 	return info.Data.Account
 }
 
-// isAccountKey tells the public key of an account, by which servers in operator
-// mode name it, from a name.
+// isAccountKey reports whether name is an account's public key, which servers in
+// operator mode use as its name.
 func isAccountKey(name string) bool { return nkeys.IsValidPublicAccountKey(name) }
 
 // olderThan compares versions of the form 2.14.0 with a possible suffix.
-func olderThan(v, least string) bool {
-	return slices.Compare(versionNumbers(v), versionNumbers(least)) < 0
+func olderThan(v, minimum string) bool {
+	return slices.Compare(versionNumbers(v), versionNumbers(minimum)) < 0
 }
 
 func versionNumbers(v string) []int {
 	v, _, _ = strings.Cut(strings.TrimPrefix(v, "v"), "-")
 	var out []int
 	for part := range strings.SplitSeq(v, ".") {
-		n, _ := strconv.Atoi(part) // what is no number counts as 0, the oldest
+		n, _ := strconv.Atoi(part) // a non-numeric part counts as 0, the oldest
 		out = append(out, n)
 	}
 	return out

@@ -18,10 +18,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Files of a folder with the configuration of a server of one's own. The first
-// is written once and is the operator's from then on; the others are made anew
-// whenever somebody comes or leaves, and take a reload of the server only, which
-// would not see new variables of its environment.
+// Files in the configuration directory for an external server. The first is written
+// once and then belongs to the operator. The others are regenerated whenever a member
+// is added or removed. They need only a server reload, which would not pick up new
+// environment variables.
 const (
 	serverFile    = "nats.conf"
 	accountsFile  = "accounts.conf"
@@ -29,24 +29,24 @@ const (
 	engineFile    = "engine.json"
 )
 
-const passwordsHead = `# The users of this server: penstock admin bootstrap --out reads and writes this
+const passwordsHeader = `# The users of this server: penstock admin bootstrap --out reads and writes this
 # file. To take a user away remove the line, run that again without --member,
 # then: nats-server --signal reload
 
 `
 
-const accountsHead = `# Written by penstock admin bootstrap --out. A change is lost when that runs again.
+const accountsHeader = `# Written by penstock admin bootstrap --out. A change is lost when that runs again.
 
 include "./passwords.conf"
 
 `
 
-// passwordLine is a line of passwordsFile: a variable, its value, and whose it is.
+// passwordLine matches a line of passwordsFile: a variable, its value, and its member.
 var passwordLine = regexp.MustCompile(`^(PENSTOCK_\w+): "([^"]+)"(?: # (\w+:.+))?$`)
 
-// WriteCluster writes the configuration of a server of one's own into dir, with
-// passwords, the engine's logins, and a credential for each member that is new.
-// Members that the folder has already stay. It gives the paths that it wrote.
+// WriteCluster writes the configuration for an external server to dir, including
+// passwords, the engine's logins, and a credential for each new member. Existing
+// members are kept. It returns the paths that it wrote.
 func WriteCluster(dir, url string, c Cluster) (written []string, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func WriteCluster(dir, url string, c Cluster) (written []string, err error) {
 		if m.Kind == bus.KindWorker {
 			m.Pool = cmp.Or(m.Pool, events.DefaultPool)
 		}
-		if !slices.ContainsFunc(members, func(o Member) bool { return o.text() == m.text() }) {
+		if !slices.ContainsFunc(members, func(o Member) bool { return o.spec() == m.spec() }) {
 			members = append(members, m)
 		}
 	}
@@ -79,22 +79,22 @@ func WriteCluster(dir, url string, c Cluster) (written []string, err error) {
 		return WriteFile(filepath.Join(dir, name), []byte(content))
 	}
 	var lines strings.Builder
-	lines.WriteString(passwordsHead)
+	lines.WriteString(passwordsHeader)
 	engine := External{URL: url, Accounts: map[string]Login{}}
-	said := map[string]bool{}
+	emitted := map[string]bool{}
 	for _, account := range accounts {
 		for _, u := range account.Users {
 			i := slices.IndexFunc(members, func(m Member) bool { return m.Name == u.Name })
-			key, whose := u.variable, ""
+			key, owner := u.passwordVar, ""
 			if i >= 0 {
-				key, whose = members[i].text(), " # "+members[i].text()
+				key, owner = members[i].spec(), " # "+members[i].spec()
 			}
 			if passwords[key] == "" {
 				passwords[key] = newPassword()
 			}
-			if !said[u.variable] {
-				said[u.variable] = true
-				fmt.Fprintf(&lines, "%s: %q%s\n", u.variable, passwords[key], whose)
+			if !emitted[u.passwordVar] {
+				emitted[u.passwordVar] = true
+				fmt.Fprintf(&lines, "%s: %q%s\n", u.passwordVar, passwords[key], owner)
 			}
 			if i < 0 {
 				engine.Accounts[account.Name] = Login{User: u.Name, Password: passwords[key]}
@@ -117,7 +117,7 @@ func WriteCluster(dir, url string, c Cluster) (written []string, err error) {
 		return written, err
 	}
 	var b strings.Builder
-	b.WriteString(accountsHead)
+	b.WriteString(accountsHeader)
 	writeAccounts(&b, accounts)
 	if err := errors.Join(write(engineFile, string(login)+"\n"), write(passwordsFile, lines.String()), write(accountsFile, b.String())); err != nil {
 		return written, err
@@ -137,16 +137,16 @@ func WriteCluster(dir, url string, c Cluster) (written []string, err error) {
 		"\ninclude \"./"+accountsFile+"\"\n")
 }
 
-// newPassword begins with a letter: the configuration takes what looks like a
-// number for one.
+// newPassword returns a random password. It starts with a letter, because the
+// configuration parser would otherwise try to read it as a number.
 func newPassword() string {
 	var secret [32]byte
 	rand.Read(secret[:])
 	return "p" + hex.EncodeToString(secret[:])
 }
 
-// text is a member as it is named on the command line.
-func (m Member) text() string { return strings.TrimSuffix(m.Kind+":"+m.Name+":"+m.Pool, ":") }
+// spec returns the member in command-line syntax.
+func (m Member) spec() string { return strings.TrimSuffix(m.Kind+":"+m.Name+":"+m.Pool, ":") }
 
 // ParseMember reads KIND:NAME, or worker:NAME:POOL.
 func ParseMember(text string) (Member, error) {
@@ -161,7 +161,8 @@ func ParseMember(text string) (Member, error) {
 	return m, nil
 }
 
-// readPasswords reads the passwords by member, those of the engine by variable.
+// readPasswords returns the passwords keyed by member. The engine's are keyed by
+// variable name.
 func readPasswords(path string) (passwords map[string]string, members []Member, err error) {
 	passwords = map[string]string{}
 	p, err := os.ReadFile(path)
@@ -188,7 +189,7 @@ func readPasswords(path string) (passwords map[string]string, members []Member, 
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s:%d: %w", path, i+1, err)
 		}
-		passwords[m.text()], members = found[2], append(members, m)
+		passwords[m.spec()], members = found[2], append(members, m)
 	}
 	return passwords, members, nil
 }

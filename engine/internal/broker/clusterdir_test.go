@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-func TestAFolderHasAllThatAServerItsEngineAndItsPeopleNeed(t *testing.T) {
+func TestWriteCluster_ConfiguresServerEngineAndMembers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write := func(members ...Member) {
@@ -23,7 +23,7 @@ func TestAFolderHasAllThatAServerItsEngineAndItsPeopleNeed(t *testing.T) {
 	}
 	write(Member{Kind: bus.KindAdmin, Name: "ops"}, Member{Kind: bus.KindWorker, Name: "builder", Pool: "builders"})
 	conf := filepath.Join(dir, serverFile)
-	edited, err := os.ReadFile(conf) // which the operator may do
+	edited, err := os.ReadFile(conf) // the operator may edit this file
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestAFolderHasAllThatAServerItsEngineAndItsPeopleNeed(t *testing.T) {
 		t.Fatal(err)
 	}
 	x.URL = s.ClientURL()
-	if err := startIn(t, Options{Dir: t.TempDir(), External: x}).EnsureStreams(t.Context()); err != nil {
+	if err := startBroker(t, Options{Dir: t.TempDir(), External: x}).EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	connects := func(name string) error {
@@ -69,7 +69,7 @@ func TestAFolderHasAllThatAServerItsEngineAndItsPeopleNeed(t *testing.T) {
 		t.Error(err)
 	}
 
-	// Somebody comes, and somebody leaves.
+	// Add one member and remove another.
 	if err := os.Remove(filepath.Join(dir, "ops.json")); err != nil { // it was handed over
 		t.Fatal(err)
 	}

@@ -15,19 +15,19 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// timed is a broker whose clock a test sets.
-func timed(t *testing.T, o Options) (b *Broker, after func(time.Duration)) {
+// startWithClock starts a broker whose clock the test controls.
+func startWithClock(t *testing.T, o Options) (b *Broker, after func(time.Duration)) {
 	t.Helper()
-	b = startIn(t, o)
+	b = startBroker(t, o)
 	start := time.Now()
 	after = func(d time.Duration) { b.SetClock(func() time.Time { return start.Add(d) }) }
 	after(0)
 	return b, after
 }
 
-// closes connects and gives a channel that is told when the server cuts the
-// connection off.
-func closes(t *testing.T, c bus.Credential) <-chan struct{} {
+// connectUntilClosed connects and returns a channel that is closed when the server
+// drops the connection.
+func connectUntilClosed(t *testing.T, c bus.Credential) <-chan struct{} {
 	t.Helper()
 	gone := make(chan struct{})
 	connect(t, c, nats.NoReconnect(), nats.ClosedHandler(func(*nats.Conn) { close(gone) }))
@@ -61,18 +61,18 @@ func renew(t *testing.T, b *Broker, req events.RenewPrincipal) bus.Credential {
 	return c
 }
 
-func works(b *Broker, c bus.Credential) bool {
+func tokenWorks(b *Broker, c bus.Credential) bool {
 	_, ok := b.AuthenticateToken(c.Token)
 	return ok
 }
 
-func TestAnEndedCredentialIsOutAndSaysWhatToDo(t *testing.T) {
-	b, after := timed(t, Options{Dir: t.TempDir()})
+func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
+	b, after := startWithClock(t, Options{Dir: t.TempDir()})
 	kim := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: (14 * day).Milliseconds()}})
 	li := mustAdd(t, b, bus.KindUser, "li", "")
-	gone, other := closes(t, kim), connect(t, li, nats.NoReconnect())
+	gone, other := connectUntilClosed(t, kim), connect(t, li, nats.NoReconnect())
 	after(13 * day)
-	if ends, err := b.Admit(bus.KindUser, "kim"); err != nil || !ends.Equal(kim.Expires) || !works(b, kim) {
+	if ends, err := b.Admit(bus.KindUser, "kim"); err != nil || !ends.Equal(kim.Expires) || !tokenWorks(b, kim) {
 		t.Errorf("a day before the end: %v, %v", ends, err)
 	}
 	if list := b.Ending(); len(list) != 1 || list[0].Name != "kim" {
@@ -83,11 +83,11 @@ func TestAnEndedCredentialIsOutAndSaysWhatToDo(t *testing.T) {
 	if _, err := b.Admit(bus.KindUser, "kim"); err == nil || !strings.Contains(err.Error(), "ended on ") || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("a request: %v", err)
 	}
-	if err := b.WhyNot(kim.Token); works(b, kim) || err == nil || !strings.Contains(err.Error(), "penstock auth user renew kim") {
+	if err := b.WhyNot(kim.Token); tokenWorks(b, kim) || err == nil || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("the token: %v", err)
 	}
 	own := kim
-	own.Expires = time.Now().Add(-time.Second) // as a program sees it then
+	own.Expires = time.Now().Add(-time.Second) // as a client sees it after expiry
 	if _, err := bus.Connect(t.Context(), &own); err == nil || !bus.NotAccepted(err) || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("an ended credential connects: %v", err)
 	}
@@ -107,28 +107,28 @@ func TestAnEndedCredentialIsOutAndSaysWhatToDo(t *testing.T) {
 	connect(t, kim)
 }
 
-// Who connects after the last look at the connections is cut off in time, too.
-func TestAConnectionEndsWithItsCredential(t *testing.T) {
+// A client that connects after the last expiry check is also disconnected on time.
+func TestConnectionClosesWhenCredentialExpires(t *testing.T) {
 	t.Parallel()
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	kim := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: 1000}})
-	wait(t, "it is cut off", closes(t, kim))
-	if late := time.Since(kim.Expires); late < 0 || late > lookAgain/2 {
+	wait(t, "it is cut off", connectUntilClosed(t, kim))
+	if late := time.Since(kim.Expires); late < 0 || late > expiryCheckInterval/2 {
 		t.Errorf("it is cut off %v after the end", late)
 	}
 }
 
-func TestARenewedSecretWorksBesideTheFormerOne(t *testing.T) {
+func TestOldSecretStaysValidDuringOverlap(t *testing.T) {
 	t.Parallel()
-	b, after := timed(t, Options{Dir: t.TempDir()})
+	b, after := startWithClock(t, Options{Dir: t.TempDir()})
 	old := mustAdd(t, b, bus.KindWorker, "builder", "")
-	cut := closes(t, old)
+	cut := connectUntilClosed(t, old)
 	newer := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
 	newest := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
 	stays := connect(t, newest, nats.NoReconnect())
 	for _, c := range []bus.Credential{old, newer, newest} {
 		connect(t, c)
-		if !works(b, c) {
+		if !tokenWorks(b, c) {
 			t.Error("a token does not work")
 		}
 	}
@@ -142,12 +142,12 @@ func TestARenewedSecretWorksBesideTheFormerOne(t *testing.T) {
 	}
 	after(events.SecretOverlap + time.Second)
 	wait(t, "the former secret ends after a week", cut)
-	if err := b.WhyNot(old.Token); works(b, old) || works(b, newer) || !works(b, newest) || err == nil || !strings.Contains(err.Error(), "was replaced") {
+	if err := b.WhyNot(old.Token); tokenWorks(b, old) || tokenWorks(b, newer) || !tokenWorks(b, newest) || err == nil || !strings.Contains(err.Error(), "was replaced") {
 		t.Errorf("after a week: %v", err)
 	}
 	last := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
 	renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder", EndOld: true})
-	if works(b, newest) || !works(b, last) {
+	if tokenWorks(b, newest) || !tokenWorks(b, last) {
 		t.Error("a former secret does not end at once")
 	}
 	eventually(t, "its connection is cut off", stays.IsClosed)
@@ -156,8 +156,8 @@ func TestARenewedSecretWorksBesideTheFormerOne(t *testing.T) {
 	}
 }
 
-func TestTheCredentialOfAnAdministratorStaysOneThatWorks(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+func TestAdministratorCannotBeLockedOut(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	tomorrow := events.Lifetime{ExpiresAt: time.Now().Add(day)}
 	if _, err := b.Add(events.AddPrincipal{Kind: bus.KindAdmin, Name: "temp", Lifetime: tomorrow}); err == nil || !strings.Contains(err.Error(), "has no end") {
 		t.Errorf("one with an end: %v", err)
@@ -175,9 +175,9 @@ func TestTheCredentialOfAnAdministratorStaysOneThatWorks(t *testing.T) {
 	renew(t, b, endOld)
 }
 
-func TestLastUseIsStoredSeldomAndKept(t *testing.T) {
+func TestLastUseIsThrottledAndSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
-	b := startIn(t, Options{Dir: dir})
+	b := startBroker(t, Options{Dir: dir})
 	marta := mustAdd(t, b, bus.KindUser, "marta", "")
 	mustAdd(t, b, bus.KindUser, "never", "")
 	file := filepath.Join(dir, filepath.FromSlash(PrincipalsFile))
@@ -190,7 +190,7 @@ func TestLastUseIsStoredSeldomAndKept(t *testing.T) {
 	}
 	before := stat()
 	for range 100 {
-		works(b, marta)
+		tokenWorks(b, marta)
 		if _, err := b.Admit(bus.KindUser, "marta"); err != nil {
 			t.Fatal(err)
 		}
@@ -202,19 +202,19 @@ func TestLastUseIsStoredSeldomAndKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := stat()
-	b.principals.uses.at["marta"] = time.Now().Add(useStored - time.Minute)
+	b.principals.uses.at["marta"] = time.Now().Add(useStoreInterval - time.Minute)
 	if err := b.principals.storeUses(t.Context()); err != nil || !os.SameFile(first, stat()) {
 		t.Errorf("it is written again after some minutes: %v", err)
 	}
 	stop(t, b)
-	b = startIn(t, Options{Dir: dir})
+	b = startBroker(t, Options{Dir: dir})
 	list := b.ListPrincipals()
 	if used := list[0].LastUsedAt; time.Since(used) > time.Minute || !list[1].LastUsedAt.IsZero() {
 		t.Errorf("after a restart: %+v", list)
 	}
 }
 
-// twoEngines gives the brokers of two engines on a NATS server of one's own.
+// twoEngines returns the brokers of two engines that share an external NATS server.
 func twoEngines(t *testing.T) (one, two *Broker) {
 	t.Helper()
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
@@ -223,7 +223,7 @@ func twoEngines(t *testing.T) (one, two *Broker) {
 	}
 	x.URL = confServer(t).ClientURL()
 	start := func() *Broker {
-		b := startIn(t, Options{Dir: t.TempDir(), External: x})
+		b := startBroker(t, Options{Dir: t.TempDir(), External: x})
 		if err := b.EnsureStreams(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -241,7 +241,7 @@ func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 	}
 	made := one.CredentialsAt()
 	for _, b := range []*Broker{one, two} { // the second one has nothing to add
-		if !works(b, marta) {
+		if !tokenWorks(b, marta) {
 			t.Fatal("the token does not work")
 		}
 		if err := b.principals.storeUses(t.Context()); err != nil {
@@ -254,7 +254,7 @@ func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 	if at := two.CredentialsAt(); at != made+1 {
 		t.Errorf("it is stored %d times", at-made)
 	}
-	// What is stored of a use lets nobody in again who was revoked meanwhile.
+	// Storing a last-use time must not restore a principal that was revoked meanwhile.
 	if err := two.RevokePrincipal(bus.KindUser, "marta"); err != nil {
 		t.Fatal(err)
 	}
@@ -262,13 +262,13 @@ func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 	if err := one.principals.storeUses(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := one.AwaitCredentials(t.Context(), two.CredentialsAt()); err != nil || works(one, marta) || works(two, marta) {
+	if err := one.AwaitCredentials(t.Context(), two.CredentialsAt()); err != nil || tokenWorks(one, marta) || tokenWorks(two, marta) {
 		t.Errorf("marta is back: %v", err)
 	}
 }
 
-// The end of a publisher's credential does not undo what it published before.
-func TestAnEventCountsWhenItsPublisherWasGoodThen(t *testing.T) {
+// Events published before a credential expired stay valid.
+func TestAdmitEvent_ChecksExpiryAtPublishTime(t *testing.T) {
 	t.Parallel()
 	in := external(t)
 	if err := in.EnsureStreams(t.Context()); err != nil {
@@ -283,14 +283,14 @@ func TestAnEventCountsWhenItsPublisherWasGoodThen(t *testing.T) {
 	}
 }
 
-func TestAClientIsNobodyOnTheBus(t *testing.T) {
+func TestClientTokenHasNoBusAccess(t *testing.T) {
 	t.Parallel()
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	c := add(t, b, events.AddPrincipal{Kind: bus.KindClient, Name: "web", Environments: []string{"production"}})
-	if c.URL != "" || c.User != "" || c.Password != "" || !strings.HasPrefix(c.Token, clientToken) {
+	if c.URL != "" || c.User != "" || c.Password != "" || !strings.HasPrefix(c.Token, clientTokenPrefix) {
 		t.Errorf("%+v", c)
 	}
-	for range 2 { // the second time it is remembered
+	for range 2 { // the second lookup is cached
 		if p, ok := b.AuthenticateToken(c.Token); !ok || p.Kind != bus.KindClient || len(p.Environments) != 1 {
 			t.Errorf("%+v %t", p, ok)
 		}
@@ -301,7 +301,7 @@ func TestAClientIsNobodyOnTheBus(t *testing.T) {
 			t.Errorf("%s is let in on the bus", name)
 		}
 	}
-	// An earlier version compares with the plain hash of what it is shown.
+	// Earlier versions compare against the plain hash of the presented secret.
 	if plain := sha256.Sum256([]byte(c.Token)); b.principals.find("client:web").Secret == hex.EncodeToString(plain[:]) {
 		t.Error("an earlier version would let the client in on the bus")
 	}

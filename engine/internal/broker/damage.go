@@ -13,30 +13,30 @@ import (
 	"strings"
 )
 
-// With the index of a stream at hand the server believes what the headers of
-// messages say, and counts up to a sequence one by one: a bit that has changed
-// there has it count for ever. Without the index it checks every message, and
-// cuts off what comes behind the damage.
+// When a stream has an index, the server trusts the message headers and counts up to
+// each sequence one by one, so a flipped bit in a header makes it loop practically
+// forever. Without the index, it verifies every message and truncates the file at the
+// damage.
 
-// farApart is by how much sequences that follow each other in a file can not
-// differ, however many messages were removed between them.
-const farApart = 1 << 26
+// maxSequenceGap is the largest plausible gap between consecutive sequences in a file,
+// no matter how many messages were removed between them.
+const maxSequenceGap = 1 << 26
 
-// forgetWrongIndexes removes the index of each stream that has a file with
-// sequences that cannot be.
-func (b *Broker) forgetWrongIndexes() {
-	streams, _ := fs.Glob(os.DirFS(b.opts.Dir), "jetstream/*/streams/*/msgs") // the pattern is good
+// removeCorruptIndexes removes the index of each stream whose newest file contains an
+// impossible sequence.
+func (b *Broker) removeCorruptIndexes() {
+	streams, _ := fs.Glob(os.DirFS(b.opts.Dir), "jetstream/*/streams/*/msgs") // the pattern is valid
 	for _, stream := range streams {
 		dir := filepath.Join(b.opts.Dir, stream)
 		path := newestFile(dir)
-		err := sequencesRise(path)
+		err := checkSequences(path)
 		if err == nil {
 			continue
 		}
 		index := filepath.Join(dir, "index.db")
-		if fault := os.Remove(index); fault != nil {
-			if !errors.Is(fault, fs.ErrNotExist) {
-				b.log.Error("a file of the store is damaged, and its index could not be removed", "file", path, "damage", err, "error", fault)
+		if removeErr := os.Remove(index); removeErr != nil {
+			if !errors.Is(removeErr, fs.ErrNotExist) {
+				b.log.Error("a file of the store is damaged, and its index could not be removed", "file", path, "damage", err, "error", removeErr)
 			}
 			continue // without an index it is checked anyway
 		}
@@ -44,26 +44,27 @@ func (b *Broker) forgetWrongIndexes() {
 	}
 }
 
-// newestFile is the one to which messages were added last. The server reads no
-// other at its start, and those of the record are compressed, with checksums of
-// their own.
+// newestFile returns the most recently written message file in dir. The server reads no
+// other file at startup, and the journal's older files are compressed and have their
+// own checksums.
 func newestFile(dir string) (path string) {
 	files, _ := fs.Glob(os.DirFS(dir), "*.blk")
-	most := -1
+	highest := -1
 	for _, f := range files {
 		n, err := strconv.Atoi(strings.TrimSuffix(f, ".blk"))
-		if err == nil && n > most {
-			most, path = n, filepath.Join(dir, f)
+		if err == nil && n > highest {
+			highest, path = n, filepath.Join(dir, f)
 		}
 	}
 	return path
 }
 
-// sequencesRise walks from header to header of a file of messages.
-func sequencesRise(path string) error {
+// checkSequences walks the message headers in a file and returns an error if the
+// sequence jumps by more than maxSequenceGap.
+func checkSequences(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil // the server says why
+		return nil // the server reports this error
 	}
 	defer f.Close()
 	const header = 22
@@ -72,16 +73,16 @@ func sequencesRise(path string) error {
 	r := bufio.NewReaderSize(f, 256<<10)
 	for at := int64(0); ; {
 		if _, err := io.ReadFull(r, h[:]); err != nil || at == 0 && strings.HasPrefix(string(h[:]), "cmp") {
-			return nil // a torn end is checked by the server
+			return nil // the server detects a torn tail
 		}
 		size := int64(binary.LittleEndian.Uint32(h[:]) &^ (1 << 31))
 		seq := binary.LittleEndian.Uint64(h[4:])
 		const removed, tombstone = 1 << 63, 1 << 62
 		if size < header {
-			return nil // so is a size that cannot be
+			return nil // the server also detects an invalid size
 		}
 		if seq &^= removed; seq&tombstone == 0 && seq > 0 {
-			if last > 0 && seq > last+farApart {
+			if last > 0 && seq > last+maxSequenceGap {
 				return fmt.Errorf("at byte %d sequence %d follows %d", at, seq, last)
 			}
 			last = max(last, seq)

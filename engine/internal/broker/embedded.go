@@ -18,30 +18,30 @@ import (
 )
 
 const (
-	maxPayload = 4 << 20  // an answer of the API; events and records are far smaller
-	maxMemory  = 64 << 20 // nothing of ours is stored in memory
+	maxPayload = 4 << 20  // sized for API responses; events and records are much smaller
+	maxMemory  = 64 << 20 // Penstock stores no data in memory streams
 )
 
 func (b *Broker) startEmbedded(ctx context.Context) (err error) {
-	if b.maxStore, err = keepMaxStore(b.opts.Dir, b.opts.MaxStore); err != nil {
+	if b.maxStore, err = resolveMaxStore(b.opts.Dir, b.opts.MaxStore); err != nil {
 		return err
 	}
 	b.auth = newAuthenticator(b.principals, b.log)
-	defer close(b.auth.recalled)
+	defer close(b.auth.kindsLoaded)
 	options, err := b.serverOptions()
 	if err != nil {
 		return err
 	}
-	if b.consumers, err = b.forgetTasks(); err != nil {
+	if b.consumers, err = b.dropTasksAfterCrash(); err != nil {
 		return err
 	}
-	b.forgetWrongIndexes()
+	b.removeCorruptIndexes()
 	if b.server, err = server.NewServer(options); err != nil {
 		return fmt.Errorf("embedded nats server: %w", err)
 	}
 	b.auth.server = b.server
 	log := &serverLog{log: b.log.With("from", "nats"), fatal: make(chan string, 1),
-		frozen: func(reason string) { b.lose(fmt.Errorf("%w: %s", ErrFrozen, reason)) }}
+		onFrozen: func(reason string) { b.markLost(fmt.Errorf("%w: %s", ErrFrozen, reason)) }}
 	b.server.SetLoggerV2(log, false, false, false)
 	started := make(chan struct{})
 	go func() { defer close(started); b.server.Start() }()
@@ -53,7 +53,7 @@ func (b *Broker) startEmbedded(ctx context.Context) (err error) {
 	}
 	for account, nc := range b.conns() {
 		user, secret := engineUser(account), rand.Text()
-		b.auth.admit(user, secret, account)
+		b.auth.addEngineLogin(user, secret, account)
 		*nc, err = nats.Connect("", append(b.connOptions(account), nats.InProcessServer(b.server), nats.UserInfo(user, secret))...)
 		if err != nil {
 			return fmt.Errorf("embedded nats server: account %s: %w", account, err)
@@ -62,13 +62,13 @@ func (b *Broker) startEmbedded(ctx context.Context) (err error) {
 	if err := b.checkStoreFormat(ctx); err != nil { // FormatFile may have been deleted
 		return err
 	}
-	recall, cancel := context.WithTimeout(ctx, time.Second) // who connects meanwhile has two
+	recall, cancel := context.WithTimeout(ctx, time.Second) // clients that connect meanwhile time out after two seconds
 	defer cancel()
-	if err := b.auth.recall(recall, b.Work, b.consumers); err != nil {
+	if err := b.auth.loadTaskKinds(recall, b.Work, b.consumers); err != nil {
 		b.log.Warn("cannot read the previous task kinds yet; workers may have to reconnect", "error", err)
 	}
-	go b.auth.endClients(b.lost)
-	return b.watchSpace()
+	go b.auth.disconnectExpired(b.lost)
+	return b.startDiskGuard()
 }
 
 func (b *Broker) serverOptions() (*server.Options, error) {
@@ -77,7 +77,7 @@ func (b *Broker) serverOptions() (*server.Options, error) {
 		return nil, fmt.Errorf("embedded nats server: accounts: %w", err)
 	}
 	o.ServerName = "penstock"
-	o.NoSigs = true // the process has its own handling of signals
+	o.NoSigs = true // the process handles signals itself
 	o.CustomClientAuthentication = b.auth
 	o.MaxPayload = maxPayload
 	o.TLSConfig = b.opts.TLS
@@ -104,10 +104,11 @@ func (b *Broker) serverOptions() (*server.Options, error) {
 	return o, nil
 }
 
-// waitReady waits until the server takes connections, or says why it does not.
+// waitReady waits until the server accepts connections, or returns the reason that it
+// does not.
 func (b *Broker) waitReady(ctx context.Context, started <-chan struct{}, log *serverLog) error {
 	deadline := time.Now().Add(readyTimeout)
-	select { // the server itself looks every 25 ms only
+	select { // ReadyForConnections polls only every 25 ms
 	case <-started:
 	case <-time.After(readyTimeout):
 	case <-ctx.Done():
@@ -127,16 +128,16 @@ func (b *Broker) waitReady(ctx context.Context, started <-chan struct{}, log *se
 	return nil
 }
 
-// settings of the embedded server that were chosen at the first start.
+// settings holds the embedded server settings chosen at the first start.
 type settings struct {
 	MaxStore int64     `json:"maxStore"` // bytes
 	Chosen   time.Time `json:"chosen"`
 }
 
-// keepMaxStore gives the limit of the store: the wanted one, else the one of
-// the first start. Left to itself the server would take a share of what
-// happens to be free at each start, so that its limit shrinks as it fills.
-func keepMaxStore(dir string, wanted int64) (int64, error) {
+// resolveMaxStore returns and saves the storage limit: wanted if it is set, otherwise
+// the saved limit. By default the server would take a share of the free space at each
+// start, so its limit would shrink as the store fills.
+func resolveMaxStore(dir string, wanted int64) (int64, error) {
 	path := filepath.Join(dir, "broker.json")
 	var s settings
 	p, err := os.ReadFile(path)
@@ -167,7 +168,7 @@ func keepMaxStore(dir string, wanted int64) (int64, error) {
 	return wanted, WriteFile(path, append(p, '\n'))
 }
 
-// WriteFile replaces path as a whole, on disk when it returns, mode 0600.
+// WriteFile atomically and durably replaces the file at path, with mode 0600.
 func WriteFile(path string, content []byte) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {

@@ -22,18 +22,18 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// External is a NATS server, or a cluster of them, that runs apart.
+// External describes an external NATS server or cluster.
 type External struct {
 	URL  string `json:"url"`            // one or several, separated by commas
 	CA   string `json:"ca,omitempty"`   // path of a CA bundle
-	Cert string `json:"cert,omitempty"` // path of the engine's own certificate, for servers that ask for one
+	Cert string `json:"cert,omitempty"` // path of the engine's client certificate, if the server requires one
 	Key  string `json:"key,omitempty"`  // path of its key
-	// Accounts are the engine's logins by account: ENGINE, WORK_default,
-	// NOTIFY and EXT_default. One of SYS may be given as well: with it the
-	// engine sees how the servers store.
+	// Accounts are the engine's logins by account: ENGINE, WORK_default, NOTIFY and
+	// EXT_default. An optional SYS login lets the engine check the servers' storage
+	// settings.
 	Accounts map[string]Login `json:"accounts"`
-	// AccountKeys are the public keys of accounts in which the engine has no
-	// login, for a server in operator mode, where keys are their names: USERS.
+	// AccountKeys are the public keys of the accounts in which the engine has no login
+	// (USERS). They are needed in operator mode, where accounts are named by key.
 	AccountKeys map[string]string `json:"accountKeys,omitempty"`
 }
 
@@ -47,30 +47,30 @@ type Login struct {
 	Context  string `json:"context,omitempty"` // name
 }
 
-// needed are the accounts in which the engine must have a login, with what is
-// added to the engine's name for its user and context in each.
-var needed = []struct{ account, suffix string }{
+// engineAccounts lists the accounts in which the engine needs a login, each with the
+// suffix for its user and context names.
+var engineAccounts = []struct{ account, suffix string }{
 	{events.AccountEngine, ""}, {events.AccountWork, "-work"}, {events.AccountNotify, "-notify"}, {events.AccountExt, "-ext"},
 }
 
-// engineName is the engine's user in ENGINE, where nothing else is said.
+// engineName is the engine's default user name in ENGINE.
 const engineName = "engine"
 
-// usersKey is the variable with the public key of USERS.
-const usersKey = "PENSTOCK_USERS_ACCOUNT"
+// usersKeyEnv is the environment variable that holds the public key of USERS.
+const usersKeyEnv = "PENSTOCK_USERS_ACCOUNT"
 
-// FindExternal says which external server is meant and how the engine logs
-// in, by what was said on the command line and in the environment variables
-// of the nats client; nil when nothing was said there: the embedded one.
+// FindExternal determines the external server and the engine's logins from command-line
+// flags and the nats client's environment variables. It returns nil if no flag is set,
+// which selects the embedded server.
 //
-// nats is the path of a JSON file with an External, or one or several URLs
-// separated by commas. With URLs the four logins come from the first of: creds,
-// a folder with a credentials file for each account; natsContext, a name from
-// which four contexts of the nats client are named; the URL's own user;
-// NATS_CREDS, NATS_USER with NATS_PASSWORD, and NATS_CONTEXT.
+// nats is the path of a JSON file that contains an External, or a comma-separated list
+// of URLs. With URLs, the four logins come from the first of these that is set: creds,
+// a directory with a credentials file for each account; natsContext, the base name of
+// four nats client contexts; the user in the URL; NATS_CREDS; NATS_USER with
+// NATS_PASSWORD; NATS_CONTEXT.
 //
-// The environment alone never moves an engine to another server: what it
-// stores would seem to be gone. One of the three must be given.
+// Environment variables alone never switch an engine to another server, because its
+// data would appear to be gone. One of the three arguments must be set.
 func FindExternal(nats, creds, natsContext string) (*External, error) {
 	if nats == "" && creds == "" && natsContext == "" {
 		return nil, nil
@@ -86,35 +86,35 @@ func FindExternal(nats, creds, natsContext string) (*External, error) {
 		if err != nil {
 			return nil, err
 		}
-		// What the file leaves out.
+		// The environment fills in what the file omits.
 		x.URL, x.CA = cmp.Or(x.URL, os.Getenv("NATS_URL")), cmp.Or(x.CA, os.Getenv("NATS_CA"))
 		x.Cert, x.Key = cmp.Or(x.Cert, os.Getenv("NATS_CERT")), cmp.Or(x.Key, os.Getenv("NATS_KEY"))
 		return x, nil
 	}
 	x := &External{URL: cmp.Or(nats, os.Getenv("NATS_URL")), CA: os.Getenv("NATS_CA"), Cert: os.Getenv("NATS_CERT"), Key: os.Getenv("NATS_KEY"),
 		Accounts: map[string]Login{}, AccountKeys: map[string]string{}}
-	if key := os.Getenv(usersKey); key != "" {
+	if key := os.Getenv(usersKeyEnv); key != "" {
 		x.AccountKeys[events.AccountUsers] = key
 	}
-	own, err := x.takeUser()
+	urlLogin, err := x.extractURLLogin()
 	switch {
 	case err != nil:
 		return nil, err
 	case creds != "":
-		return x, x.byCreds(creds)
+		return x, x.useCredsDir(creds)
 	case natsContext != "":
-		return x, x.byContext(natsContext)
-	case own != nil:
-		return x, x.byPassword(own.User, own.Password)
+		return x, x.useContexts(natsContext)
+	case urlLogin != nil:
+		return x, x.usePassword(urlLogin.User, urlLogin.Password)
 	case os.Getenv("NATS_CREDS") != "":
-		return x, x.byCreds(os.Getenv("NATS_CREDS"))
+		return x, x.useCredsDir(os.Getenv("NATS_CREDS"))
 	case os.Getenv("NATS_PASSWORD") == "" && os.Getenv("NATS_CONTEXT") != "":
-		return x, x.byContext(os.Getenv("NATS_CONTEXT"))
+		return x, x.useContexts(os.Getenv("NATS_CONTEXT"))
 	}
-	return x, x.byPassword(os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD"))
+	return x, x.usePassword(os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD"))
 }
 
-// isFile tells the path of a file from URLs.
+// isFile reports whether s is a file path rather than a list of URLs.
 func isFile(s string) bool {
 	if strings.Contains(s, "://") || s == "" {
 		return false
@@ -138,36 +138,36 @@ func ReadExternal(path string) (*External, error) {
 	return &x, nil
 }
 
-// takeUser gives the user of the URLs, which then have none: the client would
-// use it for every account.
-func (x *External) takeUser() (*Login, error) {
-	var own *Login
+// extractURLLogin removes the login from the URLs and returns it. Otherwise the client
+// would use it for every account.
+func (x *External) extractURLLogin() (*Login, error) {
+	var urlLogin *Login
 	var list []string
-	for one := range strings.SplitSeq(x.URL, ",") {
-		if one = strings.TrimSpace(one); one == "" {
+	for entry := range strings.SplitSeq(x.URL, ",") {
+		if entry = strings.TrimSpace(entry); entry == "" {
 			continue
 		}
-		if !strings.Contains(one, "://") {
-			one = "nats://" + one
+		if !strings.Contains(entry, "://") {
+			entry = "nats://" + entry
 		}
-		u, err := url.Parse(one)
+		u, err := url.Parse(entry)
 		if err != nil || u.Host == "" {
-			return nil, fmt.Errorf("external nats server: %q is neither a file nor a URL such as nats://nats.acme.example:4222", one)
+			return nil, fmt.Errorf("external nats server: %q is neither a file nor a URL such as nats://nats.acme.example:4222", entry)
 		}
-		if u.User != nil && own == nil {
+		if u.User != nil && urlLogin == nil {
 			password, _ := u.User.Password()
-			own = &Login{User: u.User.Username(), Password: password}
+			urlLogin = &Login{User: u.User.Username(), Password: password}
 		}
 		u.User = nil
 		list = append(list, u.String())
 	}
 	x.URL = strings.Join(list, ",")
-	return own, nil
+	return urlLogin, nil
 }
 
-// byCreds takes the logins from a folder: ACCOUNT.creds, or as nsc keeps
-// them, ACCOUNT/USER.creds.
-func (x *External) byCreds(dir string) error {
+// useCredsDir takes the logins from a directory that contains ACCOUNT.creds or, in the
+// nsc layout, ACCOUNT/USER.creds.
+func (x *External) useCredsDir(dir string) error {
 	st, err := os.Stat(dir)
 	if err != nil {
 		return fmt.Errorf("external nats server: credentials: %w", err)
@@ -183,7 +183,7 @@ func (x *External) byCreds(dir string) error {
 		}
 		return path, err
 	}
-	for _, n := range needed {
+	for _, n := range engineAccounts {
 		path, err := find(n.account, engineName+n.suffix)
 		if err != nil {
 			return fmt.Errorf("external nats server: no credentials for account %s: there is neither %s.creds nor %s/%s.creds in %s", n.account, n.account, n.account, engineName+n.suffix, dir)
@@ -204,9 +204,9 @@ func (x *External) byCreds(dir string) error {
 	return nil
 }
 
-// byContext names a context for each account: name, name-work, …
-func (x *External) byContext(name string) error {
-	for _, n := range needed {
+// useContexts selects a context for each account: name, name-work, and so on.
+func (x *External) useContexts(name string) error {
+	for _, n := range engineAccounts {
 		x.Accounts[n.account] = Login{Context: name + n.suffix}
 	}
 	if sys := name + "-sys"; hasContext(sys) {
@@ -225,27 +225,29 @@ func hasContext(name string) bool {
 	return err == nil
 }
 
-// byPassword names the users by convention: user, user-work, … with one
-// password.
-func (x *External) byPassword(user, password string) error {
+// usePassword selects the conventional users (user, user-work, and so on), which share
+// one password.
+func (x *External) usePassword(user, password string) error {
 	user, password = cmp.Or(user, engineName), cmp.Or(password, os.Getenv("PENSTOCK_ENGINE_PASSWORD"))
 	if password == "" {
 		return errors.New("external nats server: nothing says how the engine logs in: give --creds DIR, --context NAME, or the password of the users " +
 			"engine, engine-work, engine-notify and engine-ext in NATS_PASSWORD")
 	}
-	for _, n := range needed {
-		x.Accounts[n.account] = Login{User: user + n.suffix, Password: literal(password)}
+	for _, n := range engineAccounts {
+		x.Accounts[n.account] = Login{User: user + n.suffix, Password: escapePassword(password)}
 	}
 	if sys := os.Getenv("PENSTOCK_SYS_PASSWORD"); sys != "" {
-		x.Accounts[events.AccountSystem] = Login{User: "sys", Password: literal(sys)}
+		x.Accounts[events.AccountSystem] = Login{User: "sys", Password: escapePassword(sys)}
 	}
 	return nil
 }
 
-// literal is a password in which nothing stands for a variable.
-func literal(password string) string { return strings.ReplaceAll(password, "$", "${PENSTOCK_DOLLAR}") }
+// escapePassword escapes a password so that expandPassword returns it unchanged.
+func escapePassword(password string) string {
+	return strings.ReplaceAll(password, "$", "${PENSTOCK_DOLLAR}")
+}
 
-func expand(password string) string {
+func expandPassword(password string) string {
 	return os.Expand(password, func(name string) string {
 		if name == "PENSTOCK_DOLLAR" {
 			return "$"
@@ -281,7 +283,7 @@ func (x *External) dial(account string, opts ...nats.Option) (*nats.Conn, error)
 		nc, err = nats.Connect(x.URL, append([]nats.Option{nats.UserCredentials(login.Creds)}, opts...)...)
 	default:
 		who = fmt.Sprintf("user %q", login.User)
-		nc, err = nats.Connect(x.URL, append([]nats.Option{nats.UserInfo(login.User, expand(login.Password))}, opts...)...)
+		nc, err = nats.Connect(x.URL, append([]nats.Option{nats.UserInfo(login.User, expandPassword(login.Password))}, opts...)...)
 	}
 	if errors.Is(err, nats.ErrAuthorization) {
 		return nil, fmt.Errorf("external nats server: account %s: %s is not accepted; check it here and in the server's configuration (penstock admin bootstrap shows what that needs): %w", account, who, err)
@@ -292,11 +294,11 @@ func (x *External) dial(account string, opts ...nats.Option) (*nats.Conn, error)
 	return nc, nil
 }
 
-// dialContext connects by a context of the nats client. A URL that was given
-// counts before the context's.
+// dialContext connects using a nats client context. An explicit URL overrides the
+// context's.
 func (x *External) dialContext(name string, opts []nats.Option) (*nats.Conn, error) {
 	if x.URL != "" {
-		opts = append([]nats.Option{servers(x.URL)}, opts...)
+		opts = append([]nats.Option{withServers(x.URL)}, opts...)
 	}
 	nc, settings, err := natscontext.Connect(name, opts...)
 	if err == nil && (settings.JSDomain != "" || settings.JSAPIPrefix != "") {
@@ -306,8 +308,8 @@ func (x *External) dialContext(name string, opts []nats.Option) (*nats.Conn, err
 	return nc, err
 }
 
-// servers replaces the servers to connect to.
-func servers(urls string) nats.Option {
+// withServers returns an option that replaces the list of servers.
+func withServers(urls string) nats.Option {
 	return func(o *nats.Options) error {
 		o.Servers = strings.Split(urls, ",")
 		return nil
@@ -317,12 +319,12 @@ func servers(urls string) nats.Option {
 func (b *Broker) connectExternal(ctx context.Context) error {
 	x := b.opts.External
 	b.url, b.maxStore = x.URL, b.opts.MaxStore
-	b.named = maps.Clone(x.AccountKeys)
-	if b.named == nil {
-		b.named = map[string]string{}
+	b.accountKeys = maps.Clone(x.AccountKeys)
+	if b.accountKeys == nil {
+		b.accountKeys = map[string]string{}
 	}
 	conns := b.conns()
-	for _, n := range needed {
+	for _, n := range engineAccounts {
 		nc, err := x.dial(n.account, b.connOptions(n.account)...)
 		if err != nil {
 			return err
@@ -334,9 +336,9 @@ func (b *Broker) connectExternal(ctx context.Context) error {
 		}
 	}
 	b.url = cmp.Or(b.url, b.Engine.ConnectedUrlRedacted())
-	if users := b.named[events.AccountUsers]; isAccountKey(b.named[events.AccountWork]) && !isAccountKey(users) {
+	if users := b.accountKeys[events.AccountUsers]; isAccountKey(b.accountKeys[events.AccountWork]) && !isAccountKey(users) {
 		return fmt.Errorf("external nats server %s: it is in operator mode, where accounts are named by their keys, and that of USERS is %q: "+
-			"put its public key (56 letters and digits, with an A first) into USERS.pub beside the credentials, in %s, or in accountKeys of the file", b.url, users, usersKey)
+			"put its public key (56 letters and digits, with an A first) into USERS.pub beside the credentials, in %s, or in accountKeys of the file", b.url, users, usersKeyEnv)
 	}
 	if err := b.awaitLeader(ctx, b.checkStoreFormat); err != nil {
 		return err
@@ -344,20 +346,22 @@ func (b *Broker) connectExternal(ctx context.Context) error {
 	if err := b.awaitLeader(ctx, b.checkCluster); err != nil {
 		return err
 	}
-	err := b.awaitLeader(ctx, b.findRoom)
-	if isIncomplete(err) { // a server of the cluster is away, which must not keep the engine from starting
-		b.roomUnknown(err)
+	err := b.awaitLeader(ctx, b.discoverMaxStore)
+	if isClusterIncomplete(err) { // a server that is down must not block startup
+		b.warnUnknownLimit(err)
 		err = nil
 	}
 	return err
 }
 
-// AccountName is what the server calls an account: in operator mode its key.
-func (b *Broker) AccountName(account string) string { return cmp.Or(b.named[account], account) }
+// AccountName returns the server's name for an account, which is its public key in
+// operator mode.
+func (b *Broker) AccountName(account string) string { return cmp.Or(b.accountKeys[account], account) }
 
-// one makes a connection to one server only, which ends when it is lost.
-func one(server string) []nats.Option {
-	return []nats.Option{servers(server), nats.NoReconnect(), nats.IgnoreDiscoveredServers(), nats.DontRandomize(), nats.Timeout(3 * time.Second)}
+// singleServerOptions returns the options for connecting to one specific server without
+// reconnecting.
+func singleServerOptions(server string) []nats.Option {
+	return []nats.Option{withServers(server), nats.NoReconnect(), nats.IgnoreDiscoveredServers(), nats.DontRandomize(), nats.Timeout(3 * time.Second)}
 }
 
 func unique(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }

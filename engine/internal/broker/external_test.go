@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-func TestEmbeddedServerSyncsUnlessToldOtherwise(t *testing.T) {
+func TestEmbeddedServerSyncsByDefault(t *testing.T) {
 	t.Parallel()
 	for sync, want := range map[string]bool{"": true, SyncAlways: true, SyncLazy: false} {
 		dir := t.TempDir()
@@ -41,7 +41,7 @@ func TestEmbeddedServerSyncsUnlessToldOtherwise(t *testing.T) {
 	}
 }
 
-func TestExternalServerThatDoesNotFitIsRefusedInWords(t *testing.T) {
+func TestStart_MisconfiguredExternalServer(t *testing.T) {
 	t.Parallel()
 	s := confServer(t)
 	good := map[string]Login{
@@ -99,7 +99,7 @@ func TestLoginsAreFoundByConvention(t *testing.T) {
 	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	flat, nsc := t.TempDir(), t.TempDir()
-	for _, n := range needed {
+	for _, n := range engineAccounts {
 		mustWrite(t, filepath.Join(flat, n.account+".creds"))
 		mustWrite(t, filepath.Join(nsc, n.account, "engine"+n.suffix+".creds"))
 	}
@@ -152,7 +152,7 @@ func TestLoginsAreFoundByConvention(t *testing.T) {
 				return
 			}
 			work, sys := x.Accounts[events.AccountWork], x.Accounts[events.AccountSystem]
-			work.Password, sys.Password = expand(work.Password), expand(sys.Password)
+			work.Password, sys.Password = expandPassword(work.Password), expandPassword(sys.Password)
 			if x.URL != c.url || work != c.work || sys != c.sys {
 				t.Errorf("got %s, %+v and %+v; want %s, %+v and %+v", x.URL, work, sys, c.url, c.work, c.sys)
 			}
@@ -160,7 +160,7 @@ func TestLoginsAreFoundByConvention(t *testing.T) {
 	}
 }
 
-func TestTheEnvironmentFillsInWhatTheFileLeavesOut(t *testing.T) {
+func TestFindExternal_EnvironmentFillsMissingFields(t *testing.T) {
 	for name, value := range map[string]string{"NATS_URL": "tls://env:4222", "NATS_CA": "env.pem", "NATS_CERT": "env.crt", "NATS_KEY": "env.key"} {
 		t.Setenv(name, value)
 	}
@@ -192,7 +192,7 @@ func mustWrite(t *testing.T, path string) {
 func TestContextsOfTheNATSClientAreUsed(t *testing.T) {
 	s := confServer(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	for _, n := range needed {
+	for _, n := range engineAccounts {
 		path := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "nats", "context", "prod"+n.suffix+".json")
 		mustWrite(t, path)
 		p, err := json.Marshal(map[string]string{"url": s.ClientURL(), "user": "engine" + n.suffix, "password": os.Getenv("PENSTOCK_ENGINE_PASSWORD")})
@@ -204,7 +204,7 @@ func TestContextsOfTheNATSClientAreUsed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := startIn(t, Options{Dir: t.TempDir(), External: x})
+	b := startBroker(t, Options{Dir: t.TempDir(), External: x})
 	if b.URL() == "" || b.Replicas() != 1 {
 		t.Errorf("it is at %q with %d copies", b.URL(), b.Replicas())
 	}
@@ -217,9 +217,9 @@ func TestContextsOfTheNATSClientAreUsed(t *testing.T) {
 	}
 }
 
-func TestServersAreJudged(t *testing.T) {
-	of := func(version string, level int, always bool) member {
-		m := member{Name: "n", Version: version, JetStream: new(jetStreamOf)}
+func TestAssessServers(t *testing.T) {
+	of := func(version string, level int, always bool) clusterServer {
+		m := clusterServer{Name: "n", Version: version, JetStream: new(jetStreamInfo)}
 		text := fmt.Sprintf(`{"config":{"sync_always":%t},"stats":{"api":{"level":%d}}}`, always, level)
 		if err := json.Unmarshal([]byte(text), m.JetStream); err != nil {
 			t.Fatal(err)
@@ -228,29 +228,29 @@ func TestServersAreJudged(t *testing.T) {
 	}
 	good := of("2.15.2", 5, true)
 	for name, c := range map[string]struct {
-		members       []member
+		members       []clusterServer
 		whole         bool
 		replicas      int
 		stored        int
 		faults, doubt string
 	}{
-		"good":           {[]member{good, good, good}, true, 3, 0, "", ""},
-		"too old":        {[]member{good, of("2.12.4", 5, true), good}, true, 3, 0, "version 2.12.4", ""},
-		"level too low":  {[]member{good, good, of("2.14.0", 3, true)}, true, 3, 0, "api level 3", ""},
-		"too few":        {[]member{good, good}, true, 3, 0, "2 servers are seen", ""},
-		"one copy":       {[]member{good}, true, 1, 0, "", "a stream has 1 copies"},
-		"lazy":           {[]member{good, good, of("2.15.2", 5, false)}, true, 3, 0, "", "not \"always\" on n"},
-		"not seen":       {[]member{{Version: "2.15.2"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "", "cannot be seen"},
-		"not seen, old":  {[]member{{Name: "x", Version: "2.10.1"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "server x has version 2.10.1", "cannot be seen"},
-		"more than that": {[]member{good, good, good, good, good}, true, 3, 0, "", ""},
-		"one is away":    {[]member{good, good}, true, 3, 3, "", ""},
-		"more copies":    {[]member{good, good}, true, 3, 2, "2 servers are seen", ""},
+		"good":           {[]clusterServer{good, good, good}, true, 3, 0, "", ""},
+		"too old":        {[]clusterServer{good, of("2.12.4", 5, true), good}, true, 3, 0, "version 2.12.4", ""},
+		"level too low":  {[]clusterServer{good, good, of("2.14.0", 3, true)}, true, 3, 0, "api level 3", ""},
+		"too few":        {[]clusterServer{good, good}, true, 3, 0, "2 servers are seen", ""},
+		"one copy":       {[]clusterServer{good}, true, 1, 0, "", "a stream has 1 copies"},
+		"lazy":           {[]clusterServer{good, good, of("2.15.2", 5, false)}, true, 3, 0, "", "not \"always\" on n"},
+		"not seen":       {[]clusterServer{{Version: "2.15.2"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "", "cannot be seen"},
+		"not seen, old":  {[]clusterServer{{Name: "x", Version: "2.10.1"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "server x has version 2.10.1", "cannot be seen"},
+		"more than that": {[]clusterServer{good, good, good, good, good}, true, 3, 0, "", ""},
+		"one is away":    {[]clusterServer{good, good}, true, 3, 3, "", ""},
+		"more copies":    {[]clusterServer{good, good}, true, 3, 2, "2 servers are seen", ""},
 	} {
-		list := map[string]member{}
+		list := map[string]clusterServer{}
 		for i, m := range c.members {
 			list[fmt.Sprint(i)] = m
 		}
-		faults, doubts := judge(list, c.whole, c.replicas, c.stored)
+		faults, doubts := assessServers(list, c.whole, c.replicas, c.stored)
 		for what, got := range map[string][2]string{"faults": {strings.Join(faults, "; "), c.faults}, "doubts": {strings.Join(doubts, "; "), c.doubt}} {
 			if (got[0] == "") != (got[1] == "") || !strings.Contains(got[0], got[1]) {
 				t.Errorf("%s: %s are %q, want %q", name, what, got[0], got[1])
@@ -259,7 +259,7 @@ func TestServersAreJudged(t *testing.T) {
 	}
 }
 
-func TestStrictRefusesWhatCouldLose(t *testing.T) {
+func TestStrictRejectsDurabilityRisks(t *testing.T) {
 	t.Parallel()
 	s := confServer(t)
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
@@ -287,7 +287,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	}
 	x.URL = s.ClientURL()
 	start := func(dir string) *Broker {
-		b := startIn(t, Options{Dir: dir, External: x})
+		b := startBroker(t, Options{Dir: dir, External: x})
 		if err := b.EnsureStreams(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -295,7 +295,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	}
 	// The directory of an older version has principals of its own.
 	dir := t.TempDir()
-	old := startIn(t, Options{Dir: dir, Listen: ListenNot})
+	old := startBroker(t, Options{Dir: dir, Listen: ListenNot})
 	moved := mustAdd(t, old, bus.KindUser, "moved", "").Token
 	stop(t, old)
 	one, two := start(dir), start(t.TempDir())
@@ -328,7 +328,7 @@ func names(b *Broker) (list []string) {
 	return list
 }
 
-func TestExternalServersUsersAreNotOursButHTTPTokensAre(t *testing.T) {
+func TestExternalServer_BrokerManagesOnlyHTTPTokens(t *testing.T) {
 	t.Parallel()
 	in := external(t)
 	if err := in.EnsureStreams(t.Context()); err != nil {
@@ -344,7 +344,7 @@ func TestExternalServersUsersAreNotOursButHTTPTokensAre(t *testing.T) {
 	if w := mustAdd(t, in.Broker, bus.KindWorker, "w", ""); w.User != "w" || w.Pool != events.DefaultPool {
 		t.Errorf("the credential of a worker looks so: %+v", w)
 	}
-	for _, name := range []string{"alice", "bot"} { // bot is known to the server alone
+	for _, name := range []string{"alice", "bot"} { // only the server knows bot
 		if err := in.RevokePrincipal(bus.KindUser, name); err != nil {
 			t.Error(err)
 		}

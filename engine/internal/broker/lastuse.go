@@ -10,26 +10,26 @@ import (
 	"time"
 )
 
-// uses are the moments at which credentials were used last, as far as this
-// process knows. Noting one costs a look into a map, and once a minute more.
-type uses struct {
+// usageTracker tracks when this process last saw each credential used. Recording a use
+// costs a map lookup, plus a write at most once a minute.
+type usageTracker struct {
 	mu     sync.RWMutex
 	at     map[string]time.Time // by username
-	proven map[string]bool      // hashes of secrets that were used, while older ones still work
+	proven map[string]bool      // hashes of new secrets that were used while older ones still work
 }
 
 const (
-	useNoted  = time.Minute     // a use so soon after another one is not worth noting
-	useStored = 5 * time.Minute // nor is one worth storing so soon after the one that is stored
+	useRecordInterval = time.Minute     // minimum time between uses recorded in memory
+	useStoreInterval  = 5 * time.Minute // minimum time between stored uses
 )
 
-func (u *uses) note(user string) { u.noteAt(user, time.Now()) }
+func (u *usageTracker) record(user string) { u.recordAt(user, time.Now()) }
 
-func (u *uses) noteAt(user string, now time.Time) {
+func (u *usageTracker) recordAt(user string, now time.Time) {
 	u.mu.RLock()
 	last, known := u.at[user]
 	u.mu.RUnlock()
-	if known && now.Sub(last) < useNoted {
+	if known && now.Sub(last) < useRecordInterval {
 		return
 	}
 	u.mu.Lock()
@@ -40,14 +40,14 @@ func (u *uses) noteAt(user string, now time.Time) {
 	u.at[user] = now
 }
 
-func (u *uses) last(user string) time.Time {
+func (u *usageTracker) last(user string) time.Time {
 	u.mu.RLock()
 	defer u.mu.RUnlock()
 	return u.at[user].Round(0).UTC().Truncate(time.Second)
 }
 
-// prove notes that somebody has a secret.
-func (u *uses) prove(hash string) {
+// markProven records that a secret has been used, which proves that its owner has it.
+func (u *usageTracker) markProven(hash string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.proven == nil {
@@ -56,27 +56,27 @@ func (u *uses) prove(hash string) {
 	u.proven[hash] = true
 }
 
-func (u *uses) isProven(hash string) bool {
+func (u *usageTracker) isProven(hash string) bool {
 	u.mu.RLock()
 	defer u.mu.RUnlock()
 	return u.proven[hash]
 }
 
-// noteUse notes that a principal was let in with a secret.
-func (s *principals) noteUse(p *principal, hash string) {
-	s.uses.note(p.username())
+// recordUse records that a principal authenticated with a secret.
+func (s *principals) recordUse(p *principal, hash string) {
+	s.uses.record(p.username())
 	if len(p.Old) > 0 && p.Secret == hash && !s.uses.isProven(hash) {
-		s.uses.prove(hash)
+		s.uses.markProven(hash)
 	}
 }
 
-// keepUses stores when credentials were used last, until the broker closes.
-func (b *Broker) keepUses() {
-	every := time.NewTicker(useNoted)
-	defer every.Stop()
+// storeUsesLoop periodically stores last-use times until the broker closes.
+func (b *Broker) storeUsesLoop() {
+	ticker := time.NewTicker(useRecordInterval)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-every.C:
+		case <-ticker.C:
 			if err := b.principals.storeUses(b.lost); err != nil {
 				b.log.Warn("could not store when credentials were last used; retrying", "error", err)
 			}
@@ -86,30 +86,30 @@ func (b *Broker) keepUses() {
 	}
 }
 
-var errStored = errors.New("it is stored already")
+var errAlreadyStored = errors.New("it is stored already")
 
-// storeUses stores the uses that are worth it: in the file all at once, in the
-// bucket only what no other engine has stored.
+// storeUses stores the last-use times that have changed enough. The file is written
+// once. In the bucket, times that another engine has already stored are skipped.
 func (s *principals) storeUses(ctx context.Context) error {
 	now := s.now()
 	s.uses.mu.Lock()
 	maps.DeleteFunc(s.uses.at, func(user string, at time.Time) bool {
-		return strings.HasPrefix(user, sessionUse) && now.Sub(at) > sessionIdle
+		return strings.HasPrefix(user, sessionUsePrefix) && now.Sub(at) > sessionIdleTimeout
 	})
 	users := slices.Collect(maps.Keys(s.uses.at))
 	s.uses.mu.Unlock()
-	s.changing.Lock()
-	defer s.changing.Unlock()
+	s.updateMu.Lock()
+	defer s.updateMu.Unlock()
 	var errs []error
 	changed := map[string]*principal{}
 	for _, user := range users {
-		p, err := s.later(s.find(user))
+		p, err := s.withLastUse(s.find(user))
 		switch {
 		case err != nil:
 		case s.kv == nil:
 			changed[user] = p
 		default:
-			if err := s.changeShared(ctx, user, s.later); err != nil && !errors.Is(err, errStored) {
+			if err := s.updateInBucket(ctx, user, s.withLastUse); err != nil && !errors.Is(err, errAlreadyStored) {
 				errs = append(errs, err)
 			}
 		}
@@ -120,19 +120,20 @@ func (s *principals) storeUses(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// later is a principal with its last use, where that is worth storing.
-func (s *principals) later(p *principal) (*principal, error) {
+// withLastUse returns a copy of p with updated last-use times, or errAlreadyStored if
+// the change is not worth storing.
+func (s *principals) withLastUse(p *principal) (*principal, error) {
 	if p == nil || p.Revoked {
-		return nil, errStored
+		return nil, errAlreadyStored
 	}
 	last := s.uses.last(p.username())
-	if last.Sub(p.LastUsedAt) < useStored && !p.LastUsedAt.After(time.Now()) { // else a clock was ahead
-		return nil, errStored
+	if last.Sub(p.LastUsedAt) < useStoreInterval && !p.LastUsedAt.After(time.Now()) { // a stored time in the future came from a fast clock, and is replaced
+		return nil, errAlreadyStored
 	}
 	p = new(*p)
 	p.LastUsedAt, p.Sessions = last, slices.Clone(p.Sessions)
 	for i := range p.Sessions {
-		if last := s.uses.last(sessionUse + p.Sessions[i].ID); last.After(p.Sessions[i].LastUsedAt) {
+		if last := s.uses.last(sessionUsePrefix + p.Sessions[i].ID); last.After(p.Sessions[i].LastUsedAt) {
 			p.Sessions[i].LastUsedAt = last
 		}
 	}

@@ -12,15 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockDir takes the data directory for this process. The kernel frees it when
-// the process ends, however it ends.
+// lockDir locks the data directory for this process. The kernel releases the lock when
+// the process exits for any reason.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		holder, _ := io.ReadAll(io.LimitReader(f, 20)) // only to say who it is
+		holder, _ := io.ReadAll(io.LimitReader(f, 20)) // only for the error message
 		f.Close()
 		if !errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, fmt.Errorf("data directory %s: cannot be locked (is it on a network file system?): %w", dir, err)
@@ -37,13 +37,13 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// unlockDir gives the data directory back. Closing the file is not enough: a child
-// process that is just being started may have a copy of it for a moment.
+// unlockDir releases the data directory. Closing the file is not enough, because a
+// child process that is starting may briefly hold a copy of the descriptor.
 func unlockDir(lock *os.File) error {
 	return errors.Join(unix.Flock(int(lock.Fd()), unix.LOCK_UN), lock.Close())
 }
 
-// freeBytes is how much an ordinary user may still write to dir's disk.
+// freeBytes returns the space available to an unprivileged user on dir's disk.
 func freeBytes(dir string) (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

@@ -7,24 +7,24 @@ import (
 	"strings"
 )
 
-// serverLog is the server's logger.
+// serverLog adapts the embedded server's logging to slog.
 type serverLog struct {
 	log   *slog.Logger
-	fatal chan string // the first reason why the server cannot go on
-	// frozen is told that the server could not write a stream, which takes
-	// nothing more from then on.
-	frozen func(reason string)
+	fatal chan string // receives the first fatal error
+	// onFrozen is called when the server fails to write to a stream. That stream accepts
+	// no further writes.
+	onFrozen func(reason string)
 }
 
 func (l *serverLog) Noticef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *serverLog) Warnf(format string, v ...any) {
-	l.log.Log(context.Background(), warning(format), fmt.Sprintf(format, v...))
+	l.log.Log(context.Background(), warningLevel(format), fmt.Sprintf(format, v...))
 }
 func (l *serverLog) Errorf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	l.log.Error(text)
 	if strings.Contains(format, "Critical write error") {
-		l.frozen(text)
+		l.onFrozen(text)
 	}
 }
 func (l *serverLog) Debugf(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
@@ -39,9 +39,9 @@ func (l *serverLog) Fatalf(format string, v ...any) {
 	}
 }
 
-// warning is the level of a warning of the server. That an index is made anew
-// after a kill is no cause for alarm: the messages themselves are whole.
-func warning(format string) slog.Level {
+// warningLevel returns the log level for a server warning. Rebuilding an index after a
+// kill is harmless, because the messages are intact.
+func warningLevel(format string) slog.Level {
 	if strings.Contains(format, "will rebuild") || strings.Contains(format, "Recovering stream state from index errored") {
 		return slog.LevelDebug
 	}

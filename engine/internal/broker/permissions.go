@@ -9,10 +9,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// artifactStream is the stream under the object store.
+// artifactStream is the stream that backs the object store.
 const artifactStream = "OBJ_" + events.BucketBlobs
 
-// accountOf is where principals of a kind live.
+// accountOf returns the account for principals of a kind.
 func accountOf(kind string) string {
 	switch kind {
 	case bus.KindWorker:
@@ -24,16 +24,15 @@ func accountOf(kind string) string {
 	}
 }
 
-// permissions are all that a principal may do. taskKinds are the kinds whose
-// tasks a worker may take.
+// permissions returns a principal's complete permissions. taskKinds are the task kinds
+// that a worker may take.
 //
-// What is missing is missing on purpose. JetStream publishes its answers with
-// no permissions but its own, on the reply subject that the caller chose. So
-// nobody may create a consumer or use direct get, by which a caller would
-// have the server publish a body or headers of the caller's choice anywhere
-// in the account. What workers may call answers with a body that the server
-// makes (an acknowledgement, a description, a message wrapped in JSON), or
-// with a task that the engine signed.
+// The omissions are deliberate. JetStream publishes responses with its own permissions,
+// on a reply subject that the caller chooses. No principal may therefore create a
+// consumer or use direct get, which would let it make the server publish an arbitrary
+// body or headers anywhere in the account. The APIs that workers may call respond with
+// a server-generated body (an acknowledgment, a description, or a message wrapped in
+// JSON) or with a task that the engine signed.
 func permissions(p *principal, taskKinds []string) *server.Permissions {
 	token := events.Token(p.Name)
 	subscribe := []string{bus.InboxPrefix(p.Name) + ".>"}
@@ -45,10 +44,10 @@ func permissions(p *principal, taskKinds []string) *server.Permissions {
 		publish = []string{"penstock.ev." + events.Token(events.DefaultTenant) + "." + token + ".>"}
 	case bus.KindAdmin:
 		publish = []string{events.UserPrefix + token + ".>", events.AdminPrefix + token + ".>"}
-		subscribe = append(subscribe, live)
+		subscribe = append(subscribe, liveSubjects)
 	case bus.KindUser:
 		publish = []string{events.UserPrefix + token + ".>"}
-		subscribe = append(subscribe, live)
+		subscribe = append(subscribe, liveSubjects)
 	}
 	return &server.Permissions{
 		Publish:   &server.SubjectPermission{Allow: publish},
@@ -60,8 +59,8 @@ func workerPublish(p *principal, taskKinds []string) []string {
 	list := []string{
 		events.WorkerPrefix + events.Token(events.DefaultDomain) + "." + events.Token(p.Pool) + "." + events.Token(p.Name) + ".>",
 		"penstock.output.>",
-		"$O." + events.BucketBlobs + ".C.>", // pieces of artifacts
-		"$O." + events.BucketBlobs + ".M.>", // what makes them an artifact
+		"$O." + events.BucketBlobs + ".C.>", // artifact chunks
+		"$O." + events.BucketBlobs + ".M.>", // artifact metadata
 		"$JS.API.STREAM.MSG.GET." + artifactStream,
 	}
 	for _, kind := range taskKinds {
@@ -70,7 +69,7 @@ func workerPublish(p *principal, taskKinds []string) []string {
 			"$JS.API.CONSUMER.INFO."+events.StreamTasks+"."+consumer,
 			"$JS.API.CONSUMER.MSG.NEXT."+events.StreamTasks+"."+consumer,
 			"$JS.ACK."+events.StreamTasks+"."+consumer+".>",
-			"$JS.ACK.*.*."+events.StreamTasks+"."+consumer+".>", // the server's coming form
+			"$JS.ACK.*.*."+events.StreamTasks+"."+consumer+".>", // the server's upcoming ack subject format
 		)
 	}
 	slices.Sort(list)

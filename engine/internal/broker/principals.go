@@ -27,31 +27,30 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// principal is what is kept of a principal. Its secret is 256 random bits, so
-// a plain hash of it can be kept: there is nothing to guess.
+// principal is the stored form of a principal. Its secret is 256 random bits and cannot
+// be guessed, so storing a plain hash is safe.
 type principal struct {
 	events.Principal
-	Kinds  []string    `json:"kinds,omitempty"` // of a worker that may take only these
+	Kinds  []string    `json:"kinds,omitempty"` // task kinds that a worker is restricted to
 	Secret string      `json:"secretSha256"`
-	Old    []oldSecret `json:"old,omitempty"` // that were replaced, the newest last
-	// Revoked keeps the name of somebody who was revoked at CreatedAt: runs may
-	// remember it, and the configuration of an external server may still let the
-	// principal in.
+	Old    []oldSecret `json:"old,omitempty"` // replaced secrets, newest last
+	// Revoked marks a name that was revoked at CreatedAt. The entry is kept because runs
+	// may refer to the name, and an external server may still let the principal connect.
 	Revoked  bool      `json:"revoked,omitempty"`
-	Sessions []session `json:"sessions,omitempty"` // of a person, the newest last
-	Login    *Subject  `json:"login,omitempty"`    // the only one by which the person signs in
+	Sessions []session `json:"sessions,omitempty"` // a person's sessions, newest last
+	Login    *Subject  `json:"login,omitempty"`    // the only OpenID account that the person can sign in with
 
 	revision uint64 // in the bucket
 }
 
-// oldSecret is one that was replaced and works on for a while.
+// oldSecret is a replaced secret that stays valid for a grace period.
 type oldSecret struct {
 	Secret string    `json:"secretSha256"`
 	Until  time.Time `json:"until"`
 }
 
-// username is what the principal is called at the NATS server. People and
-// bots have their own name, so that it reads the same everywhere.
+// username returns the principal's NATS user name. People and bots use their plain
+// name, so that it is the same everywhere.
 func (p *principal) username() string { return username(p.Kind, p.Name) }
 
 func username(kind, name string) string {
@@ -65,12 +64,14 @@ func engineUser(account string) string { return "engine:" + account }
 
 func isPerson(kind string) bool { return kind == bus.KindUser || kind == bus.KindAdmin }
 
-// ended reports whether the credential has come to its end.
-func (p *principal) ended(at time.Time) bool { return !p.ExpiresAt.IsZero() && !at.Before(p.ExpiresAt) }
+// expired reports whether the credential has expired at the given time.
+func (p *principal) expired(at time.Time) bool {
+	return !p.ExpiresAt.IsZero() && !at.Before(p.ExpiresAt)
+}
 
-// until says until when a secret works, by its hash: zero for good. ok is false
-// when it does not belong to the principal.
-func (p *principal) until(hash string) (end time.Time, ok bool) {
+// secretExpiry returns when the secret with the given hash expires, or the zero time if
+// it never does. ok is false if the secret does not belong to the principal.
+func (p *principal) secretExpiry(hash string) (end time.Time, ok bool) {
 	for _, old := range p.Old {
 		if subtle.ConstantTimeCompare([]byte(old.Secret), []byte(hash)) == 1 {
 			end, ok = old.Until, true
@@ -87,49 +88,50 @@ func (p *principal) until(hash string) (end time.Time, ok bool) {
 	return end, ok
 }
 
-// takes reports whether the principal is let in with a secret.
-func (p *principal) takes(hash string, at time.Time) bool {
-	end, ok := p.until(hash)
-	return ok && !p.Revoked && !p.ended(at) && (end.IsZero() || at.Before(end))
+// acceptsSecret reports whether the secret with the given hash authenticates the
+// principal at the given time.
+func (p *principal) acceptsSecret(hash string, at time.Time) bool {
+	end, ok := p.secretExpiry(hash)
+	return ok && !p.Revoked && !p.expired(at) && (end.IsZero() || at.Before(end))
 }
 
 func hashSecret(secret string) string {
-	if strings.HasPrefix(secret, clientToken) {
+	if strings.HasPrefix(secret, clientTokenPrefix) {
 		secret = "client\x00" + secret
 	}
 	h := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(h[:])
 }
 
-// clientToken is what the tokens of clients begin with, so that people and tools
-// who look for secrets know what they have found: browsers show them to everybody.
-// Their hash is made in another way. A version that does not know clients would
-// let them in on the bus as somebody who may do anything there.
-const clientToken = "flags-"
+// clientTokenPrefix starts every client token. These tokens are public in browsers, and
+// the prefix lets people and secret scanners recognize them. They are hashed
+// differently, because a version that predates clients would otherwise give them
+// unrestricted access to the bus.
+const clientTokenPrefix = "flags-"
 
-// principals are those of an installation: in a file, or with an external
-// server in a bucket that all its engines share.
+// principals stores an installation's principals in a file or, with an external server,
+// in a bucket shared by all engines.
 type principals struct {
 	path  string
 	clock atomic.Pointer[func() time.Time]
-	uses  uses
+	uses  usageTracker
 
-	lately sync.Map // *principal by the hash of a secret that was shown
+	secretCache sync.Map // *principal by the hash of a previously presented secret
 
-	changing sync.Mutex         // one change at a time
-	kv       jetstream.KeyValue // nil: the file
+	updateMu sync.Mutex         // serializes updates
+	kv       jetstream.KeyValue // nil if the file is used
 
-	mu    sync.RWMutex
-	known map[string]*principal // by username; what a pointer leads to never changes
-	seen  uint64                // how far the bucket has been watched
-	news  chan struct{}         // closed at the next change
+	mu           sync.RWMutex
+	known        map[string]*principal // by username; the principals are immutable
+	seen         uint64                // last bucket revision seen by the watcher
+	changeSignal chan struct{}         // closed at the next change
 }
 
 // PrincipalsFile is where the data directory keeps the principals.
 const PrincipalsFile = "auth/principals.json"
 
 func openPrincipals(dir string) (*principals, error) {
-	s := &principals{path: filepath.Join(dir, filepath.FromSlash(PrincipalsFile)), known: map[string]*principal{}, news: make(chan struct{})}
+	s := &principals{path: filepath.Join(dir, filepath.FromSlash(PrincipalsFile)), known: map[string]*principal{}, changeSignal: make(chan struct{})}
 	s.clock.Store(new(time.Now))
 	if err := os.MkdirAll(filepath.Dir(s.path), 0o700); err != nil {
 		return nil, fmt.Errorf("principals: %w", err)
@@ -151,23 +153,24 @@ func openPrincipals(dir string) (*principals, error) {
 	return s, nil
 }
 
-// now is the time by which credentials end.
+// now returns the current time for expiry checks.
 func (s *principals) now() time.Time { return (*s.clock.Load())().UTC() }
 
-// find gives a principal by its username; nil when there is none.
+// find returns the principal with a username, or nil.
 func (s *principals) find(user string) *principal {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.known[user]
 }
 
-// change stores what f makes of a principal, for all engines. f is given nil
-// where there is none, removes one with nil, and may be called again.
-func (s *principals) change(ctx context.Context, user string, f func(*principal) (*principal, error)) error {
-	s.changing.Lock()
-	defer s.changing.Unlock()
+// update stores the result of applying f to a principal, for all engines. f receives
+// nil if the principal does not exist, returns nil to delete it, and may be called more
+// than once.
+func (s *principals) update(ctx context.Context, user string, f func(*principal) (*principal, error)) error {
+	s.updateMu.Lock()
+	defer s.updateMu.Unlock()
 	if s.kv != nil {
-		return s.changeShared(ctx, user, f)
+		return s.updateInBucket(ctx, user, f)
 	}
 	p, err := f(s.find(user))
 	if err != nil {
@@ -176,8 +179,8 @@ func (s *principals) change(ctx context.Context, user string, f func(*principal)
 	return s.save(map[string]*principal{user: p})
 }
 
-// save stores the file with what has changed. Who is let in meanwhile does not
-// wait for the disk. The caller holds changing.
+// save writes the file with the changes applied. Authentication does not block on the
+// disk write. The caller must hold updateMu.
 func (s *principals) save(changed map[string]*principal) error {
 	s.mu.RLock()
 	all := maps.Clone(s.known)
@@ -196,7 +199,7 @@ func (s *principals) save(changed map[string]*principal) error {
 	return nil
 }
 
-// set makes changes known here.
+// set applies changes in memory.
 func (s *principals) set(changed map[string]*principal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,38 +208,38 @@ func (s *principals) set(changed map[string]*principal) {
 	}
 }
 
-// put makes one change known. The caller holds mu.
+// put applies one change in memory. The caller must hold mu.
 func (s *principals) put(user string, p *principal) {
 	if p == nil {
 		delete(s.known, user)
 	} else {
 		s.known[user] = p
 	}
-	s.lately.Clear() // or secrets that nobody shows any more would stay for ever
-	s.tell()
+	s.secretCache.Clear() // otherwise unused secrets would stay cached forever
+	s.notifyChange()
 }
 
-// tell wakes up whoever waits for a change. The caller holds mu.
-func (s *principals) tell() {
-	close(s.news)
-	s.news = make(chan struct{})
+// notifyChange wakes the goroutines that wait for a change. The caller must hold mu.
+func (s *principals) notifyChange() {
+	close(s.changeSignal)
+	s.changeSignal = make(chan struct{})
 }
 
-// changed is closed at the next change.
+// changed returns a channel that is closed at the next change.
 func (s *principals) changed() <-chan struct{} {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.news
+	return s.changeSignal
 }
 
 func byName(a, b events.Principal) int {
 	return cmp.Or(strings.Compare(a.Kind, b.Kind), strings.Compare(a.Name, b.Name))
 }
 
-// maxPool is the longest name of a pool, as in a workflow.
-const maxPool = 63
+// maxPoolName is the maximum length of a pool name, as in a workflow.
+const maxPoolName = 63
 
-// checkPrincipal says what is wrong with a new principal.
+// checkPrincipal validates a new principal.
 func checkPrincipal(kind, name, pool string) error {
 	if !slices.Contains([]string{bus.KindUser, bus.KindAdmin, bus.KindWorker, bus.KindPublisher, bus.KindClient}, kind) {
 		return fmt.Errorf("kind %q of a principal: must be user, admin, worker, publisher or client", kind)
@@ -244,11 +247,11 @@ func checkPrincipal(kind, name, pool string) error {
 	if name == "" || len(name) > 100 || strings.TrimSpace(name) != name || strings.ContainsFunc(name, unicode.IsControl) {
 		return fmt.Errorf("name %q of a %s: must have 1 to 100 bytes, no control characters and no space around it", name, kind)
 	}
-	if strings.Contains(name, ":") { // "user:ana", "event:ci" or "run:…" are names that the engine gives
+	if strings.Contains(name, ":") { // the engine generates names such as "user:ana", "event:ci" and "run:…"
 		return fmt.Errorf("name %q of a %s: must have no \":\"", name, kind)
 	}
-	if len(pool) > maxPool {
-		return fmt.Errorf("pool %q of %s %q: must have %d bytes at most", pool, kind, name, maxPool)
+	if len(pool) > maxPoolName {
+		return fmt.Errorf("pool %q of %s %q: must have %d bytes at most", pool, kind, name, maxPoolName)
 	}
 	if kind != bus.KindWorker && pool != "" {
 		return fmt.Errorf("%s %q: only a worker has a pool", kind, name)
@@ -256,7 +259,7 @@ func checkPrincipal(kind, name, pool string) error {
 	return nil
 }
 
-// all lists those who have a credential, ended ones included.
+// all lists the principals that are not revoked, including expired ones.
 func (s *principals) all() []events.Principal {
 	now := s.now()
 	s.mu.RLock()
@@ -281,8 +284,8 @@ func (s *principals) all() []events.Principal {
 	return out
 }
 
-// nextEnd is how far off the next end of a secret is.
-func (s *principals) nextEnd(now time.Time) time.Duration {
+// untilNextExpiry returns the time until the next secret expires.
+func (s *principals) untilNextExpiry(now time.Time) time.Duration {
 	next := time.Duration(math.MaxInt64)
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -303,25 +306,25 @@ func (s *principals) nextEnd(now time.Time) time.Duration {
 	return next
 }
 
-// bySecret gives the principal with this secret, which may work no more. It
-// looks at every principal, so that the time it takes tells nothing, unless the
-// secret was right before.
+// bySecret returns the principal that a secret belongs to, even if the secret has
+// expired. Unless the secret has matched before, it checks every principal, so that
+// timing reveals nothing.
 func (s *principals) bySecret(hash string) (found *principal) {
-	if known, ok := s.lately.Load(hash); ok {
+	if known, ok := s.secretCache.Load(hash); ok {
 		if p := known.(*principal); s.find(p.username()) == p { // it has not changed since
 			return p
 		}
-		s.lately.Delete(hash)
+		s.secretCache.Delete(hash)
 	}
 	defer func() {
 		if found != nil {
-			s.lately.Store(hash, found)
+			s.secretCache.Store(hash, found)
 		}
 	}()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, p := range s.known {
-		if _, ok := p.until(hash); ok {
+		if _, ok := p.secretExpiry(hash); ok {
 			found = p
 		}
 	}

@@ -14,35 +14,34 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// ErrFrozen is why an engine ends whose embedded server has a stream that
-// takes nothing more: it has to be started again, and then it takes what it
-// can.
+// ErrFrozen is the reason that an engine exits when a stream on its embedded server
+// stops accepting writes. Only a restart can make the stream writable again.
 var ErrFrozen = errors.New("a stream of the store takes nothing more")
 
 const (
-	probeEvery   = 5 * time.Second
-	probeIdle    = time.Minute // while nobody writes and all is well
-	probeWait    = 2 * time.Second
-	probesToTell = 2 // failures in a row until it is told: one may be a slow disk
-	probesToEnd  = 4 // and until the embedded server is given up
+	probeInterval     = 5 * time.Second
+	idleProbeInterval = time.Minute // while the stream is idle and healthy
+	probeTimeout      = 2 * time.Second
+	failuresToReport  = 2 // consecutive failures before reporting; one may be just a slow disk
+	failuresToGiveUp  = 4 // consecutive failures before giving up on the embedded server
 
-	// lastWait is how long the last of them waits: a frozen stream never answers,
-	// a slow disk does.
-	lastWait = 30 * time.Second
+	// finalProbeTimeout is the timeout of the last probe before giving up. A frozen stream
+	// never responds, but a slow disk eventually does.
+	finalProbeTimeout = 30 * time.Second
 )
 
-// Frozen is what Watch tells of a stream: Err is nil when it takes writes again.
+// Frozen is a stream status change reported by Watch. Err is nil when the stream
+// accepts writes again.
 type Frozen struct {
 	Stream string
 	Err    error
 }
 
-// Watch probes the streams of the record until ctx ends: one that nothing was
-// written to is written to. tell is called when one is found frozen, and when
-// it takes writes again. See Broken.
+// Watch probes the journal's streams until ctx is done, by writing to any that has been
+// idle. It calls tell when a stream freezes and when it recovers. See also Broken.
 //
-// An embedded server whose stream stays frozen is given up: Lost ends with
-// ErrFrozen. Nothing else makes such a stream take writes again.
+// If a stream on the embedded server stays frozen, Lost is canceled with ErrFrozen,
+// because only a restart can fix it.
 func (b *Broker) Watch(ctx context.Context, tell func(Frozen)) {
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
@@ -51,19 +50,19 @@ func (b *Broker) Watch(ctx context.Context, tell func(Frozen)) {
 	}
 	var work sync.WaitGroup
 	for _, stream := range journal.Probed {
-		p := &prober{stream: stream, every: probeEvery, tell: tell, broken: b.setBroken, full: b.setFull,
-			last:  func(ctx context.Context) (uint64, error) { return lastOf(ctx, js, stream) },
+		p := &prober{stream: stream, interval: probeInterval, notify: tell, setBroken: b.setBroken, setFull: b.setFull,
+			last:  func(ctx context.Context) (uint64, error) { return lastSequence(ctx, js, stream) },
 			write: func(ctx context.Context) error { return journal.Probe(ctx, js, stream) }}
 		if b.server != nil {
-			p.giveUp = b.lose
+			p.giveUp = b.markLost
 		}
 		work.Go(func() { p.run(ctx) })
 	}
-	work.Go(func() { b.watchFill(ctx) })
+	work.Go(func() { b.watchUsage(ctx) })
 	work.Wait()
 }
 
-func lastOf(ctx context.Context, js jetstream.JetStream, stream string) (uint64, error) {
+func lastSequence(ctx context.Context, js jetstream.JetStream, stream string) (uint64, error) {
 	s, err := js.Stream(ctx, stream)
 	if err != nil {
 		return 0, err
@@ -71,76 +70,76 @@ func lastOf(ctx context.Context, js jetstream.JetStream, stream string) (uint64,
 	return s.CachedInfo().State.LastSeq, nil
 }
 
-// prober looks after one stream.
+// prober monitors one stream.
 type prober struct {
-	stream string
-	every  time.Duration
-	last   func(context.Context) (uint64, error) // its last sequence
-	write  func(context.Context) error
-	tell   func(Frozen)
-	broken func(stream string, err error)
-	full   func(stream string, err error)
-	giveUp func(error) // nil when that would mend nothing
+	stream    string
+	interval  time.Duration
+	last      func(context.Context) (uint64, error) // returns the stream's last sequence
+	write     func(context.Context) error
+	notify    func(Frozen)
+	setBroken func(stream string, err error)
+	setFull   func(stream string, err error)
+	giveUp    func(error) // nil if a restart would not help
 
-	seen     uint64 // last sequence at the last look
-	alone    int    // looks in a row at which nobody else had written
-	failures int    // in a row
+	seen       uint64 // last sequence at the previous check
+	idleChecks int    // consecutive checks that saw no other writes
+	failures   int    // consecutive failures
 }
 
 func (p *prober) run(ctx context.Context) {
 	for {
-		repeat.Pause(ctx, min(p.every<<min(p.alone, 10), probeIdle))
+		repeat.Pause(ctx, min(p.interval<<min(p.idleChecks, 10), idleProbeInterval))
 		if ctx.Err() != nil {
 			return
 		}
-		p.look(ctx)
+		p.check(ctx)
 	}
 }
 
-// look writes to the stream unless somebody has done so since the last look.
-func (p *prober) look(ctx context.Context) {
+// check probes the stream, unless it was written to since the previous check.
+func (p *prober) check(ctx context.Context) {
 	err := p.probe(ctx)
 	if ctx.Err() != nil {
 		return
 	}
-	if err == nil || errors.Is(err, journal.ErrFull) { // it works, and says so
-		told := p.failures >= probesToTell
+	if err == nil || errors.Is(err, journal.ErrFull) { // a full stream still responds
+		reported := p.failures >= failuresToReport
 		p.failures = 0
-		p.broken(p.stream, nil)
-		p.full(p.stream, err)
-		if told {
-			p.tell(Frozen{p.stream, nil})
+		p.setBroken(p.stream, nil)
+		p.setFull(p.stream, err)
+		if reported {
+			p.notify(Frozen{p.stream, nil})
 		}
 		return
 	}
 	p.failures++
 	err = fmt.Errorf("stream %s takes no writes: %w", p.stream, err)
-	p.broken(p.stream, err)
-	if p.failures == probesToTell {
-		p.tell(Frozen{p.stream, err})
+	p.setBroken(p.stream, err)
+	if p.failures == failuresToReport {
+		p.notify(Frozen{p.stream, err})
 	}
-	if p.failures == probesToEnd && p.giveUp != nil {
+	if p.failures == failuresToGiveUp && p.giveUp != nil {
 		p.giveUp(fmt.Errorf("%w: %w", ErrFrozen, err))
 	}
 }
 
 func (p *prober) probe(ctx context.Context) error {
-	wait := probeWait
-	if p.failures == probesToEnd-1 {
-		wait = lastWait
+	wait := probeTimeout
+	if p.failures == failuresToGiveUp-1 {
+		wait = finalProbeTimeout
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no acknowledgement within %v", wait))
 	defer cancel()
 	last, err := p.last(limited)
 	if err == nil && last != p.seen {
-		p.seen, p.alone = last, 0
+		p.seen, p.idleChecks = last, 0
 		return nil
 	}
 	if err == nil {
 		err = p.write(limited)
 	}
 	if err != nil {
-		p.alone = 0
+		p.idleChecks = 0
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return context.Cause(limited)
@@ -148,30 +147,31 @@ func (p *prober) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.seen, p.alone = p.seen+1, p.alone+1
+	p.seen, p.idleChecks = p.seen+1, p.idleChecks+1
 	return nil
 }
 
-// setBroken takes note of what is wrong with a stream; nil is nothing.
-func (b *Broker) setBroken(stream string, err error) { b.set(&b.broken, stream, err) }
+// setBroken records a stream's write error; nil clears it.
+func (b *Broker) setBroken(stream string, err error) { b.setStreamError(&b.broken, stream, err) }
 
-// setFull takes note of a stream that refuses what is new; nil is one that does not.
-func (b *Broker) setFull(stream string, err error) { b.set(&b.full, stream, err) }
+// setFull records that a stream is full; nil clears it.
+func (b *Broker) setFull(stream string, err error) { b.setStreamError(&b.full, stream, err) }
 
-func (b *Broker) set(of *map[string]error, stream string, err error) {
+func (b *Broker) setStreamError(errs *map[string]error, stream string, err error) {
 	b.brokenMu.Lock()
 	defer b.brokenMu.Unlock()
 	if err == nil {
-		delete(*of, stream)
+		delete(*errs, stream)
 		return
 	}
-	if *of == nil {
-		*of = map[string]error{}
+	if *errs == nil {
+		*errs = map[string]error{}
 	}
-	(*of)[stream] = err
+	(*errs)[stream] = err
 }
 
-// Broken says why the store takes no writes, by stream; it is empty when it does.
+// Broken returns the write error of each failing stream. It is empty if all streams
+// accept writes.
 func (b *Broker) Broken() map[string]error {
 	b.brokenMu.Lock()
 	defer b.brokenMu.Unlock()

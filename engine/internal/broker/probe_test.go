@@ -14,22 +14,21 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A stream that is written to is not probed; one that is not is, and what
-// comes of it is told once.
-func TestProberTellsOnceAndGivesUpWhenItStaysFrozen(t *testing.T) {
+// Only an idle stream is probed, and each status change is reported once.
+func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 	var last uint64
 	var fails, lost error
 	writes := 0
 	var told []string
 	broken, full := map[string]error{}, map[string]error{}
-	p := &prober{stream: "S", full: func(stream string, err error) { full[stream] = err }, giveUp: func(err error) { lost = err },
-		last:   func(context.Context) (uint64, error) { return last, nil },
-		write:  func(context.Context) error { writes++; return fails },
-		tell:   func(f Frozen) { told = append(told, fmt.Sprint(f.Stream, ": ", f.Err)) },
-		broken: func(stream string, err error) { broken[stream] = err }}
+	p := &prober{stream: "S", setFull: func(stream string, err error) { full[stream] = err }, giveUp: func(err error) { lost = err },
+		last:      func(context.Context) (uint64, error) { return last, nil },
+		write:     func(context.Context) error { writes++; return fails },
+		notify:    func(f Frozen) { told = append(told, fmt.Sprint(f.Stream, ": ", f.Err)) },
+		setBroken: func(stream string, err error) { broken[stream] = err }}
 	look := func(want int) {
 		t.Helper()
-		if p.look(t.Context()); writes != want {
+		if p.check(t.Context()); writes != want {
 			t.Fatalf("%d probes were written, want %d", writes, want)
 		}
 	}
@@ -37,7 +36,7 @@ func TestProberTellsOnceAndGivesUpWhenItStaysFrozen(t *testing.T) {
 	look(0) // somebody wrote
 	look(1) // nobody did
 	last = 8
-	look(2) // what was written is the probe itself
+	look(2) // the only write was the probe
 	last = 10
 	look(2) // somebody else wrote
 	fails = fmt.Errorf("limit: %w", journal.ErrFull)
@@ -69,7 +68,7 @@ func TestProberTellsOnceAndGivesUpWhenItStaysFrozen(t *testing.T) {
 	}
 }
 
-func TestASlowDiskIsNotTakenForAFrozenStream(t *testing.T) {
+func TestProber_ToleratesSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		takes, lost := 10*time.Second, error(nil)
 		var p *prober
@@ -83,16 +82,16 @@ func TestASlowDiskIsNotTakenForAFrozenStream(t *testing.T) {
 					return ctx.Err()
 				}
 			},
-			tell: func(Frozen) {}, broken: func(string, error) {}, full: func(string, error) {}}
-		for range probesToEnd {
-			p.look(t.Context())
+			notify: func(Frozen) {}, setBroken: func(string, error) {}, setFull: func(string, error) {}}
+		for range failuresToGiveUp {
+			p.check(t.Context())
 		}
 		if lost != nil || p.failures > 0 {
 			t.Fatalf("a disk that takes %v is given up: %v", takes, lost)
 		}
 		takes = time.Hour
-		for range probesToEnd {
-			p.look(t.Context())
+		for range failuresToGiveUp {
+			p.check(t.Context())
 		}
 		if !errors.Is(lost, ErrFrozen) {
 			t.Errorf("a stream that takes nothing goes on: %v", lost)
@@ -100,10 +99,10 @@ func TestASlowDiskIsNotTakenForAFrozenStream(t *testing.T) {
 	})
 }
 
-// What probes leave in a stream stays small, its last sequence never goes
-// back, and who reads the log is given them: no sequence seems to be missing.
+// Probes use little space, the last sequence never decreases, and log readers receive
+// probes, so they see no gaps.
 func TestProbesLeaveNothingBehind(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +126,7 @@ func TestProbesLeaveNothingBehind(t *testing.T) {
 	if err := j.From(t.Context(), 0, func(e journal.Entry) error { given++; return nil }); err != nil || given != 5 {
 		t.Errorf("a reader was given %d messages and %v", given, err)
 	}
-	for range 2 { // again, it changes nothing
+	for range 2 { // the second call changes nothing
 		if err := journal.ForgetProbes(t.Context(), js, 5); err != nil {
 			t.Fatal(err)
 		}
@@ -146,13 +145,13 @@ func TestProbesLeaveNothingBehind(t *testing.T) {
 	}
 }
 
-// A server that could not write a stream says so, and is given up at once.
-func TestServerThatCannotWriteIsGivenUp(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+// When the server logs a critical write error, the broker gives up immediately.
+func TestCriticalWriteErrorCancelsLost(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// What an error of the disk makes the server write to its log.
+	// The server logs this message on a disk error.
 	b.server.Errorf("Filestore [%s] Critical write error: %v", events.StreamLog, "input/output error")
 	select {
 	case <-b.Lost().Done():

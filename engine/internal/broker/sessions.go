@@ -12,148 +12,148 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// session is kept with the person who has signed in, so that it ends with the
-// credential. Its secret is as good as that of a credential.
+// session is stored with the signed-in principal, so that it ends with the credential.
+// Its secret is as powerful as the credential's.
 type session struct {
 	events.Session
 	Secret string `json:"secretSha256"`
 }
 
-// SignedIn is a session that has begun, with its secret, which is kept nowhere
-// else. It is good as a token for HTTP.
+// SignedIn is a new session with the only copy of its secret. The secret is valid as an
+// HTTP token.
 type SignedIn struct {
 	events.Session
 	Secret string
 }
 
-// How long somebody stays signed in.
+// Session limits.
 const (
-	sessionLasts = 12 * time.Hour // a working day
-	sessionIdle  = time.Hour      // a browser in which no page is open
-	linkLasts    = time.Minute
+	sessionLifetime    = 12 * time.Hour // a working day
+	sessionIdleTimeout = time.Hour      // for a browser with no page open
+	linkLifetime       = time.Minute
 
-	mostSessions = 50 // of one person; the oldest one makes room
+	maxSessions = 50 // per person; the oldest is evicted
 )
 
-// ByCredential is what proved a name, where no OpenID provider did.
+// ByCredential is the authentication method of a session that did not use an OpenID
+// provider.
 const ByCredential = "credential"
 
-const sessionUse = "session:" // before its id, among the last uses
+const sessionUsePrefix = "session:" // prefix of session IDs in usageTracker
 
-// lives reports whether a session is good still.
-func (s *principals) lives(one *session, now time.Time) bool {
-	used := one.LastUsedAt
-	if last := s.uses.last(sessionUse + one.ID); last.After(used) {
+// isActive reports whether a session is still valid.
+func (s *principals) isActive(sess *session, now time.Time) bool {
+	used := sess.LastUsedAt
+	if last := s.uses.last(sessionUsePrefix + sess.ID); last.After(used) {
 		used = last
 	}
-	return now.Before(one.EndsAt) && (one.For != events.SessionBrowser || now.Sub(used) < sessionIdle)
+	return now.Before(sess.EndsAt) && (sess.For != events.SessionBrowser || now.Sub(used) < sessionIdleTimeout)
 }
 
-// living are the sessions of a principal that are good still.
-func (s *principals) living(p *principal, now time.Time) (list []session) {
-	if p == nil || p.Revoked || p.ended(now) {
+// activeSessions returns a principal's valid sessions.
+func (s *principals) activeSessions(p *principal, now time.Time) (list []session) {
+	if p == nil || p.Revoked || p.expired(now) {
 		return nil
 	}
-	for _, one := range p.Sessions {
-		if s.lives(&one, now) {
-			list = append(list, one)
+	for _, sess := range p.Sessions {
+		if s.isActive(&sess, now) {
+			list = append(list, sess)
 		}
 	}
 	return list
 }
 
-// bySession gives who is signed in with a secret, in a session that is not used
-// up by that.
+// bySession returns the principal and session ID for a session secret. It ignores
+// single-use links.
 func (s *principals) bySession(hash string) (found *principal, id string) {
 	now := s.now()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, p := range s.known {
-		i := slices.IndexFunc(p.Sessions, func(one session) bool { return one.Secret == hash })
-		if i >= 0 && p.Sessions[i].For != events.SessionLink && !p.Revoked && !p.ended(now) && s.lives(&p.Sessions[i], now) {
+		i := slices.IndexFunc(p.Sessions, func(sess session) bool { return sess.Secret == hash })
+		if i >= 0 && p.Sessions[i].For != events.SessionLink && !p.Revoked && !p.expired(now) && s.isActive(&p.Sessions[i], now) {
 			return p, p.Sessions[i].ID
 		}
 	}
 	return nil, ""
 }
 
-// BeginSession signs a person in. What it is for, what proved the name and the
-// groups are given.
+// BeginSession signs a person in. begun provides the session's purpose, authentication
+// method and groups.
 func (b *Broker) BeginSession(kind, name string, begun events.Session) (out SignedIn, err error) {
 	s := b.principals
-	err = s.change(b.lost, username(kind, name), func(before *principal) (*principal, error) {
-		p, err := b.signs(before, kind, name)
+	err = s.update(b.lost, username(kind, name), func(before *principal) (*principal, error) {
+		p, err := b.principalForSignIn(before, kind, name)
 		if err == nil {
-			out = s.begin(p, begun)
+			out = s.addSession(p, begun)
 		}
 		return p, err
 	})
 	return out, err
 }
 
-// signs gives a copy of a principal who may sign in. A NATS server of one's own
-// may have let in somebody who was not heard of here.
-func (b *Broker) signs(before *principal, kind, name string) (*principal, error) {
+// principalForSignIn returns a copy of a principal that may sign in. An external NATS
+// server may have authenticated a person who is not registered here.
+func (b *Broker) principalForSignIn(before *principal, kind, name string) (*principal, error) {
 	now := b.principals.now()
 	switch {
 	case before == nil && b.External() && isPerson(kind):
 		return &principal{Principal: events.Principal{Kind: kind, Name: name, CreatedAt: now.Truncate(time.Second)}}, nil
 	case before == nil || before.Revoked || before.Kind != kind:
 		return nil, fmt.Errorf("the credential of %s %s was revoked", kind, name)
-	case before.ended(now):
-		return nil, before.over(before.ExpiresAt)
+	case before.expired(now):
+		return nil, before.expiredError(before.ExpiresAt)
 	}
 	return new(*before), nil
 }
 
-// begin adds a session to a principal, whom nobody else has yet.
-func (s *principals) begin(p *principal, begun events.Session) SignedIn {
+// addSession adds a session to p, which must not be shared yet.
+func (s *principals) addSession(p *principal, begun events.Session) SignedIn {
 	now, secret := s.now().Truncate(time.Second), newSecret(p.Kind)
-	lasts := sessionLasts
+	lifetime := sessionLifetime
 	if begun.For == events.SessionLink {
-		lasts = linkLasts
+		lifetime = linkLifetime
 	}
 	begun.ID, begun.Kind, begun.Name = events.SessionID(secret), p.Kind, p.Name
-	begun.BeganAt, begun.LastUsedAt, begun.EndsAt = now, now, now.Add(lasts)
+	begun.BeganAt, begun.LastUsedAt, begun.EndsAt = now, now, now.Add(lifetime)
 	if !p.ExpiresAt.IsZero() && p.ExpiresAt.Before(begun.EndsAt) {
 		begun.EndsAt = p.ExpiresAt
 	}
-	list := s.living(p, now)
-	if p.Secret == "" && begun.By == ByCredential { // which the last login gave, and no longer
-		for _, one := range slices.Backward(list) {
-			if one.For == events.SessionCommand && one.EndsAt.Before(begun.EndsAt) {
-				begun.EndsAt = one.EndsAt
+	list := s.activeSessions(p, now)
+	if p.Secret == "" && begun.By == ByCredential { // the credential came from the last login, so do not outlive it
+		for _, sess := range slices.Backward(list) {
+			if sess.For == events.SessionCommand && sess.EndsAt.Before(begun.EndsAt) {
+				begun.EndsAt = sess.EndsAt
 				break
 			}
 		}
 	}
-	p.Sessions = append(list[max(0, len(list)+1-mostSessions):], session{begun, hashSecret(secret)})
+	p.Sessions = append(list[max(0, len(list)+1-maxSessions):], session{begun, hashSecret(secret)})
 	return SignedIn{Session: begun, Secret: secret}
 }
 
-// SignIn begins a session in a browser for who has a secret: the token of a
-// person's credential, or that of a link, which is good for nothing from then on.
-// An error says what to do.
+// SignIn starts a browser session from a person's credential token or a single-use link
+// token. Its errors tell the user what to do.
 func (b *Broker) SignIn(secret, agent string) (out SignedIn, err error) {
 	hash := hashSecret(secret)
 	p := b.principals.bySecret(hash)
 	switch {
 	case p == nil:
-		return b.followLink(hash, agent)
+		return b.redeemLink(hash, agent)
 	case !isPerson(p.Kind):
 		return out, fmt.Errorf("this is the token of %s %s, and only people sign in", p.Kind, p.Name)
-	case !p.takes(hash, b.principals.now()):
+	case !p.acceptsSecret(hash, b.principals.now()):
 		return out, b.WhyNot(secret)
 	}
-	b.principals.noteUse(p, hash)
+	b.principals.recordUse(p, hash)
 	return b.BeginSession(p.Kind, p.Name, events.Session{For: events.SessionBrowser, By: ByCredential, Agent: agent})
 }
 
-var errUnknown = errors.New("this token is not known here, or was revoked; a link of penstock ui works once, for a minute")
+var errUnknownToken = errors.New("this token is not known here, or was revoked; a link of penstock ui works once, for a minute")
 
-func (b *Broker) followLink(hash, agent string) (out SignedIn, err error) {
+func (b *Broker) redeemLink(hash, agent string) (out SignedIn, err error) {
 	s := b.principals
-	isLink := func(one session) bool { return one.For == events.SessionLink && one.Secret == hash }
+	isLink := func(sess session) bool { return sess.For == events.SessionLink && sess.Secret == hash }
 	s.mu.RLock()
 	user := ""
 	for name, p := range s.known {
@@ -163,37 +163,37 @@ func (b *Broker) followLink(hash, agent string) (out SignedIn, err error) {
 	}
 	s.mu.RUnlock()
 	if user == "" {
-		return out, errUnknown
+		return out, errUnknownToken
 	}
-	err = s.change(b.lost, user, func(before *principal) (*principal, error) {
-		list := s.living(before, s.now())
+	err = s.update(b.lost, user, func(before *principal) (*principal, error) {
+		list := s.activeSessions(before, s.now())
 		i := slices.IndexFunc(list, isLink)
 		if i < 0 {
-			return nil, errUnknown
+			return nil, errUnknownToken
 		}
 		p, link := new(*before), list[i]
 		p.Sessions = slices.Delete(list, i, i+1)
-		out = s.begin(p, events.Session{For: events.SessionBrowser, By: link.By, Agent: agent})
+		out = s.addSession(p, events.Session{For: events.SessionBrowser, By: link.By, Agent: agent})
 		return p, nil
 	})
 	return out, err
 }
 
-// EndSession ends the session of a person with an id, or all where that is empty,
-// and gives those that have ended. Whoever is connected with one is cut off.
+// EndSession ends a person's session with the given ID, or all of them if id is empty,
+// and returns the ended sessions. Connections that use them are closed.
 func (b *Broker) EndSession(user, id string) (ended []events.Session, err error) {
 	s := b.principals
-	err = s.change(b.lost, user, func(before *principal) (*principal, error) {
+	err = s.update(b.lost, user, func(before *principal) (*principal, error) {
 		if before == nil {
 			return nil, fmt.Errorf("there is nobody called %s", user)
 		}
 		p, left := new(*before), []session(nil)
 		ended = nil
-		for _, one := range s.living(before, s.now()) {
-			if id == "" || id == one.ID {
-				ended = append(ended, one.Session)
+		for _, sess := range s.activeSessions(before, s.now()) {
+			if id == "" || id == sess.ID {
+				ended = append(ended, sess.Session)
 			} else {
-				left = append(left, one)
+				left = append(left, sess)
 			}
 		}
 		p.Sessions = left
@@ -202,17 +202,17 @@ func (b *Broker) EndSession(user, id string) (ended []events.Session, err error)
 	return ended, err
 }
 
-// Sessions lists who is signed in, the newest first.
+// Sessions lists the active sessions, newest first.
 func (b *Broker) Sessions() (list []events.Session) {
 	s, now := b.principals, b.principals.now()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, p := range s.known {
-		for _, one := range s.living(p, now) {
-			if last := s.uses.last(sessionUse + one.ID); last.After(one.LastUsedAt) {
-				one.LastUsedAt = last
+		for _, sess := range s.activeSessions(p, now) {
+			if last := s.uses.last(sessionUsePrefix + sess.ID); last.After(sess.LastUsedAt) {
+				sess.LastUsedAt = last
 			}
-			list = append(list, one.Session)
+			list = append(list, sess.Session)
 		}
 	}
 	slices.SortFunc(list, func(a, b events.Session) int {
@@ -221,14 +221,14 @@ func (b *Broker) Sessions() (list []events.Session) {
 	return list
 }
 
-// authenticateSession gives who is signed in with a secret, and notes that.
+// authenticateSession returns the principal for a session secret and records the use.
 func (b *Broker) authenticateSession(hash string) (events.Principal, bool) {
 	p, id := b.principals.bySession(hash)
 	if p == nil {
 		return events.Principal{}, false
 	}
-	b.principals.uses.note(p.username())
-	b.principals.uses.noteAt(sessionUse+id, b.principals.now())
+	b.principals.uses.record(p.username())
+	b.principals.uses.recordAt(sessionUsePrefix+id, b.principals.now())
 	return p.Principal, true
 }
 
@@ -238,7 +238,7 @@ type Subject struct {
 	ID     string `json:"subject"`
 }
 
-// OfLogin is who signed in with an account before; "" when nobody did.
+// OfLogin returns the user who previously signed in with an OpenID account, or "".
 func (b *Broker) OfLogin(of Subject) string {
 	s := b.principals
 	s.mu.RLock()
@@ -251,16 +251,16 @@ func (b *Broker) OfLogin(of Subject) string {
 	return ""
 }
 
-// BeginLogin signs somebody in whom an OpenID provider proves, who needs no
-// credential. A name belongs to the account that had it first: named says that
-// Roles give the name that the provider uses to this person, and sure that they
-// give the very account, which may then take the place of another one.
+// BeginLogin signs in a person who was authenticated by an OpenID provider and needs no
+// credential. A name belongs to the first account that uses it. named means that Roles
+// map the provider's user name to this person. sure means that Roles list this exact
+// account, which may then replace another one.
 func (b *Broker) BeginLogin(name string, of Subject, named, sure bool, begun events.Session) (out SignedIn, err error) {
 	if err := checkPrincipal(bus.KindUser, name, ""); err != nil {
 		return out, err
 	}
 	s := b.principals
-	err = s.change(b.lost, name, func(before *principal) (*principal, error) {
+	err = s.update(b.lost, name, func(before *principal) (*principal, error) {
 		now := s.now()
 		if before == nil {
 			before = &principal{Principal: events.Principal{Kind: bus.KindUser, Name: name, CreatedAt: now.Truncate(time.Second)}, Login: &of}
@@ -270,37 +270,37 @@ func (b *Broker) BeginLogin(name string, of Subject, named, sure bool, begun eve
 			return nil, fmt.Errorf("the credential of %s was revoked; an administrator can make a new one: penstock auth user add %s", name, name)
 		case before.Kind != bus.KindUser:
 			return nil, fmt.Errorf("%s is an administrator, who signs in with the token of the credential", name)
-		case before.ended(now):
-			return nil, before.over(before.ExpiresAt)
+		case before.expired(now):
+			return nil, before.expiredError(before.ExpiresAt)
 		case sure, before.Login == nil && named, before.Login != nil && *before.Login == of:
 		default:
 			return nil, fmt.Errorf("%s is somebody else here. If it is the same person, an administrator lists 'oidc:%s' under the identities of %s in Roles", name, of.ID, name)
 		}
 		p := new(*before)
 		p.Login = &of
-		out = s.begin(p, begun)
+		out = s.addSession(p, begun)
 		return p, nil
 	})
 	return out, err
 }
 
-// Groups are those that an OpenID provider named when a person signed in last, as
-// long as that session goes on.
+// Groups returns the groups that an OpenID provider reported at a person's latest
+// sign-in, for as long as that session is active.
 func (b *Broker) Groups(name string) []string {
 	return b.principals.groups(b.principals.find(name))
 }
 
 func (s *principals) groups(p *principal) []string {
-	list := s.living(p, s.now())
-	for _, one := range slices.Backward(list) {
-		if one.Groups != nil {
-			return one.Groups
+	list := s.activeSessions(p, s.now())
+	for _, sess := range slices.Backward(list) {
+		if sess.Groups != nil {
+			return sess.Groups
 		}
 	}
 	return nil
 }
 
-// LoginCredential is that of a command line that has just signed in.
+// LoginCredential returns the credential for a CLI that has just signed in.
 func (b *Broker) LoginCredential(in SignedIn) bus.Credential {
 	c := b.credential(&principal{Principal: events.Principal{Kind: in.Kind, Name: in.Name}}, in.Secret)
 	c.Expires = in.EndsAt

@@ -28,11 +28,11 @@ func signedIn(b *Broker, in SignedIn) bool {
 	return ok && p.Name == in.Name && p.Kind == in.Kind
 }
 
-func TestASessionEndsInTime(t *testing.T) {
-	b, after := timed(t, Options{Dir: t.TempDir()})
+func TestSessionExpires(t *testing.T) {
+	b, after := startWithClock(t, Options{Dir: t.TempDir()})
 	mustAdd(t, b, bus.KindUser, "marta", "")
 	used, idle := signIn(t, b, "marta", events.SessionBrowser), signIn(t, b, "marta", events.SessionBrowser)
-	for at := time.Duration(0); at < sessionLasts; at += sessionIdle / 2 {
+	for at := time.Duration(0); at < sessionLifetime; at += sessionIdleTimeout / 2 {
 		if after(at); !signedIn(b, used) {
 			t.Fatalf("it ended after %v though it was used", at)
 		}
@@ -40,12 +40,12 @@ func TestASessionEndsInTime(t *testing.T) {
 	if list := b.Sessions(); len(list) != 1 || list[0].ID != events.SessionID(used.Secret) || signedIn(b, idle) {
 		t.Errorf("who did nothing for hours is signed in: %+v", list)
 	}
-	if after(sessionLasts); signedIn(b, used) {
+	if after(sessionLifetime); signedIn(b, used) {
 		t.Error("it goes on for ever")
 	}
 	token := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: time.Minute.Milliseconds()}}).Token
 	kim := signIn(t, b, "kim", events.SessionBrowser)
-	if after(sessionLasts + 2*time.Minute); signedIn(b, kim) {
+	if after(sessionLifetime + 2*time.Minute); signedIn(b, kim) {
 		t.Error("it goes on after the credential has ended")
 	}
 	if _, err := b.SignIn(token, ""); err == nil || !strings.Contains(err.Error(), "penstock auth user renew kim") {
@@ -55,7 +55,7 @@ func TestASessionEndsInTime(t *testing.T) {
 
 func TestASessionEndsWithItsCredentialAndSurvivesARestart(t *testing.T) {
 	dir := t.TempDir()
-	b := startIn(t, Options{Dir: dir})
+	b := startBroker(t, Options{Dir: dir})
 	for _, name := range []string{"marta", "li", "ana"} {
 		mustAdd(t, b, bus.KindUser, name, "")
 	}
@@ -69,7 +69,7 @@ func TestASessionEndsWithItsCredentialAndSurvivesARestart(t *testing.T) {
 		t.Fatalf("the secret is stored: %v", err)
 	}
 
-	b = startIn(t, Options{Dir: dir})
+	b = startBroker(t, Options{Dir: dir})
 	if !signedIn(b, marta) || !signedIn(b, li) || !signedIn(b, ana) {
 		t.Fatal("a restart signs people out")
 	}
@@ -88,8 +88,8 @@ func TestASessionEndsWithItsCredentialAndSurvivesARestart(t *testing.T) {
 	}
 }
 
-func TestALinkSignsInOnce(t *testing.T) {
-	b, after := timed(t, Options{Dir: t.TempDir()})
+func TestSignInLinkIsSingleUse(t *testing.T) {
+	b, after := startWithClock(t, Options{Dir: t.TempDir()})
 	mustAdd(t, b, bus.KindUser, "marta", "")
 	link := signIn(t, b, "marta", events.SessionLink)
 	if signedIn(b, link) {
@@ -101,7 +101,7 @@ func TestALinkSignsInOnce(t *testing.T) {
 		all.Go(func() {
 			if in, err := b.SignIn(link.Secret, "a browser"); err == nil && signedIn(b, in) {
 				followed.Add(1)
-			} else if !errors.Is(err, errUnknown) {
+			} else if !errors.Is(err, errUnknownToken) {
 				t.Error(err)
 			}
 		})
@@ -110,8 +110,8 @@ func TestALinkSignsInOnce(t *testing.T) {
 		t.Errorf("it signed in %d times", followed.Load())
 	}
 	late := signIn(t, b, "marta", events.SessionLink)
-	after(linkLasts)
-	if _, err := b.SignIn(late.Secret, ""); !errors.Is(err, errUnknown) {
+	after(linkLifetime)
+	if _, err := b.SignIn(late.Secret, ""); !errors.Is(err, errUnknownToken) {
 		t.Errorf("after a minute: %v", err)
 	}
 }
@@ -125,7 +125,7 @@ func TestSessionsAreTheSameOnEveryEngine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	link := signIn(t, one, "alice", events.SessionLink) // whom the configuration of the server lets in
+	link := signIn(t, one, "alice", events.SessionLink) // authenticated by the server's configuration
 	heard(one, two)
 	in, err := two.SignIn(link.Secret, "")
 	if err != nil {
@@ -134,7 +134,7 @@ func TestSessionsAreTheSameOnEveryEngine(t *testing.T) {
 	if heard(two, one); !signedIn(one, in) {
 		t.Error("who signed in at one engine is unknown to the other")
 	}
-	if _, err := one.SignIn(link.Secret, ""); !errors.Is(err, errUnknown) {
+	if _, err := one.SignIn(link.Secret, ""); !errors.Is(err, errUnknownToken) {
 		t.Errorf("the link works at each engine: %v", err)
 	}
 	if err := one.ForgetPrincipal(bus.KindUser, "alice"); err != nil {

@@ -24,42 +24,41 @@ const (
 	ingressAge = 14 * day
 	// OutputAge is how long the output of tasks is kept.
 	OutputAge = 14 * day
-	// MeasuresAge is how long what counts of a run for measures is kept.
+	// MeasuresAge is how long a run's data for DORA metrics is kept.
 	MeasuresAge = 400 * day
 
-	// mirrorsAge is how long it is remembered what was shown of a run that does not change.
+	// mirrorsAge is how long the mirrored status of a run is kept after its last change.
 	mirrorsAge = 90 * day
 
-	// headerRoom is what an event's message may have beside the event itself.
+	// headerRoom is the space that a message may use in addition to its event.
 	headerRoom = 8 << 10
-	// dupeWindow is how long the server drops repeated ids. It only saves
-	// work: repeats are recognised by their content.
+	// dupeWindow is how long the server drops messages with duplicate IDs. It is only an
+	// optimization: duplicates are also recognized by their content.
 	dupeWindow = 2 * time.Minute
 )
 
-// wanted is a stream as it has to be, and the account that it is in. share is
-// the part of the store, in percent, that it may fill; what all leave over is
-// for the record. A bucket is a stream as well.
-type wanted struct {
+// streamSpec is the required configuration of a stream or bucket, and its account.
+// share is the percentage of the store that it may use; the remainder is for the
+// journal.
+type streamSpec struct {
 	account string
 	share   int64
 	config  jetstream.StreamConfig
-	// former are configurations that earlier versions made. A stream of the
-	// embedded server that has one of them is changed; it is nobody else's.
+	// former lists configurations created by earlier versions. A stream on the embedded
+	// server that matches one is upgraded, since only Penstock manages it.
 	former []jetstream.StreamConfig
 }
 
-// layout is all that Penstock stores in: the streams and buckets, in the
-// order in which they are made.
-func layout(replicas int, maxStore int64) []wanted {
+// layout returns all of Penstock's streams and buckets, in creation order.
+func layout(replicas int, maxStore int64) []streamSpec {
 	audit := jetstream.StreamConfig{
 		Name: events.StreamAudit, Description: "the audit log",
 		Subjects: []string{"penstock.audit.>"},
 		Discard:  jetstream.DiscardNew, AllowAtomicPublish: true, DenyDelete: true, DenyPurge: true, Compression: jetstream.S2Compression,
 	}
-	reserved := audit // when nobody wrote it yet
+	reserved := audit // the configuration from before the audit log was in use
 	reserved.Subjects, reserved.AllowAtomicPublish = []string{"penstock.audit.*"}, false
-	list := []wanted{
+	list := []streamSpec{
 		{account: events.AccountExt, share: 10, config: jetstream.StreamConfig{
 			Name: events.StreamIngress, Description: "events of other services, until they are recorded",
 			Subjects: []string{"penstock.ev." + events.DefaultTenant + ".>"},
@@ -77,9 +76,8 @@ func layout(replicas int, maxStore int64) []wanted {
 			Discard:  jetstream.DiscardOld, MaxAge: OutputAge, DenyDelete: true, Compression: jetstream.S2Compression,
 		}},
 		{account: events.AccountWork, share: 25, config: jetstream.StreamConfig{
-			// An object store without roll-up: with it, one message of any
-			// worker could wipe the whole store. Objects are named by their
-			// digest, so nothing ever needs to be replaced.
+			// An object store without rollup, which would let any worker wipe the store with one
+			// message. Objects are named by their digest, so they never need to be replaced.
 			Name: artifactStream, Description: "artifacts by digest",
 			Subjects: []string{"$O." + events.BucketBlobs + ".C.>", "$O." + events.BucketBlobs + ".M.>"},
 			Discard:  jetstream.DiscardNew, DenyDelete: true,
@@ -93,12 +91,12 @@ func layout(replicas int, maxStore int64) []wanted {
 		{account: events.AccountEngine, config: audit, former: []jetstream.StreamConfig{reserved}},
 	}
 	for _, config := range journal.Streams(replicas) {
-		list = append(list, wanted{account: events.AccountEngine, config: config})
+		list = append(list, streamSpec{account: events.AccountEngine, config: config})
 	}
 	list = append(list,
-		bucket(events.BucketDefs, "definitions by digest, and what is in force", definitionHistory),
-		bucket(events.BucketAuth, "who has a token for HTTP, with hashes of the secrets", 1),
-		bucket(events.BucketLive, "which engines are alive, and what each has", 1),
+		bucketSpec(events.BucketDefs, "definitions by digest, and what is in force", definitionHistory),
+		bucketSpec(events.BucketAuth, "who has a token for HTTP, with hashes of the secrets", 1),
+		bucketSpec(events.BucketLive, "which engines are alive, and what each has", 1),
 		secretBucket(),
 		measuresBucket(),
 		mirrorsBucket())
@@ -116,13 +114,13 @@ func layout(replicas int, maxStore int64) []wanted {
 	return list
 }
 
-// layout is what this server is to have.
-func (b *Broker) layout() []wanted {
+// layout returns the streams and buckets for this server.
+func (b *Broker) layout() []streamSpec {
 	list := layout(b.opts.Replicas, b.maxStore)
 	if b.opts.External == nil {
-		// A task that a power cut takes is published again: its record counts. So
-		// its message need not be on disk before a worker gets it.
-		i := slices.IndexFunc(list, func(w wanted) bool { return w.config.Name == events.StreamTasks })
+		// A task lost in a power failure is republished from its record, so its message does
+		// not need to be on disk before a worker receives it.
+		i := slices.IndexFunc(list, func(w streamSpec) bool { return w.config.Name == events.StreamTasks })
 		tasks := &list[i]
 		tasks.former = append(tasks.former, tasks.config)
 		tasks.config.PersistMode, tasks.config.AllowAtomicPublish = jetstream.AsyncPersistMode, false
@@ -139,9 +137,10 @@ func (b *Broker) layout() []wanted {
 	return list
 }
 
-// bucket is the stream under a key-value bucket, as the client makes it.
-func bucket(name, description string, history int64) wanted {
-	return wanted{account: events.AccountEngine, config: jetstream.StreamConfig{
+// bucketSpec returns the stream that backs a key-value bucket, as the NATS client would
+// create it.
+func bucketSpec(name, description string, history int64) streamSpec {
+	return streamSpec{account: events.AccountEngine, config: jetstream.StreamConfig{
 		Name: bucketStream(name), Description: description,
 		Subjects: []string{"$KV." + name + ".>"},
 		Discard:  jetstream.DiscardNew, Duplicates: dupeWindow,
@@ -149,41 +148,45 @@ func bucket(name, description string, history int64) wanted {
 	}}
 }
 
-// secretBucket is the one whose values are overwritten when they are removed.
-func secretBucket() wanted {
-	w := bucket(events.BucketSecrets, "secret inputs of runs, encrypted, until the runs have ended", 1)
+// secretBucket returns the bucket for secrets, whose values are overwritten when they
+// are deleted.
+func secretBucket() streamSpec {
+	w := bucketSpec(events.BucketSecrets, "secret inputs of runs, encrypted, until the runs have ended", 1)
 	w.config.DenyDelete = false
 	return w
 }
 
-// measuresBucket is a memory: what it lacks is read from the records again.
-func measuresBucket() wanted {
-	w := bucket(events.BucketMeasures, "what counts of runs that have ended, for measures", 1)
+// measuresBucket returns a cache bucket. Missing entries are rebuilt from the records.
+func measuresBucket() streamSpec {
+	w := bucketSpec(events.BucketMeasures, "what counts of runs that have ended, for measures", 1)
 	w.config.MaxAge = MeasuresAge
 	return w
 }
 
-// mirrorsBucket is a memory, too: without it a run gets a new message in a chat.
-func mirrorsBucket() wanted {
-	w := bucket(events.BucketMirrors, "what forges and chats were shown of runs", 1)
+// mirrorsBucket returns another cache bucket. If an entry is missing, the run gets a
+// new chat message.
+func mirrorsBucket() streamSpec {
+	w := bucketSpec(events.BucketMirrors, "what forges and chats were shown of runs", 1)
 	w.config.MaxAge = mirrorsAge
 	return w
 }
 
 func bucketStream(name string) string { return "KV_" + name }
 
-// definitionHistory is how many values of a key are kept for people to look back.
+// definitionHistory is the number of revisions of each key that are kept for users to
+// review.
 const definitionHistory = 16
 
-// Stream is a stream as it has to be, and how that of a server compares.
+// Stream is a stream's required configuration and how the server's stream compares to
+// it.
 type Stream struct {
 	Account string
 	Config  jetstream.StreamConfig
 	Missing bool
-	Drift   []string // how it differs from what it must be
+	Drift   []string // differences from the required configuration
 }
 
-// Streams are all streams and buckets that Penstock stores in.
+// Streams returns all of Penstock's streams and buckets.
 func Streams(replicas int) []Stream {
 	var list []Stream
 	for _, w := range layout(replicas, 0) {
@@ -192,7 +195,7 @@ func Streams(replicas int) []Stream {
 	return list
 }
 
-// Consumers are those of the tasks of a pool's kinds.
+// Consumers returns the task consumer configurations for a pool and its kinds.
 func Consumers(pool string, kinds ...string) []jetstream.ConsumerConfig {
 	var list []jetstream.ConsumerConfig
 	for _, kind := range kinds {
@@ -201,22 +204,22 @@ func Consumers(pool string, kinds ...string) []jetstream.ConsumerConfig {
 	return list
 }
 
-// Look compares the streams of the server with what they have to be. It
-// changes nothing.
+// Look compares the server's streams with their required configuration. It changes
+// nothing.
 func (b *Broker) Look(ctx context.Context) ([]Stream, error) {
-	held, err := b.heldStreams(ctx)
+	statuses, err := b.streamStatuses(ctx)
 	var list []Stream
-	for _, h := range held {
+	for _, h := range statuses {
 		s := Stream{Account: h.account, Config: h.config, Missing: h.have == nil}
 		if h.have != nil {
-			s.Drift = drift(h.have.Config, h.config)
+			s.Drift = streamDrift(h.have.Config, h.config)
 		}
 		list = append(list, s)
 	}
 	return list, err
 }
 
-// streamInfo describes a stream; it is nil when there is none.
+// streamInfo returns a stream's info, or nil if the stream does not exist.
 func streamInfo(ctx context.Context, nc *nats.Conn, name string) (*jetstream.StreamInfo, error) {
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -232,11 +235,10 @@ func streamInfo(ctx context.Context, nc *nats.Conn, name string) (*jetstream.Str
 	return s.CachedInfo(), nil
 }
 
-// EnsureStreams makes the streams and buckets that do not exist. One that
-// exists with other properties than those that Penstock relies on is left as
-// it is, and all differences of all of them are in the error; only what an
-// earlier version has made in the embedded server is brought up to date. With an external
-// server the principals are in one of the buckets from then on.
+// EnsureStreams creates missing streams and buckets. Existing ones that differ in a
+// setting Penstock relies on are left unchanged, and the error lists all differences.
+// Only streams that an earlier version created on the embedded server are upgraded.
+// With an external server, it also moves the principals to a bucket.
 func (b *Broker) EnsureStreams(ctx context.Context) error {
 	if err := b.MakeStreams(ctx); err != nil || b.opts.External == nil {
 		return err
@@ -244,15 +246,15 @@ func (b *Broker) EnsureStreams(ctx context.Context) error {
 	if err := b.awaitLeader(ctx, b.limitStreams); err != nil {
 		return err
 	}
-	return b.awaitLeader(ctx, b.share)
+	return b.awaitLeader(ctx, b.sharePrincipals)
 }
 
-// Restoring is the key in the metadata of the stream of checkpoints that says
-// that a backup is being restored: what there is is not whole.
+// Restoring is the metadata key that marks the checkpoint stream while a backup is
+// being restored and the data is incomplete.
 const Restoring = "penstock.restoring"
 
-// restored refuses to work on a restore that did not end.
-func (b *Broker) restored(ctx context.Context) error {
+// checkNotRestoring returns an error if a restore has not finished.
+func (b *Broker) checkNotRestoring(ctx context.Context) error {
 	s, err := streamInfo(ctx, b.Engine, events.StreamCkpt)
 	if s != nil && s.Config.Metadata[Restoring] != "" {
 		return errors.New("a backup is being restored here, or its restore did not end: wait for it, or run penstock admin restore again, which begins anew")
@@ -260,17 +262,17 @@ func (b *Broker) restored(ctx context.Context) error {
 	return err
 }
 
-// MakeStreams is EnsureStreams, and leaves the principals where they are.
+// MakeStreams is like EnsureStreams but does not move the principals.
 func (b *Broker) MakeStreams(ctx context.Context) error {
-	if err := b.awaitLeader(ctx, b.restored); err != nil {
+	if err := b.awaitLeader(ctx, b.checkNotRestoring); err != nil {
 		return err
 	}
 	var errs []error
 	for _, w := range b.layout() {
 		errs = append(errs, b.awaitLeader(ctx, func(ctx context.Context) error {
 			err := ensureStream(ctx, *b.conns()[w.account], w, b.opts.External == nil)
-			if b.opts.External != nil && isNoRoom(err) { // another engine may have just looked how much there is
-				repeat.Pause(ctx, 2*heardIn)
+			if b.opts.External != nil && isOutOfStorage(err) { // another engine may have just measured the storage
+				repeat.Pause(ctx, 2*propagationDelay)
 				err = ensureStream(ctx, *b.conns()[w.account], w, false)
 			}
 			return err
@@ -280,19 +282,18 @@ func (b *Broker) MakeStreams(ctx context.Context) error {
 		return err
 	}
 	if b.opts.External == nil {
-		return b.remakeConsumers(ctx)
+		return b.recreateConsumers(ctx)
 	}
-	if err := b.endTurn(ctx); err != nil {
+	if err := b.releaseSizingLock(ctx); err != nil {
 		b.log.Warn("an empty stream is left over; the next start removes it", "error", err)
 	}
 	return nil
 }
 
-// ensureStream makes a stream where there is none. One that exists is changed
-// only when it is ours: where it has a configuration of an earlier version, and
-// when it is to have more space. It never gets less: that could drop what is
-// in it.
-func ensureStream(ctx context.Context, nc *nats.Conn, w wanted, ours bool) error {
+// ensureStream creates a stream if it does not exist. An existing stream is changed
+// only if ours is set, to upgrade an earlier version's configuration or to raise its
+// size limit. The limit is never lowered, because that could drop messages.
+func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) error {
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return err
@@ -302,29 +303,29 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w wanted, ours bool) error
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		s, err = js.CreateStream(ctx, want)
 	}
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine was faster, and has found another limit
+	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine created it first, with a different limit
 		if s, err = js.Stream(ctx, want.Name); errors.Is(err, jetstream.ErrStreamNotFound) {
-			err = errBeingMade
+			err = errBeingCreated
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", want.Name, err)
 	}
 	have := s.CachedInfo().Config
-	wasMade := func(former jetstream.StreamConfig) bool { return len(drift(have, former)) == 0 }
+	wasMade := func(former jetstream.StreamConfig) bool { return len(streamDrift(have, former)) == 0 }
 	if ours && slices.ContainsFunc(w.former, wasMade) {
 		want.MaxBytes = have.MaxBytes
 		if have.PersistMode == want.PersistMode {
 			s, err = js.UpdateStream(ctx, want)
 		} else {
-			s, err = remake(ctx, js, s, want)
+			s, err = recreateStream(ctx, js, s, want)
 		}
 		if err != nil {
 			return fmt.Errorf("stream %s, made by an earlier version, cannot be changed: %w", want.Name, err)
 		}
 		want.MaxBytes, have = w.config.MaxBytes, s.CachedInfo().Config
 	}
-	if list := drift(have, want); len(list) > 0 {
+	if list := streamDrift(have, want); len(list) > 0 {
 		return fmt.Errorf("stream %s is not as it must be:\n  %s\nchange it back with nats stream edit, or restore it", want.Name, strings.Join(list, "\n  "))
 	}
 	limit := want.MaxBytes
@@ -340,9 +341,10 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w wanted, ours bool) error
 	return nil
 }
 
-// remake makes a stream anew with its consumers, where the server cannot change it.
-// What was in it is lost: it must be something that is made again, as tasks are.
-func remake(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, want jetstream.StreamConfig) (jetstream.Stream, error) {
+// recreateStream recreates a stream and its consumers, for changes that the server
+// cannot make in place. The messages are lost, so they must be reproducible, as tasks
+// are.
+func recreateStream(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, want jetstream.StreamConfig) (jetstream.Stream, error) {
 	var consumers []jetstream.ConsumerConfig
 	list := s.ListConsumers(ctx)
 	for c := range list.Info() {
@@ -365,9 +367,9 @@ func remake(ctx context.Context, js jetstream.JetStream, s jetstream.Stream, wan
 	return s, err
 }
 
-// drift lists the properties of a stream in which it differs from what is
-// relied upon. MaxBytes is the operator's to change.
-func drift(got, want jetstream.StreamConfig) []string {
+// streamDrift lists the settings in which a stream differs from what Penstock relies
+// on. Operators are free to change MaxBytes.
+func streamDrift(got, want jetstream.StreamConfig) []string {
 	var list []string
 	differ := func(name string, got, want any) {
 		if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -401,7 +403,7 @@ func drift(got, want jetstream.StreamConfig) []string {
 	if want.Duplicates > 0 {
 		differ("duplicate window", got.Duplicates, want.Duplicates)
 	}
-	differ("republishing", republishing(got.RePublish), republishing(want.RePublish))
+	differ("republishing", formatRepublish(got.RePublish), formatRepublish(want.RePublish))
 	differ("a mirror", got.Mirror != nil, false)
 	differ("sources", len(got.Sources), 0)
 	differ("a subject transform", got.SubjectTransform != nil, false)
@@ -410,7 +412,7 @@ func drift(got, want jetstream.StreamConfig) []string {
 
 func sorted(list []string) []string { return slices.Sorted(slices.Values(list)) }
 
-func republishing(r *jetstream.RePublish) string {
+func formatRepublish(r *jetstream.RePublish) string {
 	if r == nil {
 		return "off"
 	}
@@ -435,9 +437,9 @@ func taskConsumer(pool, kind string) jetstream.ConsumerConfig {
 	}
 }
 
-// EnsureTaskConsumer makes the durable consumer that a pool's workers of one
-// kind share, and lets the pool's workers take from it. It has to be called
-// before the first task of the kind is published for the pool.
+// EnsureTaskConsumer creates the durable consumer that a pool's workers share for one
+// task kind, and grants them access to it. It must be called before the first task of
+// that kind is published for the pool.
 func (b *Broker) EnsureTaskConsumer(ctx context.Context, pool, kind string) error {
 	js, err := jetstream.New(b.Work)
 	if err != nil {
@@ -453,12 +455,12 @@ func (b *Broker) EnsureTaskConsumer(ctx context.Context, pool, kind string) erro
 		return fmt.Errorf("consumer %s of stream %s: %w", want.Durable, events.StreamTasks, err)
 	}
 	if b.auth != nil {
-		return b.auth.learn(pool, kind)
+		return b.auth.addTaskKind(pool, kind)
 	}
 	return nil
 }
 
-// consumerDrift lists the properties in which a consumer of tasks differs.
+// consumerDrift lists the settings in which a task consumer differs from want.
 func consumerDrift(ctx context.Context, js jetstream.JetStream, want jetstream.ConsumerConfig) []string {
 	c, err := js.Consumer(ctx, events.StreamTasks, want.Durable)
 	if err != nil {

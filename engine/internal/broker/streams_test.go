@@ -9,9 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A server that is started with a larger store gives it to the streams, so
-// that one that is full takes something again.
-func TestALargerStoreIsForTheStreamsToo(t *testing.T) {
+// Restarting with a larger store raises the stream limits, so that a full stream
+// accepts writes again.
+func TestLargerStoreRaisesStreamLimits(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	limit := func(store int64) int64 {
@@ -42,9 +42,9 @@ func TestALargerStoreIsForTheStreamsToo(t *testing.T) {
 	}
 }
 
-// An installation whose audit stream was made when nobody wrote it goes on.
-func TestAStreamOfAnEarlierVersionIsBroughtUpToDate(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+// An audit stream created before the audit log was in use is upgraded.
+func TestStreamFromEarlierVersionIsUpgraded(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestAStreamOfAnEarlierVersionIsBroughtUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, b.Engine, "penstock.audit.202601.7", "record")
-	// What somebody has changed by hand is refused as before.
+	// A manually changed stream is still rejected.
 	s, err := js.Stream(t.Context(), events.StreamAudit)
 	if err != nil {
 		t.Fatal(err)

@@ -9,29 +9,30 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The embedded server answers before a task is on disk. So after a crash or a power
-// cut the files of the stream of tasks may be torn. The stream is made anew then:
-// every task is in a record, and the engine publishes those that wait again.
+// The embedded server acknowledges a task before it is on disk, so a crash or power
+// failure can leave the task stream's files torn. The stream is then recreated. Every
+// task is in a record, and the engine republishes the pending ones.
 
-// stoppedName is the file that says that the server was stopped in good order, and
-// since which start of the machine.
-const stoppedName = "stopped"
+// cleanStopFile marks a clean shutdown of the server. It contains the machine's boot
+// ID.
+const cleanStopFile = "stopped"
 
-// place is what a consumer of tasks is for.
-type place struct{ pool, kind string }
+// poolKind is the pool and task kind that a task consumer serves.
+type poolKind struct{ pool, kind string }
 
-// placeOf reads the name of a consumer; false when it is somebody else's.
-func placeOf(consumer string) (place, bool) {
+// parseConsumerName parses the name of a task consumer. It returns false for any other
+// consumer.
+func parseConsumerName(consumer string) (poolKind, bool) {
 	first, second, _ := strings.Cut(consumer, "-")
-	pool, noPool := events.Untoken(strings.ReplaceAll(first, "=2D", "-"))
-	kind, noKind := events.Untoken(second)
-	return place{pool, kind}, noPool == nil && noKind == nil && events.TaskConsumer(pool, kind) == consumer
+	pool, poolErr := events.Untoken(strings.ReplaceAll(first, "=2D", "-"))
+	kind, kindErr := events.Untoken(second)
+	return poolKind{pool, kind}, poolErr == nil && kindErr == nil && events.TaskConsumer(pool, kind) == consumer
 }
 
-// forgetTasks removes the stream of tasks unless the server was stopped in good order
-// since the machine was started. It tells what consumers there were.
-func (b *Broker) forgetTasks() (consumers []place, err error) {
-	path := filepath.Join(b.opts.Dir, stoppedName)
+// dropTasksAfterCrash removes the task stream unless the server shut down cleanly since
+// the machine booted. It returns the consumers that were removed with it.
+func (b *Broker) dropTasksAfterCrash() (consumers []poolKind, err error) {
+	path := filepath.Join(b.opts.Dir, cleanStopFile)
 	boot, err := os.ReadFile(path)
 	if err == nil {
 		err = os.Remove(path)
@@ -42,15 +43,15 @@ func (b *Broker) forgetTasks() (consumers []place, err error) {
 	dir := filepath.Join(b.opts.Dir, "jetstream", events.AccountWork, "streams", events.StreamTasks)
 	list, _ := os.ReadDir(filepath.Join(dir, "obs")) // none at the first start
 	for _, e := range list {
-		if p, ours := placeOf(e.Name()); ours {
+		if p, ours := parseConsumerName(e.Name()); ours {
 			consumers = append(consumers, p)
 		}
 	}
 	return consumers, os.RemoveAll(dir)
 }
 
-// remakeConsumers makes the consumers of tasks again that there were.
-func (b *Broker) remakeConsumers(ctx context.Context) error {
+// recreateConsumers recreates the consumers that dropTasksAfterCrash removed.
+func (b *Broker) recreateConsumers(ctx context.Context) error {
 	for _, p := range b.consumers {
 		if err := b.EnsureTaskConsumer(ctx, p.pool, p.kind); err != nil {
 			return err
@@ -60,13 +61,13 @@ func (b *Broker) remakeConsumers(ctx context.Context) error {
 	return nil
 }
 
-// noteStopped notes that the server was stopped in good order.
-func (b *Broker) noteStopped() error {
-	return os.WriteFile(filepath.Join(b.opts.Dir, stoppedName), []byte(bootID()), 0o600)
+// markCleanStop records that the server shut down cleanly.
+func (b *Broker) markCleanStop() error {
+	return os.WriteFile(filepath.Join(b.opts.Dir, cleanStopFile), []byte(bootID()), 0o600)
 }
 
-// bootID tells one start of this machine from another; empty where the system does
-// not say, and then nothing is certain.
+// bootID identifies the current boot of this machine. It is empty if the system does
+// not provide one, in which case no shutdown counts as clean.
 func bootID() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(id))

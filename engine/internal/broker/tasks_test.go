@@ -12,9 +12,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// The stream of tasks keeps its messages only where it is certain that all of them
-// are there. Its consumers are there in any case: workers wait for them.
-func TestTheStreamOfTasksIsMadeAnewUnlessTheServerWasStoppedInGoodOrder(t *testing.T) {
+// The task stream keeps its messages only if they are known to be complete. Its
+// consumers always survive, because workers wait on them.
+func TestTaskStreamIsRecreatedAfterUncleanStop(t *testing.T) {
 	for name, c := range map[string]struct {
 		between func(t *testing.T, dir string)
 		frozen  bool
@@ -22,33 +22,33 @@ func TestTheStreamOfTasksIsMadeAnewUnlessTheServerWasStoppedInGoodOrder(t *testi
 	}{
 		"stopped":  {func(*testing.T, string) {}, false, 1},
 		"given up": {func(*testing.T, string) {}, true, 0},
-		"killed":   {func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, stoppedName))) }, false, 0},
+		"killed":   {func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, cleanStopFile))) }, false, 0},
 		"power cut after the stop": {func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, stoppedName), []byte("another start of the machine"), 0o600))
+			must(t, os.WriteFile(filepath.Join(dir, cleanStopFile), []byte("another start of the machine"), 0o600))
 		}, false, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			b := startIn(t, Options{Dir: dir})
+			b := startBroker(t, Options{Dir: dir})
 			must(t, b.EnsureStreams(t.Context()))
 			must(t, b.EnsureTaskConsumer(t.Context(), "north-1", "deploy-all"))
 			publish(t, b.Work, events.TaskSubject("north-1", "deploy-all", 7), "task")
 			if c.frozen {
-				b.lose(ErrFrozen)
+				b.markLost(ErrFrozen)
 			}
 			stop(t, b)
 			c.between(t, dir)
 
-			b = startIn(t, Options{Dir: dir})
+			b = startBroker(t, Options{Dir: dir})
 			worker := &principal{Principal: events.Principal{Kind: bus.KindWorker, Pool: "north-1"}}
-			if kinds := b.auth.kindsOf(worker); !slices.Contains(kinds, "deploy-all") {
+			if kinds := b.auth.allowedKinds(worker); !slices.Contains(kinds, "deploy-all") {
 				t.Errorf("a worker that comes back at once may take %v", kinds)
 			}
 			must(t, b.EnsureStreams(t.Context()))
 			if bootID() == "" {
 				c.kept = 0
 			}
-			if n := stored(t, b.Work, events.StreamTasks); n != c.kept {
+			if n := messageCount(t, b.Work, events.StreamTasks); n != c.kept {
 				t.Errorf("%d tasks are there, want %d", n, c.kept)
 			}
 			js, err := jetstream.New(b.Work)
@@ -59,13 +59,13 @@ func TestTheStreamOfTasksIsMadeAnewUnlessTheServerWasStoppedInGoodOrder(t *testi
 	}
 }
 
-// Earlier versions had each task synced. The server cannot change such a stream.
-func TestAStreamOfTasksOfAnEarlierVersionIsMadeAnew(t *testing.T) {
-	b := startIn(t, Options{Dir: t.TempDir()})
+// Earlier versions synced each task. The server cannot change that setting in place.
+func TestTaskStreamFromEarlierVersionIsRecreated(t *testing.T) {
+	b := startBroker(t, Options{Dir: t.TempDir()})
 	js, err := jetstream.New(b.Work)
 	must(t, err)
 	former := layout(1, b.maxStore)
-	i := slices.IndexFunc(former, func(w wanted) bool { return w.config.Name == events.StreamTasks })
+	i := slices.IndexFunc(former, func(w streamSpec) bool { return w.config.Name == events.StreamTasks })
 	s, err := js.CreateStream(t.Context(), former[i].config)
 	must(t, err)
 	_, err = s.CreateConsumer(t.Context(), taskConsumer("default", "build"))

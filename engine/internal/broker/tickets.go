@@ -10,9 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// FlagTicket is what a client shows to be told of changes of flags where it cannot
-// send its token. It ends with the secret that it was made of, and every engine knows
-// it. Nobody can make the secret of it.
+// FlagTicket returns a ticket that a client can use to subscribe to flag changes where
+// it cannot send its token. The ticket is valid on every engine for as long as the
+// secret it was derived from, and does not reveal that secret.
 func (b *Broker) FlagTicket(client string) string {
 	p := b.principals.find(username(bus.KindClient, client))
 	if p == nil {
@@ -27,11 +27,11 @@ func ticketOf(p *principal) string {
 	return hex.EncodeToString(h.Sum(nil)[:16]) + "." + p.Name
 }
 
-// ByFlagTicket gives the client that a ticket was made for, while its credential works.
+// ByFlagTicket returns the client that a ticket belongs to, if its credential is valid.
 func (b *Broker) ByFlagTicket(ticket string) (events.Principal, bool) {
 	_, name, _ := strings.Cut(ticket, ".")
 	p := b.principals.find(username(bus.KindClient, name))
-	if p == nil || p.ended(b.principals.now()) || !hmac.Equal([]byte(ticketOf(p)), []byte(ticket)) {
+	if p == nil || p.expired(b.principals.now()) || !hmac.Equal([]byte(ticketOf(p)), []byte(ticket)) {
 		return events.Principal{}, false
 	}
 	return p.Principal, true

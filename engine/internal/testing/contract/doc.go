@@ -10,16 +10,16 @@
 // Who wrote what (an account with JetStream proves no author; where a
 // configuration is shipped that makes up for it, the test of that is named):
 //
-//	T1   TestDirectGetStoresAForgedMessageOnAnothersSubject   broker.TestWorkerCannotSpeakForAnotherWorkerThroughJetStream
+//	T1   TestDirectGetStoresAForgedMessageOnAnothersSubject   broker.TestWorkerCannotImpersonateWorkerThroughJetStream
 //	T1b  TestAcknowledgementIsStoredOnAnothersSubject         broker.TestForgedTaskIsNeverTaken, broker.TestPublisherCannotForgeAnotherSourcesEvent
-//	T1c  TestConsumerReinjectsOnItsOwnSubjectOnly             broker.TestWorkerCannotSpeakForAnotherWorkerThroughJetStream
+//	T1c  TestConsumerReinjectsOnItsOwnSubjectOnly             broker.TestWorkerCannotImpersonateWorkerThroughJetStream
 //	T2   TestScheduleStoresOnAnothersSubject                  TestShippedStreamsTakeNeitherSchedulesNorRollups
 //	T3   TestSchedulesLetAnyPublisherWipeTheStream            TestShippedStreamsTakeNeitherSchedulesNorRollups, broker.TestWorkerCannotWipeArtifacts
 //	T4   TestDuplicateIDMakesAnothersMessageVanish            broker.TestPoisonedDuplicateWindowLosesNoEvent
-//	P1   TestServerNamesWhoAsksAcrossAccounts                 broker.TestRequestsNameWhoAskedAndCannotLie
-//	P2   TestServerOverwritesWhatTheAskerClaims               broker.TestRequestsNameWhoAskedAndCannotLie
+//	P1   TestServerNamesWhoAsksAcrossAccounts                 broker.TestRequesterIdentityCannotBeForged
+//	P2   TestServerOverwritesWhatTheAskerClaims               broker.TestRequesterIdentityCannotBeForged
 //	     TestUserInTheServersWordCanBeForged                  (so the author is the subject's token)
-//	P3,4 TestNobodyReachesTheAPIBelowAnothersSubject          broker.TestNobodyAsksInAnothersName
+//	P3,4 TestNobodyReachesTheAPIBelowAnothersSubject          broker.TestCannotRequestAsAnotherPrincipal
 //	     TestAccountWithoutJetStreamHasNoDeputy
 //
 // Conditions and batches (the fence, the record, the audit log, leases):

@@ -14,21 +14,21 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// installation is a broker with streams and one principal of each kind, which
-// have the same names whichever server it is.
+// installation is a broker with streams and one principal of each kind. The principals
+// have the same names on both kinds of server.
 type installation struct {
 	*Broker
 	admin, bot, worker, ci bus.Credential
 }
 
-// shipped runs a test against everything that is shipped: the embedded
-// server, and a server with deployments/nats.conf.
-func shipped(t *testing.T, test func(t *testing.T, in *installation)) {
-	t.Run("embedded", func(t *testing.T) { test(t, prepared(t, embedded(t))) })
-	t.Run("external", func(t *testing.T) { test(t, prepared(t, external(t))) })
+// forEachServer runs a test against the embedded server and against an external server
+// that uses deployments/nats.conf.
+func forEachServer(t *testing.T, test func(t *testing.T, in *installation)) {
+	t.Run("embedded", func(t *testing.T) { test(t, withStreams(t, embedded(t))) })
+	t.Run("external", func(t *testing.T) { test(t, withStreams(t, external(t))) })
 }
 
-func prepared(t *testing.T, in *installation) *installation {
+func withStreams(t *testing.T, in *installation) *installation {
 	t.Helper()
 	if err := in.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func prepared(t *testing.T, in *installation) *installation {
 }
 
 func embedded(t *testing.T) *installation {
-	in := &installation{Broker: startIn(t, Options{Dir: t.TempDir()})}
+	in := &installation{Broker: startBroker(t, Options{Dir: t.TempDir()})}
 	in.admin = mustAdd(t, in.Broker, bus.KindAdmin, "admin", "")
 	in.bot = mustAdd(t, in.Broker, bus.KindUser, "bot", "")
 	in.worker = mustAdd(t, in.Broker, bus.KindWorker, "worker", "")
@@ -57,7 +57,7 @@ func external(t *testing.T) *installation {
 		t.Fatal(err)
 	}
 	x.URL = s.ClientURL()
-	in := &installation{Broker: startIn(t, Options{Dir: t.TempDir(), External: x})}
+	in := &installation{Broker: startBroker(t, Options{Dir: t.TempDir(), External: x})}
 	cred := func(kind, name, pool, password string) bus.Credential {
 		return bus.Credential{URL: s.ClientURL(), User: name, Password: os.Getenv(password), InboxPrefix: bus.InboxPrefix(name), Kind: kind, Name: name, Pool: pool}
 	}
@@ -68,13 +68,13 @@ func external(t *testing.T) *installation {
 	return in
 }
 
-var examples = []Member{{Kind: bus.KindAdmin, Name: "admin"}, {Kind: bus.KindUser, Name: "marta"}, {Kind: bus.KindUser, Name: "li"}, {Kind: bus.KindUser, Name: "bot"},
+var exampleMembers = []Member{{Kind: bus.KindAdmin, Name: "admin"}, {Kind: bus.KindUser, Name: "marta"}, {Kind: bus.KindUser, Name: "li"}, {Kind: bus.KindUser, Name: "bot"},
 	{Kind: bus.KindWorker, Name: "worker"}, {Kind: bus.KindPublisher, Name: "ci"}}
 
-// The file that is shipped is what penstock admin bootstrap prints. UPDATE=1
-// writes it anew.
-func TestShippedConfigurationIsTheOneThatIsPrinted(t *testing.T) {
-	want, err := Configuration(Cluster{Members: examples})
+// The shipped file must match the output of penstock admin bootstrap. UPDATE=1
+// regenerates it.
+func TestShippedConfigurationMatchesGenerated(t *testing.T) {
+	want, err := Configuration(Cluster{Members: exampleMembers})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestShippedConfigurationIsTheOneThatIsPrinted(t *testing.T) {
 	}
 }
 
-func TestConfigurationRefusesUsersThatAreNotApart(t *testing.T) {
+func TestConfiguration_RejectsConflictingOrInvalidUsers(t *testing.T) {
 	for want, list := range map[string][]Member{
 		"another user has that name": {{Kind: bus.KindUser, Name: "a"}, {Kind: bus.KindAdmin, Name: "a"}},
 		"PENSTOCK_A_B_PASSWORD":      {{Kind: bus.KindUser, Name: "a.b"}, {Kind: bus.KindUser, Name: "a-b"}},
@@ -108,8 +108,8 @@ func TestConfigurationRefusesUsersThatAreNotApart(t *testing.T) {
 	}
 }
 
-// TestMain gives deployments/nats.conf its variables, for all tests at once: they run
-// beside each other.
+// TestMain sets the variables for deployments/nats.conf once, because the tests run in
+// parallel.
 func TestMain(m *testing.M) {
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
 		os.Setenv("PENSTOCK_"+who+"_PASSWORD", "p"+strings.ToLower(who)+"-secret")
@@ -129,7 +129,7 @@ func confServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	return s
 }
 
-// startConf is confServer, and does not wait.
+// startConf is like confServer but does not wait for the server to be ready.
 func startConf(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	t.Helper()
 	o, err := server.ProcessConfigFile(filepath.FromSlash("../../../deployments/nats.conf"))

@@ -11,25 +11,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A stream of the server that meets a full disk in the middle of a write takes
-// nothing more until the server is started again. So it must not come to that:
-// while less than a reserve is free, the accounts are allowed no further byte,
-// and every write is refused before anything of it is written. Reading goes
-// on, and writing does when there is space again.
+// A stream that hits a full disk during a write accepts no more writes until the server
+// restarts. To prevent that, the accounts may store nothing while free space is below a
+// reserve, so every write is rejected before it starts. Reads continue, and writes
+// resume when space is available.
 const (
-	leastReserve = 32 << 20
-	mostReserve  = 256 << 20
+	minReserve = 32 << 20
+	maxReserve = 256 << 20
 
-	soonest = 200 * time.Millisecond // from one look to the next
-	latest  = 5 * time.Second
-	fastest = 2 << 30 // bytes that a disk takes in a second
+	minDiskCheckInterval = 200 * time.Millisecond
+	maxDiskCheckInterval = 5 * time.Second
+	maxDiskWriteRate     = 2 << 30 // bytes per second
 )
 
-// reserveOf is what is kept free of a disk of this size: a fiftieth, within bounds.
-func reserveOf(total int64) int64 { return min(max(total/50, leastReserve), mostReserve) }
+// diskReserve returns the space to keep free on a disk of the given size: 2%, within
+// bounds.
+func diskReserve(total int64) int64 { return min(max(total/50, minReserve), maxReserve) }
 
-// space watches the disk of the data directory.
-type space struct {
+// diskGuard monitors free space on the data directory's disk.
+type diskGuard struct {
 	dir     string
 	reserve int64
 	free    func(dir string) (int64, error)
@@ -37,29 +37,29 @@ type space struct {
 	log     *slog.Logger
 
 	mu   sync.Mutex
-	full error // why nothing is stored; nil while there is space
+	full error // why writes are blocked; nil while there is space
 
 	stop chan struct{}
 	work sync.WaitGroup
 }
 
-// watchSpace begins to watch; it is an error when there is too little already.
-func (b *Broker) watchSpace() error {
+// startDiskGuard starts monitoring the disk. It fails if space is already too low.
+func (b *Broker) startDiskGuard() error {
 	total, err := diskBytes(b.opts.Dir)
 	if err != nil {
 		return err
 	}
-	s := &space{dir: b.opts.Dir, reserve: reserveOf(total), free: freeBytes, limit: b.limitAccounts, log: b.log, stop: make(chan struct{})}
-	wait := s.look()
-	if s.why() != nil {
-		return s.why()
+	s := &diskGuard{dir: b.opts.Dir, reserve: diskReserve(total), free: freeBytes, limit: b.limitAccounts, log: b.log, stop: make(chan struct{})}
+	wait := s.check()
+	if s.fullError() != nil {
+		return s.fullError()
 	}
-	b.space = s
+	b.disk = s
 	s.work.Go(func() {
 		for {
 			select {
 			case <-time.After(wait):
-				wait = s.look()
+				wait = s.check()
 			case <-s.stop:
 				return
 			}
@@ -68,17 +68,17 @@ func (b *Broker) watchSpace() error {
 	return nil
 }
 
-// look compares what is free with the reserve. A quarter more than it must be
-// free again before writing goes on, so that it does not flap. The next look is
-// due before anybody can have filled what is free.
-func (s *space) look() (next time.Duration) {
+// check compares the free space with the reserve. To avoid flapping, writes resume only
+// when 25% more than the reserve is free. It returns the delay until the next check,
+// which is shorter than the time needed to fill the free space.
+func (s *diskGuard) check() (next time.Duration) {
 	free, err := s.free(s.dir)
 	if err != nil {
 		s.log.Warn("the free space of the data directory is unknown", "error", err)
-		return latest
+		return maxDiskCheckInterval
 	}
-	next = min(max(time.Duration(float64(free-s.reserve)/fastest*float64(time.Second)), soonest), latest)
-	was := s.why()
+	next = min(max(time.Duration(float64(free-s.reserve)/maxDiskWriteRate*float64(time.Second)), minDiskCheckInterval), maxDiskCheckInterval)
+	was := s.fullError()
 	var now error
 	if free < s.reserve || was != nil && free < s.reserve+s.reserve/4 {
 		now = fmt.Errorf("the disk of data directory %s is nearly full: %d MiB are free, and the last %d MiB are not used; make space, and it goes on by itself", s.dir, free>>20, s.reserve>>20)
@@ -100,19 +100,19 @@ func (s *space) look() (next time.Duration) {
 	return next
 }
 
-func (s *space) why() error {
+func (s *diskGuard) fullError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.full
 }
 
-func (s *space) close() {
+func (s *diskGuard) close() {
 	close(s.stop)
 	s.work.Wait()
 }
 
-// limitAccounts lets the accounts of the embedded server store nothing more,
-// or as much as there is.
+// limitAccounts blocks all writes by the embedded server's accounts if closed is set,
+// and lifts their limits otherwise.
 func (b *Broker) limitAccounts(closed bool) error {
 	limits := server.JetStreamAccountLimits{MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: -1}
 	if closed {
@@ -130,13 +130,12 @@ func (b *Broker) limitAccounts(closed bool) error {
 	return nil
 }
 
-// Full says why the server stores nothing more, as far as that is known; nil
-// when it does.
+// Full returns an error if the server is known to be out of storage.
 func (b *Broker) Full() error {
-	if b.space == nil {
-		return b.fullApart()
+	if b.disk == nil {
+		return b.externalFullError()
 	}
-	if why := b.space.why(); why != nil {
+	if why := b.disk.fullError(); why != nil {
 		return why
 	}
 	if used, err := b.server.Jsz(nil); err == nil && b.maxStore > 0 && used.Store > uint64(b.maxStore)/20*19 {

@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// What each kind of principal may publish and subscribe to, and what it must
-// never be allowed, in the words of the server.
+// The NATS subjects that each kind of principal may and may not publish or subscribe
+// to.
 var (
 	allowedCalls = map[string][]string{
 		"bot": {
@@ -74,16 +74,16 @@ var (
 
 func TestPermissionMatrix(t *testing.T) {
 	t.Parallel()
-	shipped(t, func(t *testing.T, in *installation) {
+	forEachServer(t, func(t *testing.T, in *installation) {
 		for name, cred := range map[string]bus.Credential{"bot": in.bot, "admin": in.admin, "worker": in.worker, "ci": in.ci} {
 			nc := connect(t, cred)
 			for _, call := range allowedCalls[name] {
-				if err := try(t, nc, call); err != nil {
+				if err := tryCall(t, nc, call); err != nil {
 					t.Errorf("%s: %s: %v, must be allowed", name, call, err)
 				}
 			}
 			for _, call := range append(deniedTo[name], deniedToEverybody...) {
-				if err := try(t, nc, call); err == nil {
+				if err := tryCall(t, nc, call); err == nil {
 					t.Errorf("%s: %s is allowed", name, call)
 				}
 			}
@@ -91,9 +91,9 @@ func TestPermissionMatrix(t *testing.T) {
 	})
 }
 
-// try makes a call on a connection and gives the server's objection, which
-// comes before the answer to the ping of a flush.
-func try(t *testing.T, nc *nats.Conn, call string) error {
+// tryCall publishes or subscribes and returns the server's permission error, which
+// arrives before the flush completes.
+func tryCall(t *testing.T, nc *nats.Conn, call string) error {
 	t.Helper()
 	verb, subject := call[:3], call[4:]
 	objection := map[string]string{"pub": "Publish to ", "sub": "Subscription to "}[verb] + `"` + subject + `"`

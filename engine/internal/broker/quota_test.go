@@ -20,19 +20,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// small is a server apart that may store so many MiB, and how an engine gets there.
-func small(t *testing.T, mib int64) Options {
+// smallServerOptions starts an external server limited to mib MiB and returns the
+// options for connecting to it.
+func smallServerOptions(t *testing.T, mib int64) Options {
 	s := confServer(t, func(o *server.Options) { o.JetStreamMaxStore, o.SyncAlways = mib<<20, false })
-	return Options{Dir: t.TempDir(), External: logins(s.ClientURL())}
+	return Options{Dir: t.TempDir(), External: externalLogins(s.ClientURL())}
 }
 
-func logins(url string) *External {
+func externalLogins(url string) *External {
 	login := func(user string) Login { return Login{User: user, Password: "$PENSTOCK_ENGINE_PASSWORD"} }
 	return &External{URL: url, Accounts: map[string]Login{events.AccountEngine: login("engine"),
 		events.AccountWork: login("engine-work"), events.AccountNotify: login("engine-notify"), events.AccountExt: login("engine-ext")}}
 }
 
-// fill stores so many MiB under a subject, and gives the first error.
+// fill stores mib MiB on a subject and returns the first error.
 func fill(t *testing.T, js jetstream.JetStream, subject string, mib int) error {
 	t.Helper()
 	noise := make([]byte, 512<<10) // it cannot be compressed
@@ -56,10 +57,10 @@ func streamsOf(t *testing.T, b *Broker) (engine, work jetstream.JetStream) {
 	return engine, work
 }
 
-func TestAFullServerApartStillTakesWhatAnEngineLivesOn(t *testing.T) {
+func TestFullExternalServerStillAcceptsLeases(t *testing.T) {
 	t.Parallel()
-	o := small(t, 64)
-	b := startIn(t, o)
+	o := smallServerOptions(t, 64)
+	b := startBroker(t, o)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -96,25 +97,25 @@ func TestAFullServerApartStillTakesWhatAnEngineLivesOn(t *testing.T) {
 	}
 }
 
-// The server removes the folder of an account without streams in the background,
-// under whatever is made next.
+// The server removes an empty account's directory in the background, even if a new
+// stream is being created in it.
 func TestTheAccountIsNeverWithoutAStream(t *testing.T) {
-	b := startIn(t, small(t, 64))
+	b := startBroker(t, smallServerOptions(t, 64))
 	engine, _ := streamsOf(t, b)
-	if _, err := engine.Stream(t.Context(), firstStream); err != nil {
+	if _, err := engine.Stream(t.Context(), sizingLockStream); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := engine.Stream(t.Context(), firstStream); !errors.Is(err, jetstream.ErrStreamNotFound) {
+	if _, err := engine.Stream(t.Context(), sizingLockStream); !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("it is left over: %v", err)
 	}
 }
 
-func TestEnginesThatStartTogetherFindTheSameRoom(t *testing.T) {
+func TestConcurrentEnginesDiscoverStorageLimit(t *testing.T) {
 	t.Parallel()
-	o := small(t, 64)
+	o := smallServerOptions(t, 64)
 	var all [4]*Broker
 	var errs [4]error
 	var work sync.WaitGroup
@@ -139,12 +140,12 @@ func TestEnginesThatStartTogetherFindTheSameRoom(t *testing.T) {
 	}
 }
 
-// An installation from before there were limits gets them at its next start,
-// and loses nothing of its record, however full the server is.
-func TestStreamsThatHadNoLimitGetOneAndLoseNoRecord(t *testing.T) {
+// An installation that predates limits gets them at its next start and loses no
+// records, however full the server is.
+func TestUnlimitedStreamsGetLimitsWithoutLosingRecords(t *testing.T) {
 	t.Parallel()
-	o := small(t, 64)
-	b := startIn(t, o)
+	o := smallServerOptions(t, 64)
+	b := startBroker(t, o)
 	for _, w := range layout(1, 0) {
 		if err := ensureStream(t.Context(), *b.conns()[w.account], w, false); err != nil {
 			t.Fatal(err)
@@ -160,7 +161,7 @@ func TestStreamsThatHadNoLimitGetOneAndLoseNoRecord(t *testing.T) {
 	stop(t, b)
 
 	o.Dir, o.Log = t.TempDir(), slog.New(slog.NewTextHandler(t.Output(), nil))
-	b = startIn(t, o)
+	b = startBroker(t, o)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -179,10 +180,10 @@ func TestStreamsThatHadNoLimitGetOneAndLoseNoRecord(t *testing.T) {
 	before := info.Config.MaxBytes
 	stop(t, b)
 
-	// What stands is good for the starts after it.
+	// Later starts keep the existing limits.
 	o.Dir = t.TempDir()
 	began := time.Now()
-	b = startIn(t, o)
+	b = startBroker(t, o)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -192,9 +193,9 @@ func TestStreamsThatHadNoLimitGetOneAndLoseNoRecord(t *testing.T) {
 	}
 }
 
-// Two engines of a cluster start together: both find what there is, and neither
-// is kept from making its streams.
-func TestEnginesThatStartTogetherFindTheRoomOfACluster(t *testing.T) {
+// Two engines start together on a cluster. Both discover the storage limit, and both
+// can create their streams.
+func TestConcurrentEnginesDiscoverClusterStorageLimit(t *testing.T) {
 	t.Parallel()
 	ports := []int{natstest.FreePort(t), natstest.FreePort(t), natstest.FreePort(t)}
 	var servers []*server.Server
@@ -212,12 +213,12 @@ func TestEnginesThatStartTogetherFindTheRoomOfACluster(t *testing.T) {
 	}
 	found := make(chan string, 2)
 	for range 2 {
-		o := Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Replicas: 3, External: logins(servers[0].ClientURL())}
+		o := Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Replicas: 3, External: externalLogins(servers[0].ClientURL())}
 		go func() {
 			b, err := Start(t.Context(), o)
 			if err == nil {
 				err = b.EnsureStreams(t.Context())
-				if b.maxStore < 100<<20 || b.maxStore > 400<<20 { // who comes second may see what the first one tries
+				if b.maxStore < 100<<20 || b.maxStore > 400<<20 { // the second engine may count the first one's trial stream
 					err = errors.Join(err, fmt.Errorf("of 400 MiB it takes %d", b.maxStore>>20))
 				}
 				err = errors.Join(err, b.Close(context.Background()))
@@ -232,7 +233,7 @@ func TestEnginesThatStartTogetherFindTheRoomOfACluster(t *testing.T) {
 	}
 }
 
-func TestATinyServerApartIsWorthAWarning(t *testing.T) {
+func TestSmallExternalServerLogsWarning(t *testing.T) {
 	t.Parallel()
 	for mib, warned := range map[int64]bool{64: true, 512: false} {
 		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -240,9 +241,9 @@ func TestATinyServerApartIsWorthAWarning(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { log.Close() })
-		o := small(t, mib)
+		o := smallServerOptions(t, mib)
 		o.Log = slog.New(slog.NewTextHandler(log, nil))
-		if err := startIn(t, o).EnsureStreams(t.Context()); err != nil {
+		if err := startBroker(t, o).EnsureStreams(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if said, err := os.ReadFile(log.Name()); err != nil || bytes.Contains(said, []byte("raise max_file_store")) != warned {
