@@ -121,7 +121,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/testing/contract": "TestLimitsRefuseWithACodeAndStoreNothing",
 	},
 	"I25": {
-		"engine/internal/backup": "TestCopyUnderLoadIsWholeAndStopped TestDamagedBackupIsRefusedBeforeAnythingIsRestored",
+		"engine/internal/backup": "TestBackupUnderLoadRestoresConsistentAndStopped TestDamagedBackupIsRejectedBeforeRestore",
 		"cmd/penstock":           "TestScripts",
 	},
 }

@@ -1,25 +1,23 @@
-// Package backup copies an installation while it runs, and restores the copy.
+// Package backup backs up a running installation and restores it.
 //
-// A backup is one tar file: the streams and buckets as the server's own
-// snapshots of them, in pieces, and at its end a manifest with what each held
-// and the digest of it. A snapshot keeps sequences, times and gaps as they
-// are, which checkpoints, fences and the audit log refer to; copying message
-// by message could not. A file without a manifest is not whole.
+// A backup is a tar file. It contains the server's own snapshots of the streams and
+// buckets, split into pieces, followed by a manifest with the state and digest of each.
+// Snapshots preserve sequences, timestamps and gaps, which checkpoints, fences and the
+// audit log refer to; copying message by message would not. A file without a manifest
+// is incomplete.
 //
-// Each stream is copied as it is at one moment, one after the other, in an
-// order in which no copy knows of something that the copy before it lacks and
-// needs: the checkpoints before the record, so that what has been carried out
-// is never less than they say; incoming events before the record, since they
-// are removed once they are recorded; the audit log after the record, since
-// records are removed once they are audited; and what the record refers to
-// (tasks, output, artifacts) last.
+// Streams are copied one at a time, each at a single point in time, in an order that
+// keeps the copies consistent. Checkpoints come before the log, so that they are never
+// ahead of it. Incoming events come before the log, because they are removed once
+// recorded. The audit log comes after the log, because records are removed once
+// audited. The data that records refer to (tasks, output, artifacts) comes last.
 //
-// What is restored is old: deployments may have happened since that it knows
-// nothing of. So every partition of a restored copy is stopped, by a mark in
-// its checkpoint that says why, until somebody begins a new epoch for it.
+// Restored data is out of date: deployments may have happened since the backup. Every
+// partition is therefore stopped, by a mark with the reason in its checkpoint, until an
+// operator starts a new epoch for it.
 //
-// The bucket of live engines is not copied, and neither are the keys and
-// credentials with secrets of the data directory.
+// A backup does not include the bucket of live engines, or the keys and secret
+// credentials in the data directory.
 package backup
 
 import (
@@ -41,18 +39,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Manifest is the last entry of a backup and says what it holds.
+// Manifest is the last entry of a backup and describes its contents.
 type Manifest struct {
 	Format     int       `json:"format"`  // data format of the store: older releases cannot restore the backup
-	Version    string    `json:"version"` // of Penstock
+	Version    string    `json:"version"` // Penstock version
 	Server     string    `json:"server"`  // version of nats-server
 	Began      time.Time `json:"began"`
 	Ended      time.Time `json:"ended"`
 	Streams    []Stream  `json:"streams"`
-	Principals string    `json:"principals,omitempty"` // sha256 of the file of principals, where there is one
+	Principals string    `json:"principals,omitempty"` // SHA-256 of the principals file, if any
 }
 
-// Stream is a stream of a backup. Config and State are the server's own words.
+// Stream describes a stream in a backup. Config and State are the server's JSON,
+// unchanged.
 type Stream struct {
 	Account string          `json:"account"`
 	Name    string          `json:"name"`
@@ -63,14 +62,14 @@ type Stream struct {
 	SHA256  string          `json:"sha256"`
 }
 
-// State is what a stream holds.
+// State summarizes a stream's contents.
 type State struct {
 	Messages uint64 `json:"messages"`
 	LastSeq  uint64 `json:"last_seq"`
 	Bytes    uint64 `json:"bytes"`
 }
 
-// Holds reads the state of the stream at the moment of its copy.
+// Holds returns the state of the stream when it was copied.
 func (s Stream) Holds() (st State, err error) {
 	if err := json.Unmarshal(s.State, &st); err != nil {
 		return st, fmt.Errorf("stream %s: its state cannot be read: %w", s.Name, err)
@@ -78,10 +77,10 @@ func (s Stream) Holds() (st State, err error) {
 	return st, nil
 }
 
-// parts are the streams of a backup, in the order in which they are copied.
-var parts = []struct {
+// backupStreams lists the streams in a backup, in the order in which they are copied.
+var backupStreams = []struct {
 	account, name string
-	consumers     bool // what they have acknowledged is part of it
+	consumers     bool // include the consumers and their acknowledgment state
 }{
 	{events.AccountEngine, events.StreamCkpt, false},
 	{events.AccountEngine, "KV_" + events.BucketDefs, false},
@@ -104,10 +103,10 @@ const (
 // Conns are the engine's connections by account.
 type Conns map[string]*nats.Conn
 
-// Options say what is copied beside the streams.
+// Options specify what a backup includes besides the streams.
 type Options struct {
-	Version    string // of Penstock
-	Principals []byte // content of the file of principals; nil when there is none
+	Version    string // Penstock version
+	Principals []byte // contents of the principals file; nil if there is none
 }
 
 // Write copies an installation to w.
@@ -116,11 +115,11 @@ func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest,
 	m := &Manifest{Version: o.Version, Server: conns[events.AccountEngine].ConnectedServerVersion(), Began: time.Now().UTC()}
 	if o.Principals != nil {
 		m.Principals = digest(o.Principals)
-		if err := entry(t, principalsName, o.Principals); err != nil {
+		if err := writeEntry(t, principalsName, o.Principals); err != nil {
 			return nil, err
 		}
 	}
-	for _, p := range parts {
+	for _, p := range backupStreams {
 		s, err := copyStream(ctx, conns[p.account], p.name, p.consumers, t)
 		if err != nil {
 			return nil, fmt.Errorf("backup: stream %s: %w", p.name, err)
@@ -138,7 +137,7 @@ func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest,
 	if err != nil {
 		return nil, err
 	}
-	return m, errors.Join(entry(t, manifestName, append(text, '\n')), t.Close())
+	return m, errors.Join(writeEntry(t, manifestName, append(text, '\n')), t.Close())
 }
 
 func digest(p []byte) string {
@@ -146,7 +145,7 @@ func digest(p []byte) string {
 	return hex.EncodeToString(h[:])
 }
 
-func entry(t *tar.Writer, name string, content []byte) error {
+func writeEntry(t *tar.Writer, name string, content []byte) error {
 	if err := t.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(content)), ModTime: time.Now()}); err != nil {
 		return fmt.Errorf("backup: %w", err)
 	}
@@ -156,11 +155,11 @@ func entry(t *tar.Writer, name string, content []byte) error {
 	return nil
 }
 
-// copyStream writes a stream in pieces: the size of a snapshot is not known
-// before its end, and an entry of a tar file begins with its size.
+// copyStream writes a stream in pieces, because a tar entry starts with its size and a
+// snapshot's size is not known in advance.
 func copyStream(ctx context.Context, nc *nats.Conn, name string, consumers bool, t *tar.Writer) (Stream, error) {
 	s := Stream{Name: name}
-	p := &pieces{t: t, s: &s, sum: sha256.New()}
+	p := &pieceWriter{t: t, s: &s, sum: sha256.New()}
 	w := bufio.NewWriterSize(p, pieceSize)
 	var err error
 	s.Config, s.State, err = snapshot(ctx, nc, name, consumers, func(chunk []byte) error {
@@ -174,18 +173,18 @@ func copyStream(ctx context.Context, nc *nats.Conn, name string, consumers bool,
 	return s, err
 }
 
-// pieces writes each piece of a stream as an entry.
-type pieces struct {
+// pieceWriter writes each piece of a stream as a tar entry.
+type pieceWriter struct {
 	t   *tar.Writer
 	s   *Stream
 	sum hash.Hash
 }
 
-func (p *pieces) Write(piece []byte) (int, error) {
+func (p *pieceWriter) Write(piece []byte) (int, error) {
 	p.s.Pieces++
 	p.s.Bytes += int64(len(piece))
 	p.sum.Write(piece)
-	return len(piece), entry(p.t, pieceName(p.s.Name, p.s.Pieces), piece)
+	return len(piece), writeEntry(p.t, pieceName(p.s.Name, p.s.Pieces), piece)
 }
 
 func pieceName(stream string, n int) string { return fmt.Sprintf("%s/%06d", stream, n) }

@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func started(t *testing.T) (*broker.Broker, Conns) {
+func startBroker(t *testing.T) (*broker.Broker, Conns) {
 	t.Helper()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot, Sync: broker.SyncLazy})
 	if err != nil {
@@ -47,7 +47,7 @@ func streamsOf(t *testing.T, nc *nats.Conn) jetstream.JetStream {
 	return js
 }
 
-// messages gives all messages of a stream by sequence.
+// messages returns all messages in a stream by sequence.
 func messages(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
 	t.Helper()
 	s, err := streamsOf(t, nc).Stream(t.Context(), stream)
@@ -65,10 +65,10 @@ func messages(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
 	return all
 }
 
-// A copy that is made while everything is written to has every record up to a
-// point, with sequences, times and gaps; and no checkpoint of it is ahead.
-func TestCopyUnderLoadIsWholeAndStopped(t *testing.T) {
-	b, conns := started(t)
+// A backup taken during writes has every record up to some point, with its sequences,
+// timestamps and gaps, and no checkpoint is ahead of the log.
+func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
+	b, conns := startBroker(t)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestCopyUnderLoadIsWholeAndStopped(t *testing.T) {
 
 	var stop atomic.Bool
 	ended := make(chan struct{})
-	go func() { // a record, and then the checkpoint that knows of it
+	go func() { // write a record, then a checkpoint that refers to it
 		defer close(ended)
 		for i := 0; !stop.Load(); i++ {
 			seq := publish(js, fmt.Sprintf("penstock.log.7.run.r%d", i%50), strings.Repeat("x", 500))
@@ -124,11 +124,11 @@ func TestCopyUnderLoadIsWholeAndStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.Version != "v1" || len(m.Streams) != len(parts) {
+	if m.Version != "v1" || len(m.Streams) != len(backupStreams) {
 		t.Errorf("the manifest is %+v", m)
 	}
 
-	other, into := started(t)
+	other, into := startBroker(t)
 	var principals string
 	to := Into{Conns: into, Replicas: 1, Principals: func(p []byte) error { principals = string(p); return nil }}
 	if _, err := Read(t.Context(), bytes.NewReader(file.Bytes()), to); err != nil {
@@ -160,7 +160,7 @@ func TestCopyUnderLoadIsWholeAndStopped(t *testing.T) {
 			t.Fatalf("record %d is missing, the copy ends at %d", seq, last)
 		}
 	}
-	checkMarks(t, other, last)
+	checkStopped(t, other, last)
 	if next := publish(streamsOf(t, other.Engine), "penstock.log.7.run.r1", "new"); next != last+1 {
 		t.Errorf("the next record is %d, want %d", next, last+1)
 	}
@@ -169,11 +169,10 @@ func TestCopyUnderLoadIsWholeAndStopped(t *testing.T) {
 	}
 }
 
-// small is a copy of an installation with a record, for a server that has less
-// space than the old one had.
-func small(t *testing.T) []byte {
+// smallBackup returns a backup of an installation with one record.
+func smallBackup(t *testing.T) []byte {
 	t.Helper()
-	b, conns := started(t)
+	b, conns := startBroker(t)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -187,8 +186,8 @@ func small(t *testing.T) []byte {
 	return file.Bytes()
 }
 
-func TestBackupFitsWhereThereIsLessSpace(t *testing.T) {
-	file := small(t)
+func TestRestoreToSmallerServer(t *testing.T) {
+	file := smallBackup(t)
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot, Sync: broker.SyncLazy, MaxStore: 64 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -209,21 +208,21 @@ func TestBackupFitsWhereThereIsLessSpace(t *testing.T) {
 	}
 }
 
-// A restore that fails leaves nothing, and while it is under way, or when it was
-// killed, no engine works on what there is.
-func TestFailedRestoreLeavesNothingToWorkOn(t *testing.T) {
-	file := small(t)
-	b, into := started(t)
+// A failed restore leaves nothing behind, and no engine uses the data while a restore
+// is running or after it was killed.
+func TestFailedRestoreLeavesNoUsableData(t *testing.T) {
+	file := smallBackup(t)
+	b, into := startBroker(t)
 	asked, stop := context.WithCancel(t.Context())
 	seen := false
 	to := Into{Conns: into, Replicas: 1}
-	_, err := Read(asked, &watched{bytes.NewReader(file), func() {
+	_, err := Read(asked, &hookedReader{bytes.NewReader(file), func() {
 		log, err := streamsOf(t, b.Engine).Stream(t.Context(), events.StreamLog)
 		if err != nil || seen {
 			return
 		}
 		seen = true
-		checkMarks(t, b, log.CachedInfo().State.LastSeq)
+		checkStopped(t, b, log.CachedInfo().State.LastSeq)
 		if err := b.EnsureStreams(t.Context()); err == nil || !strings.Contains(err.Error(), "being restored") {
 			t.Errorf("an engine that starts in the middle: %v", err)
 		}
@@ -236,14 +235,14 @@ func TestFailedRestoreLeavesNothingToWorkOn(t *testing.T) {
 		t.Errorf("stream %s is left", name)
 	}
 
-	// One that is killed removes nothing.
+	// A killed restore does not clean up.
 	m, err := Verify(bytes.NewReader(file))
 	if err != nil {
 		t.Fatal(err)
 	}
 	broken := *m
 	broken.Streams = m.Streams[:5]
-	if err := to.all(t.Context(), bytes.NewReader(file), &broken); err == nil {
+	if err := to.restoreAll(t.Context(), bytes.NewReader(file), &broken); err == nil {
 		t.Fatal("it went to its end")
 	}
 	if _, err := Read(t.Context(), bytes.NewReader(file), to); err != nil {
@@ -254,20 +253,20 @@ func TestFailedRestoreLeavesNothingToWorkOn(t *testing.T) {
 	}
 }
 
-// watched calls a function before each reading.
-type watched struct {
+// hookedReader calls fn before each read.
+type hookedReader struct {
 	io.ReadSeeker
 	fn func()
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *hookedReader) Read(p []byte) (int, error) {
 	w.fn()
 	return w.ReadSeeker.Read(p)
 }
 
-// checkMarks looks whether every partition is stopped, and what its checkpoint
-// said before is kept.
-func checkMarks(t *testing.T, b *broker.Broker, last uint64) {
+// checkStopped verifies that every partition is stopped and that its checkpoint kept
+// its earlier fields.
+func checkStopped(t *testing.T, b *broker.Broker, last uint64) {
 	t.Helper()
 	s, err := streamsOf(t, b.Engine).Stream(t.Context(), events.StreamCkpt)
 	if err != nil {
@@ -292,8 +291,8 @@ func checkMarks(t *testing.T, b *broker.Broker, last uint64) {
 	}
 }
 
-func TestDamagedBackupIsRefusedBeforeAnythingIsRestored(t *testing.T) {
-	b, conns := started(t)
+func TestDamagedBackupIsRejectedBeforeRestore(t *testing.T) {
+	b, conns := startBroker(t)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -308,8 +307,8 @@ func TestDamagedBackupIsRefusedBeforeAnythingIsRestored(t *testing.T) {
 	if _, err := Verify(bytes.NewReader(good)); err != nil {
 		t.Fatal(err)
 	}
-	_, into := started(t)
-	at := bytes.Index(good, []byte(pieceName(events.StreamLog, 1))) + 600 // behind its header
+	_, into := startBroker(t)
+	at := bytes.Index(good, []byte(pieceName(events.StreamLog, 1))) + 600 // past the tar header
 	flipped := bytes.Clone(good)
 	flipped[at] ^= 1
 	for name, c := range map[string]struct {

@@ -33,7 +33,7 @@ func Verify(r io.Reader) (*Manifest, error) {
 	streams := map[string]*seen{}
 	var m *Manifest
 	var principals string
-	err := each(r, func(name string, content []byte) error {
+	err := forEachEntry(r, func(name string, content []byte) error {
 		if m != nil {
 			return fmt.Errorf("%s stands behind the manifest", name)
 		}
@@ -81,8 +81,8 @@ func Verify(r io.Reader) (*Manifest, error) {
 	return m, nil
 }
 
-// each calls fn with every entry of a backup.
-func each(r io.Reader, fn func(name string, content []byte) error) error {
+// forEachEntry calls fn with every entry of a backup.
+func forEachEntry(r io.Reader, fn func(name string, content []byte) error) error {
 	t := tar.NewReader(r)
 	for {
 		h, err := t.Next()
@@ -102,23 +102,23 @@ func each(r io.Reader, fn func(name string, content []byte) error) error {
 	}
 }
 
-// Into says where a backup is restored to.
+// Into is the destination of a restore.
 type Into struct {
 	Conns    Conns
 	Replicas int
-	// Principals is given the file of principals, where there is one.
+	// Principals is called with the principals file, if the backup has one.
 	Principals func(content []byte) error
 }
 
-// Read restores a backup: it verifies it, restores every stream, and compares
-// what each holds then. None of the streams may exist, except as the remains of
-// a restore that did not end. The streams have no limits of size: those of the
-// old server need not fit the new one, and broker gives them their own.
+// Read restores a backup. It verifies the file, restores every stream, and checks each
+// against the manifest. None of the streams may exist, except as leftovers from an
+// unfinished restore. The restored streams have no size limits: the old server's limits
+// may not fit the new one, so the broker sets its own.
 //
-// An engine may start in the middle, or after a failure. So the checkpoints come
-// first, with the marks that stop every partition, and their stream says until
-// the end that a restore is under way: no engine works on it (see
-// broker.Restoring). When the restore fails, what it has made is removed.
+// An engine may start during a restore or after a failed one. The checkpoints are
+// therefore restored first, with the marks that stop every partition, and their stream
+// is flagged until the restore finishes so that no engine uses it (see
+// broker.Restoring). If the restore fails, the streams that it created are removed.
 func Read(ctx context.Context, file io.ReadSeeker, into Into) (*Manifest, error) {
 	m, err := Verify(file)
 	if err != nil {
@@ -127,16 +127,16 @@ func Read(ctx context.Context, file io.ReadSeeker, into Into) (*Manifest, error)
 	if len(m.Streams) == 0 || m.Streams[0].Name != events.StreamCkpt {
 		return nil, fmt.Errorf("backup: its first stream is not %s, which has to be restored before any other", events.StreamCkpt)
 	}
-	if err := into.empty(ctx, m); err != nil {
+	if err := into.ensureEmpty(ctx, m); err != nil {
 		return nil, err
 	}
-	if err := into.all(ctx, file, m); err != nil {
+	if err := into.restoreAll(ctx, file, m); err != nil {
 		if bus.StoreErrorOf(err) == bus.StoreFull {
 			err = fmt.Errorf("%w: the backup needs %d MiB, and the NATS server may not store as much; give it a larger disk, or a larger max_file_store", err, m.size()>>20+1)
 		}
-		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), stalled)
+		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), stallTimeout)
 		defer cancel()
-		if left := into.remove(limited, m); left != nil {
+		if left := into.removeStreams(limited, m); left != nil {
 			return nil, fmt.Errorf("restore: %w\nand what was restored until then could not be removed: %w\nno engine works on it; restore again, which removes it first", err, left)
 		}
 		return nil, fmt.Errorf("restore: %w\nwhat was restored until then is removed; mend the cause and restore again", err)
@@ -144,7 +144,7 @@ func Read(ctx context.Context, file io.ReadSeeker, into Into) (*Manifest, error)
 	return m, nil
 }
 
-// size is how much the streams held, in bytes.
+// size returns the total size of the streams in bytes.
 func (m *Manifest) size() (n uint64) {
 	for _, s := range m.Streams {
 		if st, err := s.Holds(); err == nil {
@@ -154,8 +154,8 @@ func (m *Manifest) size() (n uint64) {
 	return n
 }
 
-// all restores all streams in the order of the backup.
-func (into Into) all(ctx context.Context, file io.ReadSeeker, m *Manifest) error {
+// restoreAll restores all streams in the order of the backup.
+func (into Into) restoreAll(ctx context.Context, file io.ReadSeeker, m *Manifest) error {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
@@ -163,8 +163,8 @@ func (into Into) all(ctx context.Context, file io.ReadSeeker, m *Manifest) error
 	for _, s := range m.Streams {
 		streams[s.Name] = s
 	}
-	open := map[string]*restoring{}
-	err := each(file, func(name string, content []byte) (err error) {
+	open := map[string]*streamRestore{}
+	err := forEachEntry(file, func(name string, content []byte) (err error) {
 		stream, _, ok := strings.Cut(name, "/")
 		if name == principalsName && into.Principals != nil {
 			return into.Principals(content)
@@ -174,7 +174,7 @@ func (into Into) all(ctx context.Context, file io.ReadSeeker, m *Manifest) error
 		}
 		s := streams[stream]
 		if open[stream] == nil {
-			if open[stream], err = into.begin(ctx, s); err != nil {
+			if open[stream], err = into.beginStream(ctx, s); err != nil {
 				return fmt.Errorf("stream %s: %w", stream, err)
 			}
 		}
@@ -184,26 +184,26 @@ func (into Into) all(ctx context.Context, file io.ReadSeeker, m *Manifest) error
 		if !strings.HasSuffix(name, pieceName("", s.Pieces)) {
 			return nil
 		}
-		if err := into.end(ctx, s, open[stream]); err != nil || stream != events.StreamCkpt {
+		if err := into.finishStream(ctx, s, open[stream]); err != nil || stream != events.StreamCkpt {
 			return err
 		}
-		return into.stop(ctx, m)
+		return into.stopPartitions(ctx, m)
 	})
 	if err != nil {
 		return err
 	}
-	return into.done(ctx)
+	return into.clearRestoring(ctx)
 }
 
-// empty refuses to restore over anything but the remains of another restore,
-// which it removes.
-func (into Into) empty(ctx context.Context, m *Manifest) error {
+// ensureEmpty returns an error if any of the streams exists, unless they are leftovers
+// from an unfinished restore, which it removes.
+func (into Into) ensureEmpty(ctx context.Context, m *Manifest) error {
 	for _, s := range m.Streams {
 		if into.Conns[s.Account] == nil {
 			return fmt.Errorf("restore: stream %s is of account %q, which Penstock does not have", s.Name, s.Account)
 		}
 	}
-	for _, s := range m.Streams { // the first one says whether they are remains
+	for _, s := range m.Streams { // the first stream shows whether they are leftovers
 		js, err := jetstream.New(into.Conns[s.Account])
 		if err != nil {
 			return err
@@ -214,7 +214,7 @@ func (into Into) empty(ctx context.Context, m *Manifest) error {
 		case err != nil:
 			return fmt.Errorf("restore: stream %s: %w", s.Name, err)
 		case have.CachedInfo().Config.Metadata[broker.Restoring] != "":
-			if err := into.remove(ctx, m); err != nil {
+			if err := into.removeStreams(ctx, m); err != nil {
 				return fmt.Errorf("restore: the remains of a restore that did not end cannot be removed: %w", err)
 			}
 			return nil
@@ -227,9 +227,9 @@ func (into Into) empty(ctx context.Context, m *Manifest) error {
 	return nil
 }
 
-// remove removes the streams of a restore that did not end. The checkpoints,
-// which keep engines away, go last.
-func (into Into) remove(ctx context.Context, m *Manifest) error {
+// removeStreams removes the streams of an unfinished restore. The checkpoint stream,
+// which keeps engines from starting, is removed last.
+func (into Into) removeStreams(ctx context.Context, m *Manifest) error {
 	for _, s := range slices.Backward(m.Streams) {
 		js, err := jetstream.New(into.Conns[s.Account])
 		if err != nil {
@@ -242,23 +242,23 @@ func (into Into) remove(ctx context.Context, m *Manifest) error {
 	return nil
 }
 
-func (into Into) begin(ctx context.Context, s Stream) (*restoring, error) {
+func (into Into) beginStream(ctx context.Context, s Stream) (*streamRestore, error) {
 	changes := map[string]any{"num_replicas": into.Replicas, "max_bytes": -1}
 	switch s.Name {
-	case events.StreamTasks: // as every server can have it; an engine with an embedded one changes it
+	case events.StreamTasks: // settings that any server supports; an engine with an embedded server changes them
 		changes["persist_mode"], changes["allow_atomic"] = jetstream.DefaultPersistMode, true
 	case events.StreamCkpt:
 		changes["metadata"] = map[string]string{broker.Restoring: "true"}
 	}
-	config, err := with(s.Config, changes)
+	config, err := mergeJSON(s.Config, changes)
 	if err != nil {
 		return nil, err
 	}
-	return restore(ctx, into.Conns[s.Account], s.Name, config, s.State)
+	return startRestore(ctx, into.Conns[s.Account], s.Name, config, s.State)
 }
 
-// done lets engines work on what was restored.
-func (into Into) done(ctx context.Context) error {
+// clearRestoring removes the restore flag, so that engines can use the data.
+func (into Into) clearRestoring(ctx context.Context) error {
 	js, err := jetstream.New(into.Conns[events.AccountEngine])
 	if err != nil {
 		return err
@@ -275,8 +275,8 @@ func (into Into) done(ctx context.Context) error {
 	return nil
 }
 
-// with replaces some values of a JSON object and leaves every other as it is.
-func with(object json.RawMessage, values map[string]any) (json.RawMessage, error) {
+// mergeJSON sets the given keys in a JSON object and leaves the others unchanged.
+func mergeJSON(object json.RawMessage, values map[string]any) (json.RawMessage, error) {
 	var others map[string]json.RawMessage
 	if err := json.Unmarshal(object, &others); err != nil {
 		return nil, err
@@ -290,8 +290,8 @@ func with(object json.RawMessage, values map[string]any) (json.RawMessage, error
 	return json.Marshal(all)
 }
 
-func (into Into) end(ctx context.Context, s Stream, r *restoring) error {
-	has, err := r.end(ctx)
+func (into Into) finishStream(ctx context.Context, s Stream, r *streamRestore) error {
+	has, err := r.finish(ctx)
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", s.Name, err)
 	}
@@ -299,22 +299,22 @@ func (into Into) end(ctx context.Context, s Stream, r *restoring) error {
 	if err != nil {
 		return err
 	}
-	// The copy of a stream that was written to meanwhile may hold more than it
-	// did at its beginning, never less.
+	// A stream that was written to during the backup may contain more than its recorded
+	// state, but never less.
 	if has.LastSeq < want.LastSeq {
 		return fmt.Errorf("stream %s ends at %d, the backup says %d", s.Name, has.LastSeq, want.LastSeq)
 	}
 	return nil
 }
 
-// Reason is why the partitions of a restored copy are stopped.
+// Reason returns the reason that the partitions are stopped after a restore.
 func Reason(m *Manifest) string {
 	return fmt.Sprintf("restored from a backup of %s: what happened since is not in it; look at what is deployed, then go on with penstock admin new-epoch --all --reason TEXT",
 		m.Began.UTC().Format(time.RFC3339))
 }
 
-// stop marks every partition as stopped.
-func (into Into) stop(ctx context.Context, m *Manifest) error {
+// stopPartitions marks every partition as stopped.
+func (into Into) stopPartitions(ctx context.Context, m *Manifest) error {
 	js, err := jetstream.New(into.Conns[events.AccountEngine])
 	if err != nil {
 		return err
@@ -333,7 +333,7 @@ func (into Into) stop(ctx context.Context, m *Manifest) error {
 		case !errors.Is(err, jetstream.ErrMsgNotFound):
 			return fmt.Errorf("checkpoint of partition %d: %w", vp, err)
 		}
-		marked, err := with(object, map[string]any{"stop": Reason(m)})
+		marked, err := mergeJSON(object, map[string]any{"stop": Reason(m)})
 		if err != nil {
 			return fmt.Errorf("checkpoint of partition %d: %w", vp, err)
 		}

@@ -11,38 +11,38 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The protocol by which JetStream gives and takes snapshots of streams. The
-// client library does not have it.
+// This file implements JetStream's snapshot and restore protocol, which the client
+// library lacks.
 
 const (
-	chunkSize  = 128 << 10 // asked for; below every server's limit of a message
+	chunkSize  = 128 << 10 // requested size; below any server's message size limit
 	windowSize = 8 << 20
-	// stalled is for how long nothing may come or be taken.
-	stalled = 30 * time.Second
+	// stallTimeout is how long a transfer may make no progress.
+	stallTimeout = 30 * time.Second
 )
 
-// apiError is how the server says why not.
+// apiError is an error response from the server.
 type apiError jetstream.APIError
 
 func (e *apiError) Error() string { return e.Description }
 func (e *apiError) Unwrap() error { return (*jetstream.APIError)(e) }
 
-// ask sends a request to the API of JetStream.
-func ask(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
+// apiRequest sends a JetStream API request and decodes the response.
+func apiRequest(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
 	p, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, stalled)
+	limited, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	m, err := nc.RequestWithContext(limited, subject, p)
 	if err != nil {
 		return err
 	}
-	return read(m, answer)
+	return decodeResponse(m, answer)
 }
 
-func read(m *nats.Msg, answer any) error {
+func decodeResponse(m *nats.Msg, answer any) error {
 	var failed struct {
 		Error *apiError `json:"error"`
 	}
@@ -55,7 +55,8 @@ func read(m *nats.Msg, answer any) error {
 	return json.Unmarshal(m.Data, answer)
 }
 
-// snapshot has the server send a copy of a stream, and gives what it is of.
+// snapshot calls fn with each chunk of a stream's snapshot, and returns the stream's
+// configuration and state.
 func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool, fn func(chunk []byte) error) (config, state json.RawMessage, err error) {
 	inbox := nc.NewRespInbox()
 	sub, err := nc.SubscribeSync(inbox)
@@ -63,16 +64,16 @@ func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool,
 		return nil, nil, err
 	}
 	defer sub.Unsubscribe()
-	var about struct {
+	var response struct {
 		Config json.RawMessage `json:"config"`
 		State  json.RawMessage `json:"state"`
 	}
 	request := map[string]any{"deliver_subject": inbox, "no_consumers": !consumers, "chunk_size": chunkSize, "window_size": windowSize, "jsck": true}
-	if err := ask(ctx, nc, "$JS.API.STREAM.SNAPSHOT."+stream, request, &about); err != nil {
+	if err := apiRequest(ctx, nc, "$JS.API.STREAM.SNAPSHOT."+stream, request, &response); err != nil {
 		return nil, nil, err
 	}
 	for {
-		limited, cancel := context.WithTimeout(ctx, stalled)
+		limited, cancel := context.WithTimeout(ctx, stallTimeout)
 		m, err := sub.NextMsgWithContext(limited)
 		cancel()
 		if err != nil {
@@ -82,7 +83,7 @@ func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool,
 			return nil, nil, fmt.Errorf("the server gave up: %s %s", status, m.Header.Get("Description"))
 		}
 		if len(m.Data) == 0 {
-			return about.Config, about.State, nil
+			return response.Config, response.State, nil
 		}
 		if err := fn(m.Data); err != nil {
 			return nil, nil, err
@@ -95,37 +96,37 @@ func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool,
 	}
 }
 
-// restoring is a stream that is sent to the server.
-type restoring struct {
-	nc *nats.Conn
-	to string
+// streamRestore is a stream restore in progress.
+type streamRestore struct {
+	nc      *nats.Conn
+	subject string
 }
 
-// restore begins to send a stream. It must not exist.
-func restore(ctx context.Context, nc *nats.Conn, stream string, config, state json.RawMessage) (*restoring, error) {
-	var about struct {
+// startRestore starts restoring a stream, which must not exist.
+func startRestore(ctx context.Context, nc *nats.Conn, stream string, config, state json.RawMessage) (*streamRestore, error) {
+	var response struct {
 		To string `json:"deliver_subject"`
 	}
 	request := map[string]any{"config": config, "state": state}
-	if err := ask(ctx, nc, "$JS.API.STREAM.RESTORE."+stream, request, &about); err != nil {
+	if err := apiRequest(ctx, nc, "$JS.API.STREAM.RESTORE."+stream, request, &response); err != nil {
 		return nil, err
 	}
-	if about.To == "" {
+	if response.To == "" {
 		return nil, errors.New("the server does not say where to send it")
 	}
-	return &restoring{nc: nc, to: about.To}, nil
+	return &streamRestore{nc: nc, subject: response.To}, nil
 }
 
 // send sends a piece of the snapshot.
-func (r *restoring) send(ctx context.Context, piece []byte) error {
+func (r *streamRestore) send(ctx context.Context, piece []byte) error {
 	for len(piece) > 0 {
 		n := min(len(piece), chunkSize)
 		m, err := r.request(ctx, piece[:n])
 		if err != nil {
 			return err
 		}
-		if len(m.Data) > 0 { // it takes no more
-			if err := read(m, &struct{}{}); err != nil {
+		if len(m.Data) > 0 { // the server has ended the restore
+			if err := decodeResponse(m, &struct{}{}); err != nil {
 				return err
 			}
 			return errors.New("the server ended the restore before everything was sent")
@@ -135,14 +136,14 @@ func (r *restoring) send(ctx context.Context, piece []byte) error {
 	return nil
 }
 
-func (r *restoring) request(ctx context.Context, p []byte) (*nats.Msg, error) {
-	limited, cancel := context.WithTimeout(ctx, stalled)
+func (r *streamRestore) request(ctx context.Context, p []byte) (*nats.Msg, error) {
+	limited, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
-	return r.nc.RequestWithContext(limited, r.to, p)
+	return r.nc.RequestWithContext(limited, r.subject, p)
 }
 
-// end says that everything was sent and gives what the stream holds now.
-func (r *restoring) end(ctx context.Context) (State, error) {
+// finish signals the end of the snapshot and returns the restored stream's state.
+func (r *streamRestore) finish(ctx context.Context) (State, error) {
 	var answer struct {
 		State State `json:"state"`
 	}
@@ -150,5 +151,5 @@ func (r *restoring) end(ctx context.Context) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	return answer.State, read(m, &answer)
+	return answer.State, decodeResponse(m, &answer)
 }
