@@ -92,7 +92,7 @@ var promises = map[string]map[string]string{
 	"I19": {
 		"engine/internal/testing/sim":      "TestALostTailStopsItsPartitionsAndNoOthers",
 		"engine/internal/partition":        "TestALivingOwnerStopsWhatHasLostItsTail TestALostTailStopsItsPartitionAndTheOthersGoOn TestASequenceThatWasUsedAgainStopsThePartition TestARecordThatIsNotWhatItShouldBeStopsItsPartitionAtATake TestAPartitionThatIsStoppedStopsNoOtherAndIsSaid",
-		"engine/internal/intake":           "TestAnEventOfAStoppedPartitionIsTriedAgainAndKeepsNoOtherWaiting",
+		"engine/internal/intake":           "TestStoppedPartitionIsRetriedWithoutBlockingOthers",
 		"engine/internal/audit":            "TestALostTailIsFoundAndWrittenDown TestALossIsKnownUntilItIsConfirmed TestALossThatIsWrittenDownBreaksItsPartitionUntilAnEpoch TestWhatIsChangedUnderARunningEngineStopsItsPartition",
 		"engine/internal/testing/contract": "TestLostTailTearsABatchAndReusesItsSequences",
 		"integration":                      "TestDamagedFilesStopWhatTheyTouchAndNothingElse TestATailThatIsLostWithLazySyncStopsWhatItTouches",

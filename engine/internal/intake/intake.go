@@ -1,9 +1,9 @@
-// Package intake reads incoming events, in their order, and has each recorded
-// as an aggregate of its own: which runs it starts, or why none.
+// Package intake reads incoming events in order and records each as its own aggregate,
+// with the runs that it starts or the reason that it starts none.
 //
-// It reads the ingress stream in order from its own checkpoint, never with
-// acknowledgements: what was not recorded is read again, and an event that was
-// recorded already is recognised by who published it, its source and its id.
+// It reads the ingress stream from its own checkpoint, without acknowledgments. An
+// event that was not recorded is read again, and one that was is recognized by its
+// publisher, source and ID.
 package intake
 
 import (
@@ -23,39 +23,39 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Doer has a command recorded; *owner.Owner is one.
+// Doer records a command. *owner.Owner implements it.
 type Doer interface {
 	Do(ctx context.Context, agg, id string, in record.Input) events.Answer
 }
 
 // Options configure Run.
 type Options struct {
-	Ingress jetstream.JetStream // of the account that holds the stream
+	Ingress jetstream.JetStream // for the account that holds the ingress stream
 	Marks   jetstream.KeyValue  // where the checkpoint is kept
 	Owner   Doer
-	// Listening gives the runs that listen for an event, not nil when there are
-	// none: all that are recorded as listening when it is called.
+	// Listening returns all runs that are recorded as listening for an event at the time
+	// of the call. If there are none, the result must be empty but not nil.
 	Listening func(ctx context.Context, event []byte) ([]string, error)
-	// Lost is told when the stream ends before what was recorded of it, or has
-	// another event there: it was made anew, or restored from a backup, or a
-	// power cut has taken its end. It may be nil.
+	// Lost is called if the stream ends before the checkpoint or has a different event
+	// there. That happens when it was recreated, was restored from a backup, or lost its
+	// tail in a power failure. It may be nil.
 	Lost func(recorded, last uint64)
-	// Admit refuses a publisher whose credential does not count, or did not when an
-	// event was stored: the event starts nothing. It may be nil.
+	// Admit rejects a publisher whose credential is invalid, or was when the event was
+	// stored. A rejected event starts nothing. It may be nil.
 	Admit func(publisher string, stored time.Time) error
-	Retry time.Duration // how often what could not be recorded is tried again; 10 s when 0
+	Retry time.Duration // retry interval for events that could not be recorded; default 10s
 	Log   *slog.Logger
 }
 
-const mark = "router.ingress"
+const checkpointKey = "router.ingress"
 
-// position is up to where events are recorded.
+// position identifies an event in the stream.
 type position struct {
 	seq uint64
-	at  int64 // when the event there was stored, by the server's clock; 0 where that is not known
+	at  int64 // server timestamp of the event; 0 if unknown
 }
 
-// Run routes until ctx ends.
+// Run reads and records events until ctx is done.
 func Run(ctx context.Context, o Options) error {
 	for {
 		err := route(ctx, o)
@@ -71,35 +71,34 @@ func Run(ctx context.Context, o Options) error {
 	}
 }
 
-// What is asked for at once, and for how long it is waited.
+// The number of events per fetch, and the default for timeouts and retry intervals.
 const (
-	batch    = 256
-	patience = 10 * time.Second
+	fetchSize   = 256
+	defaultWait = 10 * time.Second
 )
 
-// reader reads the stream in order, each event once, and notices when one was
-// lost on its way.
+// reader delivers each event once and in order, and detects events lost in transit.
 type reader struct {
 	cons jetstream.Consumer
-	seen uint64 // how many it has given
+	seen uint64 // number of events received
 }
 
-func read(ctx context.Context, js jetstream.JetStream, after uint64) (*reader, error) {
+func newReader(ctx context.Context, js jetstream.JetStream, after uint64) (*reader, error) {
 	cons, err := js.CreateConsumer(ctx, events.StreamIngress, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy,
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: after + 1, MemoryStorage: true, Replicas: 1,
-		InactiveThreshold: 3 * patience})
+		InactiveThreshold: 3 * defaultWait})
 	if err != nil {
 		return nil, fmt.Errorf("consumer of %s: %w", events.StreamIngress, err)
 	}
 	return &reader{cons: cons}, nil
 }
 
-// next calls take for what there is, until take says that it is enough; when
-// there is nothing it waits for a while.
-func (r *reader) next(ctx context.Context, wait time.Duration, take func(jetstream.Msg, *jetstream.MsgMetadata) bool) error {
+// fetch calls take for each event in the next batch until take returns false. It waits
+// up to wait for events.
+func (r *reader) fetch(ctx context.Context, wait time.Duration, take func(jetstream.Msg, *jetstream.MsgMetadata) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	list, err := r.cons.Fetch(batch, jetstream.FetchContext(ctx))
+	list, err := r.cons.Fetch(fetchSize, jetstream.FetchContext(ctx))
 	if err != nil {
 		return err
 	}
@@ -123,11 +122,11 @@ func (r *reader) next(ctx context.Context, wait time.Duration, take func(jetstre
 	if n > 0 {
 		return nil
 	}
-	// What was lost with a connection is noticed even when nothing comes after it.
-	info, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	// Detect an event lost with the connection even if no other event follows it.
+	info, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultWait)
 	defer cancel()
-	is, err := r.cons.Info(info)
-	if err == nil && is.Delivered.Consumer != r.seen {
+	state, err := r.cons.Info(info)
+	if err == nil && state.Delivered.Consumer != r.seen {
 		err = errLost
 	}
 	return err
@@ -138,93 +137,93 @@ var errLost = errors.New("an event was lost on its way from the stream")
 func (r *reader) close(js jetstream.JetStream) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	_ = js.DeleteConsumer(ctx, events.StreamIngress, r.cons.CachedInfo().Name) // it ends by itself when this fails
+	_ = js.DeleteConsumer(ctx, events.StreamIngress, r.cons.CachedInfo().Name) // the server expires it if this fails
 }
 
-// routing is a stream of incoming events being read.
-type routing struct {
+// router holds the state of reading and recording the ingress stream.
+type router struct {
 	Options
-	pos     position     // up to where events were read
-	saved   position     // the mark
-	savedAt time.Time    //
-	waiting []waiting    // those before pos without a record, in their order
-	triedAt time.Time    // when these were tried last
-	said    map[int]bool // the partitions of which it was told that events of theirs wait
+	pos     position       // last event read
+	saved   position       // stored checkpoint
+	savedAt time.Time      //
+	waiting []waitingEvent // events up to pos that have no record yet, in order
+	triedAt time.Time      // when the waiting events were last tried
+	logged  map[int]bool   // partitions whose waiting events have been logged
 }
 
-// waiting is an event that could not be recorded when it was read.
-type waiting struct {
+// waitingEvent is an event that could not be recorded when it was read.
+type waitingEvent struct {
 	position
-	before position // of the event before it
+	before position // position of the previous event
 	vp     int      // the partition that it belongs to
 }
 
 func route(ctx context.Context, o Options) error {
-	pos, err := begin(ctx, o)
+	pos, err := startPosition(ctx, o)
 	if err != nil {
 		return err
 	}
-	r, err := read(ctx, o.Ingress, pos.seq)
+	r, err := newReader(ctx, o.Ingress, pos.seq)
 	if err != nil {
 		return err
 	}
 	defer r.close(o.Ingress)
-	o.Retry = cmp.Or(o.Retry, patience)
-	t := &routing{Options: o, pos: pos, saved: pos, savedAt: time.Now(), said: map[int]bool{}}
+	o.Retry = cmp.Or(o.Retry, defaultWait)
+	t := &router{Options: o, pos: pos, saved: pos, savedAt: time.Now(), logged: map[int]bool{}}
 	defer func() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
-		t.save(last)
+		t.saveCheckpoint(last)
 	}()
 	for ctx.Err() == nil {
 		wait := o.Retry
-		if t.saved != t.mark() {
+		if t.saved != t.checkpoint() {
 			wait = min(wait, time.Second)
 		}
-		err := r.next(ctx, wait, func(m jetstream.Msg, meta *jetstream.MsgMetadata) bool {
-			return t.take(ctx, message{m.Subject(), m.Headers(), m.Data(), position{meta.Sequence.Stream, meta.Timestamp.UnixNano()}})
+		err := r.fetch(ctx, wait, func(m jetstream.Msg, meta *jetstream.MsgMetadata) bool {
+			return t.handleEvent(ctx, message{m.Subject(), m.Headers(), m.Data(), position{meta.Sequence.Stream, meta.Timestamp.UnixNano()}})
 		})
 		if err != nil {
 			return err
 		}
-		if err := t.again(ctx); err != nil {
+		if err := t.retryWaiting(ctx); err != nil {
 			return err
 		}
 		if time.Since(t.savedAt) > time.Second {
-			t.save(ctx)
+			t.saveCheckpoint(ctx)
 		}
 	}
 	return ctx.Err()
 }
 
-// take has the next event recorded; false when ctx ended first.
-func (t *routing) take(ctx context.Context, m message) bool {
-	switch o := one(ctx, t.Options, m); o.became {
-	case ended:
+// handleEvent records the next event. It returns false if ctx was done first.
+func (t *router) handleEvent(ctx context.Context, m message) bool {
+	switch o := recordEvent(ctx, t.Options, m); o.status {
+	case statusCanceled:
 		return false
-	case held: // the mark stays before it; what comes after it goes on
+	case statusDeferred: // the checkpoint stays before this event; later events continue
 		if len(t.waiting) == 0 {
 			t.triedAt = time.Now()
-			clear(t.said)
+			clear(t.logged)
 		}
-		if !t.said[o.vp] {
-			t.said[o.vp] = true
+		if !t.logged[o.vp] {
+			t.logged[o.vp] = true
 			t.Log.Error("cannot record an event now; it stays in the stream and is retried, with later events of its partition",
-				"subject", m.subject, "sequence", m.seq, "partition", o.vp, "reason", o.why.Reason)
+				"subject", m.subject, "sequence", m.seq, "partition", o.vp, "reason", o.answer.Reason)
 		}
-		t.waiting = append(t.waiting, waiting{m.position, t.pos, o.vp})
+		t.waiting = append(t.waiting, waitingEvent{m.position, t.pos, o.vp})
 	}
 	t.pos = m.position
 	if time.Since(t.savedAt) > time.Second {
-		t.save(ctx)
+		t.saveCheckpoint(ctx)
 	}
 	return true
 }
 
-// again tries those once more that have no record yet, every few seconds; of a
-// partition that is stopped, only the first. One that is not in the stream as
-// it was gives an error: then all is read from the mark.
-func (t *routing) again(ctx context.Context) error {
+// retryWaiting retries the waiting events once per Retry interval. For a stopped
+// partition it tries only the first. It returns an error if an event is missing or was
+// replaced in the stream, and reading then restarts from the checkpoint.
+func (t *router) retryWaiting(ctx context.Context) error {
 	if len(t.waiting) == 0 || time.Since(t.triedAt) < t.Retry {
 		return nil
 	}
@@ -232,7 +231,7 @@ func (t *routing) again(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", events.StreamIngress, err)
 	}
-	stopped, left := map[int]bool{}, []waiting{}
+	stopped, left := map[int]bool{}, []waitingEvent{}
 	for i, w := range t.waiting {
 		if stopped[w.vp] {
 			left = append(left, w)
@@ -245,13 +244,13 @@ func (t *routing) again(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("stream %s: event %d, which has no record yet: %w", events.StreamIngress, w.seq, err)
 		}
-		o := one(ctx, t.Options, message{raw.Subject, raw.Header, raw.Data, w.position})
-		if o.became == ended {
+		o := recordEvent(ctx, t.Options, message{raw.Subject, raw.Header, raw.Data, w.position})
+		if o.status == statusCanceled {
 			left = append(left, t.waiting[i:]...)
 			break
 		}
-		if o.became == held {
-			stopped[w.vp] = o.why.Code == events.CodeStopped
+		if o.status == statusDeferred {
+			stopped[w.vp] = o.answer.Code == events.CodeStopped
 			left = append(left, w)
 		}
 	}
@@ -259,21 +258,21 @@ func (t *routing) again(ctx context.Context) error {
 	return nil
 }
 
-// mark is up to where everything has a record.
-func (t *routing) mark() position {
+// checkpoint returns the position up to which every event has a record.
+func (t *router) checkpoint() position {
 	if len(t.waiting) > 0 {
 		return t.waiting[0].before
 	}
 	return t.pos
 }
 
-func (t *routing) save(ctx context.Context) {
-	pos := t.mark()
+func (t *router) saveCheckpoint(ctx context.Context) {
+	pos := t.checkpoint()
 	if pos == t.saved {
 		return
 	}
-	if _, err := t.Marks.Put(ctx, mark, fmt.Appendf(nil, "%d %d", pos.seq, pos.at)); err != nil {
-		if !errors.Is(err, context.Canceled) { // else the engine stops
+	if _, err := t.Marks.Put(ctx, checkpointKey, fmt.Appendf(nil, "%d %d", pos.seq, pos.at)); err != nil {
+		if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
 			t.Log.Warn("could not store the position in the stream of events", "error", err)
 		}
 		return
@@ -281,12 +280,12 @@ func (t *routing) save(ctx context.Context) {
 	t.saved, t.savedAt = pos, time.Now()
 }
 
-// begin gives the position to go on behind. A stream that ends before the mark,
-// or has another event there, is not the one that the mark was set in: it was
-// made anew or restored from a backup, or has lost its end and was written on,
-// and all of it is read. What was recorded before is recognised.
-func begin(ctx context.Context, o Options) (position, error) {
-	pos, err := marked(ctx, o.Marks)
+// startPosition returns the position to resume after. If the stream ends before the
+// checkpoint or has a different event there, it was recreated, was restored from a
+// backup, or lost its tail and was written to again. It is then read from the start,
+// and events that were already recorded are deduplicated.
+func startPosition(ctx context.Context, o Options) (position, error) {
+	pos, err := loadCheckpoint(ctx, o.Marks)
 	if err != nil || pos.seq == 0 {
 		return pos, err
 	}
@@ -294,7 +293,7 @@ func begin(ctx context.Context, o Options) (position, error) {
 	if err != nil {
 		return position{}, fmt.Errorf("stream %s: %w", events.StreamIngress, err)
 	}
-	same, err := has(ctx, s, pos)
+	same, err := matchesPosition(ctx, s, pos)
 	if err != nil || same {
 		return pos, err
 	}
@@ -304,15 +303,15 @@ func begin(ctx context.Context, o Options) (position, error) {
 	if o.Lost != nil {
 		o.Lost(pos.seq, last)
 	}
-	// stored at once: later the stream may have grown past the old mark
-	if _, err := o.Marks.Put(ctx, mark, []byte("0")); err != nil {
+	// Store the reset now: later the stream may have grown past the old checkpoint.
+	if _, err := o.Marks.Put(ctx, checkpointKey, []byte("0")); err != nil {
 		return position{}, fmt.Errorf("store the position in the events: %w", err)
 	}
 	return position{}, nil
 }
 
-// has reports whether a stream still has the event at a position, or had it.
-func has(ctx context.Context, s jetstream.Stream, pos position) (bool, error) {
+// matchesPosition reports whether the stream has, or once had, the event at pos.
+func matchesPosition(ctx context.Context, s jetstream.Stream, pos position) (bool, error) {
 	if s.CachedInfo().State.LastSeq < pos.seq {
 		return false, nil
 	}
@@ -320,7 +319,7 @@ func has(ctx context.Context, s jetstream.Stream, pos position) (bool, error) {
 		return true, nil
 	}
 	m, err := s.GetMsg(ctx, pos.seq)
-	if errors.Is(err, jetstream.ErrMsgNotFound) { // what is recorded is removed
+	if errors.Is(err, jetstream.ErrMsgNotFound) { // recorded events are removed
 		return true, nil
 	}
 	if err != nil {
@@ -329,10 +328,10 @@ func has(ctx context.Context, s jetstream.Stream, pos position) (bool, error) {
 	return m.Time.UnixNano() == pos.at, nil
 }
 
-// Mark gives the sequence up to which incoming events are recorded; 0 when the
+// Mark returns the sequence up to which incoming events are recorded, or 0 if the
 // stream is not the one that they were read from.
 func Mark(ctx context.Context, kv jetstream.KeyValue, ingress jetstream.JetStream) (uint64, error) {
-	pos, err := marked(ctx, kv)
+	pos, err := loadCheckpoint(ctx, kv)
 	if err != nil || pos.seq == 0 {
 		return 0, err
 	}
@@ -340,14 +339,14 @@ func Mark(ctx context.Context, kv jetstream.KeyValue, ingress jetstream.JetStrea
 	if err != nil {
 		return 0, fmt.Errorf("stream %s: %w", events.StreamIngress, err)
 	}
-	if same, err := has(ctx, s, pos); err != nil || !same {
+	if same, err := matchesPosition(ctx, s, pos); err != nil || !same {
 		return 0, err
 	}
 	return pos.seq, nil
 }
 
-func marked(ctx context.Context, kv jetstream.KeyValue) (pos position, err error) {
-	e, err := kv.Get(ctx, mark)
+func loadCheckpoint(ctx context.Context, kv jetstream.KeyValue) (pos position, err error) {
+	e, err := kv.Get(ctx, checkpointKey)
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return pos, nil
 	}
@@ -364,17 +363,17 @@ func marked(ctx context.Context, kv jetstream.KeyValue) (pos position, err error
 	return pos, nil
 }
 
-// outcome is what became of an event.
+// outcome is the result of trying to record an event.
 type outcome struct {
-	became int
+	status int
 	vp     int           // the partition that it belongs to
-	why    events.Answer // where it is held
+	answer events.Answer // set for statusDeferred
 }
 
 const (
-	ended    = iota // ctx ended before anything did
-	recorded        // it has a record
-	held            // it cannot have one now, not even of the reason
+	statusCanceled = iota // ctx was done first
+	statusRecorded        // the event has a record
+	statusDeferred        // nothing can be recorded now, not even the failure reason
 )
 
 // message is a message of the stream.
@@ -385,11 +384,11 @@ type message struct {
 	position
 }
 
-// one has one event recorded, however often that takes, unless its partition
-// is stopped: that may take days, and no other event may wait for it. An event
-// that cannot be recorded as it is, is recorded as one that starts nothing,
-// with the reason: none is passed over without a record.
-func one(ctx context.Context, o Options, m message) outcome {
+// recordEvent records an event, retrying as long as necessary. It gives up if the
+// partition is stopped, because that can last for days and must not block other events.
+// An event that cannot be recorded as is gets a record that starts nothing and gives
+// the reason, so no event is skipped without a record.
+func recordEvent(ctx context.Context, o Options, m message) outcome {
 	publisher := publisherOf(m.subject)
 	in, id := Input(publisher, m.header, m.data, fmt.Sprintf("%d@%d", m.seq, m.at))
 	if in.Bad == "" && o.Admit != nil {
@@ -398,33 +397,34 @@ func one(ctx context.Context, o Options, m message) outcome {
 		}
 	}
 	vp := events.Partition(record.Event, id)
-	wait, told := 50*time.Millisecond, time.Now()
+	wait, warnedAt := 50*time.Millisecond, time.Now()
 	for {
-		a := do(ctx, o, id, &in)
+		a := tryRecord(ctx, o, id, &in)
 		switch {
 		case a.Status == events.StatusError && in.Bad == "":
 			o.Log.Error("ignored an event that cannot be recorded", "subject", m.subject, "sequence", m.seq, "reason", a.Reason)
 			in.Event, in.Bad = nil, "it cannot be recorded as it is: "+a.Reason
 			continue
 		case a.Status == events.StatusError, a.Code == events.CodeStopped:
-			return outcome{held, vp, a}
+			return outcome{statusDeferred, vp, a}
 		case a.Status != events.StatusBusy:
-			return outcome{became: recorded}
-		case time.Since(told) > patience:
-			told = time.Now()
+			return outcome{status: statusRecorded}
+		case time.Since(warnedAt) > defaultWait:
+			warnedAt = time.Now()
 			o.Log.Warn("an event waits to be recorded and delays all later events", "subject", m.subject, "sequence", m.seq, "reason", a.Reason)
 		}
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return outcome{became: ended}
+			return outcome{status: statusCanceled}
 		}
 		wait = min(2*wait, 5*time.Second)
 	}
 }
 
-// do has an event recorded as it is, with who listens for it now.
-func do(ctx context.Context, o Options, id string, in *record.Input) events.Answer {
+// tryRecord makes one attempt to record an event, with the runs that currently listen
+// for it.
+func tryRecord(ctx context.Context, o Options, id string, in *record.Input) events.Answer {
 	if in.Bad == "" {
 		var err error
 		if in.Listening, err = o.Listening(ctx, in.Event); err != nil {
@@ -434,15 +434,15 @@ func do(ctx context.Context, o Options, id string, in *record.Input) events.Answ
 	return o.Owner.Do(ctx, record.Event, id, *in)
 }
 
-// Input makes the command that records an event, and the identity of its
-// aggregate. publisher is who sent it, as the server enforces it; place tells
-// a message that is no event from others.
+// Input returns the command that records an event, and the ID of its aggregate.
+// publisher is the sender, as enforced by the server. place distinguishes messages that
+// are not valid events from each other.
 func Input(publisher string, headers map[string][]string, body []byte, place string) (record.Input, string) {
 	ev, err := events.Parse(headers, body)
 	if err == nil && !isPerson(publisher) && !events.SourceOf(publisher, ev.Source) {
 		err = fmt.Errorf("publisher %q may not speak as source %q: a source is the publisher's name, or the name, \"/\" and more", publisher, ev.Source)
 	}
-	in := record.Input{Kind: record.InEvent, By: by(publisher)}
+	in := record.Input{Kind: record.InEvent, By: actorName(publisher)}
 	if err != nil {
 		in.Bad = err.Error()
 		in.ID = record.Derive("bad", publisher, place)
@@ -455,22 +455,22 @@ func Input(publisher string, headers map[string][]string, body []byte, place str
 	return in, in.ID
 }
 
-// by is how the record names a publisher. A person who published is the person,
-// so that the starter of a run cannot hide behind an event.
-func by(publisher string) string {
+// actorName returns the name that the record uses for a publisher. A person is recorded
+// under their own name, so that a run's starter cannot hide behind an event.
+func actorName(publisher string) string {
 	if name, ok := strings.CutPrefix(publisher, PersonPrefix); ok {
 		return name
 	}
 	return "event:" + publisher
 }
 
-// PersonPrefix stands before the name of a person who published an event, in
-// the place of the publisher. No publisher's name has a ':'.
+// PersonPrefix precedes a person's name where it is used as an event's publisher.
+// Publisher names cannot contain ':'.
 const PersonPrefix = "user:"
 
 func isPerson(publisher string) bool { return strings.HasPrefix(publisher, PersonPrefix) }
 
-// publisherOf is the token of the subject that belongs to the publisher.
+// publisherOf returns the publisher named in an ingress subject.
 func publisherOf(subject string) string {
 	tokens := strings.Split(subject, ".") // penstock.ev.<tenant>.<source>.…
 	if len(tokens) < 4 {

@@ -9,7 +9,7 @@ import (
 
 const event = `{"specversion":"1.0","id":"1","source":"git","type":"t"}`
 
-func TestTheSameEventOfTheSamePublisherIsTheSameCommand(t *testing.T) {
+func TestInput_DeduplicatesPerPublisher(t *testing.T) {
 	a, id := intake.Input("git", nil, []byte(event), "1@1")
 	b, again := intake.Input("git", nil, []byte(event), "2@2")
 	if id != again || a.ID != b.ID || a.Bad != "" {
@@ -26,7 +26,7 @@ func TestTheSameEventOfTheSamePublisherIsTheSameCommand(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoEventOrOfAnotherSourceIsRecordedWithTheReason(t *testing.T) {
+func TestInput_InvalidEventOrWrongSource(t *testing.T) {
 	for name, c := range map[string]struct{ publisher, body, want string }{
 		"no JSON":       {"git", `hello`, "not a CloudEvent"},
 		"no id":         {"git", `{"specversion":"1.0","source":"git","type":"t"}`, `"id"`},
@@ -43,7 +43,7 @@ func TestWhatIsNoEventOrOfAnotherSourceIsRecordedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestAPublisherMaySpeakForWhatIsBelowItsName(t *testing.T) {
+func TestInput_AllowsSourceUnderPublisherName(t *testing.T) {
 	in, _ := intake.Input("git", nil, []byte(strings.Replace(event, `"git"`, `"git/acme/shop"`, 1)), "1@1")
 	if in.Bad != "" {
 		t.Error(in.Bad)

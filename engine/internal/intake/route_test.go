@@ -18,17 +18,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// doer records what it is given, as answer says.
-type doer struct {
+// fakeDoer collects its inputs and responds with the result of answer.
+type fakeDoer struct {
 	mu     sync.Mutex
 	got    []record.Input
 	answer func(in record.Input) events.Answer
 	enough func(got []record.Input) bool
-	done   chan struct{} // closed when it got enough
+	done   chan struct{} // closed once enough returns true
 	once   sync.Once
 }
 
-func (d *doer) Do(_ context.Context, _, _ string, in record.Input) events.Answer {
+func (d *fakeDoer) Do(_ context.Context, _, _ string, in record.Input) events.Answer {
 	a := events.Answer{Status: events.StatusApplied}
 	if d.answer != nil {
 		a = d.answer(in)
@@ -41,13 +41,13 @@ func (d *doer) Do(_ context.Context, _, _ string, in record.Input) events.Answer
 	return a
 }
 
-type world struct {
+type fixture struct {
 	*testing.T
 	ext   jetstream.JetStream
 	marks jetstream.KeyValue
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot, Sync: broker.SyncLazy})
 	if err != nil {
@@ -63,7 +63,7 @@ func newWorld(t *testing.T) *world {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w := &world{T: t}
+	w := &fixture{T: t}
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) publish(ids ...int) {
+func (w *fixture) publish(ids ...int) {
 	w.Helper()
 	for _, id := range ids {
 		body := fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"git","type":"t"}`, id)
@@ -87,21 +87,21 @@ func (w *world) publish(ids ...int) {
 	}
 }
 
-// run routes until the doer was asked n times, then ends it. It gives what the
-// doer got, and what was said of lost events.
-func (w *world) run(n int, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
+// run runs intake until the doer has been called n times. It returns the doer's inputs
+// and the arguments passed to Lost.
+func (w *fixture) run(n int, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
 	return w.runUntil(func(got []record.Input) bool { return len(got) >= n }, answer)
 }
 
-// runUntil does so until what the doer got is enough.
-func (w *world) runUntil(enough func(got []record.Input) bool, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
+// runUntil is like run but stops when enough returns true.
+func (w *fixture) runUntil(enough func(got []record.Input) bool, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
-	d := &doer{answer: answer, enough: enough, done: make(chan struct{})}
+	d := &fakeDoer{answer: answer, enough: enough, done: make(chan struct{})}
 	ctx, stop := context.WithCancel(w.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- intake.Run(ctx, intake.Options{Ingress: w.ext, Marks: w.marks, Owner: d, Listening: listeners, Log: slog.New(slog.DiscardHandler), Retry: 50 * time.Millisecond,
+		ended <- intake.Run(ctx, intake.Options{Ingress: w.ext, Marks: w.marks, Owner: d, Listening: noListeners, Log: slog.New(slog.DiscardHandler), Retry: 50 * time.Millisecond,
 			Lost: func(recorded, last uint64) { lost = append(lost, recorded, last) }})
 	}()
 	select {
@@ -118,7 +118,7 @@ func (w *world) runUntil(enough func(got []record.Input) bool, answer func(recor
 	return d.got, lost
 }
 
-func (w *world) mark() uint64 {
+func (w *fixture) mark() uint64 {
 	w.Helper()
 	m, err := intake.Mark(w.Context(), w.marks, w.ext)
 	if err != nil {
@@ -128,7 +128,7 @@ func (w *world) mark() uint64 {
 }
 
 func TestEventsAreReadOnceAndInOrder(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.publish(1, 2, 3)
 	got, lost := w.run(3, nil)
 	w.publish(4, 5)
@@ -146,8 +146,8 @@ func TestEventsAreReadOnceAndInOrder(t *testing.T) {
 	}
 }
 
-// anew makes the stream anew, without what was in it.
-func (w *world) anew() {
+// recreateStream replaces the ingress stream with an empty one.
+func (w *fixture) recreateStream() {
 	w.Helper()
 	s, err := w.ext.Stream(w.Context(), events.StreamIngress)
 	if err != nil {
@@ -156,7 +156,7 @@ func (w *world) anew() {
 	if err := w.ext.DeleteStream(w.Context(), events.StreamIngress); err != nil {
 		w.Fatal(err)
 	}
-	// The server may still be removing the files of the one before.
+	// The server may still be removing the old stream's files.
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		_, err := w.ext.CreateStream(w.Context(), s.CachedInfo().Config)
 		if err == nil {
@@ -168,15 +168,15 @@ func (w *world) anew() {
 	}
 }
 
-// A stream that has lost its end, and is as long again or longer before anybody
-// looks, has none of its events passed over.
-func TestEventsInPlaceOfLostOnesAreNotPassedOver(t *testing.T) {
-	w := newWorld(t)
+// No event is skipped if a stream loses its tail and regrows to at least its old length
+// before it is read again.
+func TestEventsAtReusedSequencesAreNotSkipped(t *testing.T) {
+	w := newFixture(t)
 	w.publish(1, 2)
 	w.run(2, nil)
-	w.anew()
+	w.recreateStream()
 	w.publish(3, 4, 5)
-	if m := w.mark(); m != 0 { // nor are they removed
+	if m := w.mark(); m != 0 { // so they are not removed either
 		t.Errorf("before they are read, the mark stands at %d", m)
 	}
 	got, lost := w.run(3, nil)
@@ -185,11 +185,11 @@ func TestEventsInPlaceOfLostOnesAreNotPassedOver(t *testing.T) {
 	}
 }
 
-func TestAStreamThatWasMadeAnewIsReadFromItsBeginningAndToldOf(t *testing.T) {
-	w := newWorld(t)
+func TestRecreatedStreamIsReportedAndReadFromStart(t *testing.T) {
+	w := newFixture(t)
 	w.publish(1, 2, 3, 4, 5)
 	w.run(5, nil)
-	w.anew()
+	w.recreateStream()
 	w.publish(6, 7)
 	got, lost := w.run(2, nil)
 	if len(got) != 2 || !slices.Equal(lost, []uint64{5, 2}) || w.mark() != 2 {
@@ -197,8 +197,8 @@ func TestAStreamThatWasMadeAnewIsReadFromItsBeginningAndToldOf(t *testing.T) {
 	}
 }
 
-func TestAnEventThatCannotBeRecordedAsItIsIsRecordedWithTheReason(t *testing.T) {
-	w := newWorld(t)
+func TestUnrecordableEventIsRecordedWithReason(t *testing.T) {
+	w := newFixture(t)
 	w.publish(1, 2)
 	got, _ := w.run(3, func(in record.Input) events.Answer {
 		if len(in.Event) > 0 && strings.Contains(string(in.Event), `"1"`) {
@@ -214,16 +214,16 @@ func TestAnEventThatCannotBeRecordedAsItIsIsRecordedWithTheReason(t *testing.T) 
 	}
 }
 
-// A partition may be stopped for days. Its events wait for it, and no others.
-func TestAnEventOfAStoppedPartitionIsTriedAgainAndKeepsNoOtherWaiting(t *testing.T) {
+// A partition may be stopped for days. Only its own events wait for it.
+func TestStoppedPartitionIsRetriedWithoutBlockingOthers(t *testing.T) {
 	for name, refusal := range map[string]events.Answer{
 		"stopped":    {Status: events.StatusBusy, Code: events.CodeStopped, Reason: "the partition is stopped"},
 		"unreadable": {Status: events.StatusError, Code: events.CodeInternal, Reason: "it cannot be read"},
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.publish(1, 2, 3)
 		id := func(n int) string { return record.Derive("event", "git", "git", n) }
-		// answers refuses event 2 until the last one is asked for, or for ever.
+		// answers rejects event 2 until event last has been seen, or forever if ever is set.
 		answers := func(last int, ever bool) func(record.Input) events.Answer {
 			there := false
 			return func(in record.Input) events.Answer {
@@ -242,7 +242,7 @@ func TestAnEventOfAStoppedPartitionIsTriedAgainAndKeepsNoOtherWaiting(t *testing
 			t.Errorf("%s: the mark is %d, behind an event that has no record", name, w.mark())
 		}
 		w.publish(4)
-		got, _ := w.runUntil(func(got []record.Input) bool { // after a start
+		got, _ := w.runUntil(func(got []record.Input) bool { // after a restart
 			fourth := slices.IndexFunc(got, func(in record.Input) bool { return in.ID == id(4) })
 			return fourth >= 0 && got[len(got)-1].ID == id(2)
 		}, answers(4, false))
@@ -255,5 +255,5 @@ func TestAnEventOfAStoppedPartitionIsTriedAgainAndKeepsNoOtherWaiting(t *testing
 	}
 }
 
-// listeners are the runs that listen in these tests.
-func listeners(context.Context, []byte) ([]string, error) { return []string{}, nil }
+// noListeners reports that no runs are listening.
+func noListeners(context.Context, []byte) ([]string, error) { return []string{}, nil }
