@@ -10,17 +10,17 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// atOnce is a task that may begin without being asked for.
+// atOnce returns a task that may start without a start request.
 func atOnce(id string) events.Task {
 	t := task(id)
 	t.Runs, t.AtOnce = events.RunsRepeatable, true
 	return t
 }
 
-func lasting(d time.Duration) map[string]workers.Handler {
-	return one(func(ctx context.Context, _ *workers.Job) events.Result {
+func sleepingKind(d time.Duration) map[string]workers.Handler {
+	return singleKind(func(ctx context.Context, _ *workers.Job) events.Result {
 		select {
-		case <-time.After(d): // of the bubble's clock
+		case <-time.After(d): // fake clock
 			return events.Result{Outcome: events.Succeeded}
 		case <-ctx.Done():
 			return workers.Interrupted(ctx)
@@ -34,7 +34,7 @@ func acks(b *fakeBus, m *fakeMessage) int {
 	return m.acks
 }
 
-func TestShortTaskThatBeginsAtOnceIsReportedOnlyOnce(t *testing.T) {
+func TestAtOnce_ShortTaskSendsOnlyResult(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		var m *fakeMessage
 		early := false
@@ -45,7 +45,7 @@ func TestShortTaskThatBeginsAtOnceIsReportedOnlyOnce(t *testing.T) {
 			}
 			return applied("")
 		}
-		stop := start(t, workers.Options{Conn: b, Kinds: lasting(1500 * time.Millisecond)})
+		stop := start(t, workers.Options{Conn: b, Kinds: sleepingKind(1500 * time.Millisecond)})
 		m = b.deliver(atOnce("t1"))
 		b.until(t, "the acknowledgement", func() bool { return m.acks > 0 })
 		mustStop(t, stop)
@@ -61,9 +61,9 @@ func TestShortTaskThatBeginsAtOnceIsReportedOnlyOnce(t *testing.T) {
 	})
 }
 
-func TestLongTaskThatBeganAtOnceReportsItsStartAfterTwoSeconds(t *testing.T) {
+func TestAtOnce_LongTaskReportsStartAfterTwoSeconds(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: lasting(13 * time.Second)})
+		stop := start(t, workers.Options{Conn: b, Kinds: sleepingKind(13 * time.Second)})
 		began := time.Now()
 		m := b.deliver(atOnce("t1"))
 		b.until(t, "the acknowledgement", func() bool { return m.acks > 0 })
@@ -82,13 +82,13 @@ func TestLongTaskThatBeganAtOnceReportsItsStartAfterTwoSeconds(t *testing.T) {
 	})
 }
 
-func TestTaskThatBeganAtOnceEndsWhenSomebodyElseHasIt(t *testing.T) {
+func TestAtOnce_StopsWhenAnotherWorkerOwnsAttempt(t *testing.T) {
 	for _, status := range []string{events.StatusRefused, events.StatusStale} {
 		t.Run(status, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBus) {
 				b.answer[events.VerbAttemptStart] = func(int, string) (events.Answer, error) { return events.Answer{Status: status}, nil }
 				causes := make(chan error, 1)
-				stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, _ *workers.Job) events.Result {
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, _ *workers.Job) events.Result {
 					<-ctx.Done()
 					causes <- context.Cause(ctx)
 					return workers.Interrupted(ctx)
@@ -106,10 +106,10 @@ func TestTaskThatBeganAtOnceEndsWhenSomebodyElseHasIt(t *testing.T) {
 	}
 }
 
-func TestTaskThatBeganAtOnceEndsWhenNobodyAnswersItsStart(t *testing.T) {
+func TestAtOnce_StopsWhenStartIsUnanswered(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptStart] = func(int, string) (events.Answer, error) { return events.Answer{}, errNoAnswer }
-		stop := start(t, workers.Options{Conn: b, Kinds: one(untilEnded)})
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(untilEnded)})
 		began := time.Now()
 		m := b.deliver(atOnce("t1"))
 		got := b.result(t, "t1")
@@ -126,11 +126,11 @@ func TestTaskThatBeganAtOnceEndsWhenNobodyAnswersItsStart(t *testing.T) {
 	})
 }
 
-func TestTaskInHandThatComesAgainIsKeptForOthersUntilTheEngineKnows(t *testing.T) {
+func TestAtOnce_DuplicateIsRequeuedUntilStartIsRecorded(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: lasting(10 * time.Second)})
+		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: sleepingKind(10 * time.Second)})
 		first := b.deliver(atOnce("t1"))
-		time.Sleep(time.Second) // of the bubble's clock: the engine does not know of it
+		time.Sleep(time.Second) // fake clock; the start has not been reported yet
 		second := b.deliver(atOnce("t1"))
 		b.until(t, "the second message", func() bool { return second.acks+len(second.delays) > 0 })
 		if second.acks > 0 || second.delays[0] != 20*time.Second {
@@ -150,13 +150,13 @@ func TestTaskInHandThatComesAgainIsKeptForOthersUntilTheEngineKnows(t *testing.T
 	})
 }
 
-func TestTaskWhoseResultNobodyTookIsGivenBack(t *testing.T) {
+func TestAtOnce_RequeuedWhenResultIsUnconfirmed(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptFinish] = func(int, string) (events.Answer, error) { return events.Answer{}, errNoAnswer }
 		b.answer[events.VerbAttemptStart] = b.answer[events.VerbAttemptFinish]
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
 		m := b.deliver(atOnce("t1"))
-		b.until(t, "the result", func() bool { return len(b.of(events.VerbAttemptFinish, "t1")) > 0 })
+		b.until(t, "the result", func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, "t1")) > 0 })
 		if err := stop(); err == nil {
 			t.Error("the worker says that everything was reported")
 		}

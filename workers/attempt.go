@@ -15,33 +15,34 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/traceparent"
 )
 
-// attempt is one task in the hands of this process, from its message to the
-// answer to its result.
+// attempt tracks one task in this process, from receiving its message until the
+// engine confirms its result.
 type attempt struct {
-	w       *Worker
-	task    *events.Task
-	message Message
-	log     *slog.Logger
-	granted time.Time // when the start that was granted was asked for, or the work began at once
+	w         *Worker
+	task      *events.Task
+	message   Message
+	log       *slog.Logger
+	grantedAt time.Time // when the granted start request was sent, or when an AtOnce task started
 
-	freeSlot func()
-	resting  atomic.Bool             // it only waits
-	settled  atomic.Bool             // nobody else is to be given the message any more
-	recorded atomic.Bool             // the engine knows who has the attempt
-	end      context.CancelCauseFunc // ends the handler's context
-	givenUp  atomic.Bool             // the engine said that it is not ours any more
-	silent   atomic.Bool             // the engine did not answer for too long
-	progress atomic.Pointer[string]
-	secrets  map[string]string             // by the masks that stand for them in the task
-	blanker  atomic.Pointer[blank.Blanker] // takes secrets out of what is told; nil without any
+	freeSlot     func()
+	resting      atomic.Bool             // the task is only waiting; see Job.Rest
+	acked        atomic.Bool             // the message must not be redelivered
+	recorded     atomic.Bool             // the engine knows which worker owns the attempt
+	cancel       context.CancelCauseFunc // cancels the handler's context
+	stale        atomic.Bool             // the engine said that this worker no longer owns the attempt
+	disconnected atomic.Bool             // the engine was unresponsive for too long
+	progress     atomic.Pointer[string]
+	secrets      map[string]string             // keyed by their placeholders in the task
+	blanker      atomic.Pointer[blank.Blanker] // masks secrets in everything reported; nil if there are none
 }
 
-// attempt does what a message asks for. It holds a slot from the start to the
-// end of the work, or to Job.Rest, and a place among the reports until the result is answered.
-func (w *Worker) attempt(work, report context.Context, kind string, m Message) {
+// runAttempt processes one task message. It holds a slot until the work ends or
+// the handler calls Job.Rest, and counts as a pending report until the engine
+// confirms the result.
+func (w *Worker) runAttempt(work, report context.Context, kind string, m Message) {
 	rest := sync.OnceFunc(func() { <-w.slots })
-	freed := sync.OnceFunc(func() { rest(); w.handlers.Done() })
-	defer freed()
+	finishWork := sync.OnceFunc(func() { rest(); w.handlers.Done() })
+	defer finishWork()
 	task := m.Task()
 	a := &attempt{w: w, task: task, message: m, freeSlot: rest, log: w.Log.With("task", task.ID, "run", task.Run, "state", task.State, "attempt", task.Attempt)}
 	if parts := strings.Split(task.Trace, "-"); len(parts) > 3 {
@@ -49,61 +50,62 @@ func (w *Worker) attempt(work, report context.Context, kind string, m Message) {
 	}
 	if task.Kind != kind || task.Pool != w.Pool {
 		a.log.Error("dropped a task that is not for this worker but arrived on its subject", "kind", task.Kind, "pool", task.Pool)
-		a.drop()
+		a.ack()
 		return
 	}
-	if h, picks := w.Kinds[kind].(interface{ Takes(*events.Task) bool }); picks && !h.Takes(task) {
-		w.giveBack(m, 2*time.Second)
+	if h, selective := w.Kinds[kind].(interface{ Takes(*events.Task) bool }); selective && !h.Takes(task) {
+		w.requeue(m, 2*time.Second)
 		return
 	}
-	if other := w.hold(a); other != nil {
-		a.again(other)
+	if other := w.track(a); other != nil {
+		a.handleDuplicate(other)
 		return
 	}
-	defer w.letGo(a)
+	defer w.untrack(a)
 	if task.AtOnce {
-		a.granted = time.Now()
+		a.grantedAt = time.Now()
 	} else if !a.start(work) {
 		return
 	}
 	ctx, end := context.WithCancelCause(work)
 	defer end(nil)
-	a.end = end
-	quiet := a.beatBeside(report)
-	result := a.do(ctx)
-	freed()
-	if a.known(result) {
-		a.finish(report, settle(a.task, result, a.silent.Load()))
+	a.cancel = end
+	stopHeartbeats := a.startHeartbeats(report)
+	result := a.execute(ctx)
+	finishWork()
+	if a.shouldReport(result) {
+		a.reportResult(report, normalizeResult(a.task, result, a.disconnected.Load()))
 	}
-	quiet()
-	if !a.settled.Load() {
-		a.w.giveBack(m, 2*time.Second) // nobody knows of our result
+	stopHeartbeats()
+	if !a.acked.Load() {
+		a.w.requeue(m, 2*time.Second) // the engine has not recorded the result
 	}
 }
 
-// again settles a message that came again while this process has its task in
-// hand: the acknowledgement was lost, or is still to come.
-func (a *attempt) again(other *attempt) {
-	if other.settled.Load() {
-		a.drop()
+// handleDuplicate handles a message that was redelivered for a task that this
+// process already has. The acknowledgment was either lost or has not been sent
+// yet.
+func (a *attempt) handleDuplicate(other *attempt) {
+	if other.acked.Load() {
+		a.ack()
 		return
 	}
-	a.w.giveBack(a.message, 20*time.Second)
+	a.w.requeue(a.message, 20*time.Second)
 }
 
-// beatBeside sends heartbeats beside the work until the function that it gives
-// has returned. Work that began at once may end before the first one, and the
-// start of it is reported before that.
-func (a *attempt) beatBeside(report context.Context) (quiet func()) {
+// startHeartbeats sends heartbeats in the background until the returned
+// function is called. An AtOnce task may finish before the first heartbeat; if
+// it does not, its start is reported first.
+func (a *attempt) startHeartbeats(report context.Context) (stopHeartbeats func()) {
 	ctx, cancel := context.WithCancel(report)
 	done := make(chan struct{})
 	if !a.task.AtOnce {
-		go func() { defer close(done); a.keepAlive(ctx, a.granted) }()
+		go func() { defer close(done); a.keepAlive(ctx, a.grantedAt) }()
 		return func() { cancel(); <-done }
 	}
 	late := time.AfterFunc(events.BeginWithin, func() {
 		defer close(done)
-		if since, ok := a.announce(ctx); ok {
+		if since, ok := a.reportStart(ctx); ok {
 			a.keepAlive(ctx, since)
 		}
 	})
@@ -115,78 +117,81 @@ func (a *attempt) beatBeside(report context.Context) (quiet func()) {
 	}
 }
 
-// start asks for the attempt and settles the message: acknowledged when it is
-// ours and when it is nobody's any more, given back when that is not known.
+// start requests the attempt and reports whether it was granted. The message is
+// acknowledged if the attempt is granted or no longer available, and requeued
+// if the status is unknown.
 func (a *attempt) start(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, a.w.times.start)
 	defer cancel()
-	answer, sent, err := a.askStart(ctx, anything)
+	answer, sent, err := a.requestStart(ctx, acceptAny)
 	if err != nil {
 		a.log.Warn("the engine did not answer whether the task may start; returned the task", "error", err)
-		a.w.giveBack(a.message, 2*time.Second)
+		a.w.requeue(a.message, 2*time.Second)
 		return false
 	}
 	switch answer.Status {
 	case events.StatusApplied, events.StatusAlready:
-		a.granted = sent
+		a.grantedAt = sent
 		a.recorded.Store(true)
-		a.learn(answer)
-		a.drop()
+		a.storeSecrets(answer)
+		a.ack()
 		a.log.Debug("task started")
 		return true
 	case events.StatusRefused, events.StatusStale:
-		a.drop()
+		a.ack()
 		a.log.Debug("the engine did not allow this worker to start the task", "reason", answer.Reason)
 	case events.StatusBusy:
-		a.w.giveBack(a.message, max(time.Duration(answer.RetryAfter)*time.Millisecond, 100*time.Millisecond))
+		a.w.requeue(a.message, max(time.Duration(answer.RetryAfter)*time.Millisecond, 100*time.Millisecond))
 	default:
 		a.log.Warn("the engine could not decide whether the task may start; returned the task", "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
-		a.w.giveBack(a.message, 10*time.Second)
+		a.w.requeue(a.message, 10*time.Second)
 	}
 	return false
 }
 
-func (a *attempt) askStart(ctx context.Context, enough func(events.Answer) bool) (events.Answer, time.Time, error) {
-	return a.w.ask(ctx, a.w.times.try, events.VerbAttemptStart, events.StartRequest{Task: a.task.ID, Run: a.task.Run, Worker: a.w.id, Secrets: a.task.Masked}, enough)
+func (a *attempt) requestStart(ctx context.Context, accept func(events.Answer) bool) (events.Answer, time.Time, error) {
+	return a.w.requestWithRetry(ctx, a.w.times.request, events.VerbAttemptStart, events.StartRequest{Task: a.task.ID, Run: a.task.Run, Worker: a.w.id, Secrets: a.task.Masked}, accept)
 }
 
-// announce reports that work which began at once goes on, until that is
-// answered; since is from when on heartbeats are due. It ends the work where
-// somebody else has the attempt, or nobody answers.
-func (a *attempt) announce(ctx context.Context) (since time.Time, ok bool) {
+// reportStart tells the engine that an AtOnce task is still running, and
+// retries until it gets a response. Heartbeats are scheduled from since. It
+// cancels the work if another worker owns the attempt or the engine does not
+// respond.
+func (a *attempt) reportStart(ctx context.Context) (since time.Time, ok bool) {
 	_, limit := a.intervals()
-	limited, cancel := context.WithDeadline(ctx, a.granted.Add(limit))
+	limited, cancel := context.WithDeadline(ctx, a.grantedAt.Add(limit))
 	defer cancel()
-	answer, sent, err := a.askStart(limited, recorded)
+	answer, sent, err := a.requestStart(limited, isRecorded)
 	switch {
 	case ctx.Err() != nil:
 		return sent, false
 	case err != nil:
-		a.fallSilent(limit)
-		return sent, false // to heartbeats of what it does not know the engine has no answer
+		a.markDisconnected(limit)
+		return sent, false // the engine cannot answer heartbeats for an attempt it does not know
 	}
-	a.drop()
-	if refused(answer) {
+	a.ack()
+	if isRejected(answer) {
 		a.log.Debug("another worker has the attempt; stopping the task", "reason", answer.Reason)
-		a.givenUp.Store(true)
-		a.end(ErrStale)
+		a.stale.Store(true)
+		a.cancel(ErrStale)
 		return sent, false
 	}
 	a.recorded.Store(true)
 	return sent, true
 }
 
-// fallSilent ends the work, once, because the engine does not answer.
-func (a *attempt) fallSilent(limit time.Duration) {
-	if !a.silent.Swap(true) {
+// markDisconnected cancels the work, once, because the engine is not
+// responding.
+func (a *attempt) markDisconnected(limit time.Duration) {
+	if !a.disconnected.Swap(true) {
 		a.log.Warn("no heartbeat was answered; stopping the task", "for", limit)
-		a.end(errSilence)
+		a.cancel(errDisconnected)
 	}
 }
 
-// drop acknowledges the message: it is settled.
-func (a *attempt) drop() {
-	if a.settled.Swap(true) {
+// ack acknowledges the message, at most once.
+func (a *attempt) ack() {
+	if a.acked.Swap(true) {
 		return
 	}
 	if err := a.message.Ack(); err != nil {
@@ -194,18 +199,19 @@ func (a *attempt) drop() {
 	}
 }
 
-// codeDisk is the code of a task for which the worker has no room.
+// codeDisk is the error code for a task whose directory cannot be created.
 const codeDisk = "worker_disk"
 
-// do does the work, with everything around it that a handler may rely on.
-func (a *attempt) do(ctx context.Context) events.Result {
+// execute runs the handler with its timeout, directory, output and secrets set
+// up.
+func (a *attempt) execute(ctx context.Context) events.Result {
 	if a.task.Masked && len(a.secrets) == 0 {
-		return noSecrets()
+		return secretsGoneResult()
 	}
 	if a.task.Timeout > 0 {
-		// Counted from before the engine's own count began, so that the
-		// worker, who knows more, is the one to say so.
-		left := time.Duration(a.task.Timeout)*time.Millisecond - time.Since(a.granted)
+		// The timeout starts before the engine's does, so that the worker, which has
+		// more detail, is the one to report it.
+		left := time.Duration(a.task.Timeout)*time.Millisecond - time.Since(a.grantedAt)
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, left, ErrTimeout)
 		defer cancel()
@@ -219,16 +225,16 @@ func (a *attempt) do(ctx context.Context) events.Result {
 		defer a.removeDir(dir)
 	}
 	out := newOutput(a.w.Conn.Output(a.task), a.w.MaxOutput, a.log)
-	out.hide(a.blanker.Load())
+	out.setMasker(a.blanker.Load())
 	var private string
 	defer func() { a.removeDir(private) }()
 	result := a.handle(traceparent.With(ctx, a.task.Trace), &Job{Task: a.unmasked(), Dir: dir, Stdout: out.writer("stdout"), Stderr: out.writer("stderr"),
-		Note: out.writer("worker"), Artifacts: a.w.Conn.Artifacts(), Progress: a.tell, rest: a.rest,
-		hide: func(values map[string]string) {
+		Note: out.writer("worker"), Artifacts: a.w.Conn.Artifacts(), Progress: a.setProgress, rest: a.rest,
+		maskSecrets: func(values map[string]string) {
 			a.blanker.Store(blank.New(a.secrets, values))
-			out.hide(a.blanker.Load())
+			out.setMasker(a.blanker.Load())
 		},
-		private: func() (dir string, err error) {
+		privateDir: func() (dir string, err error) {
 			if private == "" {
 				private, err = makeJobDir(a.w.dir)
 			}
@@ -236,10 +242,10 @@ func (a *attempt) do(ctx context.Context) events.Result {
 		}})
 	out.close()
 	a.log.Debug("task ended", "outcome", result.Outcome)
-	return a.blank(result)
+	return a.maskResult(result)
 }
 
-// rest gives the slot of a task that only waits to others.
+// rest releases the slot of a task that is only waiting.
 func (a *attempt) rest() {
 	a.resting.Store(true)
 	a.freeSlot()
@@ -262,38 +268,39 @@ func (a *attempt) handle(ctx context.Context, job *Job) (result events.Result) {
 	return a.w.Kinds[a.task.Kind].Do(ctx, job)
 }
 
-// finish reports the result until it is answered.
-func (a *attempt) finish(ctx context.Context, result events.Result) {
+// reportResult sends the result and retries until the engine responds.
+func (a *attempt) reportResult(ctx context.Context, result events.Result) {
 	ctx, cancel := context.WithTimeout(ctx, a.w.times.finish)
 	defer cancel()
 	request := events.FinishRequest{Task: a.task.ID, Run: a.task.Run, Worker: a.w.id, Result: result}
 	if !a.recorded.Load() {
-		request.Took = time.Since(a.granted).Milliseconds()
+		request.Took = time.Since(a.grantedAt).Milliseconds()
 	}
-	answer, _, err := a.w.ask(ctx, a.w.times.try, events.VerbAttemptFinish, request, final)
-	if err == nil && answer.Code == events.CodeInvalid { // what cannot be read is a failure that can
+	answer, _, err := a.w.requestWithRetry(ctx, a.w.times.request, events.VerbAttemptFinish, request, isFinal)
+	if err == nil && answer.Code == events.CodeInvalid { // replace an unreadable result with a readable failure
 		request.Result = Fail(events.CodeBadResult, "the engine cannot read the result: "+answer.Reason, false)
-		answer, _, err = a.w.ask(ctx, a.w.times.try, events.VerbAttemptFinish, request, final)
+		answer, _, err = a.w.requestWithRetry(ctx, a.w.times.request, events.VerbAttemptFinish, request, isFinal)
 	}
 	if err != nil {
 		a.log.Error("the engine did not confirm the task's result", "outcome", result.Outcome, "reason", answer.Reason, "error", err)
 		return
 	}
-	a.drop()
-	if !applied(answer) {
+	a.ack()
+	if !isApplied(answer) {
 		a.log.Warn("the task's result changes nothing", "outcome", result.Outcome, "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
 	}
 }
 
-// known reports whether the worker may and can say what came of the attempt.
-// One that must not run twice and was ended in the middle for lack of answers
-// is left to the engine, which asks what became of it, where the kind knows.
-func (a *attempt) known(r events.Result) bool {
-	if a.givenUp.Load() {
+// shouldReport reports whether the worker should send the attempt's result. If
+// a task that must not run twice was interrupted because the engine was
+// unreachable, it is left to the engine, which queries its status if the kind
+// supports that.
+func (a *attempt) shouldReport(r events.Result) bool {
+	if a.stale.Load() {
 		return false
 	}
-	return !a.silent.Load() || r.Outcome != events.Cancelled || a.task.Runs == events.RunsRepeatable
+	return !a.disconnected.Load() || r.Outcome != events.Cancelled || a.task.Runs == events.RunsRepeatable
 }
 
-// errSilence is why a context ends when heartbeats go unanswered.
-var errSilence = fmt.Errorf("the engine has not answered for half of the heartbeat timeout: %w", ErrStale)
+// errDisconnected is the context cause when heartbeats go unanswered.
+var errDisconnected = fmt.Errorf("the engine has not answered for half of the heartbeat timeout: %w", ErrStale)

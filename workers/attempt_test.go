@@ -14,11 +14,11 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-func TestHeartbeatsAreSentInTimeWithTheProgress(t *testing.T) {
+func TestHeartbeat_SentOnScheduleWithProgress(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			job.Progress("step\n1 of 2")
-			time.Sleep(21 * time.Second) // of the bubble's clock
+			time.Sleep(21 * time.Second) // fake clock
 			return events.Result{Outcome: events.Succeeded}
 		})})
 		b.deliver(task("t1"))
@@ -39,14 +39,14 @@ func TestHeartbeatsAreSentInTimeWithTheProgress(t *testing.T) {
 	})
 }
 
-func TestCancelVerdictEndsTheTaskAndHeartbeatsGoOnUntilItIsReported(t *testing.T) {
+func TestHeartbeat_ContinuesAfterCancelUntilReported(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptHeartbeat] = func(int, string) (events.Answer, error) { return applied(events.Cancel) }
 		var cause error
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			<-ctx.Done()
 			cause = context.Cause(ctx)
-			time.Sleep(12 * time.Second) // of the bubble's clock: it cleans up
+			time.Sleep(12 * time.Second) // fake clock; simulates cleanup
 			return workers.Interrupted(ctx)
 		})})
 		b.deliver(task("t1"))
@@ -61,7 +61,7 @@ func TestCancelVerdictEndsTheTaskAndHeartbeatsGoOnUntilItIsReported(t *testing.T
 	})
 }
 
-func TestAfterAStaleVerdictNothingIsSent(t *testing.T) {
+func TestHeartbeat_NothingSentAfterStaleVerdict(t *testing.T) {
 	for name, answer := range map[string]events.Answer{
 		"verdict": {Status: events.StatusApplied, Verdict: events.Stale},
 		"status":  {Status: events.StatusStale},
@@ -71,7 +71,7 @@ func TestAfterAStaleVerdictNothingIsSent(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBus) {
 				b.answer[events.VerbAttemptHeartbeat] = func(int, string) (events.Answer, error) { return answer, nil }
 				causes := make(chan error, 1)
-				stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 					<-ctx.Done()
 					causes <- context.Cause(ctx)
 					return workers.Interrupted(ctx)
@@ -92,9 +92,9 @@ func TestAfterAStaleVerdictNothingIsSent(t *testing.T) {
 	}
 }
 
-// cutOff does one task while the engine is away, until it has ended; then the
-// engine is back.
-func cutOff(t *testing.T, b *fakeBus, next events.Task, do func(ctx context.Context) events.Result) {
+// runDisconnected runs one task while the engine is unreachable, and restores
+// the engine after the task has ended.
+func runDisconnected(t *testing.T, b *fakeBus, next events.Task, do func(ctx context.Context) events.Result) {
 	silent := true
 	away := func(int, string) (events.Answer, error) {
 		b.mu.Lock()
@@ -106,7 +106,7 @@ func cutOff(t *testing.T, b *fakeBus, next events.Task, do func(ctx context.Cont
 	}
 	b.answer[events.VerbAttemptHeartbeat], b.answer[events.VerbAttemptFinish] = away, away
 	lasted := make(chan time.Duration, 1)
-	stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+	stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 		began := time.Now()
 		<-ctx.Done()
 		if !errors.Is(context.Cause(ctx), workers.ErrStale) {
@@ -119,27 +119,27 @@ func cutOff(t *testing.T, b *fakeBus, next events.Task, do func(ctx context.Cont
 	if d := <-lasted; d != 15*time.Second {
 		t.Errorf("it had effects for %v without an answer, want 15 s", d)
 	}
-	time.Sleep(20 * time.Second) // of the bubble's clock
+	time.Sleep(20 * time.Second) // fake clock
 	b.mu.Lock()
 	silent = false
 	b.mu.Unlock()
 	mustStop(t, stop)
 }
 
-func TestRepeatableTaskFailsWhenNoHeartbeatIsAnsweredForHalfTheTimeout(t *testing.T) {
+func TestHeartbeatTimeout_FailsRepeatableTask(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		next := task("t1")
 		next.Runs = events.RunsRepeatable
-		cutOff(t, b, next, workers.Interrupted)
+		runDisconnected(t, b, next, workers.Interrupted)
 		if got := b.result(t, "t1"); got.Outcome != events.Failed || got.Error.Code != events.CodeWorkerLost || !got.Error.Retryable {
 			t.Errorf("reported %+v, %+v", got, got.Error)
 		}
 	})
 }
 
-func TestTaskThatMustNotRunTwiceIsLeftToTheEngineWhenItWasEndedInTheMiddle(t *testing.T) {
+func TestHeartbeatTimeout_InterruptedRunOnceTaskIsNotReported(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		cutOff(t, b, task("t1"), workers.Interrupted)
+		runDisconnected(t, b, task("t1"), workers.Interrupted)
 		if got := b.requests(events.VerbAttemptFinish, "t1"); len(got) > 0 {
 			t.Errorf("reported %v", got)
 		}
@@ -149,16 +149,16 @@ func TestTaskThatMustNotRunTwiceIsLeftToTheEngineWhenItWasEndedInTheMiddle(t *te
 	})
 }
 
-func TestResultThatIsKnownIsReportedAlthoughNoHeartbeatWasAnswered(t *testing.T) {
+func TestHeartbeatTimeout_CompletedResultIsStillReported(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		cutOff(t, b, task("t1"), func(context.Context) events.Result { return events.Result{Outcome: events.Succeeded} })
+		runDisconnected(t, b, task("t1"), func(context.Context) events.Result { return events.Result{Outcome: events.Succeeded} })
 		if got := b.result(t, "t1"); got.Outcome != events.Succeeded {
 			t.Errorf("reported %+v", got)
 		}
 	})
 }
 
-func TestBusyEngineIsNoAnswerToAHeartbeat(t *testing.T) {
+func TestHeartbeat_RetriedWhenEngineIsBusy(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptHeartbeat] = func(n int, _ string) (events.Answer, error) {
 			if n < 3 {
@@ -166,8 +166,8 @@ func TestBusyEngineIsNoAnswerToAHeartbeat(t *testing.T) {
 			}
 			return applied(events.GoOn)
 		}
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
-			time.Sleep(time.Minute) // of the bubble's clock
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
+			time.Sleep(time.Minute) // fake clock
 			if ctx.Err() != nil {
 				return workers.Interrupted(ctx)
 			}
@@ -181,7 +181,7 @@ func TestBusyEngineIsNoAnswerToAHeartbeat(t *testing.T) {
 	})
 }
 
-func TestATaskGoesOnWhenItsEngineIsBackShortlyBeforeTheLimitOfHeartbeats(t *testing.T) {
+func TestHeartbeat_TaskSurvivesOutageShorterThanLimit(t *testing.T) {
 	for name, away := range map[string]func() (events.Answer, error){
 		"busy": func() (events.Answer, error) {
 			return events.Answer{Status: events.StatusBusy, RetryAfter: 500}, nil
@@ -197,8 +197,8 @@ func TestATaskGoesOnWhenItsEngineIsBackShortlyBeforeTheLimitOfHeartbeats(t *test
 					}
 					return applied(events.GoOn)
 				}
-				stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
-					time.Sleep(20 * time.Second) // of the bubble's clock
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
+					time.Sleep(20 * time.Second) // fake clock
 					if ctx.Err() != nil {
 						return workers.Interrupted(ctx)
 					}
@@ -218,7 +218,7 @@ func TestATaskGoesOnWhenItsEngineIsBackShortlyBeforeTheLimitOfHeartbeats(t *test
 
 func TestTaskEndsAtItsTimeout(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(untilEnded)})
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(untilEnded)})
 		next := task("t1")
 		next.Timeout = 7000
 		b.deliver(next)
@@ -231,7 +231,7 @@ func TestTaskEndsAtItsTimeout(t *testing.T) {
 	})
 }
 
-func TestResultIsRepeatedUntilItIsAnsweredAlsoWhileDraining(t *testing.T) {
+func TestResult_RetriedUntilConfirmedWhileDraining(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptFinish] = func(n int, _ string) (events.Answer, error) {
 			switch n {
@@ -248,9 +248,9 @@ func TestResultIsRepeatedUntilItIsAnsweredAlsoWhileDraining(t *testing.T) {
 			}
 			return events.Answer{Status: events.StatusAlready}, nil
 		}
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
 		b.deliver(task("t1"))
-		b.until(t, "the first report", func() bool { return len(b.of(events.VerbAttemptFinish, "t1")) == 1 })
+		b.until(t, "the first report", func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, "t1")) == 1 })
 		mustStop(t, stop)
 		reports := b.requests(events.VerbAttemptFinish, "t1")
 		if len(reports) != 6 {
@@ -262,7 +262,7 @@ func TestResultIsRepeatedUntilItIsAnsweredAlsoWhileDraining(t *testing.T) {
 	})
 }
 
-func TestResultThatTheEngineRefusesIsNotRepeated(t *testing.T) {
+func TestResult_NotRetriedWhenRejected(t *testing.T) {
 	for name, answer := range map[string]events.Answer{
 		"refused": {Status: events.StatusRefused},
 		"stale":   {Status: events.StatusStale},
@@ -271,7 +271,7 @@ func TestResultThatTheEngineRefusesIsNotRepeated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBus) {
 				b.answer[events.VerbAttemptFinish] = func(int, string) (events.Answer, error) { return answer, nil }
-				stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
 				b.deliver(task("t1"))
 				b.result(t, "t1")
 				mustStop(t, stop)
@@ -283,10 +283,10 @@ func TestResultThatTheEngineRefusesIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestUnreportedResultIsNamedWhenTheWorkerStops(t *testing.T) {
+func TestRun_ErrorListsUnreportedResults(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptFinish] = func(int, string) (events.Answer, error) { return events.Answer{}, errNoAnswer }
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
 		b.deliver(task("t1"))
 		b.result(t, "t1")
 		if err := stop(); err == nil || !strings.Contains(err.Error(), "t1") {
@@ -298,9 +298,9 @@ func TestUnreportedResultIsNamedWhenTheWorkerStops(t *testing.T) {
 func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		begun := make(chan struct{})
-		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			close(begun)
-			time.Sleep(2 * time.Minute) // of the bubble's clock
+			time.Sleep(2 * time.Minute) // fake clock
 			if ctx.Err() != nil {
 				return workers.Interrupted(ctx)
 			}
@@ -310,7 +310,7 @@ func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 		<-begun
 		stopped := make(chan error)
 		go func() { stopped <- stop() }()
-		time.Sleep(5 * time.Second) // of the bubble's clock: the last fetch is over
+		time.Sleep(5 * time.Second) // fake clock; the last fetch has returned
 		b.deliver(task("t2"))
 		if err := <-stopped; err != nil {
 			t.Error(err)
@@ -324,13 +324,13 @@ func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 	})
 }
 
-func TestTaskThatIsFetchedWhileTheWorkerStopsIsGivenBack(t *testing.T) {
+func TestDrain_RequeuesTaskFetchedDuringShutdown(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
-		synctest.Wait() // it waits for tasks
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
+		synctest.Wait() // the worker is waiting for tasks
 		stopped := make(chan error)
 		go func() { stopped <- stop() }()
-		time.Sleep(10 * time.Millisecond) // of the bubble's clock: a fetch is on its way
+		time.Sleep(10 * time.Millisecond) // fake clock; a fetch is in flight
 		m := b.deliver(task("t1"))
 		if err := <-stopped; err != nil {
 			t.Error(err)
@@ -344,7 +344,7 @@ func TestTaskThatIsFetchedWhileTheWorkerStopsIsGivenBack(t *testing.T) {
 func TestDrainTimeoutEndsRunningTasksAndReportsThem(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		var cause error
-		stop := start(t, workers.Options{Conn: b, DrainTimeout: 3 * time.Second, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, DrainTimeout: 3 * time.Second, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			<-ctx.Done()
 			cause = context.Cause(ctx)
 			return workers.Interrupted(ctx)
@@ -359,10 +359,10 @@ func TestDrainTimeoutEndsRunningTasksAndReportsThem(t *testing.T) {
 	})
 }
 
-func TestHandlerThatDoesNotEndIsNamed(t *testing.T) {
+func TestRun_ErrorListsStuckHandlers(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		release := make(chan struct{})
-		stop := start(t, workers.Options{Conn: b, DrainTimeout: -1, Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, DrainTimeout: -1, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			<-release
 			return events.Result{Outcome: events.Succeeded}
 		})})
@@ -375,7 +375,7 @@ func TestHandlerThatDoesNotEndIsNamed(t *testing.T) {
 	})
 }
 
-func TestResultThatIsNoneBecomesAFailure(t *testing.T) {
+func TestResult_InvalidBecomesFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		result events.Result
 		code   string
@@ -392,7 +392,7 @@ func TestResultThatIsNoneBecomesAFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBus) {
-				stop := start(t, workers.Options{Conn: b, Kinds: one(func(context.Context, *workers.Job) events.Result { return c.result })})
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(context.Context, *workers.Job) events.Result { return c.result })})
 				b.deliver(task("t1"))
 				got := b.result(t, "t1")
 				if got.Outcome != events.Failed || got.Error == nil || got.Error.Code != c.code || len(got.Outputs) > 0 {
@@ -406,7 +406,7 @@ func TestResultThatIsNoneBecomesAFailure(t *testing.T) {
 
 func TestLongErrorMessageIsShortened(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			return workers.Fail("x", strings.Repeat("ä", 5000), false)
 		})})
 		b.deliver(task("t1"))
@@ -417,8 +417,8 @@ func TestLongErrorMessageIsShortened(t *testing.T) {
 	})
 }
 
-// A result that the engine cannot read is reported as a failure, once: else
-// the task would wait for one until its worker counts as lost.
+// If the engine cannot parse a result, the worker reports a failure once
+// instead. Otherwise the task would wait until its worker is considered lost.
 func TestResultThatTheEngineCannotReadIsAFailure(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbAttemptFinish] = func(n int, _ string) (events.Answer, error) {
@@ -428,8 +428,8 @@ func TestResultThatTheEngineCannotReadIsAFailure(t *testing.T) {
 			return applied("")
 		}
 		b.deliver(task("t1"))
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
-		b.until(t, "both reports", func() bool { return len(b.of(events.VerbAttemptFinish, "t1")) == 2 })
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
+		b.until(t, "both reports", func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, "t1")) == 2 })
 		mustStop(t, stop)
 		got, _ := json.Marshal(b.requests(events.VerbAttemptFinish, "t1")[1].body["result"])
 		if text := string(got); !strings.Contains(text, events.CodeBadResult) || !strings.Contains(text, "want an object") {
@@ -438,14 +438,15 @@ func TestResultThatTheEngineCannotReadIsAFailure(t *testing.T) {
 	})
 }
 
-// Two processes of one name are two for the engine, which grants an attempt to one.
-func TestWorkersOfOneNameAreTwo(t *testing.T) {
+// The engine grants an attempt to one process, so two processes with the same
+// name need different IDs.
+func TestWorkersWithSameNameHaveDistinctIDs(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		for range 2 {
-			stop := start(t, workers.Options{Conn: b, Name: "deployer", Kinds: one(succeed)})
+			stop := start(t, workers.Options{Conn: b, Name: "deployer", Kinds: singleKind(succeed)})
 			defer mustStop(t, stop)
 		}
-		b.until(t, "two hellos", func() bool { return len(b.of(events.VerbWorkerHello, "")) >= 2 })
+		b.until(t, "two hellos", func() bool { return len(b.requestsLocked(events.VerbWorkerHello, "")) >= 2 })
 		said := b.requests(events.VerbWorkerHello, "")
 		if a, b := said[0].body["worker"], said[1].body["worker"]; a == b || !strings.HasPrefix(a.(string), "deployer-") {
 			t.Errorf("the engine knows them as %v and %v", a, b)

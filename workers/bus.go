@@ -7,29 +7,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Bus is what a worker needs of the bus. OnBus gives the one that reaches a
-// real installation.
+// Bus is the part of the message bus that a worker uses. OnBus returns an
+// implementation that connects to a real installation.
 type Bus interface {
-	// Fetch gives up to n tasks of a kind for a pool, as soon as there is one,
-	// and none after wait.
+	// Fetch returns up to n tasks of a kind for a pool as soon as one is available.
+	// It returns no tasks if none arrives within wait.
 	Fetch(ctx context.Context, pool, kind string, n int, wait time.Duration) ([]Message, error)
-	// Output is where the output of one attempt goes.
+	// Output returns the destination for one attempt's output.
 	Output(task *events.Task) Output
 	Artifacts() Artifacts
-	// Request asks the engine. The error says that no answer came; a refusal
-	// is an answer.
+	// Request sends a request to the engine. An error means that no response
+	// arrived; a rejection is a response, not an error.
 	Request(ctx context.Context, verb string, request any) (events.Answer, error)
 }
 
-// Message is a task that was fetched and must be acknowledged: within 30 s,
-// or somebody else gets it.
+// Message is a fetched task. It is redelivered unless it is acknowledged within
+// 30 s.
 type Message interface {
 	Task() *events.Task
-	Ack() error                    // nobody needs it any more
-	Nak(delay time.Duration) error // give it to somebody after delay
+	Ack() error                    // prevents redelivery
+	Nak(delay time.Duration) error // requests redelivery after delay
 }
 
-// Output takes the chunks of one attempt.
+// Output receives the output chunks of one attempt.
 type Output interface {
 	Write(c events.Chunk) error
 	Close(ctx context.Context) error

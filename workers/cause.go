@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Why a handler's context ended (context.Cause).
+// Reasons why a handler's context ended, as returned by context.Cause.
 var (
 	ErrCancelled = errors.New("the task was cancelled")
 	ErrTimeout   = errors.New("the task ran longer than its timeout")
@@ -15,7 +15,8 @@ var (
 	ErrStopping  = errors.New("the worker is stopping")
 )
 
-// Interrupted is the result of a task whose context has ended, by its cause.
+// Interrupted returns the result for a task whose context has ended, based on
+// the context's cause.
 func Interrupted(ctx context.Context) events.Result {
 	cause := context.Cause(ctx)
 	switch {

@@ -12,39 +12,39 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// OnBus gives the Bus behind a connection, whose credential must be a
-// worker's. The connection verifies that the engine signed each task, with the
-// keys in the credential. A credential that names none (that of a user of an
-// external NATS server) takes them from the engine's answer to the hello: in
-// the account of workers nobody else can answer that, and no task is taken
-// before. A task that is signed by a key that is not known, as that of an engine
-// that has just come, has the last hello said again.
+// OnBus returns a Bus for a connection that has a worker credential. The
+// connection verifies the engine's signature on each task with the keys in the
+// credential. If the credential has no keys (as for a user of an external NATS
+// server), they are taken from the engine's hello response. Only the engine can
+// send that response in the workers' account, and no task is accepted before it
+// arrives. A task signed with an unknown key, such as that of a newly started
+// engine, causes the last hello to be resent.
 func OnBus(conn *bus.Conn) Bus {
 	b := &busConn{conn: conn, pinned: len(conn.Credential().TaskKeys) > 0, trusted: make(chan struct{}), sources: map[string]*bus.TaskSource{}}
 	if b.pinned {
 		close(b.trusted)
 	} else {
-		conn.LearnTaskKeys(b.helloAgain)
+		conn.LearnTaskKeys(b.resendHello)
 	}
 	return b
 }
 
 type busConn struct {
 	conn   *bus.Conn
-	pinned bool // the credential names the keys
+	pinned bool // the credential contains the keys
 
-	trusted chan struct{} // closed when there are keys
-	mu      sync.Mutex
-	told    bool // trusted is closed
-	hello   any  // the last
-	said    time.Time
-	sources map[string]*bus.TaskSource
+	trusted    chan struct{} // closed once keys are available
+	mu         sync.Mutex
+	hasKeys    bool // trusted is closed
+	hello      any  // the most recent hello
+	lastResend time.Time
+	sources    map[string]*bus.TaskSource
 }
 
 var errNoKeys = errors.New("the credential has no key for verifying tasks, and no engine has sent one yet, so no task can be trusted")
 
-// learn trusts the keys that the engine told in its answer to a hello.
-func (b *busConn) learn(answer events.Answer) error {
+// trustKeys trusts the keys in the engine's hello response.
+func (b *busConn) trustKeys(answer events.Answer) error {
 	if b.pinned || answer.Status != events.StatusApplied {
 		return nil
 	}
@@ -60,22 +60,22 @@ func (b *busConn) learn(answer events.Answer) error {
 	if err := b.conn.TrustTaskKeys(info.TaskKeys); err != nil {
 		return err
 	}
-	if !b.told {
-		b.told = true
+	if !b.hasKeys {
+		b.hasKeys = true
 		close(b.trusted)
 	}
 	return nil
 }
 
-// helloPause is how long apart hellos are at least that are said again.
-const helloPause = 500 * time.Millisecond
+// minHelloInterval is the minimum time between resent hellos.
+const minHelloInterval = 500 * time.Millisecond
 
-// helloAgain says the last hello again, for the keys that the answer tells.
-func (b *busConn) helloAgain(ctx context.Context) error {
+// resendHello resends the last hello to refresh the task keys.
+func (b *busConn) resendHello(ctx context.Context) error {
 	b.mu.Lock()
-	hello, soon := b.hello, time.Since(b.said) < helloPause
+	hello, soon := b.hello, time.Since(b.lastResend) < minHelloInterval
 	if !soon {
-		b.said = time.Now()
+		b.lastResend = time.Now()
 	}
 	b.mu.Unlock()
 	if hello == nil || soon {
@@ -85,11 +85,11 @@ func (b *busConn) helloAgain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return b.learn(answer)
+	return b.trustKeys(answer)
 }
 
-// Fetch asks for many tasks without waiting and, when there is none, waits for
-// one: a request for many would wait for all of them.
+// Fetch requests a batch without waiting and, if it is empty, waits for a
+// single task. A blocking batch request would wait until the batch is full.
 func (b *busConn) Fetch(ctx context.Context, pool, kind string, n int, wait time.Duration) ([]Message, error) {
 	select {
 	case <-b.trusted:
@@ -130,7 +130,8 @@ func (b *busConn) Output(task *events.Task) Output {
 
 func (b *busConn) Artifacts() Artifacts { return b.conn.Artifacts() }
 
-// Request implements Bus. Worker.ask repeats it, so that busy is an answer here.
+// Request implements Bus. It returns a busy response as is, because
+// Worker.requestWithRetry handles retries.
 func (b *busConn) Request(ctx context.Context, verb string, request any) (events.Answer, error) {
 	if hello, ok := request.(events.Hello); ok && b.pinned {
 		hello.TaskKeys = b.conn.Credential().TaskKeys
@@ -143,7 +144,7 @@ func (b *busConn) Request(ctx context.Context, verb string, request any) (events
 	b.mu.Lock()
 	b.hello = request
 	b.mu.Unlock()
-	return answer, b.learn(answer)
+	return answer, b.trustKeys(answer)
 }
 
 type busMessage struct{ m *bus.TaskMessage }

@@ -20,10 +20,10 @@ func keyPair(t *testing.T) (string, ed25519.PrivateKey) {
 	return base64.StdEncoding.EncodeToString(public), private
 }
 
-func TestWorkerWithoutKeysTrustsThoseThatTheEngineTellsIt(t *testing.T) {
+func TestTaskKeys_LearnedFromEngine(t *testing.T) {
 	t.Parallel()
-	w := newWire(t)
-	w.told, w.cred.TaskKeys = w.cred.TaskKeys, nil
+	w := newBusFixture(t)
+	w.helloKeys, w.cred.TaskKeys = w.cred.TaskKeys, nil
 	_, forger := keyPair(t)
 	w.publish(forger, w.task("forged", nil))
 	w.publish(w.key, w.task("real", nil))
@@ -39,11 +39,11 @@ func TestWorkerWithoutKeysTrustsThoseThatTheEngineTellsIt(t *testing.T) {
 	}
 }
 
-func TestKeysInTheCredentialAreNotReplacedByAnAnswer(t *testing.T) {
+func TestTaskKeys_PinnedKeysAreNotReplaced(t *testing.T) {
 	t.Parallel()
-	w := newWire(t)
+	w := newBusFixture(t)
 	other, forger := keyPair(t)
-	w.told = []string{other}
+	w.helloKeys = []string{other}
 	stop := start(t, workers.Options{Conn: w.connect(), Kinds: map[string]workers.Handler{wireKind: exec.Handler{Args: []string{"true"}}}})
 	defer stop()
 	w.until("a hello", func() bool { return len(w.hellos) > 0 })
@@ -63,19 +63,19 @@ func TestKeysInTheCredentialAreNotReplacedByAnAnswer(t *testing.T) {
 	}
 }
 
-func TestATaskOfAnEngineThatHasJustComeIsNotRefused(t *testing.T) {
+func TestTaskKeys_RefreshedForNewEngine(t *testing.T) {
 	t.Parallel()
-	w := newWire(t)
-	w.told, w.cred.TaskKeys = w.cred.TaskKeys, nil
+	w := newBusFixture(t)
+	w.helloKeys, w.cred.TaskKeys = w.cred.TaskKeys, nil
 	stop := start(t, workers.Options{Conn: w.connect(), Kinds: map[string]workers.Handler{wireKind: exec.Handler{Args: []string{"true"}}}})
 	defer stop()
 	w.publish(w.key, w.task("first", nil))
 	w.result("first")
 	public, key := keyPair(t)
-	w.publish(key, w.task("early", nil)) // nobody knows the engine yet
+	w.publish(key, w.task("early", nil)) // the new engine's key is not known yet
 	w.until("the worker asks who signed that", func() bool { return len(w.hellos) > 1 })
 	w.mu.Lock()
-	w.told = append(w.told, public)
+	w.helloKeys = append(w.helloKeys, public)
 	w.mu.Unlock()
 	w.publish(key, w.task("next", nil))
 	for _, task := range []string{"early", "next"} {

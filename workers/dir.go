@@ -13,9 +13,9 @@ import (
 // dirPattern names the directory of one worker process.
 const dirPattern = "penstock-worker-*"
 
-// workDir is the directory of this process. Its lock says that the process
-// lives; one that was killed leaves its directory, and the next worker on the
-// same machine removes it.
+// workDir is this process's directory. Its lock shows that the process is
+// alive. A killed process leaves its directory behind, and the next worker on
+// the same machine removes it.
 type workDir struct {
 	path string
 	lock *os.File
@@ -40,7 +40,7 @@ func openDir(parent string) (*workDir, error) {
 		if _, err := os.Stat(lockPath(path)); err == nil {
 			return &workDir{path, lock}, nil
 		}
-		lock.Close() // another worker took it for abandoned just before the lock
+		lock.Close() // another worker removed it as abandoned just before it was locked
 	}
 	return nil, fmt.Errorf("directory %s: no subdirectory could be locked", parent)
 }
@@ -66,8 +66,8 @@ func removeAbandoned(parent string) {
 
 func makeJobDir(parent string) (string, error) { return os.MkdirTemp(parent, "task-*") }
 
-// removeAll removes also directories that were made read-only, as the caches
-// of build tools are.
+// removeAll is like os.RemoveAll but also removes read-only directories, such
+// as build tool caches.
 func removeAll(dir string) error {
 	err := os.RemoveAll(dir)
 	if !errors.Is(err, fs.ErrPermission) {

@@ -31,8 +31,8 @@ func readManual(t testing.TB) string {
 
 var fenced = regexp.MustCompile("(?ms)^```([^\n]*)\n(.*?)^```$")
 
-// blocks are the fenced blocks whose first word is language, as pairs of the
-// rest of their info string and their text.
+// blocks returns the fenced code blocks in the given language, each as a pair
+// of the rest of its info string and its content.
 func blocks(t testing.TB, language string) (found [][2]string) {
 	t.Helper()
 	for _, m := range fenced.FindAllStringSubmatch(readManual(t), -1) {
@@ -68,7 +68,7 @@ func documentedTypes() map[string]reflect.Type {
 	return types
 }
 
-func TestEveryJSONExampleIsOfTheTypeThatItNames(t *testing.T) {
+func TestJSONExamplesMatchDeclaredTypes(t *testing.T) {
 	types := documentedTypes()
 	for _, b := range blocks(t, "json") {
 		typ, ok := types[b[0]]
@@ -81,8 +81,8 @@ func TestEveryJSONExampleIsOfTheTypeThatItNames(t *testing.T) {
 			t.Errorf("%s: %v\n%s", b[0], err, b[1])
 			continue
 		}
-		// What the type loses, for example by a member in the wrong place,
-		// would be missing when it is written again.
+		// Anything that decoding loses, such as a misplaced field, is missing after a
+		// round trip.
 		again, err := json.Marshal(v.Interface())
 		if err != nil {
 			t.Fatal(err)
@@ -99,8 +99,9 @@ func TestEveryJSONExampleIsOfTheTypeThatItNames(t *testing.T) {
 	}
 }
 
-// The examples together show every member, but what only people's clients get.
-func TestEveryMemberOfTheProtocolStandsInAnExample(t *testing.T) {
+// Together, the examples show every field except those that only user clients
+// receive.
+func TestEveryProtocolFieldHasExample(t *testing.T) {
 	shown := map[string]map[string]bool{}
 	for _, b := range blocks(t, "json") {
 		if shown[b[0]] == nil {
@@ -166,8 +167,8 @@ func TestDocumentedSignatureVerifies(t *testing.T) {
 	}
 }
 
-// documentedPermissions are the lists of the manual, with names for the
-// placeholders: "publish" and "subscribe".
+// documentedPermissions returns the manual's "publish" and "subscribe" lists,
+// with placeholders replaced by names.
 func documentedPermissions(t testing.TB, names map[string]string) map[string][]string {
 	t.Helper()
 	lists := map[string][]string{}

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// A worker for the kind "migrate", until it is told to end.
+// This worker handles the "migrate" kind until it receives a signal.
 func Example() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()

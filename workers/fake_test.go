@@ -18,35 +18,35 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// fakeBus is a bus and an engine in memory. The engine grants every start and
-// answers every request, unless a test says otherwise.
+// fakeBus is an in-memory bus and engine. By default, the engine grants every
+// start and responds to every request.
 type fakeBus struct {
 	mu       sync.Mutex
 	waiting  map[string][]*fakeMessage // by kind
-	news     chan struct{}             // closed and replaced when something changed
-	asked    []asked
+	updated  chan struct{}             // closed and replaced when something changed
+	received []recordedRequest
 	chunks   map[string][]events.Chunk // by task
 	closed   map[string]bool           // outputs, by task
-	largest  int                       // most messages that one Fetch asked for
-	sinkFull bool                      // no chunk is taken
+	largest  int                       // largest batch that one Fetch requested
+	sinkFull bool                      // rejects every chunk
 
 	answer map[string]func(n int, task string) (events.Answer, error) // by verb; n counts from 1
 }
 
-type asked struct {
+type recordedRequest struct {
 	verb string
 	at   time.Time
 	body map[string]any
 }
 
 func newFakeBus() *fakeBus {
-	return &fakeBus{waiting: map[string][]*fakeMessage{}, news: make(chan struct{}), chunks: map[string][]events.Chunk{},
+	return &fakeBus{waiting: map[string][]*fakeMessage{}, updated: make(chan struct{}), chunks: map[string][]events.Chunk{},
 		closed: map[string]bool{}, answer: map[string]func(int, string) (events.Answer, error){}}
 }
 
 func (b *fakeBus) changed() {
-	close(b.news)
-	b.news = make(chan struct{})
+	close(b.updated)
+	b.updated = make(chan struct{})
 }
 
 type fakeMessage struct {
@@ -94,7 +94,7 @@ func (b *fakeBus) Fetch(ctx context.Context, _, kind string, n int, wait time.Du
 			got = append(got, b.waiting[kind][0])
 			b.waiting[kind] = b.waiting[kind][1:]
 		}
-		news := b.news
+		news := b.updated
 		b.mu.Unlock()
 		if len(got) > 0 {
 			return got, nil
@@ -114,14 +114,14 @@ func (b *fakeBus) Request(ctx context.Context, verb string, request any) (events
 	if err != nil {
 		return events.Answer{}, err
 	}
-	a := asked{verb: verb, at: time.Now()}
+	a := recordedRequest{verb: verb, at: time.Now()}
 	if err := json.Unmarshal(text, &a.body); err != nil {
 		return events.Answer{}, err
 	}
 	b.mu.Lock()
-	b.asked = append(b.asked, a)
+	b.received = append(b.received, a)
 	n := 0
-	for _, before := range b.asked {
+	for _, before := range b.received {
 		if before.verb == verb && before.body["task"] == a.body["task"] {
 			n++
 		}
@@ -175,13 +175,13 @@ func (o fakeOutput) Close(context.Context) error {
 	return nil
 }
 
-// until waits until ok, which is called under the lock.
+// until waits until ok returns true. It calls ok with the lock held.
 func (b *fakeBus) until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.After(time.Hour) // of the bubble's clock
+	deadline := time.After(time.Hour) // fake clock
 	for {
 		b.mu.Lock()
-		done, news := ok(), b.news
+		done, news := ok(), b.updated
 		b.mu.Unlock()
 		if done {
 			return
@@ -198,30 +198,30 @@ func (b *fakeBus) history() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var lines []string
-	for _, a := range b.asked {
+	for _, a := range b.received {
 		lines = append(lines, fmt.Sprintf("%s %v", a.verb, a.body))
 	}
 	return strings.Join(lines, "\n")
 }
 
-// of lists the requests of a verb about a task; the caller holds the lock.
-func (b *fakeBus) of(verb, task string) []asked {
-	return slices.DeleteFunc(slices.Clone(b.asked), func(a asked) bool {
+// requestsLocked is like requests, but the caller holds the lock.
+func (b *fakeBus) requestsLocked(verb, task string) []recordedRequest {
+	return slices.DeleteFunc(slices.Clone(b.received), func(a recordedRequest) bool {
 		return a.verb != verb || task != "" && a.body["task"] != task
 	})
 }
 
-// requests are those of a verb about a task, in order.
-func (b *fakeBus) requests(verb, task string) []asked {
+// requests returns the requests with a verb for a task, in order.
+func (b *fakeBus) requests(verb, task string) []recordedRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.of(verb, task)
+	return b.requestsLocked(verb, task)
 }
 
 // result waits for the report of a task.
 func (b *fakeBus) result(t testing.TB, task string) events.Result {
 	t.Helper()
-	b.until(t, "the result of "+task, func() bool { return len(b.of(events.VerbAttemptFinish, task)) > 0 })
+	b.until(t, "the result of "+task, func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, task)) > 0 })
 	text, err := json.Marshal(b.requests(events.VerbAttemptFinish, task)[0].body["result"])
 	if err != nil {
 		t.Fatal(err)
@@ -233,7 +233,7 @@ func (b *fakeBus) result(t testing.TB, task string) events.Result {
 	return r
 }
 
-// text is what a task printed on a stream.
+// text returns what a task printed on a stream.
 func (b *fakeBus) text(task, stream string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -251,7 +251,7 @@ func task(id string) events.Task {
 		Runs: events.RunsOnce, Heartbeat: 5000, HeartbeatTimeout: 30_000}
 }
 
-// start runs a worker; stop tells it to end and gives what Run returned.
+// start runs a worker. stop shuts it down and returns the error from Run.
 func start(t testing.TB, o workers.Options) (stop func() error) {
 	t.Helper()
 	if o.Dir == "" {
@@ -270,8 +270,8 @@ func start(t testing.TB, o workers.Options) (stop func() error) {
 	return func() error { cancel(); return <-ended }
 }
 
-// one is the kinds of a worker with one.
-func one(do func(ctx context.Context, job *workers.Job) events.Result) map[string]workers.Handler {
+// singleKind returns an Options.Kinds map with the single kind "work".
+func singleKind(do func(ctx context.Context, job *workers.Job) events.Result) map[string]workers.Handler {
 	return map[string]workers.Handler{"work": workers.HandlerFunc(do)}
 }
 

@@ -18,8 +18,8 @@ import (
 
 func TestCancelReachesTheWholeProcessGroup(t *testing.T) {
 	t.Parallel()
-	w := newWire(t)
-	shell := needs(t, "sh")
+	w := newBusFixture(t)
+	shell := requireProgram(t, "sh")
 	stop := start(t, workers.Options{Conn: w.connect(), Kinds: map[string]workers.Handler{wireKind: exec.Handler{
 		Args: []string{shell, "-c", `sleep 1000 & echo "child $!" >&2; wait`}}}})
 	next := w.task("t1", nil)

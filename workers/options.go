@@ -17,69 +17,72 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Options says what a Worker does and where.
+// Options configures a Worker.
 type Options struct {
 	Conn  Bus                // required
 	Kinds map[string]Handler // the kinds it serves; required
 
-	Pool        string // whose tasks it takes; events.DefaultPool when empty
-	Concurrency int    // tasks at a time, over all kinds; the number of CPUs when 0
-	Dir         string // where the tasks' directories are made; the system's temporary directory when empty
-	// Name names the process to people; its host when empty. The engine knows
-	// the process as "<name>-<pid>-<random>", so two of one name are two.
+	Pool        string // the pool to take tasks from; events.DefaultPool when empty
+	Concurrency int    // maximum concurrent tasks across all kinds; the number of CPUs when 0
+	Dir         string // parent of the task directories; the system's temporary directory when empty
+	// Name is the display name of the process; the default is based on the host
+	// name. The engine identifies the process as "<name>-<pid>-<random>", so
+	// processes with the same name stay distinct.
 	Name    string
-	Version string // told to the engine
+	Version string // reported to the engine
 	// MaxOutput is how many bytes of an attempt's output are kept; 4 MiB when 0.
 	MaxOutput int64
-	// DrainTimeout is how long running tasks may go on after Run was told to
-	// end; 5 minutes when 0, not at all when negative.
+	// DrainTimeout is how long running tasks may continue after Run's context ends.
+	// Zero means 5 minutes, and a negative value stops them immediately.
 	DrainTimeout time.Duration
 	Log          *slog.Logger // slog.Default() when nil
-	// Targets gives what runs beside the worker in environments; the engine is
-	// told with every hello. Greeted gets the engine's answer. Both may be nil.
+	// Targets returns what is running alongside the worker in each environment, and
+	// is reported with every hello. Greeted receives the engine's response. Both
+	// may be nil.
 	Targets func() []events.TargetInfo
 	Greeted func(events.ServerInfo)
-	// TargetKinds are the sorts of target that the kind deploy serves here; any where empty.
+	// TargetKinds lists the target kinds that this worker's deploy handler
+	// supports. Empty means all.
 	TargetKinds []string
 }
 
-// Worker does tasks. It is made by New.
+// Worker runs tasks. Create one with New.
 type Worker struct {
 	Options
 	times  timing
-	id     string // of this process alone: what an attempt is granted to
+	id     string // unique to this process; attempts are granted to this ID
 	host   string
-	dir    string        // of this process; holds the tasks' directories
-	slots  chan struct{} // one token for each task at work
+	dir    string        // this process's directory, which holds the task directories
+	slots  chan struct{} // one token per running task
 	served []string      // the kinds, sorted
 
-	handlers sync.WaitGroup // tasks at work
+	handlers sync.WaitGroup // running tasks
 	reports  sync.WaitGroup // tasks that have not been reported yet
 
-	mu     sync.Mutex
-	active map[string]*attempt // by task: what this process has in hand
-	past   map[string]bool     // by task: what it had in hand not long ago
-	latest [1024]string        // the tasks of past, from the place next on
-	next   int
+	mu            sync.Mutex
+	active        map[string]*attempt // attempts in progress, by task ID
+	completed     map[string]bool     // recently completed task IDs
+	completedRing [1024]string        // ring buffer of the IDs in completed; next is the write position
+	next          int
 }
 
-// timing holds the intervals that the protocol and tests fix. All of them are
-// measured by the monotonic clock.
+// timing holds the intervals set by the protocol or by tests. All of them use
+// the monotonic clock.
 type timing struct {
-	fetch    time.Duration // longest wait of a fetch
-	patience time.Duration // how long a fetched task waits for a free slot
-	try      time.Duration // how long one request waits for its answer
-	start    time.Duration // how long a start is asked for; well below the 30 s in which a message must be acknowledged
-	finish   time.Duration // how long a result is reported
-	hello    time.Duration // between two hellos
-	stuck    time.Duration // how long handlers may take to end once their contexts have
-	last     time.Duration // how long results are reported after the last handler has ended
+	fetch       time.Duration // maximum wait for a fetch
+	slotWait    time.Duration // how long a fetched task waits for a free slot
+	request     time.Duration // timeout of a single request
+	start       time.Duration // how long a start request is retried; well below the 30 s acknowledgment deadline
+	finish      time.Duration // how long a result is retried
+	hello       time.Duration // interval between hellos
+	handlerExit time.Duration // how long handlers may take to return after cancellation
+	finalReport time.Duration // how long results are retried after the last handler returns
 }
 
-var standard = timing{fetch: time.Second, patience: time.Second, try: 5 * time.Second, start: 20 * time.Second,
-	finish: 24 * time.Hour, hello: 10 * time.Second, stuck: time.Minute, last: time.Minute}
+var defaultTiming = timing{fetch: time.Second, slotWait: time.Second, request: 5 * time.Second, start: 20 * time.Second,
+	finish: 24 * time.Hour, hello: 10 * time.Second, handlerExit: time.Minute, finalReport: time.Minute}
 
-// New checks the options and makes a Worker; Run starts it.
+// New validates the options and returns a Worker. Call Run to start it.
 func New(o Options) (*Worker, error) {
 	if o.Conn == nil {
 		return nil, errors.New("worker: no connection to the bus was given")
@@ -105,7 +108,7 @@ func New(o Options) (*Worker, error) {
 	if o.Concurrency == 0 {
 		o.Concurrency = runtime.NumCPU()
 	}
-	id := identity(cmp.Or(o.Name, host))
+	id := newWorkerID(cmp.Or(o.Name, host))
 	o.Name = cmp.Or(o.Name, id)
 	if o.MaxOutput == 0 {
 		o.MaxOutput = 4 << 20
@@ -117,16 +120,16 @@ func New(o Options) (*Worker, error) {
 		o.Log = slog.Default()
 	}
 	o.Log = o.Log.With("worker", id)
-	return &Worker{Options: o, times: standard, id: id, host: host, slots: make(chan struct{}, o.Concurrency),
-		served: slices.Sorted(maps.Keys(o.Kinds)), active: map[string]*attempt{}, past: map[string]bool{}}, nil
+	return &Worker{Options: o, times: defaultTiming, id: id, host: host, slots: make(chan struct{}, o.Concurrency),
+		served: slices.Sorted(maps.Keys(o.Kinds)), active: map[string]*attempt{}, completed: map[string]bool{}}, nil
 }
 
-// identity tells this process apart from every other one, also from another of
-// the same name and from itself after a restart.
-func identity(name string) string {
-	const most = 150 // bytes; the engine takes identities of 200
-	if len(name) > most {
-		name = strings.ToValidUTF8(name[:most], "")
+// newWorkerID returns an ID that is unique to this process, even among
+// processes with the same name and across restarts.
+func newWorkerID(name string) string {
+	const maxLen = 150 // bytes; the engine accepts IDs of up to 200
+	if len(name) > maxLen {
+		name = strings.ToValidUTF8(name[:maxLen], "")
 	}
 	return fmt.Sprintf("%s-%d-%08x", name, os.Getpid(), rand.Uint32())
 }

@@ -16,49 +16,50 @@ import (
 )
 
 const (
-	chunkSize  = 32 << 10               // bytes of text in a chunk, at most
-	chunkAge   = 200 * time.Millisecond // how long output is held back for more of it
-	chunkQueue = 16                     // chunks on their way; then the writers wait
-	maxNotes   = 64 << 10               // bytes that the worker itself may add beyond the cap
-	chunkTry   = 10 * time.Second       // how long the writers wait for room in the queue
-	endTry     = 20 * time.Second       // how long the end of the output may take
+	chunkSize      = 32 << 10               // maximum bytes of text in a chunk
+	flushDelay     = 200 * time.Millisecond // how long output is buffered before it is sent
+	chunkQueue     = 16                     // chunks queued before writers block
+	maxNotes       = 64 << 10               // bytes that the worker itself may add beyond the cap
+	enqueueTimeout = 10 * time.Second       // how long writers wait for space in the queue
+	closeTimeout   = 20 * time.Second       // how long sending the final output may take
 )
 
-// output makes chunks of what is written to its writers: lines where there
-// are lines, valid UTF-8, in the order in which lines were completed. Of output
-// that is longer than the cap the beginning and the end are kept, because the end
-// says what went wrong. An attempt that prints nothing publishes nothing.
+// output splits what is written to its writers into chunks of valid UTF-8, at
+// line boundaries where possible, in the order in which lines were completed.
+// If the output exceeds the cap, both the beginning and the end are kept,
+// because the end usually shows what went wrong. An attempt that prints nothing
+// publishes nothing.
 type output struct {
 	sink Output
 	log  *slog.Logger
 
-	mu       sync.Mutex
-	room     int64             // bytes that may still come, for stdout and stderr together
-	noteRoom int64             // the same for the worker's own lines
-	cap      int64             // what room was
-	rest     ending            // what came when there was no room any more
-	partial  map[string][]byte // by stream: a line that is not complete
-	pending  []segment         // complete lines
-	size     int               // bytes in pending
-	timer    *time.Timer       // flushes; nil when nothing is held back
-	seq      int64
-	blanks   map[string]*blank.Stream // by stream, where secrets are to be taken out
-	stalled  bool                     // the bus takes nothing; chunks that find no room are dropped at once
-	closed   bool
+	mu            sync.Mutex
+	remaining     int64             // bytes still allowed for stdout and stderr combined
+	noteRemaining int64             // bytes still allowed for the worker's own lines
+	cap           int64             // total output limit
+	tail          tailBuffer        // the end of the output that exceeded the limit
+	partial       map[string][]byte // incomplete last line, by stream
+	pending       []segment         // complete lines
+	size          int               // bytes in pending
+	timer         *time.Timer       // triggers a flush; nil when nothing is buffered
+	seq           int64
+	maskers       map[string]*blank.Stream // by stream; nil if there are no secrets to mask
+	stalled       bool                     // the bus is not accepting output; drop chunks immediately if the queue is full
+	closed        bool
 
 	chunks chan events.Chunk
 	sent   chan struct{} // closed when the sender has ended
 }
 
-// segment is text of one stream that follows text of another.
+// segment is a run of consecutive text from one stream.
 type segment struct {
 	stream string
 	text   []byte
 }
 
-func newOutput(sink Output, most int64, log *slog.Logger) *output {
-	end := most / 4
-	return &output{sink: sink, log: log, room: most - end, cap: most, rest: ending{most: end}, noteRoom: maxNotes, partial: map[string][]byte{}}
+func newOutput(sink Output, limit int64, log *slog.Logger) *output {
+	end := limit / 4
+	return &output{sink: sink, log: log, remaining: limit - end, cap: limit, tail: tailBuffer{limit: end}, noteRemaining: maxNotes, partial: map[string][]byte{}}
 }
 
 type streamWriter struct {
@@ -66,20 +67,20 @@ type streamWriter struct {
 	stream string
 }
 
-// streams are those of an attempt, in the order in which they are ended.
+// streams lists an attempt's streams in the order in which they are flushed.
 var streams = []string{"stdout", "stderr", "worker"}
 
-// hide takes secrets out of all that is written from then on.
-func (o *output) hide(b *blank.Blanker) {
+// setMasker masks b's secrets in all later output.
+func (o *output) setMasker(b *blank.Blanker) {
 	if b == nil {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.release(func(b *blank.Stream) []byte { return b.Rest(nil) }) // it knows other secrets
-	o.blanks = map[string]*blank.Stream{}
+	o.releaseBuffered(func(b *blank.Stream) []byte { return b.Rest(nil) }) // flush the previous maskers, which have different secrets
+	o.maskers = map[string]*blank.Stream{}
 	for _, stream := range streams {
-		o.blanks[stream] = b.Stream()
+		o.maskers[stream] = b.Stream()
 	}
 }
 
@@ -93,35 +94,36 @@ func (s streamWriter) Write(p []byte) (int, error) {
 		return 0, io.ErrClosedPipe
 	}
 	text, held := p, false
-	if b := o.blanks[s.stream]; b != nil {
+	if b := o.maskers[s.stream]; b != nil {
 		text = b.Add(p)
 		held = b.Holds()
 	}
-	o.add(s.stream, o.cut(s.stream, text))
+	o.add(s.stream, o.applyLimit(s.stream, text))
 	if o.size >= chunkSize {
 		o.flush()
 	} else if o.timer == nil && (o.size > 0 || len(o.partial[s.stream]) > 0 || held) {
-		o.timer = time.AfterFunc(chunkAge, o.flushAged)
+		o.timer = time.AfterFunc(flushDelay, o.flushAged)
 	}
 	return len(p), nil
 }
 
-// cut gives the part of p for which there is room; the rest is for the end.
-func (o *output) cut(stream string, p []byte) []byte {
-	room := &o.room
+// applyLimit returns the part of p that fits within the limit, and adds the
+// rest to the tail buffer.
+func (o *output) applyLimit(stream string, p []byte) []byte {
+	room := &o.remaining
 	if stream == "worker" {
-		room = &o.noteRoom
+		room = &o.noteRemaining
 	}
 	n := min(int64(len(p)), *room)
 	*room -= n
 	if n < int64(len(p)) {
-		o.rest.add(stream, p[n:])
+		o.tail.add(stream, p[n:])
 	}
 	return p[:n]
 }
 
-// add puts complete lines, and what is too long for one chunk, among the
-// pending text and keeps the rest.
+// add moves complete lines, and any line too long for one chunk, to the pending
+// text. It buffers the rest.
 func (o *output) add(stream string, p []byte) {
 	line := append(o.partial[stream], p...)
 	end := bytes.LastIndexByte(line, '\n') + 1
@@ -144,25 +146,25 @@ func (o *output) push(stream string, text []byte) {
 	o.pending = append(o.pending, segment{stream, bytes.Clone(text)})
 }
 
-// flushAged sends what has waited long enough, also lines that are not
-// complete: a prompt or a progress bar may never be.
+// flushAged sends buffered output after flushDelay. That includes incomplete
+// lines, because a prompt or progress bar may never end in a newline.
 func (o *output) flushAged() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
 		return
 	}
-	o.release((*blank.Stream).Aged)
+	o.releaseBuffered((*blank.Stream).Aged)
 	o.pushPartial(wholeRunes)
 	o.flush()
 }
 
-// release adds what was kept back since it may begin a secret, as far as it can
-// be told.
-func (o *output) release(text func(*blank.Stream) []byte) {
+// releaseBuffered adds the text that the maskers held back as a possible start
+// of a secret. The text function decides how much can be released.
+func (o *output) releaseBuffered(text func(*blank.Stream) []byte) {
 	for _, stream := range streams {
-		if b := o.blanks[stream]; b != nil {
-			o.add(stream, o.cut(stream, text(b)))
+		if b := o.maskers[stream]; b != nil {
+			o.add(stream, o.applyLimit(stream, text(b)))
 		}
 	}
 }
@@ -176,8 +178,8 @@ func (o *output) pushPartial(upTo func([]byte) int) {
 	}
 }
 
-// flush hands pending text to the sender. It blocks while the bus is slower
-// than the task prints, for a while.
+// flush passes pending text to the sender. It blocks for a limited time if the
+// task prints faster than the bus accepts output.
 func (o *output) flush() {
 	if o.timer != nil {
 		o.timer.Stop()
@@ -211,8 +213,8 @@ func (o *output) emit(c events.Chunk) {
 	}
 }
 
-// enqueue waits for room, but not again and again: the task goes on without
-// the output that does not reach the bus.
+// enqueue waits for space in the queue unless the output is already stalled. In
+// that case the chunk is dropped so that the task can continue.
 func (o *output) enqueue(c events.Chunk) bool {
 	select {
 	case o.chunks <- c:
@@ -222,12 +224,12 @@ func (o *output) enqueue(c events.Chunk) bool {
 	if o.stalled {
 		return false
 	}
-	patience := time.NewTimer(chunkTry)
-	defer patience.Stop()
+	timer := time.NewTimer(enqueueTimeout)
+	defer timer.Stop()
 	select {
 	case o.chunks <- c:
 		return true
-	case <-patience.C:
+	case <-timer.C:
 		return false
 	}
 }
@@ -239,22 +241,21 @@ func (o *output) send() {
 			o.log.Warn("some output of the task did not reach the bus", "error", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), endTry)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	if err := o.sink.Close(ctx); err != nil {
 		o.log.Warn("the end of the task's output did not reach the bus", "error", err)
 	}
 }
 
-// close sends the rest and the last chunk. What is written afterwards is
-// refused.
+// close sends the remaining output and the final chunk. Later writes fail.
 func (o *output) close() {
 	o.mu.Lock()
-	o.release(func(b *blank.Stream) []byte { return b.Rest(nil) })
+	o.releaseBuffered(func(b *blank.Stream) []byte { return b.Rest(nil) })
 	o.pushPartial(func(p []byte) int { return len(p) })
 	o.closed = true
-	end := o.rest.kept()
-	left := o.rest.left
+	end := o.tail.kept()
+	left := o.tail.omitted
 	if left > 0 {
 		o.push("worker", fmt.Appendf(nil, "\n… %d bytes of the output are left out here …\n", left))
 	}
@@ -273,49 +274,49 @@ func (o *output) close() {
 	o.emit(events.Chunk{Stream: "worker", Text: text, Truncated: left > 0, End: true})
 	close(o.chunks)
 	o.mu.Unlock()
-	patience := time.NewTimer(endTry)
-	defer patience.Stop()
+	timer := time.NewTimer(closeTimeout)
+	defer timer.Stop()
 	select {
 	case <-o.sent:
-	case <-patience.C: // the sender ends by itself; the result must not wait for it
+	case <-timer.C: // the sender exits on its own; do not delay the result
 	}
 }
 
-// ending keeps the last bytes of what is added to it.
-type ending struct {
-	most     int64
+// tailBuffer keeps the last bytes added to it.
+type tailBuffer struct {
+	limit    int64
 	size     int64
-	left     int64 // bytes that were left out
+	omitted  int64 // bytes dropped
 	segments []segment
 }
 
-const joinBelow = 4 << 10 // short texts of one stream share a segment
+const joinBelow = 4 << 10 // short writes to the same stream share a segment
 
-func (e *ending) add(stream string, p []byte) {
+func (e *tailBuffer) add(stream string, p []byte) {
 	e.size += int64(len(p))
 	if last := len(e.segments) - 1; last >= 0 && e.segments[last].stream == stream && len(e.segments[last].text) < joinBelow {
 		e.segments[last].text = append(e.segments[last].text, p...)
 	} else {
 		e.segments = append(e.segments, segment{stream, bytes.Clone(p)})
 	}
-	for len(e.segments) > 1 && e.size-int64(len(e.segments[0].text)) >= e.most {
+	for len(e.segments) > 1 && e.size-int64(len(e.segments[0].text)) >= e.limit {
 		e.drop(len(e.segments[0].text))
 	}
 }
 
-// drop leaves out the first n bytes, which are of the first segment.
-func (e *ending) drop(n int) {
+// drop discards the first n bytes, which must be within the first segment.
+func (e *tailBuffer) drop(n int) {
 	first := &e.segments[0]
 	first.text = first.text[n:]
-	e.size, e.left = e.size-int64(n), e.left+int64(n)
+	e.size, e.omitted = e.size-int64(n), e.omitted+int64(n)
 	if len(first.text) == 0 {
 		e.segments = e.segments[1:]
 	}
 }
 
-// kept gives the last bytes. They begin with a line where there is one.
-func (e *ending) kept() []segment {
-	if over := e.size - e.most; over > 0 {
+// kept returns the retained bytes, starting at a line boundary if possible.
+func (e *tailBuffer) kept() []segment {
+	if over := e.size - e.limit; over > 0 {
 		text := e.segments[0].text
 		if line := bytes.IndexByte(text[over:], '\n') + 1; line > 0 {
 			over += int64(line)
@@ -325,8 +326,8 @@ func (e *ending) kept() []segment {
 	return e.segments
 }
 
-// cutPoint is where to cut full chunk text: after its last line break, else
-// after its last whole rune.
+// cutPoint returns where to split a full chunk: after its last newline, or else
+// after its last complete rune.
 func cutPoint(p []byte) int {
 	if i := bytes.LastIndexByte(p, '\n'); i >= 0 {
 		return i + 1
@@ -337,8 +338,7 @@ func cutPoint(p []byte) int {
 	return len(p)
 }
 
-// wholeRunes is the length of p without the beginning of a rune at its end,
-// of which the rest may still come.
+// wholeRunes returns the length of p, excluding an incomplete rune at its end.
 func wholeRunes(p []byte) int {
 	for back := 1; back < utf8.UTFMax && back <= len(p); back++ {
 		if tail := p[len(p)-back:]; utf8.RuneStart(tail[0]) {

@@ -13,11 +13,11 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// printed does one task that prints and gives its chunks.
-func printed(t *testing.T, most int64, do func(job *workers.Job)) (b *fakeBus, chunks []events.Chunk) {
+// captureOutput runs do as a task and returns its output chunks.
+func captureOutput(t *testing.T, most int64, do func(job *workers.Job)) (b *fakeBus, chunks []events.Chunk) {
 	bubble(t, func(t *testing.T, bus *fakeBus) {
 		b = bus
-		stop := start(t, workers.Options{Conn: b, MaxOutput: most, Kinds: one(func(_ context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, MaxOutput: most, Kinds: singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			do(job)
 			return events.Result{Outcome: events.Succeeded}
 		})})
@@ -43,7 +43,7 @@ func write(t *testing.T, w io.Writer, text string) {
 }
 
 func TestLinesAreCollectedIntoChunksInOrder(t *testing.T) {
-	b, chunks := printed(t, 0, func(job *workers.Job) {
+	b, chunks := captureOutput(t, 0, func(job *workers.Job) {
 		write(t, job.Stdout, "one\ntw")
 		write(t, job.Stderr, "warning\n")
 		write(t, job.Stdout, "o\nthree")
@@ -62,10 +62,10 @@ func TestLinesAreCollectedIntoChunksInOrder(t *testing.T) {
 	}
 }
 
-func TestPromptIsSentAfterAWhileAndARuneIsNeverCut(t *testing.T) {
-	_, chunks := printed(t, 0, func(job *workers.Job) {
+func TestOutput_FlushesPartialLineWithoutSplittingRune(t *testing.T) {
+	_, chunks := captureOutput(t, 0, func(job *workers.Job) {
 		write(t, job.Stdout, "sure? \xc3")
-		time.Sleep(time.Second) // of the bubble's clock
+		time.Sleep(time.Second) // fake clock
 		write(t, job.Stdout, "\xa4\n")
 	})
 	if len(chunks) != 3 || chunks[0].Text != "sure? " || chunks[1].Text != "ä\n" {
@@ -76,14 +76,14 @@ func TestPromptIsSentAfterAWhileAndARuneIsNeverCut(t *testing.T) {
 	}
 }
 
-func TestMuchOutputIsSentInBoundedChunks(t *testing.T) {
+func TestOutput_LargeOutputUsesBoundedChunks(t *testing.T) {
 	var want strings.Builder
 	for i := range 20_000 {
 		fmt.Fprintf(&want, "line %d ä\n", i)
 	}
-	b, chunks := printed(t, 0, func(job *workers.Job) {
+	b, chunks := captureOutput(t, 0, func(job *workers.Job) {
 		for rest := want.String(); len(rest) > 0; {
-			n := min(len(rest), 1021) // cuts lines and runes
+			n := min(len(rest), 1021) // splits lines and runes
 			write(t, job.Stdout, rest[:n])
 			rest = rest[n:]
 		}
@@ -99,7 +99,7 @@ func TestMuchOutputIsSentInBoundedChunks(t *testing.T) {
 }
 
 func TestOneEndlessLineIsSentAndInvalidBytesAreReplaced(t *testing.T) {
-	b, _ := printed(t, 0, func(job *workers.Job) {
+	b, _ := captureOutput(t, 0, func(job *workers.Job) {
 		for range 100 {
 			write(t, job.Stdout, strings.Repeat("ab\xff", 1000))
 		}
@@ -109,8 +109,8 @@ func TestOneEndlessLineIsSentAndInvalidBytesAreReplaced(t *testing.T) {
 	}
 }
 
-func TestOutputIsCappedAndSaysSo(t *testing.T) {
-	b, chunks := printed(t, 1000, func(job *workers.Job) {
+func TestOutput_TruncatedWithNotice(t *testing.T) {
+	b, chunks := captureOutput(t, 1000, func(job *workers.Job) {
 		write(t, job.Stdout, strings.Repeat("x", 700)+"\n")
 		write(t, job.Stderr, strings.Repeat("y", 700)+"\n")
 		write(t, job.Stdout, "more\n")
@@ -131,9 +131,9 @@ func TestOutputIsCappedAndSaysSo(t *testing.T) {
 	}
 }
 
-// What went wrong stands near the end of a long log.
+// The cause of a failure is usually near the end of a long log.
 func TestTheEndOfALongLogIsKept(t *testing.T) {
-	b, _ := printed(t, 100_000, func(job *workers.Job) {
+	b, _ := captureOutput(t, 100_000, func(job *workers.Job) {
 		for i := range 50_000 {
 			write(t, job.Stdout, fmt.Sprintf("line %d\n", i))
 		}
@@ -151,15 +151,15 @@ func TestTheEndOfALongLogIsKept(t *testing.T) {
 }
 
 func TestSilentTaskPublishesNoOutput(t *testing.T) {
-	if _, chunks := printed(t, 0, func(*workers.Job) {}); len(chunks) != 0 {
+	if _, chunks := captureOutput(t, 0, func(*workers.Job) {}); len(chunks) != 0 {
 		t.Errorf("chunks are %+v", chunks)
 	}
 }
 
-func TestTaskGoesOnWhenItsOutputIsNotTaken(t *testing.T) {
+func TestOutput_TaskContinuesWhenBusRejectsOutput(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.sinkFull = true
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(_ context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			for range 100 {
 				write(t, job.Stdout, strings.Repeat("x", 40<<10)+"\n")
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/exec"
 )
 
-func needs(t *testing.T, program string) string {
+func requireProgram(t *testing.T, program string) string {
 	t.Helper()
 	path, err := osexec.LookPath(program)
 	if err != nil {
@@ -26,10 +26,10 @@ func needs(t *testing.T, program string) string {
 	return path
 }
 
-func TestTasksAreDoneOverARealBusWithTheDocumentedPermissionsOnly(t *testing.T) {
+func TestRealBus_DocumentedPermissionsSuffice(t *testing.T) {
 	t.Parallel()
-	w := newWire(t)
-	shell := needs(t, "sh")
+	w := newBusFixture(t)
+	shell := requireProgram(t, "sh")
 	stop := start(t, workers.Options{Conn: w.connect(), Concurrency: 3, Kinds: map[string]workers.Handler{wireKind: exec.Handler{
 		Args: []string{shell, "-c", `read task; echo "task $PENSTOCK_TASK in $PENSTOCK_ENVIRONMENT" >&2; printf '{"seen": %s}' "$task"`}}}})
 	var tasks []events.Task
@@ -61,8 +61,8 @@ func TestTasksAreDoneOverARealBusWithTheDocumentedPermissionsOnly(t *testing.T) 
 
 func TestPythonScriptIsAWorkerThroughExec(t *testing.T) {
 	t.Parallel()
-	python := needs(t, "python3")
-	w := newWire(t)
+	python := requireProgram(t, "python3")
+	w := newBusFixture(t)
 	script := `
 import json, sys
 task = json.load(sys.stdin)
@@ -87,8 +87,8 @@ print(json.dumps({"letters": len(text)}))`
 // the standard library only.
 func TestWorkerInPythonNeedsNothingButTheDocumentedProtocol(t *testing.T) {
 	t.Parallel()
-	python := needs(t, "python3")
-	w := newWire(t)
+	python := requireProgram(t, "python3")
+	w := newBusFixture(t)
 	w.cred.URL = w.srv.ClientURL()
 	host, port, _ := strings.Cut(strings.TrimPrefix(w.cred.URL, "nats://"), ":")
 	cmd := osexec.Command(python, "testdata/worker.py")

@@ -9,34 +9,36 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Limits of a result. Records hold results, and a record stays small.
+// Size limits for a result. Results are stored in records, which must stay
+// small.
 const (
 	maxOutputs = 48 << 10 // bytes of JSON of Result.Outputs
 	maxFacts   = 16 << 10 // bytes of JSON of Result.Facts
-	maxMessage = 4 << 10  // bytes of TaskError.Message; the rest is cut
+	maxMessage = 4 << 10  // bytes of TaskError.Message; longer messages are truncated
 )
 
-// settle makes what a handler returned into a result that the engine takes.
-// silent says that the work was ended because the engine did not answer.
-func settle(task *events.Task, r events.Result, silent bool) events.Result {
-	if silent && r.Outcome == events.Cancelled {
-		r = disconnected()
+// normalizeResult converts a handler's result into one that the engine accepts.
+// disconnected means that the work was stopped because the engine did not
+// respond.
+func normalizeResult(task *events.Task, r events.Result, disconnected bool) events.Result {
+	if disconnected && r.Outcome == events.Cancelled {
+		r = disconnectedResult()
 	}
-	if problem := wrong(r); problem != "" {
+	if problem := resultProblem(r); problem != "" {
 		return Fail(events.CodeBadResult, "the worker of kind "+task.Kind+" returned an invalid result: "+problem, false)
 	}
 	for _, part := range []struct {
 		name  string
 		value map[string]any
-		most  int
+		limit int
 	}{{"outputs", r.Outputs, maxOutputs}, {"facts", r.Facts, maxFacts}} {
 		size, err := sizeOf(part.value)
 		if err != nil {
 			return Fail(events.CodeBadResult, fmt.Sprintf("the %s are not JSON: %v", part.name, err), false)
 		}
-		if size > part.most {
+		if size > part.limit {
 			return Fail(events.CodeResultLarge, fmt.Sprintf("the %s are %d bytes of JSON, the maximum is %d; store large values as an artifact and return its digest",
-				part.name, size, part.most), false)
+				part.name, size, part.limit), false)
 		}
 	}
 	if r.Outcome == events.Succeeded {
@@ -47,12 +49,12 @@ func settle(task *events.Task, r events.Result, silent bool) events.Result {
 	if r.Error != nil {
 		e = *r.Error
 	}
-	e.Message = shorten(e.Message)
+	e.Message = truncateMessage(e.Message)
 	r.Error = &e
 	return r
 }
 
-func wrong(r events.Result) string {
+func resultProblem(r events.Result) string {
 	switch r.Outcome {
 	case events.Succeeded, events.Failed, events.TimedOut, events.Cancelled, events.Inconclusive:
 	default:
@@ -64,9 +66,10 @@ func wrong(r events.Result) string {
 	return ""
 }
 
-// disconnected is the result of a repeatable task that was ended because the
-// engine did not answer. Nobody cancelled it, and it may be done again.
-func disconnected() events.Result {
+// disconnectedResult is the result of a repeatable task that was stopped
+// because the engine did not respond. It is a retryable failure, not a
+// cancellation.
+func disconnectedResult() events.Result {
 	return Fail(events.CodeWorkerLost, "the worker got no answer from the engine for half of the heartbeat timeout and stopped the task", true)
 }
 
@@ -81,8 +84,9 @@ func sizeOf(m map[string]any) (int, error) {
 	return len(b), err
 }
 
-// shorten gives valid UTF-8 of at most maxMessage bytes and a mark.
-func shorten(s string) string {
+// truncateMessage returns s as valid UTF-8, cut to maxMessage bytes plus an
+// ellipsis.
+func truncateMessage(s string) string {
 	s = strings.ToValidUTF8(s, "\uFFFD")
 	if len(s) <= maxMessage {
 		return s

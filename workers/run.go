@@ -15,11 +15,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// Run does tasks until ctx ends and then drains: it fetches nothing more,
-// lets running tasks go on for Options.DrainTimeout, ends the contexts of
-// those that still run with ErrStopping, and reports every result. It returns
-// nil when everything was reported. A bus or an engine that is away is waited
-// for; it is no reason to return. Run is called once.
+// Run processes tasks until ctx ends and then drains: it stops fetching, lets
+// running tasks continue for Options.DrainTimeout, cancels the remaining ones
+// with ErrStopping, and reports every result. It returns nil if all results
+// were reported. If the bus or the engine is unavailable, Run waits for it
+// instead of returning. Call Run only once.
 func (w *Worker) Run(ctx context.Context) error {
 	dir, err := openDir(w.Dir)
 	if err != nil {
@@ -27,7 +27,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	defer dir.close()
 	w.dir = dir.path
-	// Tasks outlive ctx: they end when they are done, or with this one.
+	// Tasks outlive ctx. They run until they finish or the work context is
+	// canceled.
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(ErrStopping)
 	report, abandon := context.WithCancel(context.WithoutCancel(ctx))
@@ -35,47 +36,48 @@ func (w *Worker) Run(ctx context.Context) error {
 
 	w.Log.Info("worker started", "pool", w.Pool, "kinds", w.served, "concurrency", w.Concurrency)
 	var loops sync.WaitGroup
-	present, leave := context.WithCancel(context.WithoutCancel(ctx))
+	helloCtx, stopHello := context.WithCancel(context.WithoutCancel(ctx))
 	var hello sync.WaitGroup
-	hello.Go(func() { w.sayHello(present) })
+	hello.Go(func() { w.helloLoop(helloCtx) })
 	for _, kind := range w.served {
 		loops.Go(func() { w.serve(ctx, work, report, kind) })
 	}
 	<-ctx.Done()
 	end := time.Now().Add(max(0, w.DrainTimeout))
-	w.wake()
+	w.stopRestingTasks()
 	loops.Wait()
 	err = w.drain(time.Until(end), stop, abandon)
-	leave()
+	stopHello()
 	hello.Wait()
-	w.bye()
+	w.sendBye()
 	return err
 }
 
-// wake ends the tasks that only wait: another worker can go on with that.
-func (w *Worker) wake() {
+// stopRestingTasks cancels tasks that are only waiting, since another worker
+// can resume them.
+func (w *Worker) stopRestingTasks() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, a := range w.active {
 		if a.resting.Load() {
-			a.end(ErrStopping)
+			a.cancel(ErrStopping)
 		}
 	}
 }
 
-func (w *Worker) drain(patience time.Duration, stop context.CancelCauseFunc, abandon context.CancelFunc) error {
+func (w *Worker) drain(timeout time.Duration, stop context.CancelCauseFunc, abandon context.CancelFunc) error {
 	if n := len(w.slots); n > 0 {
-		w.Log.Info("worker is stopping and waits for running tasks", "tasks", n, "atMost", patience)
+		w.Log.Info("worker is stopping and waits for running tasks", "tasks", n, "atMost", timeout)
 	}
-	if !waitFor(&w.handlers, patience) {
+	if !waitFor(&w.handlers, timeout) {
 		w.Log.Warn("cancelling running tasks because the worker is stopping", "tasks", len(w.slots))
 		stop(ErrStopping)
-		if !waitFor(&w.handlers, w.times.stuck) {
-			return fmt.Errorf("worker: these tasks ignored the request to stop: %s", strings.Join(w.inHand(), ", "))
+		if !waitFor(&w.handlers, w.times.handlerExit) {
+			return fmt.Errorf("worker: these tasks ignored the request to stop: %s", strings.Join(w.activeTaskIDs(), ", "))
 		}
 	}
-	if !waitFor(&w.reports, w.times.last) {
-		unreported := w.inHand()
+	if !waitFor(&w.reports, w.times.finalReport) {
+		unreported := w.activeTaskIDs()
 		abandon()
 		w.reports.Wait()
 		return fmt.Errorf("worker: the engine did not confirm the results of %s", strings.Join(unreported, ", "))
@@ -118,34 +120,34 @@ func (w *Worker) serve(ctx, work, report context.Context, kind string) {
 			w.Log.Info("tasks can be fetched again", "kind", kind)
 		}
 		failures = 0
-		w.take(ctx, work, report, kind, msgs)
+		w.dispatch(ctx, work, report, kind, msgs)
 	}
 }
 
-// fetchMost is how many tasks are asked for at a time. The first one begins when all
-// that are given have come, and the server gives no more than 2,000 that nobody has
-// acknowledged.
-const fetchMost = 250
+// maxFetchBatch is the maximum number of tasks per fetch. The first task starts
+// only after the whole batch has arrived, and the server allows at most 2,000
+// unacknowledged tasks.
+const maxFetchBatch = 250
 
-// fetch asks for as many tasks as there are free slots, shared among the
-// kinds. It is not ended by ctx: a task that was on its way then would be
-// nobody's until its message is given to another worker.
+// fetch requests as many tasks as there are free slots, divided among the
+// kinds. It ignores cancellation of ctx, because a task in flight would then be
+// stuck until its message is redelivered.
 func (w *Worker) fetch(ctx context.Context, kind string) ([]Message, error) {
-	n := min(max(1, (cap(w.slots)-len(w.slots))/len(w.Kinds)), fetchMost)
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.times.fetch+w.times.try)
+	n := min(max(1, (cap(w.slots)-len(w.slots))/len(w.Kinds)), maxFetchBatch)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.times.fetch+w.times.request)
 	defer cancel()
 	return w.Conn.Fetch(limited, w.Pool, kind, n, w.times.fetch)
 }
 
-// take begins with the messages that find a slot in time, and gives the others
-// back: the kinds wait for tasks side by side, so more may come than fit.
-func (w *Worker) take(ctx, work, report context.Context, kind string, msgs []Message) {
-	patience, cancel := context.WithTimeout(ctx, w.times.patience)
+// dispatch starts the messages that get a slot in time and requeues the rest.
+// Kinds fetch concurrently, so more tasks may arrive than there are slots.
+func (w *Worker) dispatch(ctx, work, report context.Context, kind string, msgs []Message) {
+	slotCtx, cancel := context.WithTimeout(ctx, w.times.slotWait)
 	defer cancel()
 	for _, m := range msgs {
 		select {
-		case <-patience.Done(): // first: nothing new is begun while draining
-			w.giveBack(m, 0)
+		case <-slotCtx.Done(): // checked first so that nothing starts while draining
+			w.requeue(m, 0)
 			continue
 		default:
 		}
@@ -155,13 +157,13 @@ func (w *Worker) take(ctx, work, report context.Context, kind string, msgs []Mes
 			w.reports.Add(1)
 			go func() {
 				defer w.reports.Done()
-				w.attempt(work, report, kind, m)
+				w.runAttempt(work, report, kind, m)
 			}()
 			if len(msgs) == 1 {
-				runtime.Gosched() // it begins before another one is asked for
+				runtime.Gosched() // let the task start before the next fetch
 			}
-		case <-patience.Done():
-			w.giveBack(m, 0)
+		case <-slotCtx.Done():
+			w.requeue(m, 0)
 		}
 	}
 }
@@ -177,26 +179,27 @@ func (w *Worker) waitForSlot(ctx context.Context) bool {
 	}
 }
 
-func (w *Worker) giveBack(m Message, delay time.Duration) {
+func (w *Worker) requeue(m Message, delay time.Duration) {
 	if err := m.Nak(delay); err != nil {
 		w.Log.Warn("could not return the task; it is redelivered after 30 s", "task", m.Task().ID, "error", err)
 	}
 }
 
-// sayHello tells the engine what this worker offers, now and then every 10 s.
-func (w *Worker) sayHello(ctx context.Context) {
-	known := true
+// helloLoop advertises this worker to the engine, immediately and then every 10
+// s.
+func (w *Worker) helloLoop(ctx context.Context) {
+	healthy := true
 	for next := time.Now(); repeat.Pause(ctx, time.Until(next)); {
 		next = time.Now().Add(w.times.hello)
-		answer, err := w.present(ctx, w.hello(), w.times.hello)
-		if err == nil && !applied(answer) {
+		answer, err := w.sendHello(ctx, w.hello(), w.times.hello)
+		if err == nil && !isApplied(answer) {
 			err = errors.New(strings.TrimSpace(answer.Status + " " + answer.Code + " " + answer.Reason))
 		}
 		if err == nil {
-			err = w.greeted(answer)
+			err = w.notifyGreeted(answer)
 		}
-		if (err == nil) != known && ctx.Err() == nil {
-			if known = err == nil; known {
+		if (err == nil) != healthy && ctx.Err() == nil {
+			if healthy = err == nil; healthy {
 				w.Log.Info("the engine answers again")
 			} else {
 				w.Log.Warn("the engine refused this worker's registration; retrying", "error", err)
@@ -205,16 +208,16 @@ func (w *Worker) sayHello(ctx context.Context) {
 	}
 }
 
-// present says a hello, for which an answer is waited for a while.
-func (w *Worker) present(ctx context.Context, h events.Hello, patience time.Duration) (events.Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// sendHello sends a hello and waits a limited time for the response.
+func (w *Worker) sendHello(ctx context.Context, h events.Hello, timeout time.Duration) (events.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, _, err := w.ask(ctx, w.times.try, events.VerbWorkerHello, h, heard)
+	answer, _, err := w.requestWithRetry(ctx, w.times.request, events.VerbWorkerHello, h, isNotBusy)
 	return answer, err
 }
 
-// greeted passes on what the engine says of itself.
-func (w *Worker) greeted(answer events.Answer) error {
+// notifyGreeted passes the engine's server info to the Greeted callback.
+func (w *Worker) notifyGreeted(answer events.Answer) error {
 	if w.Greeted == nil {
 		return nil
 	}
@@ -235,50 +238,51 @@ func (w *Worker) hello() events.Hello {
 	return h
 }
 
-func (w *Worker) bye() {
+func (w *Worker) sendBye() {
 	h := w.hello()
 	h.Bye = true
-	if _, err := w.present(context.Background(), h, w.times.try); err != nil {
+	if _, err := w.sendHello(context.Background(), h, w.times.request); err != nil {
 		w.Log.Debug("could not tell the engine that this worker has stopped", "error", err)
 	}
 }
 
-// hold says that this process has the task of a in hand; it gives the attempt
-// that had it already, also one whose result was answered not long ago.
-func (w *Worker) hold(a *attempt) *attempt {
+// track registers a as the active attempt for its task and returns nil. If the
+// task is already active or was recently completed, it returns that attempt
+// instead.
+func (w *Worker) track(a *attempt) *attempt {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if other := w.active[a.task.ID]; other != nil {
 		return other
 	}
-	if w.past[a.task.ID] {
-		return past
+	if w.completed[a.task.ID] {
+		return completedAttempt
 	}
 	w.active[a.task.ID] = a
 	return nil
 }
 
-// past stands for every attempt whose result was answered.
-var past = func() *attempt { a := &attempt{}; a.settled.Store(true); return a }()
+// completedAttempt is a placeholder for any attempt whose result was confirmed.
+var completedAttempt = func() *attempt { a := &attempt{}; a.acked.Store(true); return a }()
 
-// letGo says that this process has the task of a in hand no more. One that is
-// settled is remembered for a while: its message may come again, after the
-// server was killed for example, and is not done again.
-func (w *Worker) letGo(a *attempt) {
+// untrack removes a from the active attempts. An acknowledged task is
+// remembered for a while so that it does not run again if its message is
+// redelivered, for example after the server was killed.
+func (w *Worker) untrack(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.active, a.task.ID)
-	if !a.settled.Load() {
+	if !a.acked.Load() {
 		return
 	}
-	oldest := &w.latest[w.next%len(w.latest)]
-	delete(w.past, *oldest)
+	oldest := &w.completedRing[w.next%len(w.completedRing)]
+	delete(w.completed, *oldest)
 	*oldest = a.task.ID
-	w.past[a.task.ID] = true
+	w.completed[a.task.ID] = true
 	w.next++
 }
 
-func (w *Worker) inHand() []string {
+func (w *Worker) activeTaskIDs() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var ids []string

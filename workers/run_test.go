@@ -18,7 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// bubble runs f with a clock of its own, which moves when everything waits.
+// bubble runs f in a synctest bubble, whose fake clock advances when all
+// goroutines are blocked.
 func bubble(t *testing.T, f func(t *testing.T, b *fakeBus)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newFakeBus()) })
@@ -35,7 +36,7 @@ func TestGrantedTaskIsAcknowledgedBeforeItsWorkBegins(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		var m *fakeMessage
 		acked := false
-		stop := start(t, workers.Options{Conn: b, Name: "w1", Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Name: "w1", Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			acked = m.acks == 1
@@ -85,7 +86,7 @@ func TestStartThatIsNotGrantedRunsNothing(t *testing.T) {
 				b.answer[events.VerbAttemptStart] = func(int, string) (events.Answer, error) { return c.answer, c.err }
 				m := b.deliver(task("t1"))
 				began := time.Now()
-				stop := start(t, workers.Options{Conn: b, Kinds: one(func(context.Context, *workers.Job) events.Result {
+				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 					t.Error("the handler ran")
 					return workers.Fail("x", "x", false)
 				})})
@@ -108,7 +109,7 @@ func TestStartThatIsNotGrantedRunsNothing(t *testing.T) {
 	}
 }
 
-func TestTaskThatComesAgainWhileItRunsIsNotDoneTwice(t *testing.T) {
+func TestRedeliveredTaskDoesNotRunTwice(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		goOn, runs := make(chan struct{}), 0
 		b.answer[events.VerbAttemptStart] = func(n int, _ string) (events.Answer, error) {
@@ -117,7 +118,7 @@ func TestTaskThatComesAgainWhileItRunsIsNotDoneTwice(t *testing.T) {
 			}
 			return applied("")
 		}
-		stop := start(t, workers.Options{Conn: b, Concurrency: 4, Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Concurrency: 4, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			runs++
 			<-goOn
 			return events.Result{Outcome: events.Succeeded}
@@ -137,7 +138,7 @@ func TestTaskThatComesAgainWhileItRunsIsNotDoneTwice(t *testing.T) {
 
 func TestTaskOfAnotherPoolOrKindIsDropped(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			t.Error("the handler ran")
 			return workers.Fail("x", "x", false)
 		})})
@@ -149,16 +150,16 @@ func TestTaskOfAnotherPoolOrKindIsDropped(t *testing.T) {
 	})
 }
 
-// picky leaves tasks of a declared kind to others.
-type picky struct{ workers.Handler }
+// selectiveHandler leaves tasks of a declared kind to other workers.
+type selectiveHandler struct{ workers.Handler }
 
-func (picky) Takes(t *events.Task) bool { return t.KindDigest == "" }
+func (selectiveHandler) Takes(t *events.Task) bool { return t.KindDigest == "" }
 
-func TestATaskThatIsForAnotherWorkerOfItsKindIsGivenBack(t *testing.T) {
+func TestTaskDeclinedByHandlerIsRequeued(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		declared := task("t1")
 		declared.KindDigest = "sha256:aa"
-		stop := start(t, workers.Options{Conn: b, Kinds: map[string]workers.Handler{declared.Kind: picky{workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: map[string]workers.Handler{declared.Kind: selectiveHandler{workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
 			t.Error("the handler ran")
 			return workers.Fail("x", "x", false)
 		})}}})
@@ -171,7 +172,7 @@ func TestATaskThatIsForAnotherWorkerOfItsKindIsGivenBack(t *testing.T) {
 	})
 }
 
-func TestNoMoreTasksAtATimeThanSlotsOverAllKinds(t *testing.T) {
+func TestConcurrencyLimitAppliesAcrossKinds(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		var mu sync.Mutex
 		running, most := 0, 0
@@ -180,7 +181,7 @@ func TestNoMoreTasksAtATimeThanSlotsOverAllKinds(t *testing.T) {
 			running++
 			most = max(most, running)
 			mu.Unlock()
-			time.Sleep(100 * time.Millisecond) // of the bubble's clock: work that takes time
+			time.Sleep(100 * time.Millisecond) // fake clock; simulates work
 			mu.Lock()
 			running--
 			mu.Unlock()
@@ -195,7 +196,7 @@ func TestNoMoreTasksAtATimeThanSlotsOverAllKinds(t *testing.T) {
 			}
 		}
 		stop := start(t, workers.Options{Conn: b, Concurrency: 3, Kinds: kinds})
-		b.until(t, "all results", func() bool { return len(b.of(events.VerbAttemptFinish, "")) == 20 })
+		b.until(t, "all results", func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, "")) == 20 })
 		mustStop(t, stop)
 		if most != 3 {
 			t.Errorf("at most %d tasks at a time, want 3", most)
@@ -212,11 +213,11 @@ func TestWorkerWithOneKindFetchesNoMoreThanItHasSlots(t *testing.T) {
 		for i := range 9 {
 			b.deliver(task(fmt.Sprintf("t%d", i)))
 		}
-		stop := start(t, workers.Options{Conn: b, Concurrency: 4, Kinds: one(func(context.Context, *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Concurrency: 4, Kinds: singleKind(func(context.Context, *workers.Job) events.Result {
 			<-goOn
 			return events.Result{Outcome: events.Succeeded}
 		})})
-		b.until(t, "four starts", func() bool { return len(b.of(events.VerbAttemptStart, "")) == 4 })
+		b.until(t, "four starts", func() bool { return len(b.requestsLocked(events.VerbAttemptStart, "")) == 4 })
 		synctest.Wait()
 		b.mu.Lock()
 		left := len(b.waiting["work"])
@@ -225,7 +226,7 @@ func TestWorkerWithOneKindFetchesNoMoreThanItHasSlots(t *testing.T) {
 			t.Errorf("%d tasks are left for other workers, want 5", left)
 		}
 		close(goOn)
-		b.until(t, "all results", func() bool { return len(b.of(events.VerbAttemptFinish, "")) == 9 })
+		b.until(t, "all results", func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, "")) == 9 })
 		mustStop(t, stop)
 	})
 }
@@ -233,7 +234,7 @@ func TestWorkerWithOneKindFetchesNoMoreThanItHasSlots(t *testing.T) {
 func TestPanicIsAFailedTaskWithTheStackInItsOutputOnly(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		dir := ""
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(_ context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			dir = job.Dir
 			panic("the secret is 1234")
 		})})
@@ -251,16 +252,16 @@ func TestPanicIsAFailedTaskWithTheStackInItsOutputOnly(t *testing.T) {
 		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the directory is still there: %v", err)
 		}
-		b.deliver(task("t2")) // the worker lives on
+		b.deliver(task("t2")) // the worker survives the panic
 		b.result(t, "t2")
 		mustStop(t, stop)
 	})
 }
 
-func TestTaskHasAnEmptyDirectoryThatIsRemovedAlsoWhenMadeReadOnly(t *testing.T) {
+func TestTaskDir_StartsEmptyAndIsRemovedEvenIfReadOnly(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		parent := t.TempDir()
-		stop := start(t, workers.Options{Conn: b, Dir: parent, Kinds: one(func(_ context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Dir: parent, Kinds: singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			if left, err := os.ReadDir(job.Dir); err != nil || len(left) > 0 {
 				t.Errorf("the directory holds %v, %v", left, err)
 			}
@@ -290,7 +291,7 @@ func TestTaskHasAnEmptyDirectoryThatIsRemovedAlsoWhenMadeReadOnly(t *testing.T) 
 
 func TestHandlerWithoutDirectoryGetsNone(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		kinds := one(func(_ context.Context, job *workers.Job) events.Result {
+		kinds := singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			if job.Dir != "" {
 				t.Errorf("it got %s", job.Dir)
 			}
@@ -308,7 +309,7 @@ func TestHandlerWithoutDirectoryGetsNone(t *testing.T) {
 	})
 }
 
-func TestDirectoryOfAKilledWorkerIsRemovedAndThatOfALivingOneIsNot(t *testing.T) {
+func TestWorkDir_OnlyAbandonedDirsAreRemoved(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		parent := t.TempDir()
 		killed := filepath.Join(parent, "penstock-worker-1")
@@ -318,9 +319,9 @@ func TestDirectoryOfAKilledWorkerIsRemovedAndThatOfALivingOneIsNot(t *testing.T)
 		if err := os.WriteFile(filepath.Join(killed, ".lock"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		first := start(t, workers.Options{Conn: b, Dir: parent, Kinds: one(succeed)})
-		second := start(t, workers.Options{Conn: b, Dir: parent, Kinds: one(succeed)})
-		b.until(t, "both to be there", func() bool { return len(b.of(events.VerbWorkerHello, "")) == 2 })
+		first := start(t, workers.Options{Conn: b, Dir: parent, Kinds: singleKind(succeed)})
+		second := start(t, workers.Options{Conn: b, Dir: parent, Kinds: singleKind(succeed)})
+		b.until(t, "both to be there", func() bool { return len(b.requestsLocked(events.VerbWorkerHello, "")) == 2 })
 		left, err := os.ReadDir(parent)
 		if err != nil || len(left) != 2 {
 			t.Errorf("the directory holds %v, %v; want those of the two living workers", left, err)
@@ -330,12 +331,12 @@ func TestDirectoryOfAKilledWorkerIsRemovedAndThatOfALivingOneIsNot(t *testing.T)
 	})
 }
 
-func TestHelloSaysWhatTheWorkerOffersAndByeThatItIsGone(t *testing.T) {
+func TestHello_AdvertisesWorkerAndSignalsShutdown(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		stop := start(t, workers.Options{Conn: b, Name: "w1", Version: "v9", Concurrency: 3,
 			Kinds: map[string]workers.Handler{"b": workers.HandlerFunc(succeed), "a": workers.HandlerFunc(succeed)}})
 		began := time.Now()
-		b.until(t, "three hellos", func() bool { return len(b.of(events.VerbWorkerHello, "")) == 3 })
+		b.until(t, "three hellos", func() bool { return len(b.requestsLocked(events.VerbWorkerHello, "")) == 3 })
 		if d := time.Since(began); d != 20*time.Second {
 			t.Errorf("three hellos took %v, want 20 s", d)
 		}
@@ -351,7 +352,7 @@ func TestHelloSaysWhatTheWorkerOffersAndByeThatItIsGone(t *testing.T) {
 	})
 }
 
-func TestAHelloIsRepeatedSoonToABusyEngine(t *testing.T) {
+func TestHello_RetriedWhenEngineIsBusy(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		b.answer[events.VerbWorkerHello] = func(n int, _ string) (events.Answer, error) {
 			if n < 3 {
@@ -359,8 +360,8 @@ func TestAHelloIsRepeatedSoonToABusyEngine(t *testing.T) {
 			}
 			return applied("")
 		}
-		stop := start(t, workers.Options{Conn: b, Kinds: one(succeed)})
-		time.Sleep(3 * time.Second) // of the bubble's clock
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
+		time.Sleep(3 * time.Second) // fake clock
 		if n := len(b.requests(events.VerbWorkerHello, "")); n != 3 {
 			t.Errorf("%d hellos in 3 s, want 3", n)
 		}
@@ -368,13 +369,13 @@ func TestAHelloIsRepeatedSoonToABusyEngine(t *testing.T) {
 	})
 }
 
-func TestOptionsThatMakeNoSenseAreRefused(t *testing.T) {
+func TestNew_RejectsInvalidOptions(t *testing.T) {
 	b := newFakeBus()
 	for name, o := range map[string]workers.Options{
-		"no bus":               {Kinds: one(succeed)},
+		"no bus":               {Kinds: singleKind(succeed)},
 		"no kinds":             {Conn: b},
 		"kind without handler": {Conn: b, Kinds: map[string]workers.Handler{"x": nil}},
-		"negative concurrency": {Conn: b, Kinds: one(succeed), Concurrency: -1},
+		"negative concurrency": {Conn: b, Kinds: singleKind(succeed), Concurrency: -1},
 	} {
 		if _, err := workers.New(o); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -382,10 +383,10 @@ func TestOptionsThatMakeNoSenseAreRefused(t *testing.T) {
 	}
 }
 
-func TestATaskThatRestsMakesRoomForOthers(t *testing.T) {
+func TestRest_ReleasesSlot(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		other := make(chan struct{})
-		stop := start(t, workers.Options{Conn: b, Concurrency: 1, Kinds: one(func(_ context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Concurrency: 1, Kinds: singleKind(func(_ context.Context, job *workers.Job) events.Result {
 			if job.ID == "other" {
 				close(other)
 			} else {
@@ -396,7 +397,7 @@ func TestATaskThatRestsMakesRoomForOthers(t *testing.T) {
 			return events.Result{Outcome: events.Succeeded}
 		})})
 		b.deliver(task("waits"))
-		b.until(t, "the start", func() bool { return len(b.of(events.VerbAttemptStart, "")) == 1 })
+		b.until(t, "the start", func() bool { return len(b.requestsLocked(events.VerbAttemptStart, "")) == 1 })
 		b.deliver(task("other"))
 		b.result(t, "other")
 		b.result(t, "waits")
@@ -404,15 +405,15 @@ func TestATaskThatRestsMakesRoomForOthers(t *testing.T) {
 	})
 }
 
-func TestATaskThatRestsDoesNotKeepItsWorker(t *testing.T) {
+func TestRest_DoesNotDelayShutdown(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			job.Rest()
 			<-ctx.Done()
 			return workers.Interrupted(ctx)
 		})})
 		b.deliver(task("waits"))
-		b.until(t, "the start", func() bool { return len(b.of(events.VerbAttemptStart, "")) == 1 })
+		b.until(t, "the start", func() bool { return len(b.requestsLocked(events.VerbAttemptStart, "")) == 1 })
 		synctest.Wait()
 		began := time.Now()
 		mustStop(t, stop)

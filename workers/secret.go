@@ -11,9 +11,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// Secrets gives the values of the environment's secrets that the task's state
-// names, by their names. From then on they are blanked in all that the task
-// prints, reports and returns. An error is an *events.TaskError, for the result.
+// Secrets returns the values of the environment secrets that the task's state
+// lists, by name. After the call, they are masked in everything that the task
+// prints, reports and returns. Any error is an *events.TaskError that can be
+// used in the result.
 func (j *Job) Secrets(ctx context.Context) (map[string]string, error) {
 	if j.Environment == nil || len(j.Environment.Secrets) == 0 || j.secrets != nil {
 		return j.secrets, nil
@@ -22,16 +23,17 @@ func (j *Job) Secrets(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if j.hide != nil {
-		j.hide(values)
+	if j.maskSecrets != nil {
+		j.maskSecrets(values)
 	}
 	j.secrets = values
 	return values, nil
 }
 
-// Environ gives variables for a program, as "NAME=value", with what Secrets
-// gives: a value secret:<name> becomes the secret, each secret is also
-// PENSTOCK_SECRET_<NAME>, and the directory PENSTOCK_SECRETS has a file for each.
+// Environ returns environment variables for a program as "NAME=value",
+// including the values from Secrets. A value of secret:<name> is replaced with
+// that secret, each secret is also set as PENSTOCK_SECRET_<NAME>, and
+// PENSTOCK_SECRETS names a directory with one file per secret.
 func (j *Job) Environ(ctx context.Context, variables map[string]string) ([]string, error) {
 	values, err := j.Secrets(ctx)
 	if err != nil {
@@ -41,8 +43,8 @@ func (j *Job) Environ(ctx context.Context, variables map[string]string) ([]strin
 	if err != nil {
 		return nil, err
 	}
-	if len(values) > 0 && j.private != nil {
-		dir, err := j.private()
+	if len(values) > 0 && j.privateDir != nil {
+		dir, err := j.privateDir()
 		if err != nil {
 			return nil, &events.TaskError{Code: codeDisk, Message: "the worker could not create a directory for the task's secrets: " + err.Error(), Retryable: true}
 		}
@@ -58,8 +60,8 @@ func (j *Job) Environ(ctx context.Context, variables map[string]string) ([]strin
 	return list, nil
 }
 
-// learn takes the secrets that came with the answer which granted the attempt.
-func (a *attempt) learn(answer events.Answer) {
+// storeSecrets saves the secrets from the response that granted the attempt.
+func (a *attempt) storeSecrets(answer events.Answer) {
 	var started events.Started
 	if a.task.Masked && json.Unmarshal(answer.Result, &started) == nil {
 		a.secrets = started.Secrets
@@ -67,15 +69,15 @@ func (a *attempt) learn(answer events.Answer) {
 	}
 }
 
-// unmasked is the task with its secrets in it.
+// unmasked returns the task with its secret values filled in.
 func (a *attempt) unmasked() events.Task {
 	task := *a.task
 	task.With = task.Unmask(a.secrets)
 	return task
 }
 
-// blank takes the secrets out of a result.
-func (a *attempt) blank(r events.Result) events.Result {
+// maskResult masks the secrets in a result.
+func (a *attempt) maskResult(r events.Result) events.Result {
 	b := a.blanker.Load()
 	if b == nil {
 		return r
@@ -89,7 +91,8 @@ func (a *attempt) blank(r events.Result) events.Result {
 	return r
 }
 
-// noSecrets is the result of a task whose secrets nobody has any more.
-func noSecrets() events.Result {
+// secretsGoneResult is the result of a task whose secret inputs are no longer
+// available.
+func secretsGoneResult() events.Result {
 	return Fail("secret_gone", "the values of the task's secret inputs are gone, for example after a restore; penstock retry asks for them again", false)
 }

@@ -22,7 +22,7 @@ func TestMasking_KeepsAncestryValid(t *testing.T) {
 		}
 		var a attempt
 		a.blanker.Store(blank.New(map[string]string{"pin": secret}))
-		p, _ := json.Marshal(a.blank(events.Result{Facts: map[string]any{events.FactAncestry: fact}}).Facts[events.FactAncestry])
+		p, _ := json.Marshal(a.maskResult(events.Result{Facts: map[string]any{events.FactAncestry: fact}}).Facts[events.FactAncestry])
 		var got events.CommitAncestry
 		if err := json.Unmarshal(p, &got); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("secret %s: got %s (%v), want %+v", secret, p, err, want)

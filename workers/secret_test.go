@@ -16,12 +16,12 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-func TestSecretsOfTheEnvironmentReachTheHandlerAndNobodyElse(t *testing.T) {
+func TestSecrets_VisibleOnlyToHandler(t *testing.T) {
 	t.Setenv("TEST_DSN", "postgres://app:hunter2-hunter2@db/shop")
 	t.Setenv("TEST_KEY", "-----BEGIN\nMIIEvQIBADANBgkqhkiG\n")
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		var dir string
-		stop := start(t, workers.Options{Conn: b, Kinds: one(func(ctx context.Context, job *workers.Job) events.Result {
+		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			job.Progress("preparing")
 			fmt.Fprint(job.Stdout, "connecting to ")
 			env, err := job.Environ(ctx, map[string]string{"DATABASE_URL": "secret:db", "LEVEL": "high"})

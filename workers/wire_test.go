@@ -19,10 +19,10 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// wire is a real NATS server with what the engine keeps for workers on it, and
-// an engine that answers by the protocol. Workers have no permissions but the
-// documented ones.
-type wire struct {
+// busFixture is a real NATS server with the streams and consumer that the
+// engine creates for workers, plus a fake engine that follows the protocol.
+// Workers have only the documented permissions.
+type busFixture struct {
 	t    testing.TB
 	srv  *server.Server
 	nc   *nats.Conn
@@ -30,25 +30,25 @@ type wire struct {
 	key  ed25519.PrivateKey
 	cred bus.Credential
 
-	mu       sync.Mutex
-	news     chan struct{}
-	granted  map[string]string        // task → worker
-	verdicts map[string]string        // task → verdict, events.GoOn when there is none
-	results  map[string]events.Result // task → result
-	beats    map[string][]string      // task → progress of each heartbeat
-	hellos   []events.Hello           //
-	told     []string                 // keys that the answer to a hello tells
+	mu        sync.Mutex
+	updated   chan struct{}
+	granted   map[string]string        // task → worker
+	verdicts  map[string]string        // task → verdict, events.GoOn when there is none
+	results   map[string]events.Result // task → result
+	beats     map[string][]string      // task → progress of each heartbeat
+	hellos    []events.Hello           //
+	helloKeys []string                 // keys returned in the hello response
 }
 
 const wireKind = "letters"
 
-func newWire(t testing.TB) *wire {
+func newBusFixture(t testing.TB) *busFixture {
 	t.Helper()
 	pub, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &wire{t: t, key: key, news: make(chan struct{}), granted: map[string]string{}, verdicts: map[string]string{},
+	w := &busFixture{t: t, key: key, updated: make(chan struct{}), granted: map[string]string{}, verdicts: map[string]string{},
 		results: map[string]events.Result{}, beats: map[string][]string{}}
 	w.cred = bus.Credential{User: "w", Password: "pw", Kind: bus.KindWorker, Name: "ci worker", Pool: events.DefaultPool,
 		TaskKeys: []string{base64.StdEncoding.EncodeToString(pub)}}
@@ -57,13 +57,13 @@ func newWire(t testing.TB) *wire {
 	return w
 }
 
-// permissions are those of docs/protocol.md for the worker of the test.
-func (w *wire) permissions() *server.Permissions {
+// permissions returns the test worker's permissions from docs/protocol.md.
+func (w *busFixture) permissions() *server.Permissions {
 	lists := documentedPermissions(w.t, map[string]string{"<pool>": events.Token(w.cred.Pool), "<name>": events.Token(w.cred.Name), "<kind>": events.Token(wireKind)})
 	return &server.Permissions{Publish: &server.SubjectPermission{Allow: lists["publish"]}, Subscribe: &server.SubjectPermission{Allow: lists["subscribe"]}}
 }
 
-func (w *wire) serve() {
+func (w *busFixture) serve() {
 	t := w.t
 	t.Helper()
 	var err error
@@ -99,13 +99,13 @@ func (w *wire) serve() {
 	}
 }
 
-// answer is the engine.
-func (w *wire) answer(m *nats.Msg) {
+// answer responds to a request as the engine would.
+func (w *busFixture) answer(m *nats.Msg) {
 	prefix := strings.TrimSuffix(events.WorkerSubject(events.DefaultDomain, w.cred.Pool, w.cred.Name, "x"), "x")
 	w.mu.Lock()
 	answer := w.decide(strings.TrimPrefix(m.Subject, prefix), m.Data)
-	close(w.news)
-	w.news = make(chan struct{})
+	close(w.updated)
+	w.updated = make(chan struct{})
 	w.mu.Unlock()
 	body, err := json.Marshal(answer)
 	if err != nil {
@@ -116,14 +116,14 @@ func (w *wire) answer(m *nats.Msg) {
 	}
 }
 
-func (w *wire) decide(verb string, body []byte) events.Answer {
+func (w *busFixture) decide(verb string, body []byte) events.Answer {
 	ok := events.Answer{Status: events.StatusApplied, Record: 1}
 	switch verb {
 	case events.VerbWorkerHello:
 		var r events.Hello
 		w.decode(body, &r)
 		w.hellos = append(w.hellos, r)
-		ok.Result, _ = json.Marshal(events.ServerInfo{TaskKeys: w.told}) // strings always marshal
+		ok.Result, _ = json.Marshal(events.ServerInfo{TaskKeys: w.helloKeys}) // strings always marshal
 	case events.VerbAttemptStart:
 		var r events.StartRequest
 		w.decode(body, &r)
@@ -152,19 +152,19 @@ func (w *wire) decide(verb string, body []byte) events.Answer {
 	return ok
 }
 
-func (w *wire) decode(body []byte, into any) {
+func (w *busFixture) decode(body []byte, into any) {
 	if err := decodeStrictly(body, into); err != nil {
 		w.t.Errorf("a worker sent %s: %v", body, err)
 	}
 }
 
-// until waits until ok, which is called under the lock.
-func (w *wire) until(what string, ok func() bool) {
+// until waits until ok returns true. It calls ok with the lock held.
+func (w *busFixture) until(what string, ok func() bool) {
 	w.t.Helper()
 	deadline := time.After(time.Minute)
 	for {
 		w.mu.Lock()
-		done, news := ok(), w.news
+		done, news := ok(), w.updated
 		w.mu.Unlock()
 		if done {
 			return
@@ -177,7 +177,7 @@ func (w *wire) until(what string, ok func() bool) {
 	}
 }
 
-func (w *wire) result(task string) events.Result {
+func (w *busFixture) result(task string) events.Result {
 	w.t.Helper()
 	w.until("the result of "+task, func() bool { _, ok := w.results[task]; return ok })
 	w.mu.Lock()
@@ -185,14 +185,14 @@ func (w *wire) result(task string) events.Result {
 	return w.results[task]
 }
 
-func (w *wire) task(id string, with map[string]any) events.Task {
+func (w *busFixture) task(id string, with map[string]any) events.Task {
 	return events.Task{ID: id, Run: "run 1", Workflow: "sample", State: "verify.count", Attempt: 1, Pool: w.cred.Pool, Kind: wireKind,
 		Runs: events.RunsRepeatable, With: with, Fence: events.Fence{Grant: 7, Version: 12}, Heartbeat: 100, HeartbeatTimeout: 60_000,
 		Environment: &events.TaskEnvironment{Name: "staging"}, Issued: time.Now().UTC()}
 }
 
 // publish signs tasks as one group and publishes them.
-func (w *wire) publish(key ed25519.PrivateKey, tasks ...events.Task) {
+func (w *busFixture) publish(key ed25519.PrivateKey, tasks ...events.Task) {
 	w.t.Helper()
 	bodies := make([][]byte, len(tasks))
 	for i, t := range tasks {
@@ -212,7 +212,7 @@ func (w *wire) publish(key ed25519.PrivateKey, tasks ...events.Task) {
 }
 
 // output waits for the whole output of a task.
-func (w *wire) output(t events.Task) (chunks []events.Chunk) {
+func (w *busFixture) output(t events.Task) (chunks []events.Chunk) {
 	w.t.Helper()
 	consumer, err := w.js.OrderedConsumer(w.t.Context(), events.StreamOutput, jetstream.OrderedConsumerConfig{
 		FilterSubjects: []string{events.OutputSubject(t.Run, t.State, t.ID)}})
@@ -242,8 +242,8 @@ func textOf(chunks []events.Chunk, stream string) string {
 	return s.String()
 }
 
-// unacknowledged is how many messages wait for an acknowledgement or for a worker.
-func (w *wire) unacknowledged() int {
+// unacknowledged returns the number of undelivered or unacknowledged messages.
+func (w *busFixture) unacknowledged() int {
 	w.t.Helper()
 	c, err := w.js.Consumer(w.t.Context(), events.StreamTasks, events.TaskConsumer(w.cred.Pool, wireKind))
 	if err != nil {
@@ -253,8 +253,8 @@ func (w *wire) unacknowledged() int {
 	return info.NumAckPending + int(info.NumPending)
 }
 
-// connect gives the bus as the SDK's worker sees it.
-func (w *wire) connect() workers.Bus {
+// connect returns a Bus that is connected with the worker's credential.
+func (w *busFixture) connect() workers.Bus {
 	w.t.Helper()
 	conn, err := bus.Connect(w.t.Context(), &w.cred)
 	if err != nil {
