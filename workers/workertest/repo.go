@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-// Repo is a git repository of a test, with a work tree on branch main.
+// Repo is a Git repository for a test, with a work tree on branch main.
 type Repo struct {
 	t      testing.TB
 	Dir    string
-	Author string // of the next commits, "Name <address>"
+	Author string // author of subsequent commits, as "Name <address>"
 }
 
-// NewRepo is an empty repository, removed with the test. The test is skipped
-// when there is no git. initArgs are added to git init.
+// NewRepo creates an empty repository that is removed when the test ends. It
+// skips the test if git is not installed. initArgs are passed to git init.
 func NewRepo(t testing.TB, initArgs ...string) *Repo {
 	t.Helper()
 	if _, err := exec.LookPath("git"); err != nil {
@@ -28,14 +28,14 @@ func NewRepo(t testing.TB, initArgs ...string) *Repo {
 	return r
 }
 
-// Git runs git in the repository and gives what it printed, without the
-// space around it. Nothing of the user's configuration applies.
+// Git runs git in the repository and returns its output with surrounding
+// whitespace trimmed. The user's Git configuration is ignored.
 func (r *Repo) Git(args ...string) string {
 	r.t.Helper()
 	cmd := exec.Command("git", args...)
 	cmd.Dir = r.Dir
 	cmd.Env = append(os.Environ(), "GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_NOSYSTEM=1",
-		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=maintenance.auto", "GIT_CONFIG_VALUE_0=false", // a process after each commit
+		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=maintenance.auto", "GIT_CONFIG_VALUE_0=false", // avoids starting a process after each commit
 		"GIT_AUTHOR_DATE=2026-11-23T12:00:00Z", "GIT_COMMITTER_DATE=2026-11-23T12:00:00Z",
 		"GIT_COMMITTER_NAME=Merge Bot", "GIT_COMMITTER_EMAIL=bot@acme.example")
 	out, err := cmd.CombinedOutput()
@@ -46,7 +46,7 @@ func (r *Repo) Git(args ...string) string {
 }
 
 // Commit writes files (path to content; a content of "-" removes the file),
-// commits all of them, and gives the full name of the commit.
+// commits them all, and returns the full commit hash.
 func (r *Repo) Commit(message string, files map[string]string) string {
 	r.t.Helper()
 	for name, content := range files {
@@ -70,7 +70,7 @@ func (r *Repo) Commit(message string, files map[string]string) string {
 	return head[strings.LastIndex(head, " ")+1:]
 }
 
-// Commits makes many commits without files on main, a message each, in a moment.
+// Commits quickly creates one empty commit on main for each message.
 func (r *Repo) Commits(messages ...string) {
 	r.t.Helper()
 	var in strings.Builder

@@ -1,9 +1,10 @@
-// Package workertest runs a workers.Handler in a test without a bus, an
-// engine or the SDK around it: New makes the Job of a granted task, with
-// artifacts in memory and its output captured.
+// Package workertest runs a workers.Handler in a test without a bus, an engine
+// or a Worker. New creates the Job for a granted task, with in-memory artifacts
+// and captured output.
 //
-// The inputs pass through JSON, as they do on the bus, so that a handler sees
-// the types that it will see in earnest: lists are []any and numbers float64.
+// Inputs are round-tripped through JSON, as they are on the bus, so that a
+// handler sees the same types as in production: lists are []any and numbers are
+// float64.
 package workertest
 
 import (
@@ -24,10 +25,10 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// New is the Job of a first attempt with these inputs. Its directory is
-// empty and removed with the test, Stdout, Stderr and Note are *Output,
-// Artifacts is an empty *Artifacts, and Progress discards. A test may change
-// every field before it hands the job over.
+// New returns the Job for a first attempt with the given inputs. Its directory
+// is empty and is removed when the test ends. Stdout, Stderr and Note are
+// *Output, Artifacts is an empty *Artifacts, and Progress does nothing. A test
+// may change any field before passing the job to a handler.
 func New(t testing.TB, with map[string]any) *workers.Job {
 	t.Helper()
 	return &workers.Job{
@@ -56,7 +57,7 @@ func throughJSON(t testing.TB, with map[string]any) map[string]any {
 	return m
 }
 
-// Output keeps what is written to it. It is safe for concurrent use.
+// Output records what is written to it. It is safe for concurrent use.
 type Output struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -75,10 +76,10 @@ func (o *Output) String() string {
 	return o.buf.String()
 }
 
-// Text is what has been written to a writer of a Job that New made.
+// Text returns what was written to one of the writers of a Job from New.
 func Text(w io.Writer) string { return w.(*Output).String() }
 
-// Artifacts is a workers.Artifacts in memory, safe for concurrent use.
+// Artifacts is an in-memory workers.Artifacts. It is safe for concurrent use.
 type Artifacts struct {
 	mu      sync.Mutex
 	content map[string][]byte
@@ -87,12 +88,13 @@ type Artifacts struct {
 
 var _ workers.Artifacts = (*Artifacts)(nil)
 
-// NewArtifacts is an empty store.
+// NewArtifacts returns an empty store.
 func NewArtifacts() *Artifacts {
 	return &Artifacts{content: map[string][]byte{}, names: map[string]string{}}
 }
 
-// Put stores what r gives. The first name of a content stays.
+// Put stores the content of r. Content that already exists keeps its first
+// name.
 func (a *Artifacts) Put(ctx context.Context, name string, r io.Reader) (digest string, size int64, err error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
@@ -126,22 +128,22 @@ func (a *Artifacts) Get(ctx context.Context, digest string, w io.Writer) error {
 	return err
 }
 
-// Name is the name under which the content of digest was first stored, empty
-// when there is none.
+// Name returns the name under which the digest's content was first stored, or
+// "" if it is not stored.
 func (a *Artifacts) Name(digest string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.names[digest]
 }
 
-// Digests are those of all contents, sorted.
+// Digests returns the sorted digests of all stored content.
 func (a *Artifacts) Digests() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Sorted(maps.Keys(a.content))
 }
 
-// Store puts content into the artifacts of job and gives its digest.
+// Store adds content to the job's artifacts and returns its digest.
 func Store(t testing.TB, job *workers.Job, name string, content []byte) (digest string) {
 	t.Helper()
 	digest, _, err := job.Artifacts.Put(t.Context(), name, bytes.NewReader(content))
@@ -151,7 +153,8 @@ func Store(t testing.TB, job *workers.Job, name string, content []byte) (digest 
 	return digest
 }
 
-// Content is the artifact of that digest; the test fails when there is none.
+// Content returns the artifact with the digest, or fails the test if there is
+// none.
 func Content(t testing.TB, job *workers.Job, digest string) []byte {
 	t.Helper()
 	var b bytes.Buffer

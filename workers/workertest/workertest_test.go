@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-func TestInputsHaveTheTypesOfTheBus(t *testing.T) {
+func TestNew_InputsHaveJSONTypes(t *testing.T) {
 	job := workertest.New(t, map[string]any{"command": []string{"make"}, "instances": 2})
 	if _, ok := job.With["command"].([]any); !ok {
 		t.Errorf("command is %T, want []any", job.With["command"])
@@ -48,7 +48,7 @@ func TestOutputIsCaptured(t *testing.T) {
 	}
 }
 
-func TestARepositoryHasWhatWasCommitted(t *testing.T) {
+func TestRepo_Commit(t *testing.T) {
 	r := workertest.NewRepo(t)
 	first := r.Commit("first", map[string]string{"a.txt": "1", "dir/b.txt": "2"})
 	r.Author = "Ben <ben@acme.example>"
