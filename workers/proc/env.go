@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// passed are the variables of the worker that a command may see. Everything
-// else stays with the worker, so that its credentials never reach the code
-// that it builds and tests.
-var passed = []string{
+// inheritedVars lists the worker's environment variables that a command may
+// see. All others are withheld, so that the worker's credentials never reach
+// the code that it builds and tests.
+var inheritedVars = []string{
 	"PATH", "HOME", "USER", "LOGNAME", "LANG", "LC_ALL", "TZ", "TMPDIR", "XDG_CACHE_HOME",
-	// reaching the network
+	// proxies and certificates
 	"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "all_proxy", "no_proxy",
 	"SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "GIT_SSL_CAINFO", "GIT_SSL_CAPATH",
 	// the Go toolchain
 	"GOROOT", "GOPATH", "GOBIN", "GOCACHE", "GOMODCACHE", "GOFLAGS", "GOPROXY", "GONOPROXY", "GOPRIVATE",
 	"GOSUMDB", "GONOSUMDB", "GOINSECURE", "GOTOOLCHAIN", "GOMAXPROCS", "CGO_ENABLED",
-	// where packages of Python, Node and Java come from
+	// package sources for Python, Node and Java
 	"PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS", "PIP_NO_INDEX", "PIP_TRUSTED_HOST", "PIP_PROXY", "PIP_CERT", "PIP_CONFIG_FILE", "PIP_CACHE_DIR",
 	"UV_DEFAULT_INDEX", "UV_INDEX_URL",
 	"NPM_CONFIG_REGISTRY", "NPM_CONFIG_PROXY", "NPM_CONFIG_HTTPS_PROXY", "NPM_CONFIG_NOPROXY", "NPM_CONFIG_CAFILE", "NPM_CONFIG_USERCONFIG", "NPM_CONFIG_CACHE",
@@ -29,16 +29,15 @@ var passed = []string{
 	"SYSTEMROOT", "SystemRoot", "COMSPEC", "PATHEXT", "TEMP", "TMP", "USERPROFILE", "APPDATA", "LOCALAPPDATA",
 }
 
-// Env is the environment for a command: of the worker's own variables PATH,
-// HOME, those of the locale and of temporary files, those that say how the
-// network is reached (proxies, certificates), and the settings of the Go
-// toolchain, pip, npm, Maven and Gradle, on Windows what programs need to start
-// (passed has the whole list); then extra, "NAME=value", which wins. An entry of
-// extra without "=" is the name of one more variable to pass when the worker
-// has it.
+// Env returns the environment for a command. From the worker it inherits PATH,
+// HOME, the locale and temporary directory variables, proxy and certificate
+// settings, the settings of the Go toolchain, pip, npm, Maven and Gradle, and
+// what Windows needs to start programs (inheritedVars has the full list).
+// Entries in extra of the form "NAME=value" take precedence. An entry without
+// "=" names one more variable to inherit if the worker has it.
 func Env(extra ...string) []string {
 	var env []string
-	names := passed
+	names := inheritedVars
 	for _, e := range extra {
 		if !strings.Contains(e, "=") {
 			names = append(slices.Clip(names), e)
@@ -57,9 +56,10 @@ func Env(extra ...string) []string {
 	return env
 }
 
-// EnvIn is Env for a command of a task with the directory dir: CI=true says
-// that no person is there, temporary files go to a directory of its own in
-// dir, and so does HOME where the worker has none. extra wins.
+// EnvIn is like Env for a task whose directory is dir. It sets CI=true to mark
+// the session as noninteractive, and points temporary files at a subdirectory
+// of dir. If the worker has no HOME, that is also set to a subdirectory.
+// Entries in extra take precedence.
 func EnvIn(dir string, extra ...string) ([]string, error) {
 	tmp, home := filepath.Join(dir, "tmp"), filepath.Join(dir, "home")
 	own := []string{"CI=true", "TMPDIR=" + tmp, "TMP=" + tmp, "TEMP=" + tmp}

@@ -8,26 +8,26 @@ import (
 	"syscall"
 )
 
-func isolate(cmd *exec.Cmd) {
+func setProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	dieWithParent(cmd.SysProcAttr)
 }
 
-func terminate(group int) { syscall.Kill(-group, syscall.SIGTERM) }
+func terminateGroup(group int) { syscall.Kill(-group, syscall.SIGTERM) }
 
-func kill(group int) { syscall.Kill(-group, syscall.SIGKILL) }
+func killGroup(group int) { syscall.Kill(-group, syscall.SIGKILL) }
 
-// alive reports whether the group has a running member. It reaps those that have
-// ended and became our children because their own parent died, which happens
-// where the worker is process 1 of a container: nobody else would.
-func alive(group int) bool {
+// groupAlive reports whether the group has a running member. It also reaps
+// exited members that were reparented to this process. That happens when the
+// worker is PID 1 in a container, where nothing else would reap them.
+func groupAlive(group int) bool {
 	for {
 		pid, err := syscall.Wait4(-group, nil, syscall.WNOHANG, nil)
 		if pid <= 0 && err != syscall.EINTR {
 			break
 		}
 	}
-	return syscall.Kill(-group, 0) != syscall.ESRCH && running(group)
+	return syscall.Kill(-group, 0) != syscall.ESRCH && hasRunningMember(group)
 }
 
 func signalName(s *os.ProcessState) string {

@@ -12,20 +12,20 @@ import (
 // dieWithParent has the kernel kill the command when the worker dies.
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
 
-// running reports whether the group has a member that has not ended. In many
-// containers process 1 reaps nobody, or late, and for a signal one that
-// waits to be reaped is still there.
-func running(group int) bool {
+// hasRunningMember reports whether the group has a member that has not exited.
+// In many containers PID 1 reaps late or never, and a zombie still accepts
+// signals.
+func hasRunningMember(group int) bool {
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil || len(stats) == 0 {
-		return true // no /proc: believe the signal
+		return true // no /proc, so trust the signal check
 	}
 	for _, file := range stats {
 		stat, err := os.ReadFile(file)
 		if err != nil {
-			continue // ended meanwhile
+			continue // exited in the meantime
 		}
-		// "pid (name) state parent group …", and a name may hold anything
+		// The format is "pid (name) state parent group …"; name can contain anything.
 		fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 		if len(fields) > 2 && string(fields[2]) == strconv.Itoa(group) && string(fields[0]) != "Z" && string(fields[0]) != "X" {
 			return true
@@ -34,13 +34,13 @@ func running(group int) bool {
 	return false
 }
 
-// Sweep kills what commands have left behind whose worker was killed: the
-// processes with an entry, "NAME=value", in the environment that they began with.
-// It returns how many there were, when they have ended. Only Linux tells.
+// Sweep kills processes left behind by the commands of a killed worker: those
+// whose initial environment contains entry ("NAME=value"). It waits for them to
+// exit and returns how many it killed. It works only on Linux.
 func Sweep(entry string) int {
 	killed := map[int]bool{}
 	for until := time.Now().Add(outputGrace); ; time.Sleep(time.Millisecond) {
-		left := holders([]byte(entry))
+		left := pidsWithEnv([]byte(entry))
 		for _, pid := range left {
 			if syscall.Kill(pid, syscall.SIGKILL) == nil {
 				killed[pid] = true
@@ -52,12 +52,12 @@ func Sweep(entry string) int {
 	}
 }
 
-func holders(entry []byte) (pids []int) {
+func pidsWithEnv(entry []byte) (pids []int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/environ")
 	for _, file := range files {
 		environ, err := os.ReadFile(file)
 		if err != nil {
-			continue // ended meanwhile, or somebody else's
+			continue // exited in the meantime, or owned by another user
 		}
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 		for v := range bytes.SplitSeq(environ, []byte{0}) {

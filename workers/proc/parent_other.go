@@ -6,8 +6,9 @@ import "syscall"
 
 func dieWithParent(*syscall.SysProcAttr) {}
 
-// running believes the signal that reached the group.
-func running(int) bool { return true }
+// hasRunningMember trusts the signal check, which found the group.
+func hasRunningMember(int) bool { return true }
 
-// Sweep does nothing: no other system tells which environment a process has.
+// Sweep does nothing, because it can read a process's environment only on
+// Linux.
 func Sweep(string) int { return 0 }

@@ -1,22 +1,21 @@
-// Package proc runs the command of a task, so that nothing of it outlives the
-// task.
+// Package proc runs a task's command and ensures that its processes do not
+// outlive the task.
 //
-//   - A command is a list of arguments. There is never a shell in between,
-//     and nothing in an argument is expanded.
-//   - It runs in a directory that is named, with the environment that is
-//     given; nothing is inherited beyond that (see Env). Where the run is
-//     traced, TRACEPARENT has the context.
-//   - It is the leader of a process group of its own. When the context ends,
-//     the whole group is asked to end (SIGTERM) and, after a grace period,
-//     killed (SIGKILL). The same happens to what a command leaves behind in
-//     the background when it exits by itself.
-//   - Run returns when the group is gone and its output has been written. A
-//     process that left the group on purpose (setsid) is not followed; its
-//     hold on the output is cut.
-//   - On Linux the command is killed when the worker dies, even by kill -9.
+//   - A command is a list of arguments. No shell is involved, and arguments
+//     are never expanded.
+//   - It runs in the given directory with the given environment, and inherits
+//     nothing else (see Env). If the run is traced, TRACEPARENT holds the
+//     trace context.
+//   - It leads its own process group. When the context ends, the whole group
+//     gets SIGTERM and, after a grace period, SIGKILL. The same happens to any
+//     background processes that remain after the command exits.
+//   - Run returns once the group has exited and its output has been written. A
+//     process that deliberately left the group (setsid) is not tracked, and
+//     its output is disconnected.
+//   - On Linux, the command is killed when the worker dies, even by kill -9.
 //
-// On Windows there are no signals: the group is sent Ctrl-Break, then its
-// process tree is killed.
+// Windows has no signals, so the group is sent Ctrl-Break and then its process
+// tree is killed.
 package proc
 
 import (
@@ -35,26 +34,26 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/traceparent"
 )
 
-// DefaultGrace is the time between asking a group to end and killing it.
+// DefaultGrace is the time between asking a group to exit and killing it.
 const DefaultGrace = 10 * time.Second
 
-// outputGrace bounds the wait for output after the group is gone: only a
-// process that has left the group can still hold the pipe then.
+// outputGrace limits the wait for output after the group has exited. At that
+// point, only a process that left the group can still hold the pipe.
 const outputGrace = 2 * time.Second
 
-// Command says what to run.
+// Command describes a command to run.
 type Command struct {
 	Args   []string  // the program, looked up in PATH of Env, and its arguments
-	Dir    string    // where it runs; required
-	Env    []string  // the complete environment, "NAME=value"; a later one wins
+	Dir    string    // the working directory; required
+	Env    []string  // the complete environment, "NAME=value"; later entries take precedence
 	Stdin  io.Reader // nil is empty
 	Stdout io.Writer // nil discards; one Write at a time
 	Stderr io.Writer // may be the same as Stdout if that is safe for concurrent use
-	// Grace replaces DefaultGrace; negative kills at once.
+	// Grace overrides DefaultGrace. A negative value kills immediately.
 	Grace time.Duration
 }
 
-// ExitError says that a command ran and did not succeed.
+// ExitError reports that a command ran and failed.
 type ExitError struct {
 	Program string
 	Code    int    // exit code, -1 when a signal ended it
@@ -68,7 +67,7 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("%s failed with exit code %d", e.Program, e.Code)
 }
 
-// StartError says that a command could not be started.
+// StartError reports that a command could not be started.
 type StartError struct {
 	Program string
 	Err     error
@@ -83,15 +82,15 @@ func (e *StartError) Error() string {
 
 func (e *StartError) Unwrap() error { return e.Err }
 
-// Run runs c to its end. The error is nil for exit code 0, a *ExitError when
-// the command failed, a *StartError when it could not be started, and wraps
-// context.Cause(ctx) when ctx ended before the command did.
+// Run runs c to completion. The error is nil for exit code 0, an *ExitError if
+// the command failed, and a *StartError if it could not be started. It wraps
+// context.Cause(ctx) if ctx ended before the command did.
 func Run(ctx context.Context, c Command) error {
 	if len(c.Args) == 0 || c.Args[0] == "" {
 		return &StartError{Program: "the command", Err: errors.New("it is empty")}
 	}
 	if ctx.Err() != nil {
-		return stopped(ctx, c)
+		return stoppedError(ctx, c)
 	}
 	path, err := lookPath(c)
 	if err != nil {
@@ -102,32 +101,33 @@ func Run(ctx context.Context, c Command) error {
 		return &StartError{Program: c.Args[0], Err: err}
 	}
 	defer out.close()
-	cmd := &exec.Cmd{Path: path, Args: c.Args, Dir: c.Dir, Env: traced(ctx, c.Env), Stdin: c.Stdin,
+	cmd := &exec.Cmd{Path: path, Args: c.Args, Dir: c.Dir, Env: withTraceEnv(ctx, c.Env), Stdin: c.Stdin,
 		Stdout: out.stdout.w, Stderr: out.stderr.w, WaitDelay: outputGrace}
 	if cmd.Env == nil {
 		cmd.Env = []string{} // nil would inherit
 	}
-	isolate(cmd)
+	setProcessGroup(cmd)
 	return supervise(ctx, cmd, out, c)
 }
 
-// traced gives a command the trace context of its task, unless it has one already.
-func traced(ctx context.Context, env []string) []string {
+// withTraceEnv adds the task's trace context to env. An existing value in env
+// takes precedence.
+func withTraceEnv(ctx context.Context, env []string) []string {
 	if text := traceparent.Of(ctx); text != "" {
 		return append([]string{traceparent.Variable + "=" + text}, env...)
 	}
 	return env
 }
 
-func stopped(ctx context.Context, c Command) error {
+func stoppedError(ctx context.Context, c Command) error {
 	return fmt.Errorf("%s was stopped: %w", c.Args[0], context.Cause(ctx))
 }
 
 func supervise(ctx context.Context, cmd *exec.Cmd, out *output, c Command) error {
 	started, exited := make(chan error, 1), make(chan error, 1)
 	go func() {
-		// The kernel takes the death of the thread that started a process
-		// for the death of its parent, so the thread must live as long.
+		// The kernel sends the parent-death signal when the thread that started the
+		// process exits, so this thread must outlive the process.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -139,64 +139,64 @@ func supervise(ctx context.Context, cmd *exec.Cmd, out *output, c Command) error
 	if err := <-started; err != nil {
 		return &StartError{Program: c.Args[0], Err: err}
 	}
-	out.follow()
+	out.startCopying()
 	group := cmd.Process.Pid
 	var err error
 	ended := false
 	select {
 	case err = <-exited:
-		endGroup(group, c.grace()) // what it left in the background
+		endGroup(group, c.grace()) // stop leftover background processes
 	case <-ctx.Done():
 		ended = true
 		stopGroup(group, c.grace(), exited)
 	}
 	out.drain()
 	if ended {
-		return stopped(ctx, c)
+		return stoppedError(ctx, c)
 	}
 	return exitError(c.Args[0], cmd, err)
 }
 
-// stopGroup ends a group whose leader still runs.
+// stopGroup stops a group whose leader is still running.
 func stopGroup(group int, grace time.Duration, exited <-chan error) {
 	deadline := time.Now().Add(grace)
 	if grace > 0 {
-		terminate(group)
+		terminateGroup(group)
 		select {
-		case <-exited: // the others clean up; a second signal would make some of them give up
-			outlast(group, time.Until(deadline))
+		case <-exited: // the others are cleaning up; a second signal would make some of them abort
+			waitOrKill(group, time.Until(deadline))
 			return
 		case <-time.After(grace):
 		}
 	}
-	kill(group)
+	killGroup(group)
 	<-exited
-	outlast(group, 0)
+	waitOrKill(group, 0)
 }
 
-// endGroup ends what remains of a group whose leader has been waited for.
-// Looking again and again is the only way to see others than a child end.
+// endGroup stops what remains of a group after its leader was reaped. Polling
+// is the only way to detect the exit of processes that are not children.
 func endGroup(group int, grace time.Duration) {
-	if !alive(group) {
+	if !groupAlive(group) {
 		return
 	}
 	if grace > 0 {
-		terminate(group)
+		terminateGroup(group)
 	}
-	outlast(group, grace)
+	waitOrKill(group, grace)
 }
 
-// outlast waits for a group to end, and kills it after the grace period.
-func outlast(group int, grace time.Duration) {
-	if !gone(group, grace) {
-		kill(group)
-		gone(group, outputGrace)
+// waitOrKill waits for a group to exit, and kills it after the grace period.
+func waitOrKill(group int, grace time.Duration) {
+	if !waitForGroupExit(group, grace) {
+		killGroup(group)
+		waitForGroupExit(group, outputGrace)
 	}
 }
 
-func gone(group int, within time.Duration) bool {
+func waitForGroupExit(group int, within time.Duration) bool {
 	deadline := time.Now().Add(within)
-	for wait := time.Millisecond; alive(group); wait = min(2*wait, 50*time.Millisecond) {
+	for wait := time.Millisecond; groupAlive(group); wait = min(2*wait, 50*time.Millisecond) {
 		if time.Now().After(deadline) {
 			return false
 		}
@@ -213,20 +213,20 @@ func (c Command) grace() time.Duration {
 }
 
 func exitError(program string, cmd *exec.Cmd, err error) error {
-	if err == nil || cmd.ProcessState.Success() { // else about a stdin that was not read to its end
+	if err == nil || cmd.ProcessState.Success() { // on success, err can only be about unread stdin
 		return nil
 	}
 	return &ExitError{Program: program, Code: cmd.ProcessState.ExitCode(), Signal: signalName(cmd.ProcessState)}
 }
 
-// lookPath finds the program in the PATH that the command will see rather
-// than in the worker's, relative paths counting from its directory.
+// lookPath finds the program in the command's PATH rather than the worker's. A
+// relative program path is resolved from the command's directory.
 func lookPath(c Command) (string, error) {
 	program := c.Args[0]
 	switch {
 	case filepath.Base(program) != program:
 		return program, nil // a path: exec resolves it from Dir
-	case runtime.GOOS == "windows": // has rules of its own, PATHEXT among them
+	case runtime.GOOS == "windows": // has its own lookup rules, including PATHEXT
 		return exec.LookPath(program)
 	}
 	var path string
@@ -247,9 +247,9 @@ func lookPath(c Command) (string, error) {
 	return "", exec.ErrNotFound
 }
 
-// output copies what a command prints to the writers it was given. The pipes
-// are ours, not exec's, so that the exit of the leader is seen while others
-// of its group still hold them.
+// output copies a command's output to its writers. It uses its own pipes
+// instead of os/exec's, so that the leader's exit is detected while other group
+// members still hold them.
 type output struct {
 	stdout, stderr pipe
 	copying        sync.WaitGroup
@@ -275,8 +275,8 @@ func newOutput(stdout, stderr io.Writer) (*output, error) {
 	return o, nil
 }
 
-// follow starts to copy; the command holds the other ends now.
-func (o *output) follow() {
+// startCopying starts copying, once the command holds the write ends.
+func (o *output) startCopying() {
 	for _, p := range []*pipe{&o.stdout, &o.stderr} {
 		p.w.Close()
 		o.copying.Go(func() {

@@ -29,17 +29,17 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-type ran struct {
+type runResult struct {
 	stdout, stderr string
 	err            error
 }
 
-func run(t *testing.T, args ...string) ran {
+func run(t *testing.T, args ...string) runResult {
 	t.Helper()
 	return runIn(t, t.Context(), proc.Command{Args: args})
 }
 
-func runIn(t *testing.T, ctx context.Context, c proc.Command) ran {
+func runIn(t *testing.T, ctx context.Context, c proc.Command) runResult {
 	t.Helper()
 	var stdout, stderr workertest.Output
 	c.Stdout, c.Stderr = &stdout, &stderr
@@ -50,18 +50,19 @@ func runIn(t *testing.T, ctx context.Context, c proc.Command) ran {
 		c.Env = proc.Env()
 	}
 	err := proc.Run(ctx, c)
-	return ran{stdout.String(), stderr.String(), err}
+	return runResult{stdout.String(), stderr.String(), err}
 }
 
-// witness tells whether a process of a script still lives: the script opens
-// the pipe named $WITNESS for writing, and every process it starts holds it.
-type witness struct {
+// livenessPipe detects whether any process of a script is still alive. The
+// script opens the named pipe $WITNESS for writing, and every process it starts
+// inherits it.
+type livenessPipe struct {
 	t    *testing.T
 	path string
 	fd   int
 }
 
-func newWitness(t *testing.T) *witness {
+func newLivenessPipe(t *testing.T) *livenessPipe {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "alive")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -72,19 +73,20 @@ func newWitness(t *testing.T) *witness {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { syscall.Close(fd) })
-	return &witness{t, path, fd}
+	return &livenessPipe{t, path, fd}
 }
 
-func (w *witness) env() []string { return proc.Env("WITNESS=" + w.path) }
+func (w *livenessPipe) env() []string { return proc.Env("WITNESS=" + w.path) }
 
-// read gives what the script wrote, and whether somebody still holds the pipe.
-func (w *witness) read() (text string, held bool) {
+// read returns what the script wrote and whether any process still holds the
+// pipe.
+func (w *livenessPipe) read() (text string, held bool) {
 	buf := make([]byte, 100)
 	n, err := syscall.Read(w.fd, buf)
 	return string(buf[:max(n, 0)]), n > 0 || errors.Is(err, syscall.EAGAIN)
 }
 
-func (w *witness) wait(what string, until func(text string, held bool) bool) {
+func (w *livenessPipe) wait(what string, until func(text string, held bool) bool) {
 	w.t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !until(w.read()); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -94,7 +96,7 @@ func (w *witness) wait(what string, until func(text string, held bool) bool) {
 }
 
 // cancelWhenReady ends the context as soon as the script has written to the pipe.
-func (w *witness) cancelWhenReady() context.Context {
+func (w *livenessPipe) cancelWhenReady() context.Context {
 	ctx, cancel := context.WithCancelCause(w.t.Context())
 	go func() {
 		for ctx.Err() == nil {
@@ -107,7 +109,7 @@ func (w *witness) cancelWhenReady() context.Context {
 	return ctx
 }
 
-func TestArgumentsArriveAsTheyAre(t *testing.T) {
+func TestRun_ArgumentsAreNotExpanded(t *testing.T) {
 	got := run(t, "printf", `%s\n`, "$HOME", "*", "a b; echo c")
 	if want := "$HOME\n*\na b; echo c\n"; got.err != nil || got.stdout != want {
 		t.Errorf("printed %q, %v; want %q", got.stdout, got.err, want)
@@ -135,7 +137,7 @@ func TestOnlyTheListedEnvironmentIsPassed(t *testing.T) {
 	}
 }
 
-func TestTasksSeeWhereThePackagesOfEveryLanguageComeFrom(t *testing.T) {
+func TestEnv_InheritsPackageSources(t *testing.T) {
 	for _, name := range []string{"GOPROXY", "PIP_INDEX_URL", "npm_config_registry", "MAVEN_OPTS", "NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE"} {
 		t.Setenv(name, "https://packages.acme.example")
 		if !slices.Contains(proc.Env(), name+"=https://packages.acme.example") {
@@ -148,7 +150,7 @@ func TestTasksSeeWhereThePackagesOfEveryLanguageComeFrom(t *testing.T) {
 	}
 }
 
-func TestACommandOfATaskHasPlacesOfItsOwn(t *testing.T) {
+func TestEnvIn_SetsTempAndHomeDirs(t *testing.T) {
 	t.Setenv("HOME", "")
 	dir := t.TempDir()
 	env, err := proc.EnvIn(dir, "A=1")
@@ -210,7 +212,7 @@ func TestAProgramIsNeverTakenFromTheWorkingDirectory(t *testing.T) {
 }
 
 func TestCancelReachesTheWholeProcessGroup(t *testing.T) {
-	w := newWitness(t)
+	w := newLivenessPipe(t)
 	script := `exec 3>"$WITNESS"; trap '' TERM; sh -c 'trap "" TERM; echo ready >&3; while :; do sleep 1; done' & wait; while :; do sleep 1; done`
 	got := runIn(t, w.cancelWhenReady(), proc.Command{Args: []string{"sh", "-c", script}, Env: w.env(), Grace: 50 * time.Millisecond})
 	if got.err == nil || !strings.Contains(got.err.Error(), "enough") {
@@ -219,9 +221,9 @@ func TestCancelReachesTheWholeProcessGroup(t *testing.T) {
 	w.wait("no process holds the pipe", func(_ string, held bool) bool { return !held })
 }
 
-// Many programs stop their clean-up at a second signal.
+// Many programs abort their cleanup on a second signal.
 func TestCancelLetsAProcessCleanUp(t *testing.T) {
-	w := newWitness(t)
+	w := newLivenessPipe(t)
 	script := `exec 3>"$WITNESS"; sh -c 'trap "echo tidy; end=1" TERM; echo ready >&3; while [ -z "$end" ]; do sleep 0.01; done; sleep 0.1'; :`
 	got := runIn(t, w.cancelWhenReady(), proc.Command{Args: []string{"sh", "-c", script}, Env: w.env(), Grace: time.Minute})
 	if got.err == nil || got.stdout != "tidy\n" {
@@ -238,7 +240,7 @@ func TestNothingStartsAfterTheContextHasEnded(t *testing.T) {
 }
 
 func TestNothingIsLeftInTheBackground(t *testing.T) {
-	w := newWitness(t)
+	w := newLivenessPipe(t)
 	script := `exec 3>"$WITNESS"; sh -c 'trap "" TERM; echo late; echo ready >&3; while :; do sleep 1; done' & head -c1 <"$WITNESS" >/dev/null; exit 3`
 	got := runIn(t, t.Context(), proc.Command{Args: []string{"sh", "-c", script}, Env: w.env(), Grace: 20 * time.Millisecond})
 	var exit *proc.ExitError
@@ -248,11 +250,11 @@ func TestNothingIsLeftInTheBackground(t *testing.T) {
 	w.wait("no process holds the pipe", func(_ string, held bool) bool { return !held })
 }
 
-func TestAProcessThatLeftTheGroupDoesNotHoldTheTask(t *testing.T) {
+func TestRun_DoesNotWaitForEscapedProcess(t *testing.T) {
 	if _, err := exec.LookPath("setsid"); err != nil {
 		t.Skip("needs setsid")
 	}
-	w := newWitness(t)
+	w := newLivenessPipe(t)
 	script := `exec 3>"$WITNESS"; setsid sh -c 'echo $$; echo ready >&3; exec sleep 600' & head -c1 <"$WITNESS" >/dev/null`
 	got := runIn(t, t.Context(), proc.Command{Args: []string{"sh", "-c", script}, Env: w.env()})
 	pid, err := strconv.Atoi(strings.TrimSpace(got.stdout))
@@ -280,7 +282,7 @@ func TestTheCommandDiesWithItsWorker(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux can do it")
 	}
-	w := newWitness(t)
+	w := newLivenessPipe(t)
 	worker := exec.Command(os.Args[0])
 	worker.Env = append(os.Environ(), "PROC_TEST_WORKER=exec 3>"+w.path+"; echo ready >&3; exec sleep 600")
 	if err := worker.Start(); err != nil {

@@ -11,8 +11,8 @@ import (
 // tailSize bounds what a Tail keeps, in bytes.
 const tailSize = 4 << 10
 
-// Tail is a writer that keeps the end of what was written, for an error
-// message. The zero value is ready; it is safe for concurrent use.
+// Tail is a writer that keeps the end of its input for use in an error message.
+// The zero value is ready to use. It is safe for concurrent use.
 type Tail struct {
 	mu  sync.Mutex
 	buf []byte
@@ -29,7 +29,7 @@ func (t *Tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Lines are the last n lines that are not blank, joined by line breaks.
+// Lines returns the last n nonblank lines, joined by newlines.
 func (t *Tail) Lines(n int) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,6 +42,5 @@ func (t *Tail) Lines(n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// Plain is what a program printed, without colours and what else only a
-// terminal understands.
+// Plain strips colors and other terminal escape sequences from program output.
 func Plain(text string) string { return events.Plain(text) }
