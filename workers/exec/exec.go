@@ -1,21 +1,20 @@
-// Package exec makes a worker of any program: one run of a command does one
-// task. It needs nothing of Penstock, NATS or this package.
+// Package exec turns any program into a worker by running it once per task. The
+// program does not need to know about Penstock, NATS or this package.
 //
-//   - The task is on its standard input, as one line of JSON (events.Task).
-//   - Its standard error is the task's log; the last line of it is shown as
-//     the progress.
-//   - Its standard output is the result, as one JSON object: either
+//   - Standard input has the task as one line of JSON (events.Task).
+//   - Standard error is the task's log. Its last line is shown as progress.
+//   - Standard output is the result, as one JSON object: either
 //     {"outcome": …, "outputs": {…}, "error": {"code": …, "message": …, "retryable": …}, "facts": {…}},
-//     or, when it has no member "outcome", the outputs of a success.
-//     Nothing at all is a success without outputs.
-//   - It runs in an empty directory of its own, with the variables that
-//     Variables lists and few others (package proc).
-//   - An exit code other than 0 is a failure with the code "exit_<n>" and the
-//     last lines of the log as message, unless the result says more. What is
-//     not a result is a failure with the code "bad_result".
-//   - When the task is cancelled, times out or is lost, the process group of
-//     the command is sent SIGTERM, and SIGKILL after a grace period. A result
-//     with an outcome that it prints in between counts.
+//     or, if it has no "outcome" field, the outputs of a successful task.
+//     Empty output means success with no outputs.
+//   - The program runs in its own empty directory, with the variables that
+//     Variables lists and a few others (see package proc).
+//   - A nonzero exit code fails the task with the code "exit_<n>" and the last
+//     lines of the log as the message, unless the result gives more detail.
+//     Output that is not a valid result fails it with the code "bad_result".
+//   - When the task is canceled, times out or is lost, the command's process
+//     group gets SIGTERM and, after a grace period, SIGKILL. If it prints a
+//     result with an outcome in between, that result is used.
 package exec
 
 import (
@@ -37,21 +36,21 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Codes of failures.
+// Error codes.
 const (
 	CodeStartFailed = kind.StartFailed // the command could not be started on this worker
-	CodeBadResult   = "bad_result"     // what it printed is not a result
-	CodeKilled      = kind.Killed      // a signal that did not come from the worker ended it
+	CodeBadResult   = "bad_result"     // its output is not a valid result
+	CodeKilled      = kind.Killed      // it was killed by a signal that the worker did not send
 )
 
-// maxResult is how much a command may print as its result, in bytes.
+// maxResult is the maximum size of a command's result, in bytes.
 const maxResult = 1 << 20
 
-// Handler does each task by running a command.
+// Handler runs a command for each task.
 type Handler struct {
 	Args []string // the program and its arguments; nothing in them is expanded
-	// Env are further variables for the command: "NAME=value", or "NAME" to
-	// pass on the worker's own.
+	// Env lists additional variables for the command: "NAME=value", or "NAME" to
+	// inherit the worker's value.
 	Env   []string
 	Grace time.Duration // between SIGTERM and SIGKILL; proc.DefaultGrace when 0
 }
@@ -65,14 +64,14 @@ func (h Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		return workers.Fail(CodeStartFailed, "the task is not JSON: "+err.Error(), false)
 	}
 	var tail proc.Tail
-	result := &capture{}
+	result := &limitedBuffer{}
 	env, err := job.Environ(ctx, nil)
 	failed, _ := errors.AsType[*events.TaskError](err)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
 		return workers.Interrupted(ctx)
-	case failed.Code == secret.CodeNotAllowed: // then the program may resolve the references of its task
+	case failed.Code == secret.CodeNotAllowed: // the program may resolve the task's references itself
 		fmt.Fprintf(job.Note, "%s; the program gets no secrets, only the references in its task\n", failed.Message)
 	default:
 		return events.Result{Outcome: events.Failed, Error: failed}
@@ -82,15 +81,16 @@ func (h Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		Env:    proc.Env(slices.Concat(h.Env, env, Variables(&job.Task))...),
 		Stdin:  bytes.NewReader(append(task, '\n')),
 		Stdout: result,
-		Stderr: io.MultiWriter(job.Stderr, &tail, &lastLine{tell: job.Progress}),
+		Stderr: io.MultiWriter(job.Stderr, &tail, &progressWriter{report: job.Progress}),
 	})
-	return h.judge(ctx, err, result, &tail)
+	return h.buildResult(ctx, err, result, &tail)
 }
 
-// Variables are those that tell a command about its task: PENSTOCK_TASK,
-// PENSTOCK_RUN, PENSTOCK_WORKFLOW, PENSTOCK_STATE, PENSTOCK_ATTEMPT,
-// PENSTOCK_MODE ("run" or "status"), PENSTOCK_FENCE ("<grant>.<version>",
-// compared number by number), and PENSTOCK_ENVIRONMENT, empty without one.
+// Variables returns the environment variables that describe a task:
+// PENSTOCK_TASK, PENSTOCK_RUN, PENSTOCK_WORKFLOW, PENSTOCK_STATE,
+// PENSTOCK_ATTEMPT, PENSTOCK_MODE ("run" or "status"), PENSTOCK_FENCE
+// ("<grant>.<version>", compared numerically part by part), and
+// PENSTOCK_ENVIRONMENT (empty if the task has no environment).
 func Variables(t *events.Task) []string {
 	environment, mode := "", events.ModeRun
 	if t.Environment != nil {
@@ -106,20 +106,21 @@ func Variables(t *events.Task) []string {
 	}
 }
 
-// judge makes the result of how the command ended and what it printed.
-func (h Handler) judge(ctx context.Context, err error, out *capture, tail *proc.Tail) events.Result {
+// buildResult derives the task's result from the command's exit status and
+// output.
+func (h Handler) buildResult(ctx context.Context, err error, out *limitedBuffer, tail *proc.Tail) events.Result {
 	if _, ok := errors.AsType[*proc.StartError](err); ok {
 		return workers.Fail(CodeStartFailed, err.Error(), false)
 	}
-	result, said, problem := parse(out)
+	result, hasOutcome, problem := parseResult(out)
 	_, failed := errors.AsType[*proc.ExitError](err)
 	stopped := err != nil && !failed && ctx.Err() != nil
 	switch {
-	case stopped && problem == nil && said:
+	case stopped && problem == nil && hasOutcome:
 		return result
 	case stopped:
 		return workers.Interrupted(ctx)
-	case failed && problem == nil && said && result.Outcome != events.Succeeded:
+	case failed && problem == nil && hasOutcome && result.Outcome != events.Succeeded:
 		return result
 	case failed:
 		return events.Result{Outcome: events.Failed, Error: kind.Exited(err, tail)}
@@ -131,13 +132,14 @@ func (h Handler) judge(ctx context.Context, err error, out *capture, tail *proc.
 	return result
 }
 
-// parse reads a result; said tells whether it names its outcome itself.
-func parse(out *capture) (result events.Result, said bool, problem error) {
-	if out.over {
+// parseResult parses a command's output. hasOutcome reports whether the output
+// sets the outcome explicitly.
+func parseResult(out *limitedBuffer) (result events.Result, hasOutcome bool, problem error) {
+	if out.overflow {
 		return result, false, fmt.Errorf("it is longer than %d bytes", maxResult)
 	}
 	text, err := events.Text(out.buf.Bytes())
-	if err != nil { // what was done is done: letters that cannot be read are replaced
+	if err != nil { // the work is already done, so replace invalid characters instead of failing
 		text = bytes.ToValidUTF8(out.buf.Bytes(), []byte("\uFFFD"))
 	}
 	text = bytes.TrimSpace(text)
@@ -148,7 +150,7 @@ func parse(out *capture) (result events.Result, said bool, problem error) {
 	if err := events.DecodeJSON(text, &members); err != nil || members == nil {
 		return result, false, fmt.Errorf("standard output is not one JSON object (logs belong on standard error): %s", excerpt(text))
 	}
-	if _, said = members["outcome"]; !said {
+	if _, hasOutcome = members["outcome"]; !hasOutcome {
 		return events.Result{Outcome: events.Succeeded, Outputs: members}, false, nil
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -156,53 +158,53 @@ func parse(out *capture) (result events.Result, said bool, problem error) {
 	if err := d.Decode(&result); err != nil {
 		return result, true, err
 	}
-	return result, true, events.DecodeJSON(text, &result) // once more, for the digits of its numbers
+	return result, true, events.DecodeJSON(text, &result) // decode again to preserve number precision
 }
 
 func excerpt(text []byte) string {
-	const most = 80
-	s := strings.ToValidUTF8(string(text[:min(len(text), most)]), "?")
-	if len(text) > most {
+	const maxLen = 80
+	s := strings.ToValidUTF8(string(text[:min(len(text), maxLen)]), "?")
+	if len(text) > maxLen {
 		s += "…"
 	}
 	return fmt.Sprintf("%q", s)
 }
 
-// capture keeps what is written, up to maxResult bytes.
-type capture struct {
-	buf  bytes.Buffer
-	over bool
+// limitedBuffer stores up to maxResult bytes.
+type limitedBuffer struct {
+	buf      bytes.Buffer
+	overflow bool
 }
 
-func (c *capture) Write(p []byte) (int, error) {
+func (c *limitedBuffer) Write(p []byte) (int, error) {
 	if c.buf.Len()+len(p) > maxResult {
-		c.over = true
+		c.overflow = true
 		return len(p), nil
 	}
 	return c.buf.Write(p)
 }
 
-// lastLine tells the last complete line that is not blank.
-type lastLine struct {
-	mu   sync.Mutex
-	rest []byte
-	tell func(string)
+// progressWriter reports the last complete nonblank line as progress.
+type progressWriter struct {
+	mu      sync.Mutex
+	partial []byte
+	report  func(string)
 }
 
-func (l *lastLine) Write(p []byte) (int, error) {
+func (l *progressWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rest = append(l.rest, p...)
-	end := bytes.LastIndexByte(l.rest, '\n')
+	l.partial = append(l.partial, p...)
+	end := bytes.LastIndexByte(l.partial, '\n')
 	if end >= 0 {
-		done := bytes.TrimSpace(l.rest[:end])
+		done := bytes.TrimSpace(l.partial[:end])
 		if line := bytes.TrimSpace(done[bytes.LastIndexByte(done, '\n')+1:]); len(line) > 0 {
-			l.tell(string(line))
+			l.report(string(line))
 		}
-		l.rest = bytes.Clone(l.rest[end+1:])
+		l.partial = bytes.Clone(l.partial[end+1:])
 	}
-	if len(l.rest) > 4<<10 {
-		l.rest = l.rest[:0] // no line for people is as long
+	if len(l.partial) > 4<<10 {
+		l.partial = l.partial[:0] // too long to be a progress line
 	}
 	return len(p), nil
 }

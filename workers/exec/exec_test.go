@@ -27,7 +27,7 @@ func shell(t *testing.T, script string) exec.Handler {
 	return exec.Handler{Args: []string{"sh", "-c", script}}
 }
 
-func TestWhatACommandPrintsAndItsExitCodeMakeTheResult(t *testing.T) {
+func TestResultFromOutputAndExitCode(t *testing.T) {
 	succeeded := func(outputs map[string]any) events.Result {
 		return events.Result{Outcome: events.Succeeded, Outputs: outputs}
 	}
@@ -64,7 +64,7 @@ func TestWhatACommandPrintsAndItsExitCodeMakeTheResult(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoResultIsAFailureThatShowsIt(t *testing.T) {
+func TestInvalidResultFailsWithExcerpt(t *testing.T) {
 	for name, c := range map[string]struct{ script, shows string }{
 		"text":           {`echo all fine`, "all fine"},
 		"list":           {`echo '[1]'`, "[1]"},
@@ -82,7 +82,7 @@ func TestWhatIsNoResultIsAFailureThatShowsIt(t *testing.T) {
 	}
 }
 
-func TestCommandThatIsNotThereSaysSo(t *testing.T) {
+func TestCommandNotFound(t *testing.T) {
 	got := exec.Handler{Args: []string{"no-such-program-here"}}.Do(t.Context(), workertest.New(t, nil))
 	if got.Outcome != events.Failed || got.Error.Code != exec.CodeStartFailed || !strings.Contains(got.Error.Message, "no-such-program-here") {
 		t.Errorf("got %+v, %+v", got, got.Error)
@@ -163,9 +163,9 @@ func TestLogIsStreamedAndItsLastLineIsTheProgress(t *testing.T) {
 	}
 }
 
-// stopped runs a script, ends its context with cause when it has printed a
-// line, and gives the result.
-func stopped(t *testing.T, h exec.Handler, cause error) events.Result {
+// runAndCancel runs a script, cancels its context with cause once it prints a
+// line, and returns the result.
+func runAndCancel(t *testing.T, h exec.Handler, cause error) events.Result {
 	t.Helper()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	job := workertest.New(t, nil)
@@ -175,14 +175,14 @@ func stopped(t *testing.T, h exec.Handler, cause error) events.Result {
 
 func TestCancelIsReportedByItsCause(t *testing.T) {
 	for outcome, cause := range map[string]error{events.Cancelled: workers.ErrCancelled, events.TimedOut: workers.ErrTimeout, events.Failed: workers.ErrStopping} {
-		if got := stopped(t, shell(t, `echo ready >&2; exec sleep 1000`), cause); got.Outcome != outcome {
+		if got := runAndCancel(t, shell(t, `echo ready >&2; exec sleep 1000`), cause); got.Outcome != outcome {
 			t.Errorf("%v: got %+v", cause, got)
 		}
 	}
 }
 
-func TestResultThatIsPrintedOnTheWayOutCounts(t *testing.T) {
-	got := stopped(t, shell(t, `trap 'echo "{\"outcome\": \"succeeded\", \"outputs\": {\"version\": 4}}"; exit 0' TERM
+func TestResultPrintedDuringShutdownIsUsed(t *testing.T) {
+	got := runAndCancel(t, shell(t, `trap 'echo "{\"outcome\": \"succeeded\", \"outputs\": {\"version\": 4}}"; exit 0' TERM
 		echo ready >&2; while :; do sleep 0.05; done`), workers.ErrCancelled)
 	if d := cmp.Diff(events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"version": 4.0}}, got); d != "" {
 		t.Error(d)
@@ -192,7 +192,7 @@ func TestResultThatIsPrintedOnTheWayOutCounts(t *testing.T) {
 func TestCommandThatIgnoresSIGTERMIsKilled(t *testing.T) {
 	h := shell(t, `trap '' TERM; echo ready >&2; while :; do sleep 0.05; done`)
 	h.Grace = 100 * time.Millisecond
-	if got := stopped(t, h, workers.ErrCancelled); got.Outcome != events.Cancelled {
+	if got := runAndCancel(t, h, workers.ErrCancelled); got.Outcome != events.Cancelled {
 		t.Errorf("got %+v", got)
 	}
 }
