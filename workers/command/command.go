@@ -1,13 +1,13 @@
-// Package command is the shipped kind "command": it runs a command that the
-// workflow names.
+// Package command implements the built-in kind "command", which runs a command
+// specified in the workflow.
 //
-// Inputs: run, the program and its arguments (there is no shell in between);
-// repository and commit, to run it in a fresh checkout instead of an empty
-// directory; env, further variables. Outputs: exitCode, and output when the
-// last line that is not blank of what the command printed is a JSON object.
+// Inputs: run is the program and its arguments (no shell is involved);
+// repository and commit run it in a fresh checkout instead of an empty
+// directory; env adds variables. Outputs: exitCode, and output if the last
+// nonblank line that the command printed is a JSON object.
 //
-// A command that fails is a failed task with the code "exit_<n>"; it keeps
-// its outputs. What it prints is the task's output.
+// A failing command fails the task with the code "exit_<n>" and still returns
+// its outputs. Whatever the command prints becomes the task's output.
 package command
 
 import (
@@ -30,10 +30,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// CodeBadInput is the code of a task whose inputs make no sense.
+// CodeBadInput is the error code for a task with invalid inputs.
 const CodeBadInput = "bad_input"
 
-// Handler does tasks of the kind "command".
+// Handler runs tasks of the kind "command".
 type Handler struct{}
 
 var _ workers.Handler = Handler{}
@@ -47,7 +47,7 @@ type inputs struct {
 
 // Do runs the command.
 func (Handler) Do(ctx context.Context, job *workers.Job) events.Result {
-	in, err := read(job.With)
+	in, err := parseInputs(job.With)
 	if err != nil {
 		return workers.Fail(CodeBadInput, err.Error(), false)
 	}
@@ -68,12 +68,12 @@ func (Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	var tail proc.Tail
 	last := &proc.LastLine{}
 	err = proc.Run(ctx, proc.Command{Args: in.Run, Dir: dir,
-		Env:    proc.Env(append(env, exec.Variables(&job.Task)...)...), // nothing of a workflow says what the task is
+		Env:    proc.Env(append(env, exec.Variables(&job.Task)...)...), // last, so that a workflow cannot override them
 		Stdout: io.MultiWriter(job.Stdout, &tail, last), Stderr: io.MultiWriter(job.Stderr, &tail)})
-	return judge(ctx, err, last, &tail)
+	return buildResult(ctx, err, last, &tail)
 }
 
-func read(with map[string]any) (in inputs, err error) {
+func parseInputs(with map[string]any) (in inputs, err error) {
 	text, err := json.Marshal(with)
 	if err != nil {
 		return in, err
@@ -88,16 +88,16 @@ func read(with map[string]any) (in inputs, err error) {
 		return in, errors.New("inputs repository and commit must be given together")
 	}
 	for _, name := range slices.Sorted(maps.Keys(in.Env)) {
-		if !variable.MatchString(name) {
+		if !envNamePattern.MatchString(name) {
 			return in, fmt.Errorf("input env: %q is not the name of a variable", name)
 		}
 	}
 	return in, nil
 }
 
-var variable = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+var envNamePattern = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-func judge(ctx context.Context, err error, last *proc.LastLine, tail *proc.Tail) events.Result {
+func buildResult(ctx context.Context, err error, last *proc.LastLine, tail *proc.Tail) events.Result {
 	if _, ok := errors.AsType[*proc.StartError](err); ok {
 		return workers.Fail(exec.CodeStartFailed, err.Error(), false)
 	}

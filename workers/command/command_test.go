@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// script is the inputs that run a shell script.
+// script returns the inputs for running a shell script.
 func script(t *testing.T, text string) map[string]any {
 	t.Helper()
 	if runtime.GOOS == "windows" {
@@ -27,7 +27,7 @@ func script(t *testing.T, text string) map[string]any {
 	return map[string]any{"run": []any{"sh", "-c", text}}
 }
 
-func TestOutputsAreTheExitCodeAndTheLastLineWhenItIsAnObject(t *testing.T) {
+func TestOutputsAreExitCodeAndLastJSONLine(t *testing.T) {
 	for text, want := range map[string]map[string]any{
 		`true`:                          {"exitCode": 0},
 		`echo hello`:                    {"exitCode": 0},
@@ -48,7 +48,7 @@ func TestOutputsAreTheExitCodeAndTheLastLineWhenItIsAnObject(t *testing.T) {
 	}
 }
 
-func TestFailureKeepsItsOutputsAndSaysWhy(t *testing.T) {
+func TestFailureIncludesOutputsAndReason(t *testing.T) {
 	job := workertest.New(t, script(t, `echo on stdout; echo on stderr >&2; echo '{"done": 2}'; exit 3`))
 	got := command.Handler{}.Do(t.Context(), job)
 	if d := cmp.Diff(map[string]any{"exitCode": 3, "output": map[string]any{"done": 2.0}}, got.Outputs); d != "" {
@@ -62,7 +62,7 @@ func TestFailureKeepsItsOutputsAndSaysWhy(t *testing.T) {
 	}
 }
 
-func TestVariablesAreThoseOfTheWorkflowAndOfTheTask(t *testing.T) {
+func TestEnvCombinesWorkflowAndTaskVariables(t *testing.T) {
 	with := script(t, `printf '{"level": "%s", "run": "%s", "password": "%s"}\n' "$LEVEL" "$PENSTOCK_RUN" "$WORKER_PASSWORD"`)
 	with["env"] = map[string]any{"LEVEL": "high", "PENSTOCK_RUN": "forged"}
 	t.Setenv("WORKER_PASSWORD", "1234")
@@ -91,7 +91,7 @@ func TestSecretsOfTheEnvironmentAreVariables(t *testing.T) {
 	}
 }
 
-func TestInputsThatMakeNoSenseAreRefused(t *testing.T) {
+func TestInvalidInputsAreRejected(t *testing.T) {
 	run := []any{"true"}
 	for name, with := range map[string]map[string]any{
 		"no run":                    {},
