@@ -28,7 +28,7 @@ const (
 // errors are only noted, and whatever could be read is kept.
 func (g *git) readAncestry(ctx context.Context, c *Checkout, deployed []string) {
 	source := g
-	if len(deployed) == 0 && g.unbroken(ctx, c.Commit) != nil { // the checkout has only one commit
+	if len(deployed) == 0 && g.checkHistoryComplete(ctx, c.Commit) != nil { // the checkout has only one commit
 		dir, err := os.MkdirTemp("", "penstock-ancestry-")
 		if err == nil {
 			defer os.RemoveAll(dir)
@@ -64,7 +64,7 @@ func (g *git) fetchCommitGraph(ctx context.Context, dir, commit string) (*git, e
 			args = append(args, "--upload-pack=git -c uploadpack.allowFilter=true upload-pack")
 		}
 		_, err := scratch.run(ctx, append(args, "--", "origin", commit)...)
-		return g.failed(err)
+		return g.cloneError(err)
 	}
 	filter, depth := "tree:0", strconv.Itoa(events.MaxAncestors+1)
 	err := fetch(filter, depth)
@@ -75,12 +75,12 @@ func (g *git) fetchCommitGraph(ctx context.Context, dir, commit string) (*git, e
 	if err != nil {
 		return g, err
 	}
-	if scratch.unbroken(ctx, commit) == nil {
+	if scratch.checkHistoryComplete(ctx, commit) == nil {
 		return &scratch, nil
 	}
 	objects, err := scratch.run(ctx, "rev-list", "--objects", "--missing=print", "--max-count=1", commit, "--")
 	if err != nil || !strings.Contains(objects, "\n?") {
-		return &scratch, g.failed(err)
+		return &scratch, g.cloneError(err)
 	}
 	return &scratch, fetch(filter, unlimitedDepth)
 }
@@ -96,13 +96,13 @@ func (g *git) listAncestors(ctx context.Context, c *Checkout, deployed []string)
 		ancestors.WriteString(ancestor.name[:events.AncestorDigits])
 	}
 	c.Ancestry = &events.CommitAncestry{Ancestors: ancestors.String()}
-	if g.unbroken(ctx, c.Commit) == nil {
+	if g.checkHistoryComplete(ctx, c.Commit) == nil {
 		if c.Ancestry.Depth, err = g.countCommits(ctx, c.Commit); err != nil {
 			return err
 		}
 	}
 	timed, compared := 1, false
-	deployed = slices.DeleteFunc(slices.Clone(deployed), none)
+	deployed = slices.DeleteFunc(slices.Clone(deployed), isZeroCommit)
 	for _, name := range deployed[:min(len(deployed), maxCompared)] {
 		other, resolveErr := g.resolveCommit(ctx, name)
 		if resolveErr != nil { // after a force push, for example
@@ -139,7 +139,7 @@ type graphCommit struct {
 func (g *git) newestCommits(ctx context.Context, commit string) ([]graphCommit, error) {
 	out, err := g.run(ctx, "rev-list", "--date-order", "--timestamp", "--parents", "--max-count="+strconv.Itoa(events.MaxAncestors+1), commit, "--")
 	if err != nil {
-		return nil, g.failed(err)
+		return nil, g.cloneError(err)
 	}
 	var commits []graphCommit
 	for line := range strings.Lines(out) {
@@ -175,7 +175,7 @@ func commitTimes(commits []graphCommit, n int) *events.CommitTimes {
 // resolveCommit returns the full name of a commit, tag or branch, and fetches its
 // history unless that was done for the authors.
 func (g *git) resolveCommit(ctx context.Context, name string) (string, error) {
-	object, _, err := g.find(name)
+	object, _, err := g.resolveName(name)
 	if err != nil {
 		return "", err
 	}
@@ -190,7 +190,7 @@ func (g *git) resolveCommit(ctx context.Context, name string) (string, error) {
 func (g *git) compareCommits(ctx context.Context, c *Checkout, other string) (added map[string]bool, err error) {
 	out, err := g.run(ctx, "rev-list", other+".."+c.Commit, "--")
 	if err != nil {
-		return nil, g.failed(err)
+		return nil, g.cloneError(err)
 	}
 	added = map[string]bool{}
 	for commit := range strings.FieldsSeq(out) {
@@ -201,7 +201,7 @@ func (g *git) compareCommits(ctx context.Context, c *Checkout, other string) (ad
 		return nil, err
 	}
 	// The ranges are only estimates if commit times are out of order; merge-base is exact.
-	bases, err := g.common(ctx, c.Commit, other)
+	bases, err := g.mergeBases(ctx, c.Commit, other)
 	switch a := c.Ancestry; {
 	case err != nil || other == c.Commit:
 	case slices.Contains(bases, other):
@@ -224,7 +224,7 @@ func withCount(counts map[string]int, commit string, n int) map[string]int {
 func (g *git) countCommits(ctx context.Context, commits string) (int, error) {
 	out, err := g.run(ctx, "rev-list", "--count", commits, "--")
 	if err != nil {
-		return 0, g.failed(err)
+		return 0, g.cloneError(err)
 	}
 	n, err := strconv.Atoi(strings.TrimSpace(out))
 	if err != nil {

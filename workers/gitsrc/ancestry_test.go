@@ -38,7 +38,7 @@ func newestAncestors(r *workertest.Repo, commit string) string {
 
 func TestAncestry_MergesAndUnrelatedHistories(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	one, two, topic := commits[0], commits[1], commits[2]
 	three := r.Commit("three", map[string]string{"b.txt": "3"})
 	r.Git("-c", "user.name=x", "-c", "user.email=x@x", "merge", "-q", "--no-ff", "-m", "merge", "topic")

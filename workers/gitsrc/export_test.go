@@ -1,4 +1,4 @@
 package gitsrc
 
-// CheckRepository lets tests look at addresses without asking anybody there.
+// CheckRepository lets tests validate addresses without connecting to them.
 var CheckRepository = checkRepository

@@ -8,7 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Facts are what a task tells the engine of its source: docs/protocol.md names them.
+// Facts returns what a task reports to the engine about its source, as
+// described in docs/protocol.md.
 func (c *Checkout) Facts() map[string]any {
 	facts := map[string]any{"subject": c.Subject, "commit": c.Commit}
 	if !c.Committed.IsZero() {
@@ -17,13 +18,13 @@ func (c *Checkout) Facts() map[string]any {
 	if c.Located {
 		facts["branch"], facts["tag"] = c.Branch, c.Tag
 	}
-	if c.Authors != nil { // unknown must not look like nobody
+	if c.Authors != nil { // unknown authors must not look like an empty list
 		facts["authors"], facts["commits"] = c.Authors, c.Commits
 	}
 	if reason := cmp.Or(c.Unknown, c.Whole); reason != "" {
 		facts["authorsReason"] = reason
 	}
-	// In order of priority: each gets the room that the earlier ones leave.
+	// In priority order: each fact gets the space that the earlier ones leave.
 	if c.Ancestry != nil {
 		addAncestry(facts, *c.Ancestry)
 	}
@@ -36,11 +37,11 @@ func (c *Checkout) Facts() map[string]any {
 	return facts
 }
 
-// factsRoom is how many bytes of JSON the facts may have with the history in
-// them: a result with more than 16 KiB would be refused.
-const factsRoom = 15 << 10
+// maxFactsSize limits the facts, including the history, in bytes of JSON. A
+// result with more than 16 KiB of facts is rejected.
+const maxFactsSize = 15 << 10
 
-// addHistory adds as much of the history as there is room for.
+// addHistory adds as much of the history as fits.
 func addHistory(facts map[string]any, h events.CommitHistory) {
 	for ; len(h.Commits) > 0; h.Commits, h.More = h.Commits[:len(h.Commits)-1], true {
 		for i := range h.Commits {
@@ -56,7 +57,7 @@ func addHistory(facts map[string]any, h events.CommitHistory) {
 	}
 }
 
-// addAncestry adds the ancestry, with as many ancestors as there is room for.
+// addAncestry adds the ancestry with as many ancestors as fit.
 func addAncestry(facts map[string]any, a events.CommitAncestry) {
 	for !addFact(facts, events.FactAncestry, a) && a.Ancestors != "" {
 		a.Ancestors = a.Ancestors[:len(a.Ancestors)/events.AncestorDigits/2*events.AncestorDigits]
@@ -71,7 +72,7 @@ func addFact(facts map[string]any, name string, value any) bool {
 		return false
 	}
 	facts[name] = plain
-	if all, err := json.Marshal(facts); err == nil && len(all) <= factsRoom {
+	if all, err := json.Marshal(facts); err == nil && len(all) <= maxFactsSize {
 		return true
 	}
 	delete(facts, name)

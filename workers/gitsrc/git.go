@@ -20,8 +20,8 @@ type git struct {
 	repository string
 	note       io.Writer
 	client     *gitclient.Client
-	author     []string // variables that name the author of commits
-	refs       refs     // of the repository, as begin has found them
+	authorEnv  []string // environment variables that set the commit author
+	refs       refs     // the remote's refs, set by initAndListRefs
 	// fetched has the results of fetching deployed commits, by object name.
 	fetched map[string]fetchResult
 }
@@ -32,15 +32,15 @@ type fetchResult struct {
 	err    error
 }
 
-// refs are the objects by ref that a repository has, and its own branch.
+// refs holds a repository's objects by ref name, and its default branch.
 type refs struct {
-	at   map[string]string
-	main string
+	objects       map[string]string
+	defaultBranch string
 }
 
-// begin makes an empty repository, and asks the other one for refs. The pattern of one
-// may end with *.
-func (g *git) begin(ctx context.Context, patterns ...string) error {
+// initAndListRefs creates an empty repository and lists the remote's refs that
+// match patterns. A pattern may end with *.
+func (g *git) initAndListRefs(ctx context.Context, patterns ...string) error {
 	if err := os.MkdirAll(g.dir, 0o700); err != nil {
 		return &Error{Code: CodeCloneFailed, Message: fmt.Sprintf("cannot create a directory for the checkout: %v", err), Retryable: true}
 	}
@@ -50,17 +50,17 @@ func (g *git) begin(ctx context.Context, patterns ...string) error {
 	}
 	out, err := g.run(ctx, append([]string{"ls-remote", "--quiet", "--symref", "--", "origin", "HEAD"}, patterns...)...)
 	if err != nil {
-		return g.failed(err)
+		return g.cloneError(err)
 	}
-	g.refs.at = map[string]string{}
+	g.refs.objects = map[string]string{}
 	object := ""
 	for line := range strings.Lines(out) {
-		is, ref, _ := strings.Cut(strings.TrimSpace(line), "\t")
-		if branch, ok := strings.CutPrefix(is, "ref: "+heads); ok {
-			g.refs.main = branch
+		value, ref, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		if branch, ok := strings.CutPrefix(value, "ref: "+heads); ok {
+			g.refs.defaultBranch = branch
 			continue
 		}
-		g.refs.at[ref], object = is, is
+		g.refs.objects[ref], object = value, value
 	}
 	if len(object) != 64 {
 		return nil
@@ -71,26 +71,26 @@ func (g *git) begin(ctx context.Context, patterns ...string) error {
 	return g.init(ctx, object)
 }
 
-// init makes an empty repository for objects that are named like one; by default with
-// 40 digits. The URL is not written to it.
+// init creates an empty repository with the same hash format as object, or
+// SHA-1 by default. The URL is not stored in it.
 func (g *git) init(ctx context.Context, object string) error {
 	format := "sha1"
 	if len(object) == 64 {
 		format = "sha256"
 	}
 	_, err := g.runIn(ctx, os.TempDir(), "init", "--quiet", "--template=", "--object-format="+format, "--", g.dir)
-	return g.failed(err)
+	return g.cloneError(err)
 }
 
 func (g *git) run(ctx context.Context, args ...string) (stdout string, err error) {
 	return g.runIn(ctx, g.dir, args...)
 }
 
-// runIn runs git without fetching objects by itself: in a repository whose
-// history is cut off each such fetch would begin another one. Commands
-// that need files may, because these are always there.
+// runIn runs git with lazy fetching disabled, because in a shallow repository
+// each lazy fetch would trigger another. Commands that need file contents may
+// fetch lazily, because those are always available.
 func (g *git) runIn(ctx context.Context, dir string, args ...string) (string, error) {
-	env := g.author
+	env := g.authorEnv
 	if !slices.Contains([]string{"checkout", "ls-tree", "cat-file"}, args[0]) {
 		env = append(slices.Clip(env), "GIT_NO_LAZY_FETCH=1")
 	}
@@ -99,59 +99,60 @@ func (g *git) runIn(ctx context.Context, dir string, args ...string) (string, er
 	return stdout.String(), err
 }
 
-// failed turns the error of a git command into an *Error about the clone.
-func (g *git) failed(err error) error {
+// cloneError converts the error of a git command to an *Error about the clone.
+func (g *git) cloneError(err error) error {
 	if unusable, ok := errors.AsType[*gitclient.UnusableError](err); ok {
 		return &Error{Code: CodeGitMissing, Message: unusable.Error()}
 	}
-	if _, ok := errors.AsType[*gitclient.Error](err); !ok { // there is none, or the context has ended
+	if _, ok := errors.AsType[*gitclient.Error](err); !ok { // nil, or the context has ended
 		return err
 	}
-	return &Error{Code: CodeCloneFailed, Retryable: !permanent(err), Message: fmt.Sprintf("repository %s could not be fetched: %v", gitclient.Redact(g.repository), err)}
+	return &Error{Code: CodeCloneFailed, Retryable: !isPermanent(err), Message: fmt.Sprintf("repository %s could not be fetched: %v", gitclient.Redact(g.repository), err)}
 }
 
-// permanent reports whether git's message tells that trying again cannot
-// help. What is not known to be permanent may be the network.
-func permanent(err error) bool {
+// isPermanent reports whether git's message shows that a retry cannot help. Any
+// other error may be a network failure.
+func isPermanent(err error) bool {
 	return gitclient.Says(err, "authentication failed", "could not read username", "could not read password",
 		"terminal prompts disabled", "permission denied", "host key verification failed", "repository not found",
 		"' not found", "does not appear to be a git repository", "dubious ownership", "returned error: 401",
 		"returned error: 403", "returned error: 404", "' not allowed", "does not exist")
 }
 
-// missing reports whether a fetch failed because the server would not give
-// that object, or not in that way, so that fetching everything may help.
-func missing(err error) bool {
+// isObjectUnavailable reports whether a fetch failed because the server would
+// not serve the object, or not in the requested way. Fetching everything may
+// then help.
+func isObjectUnavailable(err error) bool {
 	return gitclient.Says(err, "not our ref", "couldn't find remote ref", "unadvertised object",
 		"dumb http transport", "did not send all necessary objects", "no such remote ref")
 }
 
-// wholeHistory fetches all commits that the repository has, without old files.
-// The depth is git's word for all: with it a repository that is shallow itself
-// says where its history ends.
-var wholeHistory = []string{"--filter=blob:none", "--depth=" + unlimitedDepth}
+// fullHistoryArgs fetches all commits without old file contents. The depth is
+// git's value for unlimited, which makes a shallow remote report where its
+// history ends.
+var fullHistoryArgs = []string{"--filter=blob:none", "--depth=" + unlimitedDepth}
 
 const unlimitedDepth = "2147483647"
 
-// fetch gets commit (a full name) and gives the name of the commit itself,
-// which differs when an annotated tag was named. Without history it comes
-// alone; with it, its whole history comes without the old files.
+// fetch fetches an object by its full hash and returns the commit's hash, which
+// differs if the object is an annotated tag. If history is true, it also
+// fetches all ancestors, without their file contents.
 func (g *git) fetch(ctx context.Context, commit string, history bool) (string, error) {
 	depth := []string{"--depth=1"}
 	if history {
-		depth = wholeHistory
+		depth = fullHistoryArgs
 	}
 	_, err := g.run(ctx, slices.Concat([]string{"fetch", "--quiet", "--no-tags"}, depth, []string{"--", "origin", commit})...)
-	if missing(err) {
-		_, err = g.run(ctx, slices.Concat([]string{"fetch", "--quiet"}, wholeHistory, []string{"--", "origin",
+	if isObjectUnavailable(err) {
+		_, err = g.run(ctx, slices.Concat([]string{"fetch", "--quiet"}, fullHistoryArgs, []string{"--", "origin",
 			"+refs/heads/*:refs/remotes/origin/*", "+refs/tags/*:refs/tags/*"})...)
 	}
 	if err != nil {
-		return "", g.failed(err)
+		return "", g.cloneError(err)
 	}
 	out, err := g.run(ctx, "rev-parse", "--verify", "--quiet", "--end-of-options", commit+"^{commit}")
 	if err != nil && ctx.Err() != nil {
-		return "", g.failed(err)
+		return "", g.cloneError(err)
 	}
 	if err != nil {
 		return "", g.noSuchCommit(commit)
@@ -159,14 +160,14 @@ func (g *git) fetch(ctx context.Context, commit string, history bool) (string, e
 	return strings.TrimSpace(out), nil
 }
 
-// find gives the full name of what a commit, tag or branch names, with the ref that
-// has the name; none for a commit.
-func (g *git) find(name string) (object, ref string, err error) {
+// resolveName returns the full object hash for a commit, tag or branch name,
+// and the matching ref. The ref is empty for a commit hash.
+func (g *git) resolveName(name string) (object, ref string, err error) {
 	if isFullName(name) {
 		return strings.ToLower(name), "", nil
 	}
 	for _, ref := range []string{name, tags + name, heads + name} {
-		if object := g.refs.at[ref]; object != "" && strings.HasPrefix(ref, "refs/") {
+		if object := g.refs.objects[ref]; object != "" && strings.HasPrefix(ref, "refs/") {
 			return object, ref, nil
 		}
 	}

@@ -1,19 +1,18 @@
-// Package gitsrc fetches the source of a task: one commit of a git
-// repository, checked out fresh, and who wrote what is new in it. It drives
-// the git command line client, which brings every protocol and credential
-// store with it.
+// Package gitsrc fetches the source of a task: a fresh checkout of one Git
+// commit, and the authors of its new changes. It runs the git command-line
+// client, so it can use git's protocols and credential stores.
 //
-// A repository is an absolute local path, or a file:, https: or ssh: URL, or
-// user@host:path; http: reaches loopback addresses only. A commit is the full
-// hexadecimal name of a commit (40 or 64 digits), else the name of a tag or,
-// when there is none, of a branch. Submodules and tags are not fetched; the task
-// is told so and can do it itself.
+// A repository is an absolute local path, a file:, https: or ssh: URL, or
+// user@host:path; http: is allowed only for loopback addresses. A commit is a
+// full hash (40 or 64 hex digits), or else a tag name or, if no tag matches, a
+// branch name. Submodules and tags are not fetched; the task is told so and can
+// fetch them itself.
 //
-// The repository is not trusted: no hook of it runs, no transport beyond
-// those above is used, nothing in a name is taken for an option, and git
-// never asks a person. Credentials come from what the worker's user has set
-// up for git and ssh, or from the URL; those in the URL reach neither a
-// command line, nor the checkout, nor a message.
+// The repository is untrusted: its hooks never run, only the transports above
+// are used, names are never parsed as options, and git never prompts.
+// Credentials come from the git and ssh configuration of the worker's user, or
+// from the URL. Credentials in the URL never appear in a command line, the
+// checkout or a message.
 package gitsrc
 
 import (
@@ -30,61 +29,64 @@ import (
 	"github.com/penstock-cd/penstock/events/gitclient"
 )
 
-// Codes of the errors of Clone and Directory.
+// Error codes of Clone and Directory.
 const (
 	CodeBadSource    = "bad_source"     // repository or commit is not of an accepted form
 	CodeGitMissing   = "git_missing"    // the worker has no git, or one that is too old
 	CodeCloneFailed  = "clone_failed"   // the repository could not be fetched
-	CodeNoSuchCommit = "no_such_commit" // it could, and does not have the commit
+	CodeNoSuchCommit = "no_such_commit" // the repository does not have the commit
 )
 
-// Error is what Clone and Directory give, ready to be a task's error.
+// Error is the error type of Clone and Directory. It can be used directly as a
+// task's error.
 type Error = events.TaskError
 
-// Request says what to fetch.
+// Request describes what to fetch.
 type Request struct {
 	Repository string
 	Commit     string
-	// Branch is the branch from which Commit comes, where that is known: it must
-	// have Commit.
+	// Branch is the branch that Commit comes from, if known. It must contain
+	// Commit.
 	Branch string
-	// Since is the commit before what is new, in the same forms as Commit.
-	// Empty: only Commit itself is new, and the checkout has no history.
+	// Since is the baseline commit for new changes, in the same forms as Commit. If
+	// it is empty, only Commit itself is new, and the checkout has no history.
 	Since string
-	// Running are commits that run somewhere now: what is new to one of them is new.
+	// Running lists the commits that are currently deployed. A commit is new if any
+	// of them lacks it.
 	Running []string
 	// Ancestry requests Checkout.Ancestry and Checkout.Times.
 	Ancestry bool
 	Dir      string    // the checkout is made here; it must not exist or be empty
-	Note     io.Writer // gets a line for each step; nil discards
+	Note     io.Writer // receives a line for each step; nil discards
 }
 
 // Checkout is a commit with its files.
 type Checkout struct {
 	Dir     string
-	Commit  string // full name
+	Commit  string // full hash
 	Subject string // first line of its message
-	// Branch and Tag say where in the repository Commit is; see git.locate. They
-	// are empty where it is on no branch that was looked at, or has no tag.
-	// Located is false where the repository could not be asked.
+	// Branch and Tag are the branch and tag of Commit; see git.locate. They are
+	// empty if none of the checked branches contains it, or if it has no tag.
+	// Located is false if the repository could not be queried.
 	Branch, Tag string
 	Located     bool
-	// Committed is when it was committed, as it says itself; zero where that is no time.
+	// Committed is the commit's own committer time, or zero if that is invalid.
 	Committed time.Time
-	// Authors are the e-mail addresses, in lower case and sorted, of the
-	// authors and co-authors (Co-authored-by trailers) of the commits that
-	// Commit has and Since, or one of Running, has not; of Commit when there are none, because
-	// going back to an older commit is a change too. The repository's
-	// mailmap is not applied: an author could use it to be somebody else.
-	// Nil when they could not be found out; Unknown says why.
+	// Authors lists the sorted, lowercase email addresses of the authors and
+	// co-authors (Co-authored-by trailers) of the commits that are in Commit but
+	// not in Since or in one of Running. If there are no such commits, it lists the
+	// authors of Commit, because rolling back to an older commit is also a change.
+	// The repository's mailmap is ignored, because an author could use it to
+	// impersonate someone else. Authors is nil if they could not be determined, and
+	// Unknown gives the reason.
 	Authors []string
 	Unknown string
-	// Whole says why the authors are those of the whole history, where they are:
-	// Since or Running names no commit (events.NoCommit), or one that is gone.
+	// Whole is the reason why Authors covers the entire history, if it does: Since
+	// or Running contains events.NoCommit or a commit that no longer exists.
 	Whole   string
-	Commits int // how many commits are new
-	// History has the newest of them in detail; nil where Since and Running name
-	// none, or Unknown says why.
+	Commits int // number of new commits
+	// History has details of the newest of them. It is nil if Since and Running are
+	// empty or Unknown is set.
 	History *events.CommitHistory
 	// Ancestry orders Commit against other commits, and Times has the times of the new
 	// commits. They are nil unless they were requested and could be read.
@@ -92,7 +94,7 @@ type Checkout struct {
 	Times    *events.CommitTimes
 }
 
-// Clone makes a Checkout. The error is an *Error with one of the codes above,
+// Clone creates a Checkout. The error is an *Error with one of the codes above,
 // unless ctx has ended.
 func Clone(ctx context.Context, r Request) (*Checkout, error) {
 	if r.Note == nil {
@@ -116,10 +118,10 @@ func Clone(ctx context.Context, r Request) (*Checkout, error) {
 func (g *git) clone(ctx context.Context, r Request) (*Checkout, error) {
 	fmt.Fprintf(g.note, "fetching %s at %s\n", gitclient.Redact(g.repository), r.Commit)
 	others := slices.DeleteFunc(append(slices.Clone(r.Running), r.Commit, r.Since), func(name string) bool { return !strings.HasPrefix(name, "refs/") })
-	if err := g.begin(ctx, append(others, heads+"*", tags+"*")...); err != nil {
+	if err := g.initAndListRefs(ctx, append(others, heads+"*", tags+"*")...); err != nil {
 		return nil, err
 	}
-	commit, ref, err := g.find(r.Commit)
+	commit, ref, err := g.resolveName(r.Commit)
 	if err != nil {
 		return nil, err
 	}
@@ -127,9 +129,9 @@ func (g *git) clone(ctx context.Context, r Request) (*Checkout, error) {
 		return nil, err
 	}
 	if _, err := g.run(ctx, "checkout", "--quiet", "--detach", "--force", commit, "--"); err != nil {
-		return nil, g.failed(err)
+		return nil, g.cloneError(err)
 	}
-	g.lacks(ctx)
+	g.noteMissingContent(ctx)
 	c := &Checkout{Dir: r.Dir, Commit: commit}
 	if err := g.describe(ctx, c, append(slices.Clone(r.Running), r.Since)); err != nil {
 		return nil, err
@@ -138,17 +140,18 @@ func (g *git) clone(ctx context.Context, r Request) (*Checkout, error) {
 		return nil, err
 	}
 	if r.Ancestry {
-		g.readAncestry(ctx, c, named(append(slices.Clone(r.Running), r.Since)))
+		g.readAncestry(ctx, c, uniqueNonEmpty(append(slices.Clone(r.Running), r.Since)))
 	}
-	// So the task's own git commands find tags and submodules.
+	// Let the task's own git commands fetch tags and submodules.
 	if _, err := g.run(ctx, "config", "remote.origin.url", gitclient.Bare(g.repository)); err != nil {
-		return nil, g.failed(err)
+		return nil, g.cloneError(err)
 	}
 	return c, ctx.Err()
 }
 
-// lacks tells what a clone by hand would have and this checkout has not.
-func (g *git) lacks(ctx context.Context) {
+// noteMissingContent notes the submodules and LFS files that this checkout
+// lacks.
+func (g *git) noteMissingContent(ctx context.Context) {
 	if _, err := os.Lstat(filepath.Join(g.dir, ".gitmodules")); err == nil {
 		fmt.Fprintln(g.note, "submodules are not fetched; the command can fetch them with git submodule update --init")
 	}

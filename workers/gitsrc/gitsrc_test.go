@@ -20,9 +20,9 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// sample is a repository with three commits, an annotated tag v1 on the
-// first and a branch topic beside the second.
-func sample(t *testing.T) (r *workertest.Repo, commits []string) {
+// sampleRepo returns a repository with three commits: the annotated tag v1 on
+// the first, main on the second, and the branch topic on the third.
+func sampleRepo(t *testing.T) (r *workertest.Repo, commits []string) {
 	t.Helper()
 	r = workertest.NewRepo(t)
 	one := r.Commit("one", map[string]string{"a.txt": "1"})
@@ -76,9 +76,9 @@ func file(t *testing.T, c *gitsrc.Checkout, name string) string {
 
 func TestACommitIsFoundByNameTagOrBranch(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	r.Git("branch", "v2")
-	r.Git("tag", "v2", commits[0]) // a tag comes before a branch of its name
+	r.Git("tag", "v2", commits[0]) // a tag takes precedence over a branch with the same name
 	for _, tc := range []struct{ name, commit, content string }{
 		{commits[0], commits[0], "1"},
 		{strings.ToUpper(commits[1]), commits[1], "2"},
@@ -104,21 +104,21 @@ func TestACommitIsFoundByNameTagOrBranch(t *testing.T) {
 
 func TestTheBranchAndTagOfACommitAreFound(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	r.Git("tag", "v1.10.0-rc.1", commits[0])
 	r.Git("tag", "v1.10.0", commits[0])
 	r.Git("tag", "v1.9.0", commits[0])
 	r.Git("tag", "weekly", commits[0])
-	r.Git("tag", "main", commits[2]) // a tag with the name of the branch must not pass for it
+	r.Git("tag", "main", commits[2]) // a tag with the branch's name must not be mistaken for the branch
 	for _, tc := range []struct{ commit, wanted, branch, tag string }{
-		{commits[0], "", "main", "v1.10.0"}, // main went on since
+		{commits[0], "", "main", "v1.10.0"}, // main has moved on
 		{"v1", "", "main", "v1"},
 		{commits[1], "", "main", ""},
 		{commits[2], "", "topic", "main"},
 		{"main", "", "topic", "main"},
 		{"refs/heads/main", "", "main", ""},
 		{"topic", "", "topic", "main"},
-		{commits[1], "topic", "topic", ""}, // topic begins there
+		{commits[1], "topic", "topic", ""}, // topic branches off here
 		{commits[0], "refs/heads/topic", "topic", "v1.10.0"},
 	} {
 		c := mustClone(t, gitsrc.Request{Repository: "file://" + r.Dir, Commit: tc.commit, Branch: tc.wanted})
@@ -141,9 +141,9 @@ func TestTheBranchAndTagOfACommitAreFound(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotThereIsSaid(t *testing.T) {
+func TestClone_NotFound(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	absent := strings.Repeat("5", 40)
 	_, err := clone(t, gitsrc.Request{Repository: r.Dir, Commit: absent})
 	wantError(t, err, gitsrc.CodeNoSuchCommit, false, absent, r.Dir)
@@ -161,7 +161,7 @@ func TestWhatIsNotThereIsSaid(t *testing.T) {
 
 func TestOnlySafeSourcesAreAccepted(t *testing.T) {
 	t.Parallel()
-	r, _ := sample(t)
+	r, _ := sampleRepo(t)
 	mark := filepath.Join(t.TempDir(), "mark")
 	for _, repository := range []string{"", "relative/path", "../up", "--upload-pack=touch " + mark, "ext::touch " + mark, "fd::17"} {
 		_, err := clone(t, gitsrc.Request{Repository: repository, Commit: "main"})
@@ -185,7 +185,7 @@ func TestOnlySafeSourcesAreAccepted(t *testing.T) {
 }
 
 func TestNoHookRuns(t *testing.T) {
-	r, _ := sample(t)
+	r, _ := sampleRepo(t)
 	dir := t.TempDir()
 	mark, hooks, config := filepath.Join(dir, "mark"), filepath.Join(dir, "template", "hooks"), filepath.Join(dir, "config")
 	if err := os.MkdirAll(hooks, 0o700); err != nil {
@@ -206,7 +206,7 @@ func TestNoHookRuns(t *testing.T) {
 	}
 }
 
-func TestGitOfARepositoryWithSHA256(t *testing.T) {
+func TestClone_SHA256(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t, "--object-format=sha256")
 	commit := r.Commit("one", map[string]string{"a.txt": "1"})
@@ -215,21 +215,21 @@ func TestGitOfARepositoryWithSHA256(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, c.Commit, commit)
 		}
 	}
-	plain, _ := sample(t)
+	plain, _ := sampleRepo(t)
 	if _, err := clone(t, gitsrc.Request{Repository: plain.Dir, Commit: commit}); err == nil {
 		t.Error("a commit of another object format was found")
 	}
 }
 
-func TestAMissingGitIsSaid(t *testing.T) {
-	r, _ := sample(t)
+func TestClone_GitMissing(t *testing.T) {
+	r, _ := sampleRepo(t)
 	t.Setenv("PATH", t.TempDir())
 	_, err := clone(t, gitsrc.Request{Repository: r.Dir, Commit: "main"})
 	wantError(t, err, gitsrc.CodeGitMissing, false, "install")
 }
 
-func TestACancelledCloneSaysSo(t *testing.T) {
-	r, _ := sample(t)
+func TestClone_Canceled(t *testing.T) {
+	r, _ := sampleRepo(t)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	reason := errors.New("changed my mind")
 	cancel(reason)
@@ -238,8 +238,8 @@ func TestACancelledCloneSaysSo(t *testing.T) {
 	}
 }
 
-// serve is git over http on a loopback address, for a user with a password
-// when one is given.
+// serve serves the repository over HTTP on a loopback address. It requires
+// basic authentication if user is set.
 func serve(t *testing.T, r *workertest.Repo, user, password string) string {
 	t.Helper()
 	exe, err := exec.LookPath("git")
@@ -255,7 +255,7 @@ func serve(t *testing.T, r *workertest.Repo, user, password string) string {
 			return
 		}
 		if password != "" {
-			notInProcesses(t, password)
+			assertNotInProcessArgs(t, password)
 		}
 		backend.ServeHTTP(w, req)
 	}))
@@ -263,12 +263,12 @@ func serve(t *testing.T, r *workertest.Repo, user, password string) string {
 	return server.URL
 }
 
-// notInProcesses looks through the arguments of all processes, where there is a
-// list of them, while git is at work.
-func notInProcesses(t *testing.T, secret string) {
+// assertNotInProcessArgs checks, while git is running, that no process has the
+// secret in its arguments. It does nothing on systems without /proc.
+func assertNotInProcessArgs(t *testing.T, secret string) {
 	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range paths {
-		if p, _ := os.ReadFile(path); strings.Contains(string(p), secret) { // it may have ended
+		if p, _ := os.ReadFile(path); strings.Contains(string(p), secret) { // the process may have exited
 			t.Errorf("the list of processes shows %q", strings.ReplaceAll(string(p), "\x00", " "))
 		}
 	}
@@ -276,7 +276,7 @@ func notInProcesses(t *testing.T, secret string) {
 
 func TestCredentialsStayOutOfTheCheckoutAndOfMessages(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	base := serve(t, r, "robot", "s3cret")
 	with := func(user string) string { return strings.Replace(base, "://", "://"+user+"@", 1) + "/.git" }
 
@@ -304,7 +304,7 @@ func TestCredentialsStayOutOfTheCheckoutAndOfMessages(t *testing.T) {
 	}
 }
 
-func TestANetworkFailureMayBeTriedAgain(t *testing.T) {
+func TestClone_NetworkFailureIsRetryable(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	base := server.URL
 	_, err := clone(t, gitsrc.Request{Repository: base + "/x.git", Commit: "main"})
@@ -314,8 +314,8 @@ func TestANetworkFailureMayBeTriedAgain(t *testing.T) {
 	wantError(t, err, gitsrc.CodeCloneFailed, true)
 }
 
-func TestGitOverSSHNeverAsks(t *testing.T) {
-	r, commits := sample(t)
+func TestClone_SSHNeverPrompts(t *testing.T) {
+	r, commits := sampleRepo(t)
 	dir := t.TempDir()
 	ssh := filepath.Join(dir, "ssh") // runs the command that a server would run
 	script := "#!/bin/sh\necho \"$@\" >>" + dir + "/calls\nfor last; do :; done\nexec sh -c \"$last\"\n"
@@ -339,7 +339,7 @@ func TestGitOverSSHNeverAsks(t *testing.T) {
 	}
 }
 
-func TestAuthorsAreThoseOfWhatIsNew(t *testing.T) {
+func TestAuthors_OfNewCommits(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t)
 	r.Author = "Root <root@acme.example>"
@@ -368,9 +368,9 @@ func TestAuthorsAreThoseOfWhatIsNew(t *testing.T) {
 	}
 }
 
-func TestUnknownAuthorsAreNotNobody(t *testing.T) {
+func TestAuthors_UnknownIsNotEmpty(t *testing.T) {
 	t.Parallel()
-	r, _ := sample(t)
+	r, _ := sampleRepo(t)
 	var notes workertest.Output
 	r.Author = "Nobody <>"
 	r.Commit("anonymous", nil)
@@ -380,7 +380,7 @@ func TestUnknownAuthorsAreNotNobody(t *testing.T) {
 	}
 }
 
-func TestEverythingIsNewToWhatIsNotThere(t *testing.T) {
+func TestAuthors_FullHistoryWithoutBaseline(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t)
 	r.Author = "Ana <ana@acme.example>"
@@ -400,11 +400,11 @@ func TestEverythingIsNewToWhatIsNotThere(t *testing.T) {
 	}
 }
 
-// CI systems clone with a depth. The history that is missing there must neither
-// be looked for without end nor be taken for nobody's.
-func TestAShallowRepositoryIsReadAsFarAsItGoes(t *testing.T) {
+// CI systems make shallow clones. Clone must not search forever for the missing
+// history or treat it as having no authors.
+func TestClone_ShallowRepository(t *testing.T) {
 	t.Parallel()
-	r, commits := sample(t)
+	r, commits := sampleRepo(t)
 	shallow := t.TempDir()
 	r.Git("clone", "-q", "--depth=1", "file://"+r.Dir, shallow)
 	three := r.Commit("three", map[string]string{"a.txt": "3"})
@@ -420,8 +420,8 @@ func TestAShallowRepositoryIsReadAsFarAsItGoes(t *testing.T) {
 	}
 }
 
-func TestWhatACheckoutLacksIsSaidAndCanBeFetched(t *testing.T) {
-	lib, _ := sample(t)
+func TestClone_NotesMissingSubmodulesAndLFS(t *testing.T) {
+	lib, _ := sampleRepo(t)
 	r := workertest.NewRepo(t)
 	r.Git("-c", "protocol.file.allow=always", "submodule", "add", "-q", lib.Dir, "lib")
 	r.Commit("with a submodule", map[string]string{".gitattributes": "*.bin filter=lfs\n", "a.bin": "version https://git-lfs\n"})
@@ -444,7 +444,7 @@ func TestWhatACheckoutLacksIsSaidAndCanBeFetched(t *testing.T) {
 	}
 }
 
-func TestHistoryComesWithoutOldFiles(t *testing.T) {
+func TestClone_HistoryOmitsOldBlobs(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t)
 	r.Git("config", "uploadpack.allowFilter", "true")
@@ -460,9 +460,9 @@ func TestHistoryComesWithoutOldFiles(t *testing.T) {
 	}
 }
 
-func TestADirectoryLiesInTheCheckout(t *testing.T) {
+func TestDirectory_StaysInsideCheckout(t *testing.T) {
 	t.Parallel()
-	r, _ := sample(t)
+	r, _ := sampleRepo(t)
 	if err := os.Symlink("/", filepath.Join(r.Dir, "out")); err != nil {
 		t.Fatal(err)
 	}

@@ -17,27 +17,27 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// describe fills in what the history tells about c.
+// describe fills in c's subject, commit time, authors and history.
 func (g *git) describe(ctx context.Context, c *Checkout, since []string) error {
-	said, err := g.run(ctx, "log", "-1", "--format=%cI %s", "--end-of-options", c.Commit, "--")
+	out, err := g.run(ctx, "log", "-1", "--format=%cI %s", "--end-of-options", c.Commit, "--")
 	if err != nil {
-		return g.failed(err)
+		return g.cloneError(err)
 	}
-	committed, subject, _ := strings.Cut(said, " ")
-	c.Committed, _ = time.Parse(time.RFC3339, committed) // a commit may have any time, also none
+	committed, subject, _ := strings.Cut(out, " ")
+	c.Committed, _ = time.Parse(time.RFC3339, committed) // the time may be invalid or missing
 	c.Subject = strings.ToValidUTF8(strings.TrimSpace(subject), "?")
-	found, err := g.newSinceAny(ctx, c.Commit, since)
+	found, err := g.changesSinceAny(ctx, c.Commit, since)
 	if ctx.Err() != nil {
 		return errors.Join(err, context.Cause(ctx))
 	}
-	if err != nil { // the checkout is good, and who needs the authors must not believe there were none
+	if err != nil { // the checkout is usable, but callers must not conclude that there are no authors
 		c.Unknown = fmt.Sprintf("the authors of %s%s are unknown: %v", short(c.Commit), sinceText(since), err)
 		fmt.Fprintln(g.note, c.Unknown)
 		return nil
 	}
-	c.Authors, c.Commits, c.Whole = found.authors, found.commits, found.whole
-	if len(named(since)) > 0 {
-		if c.History, err = g.list(ctx, c.Commit, found.since); err != nil { // only people miss it
+	c.Authors, c.Commits, c.Whole = found.authors, found.commits, found.fullHistoryReason
+	if len(uniqueNonEmpty(since)) > 0 {
+		if c.History, err = g.listNewCommits(ctx, c.Commit, found.since); err != nil { // the list is only informational
 			fmt.Fprintf(g.note, "the new commits cannot be listed: %v\n", err)
 		}
 	}
@@ -47,82 +47,83 @@ func (g *git) describe(ctx context.Context, c *Checkout, since []string) error {
 	return nil
 }
 
-// named are the commits of a list that are named at all.
-func named(commits []string) []string {
+// uniqueNonEmpty returns the distinct nonempty names in commits, sorted.
+func uniqueNonEmpty(commits []string) []string {
 	list := slices.DeleteFunc(slices.Clone(commits), func(c string) bool { return c == "" })
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
 func sinceText(since []string) string {
-	list := named(since)
+	list := uniqueNonEmpty(since)
 	if len(list) == 0 {
 		return ""
 	}
 	for i, c := range list {
-		if none(c) {
+		if isZeroCommit(c) {
 			list[i] = "the beginning"
 		}
 	}
 	return " since " + strings.Join(list, ", ")
 }
 
-// none reports whether a name is what Git writes where there is no commit.
-func none(commit string) bool {
+// isZeroCommit reports whether commit is the all-zero hash, which Git uses for
+// "no commit".
+func isZeroCommit(commit string) bool {
 	return len(commit) >= len(events.NoCommit) && strings.Trim(commit, "0") == ""
 }
 
-// news is what a commit has that others have not.
-type news struct {
-	authors []string
-	commits int
-	whole   string   // why all of the history is new, where it is
-	since   []string // commits that are there, to which it is new
+// changeSet describes the commits that are new relative to some baselines.
+type changeSet struct {
+	authors           []string
+	commits           int
+	fullHistoryReason string   // why the entire history is new, if it is
+	since             []string // the baseline commits that exist in the repository
 }
 
-// newSinceAny tells what is new in commit to one of since at least, counting
-// the commits that are new to the one that lacks most.
-func (g *git) newSinceAny(ctx context.Context, commit string, since []string) (all news, err error) {
-	list := named(since)
+// changesSinceAny returns the changes in commit that at least one of since
+// lacks. The commit count is the largest count for any single baseline.
+func (g *git) changesSinceAny(ctx context.Context, commit string, since []string) (all changeSet, err error) {
+	list := uniqueNonEmpty(since)
 	if len(list) == 0 {
-		return g.newSince(ctx, commit, "")
+		return g.changesSince(ctx, commit, "")
 	}
 	for _, s := range list {
-		found, err := g.newSince(ctx, commit, s)
+		found, err := g.changesSince(ctx, commit, s)
 		if err != nil {
-			return news{}, err
+			return changeSet{}, err
 		}
-		all = news{append(all.authors, found.authors...), max(all.commits, found.commits), cmp.Or(all.whole, found.whole), append(all.since, found.since...)}
+		all = changeSet{append(all.authors, found.authors...), max(all.commits, found.commits), cmp.Or(all.fullHistoryReason, found.fullHistoryReason), append(all.since, found.since...)}
 	}
 	slices.Sort(all.authors)
 	all.authors = slices.Compact(all.authors)
 	return all, nil
 }
 
-// newSince tells what commit has and since has not. Where since is not in the
-// repository any more, as after its history was written anew, that is everything.
-func (g *git) newSince(ctx context.Context, commit, since string) (found news, err error) {
+// changesSince returns the changes in commit that are not in since. If since is
+// no longer in the repository, as after a history rewrite, everything is new.
+func (g *git) changesSince(ctx context.Context, commit, since string) (found changeSet, err error) {
 	if since == "" {
 		found.authors, _, err = g.authors(ctx, "-1", commit)
 		found.commits = 1
 		return found, err
 	}
-	if none(since) {
-		return g.history(ctx, commit, "nothing of it is known to run where it goes")
+	if isZeroCommit(since) {
+		return g.allChanges(ctx, commit, "nothing of it is known to run where it goes")
 	}
-	full, _, err := g.find(since)
+	full, _, err := g.resolveName(since)
 	if err == nil {
 		object := full
 		full, err = g.fetch(ctx, object, true)
 		g.fetched[object] = fetchResult{full, err}
 	}
 	if e := new(Error); errors.As(err, &e) && e.Code == CodeNoSuchCommit {
-		return g.history(ctx, commit, fmt.Sprintf("the repository no longer has commit %s", short(since)))
+		return g.allChanges(ctx, commit, fmt.Sprintf("the repository no longer has commit %s", short(since)))
 	}
 	if err != nil {
 		return found, err
 	}
-	if err := g.unbroken(ctx, full+".."+commit); err != nil {
+	if err := g.checkHistoryComplete(ctx, full+".."+commit); err != nil {
 		return found, err
 	}
 	found.since = []string{full}
@@ -132,18 +133,19 @@ func (g *git) newSince(ctx context.Context, commit, since string) (found news, e
 	return found, err
 }
 
-// history tells all that commit has.
-func (g *git) history(ctx context.Context, commit, why string) (news, error) {
-	if err := g.unbroken(ctx, commit); err != nil {
-		return news{}, fmt.Errorf("%s, and %w", why, err)
+// allChanges treats the entire history of commit as new.
+func (g *git) allChanges(ctx context.Context, commit, why string) (changeSet, error) {
+	if err := g.checkHistoryComplete(ctx, commit); err != nil {
+		return changeSet{}, fmt.Errorf("%s, and %w", why, err)
 	}
 	authors, commits, err := g.authors(ctx, commit)
-	return news{authors: authors, commits: commits, whole: why}, err
+	return changeSet{authors: authors, commits: commits, fullHistoryReason: why}, err
 }
 
-// unbroken makes sure that all commits of a range are there. A shallow repository, as CI systems make them, lacks some and does not say so.
-func (g *git) unbroken(ctx context.Context, commits string) error {
-	ends, err := os.ReadFile(filepath.Join(g.dir, ".git", "shallow"))
+// checkHistoryComplete returns an error unless all commits in a range are
+// present. A shallow repository, as CI systems create, silently omits some.
+func (g *git) checkHistoryComplete(ctx context.Context, commits string) error {
+	boundaries, err := os.ReadFile(filepath.Join(g.dir, ".git", "shallow"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -152,10 +154,10 @@ func (g *git) unbroken(ctx context.Context, commits string) error {
 	}
 	list, err := g.run(ctx, "rev-list", commits, "--")
 	if err != nil {
-		return g.failed(err)
+		return g.cloneError(err)
 	}
 	for new := range strings.FieldsSeq(list) {
-		if strings.Contains(string(ends), new) {
+		if strings.Contains(string(boundaries), new) {
 			return fmt.Errorf("the repository is shallow: its history ends at %s (git fetch --unshallow gets the rest)", short(new))
 		}
 	}
@@ -166,7 +168,7 @@ func (g *git) authors(ctx context.Context, args ...string) ([]string, int, error
 	const format = "%H%x00%ae%x00%(trailers:key=Co-authored-by,valueonly=true,unfold=true,separator=%x01)%x02"
 	out, err := g.run(ctx, append([]string{"log", "--no-mailmap", "--format=" + format}, append(args, "--")...)...)
 	if err != nil {
-		return nil, 0, g.failed(err)
+		return nil, 0, g.cloneError(err)
 	}
 	found := map[string]bool{}
 	entries := strings.Split(strings.TrimSpace(out), "\x02")
@@ -176,7 +178,7 @@ func (g *git) authors(ctx context.Context, args ...string) ([]string, int, error
 		if len(parts) != 3 {
 			return nil, 0, errors.New("git log returned an unreadable entry")
 		}
-		author := address(parts[1])
+		author := normalizeEmail(parts[1])
 		if author == "" {
 			return nil, 0, fmt.Errorf("commit %s has no author address", short(parts[0]))
 		}
@@ -190,20 +192,20 @@ func (g *git) authors(ctx context.Context, args ...string) ([]string, int, error
 	return slices.Sorted(maps.Keys(found)), len(entries), nil
 }
 
-// coAuthor is the address in "Name <address>".
+// coAuthor returns the address in "Name <address>".
 func coAuthor(trailer string) string {
 	if a, err := mail.ParseAddress(strings.TrimSpace(trailer)); err == nil {
-		return address(a.Address)
+		return normalizeEmail(a.Address)
 	}
 	_, rest, ok := strings.Cut(trailer, "<")
 	if !ok {
 		return ""
 	}
 	in, _, _ := strings.Cut(rest, ">")
-	return address(in)
+	return normalizeEmail(in)
 }
 
-func address(s string) string {
+func normalizeEmail(s string) string {
 	return strings.ToValidUTF8(strings.ToLower(strings.TrimSpace(s)), "?")
 }
 

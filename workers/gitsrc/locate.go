@@ -18,20 +18,22 @@ const (
 	tags  = "refs/tags/"
 )
 
-// locate finds the branch and the tag of a commit. ref is what the task named
-// it by, wanted the branch that it named beside it. That one must have it.
+// locate finds a commit's branch and tag. ref is the ref that the task used to
+// name the commit. wanted is the branch that the task also specified, which
+// must contain the commit.
 //
-// Without either, the branch is the default one if that has the commit, else
-// the first one that ends with it. Of several tags it is the highest version.
+// If neither is set, the branch is the default branch if it contains the
+// commit, or else the first branch whose tip is the commit. Among several tags,
+// the highest version wins.
 func (g *git) locate(ctx context.Context, c *Checkout, ref, wanted string) error {
-	c.Tag, c.Located = tagOf(g.refs.at, c.Commit), true
+	c.Tag, c.Located = tagOf(g.refs.objects, c.Commit), true
 	if tag, ok := strings.CutPrefix(ref, tags); ok {
 		c.Tag = tag
 	}
 	branch, named := strings.CutPrefix(ref, heads)
 	wanted = strings.TrimPrefix(wanted, heads)
 	if wanted != "" && wanted != branch {
-		has, err := g.has(ctx, wanted, c)
+		has, err := g.branchContains(ctx, wanted, c)
 		if err == nil && !has {
 			err = &Error{Code: CodeNoSuchCommit, Message: fmt.Sprintf("branch %s of repository %s does not have commit %s", wanted, gitclient.Redact(g.repository), c.Commit)}
 		}
@@ -44,10 +46,10 @@ func (g *git) locate(ctx context.Context, c *Checkout, ref, wanted string) error
 	return ctx.Err()
 }
 
-// branchOf finds the branch of a commit that was named by itself or by a tag.
+// branchOf finds the branch of a commit that was specified by hash or tag.
 func (g *git) branchOf(ctx context.Context, c *Checkout) string {
-	if main := g.refs.main; main != "" {
-		has, err := g.has(ctx, main, c)
+	if main := g.refs.defaultBranch; main != "" {
+		has, err := g.branchContains(ctx, main, c)
 		if err != nil {
 			fmt.Fprintf(g.note, "whether branch %s has the commit is unknown: %v\n", main, err)
 		}
@@ -56,7 +58,7 @@ func (g *git) branchOf(ctx context.Context, c *Checkout) string {
 		}
 	}
 	var ends []string
-	for ref, object := range g.refs.at {
+	for ref, object := range g.refs.objects {
 		if branch, ok := strings.CutPrefix(ref, heads); ok && object == c.Commit {
 			ends = append(ends, branch)
 		}
@@ -67,10 +69,11 @@ func (g *git) branchOf(ctx context.Context, c *Checkout) string {
 	return slices.Min(ends)
 }
 
-// has reports whether a branch has a commit. What came after the commit is
-// fetched beside the checkout, whose own history must stay as it is.
-func (g *git) has(ctx context.Context, branch string, c *Checkout) (bool, error) {
-	end := g.refs.at[heads+branch]
+// branchContains reports whether a branch contains a commit. Later commits are
+// fetched into a scratch repository, so that the checkout's history is
+// unchanged.
+func (g *git) branchContains(ctx context.Context, branch string, c *Checkout) (bool, error) {
+	end := g.refs.objects[heads+branch]
 	if end == "" || end == c.Commit || c.Committed.IsZero() {
 		return end == c.Commit, nil
 	}
@@ -79,37 +82,37 @@ func (g *git) has(ctx context.Context, branch string, c *Checkout) (bool, error)
 		return false, &Error{Code: CodeCloneFailed, Message: err.Error(), Retryable: true}
 	}
 	defer os.RemoveAll(dir)
-	beside := *g
-	beside.dir = dir
-	if err = beside.init(ctx, c.Commit); err == nil {
-		since := c.Committed.Add(-24 * time.Hour).UTC().Format(time.RFC3339) // clocks differ
-		_, err = beside.run(ctx, "fetch", "--quiet", "--no-tags", "--filter=tree:0", "--shallow-since="+since, "--", "origin", end)
+	scratch := *g
+	scratch.dir = dir
+	if err = scratch.init(ctx, c.Commit); err == nil {
+		since := c.Committed.Add(-24 * time.Hour).UTC().Format(time.RFC3339) // allow for clock skew
+		_, err = scratch.run(ctx, "fetch", "--quiet", "--no-tags", "--filter=tree:0", "--shallow-since="+since, "--", "origin", end)
 	}
 	if err != nil {
-		return false, g.failed(err)
+		return false, g.cloneError(err)
 	}
-	_, err = beside.run(ctx, "merge-base", "--is-ancestor", c.Commit, end) // fails too where the commit did not come with the branch
+	_, err = scratch.run(ctx, "merge-base", "--is-ancestor", c.Commit, end) // also fails if the commit was not fetched with the branch
 	return err == nil, ctx.Err()
 }
 
-var version = regexp.MustCompile(`\d+(\.\d+)+`)
+var versionPattern = regexp.MustCompile(`\d+(\.\d+)+`)
 
-// tagOf gives the tag of a commit: of several the highest version.
+// tagOf returns a commit's tag, or the highest version if it has several.
 func tagOf(at map[string]string, commit string) string {
 	best := ""
 	for ref, object := range at {
 		tag, ok := strings.CutPrefix(ref, tags)
-		tag = strings.TrimSuffix(tag, "^{}") // what an annotated tag is of
-		if ok && object == commit && (best == "" || lower(best, tag)) {
+		tag = strings.TrimSuffix(tag, "^{}") // the peeled target of an annotated tag
+		if ok && object == commit && (best == "" || versionLess(best, tag)) {
 			best = tag
 		}
 	}
 	return best
 }
 
-// lower reports whether the tag a is a lower version than b.
-func lower(a, b string) bool {
-	x, y := strings.Split(version.FindString(a), "."), strings.Split(version.FindString(b), ".")
+// versionLess reports whether tag a is a lower version than tag b.
+func versionLess(a, b string) bool {
+	x, y := strings.Split(versionPattern.FindString(a), "."), strings.Split(versionPattern.FindString(b), ".")
 	byNumber := func(a, b string) int {
 		a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
 		if len(a) != len(b) {

@@ -53,9 +53,9 @@ func checkName(name string) error {
 	return nil
 }
 
-// Directory is the path of a directory of the checkout, the checkout itself
-// for an empty name. Code CodeBadSource says that there is none, or that it
-// leads out of the checkout.
+// Directory returns the path of a directory in the checkout, or of the checkout
+// itself if name is empty. It fails with CodeBadSource if the directory does
+// not exist or is outside the checkout.
 func (c *Checkout) Directory(name string) (string, error) {
 	if name == "" {
 		return c.Dir, nil
@@ -65,7 +65,7 @@ func (c *Checkout) Directory(name string) (string, error) {
 		return "", badSource("the checkout cannot be opened: %v", err)
 	}
 	defer root.Close()
-	info, err := root.Stat(filepath.FromSlash(name)) // follows no link that leads out
+	info, err := root.Stat(filepath.FromSlash(name)) // does not follow symlinks out of the checkout
 	if err != nil || !info.IsDir() {
 		return "", badSource("directory %q: commit %s has no such directory", name, short(c.Commit))
 	}

@@ -12,20 +12,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Limits of what is told of new commits.
+// Limits on the reported list of new commits.
 const (
 	maxListed  = 50
-	maxSince   = 20  // commits that run somewhere
+	maxSince   = 20  // deployed commits
 	maxSubject = 100 // characters
 )
 
-// list tells in detail which commits are new to those of since, or all where
-// there are none.
-func (g *git) list(ctx context.Context, commit string, since []string) (*events.CommitHistory, error) {
+// listNewCommits returns details of the commits that are new relative to since,
+// or of all commits if since is empty.
+func (g *git) listNewCommits(ctx context.Context, commit string, since []string) (*events.CommitHistory, error) {
 	h := &events.CommitHistory{Commits: []events.HistoryCommit{}, Since: map[string]events.HistorySince{}}
-	var bases []string // one of each
+	var bases []string // one merge base per baseline
 	for _, s := range since[:min(len(since), maxSince)] {
-		common, err := g.common(ctx, s, commit)
+		common, err := g.mergeBases(ctx, s, commit)
 		if err != nil {
 			return nil, err
 		}
@@ -38,55 +38,56 @@ func (g *git) list(ctx context.Context, commit string, since []string) (*events.
 			bases = append(bases, common[0])
 		}
 	}
-	var known []string // what none of them lacks
+	var known []string // commits that every baseline has
 	if len(bases) > 0 && len(bases) == len(since) {
 		var err error
-		if known, err = g.common(ctx, append([]string{"--octopus"}, bases...)...); err != nil {
+		if known, err = g.mergeBases(ctx, append([]string{"--octopus"}, bases...)...); err != nil {
 			return nil, err
 		}
 	}
-	return h, g.entries(ctx, h, commit, known)
+	return h, g.addHistoryCommits(ctx, h, commit, known)
 }
 
-// common gives the newest commits that all of some have.
-func (g *git) common(ctx context.Context, commits ...string) ([]string, error) {
+// mergeBases returns the best common ancestors of commits.
+func (g *git) mergeBases(ctx context.Context, commits ...string) ([]string, error) {
 	out, err := g.run(ctx, append([]string{"merge-base", "--all"}, commits...)...)
-	if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 1 { // they have none
+	if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 1 { // no common ancestor
 		return nil, nil
 	}
 	if err != nil {
-		return nil, g.failed(err)
+		return nil, g.cloneError(err)
 	}
 	return strings.Fields(out), nil
 }
 
-// entries adds the newest commits that commit has and the known ones have not.
-func (g *git) entries(ctx context.Context, h *events.CommitHistory, commit string, known []string) error {
+// addHistoryCommits adds the newest commits that are reachable from commit but
+// not from known.
+func (g *git) addHistoryCommits(ctx context.Context, h *events.CommitHistory, commit string, known []string) error {
 	args := []string{"log", "--no-mailmap", "--date-order", "--max-count=" + strconv.Itoa(maxListed+1), "--format=%H%x00%P%x00%ae%x00%s", commit}
 	for _, k := range known {
 		args = append(args, "^"+k)
 	}
 	out, err := g.run(ctx, append(args, "--")...)
 	if err != nil {
-		return g.failed(err)
+		return g.cloneError(err)
 	}
 	lines := strings.FieldsFunc(out, func(r rune) bool { return r == '\n' })
 	if h.More = len(lines) > maxListed; h.More {
 		lines = lines[:maxListed]
 	}
 	parents := make([][]string, len(lines))
-	place := map[string]int{}
+	indexOf := map[string]int{}
 	for i, line := range lines {
 		parts := strings.SplitN(line, "\x00", 4)
 		if len(parts) != 4 {
 			return errors.New("git log returned an unreadable entry")
 		}
-		place[parts[0]], parents[i] = i, strings.Fields(parts[1])
-		h.Commits = append(h.Commits, events.HistoryCommit{Commit: parts[0], Subject: oneLine(parts[3]), Author: address(parts[2])})
+		indexOf[parts[0]], parents[i] = i, strings.Fields(parts[1])
+		h.Commits = append(h.Commits, events.HistoryCommit{Commit: parts[0], Subject: oneLine(parts[3]), Author: normalizeEmail(parts[2])})
 	}
 	for i := range lines {
 		for _, p := range parents[i] {
-			at, ok := place[p]
+			at, ok := indexOf[p]
 			if !ok {
 				at = -1
 			}
@@ -96,7 +97,7 @@ func (g *git) entries(ctx context.Context, h *events.CommitHistory, commit strin
 	return nil
 }
 
-// oneLine is a subject without control characters, cut where it is long.
+// oneLine replaces control characters in a subject and truncates it.
 func oneLine(s string) string {
 	r := []rune(strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

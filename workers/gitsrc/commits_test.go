@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-func TestNewCommitsAreListedWithWhatRunsSomewhere(t *testing.T) {
+func TestHistory_ListsCommitsNewToDeployedOnes(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t)
 	old := r.Commit("old", nil)
@@ -60,7 +60,7 @@ func TestNewCommitsAreListedWithWhatRunsSomewhere(t *testing.T) {
 	}
 }
 
-func TestALongHistoryIsCut(t *testing.T) {
+func TestHistory_Truncated(t *testing.T) {
 	t.Parallel()
 	r := workertest.NewRepo(t)
 	first := r.Commit("first", nil)
