@@ -1,45 +1,46 @@
-// Package build does tasks of kind "build": it fetches a commit, runs the
-// build command in it, and stores what came of it by its digest, with a
-// software bill of materials.
+// Package build runs tasks of kind "build": it fetches a commit, runs the build
+// command in it, and stores the result by its digest, along with a software
+// bill of materials (SBOM).
 //
 // Inputs:
 //
 //	repository, commit  what to build (see package gitsrc)
-//	branch              the branch that has the commit; found out by default
-//	directory           where in the checkout to run the command; its top by default
-//	command             program and arguments, no shell; by default what the directory tells:
-//	                    go.mod    go build -trimpath -buildvcs=false of the main package in
-//	                              it, or of the only one below ./cmd
+//	branch              the branch that contains the commit; detected by default
+//	directory           where to run the command; the root of the checkout by default
+//	command             program and arguments, no shell; the default depends on the directory:
+//	                    go.mod    go build -trimpath -buildvcs=false of its main package,
+//	                              or of the only one under ./cmd
 //	                    Makefile  make
-//	artifact            the file that the command makes, relative to the top of the checkout;
-//	                    known for the default go build, else required
-//	image               the name of an image to build and push, without a tag: with the
-//	                    Dockerfile of the directory or dockerfile by the Docker engine, else
-//	                    the program that the command makes, on base or on nothing
-//	platforms           of the image, such as linux/arm64; by default that of the worker
-//	since               the commit that runs now, for the authors of what is new
-//	running             commits that run in environments, likewise; the engine sets it
+//	artifact            the file that the command creates, relative to the root of the checkout;
+//	                    required except for the default go build
+//	image               the name of an image to build and push, without a tag. The Docker engine
+//	                    builds it from dockerfile or the directory's Dockerfile; without one, the
+//	                    program that the command creates is added to base or to an empty image
+//	platforms           the image's platforms, such as linux/arm64; the worker's by default
+//	since               the currently deployed commit, to find the authors of new commits
+//	running             the commits deployed in environments, used the same way; set by the engine
 //
-// Outputs: digest, size (bytes) and name of the artifact, commit in full,
-// durationMs of the command alone, sbom (digest of a CycloneDX 1.6 document
-// in JSON) and sbomComponents, the number of components it lists; for an image
-// also image, name@digest.
+// Outputs: the artifact's digest, size (bytes) and name; commit (the full
+// hash); durationMs (the command only); sbom (the digest of a CycloneDX 1.6
+// JSON document); and sbomComponents (the number of components it lists). An
+// image build also outputs image, as name@digest.
 //
-// Facts: authors (e-mail addresses, left out when they are not known: see
-// gitsrc.Checkout), commits (how many are new), history (the newest of these, an
-// events.CommitHistory), subject of the commit, committedAt, its time, and branch
-// and tag, where it is in the repository (left out when that could not be asked).
-// The facts ancestry (events.CommitAncestry) and commitTimes (events.CommitTimes) let
-// the engine order commits and measure lead time.
+// Facts: authors (email addresses, omitted if unknown; see gitsrc.Checkout),
+// commits (the number of new commits), history (the newest of them, as an
+// events.CommitHistory), the commit's subject and committedAt time, and its
+// branch and tag (omitted if the repository could not be queried). The facts
+// ancestry (events.CommitAncestry) and commitTimes (events.CommitTimes) let the
+// engine order commits and measure lead time.
 //
 // Error codes: those of package gitsrc, bad_inputs, no_build_command,
-// build_failed, no_artifact, and store_failed, which may be tried again; for images
-// those of package registry, no_docker, no_program, no_platform and push_failed. The
-// message of build_failed ends with the last lines of the output.
+// build_failed, no_artifact, and store_failed, which is retryable. Image builds
+// add those of package registry, no_docker, no_program, no_platform and
+// push_failed. The message of build_failed ends with the last lines of the
+// output.
 //
-// The same commit built twice by the same toolchain gives the same digests
-// with the default go build; the bill of materials holds no time and no
-// random number.
+// With the default go build, building the same commit twice with the same
+// toolchain produces the same digests. The SBOM contains no timestamp or random
+// value.
 package build
 
 import (
@@ -60,14 +61,14 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Options of the handler; the zero value is good.
+// Options configures the handler. The zero value is ready to use.
 type Options struct {
-	// Grace is the time between asking a cancelled command to end and
-	// killing it; proc.DefaultGrace when 0.
+	// Grace is the time between asking a canceled command to exit and killing it;
+	// proc.DefaultGrace when 0.
 	Grace time.Duration
 }
 
-// New is the handler of kind "build".
+// New returns the handler for kind "build".
 func New(o Options) workers.Handler { return &handler{o} }
 
 type handler struct{ Options }
@@ -88,14 +89,14 @@ type inputs struct {
 	Platforms  []string `json:"platforms"`
 }
 
-// Do builds.
+// Do runs the build.
 func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	outputs, facts, err := h.build(ctx, job)
 	return kind.Result(ctx, outputs, facts, err)
 }
 
 func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts map[string]any, err error) {
-	in, err := read(job)
+	in, err := parseInputs(job)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,9 +107,9 @@ func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts m
 		return nil, nil, err
 	}
 	facts = src.Facts()
-	build := h.file
+	build := h.buildFile
 	if in.Image != "" {
-		build = h.image
+		build = h.buildImage
 	}
 	outputs, took, err := build(ctx, job, in, src)
 	if err != nil {
@@ -120,8 +121,8 @@ func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts m
 	return outputs, facts, nil
 }
 
-// file builds a file and stores it.
-func (h *handler) file(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (outputs map[string]any, took time.Duration, err error) {
+// buildFile builds a file artifact and stores it.
+func (h *handler) buildFile(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (outputs map[string]any, took time.Duration, err error) {
 	p, err := h.plan(ctx, job, in, src)
 	if err != nil {
 		return nil, 0, err
@@ -131,11 +132,11 @@ func (h *handler) file(ctx context.Context, job *workers.Job, in inputs, src *gi
 		return nil, 0, err
 	}
 	job.Progress("storing the artifact")
-	outputs, err = store(ctx, job, src, p)
+	outputs, err = storeArtifact(ctx, job, src, p)
 	return outputs, took, err
 }
 
-func read(job *workers.Job) (in inputs, err error) {
+func parseInputs(job *workers.Job) (in inputs, err error) {
 	if err := kind.Read(job, &in); err != nil {
 		return in, err
 	}
@@ -150,7 +151,8 @@ func read(job *workers.Job) (in inputs, err error) {
 	return in, nil
 }
 
-// plan is what to run and where its product will be: artifact is relative to root.
+// plan is a command to run and the location of its product. artifact is
+// relative to root.
 type plan struct {
 	command        []string
 	dir            string
@@ -168,15 +170,15 @@ func (h *handler) run(ctx context.Context, job *workers.Job, p plan) (time.Durat
 		return time.Since(start), err
 	}
 	message := fmt.Sprintf("the build failed: %v", err)
-	if said := tail.Lines(10); said != "" {
-		message += "\n" + said
+	if lines := tail.Lines(10); lines != "" {
+		message += "\n" + lines
 	}
 	return 0, kind.Fail("build_failed", "%s", message)
 }
 
-// store puts the artifact and its bill of materials into the store.
-func store(ctx context.Context, job *workers.Job, src *gitsrc.Checkout, p plan) (map[string]any, error) {
-	file, err := open(p)
+// storeArtifact stores the artifact and its SBOM.
+func storeArtifact(ctx context.Context, job *workers.Job, src *gitsrc.Checkout, p plan) (map[string]any, error) {
+	file, err := openArtifact(p)
 	if err != nil {
 		return nil, err
 	}
@@ -186,23 +188,23 @@ func store(ctx context.Context, job *workers.Job, src *gitsrc.Checkout, p plan) 
 	if err != nil {
 		return nil, storeFailed(name, err)
 	}
-	outputs, err := bill(ctx, job, product{name: name, digest: digest, commit: src.Commit, file: file, source: p.dir})
+	outputs, err := storeSBOM(ctx, job, product{name: name, digest: digest, commit: src.Commit, file: file, source: p.dir})
 	if err == nil {
 		outputs["size"] = size
 	}
 	return outputs, err
 }
 
-// open opens what a command has made.
-func open(p plan) (*os.File, error) {
-	// A Root follows no link that leads out of it: a checkout must not make
-	// the worker publish a file of its own.
+// openArtifact opens the file that the command produced.
+func openArtifact(p plan) (*os.File, error) {
+	// os.Root does not follow symlinks out of the root, so a checkout cannot make
+	// the worker publish one of the worker's own files.
 	root, err := os.OpenRoot(p.root)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	// Looking before opening: to open a pipe would wait for ever.
+	// Stat first, because opening a named pipe would block forever.
 	if info, err := root.Stat(filepath.FromSlash(p.artifact)); err == nil && !info.Mode().IsRegular() {
 		return nil, kind.Fail("no_artifact", "artifact %s is not a file: let the command pack it, for example with tar", p.artifact)
 	}
@@ -213,8 +215,8 @@ func open(p plan) (*os.File, error) {
 	return file, nil
 }
 
-// bill stores the bill of materials of a product, and gives what is told of both.
-func bill(ctx context.Context, job *workers.Job, p product) (map[string]any, error) {
+// storeSBOM stores a product's SBOM and returns the task outputs for both.
+func storeSBOM(ctx context.Context, job *workers.Job, p product) (map[string]any, error) {
 	bom, components, err := billOfMaterials(p)
 	if err != nil {
 		return nil, err

@@ -38,15 +38,15 @@ func repo(t *testing.T, files map[string]string) (r *workertest.Repo, with map[s
 	return r, map[string]any{"repository": r.Dir, "commit": commit}
 }
 
-func do(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
+func runBuild(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
 	t.Helper()
 	job := workertest.New(t, with)
 	return job, build.New(build.Options{}).Do(t.Context(), job)
 }
 
-func succeed(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
+func mustBuild(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
 	t.Helper()
-	job, res := do(t, with)
+	job, res := runBuild(t, with)
 	if res.Outcome != events.Succeeded {
 		t.Fatalf("outcome %s: %v\n%s", res.Outcome, res.Error, workertest.Text(job.Stderr))
 	}
@@ -65,7 +65,7 @@ func wantFailure(t *testing.T, res events.Result, code string, retryable bool, p
 	}
 }
 
-func bom(t *testing.T, job *workers.Job, res events.Result) *cdx.BOM {
+func readSBOM(t *testing.T, job *workers.Job, res events.Result) *cdx.BOM {
 	t.Helper()
 	doc := workertest.Content(t, job, res.Outputs["sbom"].(string))
 	var b cdx.BOM
@@ -78,7 +78,7 @@ func bom(t *testing.T, job *workers.Job, res events.Result) *cdx.BOM {
 	return &b
 }
 
-// component finds the component with this package URL, up to its version.
+// component finds the component with this package URL, ignoring the version.
 func component(t *testing.T, b *cdx.BOM, purl string) cdx.Component {
 	t.Helper()
 	var all []string
@@ -97,7 +97,7 @@ func TestAGoModuleIsBuiltFromItsCommit(t *testing.T) {
 		"main.go":    "package main\n\nimport \"shop.example/lib\"\n\nfunc main() { println(lib.Text) }\n",
 		"lib/go.mod": "module shop.example/lib\n", "lib/lib.go": "package lib\n\nconst Text = \"hello\"\n"})
 	r.Commit("not this one", map[string]string{"main.go": "broken"})
-	job, res := succeed(t, with)
+	job, res := mustBuild(t, with)
 
 	binary := workertest.Content(t, job, res.Outputs["digest"].(string))
 	if res.Outputs["name"] != "hello" || res.Outputs["commit"] != with["commit"] || res.Outputs["size"] != int64(len(binary)) {
@@ -119,7 +119,7 @@ func TestAGoModuleIsBuiltFromItsCommit(t *testing.T) {
 	if diff := cmp.Diff(want, res.Facts); diff != "" {
 		t.Errorf("facts (-want +got)\n%s", diff)
 	}
-	b := bom(t, job, res)
+	b := readSBOM(t, job, res)
 	if m := b.Metadata.Component; m.Name != "shop.example/hello/v2" || m.Version != with["commit"] ||
 		"sha256:"+(*m.Hashes)[0].Value != res.Outputs["digest"] {
 		t.Errorf("the bill is about %+v", m)
@@ -134,8 +134,8 @@ func TestAGoModuleIsBuiltFromItsCommit(t *testing.T) {
 
 func TestTheSameCommitGivesTheSameDigests(t *testing.T) {
 	_, with := repo(t, map[string]string{"go.mod": "module shop.example/hello\n", "main.go": hello})
-	_, one := succeed(t, with)
-	_, two := succeed(t, with)
+	_, one := mustBuild(t, with)
+	_, two := mustBuild(t, with)
 	if one.Outputs["digest"] != two.Outputs["digest"] || one.Outputs["sbom"] != two.Outputs["sbom"] {
 		t.Errorf("digests differ:\n%v\n%v", one.Outputs, two.Outputs)
 	}
@@ -144,18 +144,18 @@ func TestTheSameCommitGivesTheSameDigests(t *testing.T) {
 func TestTheOnlyMainPackageBelowCmdIsBuilt(t *testing.T) {
 	r, with := repo(t, map[string]string{"app/go.mod": "module shop.example/app\n", "app/lib.go": "package app\n", "app/cmd/serve/main.go": hello})
 	with["directory"] = "app"
-	if _, res := succeed(t, with); res.Outputs["name"] != "serve" {
+	if _, res := mustBuild(t, with); res.Outputs["name"] != "serve" {
 		t.Errorf("outputs %v", res.Outputs)
 	}
 	with["commit"] = r.Commit("another", map[string]string{"app/cmd/other/main.go": hello})
-	_, res := do(t, with)
+	_, res := runBuild(t, with)
 	wantFailure(t, res, "no_build_command", false, "shop.example/app/cmd/other", "shop.example/app/cmd/serve", "`command`")
 	with["commit"] = r.Commit("none", map[string]string{"app/cmd/other/main.go": "-", "app/cmd/serve/main.go": "-"})
-	_, res = do(t, with)
+	_, res = runBuild(t, with)
 	wantFailure(t, res, "no_build_command", false, "no main package")
 }
 
-func TestACommandOfOnesOwnMakesTheArtifact(t *testing.T) {
+func TestBuild_CustomCommand(t *testing.T) {
 	t.Setenv("CLOUD_SECRET", "s3cret")
 	_, with := repo(t, map[string]string{"svc/in.txt": "content", "svc/package-lock.json": "\ufeff" + `{"lockfileVersion": 3, "packages": {
 		"": {"name": "svc", "version": "1.0.0"},
@@ -164,14 +164,14 @@ func TestACommandOfOnesOwnMakesTheArtifact(t *testing.T) {
 		"node_modules/linked": {"resolved": "packages/linked", "link": true}}}`})
 	with["directory"], with["artifact"] = "svc", "svc/dist/out.txt"
 	with["command"] = []string{"sh", "-c", `mkdir dist; cp in.txt dist/out.txt; echo "made $PENSTOCK_COMMIT $CLOUD_SECRET"; echo careful >&2`}
-	job, res := succeed(t, with)
+	job, res := mustBuild(t, with)
 	if got := workertest.Content(t, job, res.Outputs["digest"].(string)); string(got) != "content" || res.Outputs["name"] != "out.txt" {
 		t.Errorf("artifact %q, outputs %v", got, res.Outputs)
 	}
 	if out, want := workertest.Text(job.Stdout), "made "+with["commit"].(string)+" \n"; out != want || workertest.Text(job.Stderr) != "careful\n" {
 		t.Errorf("printed %q, want %q; and %q", out, want, workertest.Text(job.Stderr))
 	}
-	b := bom(t, job, res)
+	b := readSBOM(t, job, res)
 	if c := component(t, b, "pkg:npm/left-pad"); c.Version != "1.3.0" || c.Scope != "" {
 		t.Errorf("component %+v", c)
 	}
@@ -183,7 +183,7 @@ func TestACommandOfOnesOwnMakesTheArtifact(t *testing.T) {
 	}
 }
 
-// moduleProxy is a file: GOPROXY that has one module.
+// moduleProxy returns a file: GOPROXY URL that serves one module.
 func moduleProxy(t *testing.T, path, version string, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -212,7 +212,7 @@ func moduleProxy(t *testing.T, path, version string, files map[string]string) st
 	return "file://" + dir
 }
 
-func TestTheBillListsWhatIsLinkedIntoABinary(t *testing.T) {
+func TestSBOM_ListsModulesLinkedIntoBinary(t *testing.T) {
 	_, with := repo(t, map[string]string{"go.mod": "module shop.example/hello\n\ngo 1.26\n\nrequire shop.example/lib v1.2.3\n",
 		"main.go": "package main\n\nimport \"shop.example/lib\"\n\nfunc main() { println(lib.Text) }\n"})
 	t.Setenv("GOPROXY", moduleProxy(t, "shop.example/lib", "v1.2.3", map[string]string{
@@ -220,14 +220,14 @@ func TestTheBillListsWhatIsLinkedIntoABinary(t *testing.T) {
 	t.Setenv("GOMODCACHE", t.TempDir())
 	t.Setenv("GOSUMDB", "off")
 	t.Setenv("GOFLAGS", "-mod=mod -modcacherw")
-	job, res := succeed(t, with)
-	c := component(t, bom(t, job, res), "pkg:golang/shop.example/lib")
+	job, res := mustBuild(t, with)
+	c := component(t, readSBOM(t, job, res), "pkg:golang/shop.example/lib")
 	if c.Version != "v1.2.3" || c.Properties == nil || !strings.HasPrefix((*c.Properties)[0].Value, "h1:") {
 		t.Errorf("component %+v", c)
 	}
 }
 
-func TestTheBillOfASourceListsWhatItRequires(t *testing.T) {
+func TestSBOM_ListsGoModRequirements(t *testing.T) {
 	_, with := repo(t, map[string]string{"go.mod": `module shop.example/x
 require (
 	shop.example/a v1.0.0
@@ -237,8 +237,8 @@ require (
 replace shop.example/a => shop.example/fork v1.1.0
 `})
 	with["command"], with["artifact"] = []string{"tar", "cf", "x.tar", "go.mod"}, "x.tar"
-	job, res := succeed(t, with)
-	b := bom(t, job, res)
+	job, res := mustBuild(t, with)
+	b := readSBOM(t, job, res)
 	if c := component(t, b, "pkg:golang/shop.example/fork"); c.Version != "v1.1.0" || (*c.Properties)[0].Value != "shop.example/a@v1.0.0" {
 		t.Errorf("component %+v", c)
 	}
@@ -248,15 +248,15 @@ replace shop.example/a => shop.example/fork v1.1.0
 	}
 }
 
-func TestMakeIsRunWhereThereIsAMakefile(t *testing.T) {
+func TestBuild_UsesMakefile(t *testing.T) {
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip("needs make")
 	}
 	_, with := repo(t, map[string]string{"Makefile": "all:\n\techo made >out\n"})
-	_, res := do(t, with)
+	_, res := runBuild(t, with)
 	wantFailure(t, res, "bad_inputs", false, "`artifact`", "`make`")
 	with["artifact"] = "out"
-	job, res := succeed(t, with)
+	job, res := mustBuild(t, with)
 	if got := workertest.Content(t, job, res.Outputs["digest"].(string)); string(got) != "made\n" {
 		t.Errorf("artifact %q", got)
 	}
@@ -264,7 +264,7 @@ func TestMakeIsRunWhereThereIsAMakefile(t *testing.T) {
 
 func TestAFailedBuildShowsTheLastLines(t *testing.T) {
 	_, with := repo(t, map[string]string{"go.mod": "module shop.example/hello\n", "main.go": "package main\n\nfunc main() { undefinedName() }\n"})
-	job, res := do(t, with)
+	job, res := runBuild(t, with)
 	wantFailure(t, res, "build_failed", false, "exit code 1", "undefined: undefinedName")
 	if !strings.Contains(workertest.Text(job.Stderr), "undefinedName") {
 		t.Errorf("stderr %q", workertest.Text(job.Stderr))
@@ -273,11 +273,11 @@ func TestAFailedBuildShowsTheLastLines(t *testing.T) {
 		t.Error("the authors of a commit that does not build are not told")
 	}
 	_, broken := repo(t, map[string]string{"go.mod": "this is no module file\n"})
-	_, res = do(t, broken)
+	_, res = runBuild(t, broken)
 	wantFailure(t, res, "build_failed", false, "go.mod")
 }
 
-func TestWhatCannotBeBuiltIsSaid(t *testing.T) {
+func TestBuild_Errors(t *testing.T) {
 	r, with := repo(t, map[string]string{"readme": "hi"})
 	change := func(more map[string]any) map[string]any {
 		m := map[string]any{}
@@ -308,7 +308,7 @@ func TestWhatCannotBeBuiltIsSaid(t *testing.T) {
 		"no repository":    {map[string]any{"repository": "/no/such", "commit": "main"}, "clone_failed", "/no/such"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, res := do(t, tc.with)
+			_, res := runBuild(t, tc.with)
 			wantFailure(t, res, tc.code, false, tc.says)
 		})
 	}
@@ -320,7 +320,7 @@ func (brokenStore) Put(context.Context, string, io.Reader) (string, int64, error
 	return "", 0, errors.New("the disk is full")
 }
 
-func TestAStoreThatFailsMayBeTriedAgain(t *testing.T) {
+func TestBuild_StoreFailureIsRetryable(t *testing.T) {
 	_, with := repo(t, map[string]string{"a": "1"})
 	with["command"], with["artifact"] = []string{"true"}, "a"
 	job := workertest.New(t, with)
@@ -332,7 +332,7 @@ func TestUnknownAuthorsAreLeftOut(t *testing.T) {
 	r, with := repo(t, map[string]string{"a": "1"})
 	r.Author = "Nobody <>"
 	with["command"], with["artifact"], with["commit"] = []string{"true"}, "a", r.Commit("anonymous", nil)
-	_, res := succeed(t, with)
+	_, res := mustBuild(t, with)
 	if authors, known := res.Facts["authors"]; known {
 		t.Errorf("authors are said to be %v", authors)
 	}
@@ -352,7 +352,7 @@ func (c *cancelOnOutput) Write(p []byte) (int, error) {
 	return c.Output.Write(p)
 }
 
-func TestACancelledBuildSaysWhyItEnded(t *testing.T) {
+func TestBuild_CancellationReportsCause(t *testing.T) {
 	_, with := repo(t, map[string]string{"a": "1"})
 	with["command"], with["artifact"] = []string{"sh", "-c", "echo ready; exec sleep 600"}, "a"
 	for cause, outcome := range map[error]string{workers.ErrCancelled: events.Cancelled, workers.ErrTimeout: events.TimedOut} {
@@ -365,12 +365,12 @@ func TestACancelledBuildSaysWhyItEnded(t *testing.T) {
 	}
 }
 
-func TestTheHistoryIsCutToWhatAResultHolds(t *testing.T) {
+func TestBuild_HistoryIsTruncatedToFitResult(t *testing.T) {
 	r, with := repo(t, map[string]string{"go.mod": "module shop.example/hello\n", "main.go": hello})
 	with["running"] = []any{with["commit"]}
 	r.Commits(slices.Repeat([]string{strings.Repeat("界", 99)}, 49)...)
 	with["commit"] = r.Commit("the newest", nil)
-	_, res := succeed(t, with)
+	_, res := mustBuild(t, with)
 	all, err := json.Marshal(res.Facts)
 	if err != nil {
 		t.Fatal(err)

@@ -21,36 +21,38 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// docker builds from a Dockerfile, with the docker command of the worker.
-type docker struct {
+// dockerBuilder builds from a Dockerfile with the worker's docker command.
+type dockerBuilder struct {
 	h         *handler
 	job       *workers.Job
 	env       []string
-	file, dir string // the Dockerfile, and the directory that it copies from
-	buildx    bool   // there is BuildKit
+	file, dir string // the Dockerfile and the build context directory
+	buildx    bool   // BuildKit is available
 }
 
-// dockerVariables say where the engine is, and who may use it.
+// dockerVariables locate the Docker engine and its credentials.
 var dockerVariables = []string{"DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_CONFIG", "DOCKER_CERT_PATH", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "SSH_AUTH_SOCK", "XDG_RUNTIME_DIR"}
 
-// dockerfile finds out whether an image is built from a Dockerfile: nil where there
-// is none, or where a Go module can do without the engine that does not answer.
-func (h *handler) dockerfile(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout, dir string) (*docker, error) {
+// newDockerBuilder returns a builder if the image is built from a Dockerfile,
+// after running the input command, if any. It returns nil if there is no
+// Dockerfile, or if the Docker engine is unreachable and a Go module can be
+// built without it.
+func (h *handler) newDockerBuilder(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout, dir string) (*dockerBuilder, error) {
 	file := filepath.Join(dir, "Dockerfile")
 	if in.Dockerfile != "" {
 		file = filepath.Join(src.Dir, filepath.FromSlash(in.Dockerfile))
 	}
-	if there, err := inside(src.Dir, file); err != nil || !there && in.Dockerfile == "" {
+	if exists, err := isFileInCheckout(src.Dir, file); err != nil || !exists && in.Dockerfile == "" {
 		return nil, err
-	} else if !there {
+	} else if !exists {
 		return nil, kind.Fail(kind.BadInputs, "dockerfile: commit %s has no file %s", src.Commit, in.Dockerfile)
 	}
 	env, err := proc.EnvIn(job.Dir, dockerVariables...)
 	if err != nil {
 		return nil, err
 	}
-	d := &docker{h: h, job: job, env: env, file: file, dir: dir}
-	if _, err := d.ask(ctx, "version", "--format", "{{.Server.Version}}"); err != nil {
+	d := &dockerBuilder{h: h, job: job, env: env, file: file, dir: dir}
+	if _, err := d.query(ctx, "version", "--format", "{{.Server.Version}}"); err != nil {
 		if ctx.Err() == nil && in.Dockerfile == "" && isFile(dir, "go.mod") {
 			fmt.Fprintf(job.Note, "the image is built without the Dockerfile, because no Docker engine answers: %v\n", err)
 			return nil, nil
@@ -58,7 +60,7 @@ func (h *handler) dockerfile(ctx context.Context, job *workers.Job, in inputs, s
 		return nil, &events.TaskError{Code: "no_docker", Retryable: true,
 			Message: fmt.Sprintf("the Dockerfile needs a Docker engine, and none answers this worker (%v): start one, or set DOCKER_HOST for the worker", err)}
 	}
-	_, err = d.ask(ctx, "buildx", "version")
+	_, err = d.query(ctx, "buildx", "version")
 	d.buildx = err == nil
 	if len(in.Platforms) > 1 && !d.buildx {
 		return nil, kind.Fail("no_platform", "an image for several platforms needs docker buildx, which this worker lacks: install it, or build for one platform")
@@ -73,8 +75,9 @@ func (h *handler) dockerfile(ctx context.Context, job *workers.Job, in inputs, s
 	return d, err
 }
 
-// inside reports whether a file is there; a link must not lead out of the checkout.
-func inside(checkout, file string) (bool, error) {
+// isFileInCheckout reports whether file is a regular file. Symlinks that lead
+// out of the checkout do not count.
+func isFileInCheckout(checkout, file string) (bool, error) {
 	root, err := os.OpenRoot(checkout)
 	if err != nil {
 		return false, err
@@ -88,21 +91,21 @@ func inside(checkout, file string) (bool, error) {
 	return err == nil && info.Mode().IsRegular(), nil
 }
 
-// ask runs a docker command that has a short answer.
-func (d *docker) ask(ctx context.Context, args ...string) (string, error) {
-	var out, said proc.Tail
-	err := proc.Run(ctx, proc.Command{Args: append([]string{"docker"}, args...), Dir: d.dir, Env: d.env, Stdout: &out, Stderr: &said, Grace: d.h.Grace})
-	if text := said.Lines(1); err != nil && text != "" {
+// query runs a docker command and returns the last line of its output.
+func (d *dockerBuilder) query(ctx context.Context, args ...string) (string, error) {
+	var out, logTail proc.Tail
+	err := proc.Run(ctx, proc.Command{Args: append([]string{"docker"}, args...), Dir: d.dir, Env: d.env, Stdout: &out, Stderr: &logTail, Grace: d.h.Grace})
+	if text := logTail.Lines(1); err != nil && text != "" {
 		err = errors.New(text)
 	}
 	return out.Lines(1), err
 }
 
-// build builds and pushes, and gives the digest.
-func (d *docker) build(ctx context.Context, to registry.Reference, platforms []string, labels map[string]string) (digest string, err error) {
-	args, told := []string{"docker", "build"}, filepath.Join(d.job.Dir, "image.json")
-	if len(platforms) > 1 { // which an engine may be unable to keep
-		args = []string{"docker", "buildx", "build", "--push", "--metadata-file", told}
+// build builds and pushes the image and returns its digest.
+func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, platforms []string, labels map[string]string) (digest string, err error) {
+	args, metadataFile := []string{"docker", "build"}, filepath.Join(d.job.Dir, "image.json")
+	if len(platforms) > 1 { // an engine may be unable to store a multi-platform image
+		args = []string{"docker", "buildx", "build", "--push", "--metadata-file", metadataFile}
 	}
 	args = append(args, "--file", d.file, "--tag", to.String())
 	if len(platforms) > 0 {
@@ -125,7 +128,7 @@ func (d *docker) build(ctx context.Context, to registry.Reference, platforms []s
 	var image struct {
 		Digest string `json:"containerimage.digest"`
 	}
-	b, err := os.ReadFile(told)
+	b, err := os.ReadFile(metadataFile)
 	if err == nil {
 		err = json.Unmarshal(b, &image)
 	}
@@ -133,29 +136,29 @@ func (d *docker) build(ctx context.Context, to registry.Reference, platforms []s
 }
 
 var (
-	pushed  = regexp.MustCompile(`digest: (sha256:[0-9a-f]{64})`)
-	refused = regexp.MustCompile(`(?i)denied|unauthorized|no basic auth|authentication required`)
+	pushedDigestPattern = regexp.MustCompile(`digest: (sha256:[0-9a-f]{64})`)
+	deniedPattern       = regexp.MustCompile(`(?i)denied|unauthorized|no basic auth|authentication required`)
 )
 
-// push has the engine push an image, and removes its name there: what the next
-// build can use again stays.
-func (d *docker) push(ctx context.Context, to registry.Reference) (digest string, err error) {
+// push has the Docker engine push an image and then removes the local tag.
+// Layers that the next build can reuse are kept.
+func (d *dockerBuilder) push(ctx context.Context, to registry.Reference) (digest string, err error) {
 	d.job.Progress("pushing " + to.String())
-	var said proc.Tail
+	var logTail proc.Tail
 	err = proc.Run(ctx, proc.Command{Args: []string{"docker", "push", to.String()}, Dir: d.dir, Env: d.env, Grace: d.h.Grace,
-		Stdout: io.MultiWriter(&said, d.job.Stdout), Stderr: io.MultiWriter(&said, d.job.Stderr)})
+		Stdout: io.MultiWriter(&logTail, d.job.Stdout), Stderr: io.MultiWriter(&logTail, d.job.Stderr)})
 	if ctx.Err() != nil {
 		return "", err
 	}
-	text := said.Lines(5)
-	if _, err := d.ask(ctx, "image", "rm", "--no-prune", to.String()); err != nil {
+	text := logTail.Lines(5)
+	if _, err := d.query(ctx, "image", "rm", "--no-prune", to.String()); err != nil {
 		fmt.Fprintf(d.job.Note, "the image stays on the Docker engine: %v\n", err)
 	}
-	found := pushed.FindStringSubmatch(text)
+	found := pushedDigestPattern.FindStringSubmatch(text)
 	switch {
 	case err == nil && found != nil:
 		return found[1], nil
-	case refused.MatchString(text):
+	case deniedPattern.MatchString(text):
 		return "", registry.Denied(to, text)
 	}
 	return "", &events.TaskError{Code: "push_failed", Retryable: true, Message: fmt.Sprintf("the Docker engine could not push %s: %v\n%s", to, err, text)}

@@ -22,10 +22,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
-// image builds an image and pushes it: from the Dockerfile of the directory by the
-// Docker engine, else of the program that the build makes, without Docker.
-func (h *handler) image(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (outputs map[string]any, took time.Duration, err error) {
-	to, err := target(in, src.Commit)
+// buildImage builds and pushes an image. It uses the Docker engine if the
+// directory has a Dockerfile, and otherwise packs the built program without
+// Docker.
+func (h *handler) buildImage(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (outputs map[string]any, took time.Duration, err error) {
+	to, err := targetReference(in, src.Commit)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -33,10 +34,10 @@ func (h *handler) image(ctx context.Context, job *workers.Job, in inputs, src *g
 	if err != nil {
 		return nil, 0, err
 	}
-	of := product{name: path.Base(to.Name), commit: src.Commit, source: dir}
+	prod := product{name: path.Base(to.Name), commit: src.Commit, source: dir}
 	labels := labelsOf(in, src)
 	start := time.Now()
-	if d, err := h.dockerfile(ctx, job, in, src, dir); err != nil {
+	if d, err := h.newDockerBuilder(ctx, job, in, src, dir); err != nil {
 		return nil, 0, err
 	} else if d != nil {
 		to.Digest, err = d.build(ctx, to, in.Platforms, labels)
@@ -49,7 +50,7 @@ func (h *handler) image(ctx context.Context, job *workers.Job, in inputs, src *g
 			return nil, 0, err
 		}
 		defer file.Close()
-		to.Digest, of.file = digest, file
+		to.Digest, prod.file = digest, file
 	}
 	took = time.Since(start)
 	job.Progress("storing the bill of materials")
@@ -57,8 +58,8 @@ func (h *handler) image(ctx context.Context, job *workers.Job, in inputs, src *g
 	if err != nil {
 		return nil, 0, err
 	}
-	of.digest = to.Digest
-	outputs, err = bill(ctx, job, of)
+	prod.digest = to.Digest
+	outputs, err = storeSBOM(ctx, job, prod)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -66,8 +67,8 @@ func (h *handler) image(ctx context.Context, job *workers.Job, in inputs, src *g
 	return outputs, took, nil
 }
 
-// target is where the image of a commit goes: its tag is the commit.
-func target(in inputs, commit string) (registry.Reference, error) {
+// targetReference returns the reference to push to, with the commit as its tag.
+func targetReference(in inputs, commit string) (registry.Reference, error) {
 	to, err := registry.Parse(in.Image)
 	if err != nil {
 		return to, err
@@ -84,10 +85,10 @@ func target(in inputs, commit string) (registry.Reference, error) {
 	return to, nil
 }
 
-// labelsOf are what the OCI specification calls its pre-defined annotations.
+// labelsOf returns the image's labels, which are predefined OCI annotations.
 func labelsOf(in inputs, src *gitsrc.Checkout) map[string]string {
 	labels := map[string]string{"org.opencontainers.image.revision": src.Commit}
-	if !src.Committed.IsZero() { // the same commit makes the same image
+	if !src.Committed.IsZero() { // the commit time keeps the image reproducible
 		labels["org.opencontainers.image.created"] = src.Committed.UTC().Format(time.RFC3339)
 	}
 	if src.Tag != "" {
@@ -100,8 +101,8 @@ func labelsOf(in inputs, src *gitsrc.Checkout) map[string]string {
 	return labels
 }
 
-// pack makes an image of the program that the build makes for each platform. file is
-// the first of them, for its bill of materials.
+// pack builds the program for each platform and pushes an image of the results.
+// file is the first program, for use in the SBOM.
 func (h *handler) pack(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout, to registry.Reference, labels map[string]string) (file *os.File, digest string, err error) {
 	p, err := h.plan(ctx, job, in, src)
 	if err != nil {
@@ -118,39 +119,39 @@ func (h *handler) pack(ctx context.Context, job *workers.Job, in inputs, src *gi
 	if in.Base != "" && err != nil {
 		return nil, "", err
 	}
-	var made []registry.Program
+	var programs []registry.Program
 	for i, platform := range platforms {
-		at, _ := v1.ParsePlatform(platform) // target has looked at it
-		own := p
-		own.env = append(slices.Clone(p.env), "GOOS="+at.OS, "GOARCH="+at.Architecture, "CGO_ENABLED=0")
+		at, _ := v1.ParsePlatform(platform) // validated by targetReference
+		platformPlan := p
+		platformPlan.env = append(slices.Clone(p.env), "GOOS="+at.OS, "GOARCH="+at.Architecture, "CGO_ENABLED=0")
 		job.Progress("building for " + platform)
-		if _, err := h.run(ctx, job, own); err != nil {
+		if _, err := h.run(ctx, job, platformPlan); err != nil {
 			return nil, "", err
 		}
 		program := filepath.Join(job.Dir, fmt.Sprint("program-", i))
-		if err := keep(p, program); err != nil {
+		if err := copyArtifact(p, program); err != nil {
 			return nil, "", err
 		}
-		if err := fits(program, at.Architecture, in.Base == ""); err != nil {
+		if err := checkExecutable(program, at.Architecture, in.Base == ""); err != nil {
 			return nil, "", err
 		}
-		made = append(made, registry.Program{File: program, Name: path.Base(filepath.ToSlash(p.artifact)), Platform: *at})
+		programs = append(programs, registry.Program{File: program, Name: path.Base(filepath.ToSlash(p.artifact)), Platform: *at})
 	}
 	job.Progress("pushing " + to.String())
 	if in.Base == "" {
 		base = registry.Reference{}
 	}
-	digest, err = registry.Pack(ctx, to, base, made, labels, src.Committed)
+	digest, err = registry.Pack(ctx, to, base, programs, labels, src.Committed)
 	if err != nil {
 		return nil, "", err
 	}
-	file, err = os.Open(made[0].File)
+	file, err = os.Open(programs[0].File)
 	return file, digest, err
 }
 
-// keep copies what a command has made, which the next one replaces.
-func keep(p plan, to string) error {
-	from, err := open(p)
+// copyArtifact copies the command's product, which the next build overwrites.
+func copyArtifact(p plan, to string) error {
+	from, err := openArtifact(p)
 	if err != nil {
 		return err
 	}
@@ -163,24 +164,24 @@ func keep(p plan, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// machines are the architectures of images as ELF files name them.
-var machines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64, "arm": elf.EM_ARM, "386": elf.EM_386,
+// elfMachines maps image architectures to ELF machine types.
+var elfMachines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64, "arm": elf.EM_ARM, "386": elf.EM_386,
 	"riscv64": elf.EM_RISCV, "ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390}
 
-// fits makes sure that a program can run in its image.
-func fits(program, arch string, alone bool) error {
+// checkExecutable checks that a program can run in its image.
+func checkExecutable(program, arch string, noBase bool) error {
 	f, err := elf.Open(program)
 	if err != nil {
-		if alone {
+		if noBase {
 			return kind.Fail("no_program", "an image without a base needs a program for Linux, and the build has made something else: set `base`, or write a Dockerfile")
 		}
 		return nil
 	}
 	defer f.Close()
-	if want, known := machines[arch]; known && f.Machine != want {
+	if want, known := elfMachines[arch]; known && f.Machine != want {
 		return kind.Fail("no_platform", "the command has built a program for %v and not for %s: it has to follow GOARCH, or write a Dockerfile", f.Machine, arch)
 	}
-	if alone && slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
+	if noBase && slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
 		return kind.Fail("no_program", "the program needs shared libraries, which an image without a base lacks: link it statically, set `base`, or write a Dockerfile")
 	}
 	return nil

@@ -28,7 +28,7 @@ func TestAProgramBecomesAnImageWithoutDocker(t *testing.T) {
 	r.Git("tag", "v1.4.0")
 	shop := registrytest.Host(s) + "/team/shop"
 	with["image"], with["platforms"] = shop, []string{"linux/amd64", "linux/arm64"}
-	job, first := succeed(t, with)
+	job, first := mustBuild(t, with)
 	digest, _ := first.Outputs["digest"].(string)
 	if first.Outputs["image"] != shop+"@"+digest || first.Outputs["name"] != "shop" {
 		t.Errorf("the outputs are %v", first.Outputs)
@@ -36,7 +36,7 @@ func TestAProgramBecomesAnImageWithoutDocker(t *testing.T) {
 	if sbom := workertest.Content(t, job, first.Outputs["sbom"].(string)); !strings.Contains(string(sbom), "pkg:golang/stdlib") {
 		t.Errorf("the bill of materials is %s", sbom)
 	}
-	if _, again := succeed(t, with); again.Outputs["digest"] != digest {
+	if _, again := mustBuild(t, with); again.Outputs["digest"] != digest {
 		t.Error("the same commit makes another image")
 	}
 
@@ -82,23 +82,23 @@ func TestAProgramBecomesAnImageWithoutDocker(t *testing.T) {
 	}
 }
 
-func TestAnImageMayBeginWithAnother(t *testing.T) {
+func TestImage_WithBase(t *testing.T) {
 	host := registrytest.Host(registrytest.Open(t))
 	digest := registrytest.Push(t, host+"/base:1", registrytest.Image(t, "linux/amd64", map[string]string{"of": "base"}))
 	_, with := repo(t, map[string]string{"run.sh": "#!/bin/sh\n"})
 	with["image"], with["command"], with["artifact"], with["platforms"] = host+"/shop", []string{"true"}, "run.sh", []string{"linux/amd64"}
-	_, res := do(t, with)
+	_, res := runBuild(t, with)
 	wantFailure(t, res, "no_program", false, "set `base`")
 	with["base"] = host + "/base:1"
-	_, res = do(t, with)
+	_, res = runBuild(t, with)
 	wantFailure(t, res, "bad_inputs", false, "by its digest")
 	with["base"] = host + "/base@" + digest
-	succeed(t, with)
+	mustBuild(t, with)
 	with["platforms"] = []string{"linux/arm64"}
-	_, res = do(t, with)
+	_, res = runBuild(t, with)
 	wantFailure(t, res, "no_platform", false, "is for linux/amd64 and not for linux/arm64")
 	with["image"] = host + "/shop:1"
-	_, res = do(t, with)
+	_, res = runBuild(t, with)
 	wantFailure(t, res, "bad_inputs", false, "without a tag")
 }
 
@@ -112,7 +112,7 @@ func TestADockerfileIsBuiltByTheEngine(t *testing.T) {
 	host := registrytest.Host(registrytest.Open(t))
 	_, with := repo(t, map[string]string{"shop/Dockerfile": "FROM scratch\nCOPY made /made\n", "package-lock.json": "{}"})
 	with["image"], with["directory"], with["command"] = host+"/shop", "shop", []string{"sh", "-c", "echo made > made"}
-	_, res := succeed(t, with)
+	_, res := mustBuild(t, with)
 	digest, _ := res.Outputs["digest"].(string)
 	ref, err := name.ParseReference(host + "/shop:" + with["commit"].(string))
 	if err != nil {
@@ -132,6 +132,6 @@ func TestADockerfileIsBuiltByTheEngine(t *testing.T) {
 	private := registrytest.Private(t)
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	with["image"] = registrytest.Host(private) + "/shop"
-	_, res = do(t, with)
+	_, res = runBuild(t, with)
 	wantFailure(t, res, "registry_denied", false, "run docker login")
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// plan decides what to run, from the inputs and what the directory holds.
+// plan decides what to run, based on the inputs and the directory's contents.
 func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (plan, error) {
 	dir, err := src.Directory(in.Directory)
 	if err != nil {
@@ -37,7 +37,7 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 		p.command = []string{"make"}
 	default:
 		return plan{}, kind.Fail("no_build_command", "commit %s has neither go.mod nor Makefile in %s: set `command` and `artifact`",
-			src.Commit, where(in.Directory))
+			src.Commit, describeDirectory(in.Directory))
 	}
 	if p.artifact == "" {
 		return plan{}, kind.Fail(kind.BadInputs, "set `artifact` to the file that `%s` creates, relative to the root of the checkout", strings.Join(p.command, " "))
@@ -45,7 +45,7 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 	return p, nil
 }
 
-// environment is what a command finds in its variables.
+// environment returns the environment variables for a build command.
 func (h *handler) environment(ctx context.Context, job *workers.Job, src *gitsrc.Checkout) ([]string, error) {
 	secrets, err := job.Environ(ctx, nil)
 	if err != nil {
@@ -54,8 +54,8 @@ func (h *handler) environment(ctx context.Context, job *workers.Job, src *gitsrc
 	return proc.EnvIn(job.Dir, append(secrets, "PENSTOCK_RUN="+job.Run, "PENSTOCK_COMMIT="+src.Commit)...)
 }
 
-// goBuild is the default build of a Go module. The binary lies beside the
-// checkout unless the inputs say where.
+// goBuild plans the default build of a Go module. The binary is written outside
+// the checkout unless the artifact input is set.
 func (h *handler) goBuild(ctx context.Context, job *workers.Job, p plan) (plan, error) {
 	target, err := h.mainPackage(ctx, p)
 	if err != nil {
@@ -71,7 +71,7 @@ func (h *handler) goBuild(ctx context.Context, job *workers.Job, p plan) (plan, 
 	return p, nil
 }
 
-// mainPackage is the import path of what to build.
+// mainPackage returns the import path of the package to build.
 func (h *handler) mainPackage(ctx context.Context, p plan) (string, error) {
 	patterns := []string{"."}
 	if info, err := os.Stat(filepath.Join(p.dir, "cmd")); err == nil && info.IsDir() {
@@ -109,7 +109,7 @@ func (h *handler) mainPackage(ctx context.Context, p plan) (string, error) {
 
 var majorVersion = regexp.MustCompile(`^v[0-9]+$`)
 
-// binaryName is what go build calls the binary of a package.
+// binaryName returns the name that go build gives a package's binary.
 func binaryName(importPath string) string {
 	name := path.Base(importPath)
 	if majorVersion.MatchString(name) && path.Dir(importPath) != "." {
@@ -123,7 +123,7 @@ func isFile(dir, name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-func where(directory string) string {
+func describeDirectory(directory string) string {
 	if directory == "" {
 		return "its root directory"
 	}

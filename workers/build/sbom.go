@@ -27,18 +27,19 @@ import (
 // product is an artifact and where it came from.
 type product struct {
 	name, digest, commit string
-	file                 *os.File // the program; nil where it is not known
+	file                 *os.File // the program; nil if unavailable
 	source               string   // directory with its go.mod or package-lock.json
 }
 
-// billOfMaterials writes what p consists of: as its Go binary tells, else as
-// go.mod or package-lock.json beside its source tell, else p alone. The
-// property penstock:source of the document says which it was.
+// billOfMaterials returns the SBOM of p. Components come from the Go binary's
+// build info, or else from go.mod or package-lock.json in the source directory;
+// otherwise only p itself is listed. The document's penstock:source property
+// records which was used.
 func billOfMaterials(p product) (document io.Reader, components int, err error) {
 	main := cdx.Component{BOMRef: p.digest, Type: cdx.ComponentTypeApplication, Name: p.name, Version: p.commit,
 		Hashes: &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: strings.TrimPrefix(p.digest, "sha256:")}}}
 	parts, source := []cdx.Component{}, "none"
-	if info, err := infoOf(p.file); err == nil {
+	if info, err := readBuildInfo(p.file); err == nil {
 		parts, source = fromBinary(info), "binary"
 		if info.Main.Path != "" {
 			main.Name, main.PackageURL = info.Main.Path, purl(packageurl.TypeGolang, info.Main.Path, p.commit)
@@ -52,8 +53,8 @@ func billOfMaterials(p product) (document io.Reader, components int, err error) 
 	parts = slices.CompactFunc(parts, func(a, b cdx.Component) bool { return a.BOMRef == b.BOMRef })
 
 	bom := cdx.NewBOM()
-	// Derived rather than drawn, and without a time: the same build has the
-	// same bill, so that it is stored once.
+	// The serial number is derived rather than random, and there is no timestamp,
+	// so identical builds have identical SBOMs that are stored only once.
 	bom.SerialNumber = uuid.NewSHA1(uuid.NameSpaceOID, []byte(p.digest+p.commit)).URN()
 	bom.Metadata = &cdx.Metadata{Component: &main, Tools: &cdx.ToolsChoice{Components: &[]cdx.Component{
 		{Type: cdx.ComponentTypeApplication, Name: "penstock"}}}}
@@ -66,14 +67,14 @@ func billOfMaterials(p product) (document io.Reader, components int, err error) 
 	return &b, len(parts), nil
 }
 
-func infoOf(program *os.File) (*debug.BuildInfo, error) {
+func readBuildInfo(program *os.File) (*debug.BuildInfo, error) {
 	if program == nil {
 		return nil, os.ErrNotExist
 	}
 	return buildinfo.Read(program)
 }
 
-// library is one component, with the properties whose value is not empty.
+// library returns a library component, omitting properties with empty values.
 func library(kind, name, version string, properties ...cdx.Property) cdx.Component {
 	id := purl(kind, name, version)
 	c := cdx.Component{BOMRef: id, Type: cdx.ComponentTypeLibrary, Name: name, Version: version, PackageURL: id}
@@ -84,28 +85,28 @@ func library(kind, name, version string, properties ...cdx.Property) cdx.Compone
 	return c
 }
 
-// purl is the canonical package URL, which other tools compare as text: that
-// of a Go module is in lower case.
+// purl returns the canonical package URL, which other tools compare as a
+// string. For a Go module it is lowercase.
 func purl(kind, name, version string) string {
 	namespace, base := path.Split(name)
 	u := packageurl.NewPackageURL(kind, strings.TrimSuffix(namespace, "/"), base, version, nil, "")
-	u.Normalize() // refuses what no package can be called, and leaves it as it is
+	u.Normalize() // on an invalid package name, it fails and leaves u unchanged
 	return u.ToString()
 }
 
-// fromBinary lists the modules that are linked into a Go binary, and the
-// standard library under the name that vulnerability databases know.
+// fromBinary lists the modules linked into a Go binary, plus the standard
+// library under the name that vulnerability databases use.
 func fromBinary(info *debug.BuildInfo) []cdx.Component {
 	parts := fromModules(info.Deps)
 	if v, ok := strings.CutPrefix(info.GoVersion, "go"); ok {
-		version, _, _ := strings.Cut(v, " ") // what follows are experiments
+		version, _, _ := strings.Cut(v, " ") // drop the list of experiments
 		parts = append(parts, library(packageurl.TypeGolang, "stdlib", version))
 	}
 	return parts
 }
 
-// fromGoMod lists what a module requires, after its replacements. A file
-// that cannot be read has built nothing, so it lists nothing.
+// fromGoMod lists a module's requirements, with replacements applied. An
+// invalid go.mod cannot have been used in the build, so it lists nothing.
 func fromGoMod(b []byte) []cdx.Component {
 	file, err := modfile.Parse("go.mod", b, nil)
 	if err != nil {
@@ -114,7 +115,7 @@ func fromGoMod(b []byte) []cdx.Component {
 	return fromModules(gomod.Requirements(file.Require, file.Replace))
 }
 
-// fromModules lists modules, each as what replaces it.
+// fromModules lists modules, with replacements applied.
 func fromModules(modules []*debug.Module) []cdx.Component {
 	parts := []cdx.Component{}
 	for _, m := range modules {
@@ -132,8 +133,8 @@ func fromModules(modules []*debug.Module) []cdx.Component {
 	return parts
 }
 
-// fromPackageLock lists the installed packages of an npm lock file of
-// version 2 or 3, those for development too, as excluded from the product.
+// fromPackageLock lists the installed packages in an npm lock file of version 2
+// or 3. Development dependencies are listed with the scope "excluded".
 func fromPackageLock(b []byte) []cdx.Component {
 	parts := []cdx.Component{}
 	var lock struct {
@@ -145,7 +146,7 @@ func fromPackageLock(b []byte) []cdx.Component {
 			Link      bool   `json:"link"`
 		} `json:"packages"`
 	}
-	b, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), b) // as editors on Windows save it
+	b, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), b) // Windows editors may add a byte order mark
 	if err != nil || json.Unmarshal(b, &lock) != nil {
 		return parts
 	}
@@ -154,7 +155,7 @@ func fromPackageLock(b []byte) []cdx.Component {
 		if i < 0 || p.Link || p.Version == "" { // the project itself, or a part of it
 			continue
 		}
-		name := cmp.Or(p.Name, place[i+len("node_modules/"):]) // a name of its own is an alias's
+		name := cmp.Or(p.Name, place[i+len("node_modules/"):]) // Name is set for an aliased package
 		c := library(packageurl.TypeNPM, name, p.Version, cdx.Property{Name: "penstock:npm:integrity", Value: p.Integrity})
 		if p.Dev {
 			c.Scope = cdx.ScopeExcluded
