@@ -1,22 +1,24 @@
-// Package image does tasks of kind "image": it takes an image that was built
-// elsewhere, finds the digest of its tag, and tells where it comes from.
+// Package image runs tasks of kind "image": it resolves the tag of an image
+// that was built elsewhere to a digest, and reports where the image came from.
 //
 // Inputs:
 //
-//	image       name:tag, name@digest or both; without either the tag is latest
-//	platforms   that it must have, such as linux/arm64
-//	repository  with its source, for who wrote what is new in it
-//	commit      that it was built from; by default what its labels say
-//	branch      likewise, as for kind "build"
-//	since, running  likewise
+//	image           name:tag, name@digest or both; the tag is latest if neither is given
+//	platforms       required platforms, such as linux/arm64
+//	repository      the image's source repository, to find the authors of new commits
+//	commit          the commit it was built from; taken from its labels by default
+//	branch          as for kind "build"
+//	since, running  as for kind "build"
 //
-// Outputs: image (name@digest), digest, tag (empty where none names the digest),
-// size (compressed bytes of one platform), platforms, and, as far as its labels
-// (org.opencontainers.image.…) say, commit, repository, version and created.
+// Outputs: image (name@digest), digest, tag (empty if no tag points to the
+// digest), size (compressed bytes of one platform) and platforms. The outputs
+// commit, repository, version and created are set if the image has the
+// corresponding labels (org.opencontainers.image.…).
 //
-// Facts are those of kind "build", of the commit in the repository. Whoever may push
-// an image writes its labels, so that the labels alone prove nothing about it.
-// Without a repository, the commit is reported as the unverified fact labelCommit.
+// Facts are the same as for kind "build" and describe the commit in the
+// repository. Anyone who can push an image can set its labels, so labels alone
+// prove nothing. Without a repository, the commit is reported as the unverified
+// fact labelCommit.
 //
 // Error codes: those of packages registry and gitsrc, bad_inputs and no_platform.
 package image
@@ -36,11 +38,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
-// Handler does tasks of kind "image".
+// Handler runs tasks of kind "image".
 type Handler struct{}
 
-// Takes leaves tasks to others that are of a kind of the same name, which
-// somebody declared before this one was shipped.
+// Takes declines tasks of a user-declared kind with the same name, which may
+// predate this built-in kind, so that other workers get them.
 func (Handler) Takes(task *events.Task) bool { return task.KindDigest == "" }
 
 type inputs struct {
@@ -84,19 +86,21 @@ func resolve(ctx context.Context, job *workers.Job) (outputs, facts map[string]a
 			outputs[output] = text
 		}
 	}
-	facts, err = source(ctx, job, in, outputs)
+	facts, err = sourceFacts(ctx, job, in, outputs)
 	return outputs, facts, err
 }
 
-// maxLabel is how many bytes of a label are told: one longer is none of these.
+// maxLabel is the maximum length in bytes of a reported label. A longer value
+// cannot be valid for these labels.
 const maxLabel = 1000
 
 // commitPattern matches a full or abbreviated commit hash.
 var commitPattern = regexp.MustCompile(`^[0-9a-fA-F]{7,64}$`)
 
-// source finds out who wrote what is new. The address of the repository comes from
-// the workflow and never from a label, which could send the worker's login elsewhere.
-func source(ctx context.Context, job *workers.Job, in inputs, outputs map[string]any) (map[string]any, error) {
+// sourceFacts returns facts about the image's commit, including its authors.
+// The repository URL comes from the workflow and never from a label, which
+// could send the worker's credentials elsewhere.
+func sourceFacts(ctx context.Context, job *workers.Job, in inputs, outputs map[string]any) (map[string]any, error) {
 	labelled, _ := outputs["commit"].(string)
 	commit := cmp.Or(in.Commit, labelled)
 	unknown := ""

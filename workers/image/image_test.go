@@ -17,14 +17,14 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-func do(t *testing.T, with map[string]any) events.Result {
+func runHandler(t *testing.T, with map[string]any) events.Result {
 	t.Helper()
 	return image.Handler{}.Do(t.Context(), workertest.New(t, with))
 }
 
-func fails(t *testing.T, with map[string]any, code string, retryable bool, parts ...string) {
+func wantFailure(t *testing.T, with map[string]any, code string, retryable bool, parts ...string) {
 	t.Helper()
-	r := do(t, with)
+	r := runHandler(t, with)
 	if r.Error == nil || r.Error.Code != code || r.Error.Retryable != retryable {
 		t.Fatalf("got %s %+v, want code %s, retryable %v", r.Outcome, r.Error, code, retryable)
 	}
@@ -45,7 +45,7 @@ func TestATagBecomesADigest(t *testing.T) {
 		"org.opencontainers.image.revision": commit, "org.opencontainers.image.source": "https://git.acme.example/shop",
 		"org.opencontainers.image.version": "1.4.0", "org.opencontainers.image.created": "2026-11-23T12:00:00Z"}))
 
-	got := do(t, map[string]any{"image": name + ":1.4", "repository": r.Dir, "running": []string{since}})
+	got := runHandler(t, map[string]any{"image": name + ":1.4", "repository": r.Dir, "running": []string{since}})
 	if got.Error != nil {
 		t.Fatal(got.Error)
 	}
@@ -61,12 +61,12 @@ func TestATagBecomesADigest(t *testing.T) {
 		t.Errorf("%s\n%v", diff, got.Facts)
 	}
 
-	registrytest.Push(t, name+":1.4", registrytest.Image(t, "", nil)) // some tools tell no platform
-	if got := do(t, map[string]any{"image": name + ":1.4"}); got.Error != nil || !cmp.Equal(got.Outputs["platforms"], []string{}) {
+	registrytest.Push(t, name+":1.4", registrytest.Image(t, "", nil)) // some tools set no platform
+	if got := runHandler(t, map[string]any{"image": name + ":1.4"}); got.Error != nil || !cmp.Equal(got.Outputs["platforms"], []string{}) {
 		t.Errorf("%v %v", got.Outputs, got.Error)
 	}
-	for image, tag := range map[string]string{name + "@" + digest: "", name + ":1.4@" + digest: ""} { // the tag names another image by now
-		if got := do(t, map[string]any{"image": image}); got.Error != nil || got.Outputs["digest"] != digest || got.Outputs["tag"] != tag {
+	for image, tag := range map[string]string{name + "@" + digest: "", name + ":1.4@" + digest: ""} { // the tag now points to another image
+		if got := runHandler(t, map[string]any{"image": image}); got.Error != nil || got.Outputs["digest"] != digest || got.Outputs["tag"] != tag {
 			t.Errorf("%s: %v %v", image, got.Outputs, got.Error)
 		}
 	}
@@ -76,7 +76,7 @@ func TestLabelsAloneProveNothing(t *testing.T) {
 	name := registrytest.Host(registrytest.Open(t)) + "/shop"
 	registrytest.Push(t, name, registrytest.Image(t, "linux/amd64", map[string]string{
 		"org.opencontainers.image.revision": strings.Repeat("a", 40), "org.opencontainers.image.source": "https://git.acme.example/shop"}))
-	got := do(t, map[string]any{"image": name})
+	got := runHandler(t, map[string]any{"image": name})
 	if got.Error != nil || got.Outputs["tag"] != "latest" || got.Outputs["repository"] != "https://git.acme.example/shop" {
 		t.Fatal(got.Outputs, got.Error)
 	}
@@ -85,7 +85,7 @@ func TestLabelsAloneProveNothing(t *testing.T) {
 	}
 }
 
-func TestAnImageHasThePlatformsThatAreNeeded(t *testing.T) {
+func TestRequiredPlatforms(t *testing.T) {
 	name := registrytest.Host(registrytest.Open(t)) + "/shop:1"
 	var index v1.ImageIndex = empty.Index
 	for _, arch := range []string{"amd64", "arm64"} {
@@ -93,15 +93,15 @@ func TestAnImageHasThePlatformsThatAreNeeded(t *testing.T) {
 			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
 	}
 	digest := registrytest.Push(t, name, index)
-	got := do(t, map[string]any{"image": name, "platforms": []string{"linux/arm64"}})
+	got := runHandler(t, map[string]any{"image": name, "platforms": []string{"linux/arm64"}})
 	if got.Error != nil || got.Outputs["digest"] != digest || got.Outputs["version"] != "1.0" || !cmp.Equal(got.Outputs["platforms"], []string{"linux/amd64", "linux/arm64"}) {
 		t.Errorf("%v %v", got.Outputs, got.Error)
 	}
-	fails(t, map[string]any{"image": name, "platforms": []string{"linux/s390x"}}, "no_platform", false, "is for linux/amd64, linux/arm64 and not for linux/s390x")
-	fails(t, map[string]any{"image": name, "platforms": []string{"arm64"}}, "bad_inputs", false, "one is linux/arm64")
+	wantFailure(t, map[string]any{"image": name, "platforms": []string{"linux/s390x"}}, "no_platform", false, "is for linux/amd64, linux/arm64 and not for linux/s390x")
+	wantFailure(t, map[string]any{"image": name, "platforms": []string{"arm64"}}, "bad_inputs", false, "one is linux/arm64")
 }
 
-func TestPrivateRegistriesWantALogin(t *testing.T) {
+func TestPrivateRegistryRequiresLogin(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	for kind, start := range map[string]func(testing.TB) *httptest.Server{"basic": registrytest.Private, "token": registrytest.Tokens} {
 		t.Run(kind, func(t *testing.T) {
@@ -109,23 +109,23 @@ func TestPrivateRegistriesWantALogin(t *testing.T) {
 			with := map[string]any{"image": registrytest.Host(s) + "/shop:1"}
 			registrytest.Push(t, registrytest.Host(s)+"/shop:1", registrytest.Image(t, "linux/amd64", nil))
 			t.Setenv("DOCKER_CONFIG", t.TempDir())
-			fails(t, with, "registry_denied", false, "run docker login "+registrytest.Host(s))
+			wantFailure(t, with, "registry_denied", false, "run docker login "+registrytest.Host(s))
 			registrytest.Login(t, s, "expired")
-			fails(t, with, "registry_denied", false, "has expired")
+			wantFailure(t, with, "registry_denied", false, "has expired")
 			registrytest.Login(t, s, registrytest.Password)
-			if got := do(t, with); got.Error != nil {
+			if got := runHandler(t, with); got.Error != nil {
 				t.Error(got.Error)
 			}
-			fails(t, map[string]any{"image": registrytest.Host(s) + "/shop:2"}, "no_such_image", false, "shop:2", "whether it was pushed")
+			wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:2"}, "no_such_image", false, "shop:2", "whether it was pushed")
 		})
 	}
 }
 
-func TestARegistryThatIsAwayIsAskedAgain(t *testing.T) {
+func TestUnreachableRegistryIsRetryable(t *testing.T) {
 	s := httptest.NewServer(http.NotFoundHandler())
 	s.Close()
-	fails(t, map[string]any{"image": registrytest.Host(s) + "/shop:1"}, "registry_away", true, "does not answer")
+	wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:1"}, "registry_away", true, "does not answer")
 	for _, image := range []string{"", "https://registry.acme.example/shop", "Shop:1", "shop@sha256:12"} {
-		fails(t, map[string]any{"image": image}, "bad_image", false, "one is registry.acme.example/shop:1.4")
+		wantFailure(t, map[string]any{"image": image}, "bad_image", false, "one is registry.acme.example/shop:1.4")
 	}
 }
