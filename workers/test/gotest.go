@@ -15,26 +15,26 @@ import (
 	"strings"
 )
 
-// maxLine bounds a line of the stream. go test breaks longer output itself.
+// maxLine limits the length of a line. go test splits longer output itself.
 const maxLine = 1 << 20
 
-// goReader reads the events of go test -json from what is written to it. It
-// writes the text in them to out as it comes, and so it does with lines that
-// are no events, which other programs in the command may print.
+// goReader is a writer that parses go test -json events. It streams their text
+// to out, along with any lines that are not events, which other programs in the
+// command may print.
 type goReader struct {
 	out      io.Writer
 	progress func(line string)
 
 	line     []byte
-	tooLong  bool // the rest of the current line is text
+	tooLong  bool // the rest of the current line is passed through as text
 	packages map[string]*goPackage
 	passed   int
 	skipped  int
 }
 
-// goPackage is what is known of one package.
+// goPackage holds the results of one package.
 type goPackage struct {
-	running     map[string]bool // tests that have begun and not ended
+	running     map[string]bool // tests that have started but not finished
 	failed      []string
 	ended       bool
 	ok          bool
@@ -53,17 +53,17 @@ type goEvent struct {
 	FailedBuild string
 }
 
-// unnamed is the package of events without one: go tool test2json writes them
-// when it is called without -p.
-const unnamed = "test"
+// unnamedPackage is the package name for events without one, which go tool
+// test2json writes when it is run without -p.
+const unnamedPackage = "test"
 
-// Write takes the next part of the stream.
+// Write consumes the next part of the stream.
 func (g *goReader) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
 		part, rest, whole := bytes.Cut(p, []byte("\n"))
 		p = rest
-		g.take(part)
+		g.appendToLine(part)
 		if whole {
 			g.endLine()
 		}
@@ -71,13 +71,13 @@ func (g *goReader) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-func (g *goReader) take(part []byte) {
+func (g *goReader) appendToLine(part []byte) {
 	if !g.tooLong && len(g.line)+len(part) > maxLine {
-		g.text(g.line)
+		g.writeText(g.line)
 		g.line, g.tooLong = g.line[:0], true
 	}
 	if g.tooLong {
-		g.text(part)
+		g.writeText(part)
 		return
 	}
 	g.line = append(g.line, part...)
@@ -86,37 +86,37 @@ func (g *goReader) take(part []byte) {
 func (g *goReader) endLine() {
 	switch {
 	case g.tooLong:
-		g.text([]byte("\n"))
-	case !g.event(bytes.TrimSpace(g.line)):
-		g.text(append(g.line, '\n'))
+		g.writeText([]byte("\n"))
+	case !g.parseEvent(bytes.TrimSpace(g.line)):
+		g.writeText(append(g.line, '\n'))
 	}
 	g.line, g.tooLong = g.line[:0], false
 }
 
-// close takes what is left as the last line.
+// close processes any remaining input as the last line.
 func (g *goReader) close() {
 	if len(g.line) > 0 || g.tooLong {
 		g.endLine()
 	}
 }
 
-// text shows p. What becomes of shown output does not touch the result.
-func (g *goReader) text(p []byte) { g.out.Write(p) }
+// writeText writes p to out. Write errors do not affect the result.
+func (g *goReader) writeText(p []byte) { g.out.Write(p) }
 
-// event takes a line as an event and reports whether it is one.
-func (g *goReader) event(line []byte) bool {
+// parseEvent applies line if it is an event, and reports whether it was one.
+func (g *goReader) parseEvent(line []byte) bool {
 	var e goEvent
 	if len(line) == 0 || line[0] != '{' || json.Unmarshal(line, &e) != nil {
 		return false
 	}
-	if e.Package == "" && e.ImportPath == "" && (e.Test != "" || g.packages[unnamed] != nil) {
-		e.Package = unnamed
+	if e.Package == "" && e.ImportPath == "" && (e.Test != "" || g.packages[unnamedPackage] != nil) {
+		e.Package = unnamedPackage
 	}
 	if e.Package == "" {
 		if e.ImportPath == "" || !strings.HasPrefix(e.Action, "build-") {
 			return false
 		}
-		g.text([]byte(e.Output))
+		g.writeText([]byte(e.Output))
 		return true
 	}
 	if !slices.Contains([]string{"start", "run", "pause", "cont", "pass", "bench", "fail", "output", "skip", "attr", "artifacts"}, e.Action) {
@@ -136,14 +136,14 @@ func (g *goReader) apply(e goEvent) {
 		g.packages[e.Package] = p
 	}
 	if e.Action == "output" {
-		g.text([]byte(e.Output))
+		g.writeText([]byte(e.Output))
 		if e.Test == "" { // a test may print anything
 			p.findCoverage(e.Output)
 		}
 		return
 	}
 	if e.Test == "" {
-		p.end(e)
+		p.applyPackageEvent(e)
 		return
 	}
 	switch e.Action {
@@ -163,8 +163,8 @@ func (g *goReader) apply(e goEvent) {
 	delete(p.running, e.Test)
 }
 
-// end takes an event about the package itself.
-func (p *goPackage) end(e goEvent) {
+// applyPackageEvent handles an event about the package itself.
+func (p *goPackage) applyPackageEvent(e goEvent) {
 	switch e.Action {
 	case "pass", "skip", "fail":
 		p.ended, p.ok = true, e.Action != "fail"
@@ -186,8 +186,8 @@ func (p *goPackage) findCoverage(text string) {
 	}
 }
 
-// report counts what has been read. A test that began and has no result
-// failed: the package panicked, exited, ran out of time or was killed.
+// report summarizes the events. A test that started but has no result counts as
+// failed: its package panicked, exited, timed out or was killed.
 func (g *goReader) report() (*report, error) {
 	if len(g.packages) == 0 {
 		return nil, errors.New("the command printed no go test events; it needs the flag -json and a package to test")
@@ -214,10 +214,10 @@ func (g *goReader) report() (*report, error) {
 	return r, nil
 }
 
-// coverage is the mean of the packages that printed one.
+// coverage returns the mean coverage of the packages that printed one.
 func (g *goReader) coverage() float64 {
 	sum, n := 0.0, 0
-	for _, name := range slices.Sorted(maps.Keys(g.packages)) { // in order: sums of floats depend on it
+	for _, name := range slices.Sorted(maps.Keys(g.packages)) { // sorted, because floating-point sums depend on order
 		if p := g.packages[name]; p.hasCoverage {
 			sum, n = sum+p.coverage, n+1
 		}
@@ -228,26 +228,26 @@ func (g *goReader) coverage() float64 {
 	return math.Round(100*sum/float64(n)) / 100
 }
 
-// profileCoverage is the part of all statements that a coverage profile
-// counts as covered, in percent; without a readable profile, or statements
-// in it, it is otherwise.
-func profileCoverage(file string, otherwise float64) float64 {
+// profileCoverage returns the percentage of statements that a coverage profile
+// marks as covered. It returns fallback if the profile is unreadable or has no
+// statements.
+func profileCoverage(file string, fallback float64) float64 {
 	f, err := os.Open(file)
 	if err != nil {
-		return otherwise
+		return fallback
 	}
 	defer f.Close()
 	type block struct {
 		statements int
 		covered    bool
 	}
-	blocks := map[string]block{} // the tests of several packages may tell of the same one
+	blocks := map[string]block{} // tests of several packages may report the same block
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 3 {
 			continue
 		}
-		at := strings.Join(fields[:len(fields)-2], " ") // a file name may hold spaces
+		at := strings.Join(fields[:len(fields)-2], " ") // a file name may contain spaces
 		n, err1 := strconv.Atoi(fields[len(fields)-2])
 		count, err2 := strconv.ParseUint(fields[len(fields)-1], 10, 64)
 		if err1 != nil || err2 != nil || n < 0 {
@@ -263,7 +263,7 @@ func profileCoverage(file string, otherwise float64) float64 {
 		}
 	}
 	if all == 0 {
-		return otherwise
+		return fallback
 	}
-	return float64(int64(covered)*10_000/int64(all)) / 100 // down: 100 means all
+	return float64(int64(covered)*10_000/int64(all)) / 100 // round down so that 100 means full coverage
 }

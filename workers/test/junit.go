@@ -23,11 +23,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// maxReport bounds one JUnit file, which may hold all that the tests
-// printed; maxReports how many there may be.
+// maxReportSize limits one JUnit file, which may include all test output.
+// maxReports limits the number of files.
 const (
-	maxReport  = 64 << 20
-	maxReports = 10_000
+	maxReportSize = 64 << 20
+	maxReports    = 10_000
 )
 
 // readReports reads all files below dir that match the pattern.
@@ -39,7 +39,7 @@ func readReports(dir, pattern string) (*report, error) {
 			return err
 		}
 		defer f.Close()
-		b, err := io.ReadAll(io.LimitReader(f, maxReport+1))
+		b, err := io.ReadAll(io.LimitReader(f, maxReportSize+1))
 		if err != nil {
 			return err
 		}
@@ -63,9 +63,9 @@ func removeReports(dir, pattern string) error {
 	return nil
 }
 
-// eachReport calls do for every file below dir that matches the pattern. It
-// follows no link, and passes over all that is not a plain file: reading a
-// pipe would wait for ever.
+// eachReport calls do for every file under dir that matches the pattern. It
+// does not follow symlinks and skips anything but regular files, because
+// reading a named pipe would block forever.
 func eachReport(dir, pattern string, do func(root *os.Root, name string) error) (found int, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -83,7 +83,7 @@ func eachReport(dir, pattern string, do func(root *os.Root, name string) error) 
 		if d.IsDir() && d.Name() == ".git" {
 			return fs.SkipDir
 		}
-		if !d.Type().IsRegular() || name != path.Join(want...) && !matches(want, strings.Split(name, "/")) { // "out [1].xml" is a name, too
+		if !d.Type().IsRegular() || name != path.Join(want...) && !matches(want, strings.Split(name, "/")) { // also match literally, as for "out [1].xml"
 			return nil
 		}
 		if found++; found > maxReports {
@@ -110,18 +110,18 @@ func matches(pattern, name []string) bool {
 	return err == nil && ok && matches(pattern[1:], name[1:])
 }
 
-// addJUnit counts the test cases of a JUnit document: a testsuites or a bare
-// testsuite element, nested to any depth. The format has no standard; what
-// is not known is passed over.
+// addJUnit counts the test cases of a JUnit document: a testsuites or bare
+// testsuite element, nested to any depth. The format is not standardized, so
+// unknown elements are ignored.
 func (r *report) addJUnit(document []byte) error {
-	if len(document) > maxReport {
-		return fmt.Errorf("the report is larger than %d MB", maxReport>>20)
+	if len(document) > maxReportSize {
+		return fmt.Errorf("the report is larger than %d MB", maxReportSize>>20)
 	}
-	document, err := plain(document)
+	document, err := toUTF8(document)
 	if err != nil {
 		return err
 	}
-	d := xml.NewDecoder(bytes.NewReader(printable(document)))
+	d := xml.NewDecoder(bytes.NewReader(stripInvalidChars(document)))
 	d.Strict = false // undeclared entities and unquoted attributes are common
 	j := junitReader{report: r}
 	for {
@@ -144,30 +144,30 @@ func (r *report) addJUnit(document []byte) error {
 	}
 }
 
-// junitReader holds where in a document the reader is.
+// junitReader holds the parser's state within a document.
 type junitReader struct {
-	report *report
-	open   []string   // the elements around
-	suites []string   // names of the suites around
-	cases  []testCase // the test cases around, in all known reports at most one
-	rooted bool
+	report  *report
+	open    []string   // enclosing elements
+	suites  []string   // names of the enclosing suites
+	cases   []testCase // enclosing test cases; at most one in all known reports
+	sawRoot bool
 
-	failures []failure
-	attempts map[string][]int // of a test case in its suite: its failures without a later pass
-	told     bool             // there is a test case, or a failure outside of one
-	declared int              // failures and errors by the attributes of a suite
+	failures   []failure
+	attempts   map[string][]int // by test case key: indexes of its failures that have no later pass
+	hasResults bool             // the document has a test case, or a failure outside of one
+	declared   int              // failures and errors according to suite attributes
 }
 
 type testCase struct {
 	name            string
-	key             string // the same for each attempt at a test
+	key             string // identical for every attempt of a test
 	failed, skipped bool
 }
 
-// failure is one of the document, in its order.
+// failure is one failure in the document. Failures are kept in document order.
 type failure struct {
 	name   string
-	passed bool // a later attempt did
+	passed bool // a later attempt passed
 }
 
 func (j *junitReader) parent() string {
@@ -181,7 +181,7 @@ func (j *junitReader) start(e xml.StartElement) error {
 	const maxDepth = 1000
 	name := e.Name.Local
 	switch {
-	case len(j.open) == 0 && (j.rooted || name != "testsuites" && name != "testsuite"):
+	case len(j.open) == 0 && (j.sawRoot || name != "testsuites" && name != "testsuite"):
 		return fmt.Errorf("not a JUnit report: its root element is %s", name)
 	case len(j.open) >= maxDepth:
 		return errors.New("not a JUnit report: it is nested too deeply")
@@ -194,20 +194,20 @@ func (j *junitReader) start(e xml.StartElement) error {
 			j.suites = append(j.suites, attribute(e, "name"))
 		}
 	case name == "testcase":
-		j.begin(e)
+		j.startTestCase(e)
 	case name == "failure" || name == "error":
-		// flakyFailure and rerunFailure have names of their own: the first is
-		// of a test that passed in the end, the second beside a failure.
-		j.broken()
+		// flakyFailure and rerunFailure are separate elements and are ignored. The
+		// first marks a test that eventually passed; the second accompanies a failure.
+		j.recordFailure()
 	case name == "skipped" && j.parent() == "testcase":
 		j.cases[len(j.cases)-1].skipped = true
 	}
-	j.rooted = true
+	j.sawRoot = true
 	j.open = append(j.open, name)
 	return nil
 }
 
-func (j *junitReader) begin(e xml.StartElement) {
+func (j *junitReader) startTestCase(e xml.StartElement) {
 	class := attribute(e, "classname")
 	if class == "" && len(j.suites) > 0 {
 		class = j.suites[len(j.suites)-1]
@@ -225,13 +225,13 @@ func (j *junitReader) begin(e xml.StartElement) {
 	j.cases = append(j.cases, c)
 }
 
-// broken takes a failure or an error by what it stands in.
-func (j *junitReader) broken() {
+// recordFailure attributes a failure or error element to its parent.
+func (j *junitReader) recordFailure() {
 	switch j.parent() {
 	case "testcase":
 		j.cases[len(j.cases)-1].failed = true
 	case "testsuite", "testsuites":
-		j.told = true
+		j.hasResults = true
 		j.failures = append(j.failures, failure{name: strings.TrimPrefix(strings.Join(j.suites, ".")+" (failed outside its tests)", " ")})
 	}
 }
@@ -253,7 +253,7 @@ func (j *junitReader) end(e xml.EndElement) error {
 }
 
 func (j *junitReader) count(c testCase) {
-	j.told = true
+	j.hasResults = true
 	switch {
 	case c.failed:
 		if j.attempts == nil {
@@ -273,13 +273,13 @@ func (j *junitReader) count(c testCase) {
 }
 
 func (j *junitReader) finish() error {
-	if !j.rooted {
+	if !j.sawRoot {
 		return errors.New("the report is empty")
 	}
 	if len(j.open) > 0 {
 		return fmt.Errorf("the report ends inside the element %s", j.parent())
 	}
-	if j.declared > 0 && !j.told {
+	if j.declared > 0 && !j.hasResults {
 		return fmt.Errorf("the report counts %d failures but contains no test cases", j.declared)
 	}
 	for _, f := range j.failures {
@@ -303,36 +303,38 @@ func attribute(e xml.StartElement, name string) string {
 
 var characterReference = regexp.MustCompile(`&#(x[0-9a-fA-F]{1,6}|[0-9]{1,7});`)
 
-// printable takes out what XML forbids and reports hold all the same, because
-// tests print it: control characters, as such and as references.
-func printable(document []byte) []byte {
+// stripInvalidChars replaces control characters, literal or as character
+// references. XML forbids them, but reports contain them because tests print
+// them.
+func stripInvalidChars(document []byte) []byte {
 	document = characterReference.ReplaceAllFunc(document, func(ref []byte) []byte {
 		digits, base := string(ref[2:len(ref)-1]), 10
 		if digits[0] == 'x' {
 			digits, base = digits[1:], 16
 		}
-		if n, err := strconv.ParseUint(digits, base, 32); err != nil || !allowed(rune(n)) {
+		if n, err := strconv.ParseUint(digits, base, 32); err != nil || !isXMLChar(rune(n)) {
 			return []byte("?")
 		}
 		return ref
 	})
 	return bytes.Map(func(r rune) rune {
-		if !allowed(r) {
+		if !isXMLChar(r) {
 			return ' '
 		}
 		return r
 	}, document)
 }
 
-func allowed(r rune) bool {
+func isXMLChar(r rune) bool {
 	return r == '\t' || r == '\n' || r == '\r' || r >= ' ' && r < 0xd800 || r >= 0xe000 && r < 0xfffe || r >= 0x10000 && r <= 0x10ffff
 }
 
 var declaration = regexp.MustCompile(`^\s*<\?xml\s[^>]*?(?:encoding\s*=\s*["']([^"']*)["'][^>]*)?\?>`)
 
-// plain is document in UTF-8, without its declaration: of the encoding that
-// its first bytes show, else of the one that the declaration names.
-func plain(document []byte) ([]byte, error) {
+// toUTF8 converts document to UTF-8 and removes its XML declaration. The
+// encoding is detected from the first bytes, or else taken from the
+// declaration.
+func toUTF8(document []byte) ([]byte, error) {
 	var order encoding.Encoding = encoding.Nop
 	switch {
 	case bytes.HasPrefix(document, []byte("<\x00")):
@@ -349,7 +351,7 @@ func plain(document []byte) ([]byte, error) {
 		return text, nil
 	}
 	body, name := text[len(m[0]):], strings.ToLower(string(m[1]))
-	// What was readable up to here is no UTF-16: .NET claims it of text that it then saves as UTF-8.
+	// Ignore a declared UTF-16: .NET declares it for text that it saves as UTF-8.
 	if name == "" || strings.HasPrefix(name, "utf-") || len(text) != len(document) {
 		return body, nil
 	}

@@ -2,14 +2,14 @@ package test
 
 import "strings"
 
-// maxNames bounds the names in a result, which is kept for ever.
+// maxNames limits the test names in a result, which is stored forever.
 const maxNames = 100
 
 // report counts tests by their result.
 type report struct {
 	passed, failed, skipped int
 	failures                []string
-	flaky                   []string // failed at first, and passed when they ran again
+	flaky                   []string // failed at first and passed on a rerun
 }
 
 func (r *report) fail(name string) {
@@ -20,7 +20,8 @@ func (r *report) fail(name string) {
 	}
 }
 
-// names are the failed tests; never nil, so that they are a list in JSON.
+// names returns the failed tests. It is never nil, so that it encodes as a JSON
+// list.
 func (r *report) names() []string {
 	return append([]string{}, r.failures...)
 }

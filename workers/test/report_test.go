@@ -15,7 +15,7 @@ func goReport(t *testing.T, stream string) (*report, string, float64, error) {
 	t.Helper()
 	var out strings.Builder
 	g := &goReader{out: &out, progress: func(string) {}}
-	for i := range len(stream) { // byte by byte: a pipe may break anywhere
+	for i := range len(stream) { // byte by byte, because a pipe may split writes anywhere
 		g.Write([]byte{stream[i]})
 	}
 	g.close()
@@ -65,7 +65,7 @@ the last line`)
 	}
 }
 
-func TestAPackageNeverFailsUnseen(t *testing.T) {
+func TestGoReport_PackageFailuresAreCounted(t *testing.T) {
 	for name, tc := range map[string]struct{ stream, failure string }{
 		"does not compile": {`{"ImportPath":"x [x.test]","Action":"build-output","Output":"x.go:1: wrong\n"}
 {"ImportPath":"x [x.test]","Action":"build-fail"}
@@ -95,7 +95,7 @@ func TestEventsWithoutAPackageCount(t *testing.T) {
 	}
 }
 
-func TestOutputWithoutEventsIsNoReport(t *testing.T) {
+func TestGoReport_NoEventsIsAnError(t *testing.T) {
 	for _, stream := range []string{"", "ok  \tx\t0.1s\n", "{}", `{"Action":"pass"}`, `{"Action":"jump","Package":"x"}`, "null\n[1]\n"} {
 		if r, out, _, err := goReport(t, stream); err == nil {
 			t.Errorf("%q gave %+v", stream, r)
@@ -105,7 +105,7 @@ func TestOutputWithoutEventsIsNoReport(t *testing.T) {
 	}
 }
 
-func TestAHugeLineIsShownAndNotKept(t *testing.T) {
+func TestGoReport_LongLineIsNotBuffered(t *testing.T) {
 	var out strings.Builder
 	g := &goReader{out: &out, progress: func(string) {}}
 	part := []byte(strings.Repeat("x", 300_000))
@@ -127,7 +127,7 @@ func TestOnlyTheFirstNamesAreKept(t *testing.T) {
 	for i := range 250 {
 		r.fail(fmt.Sprint("Test", i, "x", strings.Repeat("ü", 1000)))
 	}
-	if want := "Test99x" + strings.Repeat("ü", 146); r.failed != 250 || len(r.names()) != 100 || r.names()[99] != want { // 300 bytes would cut a letter
+	if want := "Test99x" + strings.Repeat("ü", 146); r.failed != 250 || len(r.names()) != 100 || r.names()[99] != want { // 300 bytes would split a rune
 		t.Errorf("%d failed, %d names, the last %q", r.failed, len(r.names()), r.names()[len(r.names())-1])
 	}
 	if new(report).names() == nil {
@@ -135,7 +135,7 @@ func TestOnlyTheFirstNamesAreKept(t *testing.T) {
 	}
 }
 
-func TestCoverageOfAProfileIsThatOfItsStatements(t *testing.T) {
+func TestProfileCoverage(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "cover.out")
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -212,7 +212,7 @@ func utf16(text string) string {
 	return p
 }
 
-func TestBrokenJUnitReportsAreRefused(t *testing.T) {
+func TestInvalidJUnitReportsAreRejected(t *testing.T) {
 	for name, tc := range map[string]struct{ document, says string }{
 		"empty":       {"", "empty"},
 		"not XML":     {"PASS", "empty"},
@@ -230,7 +230,7 @@ func TestBrokenJUnitReportsAreRefused(t *testing.T) {
 			t.Errorf("%s: error %v, want %q", name, err, tc.says)
 		}
 	}
-	huge := append([]byte("<testsuite><!--"), make([]byte, maxReport)...)
+	huge := append([]byte("<testsuite><!--"), make([]byte, maxReportSize)...)
 	if err := new(report).addJUnit(huge); err == nil || !strings.Contains(err.Error(), "64 MB") {
 		t.Errorf("huge: error %v", err)
 	}

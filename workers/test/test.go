@@ -1,45 +1,46 @@
-// Package test does tasks of kind "test": it fetches a commit, runs the test
+// Package test runs tasks of kind "test": it fetches a commit, runs the test
 // command in it, and reads the report.
 //
 // Inputs:
 //
 //	repository, commit  what to test (see package gitsrc)
-//	directory           where in the checkout to run the command; its top by default
-//	command             program and arguments, no shell; by default, where there is a go.mod,
+//	directory           where to run the command; the root of the checkout by default
+//	command             program and arguments, no shell; if there is a go.mod, the default is
 //	                    go test -json -count=1 -cover -coverprofile … ./...
-//	format              "go": the command prints the events of go test -json;
-//	                    "junit": it writes JUnit XML; by default junit where there is a report
+//	format              "go": the command prints go test -json events;
+//	                    "junit": it writes JUnit XML; the default is junit if report is set
 //	report              the JUnit file, or a pattern with *, ? and ** (any directories),
-//	                    relative to the top of the checkout
+//	                    relative to the root of the checkout
 //	suite, url          passed to the command as PENSTOCK_SUITE and PENSTOCK_URL
 //
-// Outputs: passed, failed and skipped count tests; failures names the failed
-// ones, the first 100; coverage is in percent; durationMs is that of the
-// command alone.
+// Outputs: passed, failed and skipped are test counts; failures names the first
+// 100 failed tests; coverage is a percentage; durationMs covers only the
+// command.
 //
-// What counts as a test is what go test -v prints a result for: every test,
-// and every subtest beside its parent, so the numbers are those that people
-// see at their terminal. A package that fails without a failed test (it does
-// not compile, panics, exits) counts as one failed test, so that it cannot
-// pass unseen. In JUnit every testcase element counts, whatever the counts
-// in its suite's attributes say; an error of a whole suite counts as one. A
-// test that failed and passed when it ran again has passed, if the command
-// says so, too: one that exits with an error leaves each failure as it is,
-// because two tests of one name may be two tests.
+// A test is anything that go test -v prints a result for, including both
+// subtests and their parents, so the counts match what users see in a terminal.
+// A package that fails without a failed test (it does not compile, panics or
+// exits) counts as one failed test, so that it cannot go unnoticed. In JUnit,
+// every testcase element counts, regardless of the totals in its suite's
+// attributes, and a suite-level error counts as one failure. A test that fails
+// and then passes on a rerun counts as passed only if the command succeeds. If
+// the command fails, every failure stands, because two tests with the same name
+// may be different tests.
 //
-// Coverage is exact with the default command: covered statements of all. With
-// another command it is the mean of the percentages that go test -cover prints
-// for packages with statements, and 0 when it prints none and with JUnit.
+// With the default command, coverage is the exact percentage of covered
+// statements. With another command, it is the mean of the percentages that go
+// test -cover prints for packages with statements. It is 0 if none are printed,
+// and with JUnit.
 //
-// The outcome is succeeded when the tests ran and the report could be read,
-// also when tests failed: how many may fail is for the gate to say. It is
-// failed, with these codes, when there is nothing for a gate to judge:
-// tests_unreadable (no report, or a broken one), test_command_failed (it did
-// not start, or it failed though no test did), no_test_command, bad_inputs,
-// and those of package gitsrc.
+// The task succeeds if the tests ran and the report could be read, even if
+// tests failed; the gate decides how many may fail. The task fails if there is
+// nothing for a gate to evaluate, with one of these codes: tests_unreadable
+// (the report is missing or invalid), test_command_failed (the command did not
+// start, or failed although no test did), no_test_command, bad_inputs, and
+// those of package gitsrc.
 //
-// A report that is in the checkout before the command runs is removed first:
-// it says nothing about this run.
+// Any report that is already in the checkout is removed before the command
+// runs, because it does not describe this run.
 package test
 
 import (
@@ -59,19 +60,19 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Options of the handler; the zero value is good.
+// Options configures the handler. The zero value is ready to use.
 type Options struct {
-	// Grace is the time between asking a cancelled command to end and
-	// killing it; proc.DefaultGrace when 0.
+	// Grace is the time between asking a canceled command to exit and killing it;
+	// proc.DefaultGrace when 0.
 	Grace time.Duration
 }
 
-// New is the handler of kind "test".
+// New returns the handler for kind "test".
 func New(o Options) workers.Handler { return &handler{o} }
 
 type handler struct{ Options }
 
-// Formats of a report.
+// Report formats.
 const (
 	formatGo    = "go"
 	formatJUnit = "junit"
@@ -88,14 +89,14 @@ type inputs struct {
 	URL        string   `json:"url"`
 }
 
-// Do tests.
+// Do runs the tests.
 func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	outputs, err := h.test(ctx, job)
 	return kind.Result(ctx, outputs, nil, err)
 }
 
 func (h *handler) test(ctx context.Context, job *workers.Job) (map[string]any, error) {
-	in, err := read(job)
+	in, err := parseInputs(job)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +136,7 @@ func (h *handler) test(ctx context.Context, job *workers.Job) (map[string]any, e
 		"failures": r.names(), "durationMs": o.took.Milliseconds()}, nil
 }
 
-func read(job *workers.Job) (in inputs, err error) {
+func parseInputs(job *workers.Job) (in inputs, err error) {
 	if err := kind.Read(job, &in); err != nil {
 		return in, err
 	}
@@ -158,7 +159,8 @@ func read(job *workers.Job) (in inputs, err error) {
 	return in, nil
 }
 
-// plan is what to run. profile is where the coverage will be, if anywhere.
+// plan is a command to run. profile is the path of its coverage profile, if
+// any.
 type plan struct {
 	command []string
 	dir     string
@@ -191,22 +193,23 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 		return p, kind.Fail("no_test_command", "commit %s needs `command`: there is a default only for a directory with go.mod and without `report`", src.Commit)
 	}
 	p.profile = filepath.Join(job.Dir, "cover.out")
-	// -count=1: a result from a cache says nothing about what runs at PENSTOCK_URL
+	// -count=1, because a cached result says nothing about the service at
+	// PENSTOCK_URL.
 	p.command = []string{"go", "test", "-json", "-count=1", "-cover", "-coverprofile=" + p.profile, "./..."}
 	return p, nil
 }
 
-// outcome is what came of the command.
-type outcome struct {
+// commandResult is the result of running the test command.
+type commandResult struct {
 	goTest *goReader
 	tail   proc.Tail
 	err    error // why the command failed
 	took   time.Duration
 }
 
-func (h *handler) run(ctx context.Context, job *workers.Job, in inputs, p plan) (*outcome, error) {
+func (h *handler) run(ctx context.Context, job *workers.Job, in inputs, p plan) (*commandResult, error) {
 	fmt.Fprintf(job.Note, "running %s\n", strings.Join(p.command, " "))
-	o := &outcome{}
+	o := &commandResult{}
 	shown := io.MultiWriter(&o.tail, job.Stdout)
 	o.goTest = &goReader{out: shown, progress: job.Progress}
 	stdout := io.Writer(o.goTest)
@@ -227,9 +230,9 @@ func (h *handler) run(ctx context.Context, job *workers.Job, in inputs, p plan) 
 	return o, nil
 }
 
-// report reads what the tests reported and holds it against the exit of the
-// command.
-func (o *outcome) report(in inputs, checkout string) (r *report, err error) {
+// report reads the test report and reconciles it with the command's exit
+// status.
+func (o *commandResult) report(in inputs, checkout string) (r *report, err error) {
 	if in.Format == formatJUnit {
 		r, err = readReports(checkout, in.Report)
 	} else {
@@ -254,9 +257,9 @@ func (o *outcome) report(in inputs, checkout string) (r *report, err error) {
 	return r, nil
 }
 
-func (o *outcome) withTail(message string) string {
-	if said := o.tail.Lines(10); said != "" {
-		return message + "\n" + said
+func (o *commandResult) withTail(message string) string {
+	if lines := o.tail.Lines(10); lines != "" {
+		return message + "\n" + lines
 	}
 	return message
 }

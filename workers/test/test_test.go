@@ -27,7 +27,7 @@ func repo(t *testing.T, files map[string]string) (r *workertest.Repo, with map[s
 	return r, map[string]any{"repository": r.Dir, "commit": commit}
 }
 
-func do(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
+func runHandler(t *testing.T, with map[string]any) (*workers.Job, events.Result) {
 	t.Helper()
 	job := workertest.New(t, with)
 	return job, test.New(test.Options{}).Do(t.Context(), job)
@@ -88,7 +88,7 @@ func TestAGoModuleIsTested(t *testing.T) {
 	t.Setenv("CLOUD_SECRET", "s3cret")
 	_, with := repo(t, shop)
 	with["suite"], with["url"] = "e2e", "http://127.0.0.1:1"
-	job, res := do(t, with)
+	job, res := runHandler(t, with)
 	wantOutputs(t, res, map[string]any{"passed": 2, "failed": 0, "skipped": 1, "coverage": 50.0, "failures": []string{}})
 	out := workertest.Text(job.Stdout)
 	if !strings.Contains(out, "--- PASS: TestAdd/small") || strings.Contains(out, `"Action"`) {
@@ -102,7 +102,7 @@ func TestAGoModuleIsTested(t *testing.T) {
 	}
 }
 
-func TestFailedTestsAreForTheGate(t *testing.T) {
+func TestFailedTestsDoNotFailTheTask(t *testing.T) {
 	r, with := repo(t, shop)
 	with["commit"] = r.Commit("break it", map[string]string{
 		"shop.go":          "package shop\n\nfunc Add(a, b int) int { return a - b }\n",
@@ -111,20 +111,20 @@ func TestFailedTestsAreForTheGate(t *testing.T) {
 		"panics/p_test.go": "package panics\n\nimport \"testing\"\n\nfunc TestP(t *testing.T) { panic(\"oh\") }\n",
 		"exits/e_test.go":  "package exits\n\nimport (\n\t\"os\"\n\t\"testing\"\n)\n\nfunc TestMain(m *testing.M) { os.Exit(3) }\n",
 	})
-	_, res := do(t, with)
+	_, res := runHandler(t, with)
 	wantOutputs(t, res, map[string]any{"passed": 0, "failed": 5, "skipped": 1, "coverage": res.Outputs["coverage"], "failures": []string{
 		"shop.example.TestAdd/small", "shop.example.TestAdd", "shop.example/broken (does not compile)",
 		"shop.example/exits (failed outside its tests)", "shop.example/panics.TestP"}})
 }
 
-func TestACommandOfOnesOwnPrintsGoEvents(t *testing.T) {
+func TestCustomCommandWithGoEvents(t *testing.T) {
 	r, with := repo(t, shop)
 	with["commit"] = r.Commit("move", map[string]string{"sub/go.mod": "module shop.example/sub\n\ngo 1.26\n", "sub/s_test.go": "package sub\n\nimport \"testing\"\n\nfunc TestS(t *testing.T) {}\n"})
 	with["directory"], with["command"] = "sub", []string{"go", "test", "-json", "./..."}
-	_, res := do(t, with)
+	_, res := runHandler(t, with)
 	wantOutputs(t, res, map[string]any{"passed": 1, "failed": 0, "skipped": 0, "coverage": 0.0, "failures": []string{}})
 	with["command"] = []string{"go", "test", "./..."}
-	_, res = do(t, with)
+	_, res = runHandler(t, with)
 	wantFailure(t, res, "tests_unreadable", "-json", "ok")
 }
 
@@ -134,14 +134,14 @@ func TestJUnitFilesAreRead(t *testing.T) {
 	_, with := repo(t, map[string]string{"r.xml": junit, "app/build/old.xml": "<testsuite><testcase name='stale'/></testsuite>"})
 	with["report"] = "**/build/*.xml"
 	with["command"] = []string{"sh", "-c", "mkdir -p web/build; cp r.xml web/build/1.xml; cp r.xml app/build/2.xml; echo testing; exit 1"}
-	job, res := do(t, with)
+	job, res := runHandler(t, with)
 	wantOutputs(t, res, map[string]any{"passed": 2, "failed": 2, "skipped": 0, "coverage": 0.0, "failures": []string{"s.b", "s.b"}})
 	if out := workertest.Text(job.Stdout); out != "testing\n" {
 		t.Errorf("shown %q", out)
 	}
 }
 
-func TestWithoutAResultTheTaskFails(t *testing.T) {
+func TestTaskFailsWithoutUsableReport(t *testing.T) {
 	_, with := repo(t, map[string]string{"r.xml": "<testsuite><testcase name='a'/></testsuite>", "cut.xml": "<testsuite>", "r2/x.xml": "no"})
 	for name, tc := range map[string]struct {
 		more map[string]any
@@ -170,7 +170,7 @@ func TestWithoutAResultTheTaskFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := map[string]any{"repository": with["repository"], "commit": with["commit"]}
 			maps.Copy(m, tc.more)
-			_, res := do(t, m)
+			_, res := runHandler(t, m)
 			wantFailure(t, res, tc.code, tc.says)
 		})
 	}
@@ -187,7 +187,7 @@ func (c *cancelOnOutput) Write(p []byte) (int, error) {
 	return c.Output.Write(p)
 }
 
-func TestACancelledTestSaysWhyItEnded(t *testing.T) {
+func TestCancellationReportsCause(t *testing.T) {
 	_, with := repo(t, map[string]string{"a": "1"})
 	with["command"] = []string{"sh", "-c", "echo ready; exec sleep 600"}
 	for cause, outcome := range map[error]string{workers.ErrCancelled: events.Cancelled, workers.ErrTimeout: events.TimedOut} {
@@ -206,7 +206,7 @@ func TestTheTestsLeaveNothingOutsideTheirDirectory(t *testing.T) {
 	_, with := repo(t, map[string]string{"a": "1"})
 	with["command"] = []string{"sh", "-c", `mktemp; echo '<testsuite/>' >r.xml`}
 	with["report"] = "r.xml"
-	job, res := do(t, with)
+	job, res := runHandler(t, with)
 	wantOutputs(t, res, map[string]any{"passed": 0, "failed": 0, "skipped": 0, "coverage": 0.0, "failures": []string{}})
 	made := strings.TrimSpace(workertest.Text(job.Stdout))
 	if _, err := os.Stat(made); err != nil || !strings.HasPrefix(made, job.Dir) {
@@ -214,16 +214,17 @@ func TestTheTestsLeaveNothingOutsideTheirDirectory(t *testing.T) {
 	}
 }
 
-// Whether a test that passed when it ran again has passed is for its runner to say.
-func TestAFlakyTestHasPassedWhenTheCommandSaysSo(t *testing.T) {
+// The test runner's exit status decides whether a test that passed on a rerun
+// counts as passed.
+func TestFlakyTestPassesOnlyIfCommandSucceeds(t *testing.T) {
 	_, with := repo(t, map[string]string{"report.txt": `<testsuite name="s"><testcase name="t"><failure/></testcase><testcase name="t"/></testsuite>`})
-	with["report"] = "out [1].xml" // a name, though it could be a pattern
+	with["report"] = "out [1].xml" // a literal name that is also a valid pattern
 	for exit, want := range map[string]map[string]any{
 		"0": {"passed": 1, "failed": 0, "skipped": 0, "coverage": 0.0, "failures": []string{}},
 		"1": {"passed": 1, "failed": 1, "skipped": 0, "coverage": 0.0, "failures": []string{"s.t"}},
 	} {
 		with["command"] = []string{"sh", "-c", "cp report.txt 'out [1].xml'; exit " + exit}
-		job, res := do(t, with)
+		job, res := runHandler(t, with)
 		wantOutputs(t, res, want)
 		if told := strings.Contains(workertest.Text(job.Note), "flaky: s.t"); told != (exit == "0") {
 			t.Errorf("exit %s: the log says %q", exit, workertest.Text(job.Note))
