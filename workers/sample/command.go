@@ -13,47 +13,47 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// command runs a line of the shell that prints a number, or
-// {"value": 0.02, "baseline": 0.01}, last. What differs from version to version
-// is in variables, so that no name of a branch or tag is run.
-func (h *handler) command(ctx context.Context, q *question) (answer, error) {
+// command runs a shell command whose last line of output is a number or
+// {"value": 0.02, "baseline": 0.01}. Version-specific values are passed in
+// environment variables, so that a branch or tag name is never executed.
+func (h *handler) command(ctx context.Context, q *sampleRequest) (measurement, error) {
 	if !h.opts.Commands {
-		return answer{}, kind.Fail(codeNotHere, "this worker runs no commands for metrics, because it does not serve the kind command")
+		return measurement{}, kind.Fail(codeUnavailable, "this worker runs no commands for metrics, because it does not serve the kind command")
 	}
-	if inserted.MatchString(q.text) {
-		return answer{}, kind.Fail(codeInput, "a command reads variables such as $PENSTOCK_ARTIFACT, and no ${{ }}")
+	if placeholderPattern.MatchString(q.text) {
+		return measurement{}, kind.Fail(codeInput, "a command reads variables such as $PENSTOCK_ARTIFACT, and no ${{ }}")
 	}
 	env, err := proc.EnvIn(q.job.Dir, append(exec.Variables(&q.job.Task),
-		"PENSTOCK_ARTIFACT="+q.Artifact, "PENSTOCK_COMMIT="+text(q.Version["commit"]),
-		"PENSTOCK_BASELINE="+text(q.Baseline["digest"]), "PENSTOCK_BASELINE_COMMIT="+text(q.Baseline["commit"]))...)
+		"PENSTOCK_ARTIFACT="+q.Artifact, "PENSTOCK_COMMIT="+stringOrEmpty(q.Version["commit"]),
+		"PENSTOCK_BASELINE="+stringOrEmpty(q.Baseline["digest"]), "PENSTOCK_BASELINE_COMMIT="+stringOrEmpty(q.Baseline["commit"]))...)
 	if err != nil {
-		return answer{}, err
+		return measurement{}, err
 	}
-	var printed, said proc.Tail
+	var stdout, stderr proc.Tail
 	err = proc.Run(ctx, proc.Command{Args: []string{"sh", "-c", q.text}, Dir: q.job.Dir, Env: env,
-		Stdout: io.MultiWriter(q.job.Stdout, &printed), Stderr: io.MultiWriter(q.job.Stderr, &said)})
+		Stdout: io.MultiWriter(q.job.Stdout, &stdout), Stderr: io.MultiWriter(q.job.Stderr, &stderr)})
 	if exit, ok := errors.AsType[*proc.ExitError](err); ok {
-		return answer{}, kind.Fail(codeNoAnswer, "%s", strings.TrimSpace(fmt.Sprintf("the command failed with exit code %d\n%s", exit.Code, said.Lines(3))))
+		return measurement{}, kind.Fail(codeNoAnswer, "%s", strings.TrimSpace(fmt.Sprintf("the command failed with exit code %d\n%s", exit.Code, stderr.Lines(3))))
 	}
 	if err != nil {
-		return answer{}, err
+		return measurement{}, err
 	}
-	return readPrinted(printed.Lines(1))
+	return parseCommandOutput(stdout.Lines(1))
 }
 
-func text(v any) string {
+func stringOrEmpty(v any) string {
 	s, _ := v.(string)
 	return s
 }
 
-func readPrinted(line string) (a answer, err error) {
+func parseCommandOutput(line string) (a measurement, err error) {
 	var doc any
 	if json.Unmarshal([]byte(line), &doc) != nil {
 		doc = strings.TrimSpace(line)
 	}
 	if both, ok := doc.(map[string]any); ok {
 		if b, known := both["baseline"]; known && b != nil {
-			v, err := number(b, "/baseline")
+			v, err := toNumber(b, "/baseline")
 			if err != nil {
 				return a, kind.Fail(codeBadAnswer, "the command printed %s: %v", line, err)
 			}
@@ -61,7 +61,7 @@ func readPrinted(line string) (a answer, err error) {
 		}
 		doc = both["value"]
 	}
-	if a.value, err = number(doc, ""); err != nil {
+	if a.value, err = toNumber(doc, ""); err != nil {
 		return a, kind.Fail(codeBadAnswer, `the last line that the command printed is %q, neither a number nor {"value": 0.02, "baseline": 0.01}`, line)
 	}
 	return a, nil

@@ -13,18 +13,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// prometheus asks a Prometheus server, or one that answers like it, by an
-// instant query.
-func (h *handler) prometheus(ctx context.Context, q *question) (answer, error) {
-	server, err := q.server()
+// prometheus runs an instant query against a Prometheus-compatible server.
+func (h *handler) prometheus(ctx context.Context, q *sampleRequest) (measurement, error) {
+	server, err := q.prometheusURL()
 	if err != nil {
-		return answer{}, err
+		return measurement{}, err
 	}
 	token, err := tokenFor(server)
 	if err != nil {
-		return answer{}, err
+		return measurement{}, err
 	}
-	return q.perVersion(ctx, inPromQL, func(ctx context.Context, text string) (float64, error) {
+	return q.perVersion(ctx, escapePromQL, func(ctx context.Context, text string) (float64, error) {
 		u := server.JoinPath("api/v1/query")
 		u.RawQuery = url.Values{"query": {text}}.Encode()
 		status, body, err := h.get(ctx, u, token)
@@ -35,8 +34,8 @@ func (h *handler) prometheus(ctx context.Context, q *question) (answer, error) {
 	})
 }
 
-// server is the address of the Prometheus server of an environment.
-func (q *question) server() (*url.URL, error) {
+// prometheusURL returns the URL of the environment's Prometheus server.
+func (q *sampleRequest) prometheusURL() (*url.URL, error) {
 	var named any
 	if q.job.Environment != nil {
 		named = q.job.Environment.Config["prometheus"]
@@ -56,8 +55,8 @@ func (q *question) server() (*url.URL, error) {
 	return u, nil
 }
 
-// tokenFor is the worker's token for a server. Only the one that the worker
-// itself names gets it, and not every server that a definition names.
+// tokenFor returns the worker's token if server is the one in the worker's own
+// PROMETHEUS_URL. Other servers that a definition names never get the token.
 func tokenFor(server *url.URL) (string, error) {
 	own, err := url.Parse(os.Getenv("PROMETHEUS_URL"))
 	if err != nil || own.Scheme != server.Scheme || own.Host != server.Host {
@@ -66,22 +65,23 @@ func tokenFor(server *url.URL) (string, error) {
 	if file := os.Getenv("PROMETHEUS_TOKEN_FILE"); file != "" {
 		text, err := os.ReadFile(file)
 		if err != nil {
-			return "", kind.Fail(codeNotHere, "PROMETHEUS_TOKEN_FILE of the worker cannot be read: %v", err)
+			return "", kind.Fail(codeUnavailable, "PROMETHEUS_TOKEN_FILE of the worker cannot be read: %v", err)
 		}
 		return strings.TrimSpace(string(text)), nil
 	}
 	return os.Getenv("PROMETHEUS_TOKEN"), nil
 }
 
-// inPromQL makes a value safe in a quoted text of PromQL, whatever the quotes.
-func inPromQL(value string) string {
+// escapePromQL escapes a value for a PromQL string literal with any kind of
+// quotes.
+func escapePromQL(value string) string {
 	return strings.NewReplacer(`\`, `\\`, `"`, `\x22`, `'`, `\x27`, "`", `\x60`, "\n", `\n`).Replace(value)
 }
 
-// maxQuoted is how much of a query an error shows, in bytes.
+// maxQuoted is the maximum number of bytes of a label set shown in an error.
 const maxQuoted = 300
 
-func (q *question) readPrometheus(u *url.URL, status int, body []byte) (float64, error) {
+func (q *sampleRequest) readPrometheus(u *url.URL, status int, body []byte) (float64, error) {
 	var a struct {
 		Status   string   `json:"status"`
 		Error    string   `json:"error"`
@@ -98,7 +98,7 @@ func (q *question) readPrometheus(u *url.URL, status int, body []byte) (float64,
 	case status == http.StatusNotFound:
 		return 0, kind.Fail(codeNoAnswer, "%s has no Prometheus API at %s; the address may lack a path, such as /prometheus", u.Host, u.Path)
 	}
-	if err := refused(u, status, "set PROMETHEUS_URL and PROMETHEUS_TOKEN for the worker; the token is sent to that server only"); err != nil {
+	if err := statusError(u, status, "set PROMETHEUS_URL and PROMETHEUS_TOKEN for the worker; the token is sent to that server only"); err != nil {
 		return 0, err
 	}
 	if problem != nil || a.Status != "success" {
@@ -107,11 +107,11 @@ func (q *question) readPrometheus(u *url.URL, status int, body []byte) (float64,
 	for _, w := range a.Warnings {
 		q.note("Prometheus warns: %s", w)
 	}
-	return value(a.Data.Type, a.Data.Result)
+	return parseInstantResult(a.Data.Type, a.Data.Result)
 }
 
-// value reads the result of an instant query that is one number.
-func value(form string, result json.RawMessage) (float64, error) {
+// parseInstantResult parses an instant query result that is a single number.
+func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 	type point [2]any // time and value
 	var one point
 	switch form {
@@ -131,7 +131,7 @@ func value(form string, result json.RawMessage) (float64, error) {
 		case len(series) == 0:
 			return 0, kind.Fail(codeNoData, "Prometheus has no data for the query: no series matches it. Check names and labels, and that the version is scraped. If the series appears with the first error only, write (… or vector(0))")
 		case len(series) > 1:
-			return 0, kind.Fail(codeBadAnswer, "the query has %d answers, such as %s and %s; make one of them, as with sum(…)", len(series), labels(series[0].Metric), labels(series[1].Metric))
+			return 0, kind.Fail(codeBadAnswer, "the query has %d answers, such as %s and %s; make one of them, as with sum(…)", len(series), formatLabels(series[0].Metric), formatLabels(series[1].Metric))
 		case series[0].Value == nil:
 			return 0, kind.Fail(codeBadAnswer, "the answer is a histogram, not a number; use histogram_quantile(…)")
 		}
@@ -147,8 +147,8 @@ func value(form string, result json.RawMessage) (float64, error) {
 	return v, nil
 }
 
-func labels(m map[string]string) string {
-	text, _ := json.Marshal(m) // texts always encode
+func formatLabels(m map[string]string) string {
+	text, _ := json.Marshal(m) // strings always encode
 	if len(text) > maxQuoted {
 		return string(text[:maxQuoted]) + "…"
 	}

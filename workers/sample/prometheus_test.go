@@ -17,7 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// startPrometheus runs a real server that scrapes these applications, and gives its address.
+// startPrometheus starts a real server that scrapes the applications and
+// returns its URL.
 func startPrometheus(t *testing.T, applications ...string) string {
 	t.Helper()
 	program, err := exec.LookPath("prometheus")
@@ -57,10 +58,10 @@ scrape_configs: [{job_name: shop, static_configs: [{targets: ['%s']}]}]
 	return "http://" + address
 }
 
-// A canary with more errors than the old version is seen by its commit, which
-// is a label of the application's metrics.
+// A canary with more errors than the old version is identified by the commit
+// label on the application's metrics.
 func TestARealPrometheusTellsVersionsApart(t *testing.T) {
-	t.Parallel() // it takes a few seconds to scrape for the first time
+	t.Parallel() // the first scrape takes a few seconds
 	application := func(commit string, failed int) string {
 		return strings.TrimPrefix(serve(t, func(*http.Request) string {
 			return fmt.Sprintf(`http_requests_total{commit="%s",code="200"} %d`+"\n"+`http_requests_total{commit="%[1]s",code="500"} %[3]d`+"\n", commit, 100-failed, failed)
@@ -70,12 +71,12 @@ func TestARealPrometheusTellsVersionsApart(t *testing.T) {
 	const share = `(sum(http_requests_total{commit="${{ artifact.commit }}",code=~"5.."}) or vector(0)) / sum(http_requests_total{commit="${{ artifact.commit }}"})`
 	var r events.Result
 	for until := time.Now().Add(time.Minute); r.Outputs["baseline"] == nil && time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
-		r = ask(t, Options{}, "prometheus", share, config) // until it has scraped both
+		r = takeSample(t, Options{}, "prometheus", share, config) // until it has scraped both
 	}
-	wants(t, r, 0.25, 0.05, "")
-	wants(t, ask(t, Options{}, "prometheus", `http_requests_total`, config), 0, nil, "sum(…)")
-	wants(t, ask(t, Options{}, "prometheus", `http_requests_total{commit="none"}`, config), 0, nil, "no data")
-	wants(t, ask(t, Options{}, "prometheus", `sum(`, config), 0, nil, "refuses the query")
-	wants(t, ask(t, Options{}, "prometheus", `http_requests_total[5m]`, config), 0, nil, "rate(…)")
-	wants(t, ask(t, Options{}, "prometheus", `vector(0) / 0`, config), 0, nil, "nothing to count")
+	checkResult(t, r, 0.25, 0.05, "")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total`, config), 0, nil, "sum(…)")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total{commit="none"}`, config), 0, nil, "no data")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `sum(`, config), 0, nil, "refuses the query")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total[5m]`, config), 0, nil, "rate(…)")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `vector(0) / 0`, config), 0, nil, "nothing to count")
 }

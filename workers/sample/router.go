@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// figures are what the provider router can be asked for.
-var figures = map[string]func(t deploy.Traffic, window time.Duration) float64{
+// routerMetrics lists the metrics that the router provider supports.
+var routerMetrics = map[string]func(t deploy.Traffic, window time.Duration) float64{
 	"requests": func(t deploy.Traffic, window time.Duration) float64 { return float64(t.Requests) / window.Seconds() },
 	"errors":   func(t deploy.Traffic, _ time.Duration) float64 { return float64(t.Errors) / float64(t.Requests) },
 	"p50":      func(t deploy.Traffic, _ time.Duration) float64 { return time.Duration(t.P50).Seconds() },
@@ -21,11 +21,11 @@ var figures = map[string]func(t deploy.Traffic, window time.Duration) float64{
 	"p99":      func(t deploy.Traffic, _ time.Duration) float64 { return time.Duration(t.P99).Seconds() },
 }
 
-// router gives a figure of the router of the environment's target.
-func (h *handler) router(ctx context.Context, q *question) (a answer, err error) {
-	figure := figures[q.text]
+// router reads a metric from the router of the environment's target.
+func (h *handler) router(ctx context.Context, q *sampleRequest) (a measurement, err error) {
+	figure := routerMetrics[q.text]
 	if figure == nil {
-		return a, kind.Fail(codeInput, "the router has no %q; it has %s", q.text, strings.Join(slices.Sorted(maps.Keys(figures)), ", "))
+		return a, kind.Fail(codeInput, "the router has no %q; it has %s", q.text, strings.Join(slices.Sorted(maps.Keys(routerMetrics)), ", "))
 	}
 	seen, err := deploy.Watch(ctx, h.opts.Targets, q.job.Environment, q.Artifact, q.window)
 	if err != nil {
@@ -43,8 +43,9 @@ func (h *handler) router(ctx context.Context, q *question) (a answer, err error)
 	return a, nil
 }
 
-// log counts the matches of a regular expression in what instances print, each minute.
-func (h *handler) log(ctx context.Context, q *question) (a answer, err error) {
+// log measures a regular expression's matches per minute in the instances'
+// output.
+func (h *handler) log(ctx context.Context, q *sampleRequest) (a measurement, err error) {
 	if _, err := regexp.Compile(q.text); err != nil {
 		return a, kind.Fail(codeInput, "the query of log is no regular expression (RE2): %v", err)
 	}
@@ -55,5 +56,5 @@ func (h *handler) log(ctx context.Context, q *question) (a answer, err error) {
 	if found.New == nil {
 		return a, kind.Fail(codeNoData, "no instance of the new version has run in the last %v", q.window)
 	}
-	return answer{value: *found.New, baseline: found.Old}, nil
+	return measurement{value: *found.New, baseline: found.Old}, nil
 }

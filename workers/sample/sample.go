@@ -1,21 +1,22 @@
-// Package sample is the worker of kind "sample": it measures one metric once,
-// while a new version is analyzed. It judges nothing.
+// Package sample runs tasks of kind "sample": it measures one metric once
+// during the analysis of a new version. It does not evaluate the value.
 //
-// The input query has one key, the provider, and its question:
+// The input query has a single key, the provider, whose value is the query:
 //
-//   - prometheus: an instant query. The server is prometheus in the
-//     configuration of the environment, else PROMETHEUS_URL of the worker.
-//   - http: an address whose answer is JSON: a number, or with one at the JSON
-//     pointer behind # (RFC 6901).
-//   - command: a line for the shell that prints a number.
-//   - log: a regular expression; its matches each minute in what the
-//     application prints.
-//   - router: requests, errors, p50, p95 or p99, as the target's own router has
-//     seen them.
+//   - prometheus: an instant query. The server is the prometheus setting in the
+//     environment's configuration, or else the worker's PROMETHEUS_URL.
+//   - http: a URL that returns JSON: either a number, or a document with a
+//     number at the JSON pointer (RFC 6901) after the #.
+//   - command: a shell command that prints a number.
+//   - log: a regular expression; the value is its matches per minute in the
+//     application's output.
+//   - router: requests, errors, p50, p95 or p99, as measured by the target's
+//     own router.
 //
-// The output value is the answer for the new version, baseline that for the old
-// one in the same minutes, where the two can be told apart. No answer is a
-// failure, which the engine counts as an inconclusive sample.
+// The output value is the measurement for the new version. baseline is the
+// measurement for the old version over the same window, if the two can be
+// distinguished. Without a measurement the task fails, which the engine counts
+// as an inconclusive sample.
 package sample
 
 import (
@@ -36,21 +37,21 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// Codes of samples that could not be taken.
+// Error codes for samples that could not be taken.
 const (
-	codeInput     = "bad_input"   // the question makes no sense
-	codeNoData    = "no_data"     // there is nothing to measure
-	codeNoAnswer  = "no_answer"   // who is asked does not answer
-	codeBadAnswer = "bad_answer"  // the answer is no number
-	codeNotHere   = "unavailable" // this worker cannot ask that
+	codeInput       = "bad_input"   // the query is invalid
+	codeNoData      = "no_data"     // there is nothing to measure
+	codeNoAnswer    = "no_answer"   // the data source did not respond successfully
+	codeBadAnswer   = "bad_answer"  // the response is not a number
+	codeUnavailable = "unavailable" // this worker cannot run the query
 )
 
-// Options of the handler; the zero value is ready for use.
+// Options configures the handler. The zero value is ready to use.
 type Options struct {
-	// Commands allows the provider command. Whoever may write a workflow then
-	// runs commands on this worker.
+	// Commands enables the command provider. Anyone who can write a workflow can
+	// then run commands on this worker.
 	Commands bool
-	// Targets are the drivers of the targets whose routers can be asked, as for
+	// Targets holds the drivers of the targets whose routers can be queried, as in
 	// deploy.New.
 	Targets map[string]deploy.Driver
 }
@@ -63,31 +64,31 @@ type handler struct {
 // New returns the handler of kind "sample".
 func New(opts Options) workers.Handler { return &handler{opts: opts, client: newClient()} }
 
-// question is what a task asks.
-type question struct {
+// sampleRequest holds a task's inputs.
+type sampleRequest struct {
 	Metric   string            `json:"metric"`
 	Query    map[string]string `json:"query"`
 	Artifact string            `json:"artifact"`
-	Version  map[string]any    `json:"version"`  // what is known of the new version: digest, commit, tag …
-	Baseline map[string]any    `json:"baseline"` // and of the old one
+	Version  map[string]any    `json:"version"`  // attributes of the new version: digest, commit, tag …
+	Baseline map[string]any    `json:"baseline"` // attributes of the old version
 	Window   string            `json:"window"`
 
-	text   string        // of the query
-	window time.Duration // that the sample covers
+	text   string        // the query string
+	window time.Duration // the period that the sample covers
 	job    *workers.Job
 }
 
-// answer is what was measured.
-type answer struct {
+// measurement is the result of a query.
+type measurement struct {
 	value    float64
-	baseline *float64 // nil where it is not known
+	baseline *float64 // nil if unknown
 }
 
 // Do takes one sample.
 func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
-	providers := map[string]func(context.Context, *question) (answer, error){
+	providers := map[string]func(context.Context, *sampleRequest) (measurement, error){
 		"prometheus": h.prometheus, "http": h.http, "command": h.command, "log": h.log, "router": h.router}
-	q, err := read(job)
+	q, err := parseInputs(job)
 	if err != nil {
 		return workers.Fail(codeInput, err.Error(), false)
 	}
@@ -98,26 +99,26 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	}
 	a, err := measure(ctx, q)
 	if err == nil {
-		err = finite(a.value)
+		err = checkFinite(a.value)
 	}
 	if err != nil {
 		return kind.Failed(ctx, err, codeNoAnswer)
 	}
 	outputs := map[string]any{"value": a.value}
-	if a.baseline != nil && finite(*a.baseline) == nil {
+	if a.baseline != nil && checkFinite(*a.baseline) == nil {
 		outputs["baseline"] = *a.baseline
 	}
-	said, _ := json.Marshal(outputs) // finite numbers always encode
-	q.note("%s: %s", q.Metric, said)
+	encoded, _ := json.Marshal(outputs) // finite numbers always encode
+	q.note("%s: %s", q.Metric, encoded)
 	return events.Result{Outcome: events.Succeeded, Outputs: outputs}
 }
 
-func read(job *workers.Job) (*question, error) {
+func parseInputs(job *workers.Job) (*sampleRequest, error) {
 	text, err := json.Marshal(job.With)
 	if err != nil {
 		return nil, err
 	}
-	q := &question{job: job, window: time.Minute}
+	q := &sampleRequest{job: job, window: time.Minute}
 	if err := json.Unmarshal(text, q); err != nil {
 		return nil, fmt.Errorf("inputs: %w", err)
 	}
@@ -140,12 +141,12 @@ func read(job *workers.Job) (*question, error) {
 	return q, nil
 }
 
-func (q *question) note(format string, args ...any) {
+func (q *sampleRequest) note(format string, args ...any) {
 	fmt.Fprintf(q.job.Note, format+"\n", args...)
 }
 
-// finite refuses what is no number to compare with.
-func finite(v float64) error {
+// checkFinite rejects NaN and infinite values.
+func checkFinite(v float64) error {
 	switch {
 	case math.IsNaN(v):
 		return kind.Fail(codeNoData, "the answer is NaN, as after a division of 0 by 0: there was probably nothing to count, such as no requests")

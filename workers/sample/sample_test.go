@@ -24,8 +24,8 @@ const (
 	oldDigest = "sha256:bb"
 )
 
-// ask takes a sample of a deployment that has replaced an older one.
-func ask(t *testing.T, opts Options, provider, query string, config map[string]any) events.Result {
+// takeSample samples a deployment that has replaced an older one.
+func takeSample(t *testing.T, opts Options, provider, query string, config map[string]any) events.Result {
 	t.Helper()
 	job := workertest.New(t, map[string]any{"query": map[string]any{provider: query}, "metric": "m", "artifact": newDigest, "window": "30s",
 		"version":  map[string]any{"digest": newDigest, "commit": "new1", "tag": `v2"'&`},
@@ -34,19 +34,19 @@ func ask(t *testing.T, opts Options, provider, query string, config map[string]a
 	return New(opts).Do(t.Context(), job)
 }
 
-// Users with a flag and others are told apart by its variants.
-func TestAQueryReadsWhatItsVersionSays(t *testing.T) {
-	q := &question{text: "${{ flag.variant }} in ${{ env.name }}, ${{ env.config.zone }}", job: workertest.New(t, nil)}
+// A flag's variants distinguish users who have the flag from those who do not.
+func TestExpand_VersionAndEnvironmentValues(t *testing.T) {
+	q := &sampleRequest{text: "${{ flag.variant }} in ${{ env.name }}, ${{ env.config.zone }}", job: workertest.New(t, nil)}
 	q.job.Environment = &events.TaskEnvironment{Name: "new-checkout@production", Config: map[string]any{"zone": "eu"}}
-	got, err := q.fill(map[string]any{"flag.variant": "one-page", "env.name": "production"}, strings.ToUpper)
+	got, err := q.expand(map[string]any{"flag.variant": "one-page", "env.name": "production"}, strings.ToUpper)
 	if err != nil || got != "ONE-PAGE in PRODUCTION, EU" {
 		t.Errorf("%q, %v", got, err)
 	}
 }
 
-// wants compares a result with a value and its baseline (nil for none), or with
-// a part of an error.
-func wants(t *testing.T, r events.Result, value float64, baseline any, problem string) {
+// checkResult checks a result against a value and baseline (nil for none), or
+// against a substring of the error message.
+func checkResult(t *testing.T, r events.Result, value float64, baseline any, problem string) {
 	t.Helper()
 	switch {
 	case problem != "":
@@ -60,7 +60,7 @@ func wants(t *testing.T, r events.Result, value float64, baseline any, problem s
 	}
 }
 
-// serve answers each request by its path and query, "" for 404.
+// serve starts a server that responds with answer's result, or 404 if it is "".
 func serve(t *testing.T, answer func(r *http.Request) string) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,7 +74,7 @@ func serve(t *testing.T, answer func(r *http.Request) string) string {
 	return s.URL
 }
 
-func TestANumberOverHTTP(t *testing.T) {
+func TestHTTPProvider(t *testing.T) {
 	url := serve(t, func(r *http.Request) string {
 		return map[string]string{
 			"/number":                "0.25",
@@ -106,21 +106,21 @@ func TestANumberOverHTTP(t *testing.T) {
 		{"/gone", 0, nil, "404"},
 	} {
 		t.Run(c.query, func(t *testing.T) {
-			wants(t, ask(t, Options{}, "http", url+c.query, nil), c.value, c.baseline, c.problem)
+			checkResult(t, takeSample(t, Options{}, "http", url+c.query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	wants(t, ask(t, Options{}, "http", "shop/stats", nil), 0, nil, "no address like https://")
+	checkResult(t, takeSample(t, Options{}, "http", "shop/stats", nil), 0, nil, "no address like https://")
 }
 
 func TestMetadataOfCloudsIsNeverRead(t *testing.T) {
 	for ip, refuse := range map[string]bool{"169.254.169.254": true, "::ffff:169.254.169.254": true, "fd00:ec2::254": true, "127.0.0.1": false, "10.1.2.3": false} {
-		if err := allowed(netip.MustParseAddr(ip)); (err != nil) != refuse {
+		if err := checkAddress(netip.MustParseAddr(ip)); (err != nil) != refuse {
 			t.Errorf("%s: %v", ip, err)
 		}
 	}
 }
 
-func TestWhatPrometheusMayAnswer(t *testing.T) {
+func TestPrometheus_Responses(t *testing.T) {
 	answers := map[string]string{
 		"one":                    `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1,"0.5"]}]}}`,
 		"scalar":                 `{"status":"success","warnings":["slow"],"data":{"resultType":"scalar","result":[1,"2"]}}`,
@@ -164,16 +164,16 @@ func TestWhatPrometheusMayAnswer(t *testing.T) {
 		{`half{commit="${{ artifact.commit }}"}`, 7, nil, ""},
 	} {
 		t.Run(c.query, func(t *testing.T) {
-			wants(t, ask(t, Options{}, "prometheus", c.query, config), c.value, c.baseline, c.problem)
+			checkResult(t, takeSample(t, Options{}, "prometheus", c.query, config), c.value, c.baseline, c.problem)
 		})
 	}
-	wants(t, ask(t, Options{}, "prometheus", "one", map[string]any{"prometheus": url}), 0, nil, "may lack a path")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "one", map[string]any{"prometheus": url}), 0, nil, "may lack a path")
 }
 
-func TestWhoIsAskedAndWithWhichToken(t *testing.T) {
+func TestPrometheus_ServerAndTokenSelection(t *testing.T) {
 	t.Setenv("PROMETHEUS_URL", "")
-	wants(t, ask(t, Options{}, "prometheus", "up", nil), 0, nil, "PROMETHEUS_URL")
-	wants(t, ask(t, Options{}, "prometheus", "up", map[string]any{"prometheus": 9090}), 0, nil, "is no text")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "up", nil), 0, nil, "PROMETHEUS_URL")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "up", map[string]any{"prometheus": 9090}), 0, nil, "is no text")
 
 	guarded := func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer s3cret" {
@@ -186,7 +186,7 @@ func TestWhoIsAskedAndWithWhichToken(t *testing.T) {
 	defer own.Close()
 	defer other.Close()
 	t.Setenv("PROMETHEUS_URL", own.URL)
-	wants(t, ask(t, Options{}, "prometheus", "up", nil), 0, nil, "SSL_CERT_FILE")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "up", nil), 0, nil, "SSL_CERT_FILE")
 
 	trusting := New(Options{}).(*handler)
 	trusting.client.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: own.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs}
@@ -195,11 +195,11 @@ func TestWhoIsAskedAndWithWhichToken(t *testing.T) {
 		job.Environment = &events.TaskEnvironment{Name: "production", Config: config}
 		return trusting.Do(t.Context(), job)
 	}
-	wants(t, up(nil), 0, nil, "401 Unauthorized; set PROMETHEUS_URL and PROMETHEUS_TOKEN")
+	checkResult(t, up(nil), 0, nil, "401 Unauthorized; set PROMETHEUS_URL and PROMETHEUS_TOKEN")
 	t.Setenv("PROMETHEUS_TOKEN", "s3cret")
-	wants(t, up(nil), 1, nil, "")
-	wants(t, up(map[string]any{"prometheus": own.URL}), 1, nil, "")
-	wants(t, up(map[string]any{"prometheus": other.URL}), 0, nil, "401") // a definition does not get the token to another server
+	checkResult(t, up(nil), 1, nil, "")
+	checkResult(t, up(map[string]any{"prometheus": own.URL}), 1, nil, "")
+	checkResult(t, up(map[string]any{"prometheus": other.URL}), 0, nil, "401") // a definition cannot redirect the token to another server
 
 	file := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(file, []byte("s3cret\n"), 0o600); err != nil {
@@ -207,10 +207,10 @@ func TestWhoIsAskedAndWithWhichToken(t *testing.T) {
 	}
 	t.Setenv("PROMETHEUS_TOKEN", "")
 	t.Setenv("PROMETHEUS_TOKEN_FILE", file)
-	wants(t, up(nil), 1, nil, "")
+	checkResult(t, up(nil), 1, nil, "")
 }
 
-func TestANumberThatACommandPrints(t *testing.T) {
+func TestCommandProvider(t *testing.T) {
 	for query, c := range map[string]struct {
 		value    float64
 		baseline any
@@ -227,13 +227,13 @@ func TestANumberThatACommandPrints(t *testing.T) {
 		"echo ${{ artifact.tag }}":        {0, nil, "$PENSTOCK_ARTIFACT"},
 	} {
 		t.Run(query, func(t *testing.T) {
-			wants(t, ask(t, Options{Commands: true}, "command", query, nil), c.value, c.baseline, c.problem)
+			checkResult(t, takeSample(t, Options{Commands: true}, "command", query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	wants(t, ask(t, Options{}, "command", "echo 1", nil), 0, nil, "does not serve the kind command")
+	checkResult(t, takeSample(t, Options{}, "command", "echo 1", nil), 0, nil, "does not serve the kind command")
 }
 
-// fakeTarget has a router that tells the same of every environment.
+// fakeTarget has a router that reports fixed metrics.
 type fakeTarget struct {
 	deploy.Driver
 	seen deploy.Seen
@@ -250,15 +250,15 @@ func (f fakeTarget) Match(_ context.Context, _ deploy.Request, pattern string, _
 	return map[string]deploy.Matches{"panic": {New: new(4.0), Old: new(2.0)}, "first": {New: new(0.0)}}[pattern], nil
 }
 
-func TestWhatTheApplicationPrints(t *testing.T) {
+func TestLogProvider(t *testing.T) {
 	opts := Options{Targets: map[string]deploy.Driver{"local": fakeTarget{}}}
-	wants(t, ask(t, opts, "log", "panic", nil), 4, 2.0, "")
-	wants(t, ask(t, opts, "log", "first", nil), 0, nil, "")
-	wants(t, ask(t, opts, "log", "gone", nil), 0, nil, "no instance of the new version")
-	wants(t, ask(t, opts, "log", "(", nil), 0, nil, "no regular expression")
+	checkResult(t, takeSample(t, opts, "log", "panic", nil), 4, 2.0, "")
+	checkResult(t, takeSample(t, opts, "log", "first", nil), 0, nil, "")
+	checkResult(t, takeSample(t, opts, "log", "gone", nil), 0, nil, "no instance of the new version")
+	checkResult(t, takeSample(t, opts, "log", "(", nil), 0, nil, "no regular expression")
 }
 
-func TestFiguresOfTheRouter(t *testing.T) {
+func TestRouterProvider(t *testing.T) {
 	both := deploy.Seen{Window: deploy.Span(30 * time.Second),
 		New: deploy.Traffic{Requests: 60, Errors: 3, P50: deploy.Span(10 * time.Millisecond), P95: deploy.Span(200 * time.Millisecond), P99: deploy.Span(time.Second)},
 		Old: deploy.Traffic{Requests: 600, Errors: 6, P50: deploy.Span(20 * time.Millisecond), P95: deploy.Span(100 * time.Millisecond), P99: deploy.Span(2 * time.Second)}}
@@ -282,14 +282,14 @@ func TestFiguresOfTheRouter(t *testing.T) {
 		{first, "errors", 0.05, nil, ""},
 	} {
 		t.Run(c.query, func(t *testing.T) {
-			wants(t, ask(t, Options{Targets: map[string]deploy.Driver{"local": fakeTarget{seen: c.seen}}}, "router", c.query, nil), c.value, c.baseline, c.problem)
+			checkResult(t, takeSample(t, Options{Targets: map[string]deploy.Driver{"local": fakeTarget{seen: c.seen}}}, "router", c.query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	wants(t, ask(t, Options{}, "router", "errors", nil), 0, nil, `target "local" is not known to this worker`)
+	checkResult(t, takeSample(t, Options{}, "router", "errors", nil), 0, nil, `target "local" is not known to this worker`)
 }
 
 func TestAnUnknownProvider(t *testing.T) {
-	wants(t, ask(t, Options{}, "datadog", "x", nil), 0, nil, "it has command, http, log, prometheus, router")
+	checkResult(t, takeSample(t, Options{}, "datadog", "x", nil), 0, nil, "it has command, http, log, prometheus, router")
 }
 
 func TestASampleEndsWithItsTask(t *testing.T) {

@@ -18,21 +18,21 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// maxAnswer bounds what is read of an answer, in bytes.
-const maxAnswer = 4 << 20
+// maxResponseSize limits a response body, in bytes.
+const maxResponseSize = 4 << 20
 
-// newClient calls every address but those of a cloud's metadata.
-func newClient() *http.Client { return address.NewClient(allowed) }
+// newClient returns a client that blocks cloud metadata addresses.
+func newClient() *http.Client { return address.NewClient(checkAddress) }
 
-func allowed(ip netip.Addr) error {
+func checkAddress(ip netip.Addr) error {
 	if address.Metadata(ip) {
 		return kind.Fail(codeInput, "the address %s is link-local or one of a cloud's metadata, which is never called", ip)
 	}
 	return nil
 }
 
-// get reads an answer. Its error says who was asked, but shows no address whole:
-// there may be a password in it.
+// get sends a GET request and reads the response. Errors name only the host,
+// because the full URL may contain a password.
 func (h *handler) get(ctx context.Context, u *url.URL, token string) (status int, body []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -44,20 +44,20 @@ func (h *handler) get(ctx context.Context, u *url.URL, token string) (status int
 	}
 	res, err := h.client.Do(req)
 	if err != nil {
-		return 0, nil, unreached(u, err)
+		return 0, nil, unreachableError(u, err)
 	}
 	defer res.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(res.Body, maxAnswer+1))
+	body, err = io.ReadAll(io.LimitReader(res.Body, maxResponseSize+1))
 	if err != nil {
-		return 0, nil, unreached(u, err)
+		return 0, nil, unreachableError(u, err)
 	}
-	if len(body) > maxAnswer {
-		return 0, nil, kind.Fail(codeBadAnswer, "the answer of %s has more than %d MiB", u.Host, maxAnswer>>20)
+	if len(body) > maxResponseSize {
+		return 0, nil, kind.Fail(codeBadAnswer, "the answer of %s has more than %d MiB", u.Host, maxResponseSize>>20)
 	}
 	return res.StatusCode, body, nil
 }
 
-func unreached(u *url.URL, err error) error {
+func unreachableError(u *url.URL, err error) error {
 	if e, ok := errors.AsType[*events.TaskError](err); ok {
 		return e
 	}
@@ -71,8 +71,8 @@ func unreached(u *url.URL, err error) error {
 	return &events.TaskError{Code: codeNoAnswer, Message: text, Retryable: true}
 }
 
-// refused says what an HTTP status means, nil for a good one.
-func refused(u *url.URL, status int, hint string) error {
+// statusError returns an error for an HTTP status, or nil for a successful one.
+func statusError(u *url.URL, status int, hint string) error {
 	if status < 300 {
 		return nil
 	}
@@ -83,9 +83,9 @@ func refused(u *url.URL, status int, hint string) error {
 	return &events.TaskError{Code: codeNoAnswer, Message: text, Retryable: status >= 500 || status == http.StatusTooManyRequests}
 }
 
-// http asks an address for a JSON document with a number.
-func (h *handler) http(ctx context.Context, q *question) (answer, error) {
-	return q.perVersion(ctx, inURL, func(ctx context.Context, text string) (float64, error) {
+// http fetches a JSON document from a URL and reads a number from it.
+func (h *handler) http(ctx context.Context, q *sampleRequest) (measurement, error) {
+	return q.perVersion(ctx, escapeURL, func(ctx context.Context, text string) (float64, error) {
 		u, err := url.Parse(text)
 		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 			return 0, kind.Fail(codeInput, "the query of http is no address like https://shop.acme.example/stats#/errors/rate")
@@ -94,7 +94,7 @@ func (h *handler) http(ctx context.Context, q *question) (answer, error) {
 		u.Fragment, u.RawFragment = "", ""
 		status, body, err := h.get(ctx, u, "")
 		if err == nil {
-			err = refused(u, status, "for an address that needs a login, use the provider command")
+			err = statusError(u, status, "for an address that needs a login, use the provider command")
 		}
 		if err != nil {
 			return 0, err
@@ -111,8 +111,8 @@ func (h *handler) http(ctx context.Context, q *question) (answer, error) {
 	})
 }
 
-// inURL makes a value safe in the path and in the query of an address.
-func inURL(value string) string { return strings.ReplaceAll(url.QueryEscape(value), "+", "%20") }
+// escapeURL escapes a value for use in a URL's path or query.
+func escapeURL(value string) string { return strings.ReplaceAll(url.QueryEscape(value), "+", "%20") }
 
 // numberAt finds a number in a JSON document by a JSON pointer (RFC 6901).
 func numberAt(doc any, pointer string) (float64, error) {
@@ -138,10 +138,10 @@ func numberAt(doc any, pointer string) (float64, error) {
 			return 0, fmt.Errorf("there is no %q at %s", key, pointer)
 		}
 	}
-	return number(at, pointer)
+	return toNumber(at, pointer)
 }
 
-func number(v any, pointer string) (float64, error) {
+func toNumber(v any, pointer string) (float64, error) {
 	switch v := v.(type) {
 	case float64:
 		return v, nil
@@ -150,14 +150,14 @@ func number(v any, pointer string) (float64, error) {
 			return n, nil
 		}
 	case nil:
-		return 0, fmt.Errorf("there is null%s, no number", where(pointer))
+		return 0, fmt.Errorf("there is null%s, no number", atPointer(pointer))
 	case map[string]any, []any:
-		return 0, fmt.Errorf("there is no number%s but a structure; name the place of the number behind #, as in #/errors/rate", where(pointer))
+		return 0, fmt.Errorf("there is no number%s but a structure; name the place of the number behind #, as in #/errors/rate", atPointer(pointer))
 	}
-	return 0, fmt.Errorf("there is no number%s", where(pointer))
+	return 0, fmt.Errorf("there is no number%s", atPointer(pointer))
 }
 
-func where(pointer string) string {
+func atPointer(pointer string) string {
 	if pointer == "" {
 		return ""
 	}

@@ -1,0 +1,73 @@
+package sample
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/penstock-cd/penstock/workers/internal/kind"
+)
+
+// placeholderPattern matches a placeholder for a version or environment value
+// in a query, such as ${{ artifact.commit }}.
+var placeholderPattern = regexp.MustCompile(`\$\{\{\s*(.*?)\s*\}\}`)
+
+// perVersion runs the query for the new version and, if the expanded query
+// differs, for the old one. escape escapes a value for use in the query.
+func (q *sampleRequest) perVersion(ctx context.Context, escape func(string) string, runQuery func(context.Context, string) (float64, error)) (a measurement, err error) {
+	text, err := q.expand(q.Version, escape)
+	if err != nil {
+		return a, err
+	}
+	if a.value, err = runQuery(ctx, text); err != nil || len(q.Baseline) == 0 {
+		return a, err
+	}
+	before, err := q.expand(q.Baseline, escape)
+	if err != nil {
+		q.note("no baseline: %v", err)
+		return a, nil
+	}
+	if before == text {
+		return a, nil
+	}
+	baseline, err := runQuery(ctx, before)
+	if err == nil {
+		err = checkFinite(baseline)
+	}
+	if err != nil {
+		q.note("no baseline: %v", err)
+		return a, nil
+	}
+	a.baseline = &baseline
+	return a, nil
+}
+
+// expand replaces the query's placeholders with one version's values.
+func (q *sampleRequest) expand(version map[string]any, escape func(string) string) (string, error) {
+	known := map[string]string{}
+	if env := q.job.Environment; env != nil {
+		known["env.name"] = env.Name
+		for name, v := range env.Config {
+			known["env.config."+name] = fmt.Sprint(v)
+		}
+	}
+	for name, v := range version {
+		if !strings.Contains(name, ".") { // the keys of a flag release are already qualified
+			name = "artifact." + name
+		}
+		known[name] = fmt.Sprint(v)
+	}
+	var problem error
+	text := placeholderPattern.ReplaceAllStringFunc(q.text, func(placeholder string) string {
+		name := placeholderPattern.FindStringSubmatch(placeholder)[1]
+		value, ok := known[name]
+		if !ok && problem == nil {
+			problem = kind.Fail(codeInput, "the query reads %s, which is not known here; known are %s", name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+		}
+		return escape(value)
+	})
+	return text, problem
+}
