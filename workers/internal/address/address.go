@@ -1,5 +1,5 @@
-// Package address knows the networks that programs on a server have no business
-// with, for workers that call where a definition tells them to.
+// Package address identifies networks that server-side programs should not
+// connect to. It is for workers that call addresses taken from a definition.
 package address
 
 import (
@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// metadata are the addresses at which clouds keep the metadata of a machine,
-// beyond the link-local ones.
-var metadata = []netip.Prefix{
+// metadataPrefixes lists the cloud instance metadata addresses that are not
+// link-local.
+var metadataPrefixes = []netip.Prefix{
 	netip.MustParsePrefix("100.100.100.200/32"),
 	netip.MustParsePrefix("192.0.0.192/32"),
 	netip.MustParsePrefix("168.63.129.16/32"),
@@ -17,8 +17,8 @@ var metadata = []netip.Prefix{
 	netip.MustParsePrefix("fd20:ce::254/128"),
 }
 
-// reserved are the networks that are not public, beyond what netip knows.
-var reserved = []netip.Prefix{
+// reservedPrefixes lists the nonpublic networks that netip does not classify.
+var reservedPrefixes = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),
 	netip.MustParsePrefix("100.64.0.0/10"),
 	netip.MustParsePrefix("192.0.0.0/24"),
@@ -27,20 +27,20 @@ var reserved = []netip.Prefix{
 	netip.MustParsePrefix("fec0::/10"),
 }
 
-// Metadata reports whether an address is link-local or one of a cloud's
-// metadata. Nothing that a definition names may call it.
+// Metadata reports whether ip is link-local or a cloud metadata address. A
+// definition must never cause a request to such an address.
 func Metadata(ip netip.Addr) bool {
 	ip = Embedded(ip)
-	return ip.IsLinkLocalUnicast() || ip.IsLinkLocalMulticast() || ip.IsInterfaceLocalMulticast() || in(metadata, ip)
+	return ip.IsLinkLocalUnicast() || ip.IsLinkLocalMulticast() || ip.IsInterfaceLocalMulticast() || inAnyPrefix(metadataPrefixes, ip)
 }
 
 // Public reports whether an address is on the internet.
 func Public(ip netip.Addr) bool {
 	ip = Embedded(ip)
-	return !ip.IsLoopback() && !ip.IsPrivate() && !in(reserved, ip)
+	return !ip.IsLoopback() && !ip.IsPrivate() && !inAnyPrefix(reservedPrefixes, ip)
 }
 
-func in(networks []netip.Prefix, ip netip.Addr) bool {
+func inAnyPrefix(networks []netip.Prefix, ip netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
@@ -49,7 +49,8 @@ var (
 	sixTo4 = netip.MustParsePrefix("2002::/16")
 )
 
-// Embedded is the IPv4 address that an IPv6 address stands for, or ip, without a zone.
+// Embedded returns the IPv4 address embedded in an IPv6 address, or else ip
+// without its zone.
 func Embedded(ip netip.Addr) netip.Addr {
 	ip = ip.WithZone("").Unmap()
 	b := ip.As16()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// NewClient calls only addresses for which allowed gives no error, also where a
-// name, a redirect or a proxy leads there.
+// NewClient returns a client that connects only to addresses for which allowed
+// returns nil, including addresses reached through DNS, a redirect or a proxy.
 func NewClient(allowed func(netip.Addr) error) *http.Client {
 	dialer := &net.Dialer{Timeout: 10 * time.Second, Control: func(_, addr string, _ syscall.RawConn) error {
 		to, err := netip.ParseAddrPort(addr)
@@ -26,7 +26,7 @@ func NewClient(allowed func(netip.Addr) error) *http.Client {
 		if proxy == nil || err != nil {
 			return nil, err
 		}
-		// Names that only the proxy can resolve are its concern.
+		// Names that only the proxy can resolve are left to the proxy.
 		addrs, _ := net.DefaultResolver.LookupNetIP(req.Context(), "ip", req.URL.Hostname())
 		for _, a := range addrs {
 			if err := allowed(a); err != nil {
