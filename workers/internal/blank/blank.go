@@ -1,4 +1,4 @@
-// Package blank takes secrets out of what tasks and applications say.
+// Package blank masks secrets in the output of tasks and applications.
 package blank
 
 import (
@@ -11,46 +11,51 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Mark stands where a secret was.
+// Mark replaces a masked secret.
 const Mark = "***"
 
-// Blanker finds secrets in what a task says: as they are, in base64, as a part of
-// a URL and in JSON, also with line breaks in them. It does not find them in
-// another form: reversed, compressed, in hex, or put together from pieces.
-type Blanker struct{ forms []form }
+// Blanker masks secrets that appear verbatim, in base64, URL-escaped or
+// JSON-escaped, even if they are wrapped across lines. It does not detect other
+// forms, such as reversed, compressed, hex-encoded or split into pieces.
+type Blanker struct{ patterns []pattern }
 
-// form is a secret as it may be written, with what is needed to look for it in
-// one pass: back[n] is where to go on when it fits for n bytes and no further.
-type form struct {
-	text string
-	back []int
+// pattern is one encoding of a secret, with its Knuth-Morris-Pratt table:
+// fallback[n] is the match length to resume from after a mismatch that follows
+// n matching bytes.
+type pattern struct {
+	text     string
+	fallback []int
 }
 
-// shortest is how many bytes a form has at least; a shorter one fits too much.
-const shortest = 6
+// minPatternLen is the minimum pattern length in bytes. Shorter patterns would
+// match too much.
+const minPatternLen = 6
 
-// longLine is how many bytes a line of a secret has that is looked for by itself.
-const longLine = 16
+// minLineLen is the minimum length in bytes for a line of a secret to be masked
+// on its own.
+const minLineLen = 16
 
-// New makes one for the values of secrets; nil when there are none.
+// New returns a Blanker for the values of secrets, or nil if there is nothing
+// to mask.
 func New(secrets ...map[string]string) *Blanker {
 	b := &Blanker{}
 	for _, values := range secrets {
 		for _, value := range values {
-			for _, part := range append(parts(value), value) {
-				b.learn(part)
+			for _, part := range append(sensitiveParts(value), value) {
+				b.addEncodings(part)
 			}
 		}
 	}
-	if len(b.forms) == 0 {
+	if len(b.patterns) == 0 {
 		return nil
 	}
 	return b
 }
 
-// parts are what a program takes out of a secret, and may print alone: the
-// password of an address, the texts in an object of JSON as far as they are long.
-func parts(secret string) (found []string) {
+// sensitiveParts returns the parts of a secret that a program may extract and
+// print separately: the password of a URL, and the long string values of a JSON
+// object.
+func sensitiveParts(secret string) (found []string) {
 	if u, err := url.Parse(secret); err == nil && u.User != nil {
 		password, _ := u.User.Password()
 		found = append(found, password)
@@ -58,7 +63,7 @@ func parts(secret string) (found []string) {
 	var object map[string]any
 	if json.Unmarshal([]byte(secret), &object) == nil {
 		for _, v := range object {
-			if text, ok := v.(string); ok && len(text) >= longLine {
+			if text, ok := v.(string); ok && len(text) >= minLineLen {
 				found = append(found, text)
 			}
 		}
@@ -66,27 +71,27 @@ func parts(secret string) (found []string) {
 	return found
 }
 
-// learn adds all forms of a text.
-func (b *Blanker) learn(text string) {
+// addEncodings adds a pattern for each encoding of text.
+func (b *Blanker) addEncodings(text string) {
 	b.add(text)
-	for line := range strings.Lines(text) { // of a key; short ones are mostly what every such file has
-		if line = strings.TrimSpace(line); len(line) >= longLine {
+	for line := range strings.Lines(text) { // as in a key file, where short lines are mostly boilerplate
+		if line = strings.TrimSpace(line); len(line) >= minLineLen {
 			b.add(line)
 		}
 	}
-	for _, f := range []func(string) string{url.QueryEscape, url.PathEscape, inUserInfo, inComponent, inJSON, inPlainJSON} {
+	for _, f := range []func(string) string{url.QueryEscape, url.PathEscape, escapeUserInfo, escapeURIComponent, escapeJSON, escapePlainJSON} {
 		b.add(f(text))
 	}
 	for _, e := range []*base64.Encoding{base64.RawStdEncoding, base64.RawURLEncoding} {
 		for before := range 3 {
-			b.add(inBase64(e, text, before))
+			b.add(base64Core(e, text, before))
 		}
 	}
 }
 
 func (b *Blanker) add(text string) {
 	text = strings.NewReplacer("\n", "", "\r", "").Replace(text)
-	if len(text) < shortest || slices.ContainsFunc(b.forms, func(f form) bool { return f.text == text }) {
+	if len(text) < minPatternLen || slices.ContainsFunc(b.patterns, func(f pattern) bool { return f.text == text }) {
 		return
 	}
 	back := make([]int, len(text)+1)
@@ -99,33 +104,35 @@ func (b *Blanker) add(text string) {
 		}
 		back[n+1] = fits
 	}
-	b.forms = append(b.forms, form{text, back})
+	b.patterns = append(b.patterns, pattern{text, back})
 }
 
-// inBase64 is what is surely seen of a text when it is encoded with so many bytes
-// before it, modulo 3, and others behind it.
-func inBase64(e *base64.Encoding, text string, before int) string {
+// base64Core returns the part of text's base64 encoding that does not depend on
+// the surrounding bytes. before is the number of preceding bytes, modulo 3.
+func base64Core(e *base64.Encoding, text string, before int) string {
 	code := e.EncodeToString([]byte(strings.Repeat("\x00", before) + text))
 	return code[(before*8+5)/6 : (before+len(text))*8/6]
 }
 
-func inUserInfo(text string) string {
+func escapeUserInfo(text string) string {
 	return strings.TrimPrefix(url.UserPassword("", text).String(), ":")
 }
 
-func inComponent(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
+func escapeURIComponent(text string) string {
+	return strings.ReplaceAll(url.QueryEscape(text), "+", "%20")
+}
 
-func inJSON(text string) string {
-	p, _ := json.Marshal(text) // a text always encodes
+func escapeJSON(text string) string {
+	p, _ := json.Marshal(text) // a string always encodes
 	return string(p[1 : len(p)-1])
 }
 
-// inPlainJSON is JSON as most programs write it, without escapes for HTML.
-func inPlainJSON(text string) string {
-	return strings.NewReplacer(`\u0026`, "&", `\u003c`, "<", `\u003e`, ">").Replace(inJSON(text))
+// escapePlainJSON escapes text as most JSON encoders do, without HTML escapes.
+func escapePlainJSON(text string) string {
+	return strings.NewReplacer(`\u0026`, "&", `\u003c`, "<", `\u003e`, ">").Replace(escapeJSON(text))
 }
 
-// Text blanks a text that is whole.
+// Text masks the secrets in a complete string.
 func (b *Blanker) Text(s string) string {
 	if b == nil || s == "" {
 		return s
@@ -134,7 +141,7 @@ func (b *Blanker) Text(s string) string {
 	return string(in.Rest(in.Add([]byte(s))))
 }
 
-// value blanks the texts and numbers in a value of JSON.
+// value masks the strings and numbers in a JSON value.
 func (b *Blanker) value(v any) any {
 	switch x := v.(type) {
 	case string:
@@ -154,7 +161,7 @@ func (b *Blanker) value(v any) any {
 	if err != nil || b.Text(string(p)) == string(p) {
 		return v
 	}
-	var plain any // of a list or an object of another type
+	var plain any // generic form of a typed list or object
 	if p[0] != '[' && p[0] != '{' || events.DecodeJSON(p, &plain) != nil {
 		return Mark
 	}
@@ -172,96 +179,100 @@ func (b *Blanker) Values(m map[string]any) map[string]any {
 	return out
 }
 
-// Stream is a blanker at work on a text that comes in pieces. It keeps back
-// what may be the beginning of a secret.
+// Stream masks text that arrives in pieces. It holds back anything that may be
+// the start of a secret.
 type Stream struct {
-	forms  []form
-	fits   []int  // by form: how many bytes of it the end of the text is
-	held   []byte // what is kept back
-	hidden []bool // which bytes of it are a secret's
-	at     []int  // places of its bytes that are no line breaks, counted over the whole text
-	first  int    // place of held[0]
-	breaks int    // line breaks in a row
-	told   bool   // the last byte that was given was a secret's
+	patterns   []pattern
+	matched    []int  // by pattern: how many of its bytes match the end of the text
+	held       []byte // bytes held back
+	hidden     []bool // which held bytes belong to a secret
+	offsets    []int  // stream offsets of the held bytes that are not line breaks
+	first      int    // stream offset of held[0]
+	breaks     int    // consecutive line breaks
+	lastMasked bool   // the last emitted byte belonged to a secret
 }
 
-// mostBreaks is how many line breaks may stand between two bytes of a secret.
-const mostBreaks = 2
+// maxLineBreaks is the maximum number of line breaks between two bytes of a
+// secret.
+const maxLineBreaks = 2
 
-func (b *Blanker) Stream() *Stream { return &Stream{forms: b.forms, fits: make([]int, len(b.forms))} }
+func (b *Blanker) Stream() *Stream {
+	return &Stream{patterns: b.patterns, matched: make([]int, len(b.patterns))}
+}
 
-// Add takes a piece and gives what can be told by now.
+// Add consumes p and returns the masked output that is safe to release.
 func (b *Stream) Add(p []byte) (out []byte) {
 	for _, c := range p {
 		b.held, b.hidden = append(b.held, c), append(b.hidden, false)
 		if c == '\n' || c == '\r' {
-			if b.breaks++; b.breaks > mostBreaks {
-				clear(b.fits)
+			if b.breaks++; b.breaks > maxLineBreaks {
+				clear(b.matched)
 			}
 		} else {
 			b.breaks = 0
-			b.at = append(b.at, b.first+len(b.held)-1)
-			b.look(c)
+			b.offsets = append(b.offsets, b.first+len(b.held)-1)
+			b.advance(c)
 		}
-		if need := slices.Max(b.fits); need < len(b.at) || need == 0 {
-			out = b.give(out, need)
+		if need := slices.Max(b.matched); need < len(b.offsets) || need == 0 {
+			out = b.emit(out, need)
 		}
 	}
 	return out
 }
 
-// look looks whether a secret ends with the byte that has come.
-func (b *Stream) look(c byte) {
-	for i, f := range b.forms {
-		n := b.fits[i]
+// advance feeds c to every pattern and marks any secret that ends with it.
+func (b *Stream) advance(c byte) {
+	for i, f := range b.patterns {
+		n := b.matched[i]
 		for n > 0 && f.text[n] != c {
-			n = f.back[n]
+			n = f.fallback[n]
 		}
 		if f.text[n] == c {
 			n++
 		}
 		if n == len(f.text) {
-			for place := b.at[len(b.at)-n]; place < b.first+len(b.held); place++ {
-				b.hidden[place-b.first] = true
+			for offset := b.offsets[len(b.offsets)-n]; offset < b.first+len(b.held); offset++ {
+				b.hidden[offset-b.first] = true
 			}
-			n = f.back[n]
+			n = f.fallback[n]
 		}
-		b.fits[i] = n
+		b.matched[i] = n
 	}
 }
 
-// give appends all but what the last so many bytes, without line breaks, begin.
-func (b *Stream) give(out []byte, but int) []byte {
+// emit appends the held bytes to out, masked, except for the last keep bytes.
+// Line breaks do not count toward keep.
+func (b *Stream) emit(out []byte, keep int) []byte {
 	n := len(b.held)
-	if but > 0 {
-		n = b.at[len(b.at)-but] - b.first
+	if keep > 0 {
+		n = b.offsets[len(b.offsets)-keep] - b.first
 	}
 	for i, c := range b.held[:n] {
 		switch {
 		case !b.hidden[i]:
 			out = append(out, c)
-		case !b.told:
+		case !b.lastMasked:
 			out = append(out, Mark...)
 		}
-		b.told = b.hidden[i]
+		b.lastMasked = b.hidden[i]
 	}
-	b.held, b.hidden, b.at, b.first = b.held[n:], b.hidden[n:], b.at[len(b.at)-but:], b.first+n
+	b.held, b.hidden, b.offsets, b.first = b.held[n:], b.hidden[n:], b.offsets[len(b.offsets)-keep:], b.first+n
 	return out
 }
 
-// Rest appends what was kept back: no more comes.
+// Rest appends all held bytes to out. Call it at the end of the input.
 func (b *Stream) Rest(out []byte) []byte {
-	clear(b.fits)
-	return b.give(out, 0)
+	clear(b.matched)
+	return b.emit(out, 0)
 }
 
-// Holds reports whether something is kept back.
+// Holds reports whether any bytes are held back.
 func (b *Stream) Holds() bool { return len(b.held) > 0 }
 
-// Aged gives what was kept back where that is so little that it tells nothing: a
-// prompt may wait for somebody.
+// Aged releases the held bytes if they are too few to reveal a secret, because
+// they may be the end of a prompt that is waiting for input.
 func (b *Stream) Aged() []byte {
-	if len(b.at) > 3 {
+	if len(b.offsets) > 3 {
 		return nil
 	}
 	return b.Rest(nil)

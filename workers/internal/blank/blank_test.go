@@ -12,7 +12,7 @@ import (
 
 const pem = "-----BEGIN KEY-----\nMIIEvQIBADANBgkqhkiG9w0BAQEFAASC\nBKcwggSjAgEAAoIBAQC7VJTUt9Us8cKj\n-----END KEY-----\n"
 
-// wrapped breaks a text into lines, as base64 and terminals do.
+// wrapped breaks s into lines, as base64 tools and terminals do.
 func wrapped(s, end string) string {
 	var b strings.Builder
 	for i, r := range s {
@@ -65,7 +65,8 @@ func TestBlanked(t *testing.T) {
 	}
 }
 
-// However a text is cut into pieces, what is told is the same, and never a secret.
+// The output does not depend on how the input is split, and never contains the
+// secret.
 func TestBlankedInPieces(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 3000 {

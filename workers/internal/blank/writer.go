@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// age is how long a Writer keeps back what may be the beginning of a secret but
-// tells nothing.
-const age = 200 * time.Millisecond
+// flushDelay is how long a Writer holds back a possible start of a secret that
+// is too short to reveal anything.
+const flushDelay = 200 * time.Millisecond
 
-// Writer gives a writer that takes the secrets out of what is written to w, and
-// closes w. Without secrets it is w itself.
+// Writer returns a writer that masks secrets and writes to w. Closing it closes
+// w. If there are no secrets, it returns w itself.
 func (b *Blanker) Writer(w io.WriteCloser) io.WriteCloser {
 	if b == nil {
 		return w
@@ -37,7 +37,7 @@ func (w *writer) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if w.text.Holds() && w.timer == nil {
-		w.timer = time.AfterFunc(age, w.release)
+		w.timer = time.AfterFunc(flushDelay, w.release)
 	}
 	return len(p), nil
 }
@@ -51,7 +51,7 @@ func (w *writer) release() {
 	}
 }
 
-// Close writes what was kept back.
+// Close flushes the held bytes and closes the underlying writer.
 func (w *writer) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
