@@ -1,5 +1,5 @@
-// Package files keeps what must outlive a process: written whole or not at all, and by
-// one process at a time.
+// Package files provides atomic writes and file locks for state that must
+// outlive a process.
 package files
 
 import (
@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 )
 
-// ErrLocked says that another process has a lock.
+// ErrLocked means that another process holds the lock.
 var ErrLocked = errors.New("another process has the lock")
 
-// Write puts v as JSON in place of a file, all of it or nothing, on disk.
+// Write atomically replaces a file with v as JSON and syncs it to disk.
 func Write(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", " ")
 	if err != nil {
@@ -23,7 +23,7 @@ func Write(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // nothing is there after success
+	defer os.Remove(f.Name()) // a no-op after a successful rename
 	_, err = f.Write(append(text, '\n'))
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -34,7 +34,7 @@ func Write(path string, v any) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir makes sure that the names in a directory are on disk.
+// SyncDir flushes a directory's entries to disk.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -44,8 +44,9 @@ func SyncDir(dir string) error {
 	return d.Sync()
 }
 
-// Glob gives the paths below dir that fit a pattern with forward slashes, sorted.
-// Unlike with filepath.Glob, dir is no pattern: it may be called "shop [old]".
+// Glob returns the sorted paths under dir that match a slash-separated pattern.
+// Unlike with filepath.Glob, dir is taken literally, so it may be named "shop
+// [old]".
 func Glob(dir, pattern string) []string {
 	paths, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), pattern) // it fails only for a bad pattern
 	for i, name := range paths {

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Lock makes the file. There is no lock here, so nobody can tell that another process
-// has ended.
+// Lock creates the file without locking it. On this platform, there is no way
+// to detect that another process has exited.
 func Lock(path string, create bool) (*os.File, error) {
 	if !create {
 		return nil, errors.ErrUnsupported

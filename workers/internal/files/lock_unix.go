@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// Lock takes the lock of a file without waiting. It is free again when the file is
-// closed or the process has ended.
+// Lock locks a file without blocking. The lock is released when the file is
+// closed or the process exits.
 func Lock(path string, create bool) (*os.File, error) {
 	flags := os.O_RDWR | syscall.O_NOFOLLOW
 	if create {
