@@ -1,4 +1,4 @@
-// Package gomod reads what a go.mod requires.
+// Package gomod reads the requirements of a go.mod file.
 package gomod
 
 import (
@@ -8,8 +8,9 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Requirements gives the modules that a go.mod requires, and what replaces them, as a
-// binary names them. A replacement of one version goes before that of all versions.
+// Requirements returns the required modules and their replacements, in the form
+// used by a binary's build info. A version-specific replacement takes
+// precedence over one for all versions.
 func Requirements(require []*modfile.Require, replace []*modfile.Replace) (all []*debug.Module) {
 	for _, r := range require {
 		m := &debug.Module{Path: r.Mod.Path, Version: r.Mod.Version}

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/gomod"
 )
 
-func TestTheReplacementOfOneVersionGoesBeforeThatOfAll(t *testing.T) {
+func TestRequirements_VersionedReplacementWins(t *testing.T) {
 	const one, all, other = "replace a.example/x v1.0.0 => b.example/one v1.1.0\n", "replace a.example/x => b.example/all v1.2.0\n", "replace a.example/x v1.9.0 => b.example/other v1.3.0\n"
 	for rules, want := range map[string]string{one + all: "b.example/one", all + one: "b.example/one", other + all: "b.example/all", other: ""} {
 		f, err := modfile.Parse("go.mod", []byte("module c.example/c\nrequire a.example/x v1.0.0\n"+rules), nil)
