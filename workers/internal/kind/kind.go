@@ -1,5 +1,5 @@
-// Package kind has what the shipped kinds of tasks have in common: how they read their
-// inputs, and how they say what went wrong.
+// Package kind provides input parsing and error reporting for the built-in task
+// kinds.
 package kind
 
 import (
@@ -15,39 +15,40 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// BadInputs is the code of a task whose inputs make no sense.
+// BadInputs is the error code for a task with invalid inputs.
 const BadInputs = "bad_inputs"
 
-// types are those of JSON, as people know them.
-var types = map[reflect.Kind]string{reflect.Slice: "list", reflect.Map: "mapping", reflect.Int: "whole number"}
+// jsonTypeNames maps Go kinds to user-facing type names.
+var jsonTypeNames = map[reflect.Kind]string{reflect.Slice: "list", reflect.Map: "mapping", reflect.Int: "whole number"}
 
-// Read reads the inputs of a task into a struct, by their names in JSON.
+// Read decodes a task's inputs into a struct, using its JSON field names.
 func Read(job *workers.Job, inputs any) error {
 	text, err := json.Marshal(job.With)
 	if err == nil {
 		err = json.Unmarshal(text, inputs)
 	}
 	if err != nil {
-		return Fail(BadInputs, "the inputs cannot be read: %v", mismatch(err))
+		return Fail(BadInputs, "the inputs cannot be read: %v", describeTypeError(err))
 	}
 	return nil
 }
 
-// mismatch says for people which value in a JSON document has another type than it
-// should; other errors stay.
-func mismatch(err error) error {
+// describeTypeError rewrites a JSON type mismatch as a user-facing error. Other
+// errors are returned unchanged.
+func describeTypeError(err error) error {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s is a %s, want a %s", wrong.Field, wrong.Value, cmp.Or(types[wrong.Type.Kind()], wrong.Type.String()))
+		return fmt.Errorf("%s is a %s, want a %s", wrong.Field, wrong.Value, cmp.Or(jsonTypeNames[wrong.Type.Kind()], wrong.Type.String()))
 	}
 	return err
 }
 
-// Fail is an error that another attempt does not change.
+// Fail returns a task error that is not retryable.
 func Fail(code, format string, args ...any) error {
 	return &events.TaskError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// Result is that of a task: its outputs and what is known of it, or why it has failed.
+// Result returns a task's result: its outputs or its error, along with its
+// facts.
 func Result(ctx context.Context, outputs, facts map[string]any, err error) events.Result {
 	if err != nil {
 		r := Failed(ctx, err, "worker_error")
@@ -57,8 +58,9 @@ func Result(ctx context.Context, outputs, facts map[string]any, err error) event
 	return events.Result{Outcome: events.Succeeded, Outputs: outputs, Facts: facts}
 }
 
-// Failed is the result for an error, or for the end of ctx. An error that is not made
-// for people gets a code; it may pass.
+// Failed returns the result for err, or for the interruption if ctx has ended.
+// An error that is not an *events.TaskError gets the given code and is
+// retryable.
 func Failed(ctx context.Context, err error, code string) events.Result {
 	if ctx.Err() != nil {
 		return workers.Interrupted(ctx)
@@ -69,13 +71,14 @@ func Failed(ctx context.Context, err error, code string) events.Result {
 	return workers.Fail(code, err.Error(), true)
 }
 
-// Codes of programs that did not end well, beside exit_<n>.
+// Error codes for failed programs, in addition to exit_<n>.
 const (
 	StartFailed = "start_failed"
 	Killed      = "killed"
 )
 
-// Exited says why a program did not end well, with the last that it printed.
+// Exited returns the error for a failed program, including its last lines of
+// output.
 func Exited(err error, printed *proc.Tail) *events.TaskError {
 	e := &events.TaskError{Code: StartFailed, Message: err.Error()}
 	exit, ended := errors.AsType[*proc.ExitError](err)
