@@ -13,17 +13,18 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// Image is what a registry has under a name.
+// Image describes an image in a registry.
 type Image struct {
 	Digest    string
-	Tag       string            // that names the digest; empty for none
-	Size      int64             // of what one platform downloads
+	Tag       string            // the tag that points to the digest; empty if none
+	Size      int64             // download size for one platform
 	Platforms []string          // such as linux/amd64
-	Labels    map[string]string // of one platform, and annotations of all
+	Labels    map[string]string // labels of one platform, plus the index's annotations
 }
 
-// Find asks the registry for an image. The tag is latest where none is given. A tag
-// beside a digest is left out if it names another image by now.
+// Find looks up an image in its registry. The tag defaults to latest. If both a
+// tag and a digest are given, the tag is omitted from the result when it now
+// points to another image.
 func Find(ctx context.Context, r Reference) (*Image, error) {
 	found, err := find(ctx, r)
 	if err != nil {
@@ -69,7 +70,7 @@ func find(ctx context.Context, r Reference) (*Image, error) {
 	return out, out.readIndex(index)
 }
 
-// readIndex takes what an image for several platforms tells.
+// readIndex fills in i from a multi-platform index.
 func (i *Image) readIndex(index v1.ImageIndex) error {
 	list, err := index.IndexManifest()
 	if err != nil {
@@ -103,7 +104,7 @@ func (i *Image) readIndex(index v1.ImageIndex) error {
 	return nil
 }
 
-// read takes what the image of one platform tells.
+// read fills in i from a single-platform image.
 func (i *Image) read(img v1.Image) error {
 	manifest, err := img.Manifest()
 	if err != nil {
@@ -125,7 +126,7 @@ func (i *Image) read(img v1.Image) error {
 	return nil
 }
 
-// Needs makes sure that an image has platforms.
+// Needs returns an error unless the image supports all of the platforms.
 func (i *Image) Needs(image string, platforms []string) error {
 	for _, text := range platforms {
 		want, err := v1.ParsePlatform(text)

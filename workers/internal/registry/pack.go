@@ -20,18 +20,18 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// nobody is the user of images whose base names none.
-const nobody = "65532:65532"
+// defaultUser is the user for images whose base does not set one.
+const defaultUser = "65532:65532"
 
-// Program is what an image runs on a platform.
+// Program is the executable that an image runs on one platform.
 type Program struct {
 	File, Name string
 	Platform   v1.Platform
 }
 
-// Pack makes an image of programs, one for each platform, pushes it, and gives its
-// digest. Without a base it has certificates and /tmp beside the program. The same
-// programs make the same image.
+// Pack builds an image from programs, one per platform, pushes it, and returns
+// its digest. Without a base, the image also contains CA certificates and /tmp.
+// The same programs always produce the same image.
 func Pack(ctx context.Context, to, base Reference, programs []Program, labels map[string]string, created time.Time) (digest string, err error) {
 	var images []v1.Image
 	for _, p := range programs {
@@ -60,13 +60,13 @@ func Pack(ctx context.Context, to, base Reference, programs []Program, labels ma
 }
 
 func pack(ctx context.Context, base Reference, p Program, labels map[string]string, created time.Time) (v1.Image, error) {
-	img, err := baseOf(ctx, base, p.Platform)
+	img, err := baseImage(ctx, base, p.Platform)
 	if err != nil {
 		return nil, err
 	}
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		r, w := io.Pipe()
-		go func() { w.CloseWithError(write(w, p, base.Name == "", created)) }()
+		go func() { w.CloseWithError(writeLayer(w, p, base.Name == "", created)) }()
 		return r, nil
 	})
 	if err != nil {
@@ -82,7 +82,7 @@ func pack(ctx context.Context, base Reference, p Program, labels map[string]stri
 	config = config.DeepCopy()
 	config.OS, config.Architecture, config.Variant, config.Created = p.Platform.OS, p.Platform.Architecture, p.Platform.Variant, v1.Time{Time: created.UTC()}
 	config.Config.Entrypoint, config.Config.Cmd = []string{"/" + p.Name}, nil
-	config.Config.User = cmp.Or(config.Config.User, nobody)
+	config.Config.User = cmp.Or(config.Config.User, defaultUser)
 	if config.Config.Labels == nil {
 		config.Config.Labels = map[string]string{}
 	}
@@ -90,8 +90,9 @@ func pack(ctx context.Context, base Reference, p Program, labels map[string]stri
 	return mutate.ConfigFile(img, config)
 }
 
-// baseOf is the image that another one begins with: an empty one without a name.
-func baseOf(ctx context.Context, base Reference, platform v1.Platform) (v1.Image, error) {
+// baseImage returns the base image for a platform, or an empty image if base
+// has no name.
+func baseImage(ctx context.Context, base Reference, platform v1.Platform) (v1.Image, error) {
 	if base.Name == "" {
 		return empty.Image, nil
 	}
@@ -109,11 +110,11 @@ func baseOf(ctx context.Context, base Reference, platform v1.Platform) (v1.Image
 	return img, nil
 }
 
-// write writes the files of an image.
-func write(to io.Writer, p Program, alone bool, created time.Time) error {
+// writeLayer writes the image's layer as a tar archive.
+func writeLayer(to io.Writer, p Program, noBase bool, created time.Time) error {
 	w := tar.NewWriter(to)
-	if alone {
-		certificates := authorities()
+	if noBase {
+		certificates := rootCertificates()
 		for _, h := range []*tar.Header{
 			{Typeflag: tar.TypeDir, Name: "tmp/", Mode: 0o1777},
 			{Typeflag: tar.TypeDir, Name: "etc/", Mode: 0o755}, {Typeflag: tar.TypeDir, Name: "etc/ssl/", Mode: 0o755}, {Typeflag: tar.TypeDir, Name: "etc/ssl/certs/", Mode: 0o755},
@@ -134,7 +135,7 @@ func write(to io.Writer, p Program, alone bool, created time.Time) error {
 	return w.Close()
 }
 
-// WriteProgram writes a file to a layer, by its name there.
+// WriteProgram adds an executable file to a layer under the given name.
 func WriteProgram(to *tar.Writer, name, file string, changed time.Time) error {
 	f, err := os.Open(file)
 	if err != nil {
@@ -152,8 +153,8 @@ func WriteProgram(to *tar.Writer, name, file string, changed time.Time) error {
 	return err
 }
 
-// authorities are the certificates that programs trust.
-func authorities() []byte {
+// rootCertificates returns the trusted root certificates in PEM format.
+func rootCertificates() []byte {
 	var out bytes.Buffer
 	for root := range bundle.Roots() {
 		if root.Constraint == nil {

@@ -1,6 +1,6 @@
-// Package registry reaches image registries as the docker command does: with the
-// logins that docker login has left for the worker's user, and the certificates
-// in /etc/docker/certs.d beside those of the system.
+// Package registry accesses image registries the way the docker command does:
+// with the credentials that docker login stored for the worker's user, and with
+// the certificates in /etc/docker/certs.d in addition to the system's.
 package registry
 
 import (
@@ -23,25 +23,25 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// Codes of the errors of this package.
+// Error codes.
 const (
-	CodeBadImage   = "bad_image"          // the name is none of an image
-	CodeDenied     = "registry_denied"    // the login is missing, has expired or does not suffice
+	CodeBadImage   = "bad_image"          // the image name is invalid
+	CodeDenied     = "registry_denied"    // the credentials are missing, expired or insufficient
 	CodeNoImage    = "no_such_image"      // the registry has no such repository, tag or digest
-	CodeUntrusted  = "registry_untrusted" // its certificate is signed by nobody whom the worker knows
-	CodeRefused    = "registry_refused"   // the registry does not accept a request
-	CodeAway       = "registry_away"      // it does not answer; trying again may help
-	CodeNoPlatform = "no_platform"        // the image is not for a platform that is needed
+	CodeUntrusted  = "registry_untrusted" // the worker does not trust the registry's certificate
+	CodeRefused    = "registry_refused"   // the registry rejected the request
+	CodeAway       = "registry_away"      // the registry is unavailable; a retry may help
+	CodeNoPlatform = "no_platform"        // the image lacks a required platform
 )
 
-// Reference is an image as people write it.
+// Reference is a parsed image reference, with the name as the user wrote it.
 type Reference struct {
 	Name        string // without tag and digest
-	Tag, Digest string // empty where they are not given
+	Tag, Digest string // empty if not specified
 	Repository  name.Repository
 }
 
-// String is the image as people write it.
+// String returns the reference as the user wrote it.
 func (r Reference) String() string {
 	return r.Name + prefixed(":", r.Tag) + prefixed("@", r.Digest)
 }
@@ -70,13 +70,13 @@ func Parse(image string) (Reference, error) {
 	return r, nil
 }
 
-// certificates has a folder for each registry, as Docker documents it.
-var certificates = "/etc/docker/certs.d"
+// certsDir has one subdirectory per registry, as Docker documents.
+var certsDir = "/etc/docker/certs.d"
 
-// Options are how to talk to a registry.
+// Options returns the client options for a registry.
 func Options(ctx context.Context, of name.Registry) []remote.Option {
 	t := remote.DefaultTransport
-	authorities := files.Glob(filepath.Join(certificates, of.RegistryStr()), "*.crt")
+	authorities := files.Glob(filepath.Join(certsDir, of.RegistryStr()), "*.crt")
 	if pool, err := x509.SystemCertPool(); err == nil && len(authorities) > 0 {
 		for _, file := range authorities {
 			if pem, err := os.ReadFile(file); err == nil {
@@ -90,13 +90,15 @@ func Options(ctx context.Context, of name.Registry) []remote.Option {
 	return []remote.Option{remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain), remote.WithTransport(t), remote.WithUserAgent("penstock")}
 }
 
-// Denied is the error for an image that a registry gives no access to; it has said why.
-func Denied(r Reference, said string) error {
+// Denied returns the error for an image that the registry denied access to,
+// with the registry's explanation.
+func Denied(r Reference, reason string) error {
 	return fail(CodeDenied, false, "%s gives no access to %s (%s): the login of this worker is missing, has expired or does not suffice; as the worker's user, run docker login %s",
-		host(r), r, said, host(r))
+		host(r), r, reason, host(r))
 }
 
-// host is the registry as people log in to it: the default one has an address of another name.
+// host returns the registry name that users log in to. For the default
+// registry, this differs from its API host.
 func host(r Reference) string {
 	if host := r.Repository.RegistryStr(); host != name.DefaultRegistry {
 		return host
@@ -104,29 +106,29 @@ func host(r Reference) string {
 	return strings.TrimPrefix(name.DefaultRegistry, "index.")
 }
 
-// Failed makes the error of a task of what a registry has answered about an image,
-// and says what to do.
+// Failed converts a registry error about an image to a task error that suggests
+// a fix.
 func Failed(r Reference, err error) error {
 	image, host := r.String(), host(r)
-	told, untrusted := new(transport.Error), new(tls.CertificateVerificationError)
+	apiErr, untrusted := new(transport.Error), new(tls.CertificateVerificationError)
 	switch {
-	case errors.As(err, &told) && (told.StatusCode == http.StatusUnauthorized || told.StatusCode == http.StatusForbidden):
-		return Denied(r, said(told))
-	case errors.As(err, &told) && told.StatusCode == http.StatusNotFound:
-		return fail(CodeNoImage, false, "%s has no image %s (%s): look at the name and the tag, and whether it was pushed", host, image, said(told))
-	case errors.As(err, &told) && !told.Temporary():
-		return fail(CodeRefused, false, "%s refuses a request about %s: %s", host, image, said(told))
+	case errors.As(err, &apiErr) && (apiErr.StatusCode == http.StatusUnauthorized || apiErr.StatusCode == http.StatusForbidden):
+		return Denied(r, errorSummary(apiErr))
+	case errors.As(err, &apiErr) && apiErr.StatusCode == http.StatusNotFound:
+		return fail(CodeNoImage, false, "%s has no image %s (%s): look at the name and the tag, and whether it was pushed", host, image, errorSummary(apiErr))
+	case errors.As(err, &apiErr) && !apiErr.Temporary():
+		return fail(CodeRefused, false, "%s refuses a request about %s: %s", host, image, errorSummary(apiErr))
 	case errors.As(err, &untrusted):
 		return fail(CodeUntrusted, false, "the certificate of %s is not trusted on this worker (%v): write the certificate of its authority to %s",
-			host, untrusted.Err, filepath.Join(certificates, host, "ca.crt"))
-	case errors.As(err, &told):
-		return fail(CodeAway, true, "%s cannot answer about %s now: %s", host, image, said(told))
+			host, untrusted.Err, filepath.Join(certsDir, host, "ca.crt"))
+	case errors.As(err, &apiErr):
+		return fail(CodeAway, true, "%s cannot answer about %s now: %s", host, image, errorSummary(apiErr))
 	}
 	return fail(CodeAway, true, "%s does not answer: %v", host, err)
 }
 
-// said is what a registry says of an error, on one line.
-func said(e *transport.Error) string {
+// errorSummary returns the registry's error message on one line.
+func errorSummary(e *transport.Error) string {
 	for _, d := range e.Errors {
 		if text := strings.Join(strings.Fields(d.Message), " "); text != "" {
 			return text[:min(len(text), 200)]

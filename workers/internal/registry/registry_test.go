@@ -23,12 +23,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestARegistryMayHaveItsOwnAuthority(t *testing.T) {
+func TestFind_CustomCA(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	address := net.IPv4(127, 0, 0, 2) // not 127.0.0.1, which is asked without TLS too
+	address := net.IPv4(127, 0, 0, 2) // not 127.0.0.1, for which the client also tries plain HTTP
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{address}, IsCA: true, BasicConstraintsValid: true}
 	certificate, err := x509.CreateCertificate(nil, template, template, public, private)
 	if err != nil {
@@ -43,8 +43,8 @@ func TestARegistryMayHaveItsOwnAuthority(t *testing.T) {
 	}
 	s.StartTLS()
 	defer s.Close()
-	defer func(before string) { certificates = before }(certificates)
-	certificates = t.TempDir()
+	defer func(before string) { certsDir = before }(certsDir)
+	certsDir = t.TempDir()
 
 	host := s.Listener.Addr().String()
 	image, err := Parse(host + "/shop:1")
@@ -62,10 +62,10 @@ func TestARegistryMayHaveItsOwnAuthority(t *testing.T) {
 	if got := code(); got != CodeUntrusted {
 		t.Errorf("without the authority's certificate: %s", got)
 	}
-	if err := os.Mkdir(filepath.Join(certificates, host), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(certsDir, host), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(certificates, host, "ca.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(certsDir, host, "ca.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := code(); got != CodeNoImage {

@@ -15,8 +15,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// Save writes an image to a file as docker save does, and the program that it runs to
-// another, which is empty where the image has no such file.
+// Save writes an image to archive as docker save does, and extracts its
+// executable to program. That file is empty if the image has no such
+// executable.
 func Save(ctx context.Context, r Reference, archive, program string) error {
 	found, err := Find(ctx, r)
 	if err != nil {
@@ -39,11 +40,11 @@ func Save(ctx context.Context, r Reference, archive, program string) error {
 	if img, err = tarball.ImageFromPath(archive, nil); err != nil {
 		return err
 	}
-	return programOf(img, program)
+	return extractProgram(img, program)
 }
 
-// programOf writes the program of an image to a file.
-func programOf(img v1.Image, to string) error {
+// extractProgram writes the image's executable to a file.
+func extractProgram(img v1.Image, to string) error {
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
