@@ -1,4 +1,4 @@
-// Package repeat has what workers need to do things again and again.
+// Package repeat provides helpers for retry and polling loops.
 package repeat
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pause waits, and reports whether ctx goes on.
+// Pause waits for d or until ctx ends, and reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
