@@ -1,14 +1,15 @@
-// Package secret finds the values of references to secrets, in the process that
-// uses them: a worker, or the supervisor of an application.
+// Package secret resolves secret references in the process that uses them: a
+// worker or an application's supervisor.
 //
-//	env:NAME           a variable of the process
-//	file:PATH          a file below a folder that PENSTOCK_SECRET_FOLDERS names
-//	systemd:NAME       a credential that systemd gives the service
-//	exec:COMMAND       what a program prints that PENSTOCK_SECRET_PROGRAMS names
+//	env:NAME           an environment variable of the process
+//	file:PATH          a file under a directory listed in PENSTOCK_SECRET_FOLDERS
+//	systemd:NAME       a credential that systemd passes to the service
+//	exec:COMMAND       the output of a program listed in PENSTOCK_SECRET_PROGRAMS
 //	vault:PATH#FIELD   a field in HashiCorp Vault or OpenBao
 //
-// References come from definitions, whose authors may not read what the process
-// can. What they may name is therefore up to whoever runs the process.
+// References come from definitions, whose authors may have less access than the
+// process. The operator of the process therefore controls what they can refer
+// to.
 //
 // Every error is an *events.TaskError that names the reference and never a value.
 package secret
@@ -31,21 +32,21 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Codes of errors.
+// Error codes.
 const (
-	CodeNotAllowed  = "secret_not_allowed" // the worker is not set up to read it
-	codeDenied      = "secret_denied"      // who keeps it refuses
-	codeMissing     = "secret_missing"     // there is nothing, or nothing that can be used
+	CodeNotAllowed  = "secret_not_allowed" // the worker is not configured to read it
+	codeDenied      = "secret_denied"      // the secret store denied access
+	codeMissing     = "secret_missing"     // it does not exist or is unusable
 	codeUnavailable = "secret_unavailable" // it cannot be read now
 )
 
 // Limits.
 const (
-	maxSize = 64 << 10         // bytes, as for secret inputs; a variable can have 128 KiB
-	atMost  = 30 * time.Second // for one secret
+	maxSize        = 64 << 10         // bytes, as for secret inputs; a variable can have 128 KiB
+	resolveTimeout = 30 * time.Second // per secret
 )
 
-// Variables with which whoever runs a worker allows more.
+// Environment variables that a worker's operator sets to allow more sources.
 const (
 	foldersVariable  = "PENSTOCK_SECRET_FOLDERS"
 	programsVariable = "PENSTOCK_SECRET_PROGRAMS"
@@ -55,30 +56,30 @@ func fail(code, format string, args ...any) error {
 	return &events.TaskError{Code: code, Message: fmt.Sprintf(format, args...), Retryable: code == codeUnavailable}
 }
 
-// sources read what stands behind the colon of a reference.
+// sources maps each scheme to a function that resolves the part after the
+// colon.
 var sources = map[string]func(ctx context.Context, rest string) (string, error){
 	"env": fromVariable, "file": fromFolder, "systemd": fromSystemd, "exec": fromProgram, "vault": fromVault,
 }
 
-// IsReference reports whether a text is a reference.
+// IsReference reports whether text is a secret reference.
 func IsReference(text string) bool {
 	scheme, _, found := strings.Cut(text, ":")
 	return found && sources[scheme] != nil
 }
 
-// Resolve gives the value that a reference stands for, without a line break at
-// its end.
+// Resolve returns the value of a reference, without a trailing newline.
 func Resolve(ctx context.Context, reference string) (string, error) {
 	scheme, rest, _ := strings.Cut(reference, ":")
 	read := sources[scheme]
-	if read == nil { // it may be the value itself
+	if read == nil { // do not echo it, because it may be the secret itself
 		return "", fail(codeMissing, "it is no reference that this worker knows; use one of %s", strings.Join(slices.Sorted(maps.Keys(sources)), ":, ")+":")
 	}
 	return resolve(ctx, reference, rest, read)
 }
 
-// ResolveURL is Resolve for the address of a channel, which only the service that
-// it names gets to see. Therefore a file may be anywhere.
+// ResolveURL is like Resolve for a channel's URL. Only the service at that URL
+// sees the value, so a file reference may point anywhere.
 func ResolveURL(ctx context.Context, reference string) (string, error) {
 	if path, ok := strings.CutPrefix(reference, "file:"); ok {
 		return resolve(ctx, reference, path, fromFile)
@@ -87,7 +88,7 @@ func ResolveURL(ctx context.Context, reference string) (string, error) {
 }
 
 func resolve(ctx context.Context, reference, rest string, read func(context.Context, string) (string, error)) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, atMost, fmt.Errorf("no answer within %s", atMost))
+	ctx, cancel := context.WithTimeoutCause(ctx, resolveTimeout, fmt.Errorf("no answer within %s", resolveTimeout))
 	defer cancel()
 	value, err := read(ctx, rest)
 	value = strings.TrimSuffix(strings.TrimSuffix(value, "\n"), "\r")
@@ -110,11 +111,12 @@ func resolve(ctx context.Context, reference, rest string, read func(context.Cont
 	return "", err
 }
 
-// own are the variables with which a worker proves who it is.
-var own = regexp.MustCompile(`(?i)^(NATS|VAULT|BAO)_|^PROMETHEUS_TOKEN$|^PENSTOCK_(CREDENTIAL|TOKEN|[A-Z_]*PASSWORD)$`)
+// reservedVariables matches the variables that hold the worker's own
+// credentials.
+var reservedVariables = regexp.MustCompile(`(?i)^(NATS|VAULT|BAO)_|^PROMETHEUS_TOKEN$|^PENSTOCK_(CREDENTIAL|TOKEN|[A-Z_]*PASSWORD)$`)
 
 func fromVariable(_ context.Context, name string) (string, error) {
-	if own.MatchString(name) {
+	if reservedVariables.MatchString(name) {
 		return "", fail(CodeNotAllowed, "it belongs to the worker itself; use a variable with another name")
 	}
 	value, ok := os.LookupEnv(name)
@@ -168,10 +170,10 @@ func fromProgram(ctx context.Context, command string) (string, error) {
 	if !slices.Contains(filepath.SplitList(os.Getenv(programsVariable)), args[0]) {
 		return "", fail(CodeNotAllowed, "this worker may not run it; set %s=%s in its environment to allow this program", programsVariable, args[0])
 	}
-	var out limited
+	var out limitedBuffer
 	err := proc.Run(ctx, proc.Command{Args: args, Dir: os.TempDir(), Env: os.Environ(), Stdout: &out, Grace: time.Second})
 	switch _, failed := errors.AsType[*proc.ExitError](err); {
-	case failed: // what it says may hold the value
+	case failed: // omit its output, which may contain the value
 		return "", fail(codeUnavailable, "%v; run it as the worker's user to see why", err)
 	case ctx.Err() != nil:
 		return "", fail(codeUnavailable, "%v", err)
@@ -181,10 +183,10 @@ func fromProgram(ctx context.Context, command string) (string, error) {
 	return out.String(), nil
 }
 
-// limited keeps as much as shows that it is too much.
-type limited struct{ bytes.Buffer }
+// limitedBuffer stores just enough to detect that maxSize was exceeded.
+type limitedBuffer struct{ bytes.Buffer }
 
-func (l *limited) Write(p []byte) (int, error) {
+func (l *limitedBuffer) Write(p []byte) (int, error) {
 	l.Buffer.Write(p[:min(len(p), max(0, maxSize+2-l.Len()))])
 	return len(p), nil
 }

@@ -17,9 +17,9 @@ import (
 
 const value = "hunter2 & more"
 
-// refuses checks that a reference fails with a code, and with an error that names
-// the reference, has the hint and not the value.
-func refuses(t *testing.T, reference, code, hint string) {
+// wantError checks that resolving a reference fails with the code, and that the
+// message contains the reference and the hint but not the value.
+func wantError(t *testing.T, reference, code, hint string) {
 	t.Helper()
 	got, err := secret.Resolve(t.Context(), reference)
 	failed, ok := errors.AsType[*events.TaskError](err)
@@ -35,7 +35,7 @@ func refuses(t *testing.T, reference, code, hint string) {
 	}
 }
 
-func gives(t *testing.T, reference, want string) {
+func wantValue(t *testing.T, reference, want string) {
 	t.Helper()
 	if got, err := secret.Resolve(t.Context(), reference); got != want || err != nil {
 		t.Errorf("%s gives %q, %v; want %q", reference, got, err, want)
@@ -57,13 +57,13 @@ func TestVariables(t *testing.T) {
 	t.Setenv("VAULT_TOKEN", value)
 	t.Setenv("NATS_PASSWORD", value)
 	t.Setenv("PENSTOCK_ENGINE_PASSWORD", value)
-	gives(t, "env:TEST_DSN", value)
-	refuses(t, "env:TEST_UNSET", "secret_missing", "not set in this worker")
-	refuses(t, "env:TEST_EMPTY", "secret_missing", "empty")
-	refuses(t, "env:TEST_LONG", "secret_missing", "64 KiB")
-	refuses(t, "env:TEST_WORKER", "secret_not_allowed", "credential of Penstock")
+	wantValue(t, "env:TEST_DSN", value)
+	wantError(t, "env:TEST_UNSET", "secret_missing", "not set in this worker")
+	wantError(t, "env:TEST_EMPTY", "secret_missing", "empty")
+	wantError(t, "env:TEST_LONG", "secret_missing", "64 KiB")
+	wantError(t, "env:TEST_WORKER", "secret_not_allowed", "credential of Penstock")
 	for _, own := range []string{"VAULT_TOKEN", "NATS_PASSWORD", "PENSTOCK_ENGINE_PASSWORD"} {
-		refuses(t, "env:"+own, "secret_not_allowed", "belongs to the worker")
+		wantError(t, "env:"+own, "secret_not_allowed", "belongs to the worker")
 	}
 	if _, err := secret.Resolve(t.Context(), value); err == nil || strings.Contains(err.Error(), "hunter2") || !strings.Contains(err.Error(), "env:, exec:, file:, systemd:, vault:") {
 		t.Errorf("a value in the place of a reference: %v", err)
@@ -78,14 +78,14 @@ func TestFilesBelowAllowedFoldersOnly(t *testing.T) {
 	}
 	write(t, filepath.Join(allowed, "deep", "db"), value+"\n")
 	write(t, filepath.Join(root, "shadow"), value)
-	refuses(t, "file:"+filepath.Join(allowed, "deep", "db"), "secret_not_allowed", "PENSTOCK_SECRET_FOLDERS="+filepath.Join(allowed, "deep"))
+	wantError(t, "file:"+filepath.Join(allowed, "deep", "db"), "secret_not_allowed", "PENSTOCK_SECRET_FOLDERS="+filepath.Join(allowed, "deep"))
 	t.Setenv("PENSTOCK_SECRET_FOLDERS", strings.Join([]string{"/nowhere", allowed}, string(os.PathListSeparator)))
-	gives(t, "file:"+filepath.Join(allowed, "deep", "db"), value)
-	refuses(t, "file:"+filepath.Join(allowed, "none"), "secret_missing", "no such file")
-	refuses(t, "file:"+allowed, "secret_missing", "is a directory")
-	refuses(t, "file:"+allowed+"/../shadow", "secret_not_allowed", "may not read")
-	refuses(t, "file:"+allowed+"-too/db", "secret_not_allowed", "may not read")
-	refuses(t, "file:db", "secret_missing", "whole path")
+	wantValue(t, "file:"+filepath.Join(allowed, "deep", "db"), value)
+	wantError(t, "file:"+filepath.Join(allowed, "none"), "secret_missing", "no such file")
+	wantError(t, "file:"+allowed, "secret_missing", "is a directory")
+	wantError(t, "file:"+allowed+"/../shadow", "secret_not_allowed", "may not read")
+	wantError(t, "file:"+allowed+"-too/db", "secret_not_allowed", "may not read")
+	wantError(t, "file:db", "secret_missing", "whole path")
 
 	if got, err := secret.ResolveURL(t.Context(), "file:"+filepath.Join(root, "shadow")); got != value || err != nil {
 		t.Errorf("the address of a channel is %q, %v", got, err)
@@ -94,33 +94,33 @@ func TestFilesBelowAllowedFoldersOnly(t *testing.T) {
 
 func TestCredentialsOfSystemd(t *testing.T) {
 	t.Setenv("CREDENTIALS_DIRECTORY", "")
-	refuses(t, "systemd:db", "secret_missing", "LoadCredential=db:PATH")
+	wantError(t, "systemd:db", "secret_missing", "LoadCredential=db:PATH")
 	dir := t.TempDir()
 	t.Setenv("CREDENTIALS_DIRECTORY", dir)
 	write(t, filepath.Join(dir, "db"), value+"\r\n")
 	write(t, filepath.Join(dir, "key"), "two\nlines\n")
 	write(t, filepath.Join(dir, "binary"), "a\x00b")
-	gives(t, "systemd:db", value)
-	gives(t, "systemd:key", "two\nlines")
-	refuses(t, "systemd:binary", "secret_missing", "base64")
-	refuses(t, "systemd:../db", "secret_missing", "without slashes")
-	refuses(t, "systemd:..", "secret_missing", "without slashes")
+	wantValue(t, "systemd:db", value)
+	wantValue(t, "systemd:key", "two\nlines")
+	wantError(t, "systemd:binary", "secret_missing", "base64")
+	wantError(t, "systemd:../db", "secret_missing", "without slashes")
+	wantError(t, "systemd:..", "secret_missing", "without slashes")
 }
 
-func TestProgramsThatAreAllowedOnly(t *testing.T) {
+func TestOnlyAllowedProgramsRun(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the programs are for a POSIX shell")
 	}
 	program := filepath.Join(t.TempDir(), "keep")
 	write(t, program, "#!/bin/sh\n[ \"$1\" = 'a;b' ] || { echo hunter2 >&2; exit 3; }\nprintf '%s\\n' \"$TEST_KEPT\"\n")
 	t.Setenv("TEST_KEPT", value)
-	refuses(t, "exec:"+program+" a;b", "secret_not_allowed", "PENSTOCK_SECRET_PROGRAMS="+program)
+	wantError(t, "exec:"+program+" a;b", "secret_not_allowed", "PENSTOCK_SECRET_PROGRAMS="+program)
 	t.Setenv("PENSTOCK_SECRET_PROGRAMS", "/bin/none:"+program)
-	gives(t, "exec:"+program+" a;b", value) // no shell reads it
-	refuses(t, "exec:"+program+" b", "secret_unavailable", "exit code 3")
-	refuses(t, "exec:/bin/none", "secret_missing", "could not be started")
-	refuses(t, "exec:", "secret_missing", "name the program")
-	refuses(t, "exec:sh -c true", "secret_not_allowed", "may not run it")
+	wantValue(t, "exec:"+program+" a;b", value) // no shell interprets it
+	wantError(t, "exec:"+program+" b", "secret_unavailable", "exit code 3")
+	wantError(t, "exec:/bin/none", "secret_missing", "could not be started")
+	wantError(t, "exec:", "secret_missing", "name the program")
+	wantError(t, "exec:sh -c true", "secret_not_allowed", "may not run it")
 
 	write(t, program, "#!/bin/sh\nexec sleep 600\n")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -130,7 +130,7 @@ func TestProgramsThatAreAllowedOnly(t *testing.T) {
 	}
 }
 
-func TestVariablesOfAProgram(t *testing.T) {
+func TestEnviron(t *testing.T) {
 	secrets := map[string]string{"db": value, "api-key": "k"}
 	got, err := secret.Environ(map[string]string{"DATABASE_URL": "secret:db", "LEVEL": "high", "NOTE": "secret: see the wiki"}, secrets)
 	want := map[string]string{"DATABASE_URL": value, "LEVEL": "high", "NOTE": "secret: see the wiki", "PENSTOCK_SECRET_DB": value, "PENSTOCK_SECRET_API_KEY": "k"}

@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// ResolveAll gives the values of references, by the same names.
+// ResolveAll resolves references and returns their values under the same keys.
 func ResolveAll(ctx context.Context, references map[string]string) (map[string]string, error) {
 	values := make(map[string]string, len(references))
 	for _, name := range slices.Sorted(maps.Keys(references)) {
@@ -32,11 +32,11 @@ func ResolveAll(ctx context.Context, references map[string]string) (map[string]s
 	return values, nil
 }
 
-// byName is how a variable of a definition asks for a secret.
-var byName = regexp.MustCompile(`^secret:([\w.-]+)$`)
+// secretRefPattern matches a variable value that refers to a secret by name.
+var secretRefPattern = regexp.MustCompile(`^secret:([\w.-]+)$`)
 
-// Environ gives the variables of a definition, in which secret:<name> becomes the
-// value of that secret, and beside them each secret as PENSTOCK_SECRET_<NAME>.
+// Environ returns a definition's variables with each secret:<name> replaced by
+// that secret's value, plus every secret as PENSTOCK_SECRET_<NAME>.
 func Environ(variables, secrets map[string]string) (map[string]string, error) {
 	env := map[string]string{}
 	for name, value := range secrets {
@@ -54,13 +54,12 @@ func Environ(variables, secrets map[string]string) (map[string]string, error) {
 	return env, nil
 }
 
-// Asked gives the variables of a definition, in which secret:<name> becomes the
-// value of that secret, and no others.
+// Asked is like Environ but returns only the definition's own variables.
 func Asked(variables, secrets map[string]string) (map[string]string, error) {
 	env := map[string]string{}
 	for name, text := range variables {
 		env[name] = text
-		if asked := byName.FindStringSubmatch(text); asked != nil {
+		if asked := secretRefPattern.FindStringSubmatch(text); asked != nil {
 			value, ok := secrets[asked[1]]
 			if !ok {
 				return nil, fail(codeMissing, "the variable %s asks for the secret %s, which the state does not name; add secrets: [%s] to the state", name, asked[1], asked[1])
@@ -71,8 +70,8 @@ func Asked(variables, secrets map[string]string) (map[string]string, error) {
 	return env, nil
 }
 
-// VariableName is a name as a part of a variable's: in capitals, with _ for what
-// is neither a letter nor a digit.
+// VariableName converts name for use in a variable name: uppercase, with _ for
+// anything but ASCII letters and digits.
 func VariableName(name string) string {
 	return strings.Map(func(c rune) rune {
 		if c < 128 && (unicode.IsLetter(c) || unicode.IsDigit(c)) {
@@ -82,8 +81,8 @@ func VariableName(name string) string {
 	}, name)
 }
 
-// WriteFiles puts each secret into a file of its name. One of several lines, as a
-// key, ends with a line break, without which some programs do not take it.
+// WriteFiles writes each secret to a file named after it. A multiline value,
+// such as a key, gets a trailing newline, because some programs require one.
 func WriteFiles(dir string, secrets map[string]string, perm fs.FileMode) error {
 	for name, value := range secrets {
 		if name != filepath.Base(name) || !filepath.IsLocal(name) {

@@ -20,9 +20,9 @@ import (
 	"time"
 )
 
-// fromVault reads PATH#FIELD by the API of Vault, which is OpenBao's, too. PATH
-// is that of the API: secret/data/checkout in version 2 of the engine KV,
-// secret/checkout in version 1. Without a field the value is the object of all.
+// fromVault reads PATH#FIELD with the Vault API, which OpenBao also implements.
+// PATH is the API path: secret/data/checkout for KV version 2, secret/checkout
+// for version 1. Without a field, the value is a JSON object of all fields.
 func fromVault(ctx context.Context, rest string) (string, error) {
 	path, field, _ := strings.Cut(rest, "#")
 	parts := strings.Split(path, "/")
@@ -68,7 +68,7 @@ func newVault() (*vault, error) {
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool}
 	}
 	c.http = &http.Client{Transport: transport, CheckRedirect: func(next *http.Request, via []*http.Request) error {
-		if len(via) > 1 || via[0].URL.Scheme != next.URL.Scheme { // a standby names the active server, and the token goes there
+		if len(via) > 1 || via[0].URL.Scheme != next.URL.Scheme { // a standby redirects to the active server, and the token is sent there
 			return errors.New("redirected to another kind of address")
 		}
 		return nil
@@ -76,27 +76,27 @@ func newVault() (*vault, error) {
 	return c, nil
 }
 
-// read reads a path, with a new token where that of a role has ended.
-func (c *vault) read(ctx context.Context, path string) (vaultAnswer, error) {
-	for again := false; ; again = true {
-		token, ofRole, err := c.token(ctx)
+// read reads a path. If an AppRole token is rejected, it logs in again once.
+func (c *vault) read(ctx context.Context, path string) (vaultResponse, error) {
+	for retried := false; ; retried = true {
+		token, fromRole, err := c.token(ctx)
 		if err != nil {
-			return vaultAnswer{}, err
+			return vaultResponse{}, err
 		}
 		a, err := c.do(ctx, http.MethodGet, path, token, nil)
 		switch {
 		case err != nil:
 			return a, err
-		case a.status == http.StatusForbidden && ofRole && !again:
-			roleToken.forget(token)
+		case a.status == http.StatusForbidden && fromRole && !retried:
+			roleToken.invalidate(token)
 		default:
-			return a, a.problem(path)
+			return a, a.statusError(path)
 		}
 	}
 }
 
 // do sends a request.
-func (c *vault) do(ctx context.Context, method, path, token string, body any) (a vaultAnswer, err error) {
+func (c *vault) do(ctx context.Context, method, path, token string, body any) (a vaultResponse, err error) {
 	text, err := json.Marshal(body)
 	if err != nil {
 		return a, err
@@ -124,7 +124,7 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 	if err == nil && a.status == http.StatusOK {
 		err = json.Unmarshal(text, &a)
 	} else {
-		json.Unmarshal(text, &a) // of an error; a proxy may say it in another way
+		json.Unmarshal(text, &a) // an error response; from a proxy it may not be JSON
 	}
 	if err != nil {
 		return a, fail(codeUnavailable, "Vault's answer cannot be read")
@@ -132,30 +132,31 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 	return a, nil
 }
 
-// vaultAnswer is what an answer has that matters here.
-type vaultAnswer struct {
+// vaultResponse holds the relevant fields of a Vault response.
+type vaultResponse struct {
 	status   int
 	Data     map[string]json.RawMessage `json:"data"`
 	Warnings []string                   `json:"warnings"`
 	Auth     struct {
 		Token string `json:"client_token"`
-		Lease int64  `json:"lease_duration"` // seconds; 0 is for ever
+		Lease int64  `json:"lease_duration"` // seconds; 0 means no expiration
 	} `json:"auth"`
 }
 
-// version is what version 2 of the engine KV says of a version.
-type version struct {
+// kvVersion is the metadata of a secret version in KV version 2.
+type kvVersion struct {
 	Version   int    `json:"version"`
 	Deleted   string `json:"deletion_time"`
 	Destroyed bool   `json:"destroyed"`
 }
 
-func (a vaultAnswer) version() (v version, ok bool) {
+func (a vaultResponse) version() (v kvVersion, ok bool) {
 	return v, json.Unmarshal(a.Data["metadata"], &v) == nil && v.Version > 0
 }
 
-// problem says why an answer has no secret.
-func (a vaultAnswer) problem(path string) error {
+// statusError returns the reason why a response has no secret, or nil on
+// success.
+func (a vaultResponse) statusError(path string) error {
 	v, versioned := a.version()
 	switch {
 	case a.status == http.StatusNotFound && versioned && (v.Deleted != "" || v.Destroyed):
@@ -179,8 +180,9 @@ func (a vaultAnswer) problem(path string) error {
 	return nil
 }
 
-// field is the value of a field, or all fields as an object.
-func (a vaultAnswer) field(name string) (string, error) {
+// field returns the value of a field, or all fields as a JSON object if name is
+// empty.
+func (a vaultResponse) field(name string) (string, error) {
 	fields := a.Data
 	if _, versioned := a.version(); versioned && len(a.Data) == 2 && a.Data["data"] != nil {
 		fields = nil
@@ -203,8 +205,8 @@ func (a vaultAnswer) field(name string) (string, error) {
 	return string(value), nil
 }
 
-// token is the worker's own, or one for its role.
-func (c *vault) token(ctx context.Context) (token string, ofRole bool, err error) {
+// token returns the worker's configured token, or one from an AppRole login.
+func (c *vault) token(ctx context.Context) (token string, fromRole bool, err error) {
 	if token = os.Getenv("VAULT_TOKEN"); token != "" {
 		return token, false, nil
 	}
@@ -221,22 +223,22 @@ func (c *vault) token(ctx context.Context) (token string, ofRole bool, err error
 	return token, false, nil
 }
 
-// roleToken is the token that a login with AppRole gave. It is kept because each
-// login may use up the secret ID.
-var roleToken login
+// roleToken caches the token from an AppRole login, because each login may
+// consume a use of the secret ID.
+var roleToken tokenCache
 
-type login struct {
-	mu    sync.Mutex
-	at    string // whose token it is
-	token string
-	until time.Time // it is replaced before it ends
+type tokenCache struct {
+	mu        sync.Mutex
+	key       string // the address, namespace and role that the token is for
+	token     string
+	refreshAt time.Time // the token is replaced before it expires
 }
 
-func (l *login) get(ctx context.Context, c *vault, role string) (string, error) {
+func (l *tokenCache) get(ctx context.Context, c *vault, role string) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at := fmt.Sprint(c.address, c.namespace, role)
-	if l.token != "" && l.at == at && time.Now().Before(l.until) {
+	if l.token != "" && l.key == at && time.Now().Before(l.refreshAt) {
 		return l.token, nil
 	}
 	a, err := c.do(ctx, http.MethodPost, "auth/approle/login", "", map[string]string{"role_id": role, "secret_id": os.Getenv("VAULT_SECRET_ID")})
@@ -246,17 +248,17 @@ func (l *login) get(ctx context.Context, c *vault, role string) (string, error) 
 	case a.status == http.StatusBadRequest || a.status == http.StatusForbidden:
 		return "", fail(codeDenied, "Vault refuses the worker's role; look at VAULT_ROLE_ID and VAULT_SECRET_ID, which may have ended")
 	case a.status != http.StatusOK || a.Auth.Token == "":
-		return "", cmp.Or(a.problem("auth/approle/login"), fail(codeUnavailable, "Vault gives the worker's role no token"))
+		return "", cmp.Or(a.statusError("auth/approle/login"), fail(codeUnavailable, "Vault gives the worker's role no token"))
 	}
 	lease := time.Duration(a.Auth.Lease) * time.Second
 	if lease == 0 {
 		lease = 24 * time.Hour
 	}
-	l.at, l.token, l.until = at, a.Auth.Token, time.Now().Add(lease*2/3)
+	l.key, l.token, l.refreshAt = at, a.Auth.Token, time.Now().Add(lease*2/3)
 	return l.token, nil
 }
 
-func (l *login) forget(token string) {
+func (l *tokenCache) invalidate(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.token == token {

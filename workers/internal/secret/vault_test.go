@@ -11,15 +11,15 @@ import (
 	"testing"
 )
 
-// standIn answers as Vault's documentation says, for one token.
-type standIn struct {
+// fakeVault responds as Vault's documentation describes, and accepts one token.
+type fakeVault struct {
 	*httptest.Server
 	token  atomic.Value // string
 	logins atomic.Int32
-	status atomic.Int32 // what it answers to all, where that is not 0
+	status atomic.Int32 // if not 0, the status of every response
 }
 
-// vaultPaths are the answers to who has the token.
+// vaultPaths holds the responses to authenticated requests.
 var vaultPaths = map[string]struct {
 	status int
 	body   string
@@ -34,8 +34,8 @@ var vaultPaths = map[string]struct {
 	"html":                       {200, `<html>`},
 }
 
-func newVault(t *testing.T) *standIn {
-	v := &standIn{}
+func newVault(t *testing.T) *fakeVault {
+	v := &fakeVault{}
 	v.token.Store("t0ken")
 	v.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer := func(status int, body string) {
@@ -81,61 +81,61 @@ func newVault(t *testing.T) *standIn {
 
 func TestVault(t *testing.T) {
 	v := newVault(t)
-	gives(t, "vault:secret/data/checkout#dsn", value)
-	gives(t, "vault:secret/data/checkout#port", "5432")
-	gives(t, "vault:secret/data/checkout/a b#dsn", "deep")
-	gives(t, "vault:kv/checkout#dsn", value)
-	gives(t, "vault:kv/checkout#data", "x")
-	gives(t, "vault:aws/creds/deploy", `{"access_key":"AKIA","secret_key":"hunter2"}`)
-	refuses(t, "vault:secret/data/checkout#password", "secret_missing", "no field password")
-	refuses(t, "vault:secret/data/checkout#none", "secret_missing", "no field none")
-	refuses(t, "vault:secret/data/gone#dsn", "secret_missing", "version 3 was deleted")
-	refuses(t, "vault:secret/data/destroyed#dsn", "secret_missing", "version 4 was deleted")
-	refuses(t, "vault:secret/checkout#dsn", "secret_missing", "vault:secret/data/checkout")
-	refuses(t, "vault:secret/data/other#dsn", "secret_missing", "nothing there")
-	refuses(t, "vault:html#dsn", "secret_unavailable", "cannot be read")
+	wantValue(t, "vault:secret/data/checkout#dsn", value)
+	wantValue(t, "vault:secret/data/checkout#port", "5432")
+	wantValue(t, "vault:secret/data/checkout/a b#dsn", "deep")
+	wantValue(t, "vault:kv/checkout#dsn", value)
+	wantValue(t, "vault:kv/checkout#data", "x")
+	wantValue(t, "vault:aws/creds/deploy", `{"access_key":"AKIA","secret_key":"hunter2"}`)
+	wantError(t, "vault:secret/data/checkout#password", "secret_missing", "no field password")
+	wantError(t, "vault:secret/data/checkout#none", "secret_missing", "no field none")
+	wantError(t, "vault:secret/data/gone#dsn", "secret_missing", "version 3 was deleted")
+	wantError(t, "vault:secret/data/destroyed#dsn", "secret_missing", "version 4 was deleted")
+	wantError(t, "vault:secret/checkout#dsn", "secret_missing", "vault:secret/data/checkout")
+	wantError(t, "vault:secret/data/other#dsn", "secret_missing", "nothing there")
+	wantError(t, "vault:html#dsn", "secret_unavailable", "cannot be read")
 	for _, path := range []string{"auth/token/lookup-self#id", "sys/mounts", "cubbyhole/x"} {
-		refuses(t, "vault:"+path, "secret_not_allowed", "own token")
+		wantError(t, "vault:"+path, "secret_not_allowed", "own token")
 	}
 	for _, path := range []string{"", "/secret/data/x", "secret/../auth/token/lookup-self#id", "secret/data/"} {
-		refuses(t, "vault:"+path, "secret_missing", "as in the API")
+		wantError(t, "vault:"+path, "secret_missing", "as in the API")
 	}
 	for status, want := range map[int32][2]string{
 		403: {"secret_denied", "token"}, 412: {"secret_unavailable", "412"}, 429: {"secret_unavailable", "too many"},
 		500: {"secret_unavailable", "500"}, 503: {"secret_unavailable", "sealed"}, 400: {"secret_missing", "VAULT_NAMESPACE"},
 	} {
 		v.status.Store(status)
-		refuses(t, "vault:secret/data/checkout#dsn", want[0], want[1])
+		wantError(t, "vault:secret/data/checkout#dsn", want[0], want[1])
 	}
 	v.Close()
-	refuses(t, "vault:secret/data/checkout#dsn", "secret_unavailable", "does not answer")
+	wantError(t, "vault:secret/data/checkout#dsn", "secret_unavailable", "does not answer")
 	t.Setenv("VAULT_ADDR", "")
-	refuses(t, "vault:secret/data/checkout#dsn", "secret_not_allowed", "VAULT_ADDR=")
+	wantError(t, "vault:secret/data/checkout#dsn", "secret_not_allowed", "VAULT_ADDR=")
 }
 
 func TestTokensForVault(t *testing.T) {
 	v := newVault(t)
 	t.Setenv("VAULT_TOKEN", "")
-	refuses(t, "vault:kv/checkout#dsn", "secret_not_allowed", "VAULT_TOKEN_FILE")
+	wantError(t, "vault:kv/checkout#dsn", "secret_not_allowed", "VAULT_TOKEN_FILE")
 	file := filepath.Join(t.TempDir(), "token")
 	write(t, file, "t0ken\n")
 	t.Setenv("VAULT_TOKEN_FILE", file)
-	gives(t, "vault:kv/checkout#dsn", value)
-	v.token.Store("another") // it has ended
-	refuses(t, "vault:kv/checkout#dsn", "secret_denied", "has ended")
+	wantValue(t, "vault:kv/checkout#dsn", value)
+	v.token.Store("another") // the old token has expired
+	wantError(t, "vault:kv/checkout#dsn", "secret_denied", "has ended")
 	write(t, file, "another\n") // an agent renews it
-	gives(t, "vault:kv/checkout#dsn", value)
+	wantValue(t, "vault:kv/checkout#dsn", value)
 
 	t.Setenv("VAULT_ROLE_ID", "role")
-	refuses(t, "vault:kv/checkout#dsn", "secret_denied", "VAULT_SECRET_ID")
+	wantError(t, "vault:kv/checkout#dsn", "secret_denied", "VAULT_SECRET_ID")
 	t.Setenv("VAULT_SECRET_ID", "s3cret")
-	gives(t, "vault:kv/checkout#dsn", value)
-	gives(t, "vault:kv/checkout#dsn", value)
+	wantValue(t, "vault:kv/checkout#dsn", value)
+	wantValue(t, "vault:kv/checkout#dsn", value)
 	if n := v.logins.Load(); n != 1 {
 		t.Errorf("%d logins for two secrets", n)
 	}
 	v.token.Store("revoked")
-	gives(t, "vault:kv/checkout#dsn", value)
+	wantValue(t, "vault:kv/checkout#dsn", value)
 	if n := v.logins.Load(); n != 2 {
 		t.Errorf("%d logins after the first token was revoked", n)
 	}
