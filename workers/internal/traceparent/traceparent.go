@@ -10,7 +10,8 @@ const Variable = "TRACEPARENT"
 
 type key struct{}
 
-// With gives a context in which programs are started for a task; text may be empty.
+// With returns a context that carries a task's traceparent value, which may be
+// empty.
 func With(ctx context.Context, text string) context.Context {
 	if text == "" {
 		return ctx
@@ -18,7 +19,7 @@ func With(ctx context.Context, text string) context.Context {
 	return context.WithValue(ctx, key{}, text)
 }
 
-// Of is what With has put into a context.
+// Of returns the value stored by With.
 func Of(ctx context.Context) string {
 	text, _ := ctx.Value(key{}).(string)
 	return text
