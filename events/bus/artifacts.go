@@ -26,41 +26,39 @@ import (
 // Artifacts stores and fetches files by the sha256 digest of their content,
 // written "sha256:<64 hex digits>", in the workers' object store.
 //
-// What it stores is an ordinary object of that store, named by its digest, so
-// that the nats command line reads it. It reads with the one call of the
-// JetStream API that lets its caller choose neither a consumer nor the body
-// and headers of the answer: every other way of reading would let a worker
-// have the server publish what it likes in the server's name.
+// Each artifact is an ordinary object named by its digest, so the nats CLI can read
+// it. Reads use the only JetStream API call that lets the caller choose neither a
+// consumer nor the body and headers of the response. Any other read API would let a
+// worker make the server publish arbitrary messages in the server's name.
 type Artifacts struct {
-	nc    *nats.Conn
-	js    jetstream.JetStream
-	asks  *asker                                         // nil on a connection of the engine
-	check func(subject string) (<-chan struct{}, func()) // tells of refused publishes; may be nil
+	nc          *nats.Conn
+	js          jetstream.JetStream
+	requests    *requester                                     // nil on the engine's connection
+	watchDenied func(subject string) (<-chan struct{}, func()) // signals denied publishes; may be nil
 
-	mu   sync.Mutex
-	ends map[string]uint64 // where the last chunk of an artifact is, by the id of its chunks
+	mu       sync.Mutex
+	lastSeqs map[string]uint64 // sequence of each artifact's last chunk, by chunk set ID
 }
 
-// ErrNoArtifact says that nothing with this digest is stored.
+// ErrNoArtifact means that no artifact with this digest is stored.
 var ErrNoArtifact = errors.New("there is no such artifact")
 
 const (
 	artifactStream = "OBJ_" + events.BucketBlobs
 	artifactChunk  = 256 << 10
-	artifactWindow = 16 // chunks on their way at a time
+	artifactWindow = 16 // maximum chunks in flight
 
-	// renewAfter is when the entry of an artifact is stored again with it: well
-	// before the hour is over in which the engine removes no artifact.
+	// renewAfter is the age at which Put rewrites an existing artifact's entry. It is
+	// well within the first hour, during which the engine never deletes an artifact.
 	renewAfter = 20 * time.Minute
 )
 
-// Artifacts gives the artifacts of the workers' account.
+// Artifacts returns the artifact store of the workers' account.
 func (c *Conn) Artifacts() *Artifacts {
-	return &Artifacts{nc: c.nc, js: c.js, asks: c.asks, check: c.denied.on}
+	return &Artifacts{nc: c.nc, js: c.js, requests: c.requests, watchDenied: c.denied.subscribe}
 }
 
-// NewArtifacts gives the artifacts over a connection of the engine to the
-// workers' account.
+// NewArtifacts returns the artifact store for the engine's connection to the workers' account.
 func NewArtifacts(nc *nats.Conn) (*Artifacts, error) {
 	js, err := jetstream.New(nc, jetstream.WithPublishAsyncTimeout(publishTimeout))
 	if err != nil {
@@ -69,9 +67,9 @@ func NewArtifacts(nc *nats.Conn) (*Artifacts, error) {
 	return &Artifacts{nc: nc, js: js}, nil
 }
 
-// Put stores what r gives, up to its end, and returns its digest and size in
-// bytes. A content that is there already is not stored again. name is for
-// people who look into the store.
+// Put reads r to EOF, stores the content, and returns its digest and size in bytes.
+// Content that already exists is not stored again. name is a description for people
+// who browse the store.
 func (a *Artifacts) Put(ctx context.Context, name string, r io.Reader) (digest string, size int64, err error) {
 	tmp, err := os.CreateTemp("", "penstock-artifact-*")
 	if err != nil {
@@ -95,14 +93,14 @@ func (a *Artifacts) Put(ctx context.Context, name string, r io.Reader) (digest s
 		if err = a.store(ctx, name, digest, sum, size, tmp); err == nil {
 			return digest, size, nil
 		}
-		if try == 3 || isFinal(err) || pause.sleep(ctx, 0) != nil {
+		if try == 3 || isPermanent(err) || pause.sleep(ctx, 0) != nil {
 			return "", 0, fmt.Errorf("artifact %s (%s): %w", name, digest, err)
 		}
 	}
 }
 
-// renew stores the entry of an artifact that is there once more: it counts as new,
-// so that the engine does not remove it just when it is used again.
+// renew rewrites an existing artifact's entry so that it counts as new and the engine
+// does not delete it just as it is reused.
 func (a *Artifacts) renew(ctx context.Context, info *jetstream.ObjectInfo) error {
 	if age := time.Since(info.ModTime); age >= 0 && age < renewAfter {
 		return nil
@@ -112,26 +110,26 @@ func (a *Artifacts) renew(ctx context.Context, info *jetstream.ObjectInfo) error
 	if err != nil {
 		return err
 	}
-	denied, done := a.refusals(entrySubject(info.Name))
+	denied, done := a.subscribeDenied(entrySubject(info.Name))
 	defer done()
 	f, err := a.js.PublishMsgAsync(&nats.Msg{Subject: entrySubject(info.Name), Data: entry})
 	if err != nil {
 		return err
 	}
-	if err := stored(ctx, f, denied); err != nil && !isFinal(err) { // a full store has it all the same
+	if err := awaitAck(ctx, f, denied); err != nil && !isPermanent(err) { // a full store still holds the artifact
 		return fmt.Errorf("artifact %s: %w", info.Name, err)
 	}
 	return nil
 }
 
-// isFinal reports whether storing once more would fail the same way.
-func isFinal(err error) bool {
+// isPermanent reports whether a retry would fail the same way.
+func isPermanent(err error) bool {
 	var r *Refusal
 	return errors.As(err, &r)
 }
 
-// store writes the chunks and then the entry that makes them an object. A try
-// that fails leaves chunks that nothing refers to.
+// store writes the chunks and then the entry that makes them an object. A failed
+// attempt leaves orphaned chunks.
 func (a *Artifacts) store(ctx context.Context, name, digest string, sum []byte, size int64, content io.ReadSeeker) error {
 	if _, err := content.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -150,21 +148,21 @@ func (a *Artifacts) store(ctx context.Context, name, digest string, sum []byte, 
 	if err != nil {
 		return err
 	}
-	denied, done := a.refusals(entrySubject(digest))
+	denied, done := a.subscribeDenied(entrySubject(digest))
 	defer done()
 	f, err := a.js.PublishMsgAsync(&nats.Msg{Subject: entrySubject(digest), Data: entry})
 	if err != nil {
 		return err
 	}
-	return stored(ctx, f, denied)
+	return awaitAck(ctx, f, denied)
 }
 
 func (a *Artifacts) sendChunks(ctx context.Context, subject string, content io.Reader) (n uint32, err error) {
-	denied, done := a.refusals(subject)
+	denied, done := a.subscribeDenied(subject)
 	defer done()
 	var waiting []jetstream.PubAckFuture
 	for {
-		buf := make([]byte, artifactChunk) // each is in the client's hands until it is acknowledged
+		buf := make([]byte, artifactChunk) // the client owns each buffer until it is acknowledged
 		got, err := io.ReadFull(content, buf)
 		if got > 0 {
 			f, err := a.js.PublishMsgAsync(&nats.Msg{Subject: subject, Data: buf[:got]})
@@ -179,7 +177,7 @@ func (a *Artifacts) sendChunks(ctx context.Context, subject string, content io.R
 			return n, err
 		}
 		for len(waiting) > 0 && (end || len(waiting) >= artifactWindow) {
-			if err := stored(ctx, waiting[0], denied); err != nil {
+			if err := awaitAck(ctx, waiting[0], denied); err != nil {
 				return n, err
 			}
 			waiting = waiting[1:]
@@ -190,8 +188,8 @@ func (a *Artifacts) sendChunks(ctx context.Context, subject string, content io.R
 	}
 }
 
-// stored waits for the acknowledgement of one message.
-func stored(ctx context.Context, f jetstream.PubAckFuture, denied <-chan struct{}) error {
+// awaitAck waits for the acknowledgment of one message.
+func awaitAck(ctx context.Context, f jetstream.PubAckFuture, denied <-chan struct{}) error {
 	select {
 	case <-f.Ok():
 		return nil
@@ -209,8 +207,8 @@ func stored(ctx context.Context, f jetstream.PubAckFuture, denied <-chan struct{
 	}
 }
 
-// Get writes the content of digest to w. It verifies the digest and returns an
-// error, having written a part or all of it, when it does not match.
+// Get writes the artifact with the given digest to w. If the content does not match
+// the digest, Get returns an error after writing some or all of it.
 func (a *Artifacts) Get(ctx context.Context, digest string, w io.Writer) error {
 	info, err := a.info(ctx, digest)
 	if err != nil {
@@ -235,10 +233,9 @@ func (a *Artifacts) Get(ctx context.Context, digest string, w io.Writer) error {
 	return nil
 }
 
-// Part gives a part of an artifact's content, for who passes it on piece by
-// piece: the first for after 0, then the one behind next of the part before.
-// Nothing is verified but that it is stored; whoever has all parts compares
-// the digest.
+// Part returns one chunk of an artifact, for callers that relay it piece by piece.
+// Pass 0 as after for the first part, then the Next value of the previous part. Part
+// does not verify the content; the caller checks the digest once it has all parts.
 func (a *Artifacts) Part(ctx context.Context, digest string, after uint64) (*events.ArtifactPart, error) {
 	info, err := a.info(ctx, digest)
 	if err != nil {
@@ -257,7 +254,7 @@ func (a *Artifacts) Part(ctx context.Context, digest string, after uint64) (*eve
 	if part.Done = info.Chunks == 1; part.Done {
 		return part, nil
 	}
-	end, err := a.end(ctx, info.NUID)
+	end, err := a.lastChunkSeq(ctx, info.NUID)
 	if err != nil {
 		return nil, fmt.Errorf("artifact %s: %w", digest, err)
 	}
@@ -265,15 +262,15 @@ func (a *Artifacts) Part(ctx context.Context, digest string, after uint64) (*eve
 	return part, nil
 }
 
-// mostEnds is how many artifacts may be read in parts at a time without the last
-// chunk of one being read again.
-const mostEnds = 1000
+// maxCachedLastSeqs is how many artifacts can be read in parts concurrently before the
+// last chunk of one has to be looked up again.
+const maxCachedLastSeqs = 1000
 
-// end gives the place of the last of an artifact's chunks, which have all been
-// there since the artifact has an entry.
-func (a *Artifacts) end(ctx context.Context, id string) (uint64, error) {
+// lastChunkSeq returns the stream sequence of an artifact's last chunk. It can be
+// cached because all chunks are stored before the artifact's entry.
+func (a *Artifacts) lastChunkSeq(ctx context.Context, id string) (uint64, error) {
 	a.mu.Lock()
-	end, ok := a.ends[id]
+	end, ok := a.lastSeqs[id]
 	a.mu.Unlock()
 	if ok {
 		return end, nil
@@ -284,10 +281,10 @@ func (a *Artifacts) end(ctx context.Context, id string) (uint64, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.ends == nil || len(a.ends) >= mostEnds {
-		a.ends = map[string]uint64{}
+	if a.lastSeqs == nil || len(a.lastSeqs) >= maxCachedLastSeqs {
+		a.lastSeqs = map[string]uint64{}
 	}
-	a.ends[id] = m.Seq
+	a.lastSeqs[id] = m.Seq
 	return m.Seq, nil
 }
 
@@ -328,7 +325,7 @@ func entrySubject(digest string) string {
 
 func chunkSubject(id string) string { return "$O." + events.BucketBlobs + ".C." + id }
 
-// messageQuery asks for one message of a stream.
+// messageQuery selects one message in a stream.
 type messageQuery struct {
 	Seq     uint64 `json:"seq,omitempty"`
 	NextFor string `json:"next_by_subj,omitempty"`
@@ -349,16 +346,16 @@ func (a *Artifacts) read(ctx context.Context, q messageQuery) (*storedMessage, e
 	subject := "$JS.API.STREAM.MSG.GET." + artifactStream
 	for pause := newBackoff(); ; {
 		m, err := a.readOnce(ctx, subject, body)
-		if err == nil || !mayPass(err) || pause.sleep(ctx, 0) != nil {
+		if err == nil || !isRetryable(err) || pause.sleep(ctx, 0) != nil {
 			return m, err
 		}
 	}
 }
 
 func (a *Artifacts) readOnce(ctx context.Context, subject string, body []byte) (*storedMessage, error) {
-	try, cancel := context.WithTimeout(ctx, answerTimeout)
+	try, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	reply, err := a.ask(try, subject, body)
+	reply, err := a.request(try, subject, body)
 	if errors.Is(err, errDenied) {
 		return nil, &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: "this credential may not use artifacts"}
 	}
@@ -386,9 +383,9 @@ func (a *Artifacts) readOnce(ctx context.Context, subject string, body []byte) (
 	return resp.Message, nil
 }
 
-// cutData takes the content of the first field "data" out of JSON and decodes it
-// from base64. It is nearly all of the text, and encoding/json would look at each
-// letter several times. Without such a field the text comes back as it is.
+// cutData removes the value of the first "data" field from JSON and decodes it from
+// base64. That value is nearly all of the input, and encoding/json would scan each
+// byte several times. If there is no such field, text is returned unchanged.
 func cutData(text []byte) (rest, data []byte) {
 	field := []byte(`"data":"`)
 	from := bytes.Index(text, field) + len(field)
@@ -407,16 +404,16 @@ func cutData(text []byte) (rest, data []byte) {
 	return slices.Concat(text[:from], text[from+size:]), data[:n]
 }
 
-func (a *Artifacts) ask(ctx context.Context, subject string, body []byte) (*nats.Msg, error) {
-	if a.asks == nil {
+func (a *Artifacts) request(ctx context.Context, subject string, body []byte) (*nats.Msg, error) {
+	if a.requests == nil {
 		return a.nc.RequestWithContext(ctx, subject, body)
 	}
-	return a.asks.ask(ctx, subject, body, 0)
+	return a.requests.request(ctx, subject, body, 0)
 }
 
-func (a *Artifacts) refusals(subject string) (<-chan struct{}, func()) {
-	if a.check == nil {
+func (a *Artifacts) subscribeDenied(subject string) (<-chan struct{}, func()) {
+	if a.watchDenied == nil {
 		return nil, func() {}
 	}
-	return a.check(subject)
+	return a.watchDenied(subject)
 }

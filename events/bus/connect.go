@@ -23,25 +23,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Conn is a connection to the bus as one principal. It reconnects for ever;
-// all its methods may be called from several goroutines at once.
+// Conn is a connection to the bus as one principal. It reconnects indefinitely, and
+// its methods are safe for concurrent use.
 type Conn struct {
-	nc   *nats.Conn
-	js   jetstream.JetStream
-	cred Credential
-	log  *slog.Logger
-	asks *asker
-	back *Reconnects
+	nc         *nats.Conn
+	js         jetstream.JetStream
+	cred       Credential
+	log        *slog.Logger
+	requests   *requester
+	reconnects *Reconnects
 
-	denied  waiters // by subject: publishes that the server refused
-	resyncs signals // told after a reconnect and after messages were dropped
+	denied  keyedNotifier // signaled by subject when the server denies a publish
+	resyncs notifier      // signaled after a reconnect and after dropped messages
 
-	keyMu sync.RWMutex
-	keys  *events.Verifier // of tasks
-	learn func(context.Context) error
+	keyMu       sync.RWMutex
+	keys        *events.Verifier // verifies task signatures
+	refreshKeys func(context.Context) error
 
-	otherKey sync.Once    // a task was signed with a key that the credential does not have
-	endTold  atomic.Int64 // day on which it was logged that the credential ends soon
+	unknownKeyLogged sync.Once    // logs a task signed with a key that the credential lacks
+	expiryLoggedDay  atomic.Int64 // day of the last warning that the credential expires soon
 }
 
 // Option changes how Connect connects.
@@ -52,42 +52,40 @@ type options struct {
 	log       *slog.Logger
 	inProcess nats.InProcessConnProvider
 	wait      bool
-	again     func() (*Credential, error)
+	reload    func() (*Credential, error)
 }
 
-// WithRole names the connection penstock/<role>/<host>, as operators of the
-// server see it. Without it the role is the credential's kind.
+// WithRole sets the connection name that server operators see to
+// penstock/<role>/<host>. The default role is the credential's kind.
 func WithRole(role string) Option { return func(o *options) { o.role = role } }
 
-// WithLogger gets what happens to the connection; nothing is logged without it.
+// WithLogger sets the logger for connection events. By default nothing is logged.
 func WithLogger(log *slog.Logger) Option { return func(o *options) { o.log = log } }
 
-// InProcess connects to a server in this process instead of by the
-// credential's URL.
+// InProcess connects to a server in this process instead of the credential's URL.
 func InProcess(server nats.InProcessConnProvider) Option {
 	return func(o *options) { o.inProcess = server }
 }
 
-// Wait makes Connect wait for a server that cannot be reached yet, until its
-// context ends.
+// Wait makes Connect retry an unreachable server until its context is done.
 func Wait() Option { return func(o *options) { o.wait = true } }
 
-// ReadAgain has the password read again each time that the connection is made, so
-// that a renewed credential counts without a restart. What cannot be read, or is
-// another principal's, changes nothing.
-func ReadAgain(read func() (*Credential, error)) Option { return func(o *options) { o.again = read } }
+// ReadAgain reloads the password with read on every connection attempt, so that a
+// renewed credential takes effect without a restart. A credential that cannot be read
+// or belongs to another principal is ignored.
+func ReadAgain(read func() (*Credential, error)) Option { return func(o *options) { o.reload = read } }
 
 const connectTimeout = 5 * time.Second
 
-// Connect connects to the bus with a credential. It fails when the server
-// cannot be reached (see Wait) or does not accept the credential; once it has
-// connected, it connects again by itself whenever the connection is lost.
+// Connect connects to the bus with a credential. It fails if the server is unreachable
+// (see Wait) or rejects the credential. Once connected, it reconnects automatically
+// whenever the connection is lost.
 func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn, error) {
 	o := options{log: slog.New(slog.DiscardHandler)}
 	for _, opt := range opts {
 		opt(&o)
 	}
-	c := &Conn{cred: *credential, log: o.log, asks: newAsker(), back: NewReconnects(o.log)}
+	c := &Conn{cred: *credential, log: o.log, requests: newRequester(), reconnects: NewReconnects(o.log)}
 	if c.cred.URL == "" && o.inProcess == nil {
 		return nil, fmt.Errorf("credential of %s %q: it names no url of a NATS server, so it is good for HTTP only", cmp.Or(c.cred.Kind, "user"), c.cred.Name)
 	}
@@ -95,7 +93,7 @@ func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn
 		return nil, err
 	}
 	secure, err := c.cred.TLS()
-	if err != nil && c.cred.CA == "" { // of a file the connection tells
+	if err != nil && c.cred.CA == "" { // nats.Connect reports errors in a CA file
 		return nil, err
 	}
 	for pause := newBackoff(); ; {
@@ -106,7 +104,7 @@ func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn
 		if ctx.Err() != nil || !o.wait || !errors.Is(err, errUnreachable) {
 			return nil, err
 		}
-		o.log.Info("waiting for the bus", "url", hideSecrets(c.cred.URL), "error", err)
+		o.log.Info("waiting for the bus", "url", redactURLs(c.cred.URL), "error", err)
 		if pause.sleep(ctx, 0) != nil {
 			return nil, err
 		}
@@ -115,34 +113,34 @@ func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn
 		c.nc.Close()
 		return nil, err
 	}
-	c.asks.nc = c.nc
+	c.requests.nc = c.nc
 	return c, nil
 }
 
 func (c *Conn) natsOptions(o options, secure *tls.Config) []nats.Option {
 	host, _ := os.Hostname()
-	list := append(c.back.Options(),
+	list := append(c.reconnects.Options(),
 		nats.Name("penstock/"+cmp.Or(o.role, c.cred.Kind, "user")+"/"+host),
 		nats.Timeout(connectTimeout),
 		nats.CustomInboxPrefix(cmp.Or(c.cred.InboxPrefix, InboxPrefix(c.cred.Name))),
 		nats.ErrorHandler(c.onError),
 		nats.DisconnectErrHandler(func(nc *nats.Conn, err error) {
-			c.back.Watch(nc)
+			c.reconnects.Watch(nc)
 			if err != nil {
 				c.log.Warn("lost the connection to the bus; reconnecting", "error", err)
 			}
 		}),
 		nats.ReconnectHandler(func(nc *nats.Conn) {
-			c.back.Connected()
+			c.reconnects.Connected()
 			c.log.Info("reconnected to the bus", "url", nc.ConnectedUrlRedacted())
-			c.asks.end("", errReconnected) // the answers were lost with the connection
-			c.resyncs.tell()
+			c.requests.failPending("", errReconnected) // the responses were lost with the connection
+			c.resyncs.notify()
 		}))
 	if c.cred.User != "" {
-		user, password := c.cred.User, c.cred.Password // c.cred is read by others
+		user, password := c.cred.User, c.cred.Password // copied because other goroutines read c.cred
 		list = append(list, nats.UserInfoHandler(func() (string, string) {
-			if o.again != nil {
-				if newer, err := o.again(); err == nil && newer.User == user {
+			if o.reload != nil {
+				if newer, err := o.reload(); err == nil && newer.User == user {
 					password = newer.Password
 				}
 			}
@@ -163,10 +161,10 @@ func (c *Conn) natsOptions(o options, secure *tls.Config) []nats.Option {
 	return list
 }
 
-// InboxPrefix is where the principal of that name gets answers.
+// InboxPrefix returns the subject prefix on which the named principal receives responses.
 func InboxPrefix(name string) string { return "_INBOX." + events.Token(name) }
 
-// Credential gives a copy of the credential, without its secrets.
+// Credential returns a copy of the credential without its secrets.
 func (c *Conn) Credential() Credential {
 	cred := c.cred
 	cred.Password, cred.Token = "", ""
@@ -176,23 +174,24 @@ func (c *Conn) Credential() Credential {
 // Connected reports whether the connection is up at this moment.
 func (c *Conn) Connected() bool { return c.nc.IsConnected() }
 
-// LockedOut says why the server does not accept the credential any more, since the
-// connection was lost; nil while it does, or cannot be reached. See NotAccepted.
+// LockedOut returns an error if the server has been rejecting the credential since the
+// connection was lost. It returns nil if the server accepts the credential or is
+// unreachable. See NotAccepted.
 func (c *Conn) LockedOut() error {
-	if c.nc.IsConnected() || !c.back.isRefused() {
+	if c.nc.IsConnected() || !c.reconnects.isRefused() {
 		return nil
 	}
 	return explainConnect(&c.cred, nats.ErrAuthorization)
 }
 
-// Close sends what waits and closes the connection.
+// Close flushes queued messages and closes the connection.
 func (c *Conn) Close() {
-	c.asks.out.Wait()
+	c.requests.out.Wait()
 	if c.nc.IsConnected() {
-		_ = c.nc.FlushTimeout(connectTimeout) // what cannot be sent now is lost by closing
+		_ = c.nc.FlushTimeout(connectTimeout) // anything still unsent is dropped on close
 	}
 	c.nc.Close()
-	c.asks.end("", nats.ErrConnectionClosed)
+	c.requests.failPending("", nats.ErrConnectionClosed)
 }
 
 // TrustTaskKeys replaces the keys that may sign tasks: the credential's,
@@ -212,13 +211,13 @@ func (c *Conn) TrustTaskKeys(keys []string) error {
 	return nil
 }
 
-// LearnTaskKeys has learn called when a task comes whose key is not trusted:
-// it may have TrustTaskKeys called with keys that are newer. Without it such a
-// task is refused at once.
+// LearnTaskKeys sets a function to call when a task arrives signed with an untrusted
+// key. The function may call TrustTaskKeys with newer keys. Without it, such a task is
+// rejected immediately.
 func (c *Conn) LearnTaskKeys(learn func(context.Context) error) {
 	c.keyMu.Lock()
 	defer c.keyMu.Unlock()
-	c.learn = learn
+	c.refreshKeys = learn
 }
 
 func decodeKey(s string) ([]byte, error) {
@@ -231,37 +230,37 @@ func (c *Conn) taskKeys() *events.Verifier {
 	return c.keys
 }
 
-// onError gets what the server reports beside the answers: above all that a
-// publish was not allowed, which nobody would ever answer.
+// onError handles asynchronous errors, most importantly a denied publish, which would
+// otherwise never get a response.
 func (c *Conn) onError(_ *nats.Conn, _ *nats.Subscription, err error) {
 	switch {
-	case IsRefused(err): // Reconnects tells
+	case IsRefused(err): // logged by Reconnects
 	case errors.Is(err, nats.ErrPermissionViolation):
 		_, rest, _ := strings.Cut(err.Error(), `"`)
 		subject, _, _ := strings.Cut(rest, `"`)
 		c.log.Warn("the bus refused an operation that this credential does not permit", "error", err)
-		c.asks.end(subject, errDenied)
-		c.denied.tell(subject)
+		c.requests.failPending(subject, errDenied)
+		c.denied.notify(subject)
 	case errors.Is(err, nats.ErrSlowConsumer):
 		c.log.Warn("messages arrived faster than they were read; fetching the missed ones")
-		c.resyncs.tell()
+		c.resyncs.notify()
 	default:
 		c.log.Warn("the bus reports", "error", err)
 	}
 }
 
-// endsSoon logs, once a day, that the credential will end.
-func (c *Conn) endsSoon(at time.Time) {
-	if day := time.Now().Unix() / 86400; c.endTold.Swap(day) != day {
+// warnExpiring logs, at most once a day, that the credential expires soon.
+func (c *Conn) warnExpiring(at time.Time) {
+	if day := time.Now().Unix() / 86400; c.expiryLoggedDay.Swap(day) != day {
 		c.log.Warn("this credential expires soon; an administrator can renew it: penstock auth "+cmp.Or(c.cred.Kind, KindUser)+" renew "+c.cred.Name, "ends", at.UTC())
 	}
 }
 
 var errUnreachable = errors.New("cannot be reached")
 
-// explainConnect says in words why there is no connection.
+// explainConnect wraps a connection error with its likely cause and fix.
 func explainConnect(c *Credential, err error) error {
-	url := hideSecrets(c.URL)
+	url := redactURLs(c.URL)
 	var dns *net.DNSError
 	switch {
 	case IsRefused(err) && c.User != "" && c.Password == "":
@@ -273,7 +272,7 @@ func explainConnect(c *Credential, err error) error {
 		return fmt.Errorf("nats server %s does not accept user %q: the password is wrong, or the credential was revoked or has ended; ask an administrator for a new one (penstock auth %s add): %w", url, c.User, cmp.Or(c.Kind, "user"), err)
 	case errors.As(err, &dns):
 		return fmt.Errorf("nats server %s %w: the name %q is not known; check the url in the credential or NATS_URL: %w", url, errUnreachable, dns.Name, err)
-	case errors.Is(err, nats.ErrNoServers), errors.Is(err, nats.ErrTimeout), errors.Is(err, io.EOF), isNetworkError(err): // EOF: it ended as it was asked
+	case errors.Is(err, nats.ErrNoServers), errors.Is(err, nats.ErrTimeout), errors.Is(err, io.EOF), isNetworkError(err): // EOF: the server shut down during the handshake
 		return fmt.Errorf("nats server %s %w: check that penstock server (or NATS) runs there, that the port is right and that no firewall is between: %w", url, errUnreachable, err)
 	default:
 		return fmt.Errorf("nats server %s: %w", url, err)
@@ -285,8 +284,8 @@ func isNetworkError(err error) bool {
 	return errors.As(err, &n)
 }
 
-// hideSecrets drops user and password from a list of server URLs.
-func hideSecrets(urls string) string {
+// redactURLs removes the user and password from a comma-separated list of server URLs.
+func redactURLs(urls string) string {
 	list := strings.Split(urls, ",")
 	for i, u := range list {
 		scheme, rest, ok := strings.Cut(u, "://")

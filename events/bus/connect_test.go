@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestConnectSaysWhatIsWrong(t *testing.T) {
+func TestConnect_ErrorMessages(t *testing.T) {
 	in := start(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 		"no creds file":   {Credential{URL: in.bot.URL, Name: "bot", Creds: "/nowhere.creds"}, []string{"/nowhere.creds"}},
 		"not a NATS port": {Credential{URL: "nats://127.0.0.1:0", Name: "bot"}, []string{"127.0.0.1"}},
 	} {
-		_, err := Connect(soon(t), &c.cred)
+		_, err := Connect(timeoutContext(t), &c.cred)
 		for _, want := range c.want {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want it to say %q", name, err, want)
@@ -50,7 +50,7 @@ func TestConnectWaitsForTheServer(t *testing.T) {
 	in.down()
 	done := make(chan error, 1)
 	go func() {
-		conn, err := Connect(soon(t), in.bot, Wait())
+		conn, err := Connect(timeoutContext(t), in.bot, Wait())
 		if err == nil {
 			conn.Close()
 		}
@@ -102,7 +102,7 @@ func TestEnvironmentOverridesTheCredential(t *testing.T) {
 	}
 }
 
-func TestCredentialFileIsPrivateAndWhole(t *testing.T) {
+func TestCredentialFile_RoundTripAndMode(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "bot.json")
 	want := &Credential{URL: "nats://x", User: "bot", Password: "p", Kind: KindUser, Name: "bot", TaskKeys: []string{"k"}}
 	if err := want.Write(path); err != nil {

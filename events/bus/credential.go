@@ -15,10 +15,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Credential is what a program needs to reach Penstock: where the bus is, who
-// the program is there, and for HTTP its token. Its file (mode 0600) is at the
-// same time a context file of the nats command line client, whose keys it
-// uses; the keys that begin with "penstock_" are Penstock's own.
+// Credential holds what a program needs to reach Penstock: the bus address, the
+// program's identity, and its HTTP token. A credential file (mode 0600) is also a
+// valid context file for the nats CLI and uses the same keys. Keys that start with
+// "penstock_" are specific to Penstock.
 type Credential struct {
 	Description string `json:"description,omitempty"`
 	URL         string `json:"url"`
@@ -27,15 +27,15 @@ type Credential struct {
 	Creds       string `json:"creds,omitempty"` // path of a NATS credentials file, instead of user and password
 	CA          string `json:"ca,omitempty"`    // path of a CA bundle
 	InboxPrefix string `json:"inbox_prefix,omitempty"`
-	CACerts     string `json:"penstock_ca,omitempty"` // what a CA bundle has, PEM; it counts beside the system's where CA names no file
+	CACerts     string `json:"penstock_ca,omitempty"` // PEM certificates, trusted in addition to the system's if CA is empty
 
 	Kind  string `json:"penstock_kind"`           // "admin", "user", "worker", "publisher", "client" or "engine"
 	Name  string `json:"penstock_name"`           // the principal: its token in subjects
-	Pool  string `json:"penstock_pool,omitempty"` // of a worker
+	Pool  string `json:"penstock_pool,omitempty"` // workers only
 	HTTP  string `json:"penstock_http,omitempty"` // base URL of the HTTP API
 	Token string `json:"penstock_token,omitempty"`
-	// Expires is when it ends, as far as that was known when it was made or
-	// renewed; zero for never.
+	// Expires is the expiration time as of when the credential was issued or last
+	// renewed. Zero means that it never expires.
 	Expires time.Time `json:"penstock_expires,omitzero"`
 	// TaskKeys are the engine's public keys that sign tasks, base64 ed25519.
 	TaskKeys []string `json:"penstock_task_keys,omitempty"`
@@ -63,8 +63,8 @@ func ReadCredential(path string) (*Credential, error) {
 	return &c, nil
 }
 
-// TLS says which servers to trust, over NATS and HTTP: those that the system
-// trusts, and those of the credential's own CA.
+// TLS returns the TLS configuration for NATS and HTTP. It trusts the system roots and
+// the credential's own CA.
 func (c *Credential) TLS() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	certs := []byte(c.CACerts)
@@ -87,9 +87,9 @@ func (c *Credential) TLS() (*tls.Config, error) {
 	return config, nil
 }
 
-// Renew takes over what a renewal of the same credential has given: the secret,
-// where that is new, the end, and keys. Everything else stays, such as addresses
-// and the password of a NATS server of one's own.
+// Renew copies the results of a renewal into c: the secret if it changed, the
+// expiration time, and the keys. Other fields are kept, such as addresses and the
+// password for a self-hosted NATS server.
 func (c *Credential) Renew(renewed *Credential) {
 	c.Token, c.Password = cmp.Or(renewed.Token, c.Token), cmp.Or(renewed.Password, c.Password)
 	c.Expires, c.CACerts = renewed.Expires, cmp.Or(renewed.CACerts, c.CACerts)
@@ -98,20 +98,19 @@ func (c *Credential) Renew(renewed *Credential) {
 	}
 }
 
-// Write stores the credential at path with mode 0600, replacing what is there
-// as a whole.
+// Write atomically replaces the file at path with the credential, using mode 0600.
 func (c *Credential) Write(path string) error {
 	p, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".credential-*") // CreateTemp gives mode 0600
+	tmp, err := os.CreateTemp(filepath.Dir(path), ".credential-*") // CreateTemp uses mode 0600
 	if err != nil {
 		return err
 	}
 	defer os.Remove(tmp.Name())
-	// Synced before it replaces what was there: after a power cut there is
-	// the old credential or the new one, never half of one.
+	// Sync before the rename so that a power failure leaves either the old credential
+	// or the new one, never a partial file.
 	_, err = tmp.Write(append(p, '\n'))
 	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
 		return err

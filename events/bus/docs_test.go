@@ -11,9 +11,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The page shows the example as it is compiled and run here: everything from
-// the comment of show to the end of click.
-func TestThePageAboutBotsHasTheCodeThatIsRun(t *testing.T) {
+// The page must show the example exactly as it is compiled and run here, from the doc
+// comment of show to the end of click.
+func TestBotsPage_MatchesCompiledCode(t *testing.T) {
 	code, err := os.ReadFile("example_bot_test.go")
 	if err != nil {
 		t.Fatal(err)
@@ -32,12 +32,12 @@ func TestThePageAboutBotsHasTheCodeThatIsRun(t *testing.T) {
 	}
 }
 
-func TestThePageAboutBotsShowsEveryFieldOfADecision(t *testing.T) {
+func TestBotsPage_CoversAllDecisionFields(t *testing.T) {
 	page, err := os.ReadFile("../../docs/bots.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var decision events.Decide // what the examples show together
+	var decision events.Decide // the union of all examples
 	for _, example := range strings.Split(string(page), "```json decide\n")[1:] {
 		example, _, _ = strings.Cut(example, "```")
 		d := json.NewDecoder(strings.NewReader(example))

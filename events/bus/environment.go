@@ -2,11 +2,10 @@ package bus
 
 import "os"
 
-// FromEnvironment is c with what the environment variables NATS_URL,
-// NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA say instead. c may be nil,
-// and the answer is nil when it is and NATS_URL is not set. Another user is
-// another principal: NATS_USER also becomes the name, and what proved the
-// former one is dropped.
+// FromEnvironment returns a copy of c with overrides from the environment variables
+// NATS_URL, NATS_USER, NATS_PASSWORD, NATS_CREDS and NATS_CA. It returns nil if c is
+// nil and NATS_URL is not set. A different user is a different principal, so NATS_USER
+// also sets the name and clears the previous user's secrets.
 func FromEnvironment(c *Credential) *Credential {
 	url := os.Getenv("NATS_URL")
 	if c == nil && url == "" {

@@ -42,7 +42,7 @@ func click(ctx context.Context, person *bus.Conn, id, decision, comment string, 
 	return fmt.Sprintf("%s, record %d", decision, answer.Record), nil
 }
 
-// A chat bot: it shows what waits for people, and passes on what they decide.
+// A chat bot: it posts pending approvals and forwards users' decisions.
 func Example_bot() {
 	credential, end := bus.ServeBot(func(d events.Decide) events.Answer {
 		if d.Content != "sha256:af1e" {
@@ -63,7 +63,7 @@ func Example_bot() {
 		fmt.Println(text)
 		answer, err := click(ctx, conn, "click-1", events.Approve, "looks good", *about)
 		fmt.Println(answer, err)
-		about.Content = "sha256:0000" // what waits has changed since it was shown
+		about.Content = "sha256:0000" // the content has changed since it was posted
 		answer, err = click(ctx, conn, "click-2", events.Approve, "", *about)
 		fmt.Println(answer, err)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// demo starts a server and gives it with an end to it. The examples' engine
-// is as small as they need it.
+// demo starts a server and returns it with a cleanup function. Each example fakes only
+// as much of the engine as it needs.
 func demo() (*installation, func()) {
 	dir, err := os.MkdirTemp("", "penstock-example-*")
 	if err != nil {
@@ -29,8 +29,8 @@ func demo() (*installation, func()) {
 	}
 }
 
-// A service tells that it has built something. When Publish returns nil the
-// event is stored, and repeating it would change nothing.
+// A service reports a build. When Publish returns nil the event is stored, and
+// publishing it again has no effect.
 func ExampleConn_Publish() {
 	in, end := demo()
 	defer end()
@@ -50,7 +50,7 @@ func ExampleConn_Publish() {
 	// Output: stored: true
 }
 
-// A bot asks the engine, and is told why when it may not.
+// A bot sends a request, and the error explains why it was denied.
 func ExampleConn_Request() {
 	in, end := demo()
 	defer end()
@@ -70,7 +70,7 @@ func ExampleConn_Request() {
 	// Output: bot has no role that may approve for prod
 }
 
-// A file is known by the digest of its content, and comes back as it was.
+// A file is stored and retrieved by the digest of its content.
 func ExampleConn_Artifacts() {
 	in, end := demo()
 	defer end()

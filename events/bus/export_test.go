@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// ServeBot starts a server for the example of a bot. As soon as the bot
-// follows, an approval is waited for; decide answers decisions.
+// ServeBot starts a server for the bot example. It publishes a pending approval as
+// soon as the bot starts following. decide responds to decisions.
 func ServeBot(decide func(events.Decide) events.Answer) (bot *Credential, end func()) {
 	in, end := demo()
 	respond := func(verb string, fn func(m *nats.Msg) events.Answer) {
@@ -25,10 +25,10 @@ func ServeBot(decide func(events.Decide) events.Answer) (bot *Credential, end fu
 		}
 	}
 	respond(events.VerbEvents, func(*nats.Msg) events.Answer {
-		if err := in.notice(); err != nil {
+		if err := in.publishApprovalNotice(); err != nil {
 			return events.Answer{Status: events.StatusError, Reason: err.Error()}
 		}
-		return result(events.EventPage{}) // the bot begins before what happens now
+		return result(events.EventPage{}) // start the bot's cursor before the notification
 	})
 	respond(events.VerbDecide, func(m *nats.Msg) events.Answer {
 		var d events.Decide
@@ -43,8 +43,8 @@ func ServeBot(decide func(events.Decide) events.Answer) (bot *Credential, end fu
 	return in.bot, end
 }
 
-// notice reports that an approval is waited for.
-func (in *installation) notice() error {
+// publishApprovalNotice publishes a notification for a pending approval.
+func (in *installation) publishApprovalNotice() error {
 	js, err := jetstream.New(in.notify)
 	if err != nil {
 		return err

@@ -13,49 +13,48 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// FollowOptions select events. An event must fit all that are set.
+// FollowOptions filters events. An event must match every field that is set.
 type FollowOptions struct {
 	Types       []string // as for events.MatchType; none means all
 	Run         string
 	Environment string
 	Workflow    string
-	// After is the cursor to go on from: every later event comes first. 0
-	// begins with what happens from now on.
+	// After is the cursor to resume from: all later events are delivered first. 0
+	// delivers only new events.
 	After uint64
-	// OnCursor is told the cursor to go on from after a restart, each time
-	// that an event has been handled or passed over. It may be nil.
+	// OnCursor is called after each event is handled or skipped, with the cursor to
+	// resume from after a restart. It may be nil.
 	OnCursor func(cursor uint64)
 }
 
 const (
-	followBuffer = 4096             // live events that may wait for the callback
-	followIdle   = 30 * time.Second // silence after which the engine is asked whether something was missed
-	followPage   = 500
-	seenEvents   = 8192 // events that are remembered to drop repeats
+	followBuffer       = 4096             // live events that can queue for the callback
+	followIdleInterval = 30 * time.Second // idle time before checking with the engine for missed events
+	followPageSize     = 500
+	dedupWindowSize    = 8192 // events remembered to drop duplicates
 )
 
-// Follow calls fn with what Penstock reports, one event after the other in
-// the order in which they were stored, until ctx ends (whose cause it returns)
-// or fn returns an error (which it returns). After a lost connection, or when
-// fn was too slow for the live stream, it first fetches what was missed. The
-// same event comes twice only if the program itself was restarted with an
-// older cursor.
+// Follow calls fn for each event that Penstock reports, one at a time in storage
+// order. It runs until ctx is done or fn fails, and returns the context's cause or
+// fn's error. After a lost connection, or if fn falls behind the live stream, it first
+// fetches the missed events. An event is delivered twice only if the program restarts
+// with an older cursor.
 func (c *Conn) Follow(ctx context.Context, o FollowOptions, fn func(context.Context, *events.Event) error) error {
 	if c.cred.Kind == KindWorker || c.cred.Kind == KindPublisher {
-		return denied("follow: the credential of %s %q is not for following events; use one of a user", c.cred.Kind, c.cred.Name)
+		return deniedError("follow: the credential of %s %q is not for following events; use one of a user", c.cred.Kind, c.cred.Name)
 	}
 	f := &follower{conn: c, o: o, fn: fn, cursor: o.After, live: make(chan *nats.Msg, followBuffer)}
-	resync, done := c.resyncs.on()
+	resync, done := c.resyncs.subscribe()
 	defer done()
 	sub, err := c.nc.ChanSubscribe("penstock.live.>", f.live)
 	if err != nil {
 		return fmt.Errorf("follow: %w", err)
 	}
 	defer sub.Unsubscribe()
-	if err := f.begin(ctx); err != nil {
+	if err := f.initCursor(ctx); err != nil {
 		return err
 	}
-	idle := time.NewTicker(followIdle)
+	idle := time.NewTicker(followIdleInterval)
 	defer idle.Stop()
 	for quiet := false; ; {
 		select {
@@ -63,11 +62,11 @@ func (c *Conn) Follow(ctx context.Context, o FollowOptions, fn func(context.Cont
 			return context.Cause(ctx)
 		case m := <-f.live:
 			quiet = false
-			err = f.message(ctx, m)
+			err = f.handleLive(ctx, m)
 		case <-resync:
 			err = f.catchUp(ctx, 0)
 		case <-idle.C:
-			if quiet { // nothing since the tick before
+			if quiet { // no events since the previous tick
 				err = f.catchUp(ctx, 0)
 			}
 			quiet = true
@@ -82,15 +81,15 @@ type follower struct {
 	conn   *Conn
 	o      FollowOptions
 	fn     func(context.Context, *events.Event) error
-	cursor uint64 // of the last event that was handled
+	cursor uint64 // sequence of the last handled event
 	live   chan *nats.Msg
 
 	seen  map[string]bool
-	order []string // of seen, oldest first
+	order []string // keys of seen, oldest first
 }
 
-// begin catches up, or learns where the present is.
-func (f *follower) begin(ctx context.Context) error {
+// initCursor catches up from the cursor or, without one, starts at the end of the stream.
+func (f *follower) initCursor(ctx context.Context) error {
 	if f.cursor > 0 {
 		return f.catchUp(ctx, 0)
 	}
@@ -98,15 +97,15 @@ func (f *follower) begin(ctx context.Context) error {
 	if _, err := f.conn.Request(ctx, events.VerbEvents, events.ReadEvents{End: true}, &page); err != nil {
 		return fmt.Errorf("follow: %w", err)
 	}
-	f.moveTo(page.Next)
+	f.advanceCursor(page.Next)
 	return nil
 }
 
-// message handles a live event, after those before it that did not arrive.
-func (f *follower) message(ctx context.Context, m *nats.Msg) error {
+// handleLive handles a live event, first fetching any earlier events that were missed.
+func (f *follower) handleLive(ctx context.Context, m *nats.Msg) error {
 	seq, err := strconv.ParseUint(m.Header.Get("Nats-Sequence"), 10, 64)
 	if err != nil {
-		return nil // not from the stream of events
+		return nil // not from the event stream
 	}
 	if seq > f.cursor+1 {
 		if err := f.catchUp(ctx, seq-1); err != nil {
@@ -122,15 +121,15 @@ func (f *follower) message(ctx context.Context, m *nats.Msg) error {
 	} else if err := f.handle(ctx, e); err != nil {
 		return err
 	}
-	f.moveTo(seq)
+	f.advanceCursor(seq)
 	return nil
 }
 
-// catchUp asks the engine for everything after the cursor, at least up to the
-// sequence that is known to exist.
+// catchUp fetches all events after the cursor from the engine, at least through known,
+// a sequence that is known to exist.
 func (f *follower) catchUp(ctx context.Context, known uint64) error {
 	for empty := 0; ; {
-		ask := events.ReadEvents{After: f.cursor, Run: f.o.Run, Types: f.o.Types, Limit: followPage}
+		ask := events.ReadEvents{After: f.cursor, Run: f.o.Run, Types: f.o.Types, Limit: followPageSize}
 		if f.cursor < known {
 			ask.Wait = 500 // the engine's view of the stream may be a moment behind
 		}
@@ -144,17 +143,17 @@ func (f *follower) catchUp(ctx context.Context, known uint64) error {
 			}
 		}
 		if page.Next > f.cursor {
-			f.moveTo(page.Next)
+			f.advanceCursor(page.Next)
 			empty = 0
 			continue
 		}
 		if empty++; f.cursor >= known || empty == 10 {
-			return nil // behind known there is a hole: those events have gone for good
+			return nil // if the cursor is still before known, the events in the gap are gone permanently
 		}
 	}
 }
 
-func (f *follower) moveTo(cursor uint64) {
+func (f *follower) advanceCursor(cursor uint64) {
 	if cursor <= f.cursor {
 		return
 	}
@@ -164,9 +163,9 @@ func (f *follower) moveTo(cursor uint64) {
 	}
 }
 
-// handle calls fn with an event that fits and was not handled before.
+// handle calls fn if e matches the filter and is not a duplicate.
 func (f *follower) handle(ctx context.Context, e *events.Event) error {
-	if !f.fits(e) {
+	if !f.matches(e) {
 		return nil
 	}
 	key := e.Source + "\x00" + e.ID
@@ -180,14 +179,14 @@ func (f *follower) handle(ctx context.Context, e *events.Event) error {
 		f.seen = map[string]bool{}
 	}
 	f.seen[key] = true
-	if f.order = append(f.order, key); len(f.order) > seenEvents {
+	if f.order = append(f.order, key); len(f.order) > dedupWindowSize {
 		delete(f.seen, f.order[0])
 		f.order = f.order[1:]
 	}
 	return nil
 }
 
-func (f *follower) fits(e *events.Event) bool {
+func (f *follower) matches(e *events.Event) bool {
 	if !events.MatchTypes(f.o.Types, e.Type) {
 		return false
 	}

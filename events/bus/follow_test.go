@@ -15,26 +15,26 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// reporter is the engine as far as following goes: it stores events and
-// answers event.list from the stream.
-type reporter struct {
-	js     jetstream.JetStream
-	stream jetstream.Stream
-	mu     sync.Mutex
-	asked  int
+// fakeEventEngine fakes the part of the engine that Follow uses: it stores events and
+// serves event.list from the stream.
+type fakeEventEngine struct {
+	js       jetstream.JetStream
+	stream   jetstream.Stream
+	mu       sync.Mutex
+	requests int
 }
 
-func report(t *testing.T, in *installation) *reporter {
+func newFakeEventEngine(t *testing.T, in *installation) *fakeEventEngine {
 	t.Helper()
 	js, err := jetstream.New(in.notify, jetstream.WithPublishAsyncMaxPending(2*followBuffer))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &reporter{js: js}
+	r := &fakeEventEngine{js: js}
 	if r.stream, err = js.Stream(t.Context(), events.StreamOut); err != nil {
 		t.Fatal(err)
 	}
-	in.answer(t, "penstock.api.u.*.event.list", func(m *nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.u.*.event.list", func(m *nats.Msg) events.Answer {
 		var q events.ReadEvents
 		if err := json.Unmarshal(m.Data, &q); err != nil {
 			return events.Answer{Status: events.StatusError, Reason: err.Error()}
@@ -48,10 +48,10 @@ func report(t *testing.T, in *installation) *reporter {
 	return r
 }
 
-func (r *reporter) page(q events.ReadEvents) (p events.EventPage, err error) {
+func (r *fakeEventEngine) page(q events.ReadEvents) (p events.EventPage, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.asked++
+	r.requests++
 	ctx := context.Background()
 	info, err := r.stream.Info(ctx)
 	if err != nil {
@@ -87,29 +87,29 @@ func (r *reporter) page(q events.ReadEvents) (p events.EventPage, err error) {
 }
 
 // emit stores an event of a run.
-func (r *reporter) emit(t *testing.T, id, typ, run string) {
+func (r *fakeEventEngine) emit(t *testing.T, id, typ, run string) {
 	t.Helper()
 	data, _ := json.Marshal(events.Happening{Run: run, Workflow: "release", Environment: "prod"})
 	body, err := json.Marshal(events.Event{ID: id, Source: "penstock", Type: typ, Data: data})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.js.Publish(soon(t), events.OutSubject("default", "prod", "=", events.ShortType(typ)), body, jetstream.WithRetryAttempts(50)); err != nil {
+	if _, err := r.js.Publish(timeoutContext(t), events.OutSubject("default", "prod", "=", events.ShortType(typ)), body, jetstream.WithRetryAttempts(50)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// following collects what Follow gives.
-type following struct {
+// eventCollector collects the events that Follow delivers.
+type eventCollector struct {
 	mu     sync.Mutex
 	ids    []string
 	cursor uint64
 	done   chan error
 }
 
-func follow(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *following {
+func follow(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *eventCollector {
 	t.Helper()
-	f := &following{done: make(chan error, 1)}
+	f := &eventCollector{done: make(chan error, 1)}
 	o.OnCursor = func(c uint64) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -131,13 +131,13 @@ func follow(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *fo
 	return f
 }
 
-func (f *following) got() []string {
+func (f *eventCollector) got() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.ids)
 }
 
-func (f *following) want(t *testing.T, ids ...string) {
+func (f *eventCollector) want(t *testing.T, ids ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("events %v arrive", ids), func() bool { return len(f.got()) >= len(ids) })
 	if got := f.got(); !slices.Equal(got, ids) {
@@ -145,31 +145,31 @@ func (f *following) want(t *testing.T, ids ...string) {
 	}
 }
 
-// begun waits until following has asked where the present is.
-func (r *reporter) begun(t *testing.T) {
+// waitForFollower waits until Follow has requested its starting cursor.
+func (r *fakeEventEngine) waitForFollower(t *testing.T) {
 	t.Helper()
 	eventually(t, "following begins", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.asked > 0
+		return r.requests > 0
 	})
 }
 
-func TestFollowGivesWhatHappensFromNowOn(t *testing.T) {
+func TestFollow_DeliversOnlyNewEvents(t *testing.T) {
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	r.emit(t, "before", events.RunStarted, "r1")
 	f := follow(t, dial(t, in.bot), FollowOptions{}, nil)
-	r.begun(t)
+	r.waitForFollower(t)
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "b", events.RunFinished, "r1")
 	f.want(t, "a", "b")
 	eventually(t, "the cursor is told", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.cursor == 3 })
 }
 
-func TestFollowGoesOnFromACursor(t *testing.T) {
+func TestFollow_ResumesFromCursor(t *testing.T) {
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	for i := range 5 {
 		r.emit(t, fmt.Sprint(i+1), events.RunStarted, "r1")
 	}
@@ -179,12 +179,12 @@ func TestFollowGoesOnFromACursor(t *testing.T) {
 	f.want(t, "3", "4", "5", "6")
 }
 
-func TestFollowMissesNothingOverALostConnection(t *testing.T) {
+func TestFollow_NoGapsAfterReconnect(t *testing.T) {
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	conn := dial(t, in.bot)
 	f := follow(t, conn, FollowOptions{}, nil)
-	r.begun(t)
+	r.waitForFollower(t)
 	var want []string
 	for i := range 60 {
 		if i%20 == 10 {
@@ -199,12 +199,12 @@ func TestFollowMissesNothingOverALostConnection(t *testing.T) {
 	f.want(t, want...)
 }
 
-func TestFollowMissesNothingOverARestartOfTheServer(t *testing.T) {
+func TestFollow_NoGapsAfterServerRestart(t *testing.T) {
 	t.Parallel()
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	f := follow(t, dial(t, in.bot), FollowOptions{}, nil)
-	r.begun(t)
+	r.waitForFollower(t)
 	r.emit(t, "a", events.RunStarted, "r1")
 	f.want(t, "a")
 	in.down()
@@ -215,13 +215,13 @@ func TestFollowMissesNothingOverARestartOfTheServer(t *testing.T) {
 	f.want(t, "a", "b")
 }
 
-func TestFollowMissesNothingWhenTheCallbackIsSlow(t *testing.T) {
+func TestFollow_NoGapsWithSlowCallback(t *testing.T) {
 	t.Parallel()
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	blocked, once := make(chan struct{}), sync.Once{}
 	f := follow(t, dial(t, in.bot), FollowOptions{}, func(string) { <-blocked })
-	r.begun(t)
+	r.waitForFollower(t)
 	body := func(i int) []byte {
 		p, _ := json.Marshal(events.Event{ID: fmt.Sprint(i), Source: "penstock", Type: events.RunStarted})
 		return p
@@ -242,13 +242,13 @@ func TestFollowMissesNothingWhenTheCallbackIsSlow(t *testing.T) {
 	f.want(t, want...)
 }
 
-func TestFollowGivesOnlyWhatWasAskedForAndNoRepeat(t *testing.T) {
+func TestFollow_FiltersAndDeduplicates(t *testing.T) {
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	conn := dial(t, in.bot)
 	f := follow(t, conn, FollowOptions{Types: []string{"run.*"}, Run: "r1", Workflow: "release", Environment: "prod"}, nil)
 	g := follow(t, conn, FollowOptions{Environment: "staging"}, nil)
-	eventually(t, "both begin", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return r.asked >= 2 })
+	eventually(t, "both begin", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return r.requests >= 2 })
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "x", events.StateEntered, "r1")
 	r.emit(t, "y", events.RunStarted, "r2")
@@ -259,17 +259,17 @@ func TestFollowGivesOnlyWhatWasAskedForAndNoRepeat(t *testing.T) {
 	g.want(t)
 }
 
-func TestFollowEndsWithTheErrorOfTheCallback(t *testing.T) {
+func TestFollow_ReturnsCallbackError(t *testing.T) {
 	in := start(t)
-	r := report(t, in)
+	r := newFakeEventEngine(t, in)
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "b", events.RunStarted, "r1")
 	stop := errors.New("enough")
-	err := dial(t, in.bot).Follow(soon(t), FollowOptions{After: 1}, func(context.Context, *events.Event) error { return stop })
+	err := dial(t, in.bot).Follow(timeoutContext(t), FollowOptions{After: 1}, func(context.Context, *events.Event) error { return stop })
 	if !errors.Is(err, stop) {
 		t.Errorf("got %v", err)
 	}
-	if err := dial(t, in.ci).Follow(soon(t), FollowOptions{}, nil); err == nil {
+	if err := dial(t, in.ci).Follow(timeoutContext(t), FollowOptions{}, nil); err == nil {
 		t.Error("a publisher follows")
 	}
 }

@@ -15,47 +15,47 @@ import (
 )
 
 const (
-	outputWindow   = 64               // chunks on their way at a time
-	outputPatience = 30 * time.Second // how long a chunk is tried, and how long Write waits for room
+	outputWindow  = 64               // maximum chunks in flight
+	outputTimeout = 30 * time.Second // how long a chunk is retried, and how long Write waits for a free slot
 )
 
-// OutputWriter publishes the output of one attempt. Chunks are sent without
-// waiting for each answer; when too many are on their way, Write waits. They
-// may be stored out of order or twice after a disturbance: Chunk.Seq tells.
+// OutputWriter publishes the output of one attempt. Chunks are sent asynchronously,
+// and Write blocks when too many are in flight. After a failure, chunks may be stored
+// out of order or twice; use Chunk.Seq to order and deduplicate them.
 type OutputWriter struct {
 	conn    *Conn
 	subject string
 	slots   chan struct{}
-	ctx     context.Context // ends the repeats when Close gives up
+	ctx     context.Context // canceled to stop retries when Close gives up
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
-	failed error // the first chunk that was lost
+	failed error // error for the first lost chunk
 	closed bool
 }
 
-// Output gives a writer for the output of an attempt of a task in a state of
-// a run. It must be closed.
+// Output returns a writer for the output of one task attempt in a run's state. The
+// caller must close it.
 func (c *Conn) Output(run, state, attempt string) *OutputWriter {
 	w := &OutputWriter{conn: c, subject: events.OutputSubject(run, state, attempt), slots: make(chan struct{}, outputWindow)}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
 
-// Write sends a chunk. An error means that this chunk, or one before it, is
-// lost; the writer goes on being usable.
+// Write sends a chunk. An error means that this chunk or an earlier one was lost; the
+// writer remains usable.
 func (w *OutputWriter) Write(chunk events.Chunk) error {
 	body, err := json.Marshal(chunk)
 	if err != nil {
 		return fmt.Errorf("output of %s: %w", w.subject, err)
 	}
-	patience := time.NewTimer(outputPatience)
+	patience := time.NewTimer(outputTimeout)
 	defer patience.Stop()
 	select {
 	case w.slots <- struct{}{}:
 	case <-patience.C:
-		return fmt.Errorf("output of %s: the bus has taken nothing for %v, chunk %d is lost", w.subject, outputPatience, chunk.Seq)
+		return fmt.Errorf("output of %s: the bus has taken nothing for %v, chunk %d is lost", w.subject, outputTimeout, chunk.Seq)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -67,16 +67,16 @@ func (w *OutputWriter) Write(chunk events.Chunk) error {
 	future, err := w.conn.js.PublishMsgAsync(m)
 	w.wg.Go(func() {
 		defer func() { <-w.slots }()
-		w.settle(m, future, err)
+		w.awaitOrRetry(m, future, err)
 	})
 	lost := w.failed
 	w.failed = nil
 	return lost
 }
 
-// settle waits until m is stored and repeats it when it was not.
-func (w *OutputWriter) settle(m *nats.Msg, future jetstream.PubAckFuture, err error) {
-	ctx, cancel := context.WithTimeout(w.ctx, outputPatience)
+// awaitOrRetry waits until m is stored, and resends it if the publish failed.
+func (w *OutputWriter) awaitOrRetry(m *nats.Msg, future jetstream.PubAckFuture, err error) {
+	ctx, cancel := context.WithTimeout(w.ctx, outputTimeout)
 	defer cancel()
 	if err == nil {
 		select {
@@ -106,8 +106,8 @@ func (w *OutputWriter) settle(m *nats.Msg, future jetstream.PubAckFuture, err er
 	}
 }
 
-// Close waits until everything is stored, or until ctx ends. It returns the
-// first loss that no Write has returned.
+// Close waits until all chunks are stored or ctx is done. It returns the first error
+// for a lost chunk that Write has not already returned.
 func (w *OutputWriter) Close(ctx context.Context) error {
 	w.mu.Lock()
 	w.closed = true

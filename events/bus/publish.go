@@ -14,31 +14,31 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// publishTimeout is how long one try waits for the server's acknowledgement.
+// publishTimeout is how long one attempt waits for the server's acknowledgment.
 const publishTimeout = 5 * time.Second
 
-// Publish sends an event. When it returns nil the event is stored, on disk if
-// the server syncs (its default). It is repeated until ctx ends while nobody
-// answers; the pair of source and id makes every repeat the same event.
-// A *Refusal says why an event is not taken: CodeInvalid, CodeDenied, or
-// CodeFull when the store takes no more for now.
+// Publish sends an event. If it returns nil, the event is stored, on disk if the
+// server syncs writes (the default). Without a response, it retries until ctx is done;
+// retries are deduplicated by source and ID. A *Refusal explains why an event was
+// rejected: CodeInvalid, CodeDenied, or CodeFull if the store is temporarily full.
 //
-// A publisher's credential is for one source: the event's source is the
-// credential's name or begins with it and "/"; an empty one becomes the name.
+// A publisher's credential is limited to one source: the event's source must be the
+// credential's name, or start with that name and "/". An empty source defaults to the
+// name.
 func (c *Conn) Publish(ctx context.Context, event *events.Event) error {
 	e := *event
 	if c.cred.Kind == KindPublisher {
 		e.Source = cmp.Or(e.Source, c.cred.Name)
 	}
 	if err := e.Validate(); err != nil {
-		return invalid("event %q: %w", e.ID, err)
+		return invalidError("event %q: %w", e.ID, err)
 	}
 	body, err := json.Marshal(e)
 	if err != nil {
-		return invalid("event %q: %w", e.ID, err)
+		return invalidError("event %q: %w", e.ID, err)
 	}
 	if len(body) > events.MaxEventSize {
-		return invalid("event %q has %d bytes, at most %d are accepted; put large content elsewhere and its URL into the event", e.ID, len(body), events.MaxEventSize)
+		return invalidError("event %q has %d bytes, at most %d are accepted; put large content elsewhere and its URL into the event", e.ID, len(body), events.MaxEventSize)
 	}
 	if c.cred.Kind != KindPublisher {
 		_, err := c.Request(ctx, events.VerbPublish, json.RawMessage(body), nil)
@@ -51,7 +51,7 @@ func (c *Conn) Publish(ctx context.Context, event *events.Event) error {
 	return c.publishIngress(ctx, &e, body)
 }
 
-func invalid(format string, args ...any) error {
+func invalidError(format string, args ...any) error {
 	return &Refusal{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Errorf(format, args...).Error()}
 }
 
@@ -67,20 +67,19 @@ func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte)
 		ack, err := c.publishOnce(ctx, m)
 		switch {
 		case err == nil && ack.Duplicate:
-			// The server remembers ids, not contents: whoever used this id
-			// first, with whatever body, made the server drop ours. Without the
-			// id it is stored for certain, and the engine itself recognises a
-			// repeat by source and id.
+			// The server deduplicates by ID, not content, so any earlier message with
+			// this ID makes it drop ours. Without the ID the message is always stored,
+			// and the engine detects duplicates by source and ID.
 			m.Header.Del(jetstream.MsgIDHeader)
 			continue
 		case err == nil:
 			return nil
-		case !mayPass(err) && !errors.Is(err, jetstream.ErrNoStreamResponse):
+		case !isRetryable(err) && !errors.Is(err, jetstream.ErrNoStreamResponse):
 			return explainPublish(e, err)
 		}
 		if pause.sleep(ctx, 0) != nil {
 			return fmt.Errorf("event %q: not acknowledged by %s; it may be stored, and publishing it again is harmless: %w (last: %v)",
-				e.ID, hideSecrets(c.cred.URL), context.Cause(ctx), err)
+				e.ID, redactURLs(c.cred.URL), context.Cause(ctx), err)
 		}
 	}
 }
@@ -88,9 +87,9 @@ func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte)
 func (c *Conn) publishOnce(ctx context.Context, m *nats.Msg) (*jetstream.PubAck, error) {
 	try, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
-	denied, done := c.denied.on(m.Subject)
+	denied, done := c.denied.subscribe(m.Subject)
 	defer done()
-	back, done := c.resyncs.on()
+	back, done := c.resyncs.subscribe()
 	defer done()
 	type outcome struct {
 		ack *jetstream.PubAck
@@ -104,7 +103,7 @@ func (c *Conn) publishOnce(ctx context.Context, m *nats.Msg) (*jetstream.PubAck,
 	select {
 	case o := <-answered:
 		return o.ack, o.err
-	case <-back: // the acknowledgement was lost with the connection
+	case <-back: // the acknowledgment was lost with the connection
 		cancel()
 		<-answered
 		return nil, errReconnected
@@ -130,7 +129,7 @@ func explainPublish(e *events.Event, err error) error {
 		return &Refusal{Status: events.StatusError, Code: events.CodeFull,
 			Reason: fmt.Sprintf("event %q was not stored: the event store is full (%s); try again later, and have the server's disk looked at", e.ID, api.Description)}
 	case StoreTooLarge:
-		return invalid("event %q is larger than the server accepts (%s)", e.ID, api.Description)
+		return invalidError("event %q is larger than the server accepts (%s)", e.ID, api.Description)
 	}
 	return fmt.Errorf("event %q was not stored: %w", e.ID, err)
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestPublishedEventIsStoredAsItIs(t *testing.T) {
+func TestPublish_StoresEventUnchanged(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.ci)
 	e := &events.Event{ID: "1", Source: "ci/checkout", Type: "org.example.built", Subject: "main", Data: []byte(`{"commit":"abc"}`)}
-	for range 2 { // a repeat is harmless
-		if err := conn.Publish(soon(t), e); err != nil {
+	for range 2 { // publishing twice is harmless
+		if err := conn.Publish(timeoutContext(t), e); err != nil {
 			t.Fatal(err)
 		}
 	}
-	m := lastOf(t, in.ext, events.StreamIngress, "penstock.ev.default.ci.main.org=2Eexample=2Ebuilt")
+	m := lastMessage(t, in.ext, events.StreamIngress, "penstock.ev.default.ci.main.org=2Eexample=2Ebuilt")
 	got, err := events.Parse(m.Header, m.Data)
 	if err != nil || got.ID != "1" || got.Source != "ci/checkout" || string(got.Data) != `{"commit":"abc"}` {
 		t.Errorf("stored is %+v, %v", got, err)
@@ -31,7 +31,7 @@ func TestPublishedEventIsStoredAsItIs(t *testing.T) {
 	}
 }
 
-func TestPublishRefusesWhatTheServerWouldNotTake(t *testing.T) {
+func TestPublish_RejectsInvalidOrDeniedEvents(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.ci)
 	for name, c := range map[string]struct {
@@ -44,24 +44,24 @@ func TestPublishRefusesWhatTheServerWouldNotTake(t *testing.T) {
 		"source beside":  {events.Event{ID: "1", Source: "ci2", Type: "x"}, events.CodeDenied},
 	} {
 		var r *Refusal
-		if err := conn.Publish(soon(t), &c.event); !errors.As(err, &r) || r.Code != c.code {
+		if err := conn.Publish(timeoutContext(t), &c.event); !errors.As(err, &r) || r.Code != c.code {
 			t.Errorf("%s: got %v, want a refusal with code %s", name, err, c.code)
 		}
 	}
 	wrong := *in.ci
 	wrong.Name, wrong.InboxPrefix = "bank", "_INBOX.ci"
 	var r *Refusal
-	if err := dial(t, &wrong).Publish(soon(t), &events.Event{ID: "1", Type: "x"}); !errors.As(err, &r) || r.Code != events.CodeDenied {
+	if err := dial(t, &wrong).Publish(timeoutContext(t), &events.Event{ID: "1", Type: "x"}); !errors.As(err, &r) || r.Code != events.CodeDenied {
 		t.Errorf("a name that is not the server's user: got %v, want code denied", err)
 	}
 }
 
-func TestPublishToAFullStoreIsARefusal(t *testing.T) {
+func TestPublish_StoreFull(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	conn := dial(t, in.ci)
 	for i := range 100 {
-		err := conn.Publish(soon(t), &events.Event{ID: fmt.Sprint(i), Type: "x", Data: fmt.Appendf(nil, "%q", strings.Repeat("x", 200<<10))})
+		err := conn.Publish(timeoutContext(t), &events.Event{ID: fmt.Sprint(i), Type: "x", Data: fmt.Appendf(nil, "%q", strings.Repeat("x", 200<<10))})
 		if err == nil {
 			continue
 		}
@@ -77,7 +77,7 @@ func TestPublishToAFullStoreIsARefusal(t *testing.T) {
 func TestUsersPublishThroughTheEngine(t *testing.T) {
 	in := start(t)
 	got := make(chan *events.Event, 1)
-	in.answer(t, "penstock.api.u.bot.event.publish", func(m *nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.u.bot.event.publish", func(m *nats.Msg) events.Answer {
 		e, err := events.Parse(map[string][]string{"Content-Type": {events.ContentType}}, m.Data)
 		if err != nil {
 			return events.Answer{Status: events.StatusError, Reason: err.Error()}
@@ -85,7 +85,7 @@ func TestUsersPublishThroughTheEngine(t *testing.T) {
 		got <- e
 		return events.Answer{Status: events.StatusApplied}
 	})
-	if err := dial(t, in.bot).Publish(soon(t), &events.Event{ID: "1", Source: "x", Type: "y"}); err != nil {
+	if err := dial(t, in.bot).Publish(timeoutContext(t), &events.Event{ID: "1", Source: "x", Type: "y"}); err != nil {
 		t.Fatal(err)
 	}
 	if e := <-got; e.ID != "1" {
@@ -93,7 +93,7 @@ func TestUsersPublishThroughTheEngine(t *testing.T) {
 	}
 }
 
-func lastOf(t *testing.T, nc *nats.Conn, stream, subject string) *jetstream.RawStreamMsg {
+func lastMessage(t *testing.T, nc *nats.Conn, stream, subject string) *jetstream.RawStreamMsg {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {

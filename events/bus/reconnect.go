@@ -10,78 +10,78 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// How long apart the tries to connect again are. A server that restarts should
-// be found soon; one that refuses the credential will hardly change its mind.
+// Delays between reconnection attempts. A restarting server should be found quickly,
+// but one that rejects the credential is unlikely to accept it soon.
 const (
-	retryWait   = 200 * time.Millisecond
-	retryJitter = 300 * time.Millisecond
-	refusedWait = time.Minute
+	retryDelay       = 200 * time.Millisecond
+	retryJitter      = 300 * time.Millisecond
+	maxRejectedDelay = time.Minute
 )
 
-// Reconnects connects again when a connection is lost, for ever, and logs why
-// that fails: once for each reason.
+// Reconnects retries a lost connection indefinitely and logs each new failure reason once.
 type Reconnects struct {
 	log *slog.Logger
 
-	mu      sync.Mutex
-	nc      *nats.Conn
-	told    string // the last reason
-	refused int    // tries in a row that the server refused
+	mu         sync.Mutex
+	nc         *nats.Conn
+	lastReason string // most recent error message
+	refused    int    // consecutive attempts that the server rejected
 }
 
-// NewReconnects makes one for one connection. Watch must
-// be called when the connection is lost.
+// NewReconnects returns a Reconnects for a single connection. Watch must be called
+// when the connection is lost.
 func NewReconnects(log *slog.Logger) *Reconnects { return &Reconnects{log: log} }
 
-// Watch begins to look at the errors of a connection.
+// Watch starts monitoring the errors of nc.
 func (r *Reconnects) Watch(nc *nats.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.nc = nc
 }
 
-// Options are those of the connection.
+// Options returns the NATS options that set up reconnection.
 func (r *Reconnects) Options() []nats.Option {
 	return []nats.Option{
 		nats.MaxReconnects(-1),
-		nats.IgnoreAuthErrorAbort(), // a server that restarts may know us again
+		nats.IgnoreAuthErrorAbort(), // a restarted server may accept the credential again
 		nats.CustomReconnectDelay(r.delay),
-		nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { r.failed(err) }),
+		nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { r.recordFailure(err) }),
 	}
 }
 
-// Connected is to be called when the connection is there again.
+// Connected must be called when the connection is restored.
 func (r *Reconnects) Connected() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.told, r.refused = "", 0
+	r.lastReason, r.refused = "", 0
 }
 
-// delay is called between two tries. What went wrong after the server was
-// reached, with its certificate or the credential, is told by nothing else.
+// delay returns the wait before the next attempt. It also records the last error,
+// because no other callback reports certificate or credential errors that occur after
+// the server is reached.
 func (r *Reconnects) delay(int) time.Duration {
 	r.mu.Lock()
 	nc := r.nc
 	r.mu.Unlock()
 	if nc != nil {
-		r.failed(nc.LastError())
+		r.recordFailure(nc.LastError())
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	wait := retryWait
+	wait := retryDelay
 	if r.refused > 0 {
-		wait = min(retryWait<<min(r.refused, 10), refusedWait)
+		wait = min(retryDelay<<min(r.refused, 10), maxRejectedDelay)
 	}
 	return wait + rand.N(max(retryJitter, wait/4))
 }
 
-func (r *Reconnects) failed(err error) {
+func (r *Reconnects) recordFailure(err error) {
 	if err == nil {
 		return
 	}
 	r.mu.Lock()
-	refused, again := IsRefused(err), r.told == err.Error()
-	if r.told = err.Error(); refused {
+	refused, again := IsRefused(err), r.lastReason == err.Error()
+	if r.lastReason = err.Error(); refused {
 		r.refused++
 	} else {
 		r.refused = 0
@@ -96,14 +96,14 @@ func (r *Reconnects) failed(err error) {
 	}
 }
 
-// isRefused reports whether the server has refused the last tries.
+// isRefused reports whether the server rejected the most recent attempts.
 func (r *Reconnects) isRefused() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.refused > 1
 }
 
-// IsRefused reports whether a server did not accept a credential.
+// IsRefused reports whether err means that a server rejected a credential.
 func IsRefused(err error) bool {
 	return errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrAuthExpired) || errors.Is(err, nats.ErrAuthRevoked) || errors.Is(err, nats.ErrAccountAuthExpired)
 }

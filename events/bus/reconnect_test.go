@@ -11,15 +11,15 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-func TestWhoIsRefusedTriesLessAndLessOftenAndSaysSoOnce(t *testing.T) {
+func TestReconnects_BacksOffAndLogsOnceWhenRejected(t *testing.T) {
 	var log bytes.Buffer
 	r := NewReconnects(slog.New(slog.NewTextHandler(&log, nil)))
-	r.failed(errors.New("tls: certificate has expired"))
+	r.recordFailure(errors.New("tls: certificate has expired"))
 	if d := r.delay(1); d > time.Second {
 		t.Errorf("a server that does not work is looked for every %v", d)
 	}
 	for range 20 {
-		r.failed(nats.ErrAuthorization)
+		r.recordFailure(nats.ErrAuthorization)
 	}
 	if d := r.delay(1); d < time.Minute || d > 2*time.Minute {
 		t.Errorf("a server that refuses is asked every %v", d)

@@ -19,18 +19,17 @@ import (
 const (
 	KindUser      = "user"      // a person or bot
 	KindAdmin     = "admin"     // a user who may also manage principals
-	KindWorker    = "worker"    // does tasks of a pool
+	KindWorker    = "worker"    // runs the tasks of a pool
 	KindPublisher = "publisher" // publishes events of one source
-	KindClient    = "client"    // reads feature flags over HTTP, and is nobody on the bus
+	KindClient    = "client"    // reads feature flags over HTTP; has no identity on the bus
 )
 
-// Refusal is an answer by which the engine refused a request or could not
-// serve it. Repeating the same request will not help, except for CodeFull and
-// CodeInternal.
+// Refusal is the error for a request that the engine rejected or could not serve.
+// Retrying does not help, except for CodeFull and CodeInternal.
 type Refusal struct {
 	Status string // events.StatusRefused, StatusStale or StatusError
 	Code   string // events.CodeInvalid, …
-	Reason string // for people
+	Reason string // human-readable
 	Record int64  // version of the record that holds the refusal, 0 when there is none
 }
 
@@ -38,20 +37,21 @@ func (r *Refusal) Error() string {
 	return cmp.Or(r.Reason, r.Code, r.Status)
 }
 
-// denied is a refusal without asking: the server lets this principal say no such thing.
-func denied(format string, args ...any) *Refusal {
+// deniedError returns a Refusal, without sending anything, for an operation that the
+// server would not permit this principal.
+func deniedError(format string, args ...any) *Refusal {
 	return &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: fmt.Sprintf(format, args...)}
 }
 
-// answerTimeout is how long one try waits for an answer.
-const answerTimeout = 5 * time.Second
+// responseTimeout is how long one attempt waits for a response.
+const responseTimeout = 5 * time.Second
 
-// resendAfter is after how long a request that nobody has answered is sent
-// once more, 0 for never. Of several engines one may stand still, and the
-// server gives it its share of the requests for some 15 seconds: another copy
-// may reach another engine. Heartbeats are in a hurry, as a worker without
-// answers ends its work. What costs the engine much is not asked for twice.
-func resendAfter(verb string) time.Duration {
+// resendInterval returns how long to wait for a response before resending a request,
+// or 0 to never resend. If one of several engines stalls, the server keeps routing
+// requests to it for about 15 seconds, and a second copy may reach another engine.
+// Heartbeats are urgent because a worker that gets no responses stops its work.
+// Expensive requests are not resent.
+func resendInterval(verb string) time.Duration {
 	switch verb {
 	case events.VerbAttemptHeartbeat:
 		return 500 * time.Millisecond
@@ -63,18 +63,17 @@ func resendAfter(verb string) time.Duration {
 	return 0
 }
 
-// Request sends a request for verb to the engine and waits for the answer,
-// whose result is read into result unless that is nil. While the engine is
-// away, busy or silent the same request is sent again, until ctx ends: so a
-// request that changes something must carry an id, or must be harmless when it
-// comes twice. An answer that refuses, fails or is stale is returned together
-// with a *Refusal.
+// Request sends a request for verb to the engine, waits for the response, and decodes
+// its result into result unless that is nil. While the engine is down, busy or
+// unresponsive, the request is retried until ctx is done, so a mutating request must
+// carry an ID or be idempotent. A rejected, failed or stale response is returned
+// together with a *Refusal.
 func (c *Conn) Request(ctx context.Context, verb string, request, result any) (events.Answer, error) {
-	subject, body, err := c.prepare(verb, request)
+	subject, body, err := c.buildRequest(verb, request)
 	if err != nil {
 		return events.Answer{}, err
 	}
-	answer, err := c.repeat(ctx, verb, subject, body)
+	answer, err := c.requestWithRetry(ctx, verb, subject, body)
 	if err != nil {
 		return answer, err
 	}
@@ -84,40 +83,40 @@ func (c *Conn) Request(ctx context.Context, verb string, request, result any) (e
 		return answer, &Refusal{Status: answer.Status, Code: answer.Code, Reason: answer.Reason, Record: answer.Record}
 	}
 	if result != nil && len(answer.Result) > 0 {
-		if err := decode(answer.Result, result); err != nil {
+		if err := decodeResult(answer.Result, result); err != nil {
 			return answer, fmt.Errorf("answer to %s: %w", verb, err)
 		}
 	}
 	return answer, nil
 }
 
-// Try sends a request once, for callers that repeat requests in their own way. Every
-// answer of the engine is given as it is, busy and refusals among them; the error says
-// that there was none.
+// Try sends a request once, for callers with their own retry logic. It returns every
+// response unchanged, including busy responses and rejections. An error means that
+// there was no response.
 func (c *Conn) Try(ctx context.Context, verb string, request any) (events.Answer, error) {
-	subject, body, err := c.prepare(verb, request)
+	subject, body, err := c.buildRequest(verb, request)
 	if err != nil {
 		return events.Answer{}, err
 	}
-	answer, err := c.once(ctx, verb, subject, body)
-	if denied, ok := errors.AsType[*Refusal](err); ok { // by the server
+	answer, err := c.requestOnce(ctx, verb, subject, body)
+	if denied, ok := errors.AsType[*Refusal](err); ok { // denied by the NATS server
 		return events.Answer{Status: denied.Status, Code: denied.Code, Reason: denied.Reason}, nil
 	}
-	if err != nil && mayPass(err) {
-		err = c.gaveUp(verb, err, err)
+	if err != nil && isRetryable(err) {
+		err = c.noResponseError(verb, err, err)
 	}
 	return answer, err
 }
 
-// prepare gives the subject and the body of a request.
-func (c *Conn) prepare(verb string, request any) (subject string, body []byte, err error) {
+// buildRequest returns the subject and body of a request.
+func (c *Conn) buildRequest(verb string, request any) (subject string, body []byte, err error) {
 	subject, err = c.subject(verb)
 	if err != nil {
 		return "", nil, err
 	}
 	body = []byte("{}")
 	if request != nil {
-		if body, err = encode(request); err != nil {
+		if body, err = encodeRequest(request); err != nil {
 			return "", nil, fmt.Errorf("request %s: %w", verb, err)
 		}
 	}
@@ -127,9 +126,9 @@ func (c *Conn) prepare(verb string, request any) (subject string, body []byte, e
 	return subject, body, nil
 }
 
-// decode reads the JSON of a result.
-func decode(p []byte, result any) error {
-	part, ok := result.(*events.ArtifactPart) // the largest one
+// decodeResult decodes a JSON result.
+func decodeResult(p []byte, result any) error {
+	part, ok := result.(*events.ArtifactPart) // fast path for the largest result
 	if !ok {
 		return events.DecodeJSON(p, result)
 	}
@@ -143,40 +142,41 @@ func decode(p []byte, result any) error {
 	return nil
 }
 
-// encode gives the JSON of a request.
-func encode(request any) ([]byte, error) {
+// encodeRequest encodes a request as JSON.
+func encodeRequest(request any) ([]byte, error) {
 	switch r := request.(type) {
-	case events.FinishRequest: // the most frequent one
+	case events.FinishRequest: // fast path for the most frequent request
 		return r.AppendJSON(make([]byte, 0, 512))
 	}
 	return json.Marshal(request)
 }
 
-// subject is where this principal sends verb: below its own subject, which is
-// the only place where the server lets it publish. An administrator asks for
-// everything as one: the subject is what proves it to the engine.
+// subject returns the subject on which this principal sends verb. It is under the
+// principal's own prefix, the only place where the server lets it publish. An
+// administrator sends every request on the admin subject, which proves the role to the
+// engine.
 func (c *Conn) subject(verb string) (string, error) {
 	switch c.cred.Kind {
 	case KindWorker:
 		return events.WorkerSubject(events.DefaultDomain, cmp.Or(c.cred.Pool, events.DefaultPool), c.cred.Name, verb), nil
 	case KindPublisher:
-		return "", denied("request %s: the credential of publisher %q may publish events and nothing else", verb, c.cred.Name)
+		return "", deniedError("request %s: the credential of publisher %q may publish events and nothing else", verb, c.cred.Name)
 	case KindAdmin:
 		return events.AdminSubject(c.cred.Name, verb), nil
 	default:
 		if strings.HasPrefix(verb, "auth.") {
-			return "", denied("request %s: only an administrator may manage credentials, and %q is none", verb, c.cred.Name)
+			return "", deniedError("request %s: only an administrator may manage credentials, and %q is none", verb, c.cred.Name)
 		}
 	}
 	return events.UserSubject(c.cred.Name, verb), nil
 }
 
-// repeat sends body until there is an answer other than busy.
-func (c *Conn) repeat(ctx context.Context, verb, subject string, body []byte) (events.Answer, error) {
+// requestWithRetry sends body until it gets a response other than busy.
+func (c *Conn) requestWithRetry(ctx context.Context, verb, subject string, body []byte) (events.Answer, error) {
 	var last error
 	pause := newBackoff()
 	for {
-		answer, err := c.once(ctx, verb, subject, body)
+		answer, err := c.requestOnce(ctx, verb, subject, body)
 		var wait time.Duration
 		switch {
 		case err == nil && answer.Status != events.StatusBusy:
@@ -184,27 +184,27 @@ func (c *Conn) repeat(ctx context.Context, verb, subject string, body []byte) (e
 		case err == nil:
 			last = fmt.Errorf("the engine is busy%s", prefixed(": ", answer.Reason))
 			wait = time.Duration(answer.RetryAfter) * time.Millisecond
-		case !mayPass(err):
+		case !isRetryable(err):
 			return events.Answer{}, err
-		case ctx.Err() == nil: // at its end the reason before says more
+		case ctx.Err() == nil: // once ctx is done, the previous error is more informative
 			last = err
 		}
 		if pause.sleep(ctx, wait) != nil {
-			return events.Answer{}, c.gaveUp(verb, last, context.Cause(ctx))
+			return events.Answer{}, c.noResponseError(verb, last, context.Cause(ctx))
 		}
 	}
 }
 
-// once sends body and waits for one answer.
-func (c *Conn) once(ctx context.Context, verb, subject string, body []byte) (events.Answer, error) {
+// requestOnce sends body and waits for one response.
+func (c *Conn) requestOnce(ctx context.Context, verb, subject string, body []byte) (events.Answer, error) {
 	var a events.Answer
-	limit := answerTimeout + waitAsked(body)
+	limit := responseTimeout + requestedWait(body)
 	if end, ok := ctx.Deadline(); !ok || time.Until(end) > limit {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	reply, err := c.asks.ask(ctx, subject, body, resendAfter(verb))
+	reply, err := c.requests.request(ctx, subject, body, resendInterval(verb))
 	if errors.Is(err, errDenied) {
 		return a, &Refusal{Status: events.StatusError, Code: events.CodeDenied,
 			Reason: fmt.Sprintf("%s: this credential (%s %q) is not allowed to ask for it", verb, cmp.Or(c.cred.Kind, KindUser), c.cred.Name)}
@@ -216,7 +216,7 @@ func (c *Conn) once(ctx context.Context, verb, subject string, body []byte) (eve
 		return a, fmt.Errorf("answer to %s: not JSON: %w", verb, err)
 	}
 	if a.CredentialEnds != nil {
-		c.endsSoon(*a.CredentialEnds)
+		c.warnExpiring(*a.CredentialEnds)
 	}
 	return a, nil
 }
@@ -226,20 +226,20 @@ var (
 	errReconnected = fmt.Errorf("the connection was lost and is back: %w", nats.ErrDisconnected)
 )
 
-// waitAsked is how long the request itself asks the engine to wait.
-func waitAsked(body []byte) time.Duration {
+// requestedWait returns how long the request asks the engine to wait.
+func requestedWait(body []byte) time.Duration {
 	if !bytes.Contains(body, []byte(`"waitMs"`)) {
 		return 0
 	}
 	var asked struct {
 		Wait int64 `json:"waitMs"`
 	}
-	_ = json.Unmarshal(body, &asked) // a request without the field waits for nothing
+	_ = json.Unmarshal(body, &asked) // a request without the field does not wait
 	return time.Duration(max(0, min(asked.Wait, 60_000))) * time.Millisecond
 }
 
-// mayPass reports whether trying again may help.
-func mayPass(err error) bool {
+// isRetryable reports whether a retry might succeed.
+func isRetryable(err error) bool {
 	for _, e := range []error{nats.ErrNoResponders, nats.ErrTimeout, nats.ErrDisconnected, nats.ErrConnectionReconnecting,
 		nats.ErrReconnectBufExceeded, nats.ErrStaleConnection, context.DeadlineExceeded, context.Canceled} {
 		if errors.Is(err, e) {
@@ -249,18 +249,18 @@ func mayPass(err error) bool {
 	return false
 }
 
-// gaveUp says why there was no answer; last is the error of the last try.
-func (c *Conn) gaveUp(verb string, last, cause error) error {
+// noResponseError explains why there was no response. last is the last attempt's error.
+func (c *Conn) noResponseError(verb string, last, cause error) error {
 	if out := c.LockedOut(); out != nil {
 		return fmt.Errorf("request %s: %w: %w", verb, out, cause)
 	}
 	why := "nobody answered in time"
 	switch {
 	case !c.nc.IsConnected():
-		why = "the connection to " + hideSecrets(c.cred.URL) + " is down"
+		why = "the connection to " + redactURLs(c.cred.URL) + " is down"
 	case errors.Is(last, nats.ErrNoResponders):
 		why = "no engine is connected to the bus; check that penstock server runs"
-	case last != nil && !mayPass(last):
+	case last != nil && !isRetryable(last):
 		why = last.Error()
 	}
 	return fmt.Errorf("request %s: %s: %w", verb, why, cause)

@@ -13,17 +13,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestRequestIsRepeatedUntilAnEngineAnswers(t *testing.T) {
+func TestRequest_RetriesUntilEngineResponds(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.bot)
 	var info events.ServerInfo
 	done := make(chan error, 1)
 	go func() {
-		_, err := conn.Request(soon(t), events.VerbServer, nil, &info)
+		_, err := conn.Request(timeoutContext(t), events.VerbServer, nil, &info)
 		done <- err
 	}()
 	var calls atomic.Int32
-	in.answer(t, "penstock.api.u.bot.server.info", func(*nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.u.bot.server.info", func(*nats.Msg) events.Answer {
 		if calls.Add(1) < 3 {
 			return events.Answer{Status: events.StatusBusy, RetryAfter: 1}
 		}
@@ -34,9 +34,9 @@ func TestRequestIsRepeatedUntilAnEngineAnswers(t *testing.T) {
 	}
 }
 
-// An engine that stands still swallows requests for a while. What people and
-// workers wait for is sent again before the try is over.
-func TestRequestThatAnEngineSwallowsIsSentAgain(t *testing.T) {
+// A stalled engine drops requests for a while. Requests that users and workers wait on
+// are resent before the attempt times out.
+func TestRequest_ResentWhenEngineStalls(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	var copies atomic.Int32
@@ -52,7 +52,7 @@ func TestRequestThatAnEngineSwallowsIsSentAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sub.Unsubscribe()
-	ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-time.Second) // one try takes longer
+	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout-time.Second) // shorter than one attempt
 	defer cancel()
 	answer, err := dial(t, in.worker).Request(ctx, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: "t1"}, nil)
 	if err != nil || answer.Verdict != events.GoOn {
@@ -64,11 +64,11 @@ func TestRequestSurvivesARestartOfTheServer(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	conn := dial(t, in.bot)
-	in.answer(t, "penstock.api.u.bot.>", func(*nats.Msg) events.Answer { return result(events.ServerInfo{Version: "9"}) })
+	in.handleRequests(t, "penstock.api.u.bot.>", func(*nats.Msg) events.Answer { return result(events.ServerInfo{Version: "9"}) })
 	in.down()
 	done := make(chan error, 1)
 	go func() {
-		_, err := conn.Request(soon(t), events.VerbServer, nil, nil)
+		_, err := conn.Request(timeoutContext(t), events.VerbServer, nil, nil)
 		done <- err
 	}()
 	if err := in.up(); err != nil {
@@ -79,10 +79,10 @@ func TestRequestSurvivesARestartOfTheServer(t *testing.T) {
 	}
 }
 
-func TestEachKindAsksOnItsOwnSubject(t *testing.T) {
+func TestRequest_SubjectPerPrincipalKind(t *testing.T) {
 	in := start(t)
 	var last atomic.Value
-	in.answer(t, "penstock.api.>", func(m *nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.>", func(m *nats.Msg) events.Answer {
 		last.Store(m.Subject)
 		return events.Answer{Status: events.StatusAlready, Record: 7}
 	})
@@ -95,7 +95,7 @@ func TestEachKindAsksOnItsOwnSubject(t *testing.T) {
 		{in.admin, events.VerbAuthAdd, "penstock.api.a.admin.auth.add"},
 		{in.worker, events.VerbAttemptStart, "penstock.api.w.default.default.worker.attempt.start"},
 	} {
-		answer, err := dial(t, c.cred).Request(soon(t), c.verb, nil, nil)
+		answer, err := dial(t, c.cred).Request(timeoutContext(t), c.verb, nil, nil)
 		if err != nil || answer.Record != 7 || last.Load() != c.want {
 			t.Errorf("%s of %s went to %v: %+v, %v", c.verb, c.cred.Name, last.Load(), answer, err)
 		}
@@ -104,20 +104,20 @@ func TestEachKindAsksOnItsOwnSubject(t *testing.T) {
 		cred *Credential
 		verb string
 	}{{in.bot, events.VerbAuthAdd}, {in.ci, events.VerbList}} {
-		if _, err := dial(t, c.cred).Request(soon(t), c.verb, nil, nil); err == nil {
+		if _, err := dial(t, c.cred).Request(timeoutContext(t), c.verb, nil, nil); err == nil {
 			t.Errorf("%s may ask for %s", c.cred.Name, c.verb)
 		}
 	}
 }
 
-func TestRefusalsSayWhy(t *testing.T) {
+func TestRequest_RefusalIncludesReason(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.bot)
 	for _, status := range []string{events.StatusRefused, events.StatusStale, events.StatusError} {
-		in.answer(t, "penstock.api.u.bot."+status, func(*nats.Msg) events.Answer {
+		in.handleRequests(t, "penstock.api.u.bot."+status, func(*nats.Msg) events.Answer {
 			return events.Answer{Status: status, Code: events.CodeConflict, Reason: "it was decided already", Record: 3}
 		})
-		answer, err := conn.Request(soon(t), status, nil, nil)
+		answer, err := conn.Request(timeoutContext(t), status, nil, nil)
 		var r *Refusal
 		if !errors.As(err, &r) || *r != (Refusal{status, events.CodeConflict, "it was decided already", 3}) || answer.Status != status {
 			t.Errorf("%s: got %+v, %v", status, answer, err)
@@ -125,22 +125,22 @@ func TestRefusalsSayWhy(t *testing.T) {
 	}
 }
 
-func TestRequestThatTheServerForbidsFailsAtOnce(t *testing.T) {
+func TestRequest_FailsFastWhenDenied(t *testing.T) {
 	in := start(t)
 	pretender := *in.bot
-	pretender.Kind = KindAdmin // the server knows better
-	_, err := dial(t, &pretender).Request(soon(t), events.VerbAuthAdd, nil, nil)
+	pretender.Kind = KindAdmin // the server still treats it as a regular user
+	_, err := dial(t, &pretender).Request(timeoutContext(t), events.VerbAuthAdd, nil, nil)
 	var r *Refusal
 	if !errors.As(err, &r) || r.Code != events.CodeDenied {
 		t.Fatalf("got %v, want a refusal with code denied", err)
 	}
 }
 
-func TestRequestGivesUpWithTheReason(t *testing.T) {
+func TestRequest_TimeoutIncludesReason(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	conn := dial(t, in.bot)
-	in.answer(t, "penstock.api.u.bot.busy", func(*nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.u.bot.busy", func(*nats.Msg) events.Answer {
 		return events.Answer{Status: events.StatusBusy, Reason: "too many runs"}
 	})
 	for verb, want := range map[string]string{"none": "no engine is connected", "busy": "too many runs"} {
@@ -156,18 +156,18 @@ func TestRequestGivesUpWithTheReason(t *testing.T) {
 	}
 }
 
-func TestATryGivesEveryAnswerAsItIs(t *testing.T) {
+func TestTry_ReturnsResponseUnchanged(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.bot)
-	if _, err := conn.Try(soon(t), events.VerbServer, nil); !errors.Is(err, nats.ErrNoResponders) || !strings.Contains(err.Error(), "no engine is connected") {
+	if _, err := conn.Try(timeoutContext(t), events.VerbServer, nil); !errors.Is(err, nats.ErrNoResponders) || !strings.Contains(err.Error(), "no engine is connected") {
 		t.Errorf("without an engine: %v", err)
 	}
 	var calls atomic.Int32
-	in.answer(t, "penstock.api.u.bot.server.info", func(*nats.Msg) events.Answer {
+	in.handleRequests(t, "penstock.api.u.bot.server.info", func(*nats.Msg) events.Answer {
 		calls.Add(1)
 		return events.Answer{Status: events.StatusBusy, RetryAfter: 1500}
 	})
-	if answer, err := conn.Try(soon(t), events.VerbServer, nil); err != nil || answer.Status != events.StatusBusy || answer.RetryAfter != 1500 || calls.Load() != 1 {
+	if answer, err := conn.Try(timeoutContext(t), events.VerbServer, nil); err != nil || answer.Status != events.StatusBusy || answer.RetryAfter != 1500 || calls.Load() != 1 {
 		t.Errorf("%+v, %v after %d calls", answer, err, calls.Load())
 	}
 }

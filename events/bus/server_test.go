@@ -22,8 +22,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// installation is a server with the shipped configuration, and what an engine
-// makes in it.
+// installation is a NATS server with the shipped configuration, plus the streams and
+// consumers that an engine would create.
 type installation struct {
 	server                    *server.Server
 	options                   *server.Options
@@ -34,19 +34,19 @@ type installation struct {
 
 func password(who string) string { return "p" + strings.ToLower(who) + "-secret" }
 
-// environment is held while the configuration reads its variables: all tests share them.
-var environment sync.Mutex
+// envMu is held while the configuration reads environment variables, which all tests share.
+var envMu sync.Mutex
 
 // serve starts a server with deployments/nats.conf, storing in dir.
 func serve(dir string) (*installation, error) {
-	environment.Lock()
+	envMu.Lock()
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
 		os.Setenv("PENSTOCK_"+who+"_PASSWORD", password(who))
 	}
 	os.Setenv("PENSTOCK_SERVER_NAME", "one")
 	os.Setenv("PENSTOCK_STORE_DIR", dir)
 	o, err := server.ProcessConfigFile(filepath.FromSlash("../../deployments/nats.conf"))
-	environment.Unlock()
+	envMu.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func serve(dir string) (*installation, error) {
 	return in, in.prepare()
 }
 
-// up starts the server, again on the port that it had.
+// up starts the server, reusing its previous port on a restart.
 func (in *installation) up() (err error) {
 	if in.server, err = server.NewServer(in.options); err != nil {
 		return err
@@ -151,8 +151,8 @@ func dial(t *testing.T, c *Credential, opts ...Option) *Conn {
 	return conn
 }
 
-// answer makes the engine answer requests on a subject.
-func (in *installation) answer(t *testing.T, subject string, fn func(m *nats.Msg) events.Answer) {
+// handleRequests makes the fake engine respond to requests on subject.
+func (in *installation) handleRequests(t *testing.T, subject string, fn func(m *nats.Msg) events.Answer) {
 	t.Helper()
 	sub, err := in.engine.Subscribe(subject, func(m *nats.Msg) {
 		p, _ := json.Marshal(fn(m))
@@ -183,8 +183,9 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// soon is a context for what must end by itself.
-func soon(t *testing.T) context.Context {
+// timeoutContext returns a context with a generous timeout, for calls that should
+// return on their own.
+func timeoutContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-func TestStoreErrorsAreTheServers(t *testing.T) {
+func TestStoreErrorOf_MatchesServerCodes(t *testing.T) {
 	for want, errs := range map[StoreError][]*server.ApiError{
 		StoreOther:    {nil, server.NewJSStreamNotFoundError(), server.NewJSNotEnabledError(), server.NewJSStreamOfflineReasonError(errors.New("it needs a newer server"))},
 		StoreStale:    {server.NewJSStreamWrongLastSequenceError(7)},

@@ -14,9 +14,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// TaskSource gives the tasks of one kind for one pool. Several workers of the
-// pool share them: each task goes to one of them, and to another one when it
-// is not acknowledged within 30 s.
+// TaskSource delivers the tasks of one kind for one pool. The pool's workers share
+// them: each task goes to one worker, and is redelivered to another if it is not
+// acknowledged within 30 s.
 type TaskSource struct {
 	conn       *Conn
 	pool, kind string
@@ -25,34 +25,33 @@ type TaskSource struct {
 	consumer jetstream.Consumer
 }
 
-// ErrNoTasks says that the engine keeps no tasks of that kind for that pool,
-// because no engine has declared the kind yet or the kind does not exist.
+// ErrNoTasks means that there is no task queue for that kind and pool, because no
+// engine has declared the kind yet or the kind does not exist.
 var ErrNoTasks = errors.New("the engine keeps no tasks of this kind for this pool (yet)")
 
-// Tasks gives the tasks of a kind for a pool; an empty pool is the
-// credential's own. Nothing is asked of the server before Fetch.
+// Tasks returns the task source for a kind and pool. An empty pool defaults to the
+// credential's pool. The server is not contacted until Fetch.
 func (c *Conn) Tasks(pool, kind string) *TaskSource {
 	return &TaskSource{conn: c, pool: cmp.Or(pool, c.cred.Pool, events.DefaultPool), kind: kind}
 }
 
-// Fetch takes up to n tasks, waiting for them at most wait; without a wait it
-// takes what is there. It gives what there is, possibly nothing, and an
-// error only when it gives nothing. A message that the engine did not sign, or
-// that is for another pool or kind, is never given: it is ended for good and
-// logged, after a while where an engine may have come (see LearnTaskKeys) or
-// other workers may have its key. The error is ErrNoTasks, or a *Refusal with CodeDenied, or says
-// what is wrong with the connection.
+// Fetch returns up to n tasks, waiting at most wait for them. If wait is 0, it returns
+// those already queued. The result may be empty, and an error is returned only with an
+// empty result. A message that the engine did not sign, or that is for another pool or
+// kind, is never returned: it is terminated and logged. That is delayed if a new
+// engine may have joined (see LearnTaskKeys) or other workers may have the key. The
+// error is ErrNoTasks, a *Refusal with CodeDenied, or a connection error.
 func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*TaskMessage, error) {
 	if s.conn.taskKeys().Keys() == 0 {
 		return nil, errors.New("the credential names no key that signs tasks (penstock_task_keys), so no task can be trusted")
 	}
-	consumer, err := s.find(ctx)
+	consumer, err := s.lookupConsumer(ctx)
 	if err != nil {
 		return nil, err
 	}
-	back, done := s.conn.resyncs.on()
+	back, done := s.conn.resyncs.subscribe()
 	defer done()
-	batch, err := ask(consumer, n, wait)
+	batch, err := fetchBatch(consumer, n, wait)
 	if err != nil {
 		return nil, fmt.Errorf("tasks of kind %q: %w", s.kind, err)
 	}
@@ -63,7 +62,7 @@ func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*T
 		case m, more := <-batch.Messages():
 			if !more {
 				if err := batch.Error(); err != nil && len(out) == 0 && !errors.Is(err, nats.ErrTimeout) {
-					s.forget()
+					s.resetConsumer()
 					return nil, fmt.Errorf("tasks of kind %q: %w", s.kind, err)
 				}
 				return out, nil
@@ -74,11 +73,11 @@ func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*T
 			if left--; left == 0 {
 				return out, nil
 			}
-		case <-back: // the request was lost with the connection; nothing more comes of it
-			giveBack(batch)
+		case <-back: // the fetch was lost with the connection
+			nakRemaining(batch)
 			return out, nil
 		case <-ctx.Done():
-			giveBack(batch)
+			nakRemaining(batch)
 			if len(out) > 0 {
 				return out, nil
 			}
@@ -87,34 +86,34 @@ func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*T
 	}
 }
 
-func ask(c jetstream.Consumer, n int, wait time.Duration) (jetstream.MessageBatch, error) {
+func fetchBatch(c jetstream.Consumer, n int, wait time.Duration) (jetstream.MessageBatch, error) {
 	if wait <= 0 {
 		return c.FetchNoWait(n)
 	}
 	return c.Fetch(n, jetstream.FetchMaxWait(max(wait, time.Millisecond)))
 }
 
-// giveBack gives back at once what still arrives, which would come again only
-// after the acknowledgement wait.
-func giveBack(batch jetstream.MessageBatch) {
+// nakRemaining immediately returns any messages that still arrive in batch. Otherwise
+// they would be redelivered only after the acknowledgment timeout.
+func nakRemaining(batch jetstream.MessageBatch) {
 	go func() {
 		for m := range batch.Messages() {
-			_ = m.Nak() // if it fails the server gives it to another worker later
+			_ = m.Nak() // on failure, the server redelivers it later
 		}
 	}()
 }
 
-// find looks the durable consumer up, once.
-func (s *TaskSource) find(ctx context.Context) (jetstream.Consumer, error) {
+// lookupConsumer looks up the durable consumer and caches it.
+func (s *TaskSource) lookupConsumer(ctx context.Context) (jetstream.Consumer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.consumer != nil {
 		return s.consumer, nil
 	}
 	name := events.TaskConsumer(s.pool, s.kind)
-	denied, done := s.conn.denied.on("$JS.API.CONSUMER.INFO." + events.StreamTasks + "." + name)
+	denied, done := s.conn.denied.subscribe("$JS.API.CONSUMER.INFO." + events.StreamTasks + "." + name)
 	defer done()
-	try, cancel := context.WithTimeout(ctx, answerTimeout)
+	try, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	type found struct {
 		c   jetstream.Consumer
@@ -141,23 +140,23 @@ func (s *TaskSource) find(ctx context.Context) (jetstream.Consumer, error) {
 	}
 }
 
-// forget makes the next Fetch look the consumer up again: it may have been
-// deleted and made anew.
-func (s *TaskSource) forget() {
+// resetConsumer makes the next Fetch look up the consumer again, in case it was
+// deleted and recreated.
+func (s *TaskSource) resetConsumer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumer = nil
 }
 
-// accept checks a message; nil means that it is none of ours.
+// accept validates a message. It returns nil if this worker must not run it.
 func (s *TaskSource) accept(ctx context.Context, m jetstream.Msg) *TaskMessage {
-	t, err := s.read(m)
-	if errors.Is(err, events.ErrUnknownKey) && s.conn.learnTaskKeys(ctx) {
-		if t, err = s.read(m); errors.Is(err, events.ErrUnknownKey) && s.deferred(m) {
+	t, err := s.verifyAndDecode(m)
+	if errors.Is(err, events.ErrUnknownKey) && s.conn.refreshTaskKeys(ctx) {
+		if t, err = s.verifyAndDecode(m); errors.Is(err, events.ErrUnknownKey) && s.retryUnknownKey(m) {
 			return nil
 		}
 	}
-	if errors.Is(err, events.ErrUnknownKey) && s.leave(m) {
+	if errors.Is(err, events.ErrUnknownKey) && s.requeueForOthers(m) {
 		return nil
 	}
 	if err != nil {
@@ -170,53 +169,53 @@ func (s *TaskSource) accept(ctx context.Context, m jetstream.Msg) *TaskMessage {
 	return t
 }
 
-// How often, and how long apart, a task comes whose key is not known. An
-// engine that has just come is known to the others a moment later.
+// Delivery limit and retry delay for a task signed with an unknown key. It takes a
+// moment for a new engine to become known to the others.
 const (
-	keyTries = 5
-	keyPause = time.Second
+	maxUnknownKeyDeliveries = 5
+	unknownKeyDelay         = time.Second
 )
 
-// deferred has a task come again whose key is not known yet; false when it has
-// come often enough.
-func (s *TaskSource) deferred(m jetstream.Msg) bool {
+// retryUnknownKey schedules redelivery of a task whose key is not known yet. It
+// returns false once the delivery limit is reached.
+func (s *TaskSource) retryUnknownKey(m jetstream.Msg) bool {
 	meta, err := m.Metadata()
-	if err != nil || meta.NumDelivered >= keyTries {
+	if err != nil || meta.NumDelivered >= maxUnknownKeyDeliveries {
 		return false
 	}
-	if err := m.NakWithDelay(keyPause); err != nil {
+	if err := m.NakWithDelay(unknownKeyDelay); err != nil {
 		s.conn.log.Warn("could not return a task with an unknown key; it is redelivered after 30 s", "subject", m.Subject(), "error", err)
 	}
 	return true
 }
 
-// A task with a key that the credential does not have comes again for others, or
-// for this worker with another credential. The engine publishes it anew when it
-// was refused for good.
+// A task signed with a key that the credential lacks is redelivered, for other workers
+// or for this worker with a new credential. The engine republishes a task that was
+// rejected permanently.
 const (
-	leaveFor  = 24 * time.Hour
-	leaveWait = 30 * time.Second
+	maxRequeueAge = 24 * time.Hour
+	requeueDelay  = 30 * time.Second
 )
 
-// leave leaves a task to others, where the credential says which keys count;
-// false when it is too old for that.
-func (s *TaskSource) leave(m jetstream.Msg) bool {
+// requeueForOthers returns a task to the queue for other workers if the credential
+// pins the trusted keys. It returns false if the task is too old to requeue.
+func (s *TaskSource) requeueForOthers(m jetstream.Msg) bool {
 	meta, err := m.Metadata()
-	if err != nil || len(s.conn.cred.TaskKeys) == 0 || time.Since(meta.Timestamp) > leaveFor || m.NakWithDelay(leaveWait) != nil {
+	if err != nil || len(s.conn.cred.TaskKeys) == 0 || time.Since(meta.Timestamp) > maxRequeueAge || m.NakWithDelay(requeueDelay) != nil {
 		return false
 	}
-	s.conn.otherKey.Do(func() {
+	s.conn.unknownKeyLogged.Do(func() {
 		s.conn.log.Error("tasks are left to other workers: they are signed with a key that this credential does not have, as after a restore that made a new one. "+
 			"Put the former task-key.pem back into the server's data directory, or give this worker a new credential: penstock auth worker add", "subject", m.Subject())
 	})
 	return true
 }
 
-// learnTaskKeys asks for the keys that may sign tasks now; false when there is
-// nobody to ask.
-func (c *Conn) learnTaskKeys(ctx context.Context) bool {
+// refreshTaskKeys fetches the current task signing keys. It returns false if no
+// function was set with LearnTaskKeys.
+func (c *Conn) refreshTaskKeys(ctx context.Context) bool {
 	c.keyMu.RLock()
-	learn := c.learn
+	learn := c.refreshKeys
 	c.keyMu.RUnlock()
 	if learn == nil {
 		return false
@@ -227,11 +226,11 @@ func (c *Conn) learnTaskKeys(ctx context.Context) bool {
 	return true
 }
 
-func (s *TaskSource) read(m jetstream.Msg) (*TaskMessage, error) {
+func (s *TaskSource) verifyAndDecode(m jetstream.Msg) (*TaskMessage, error) {
 	if err := s.conn.taskKeys().Verify(m.Data(), m.Headers().Get(events.HeaderSignature)); err != nil {
 		return nil, err
 	}
-	t := &TaskMessage{msg: m, asks: s.conn.asks}
+	t := &TaskMessage{msg: m, requests: s.conn.requests}
 	if err := events.DecodeJSON(m.Data(), &t.Task); err != nil {
 		return nil, fmt.Errorf("not a task: %w", err)
 	}
@@ -244,28 +243,28 @@ func (s *TaskSource) read(m jetstream.Msg) (*TaskMessage, error) {
 	return t, nil
 }
 
-// TaskMessage is a task as delivered. It is ended by Ack or Nak; when neither
-// is done within 30 s another worker gets it.
+// TaskMessage is a delivered task. Call Ack or Nak within 30 s, or it is redelivered
+// to another worker.
 type TaskMessage struct {
 	Task     events.Task
 	Delivery int // 1 for the first delivery
 	msg      jetstream.Msg
-	asks     *asker
+	requests *requester
 }
 
-// Ack says that the task is taken care of: it was granted, or refused by a
-// record. It is sent without waiting for the server; one that is lost leads to
-// another delivery, which the engine then refuses to grant.
+// Ack marks the task as handled: it was granted, or a record rejected it. Ack does not
+// wait for the server. A lost acknowledgment causes a redelivery, which the engine
+// then declines to grant.
 func (m *TaskMessage) Ack(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return m.asks.tell(m.msg.Reply(), ackBody)
+	return m.requests.publish(m.msg.Reply(), ackBody)
 }
 
 var ackBody = []byte("+ACK")
 
-// Nak gives the task back, to be delivered again after delay.
+// Nak returns the task to the queue for redelivery after delay.
 func (m *TaskMessage) Nak(delay time.Duration) error {
 	if delay <= 0 {
 		return m.msg.Nak()

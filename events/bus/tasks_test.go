@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// send stores tasks as the engine does, signed with key.
-func (in *installation) send(t *testing.T, key ed25519.PrivateKey, tasks ...events.Task) {
+// publishTasks stores tasks as the engine does, signed with key.
+func (in *installation) publishTasks(t *testing.T, key ed25519.PrivateKey, tasks ...events.Task) {
 	t.Helper()
 	js, err := jetstream.New(in.work)
 	if err != nil {
@@ -32,25 +32,25 @@ func (in *installation) send(t *testing.T, key ed25519.PrivateKey, tasks ...even
 		m := nats.NewMsg(events.TaskSubject("default", "build", i))
 		m.Data = bodies[i]
 		m.Header.Set(events.HeaderSignature, signatures[i])
-		if _, err := js.PublishMsg(soon(t), m); err != nil {
+		if _, err := js.PublishMsg(timeoutContext(t), m); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-func build(id string) events.Task {
+func buildTask(id string) events.Task {
 	return events.Task{ID: id, Run: "r", Pool: "default", Kind: "build"}
 }
 
-func TestTasksAreFetchedOnceAcknowledged(t *testing.T) {
+func TestFetch_AckAndNak(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	const to = int64(20261218153012345)
-	one := build("1")
+	one := buildTask("1")
 	one.With = map[string]any{"to": to}
-	in.send(t, in.key, one, build("2"), build("3"))
+	in.publishTasks(t, in.key, one, buildTask("2"), buildTask("3"))
 	s := dial(t, in.worker).Tasks("", "build")
-	got, err := s.Fetch(soon(t), 2, 10*time.Second)
+	got, err := s.Fetch(timeoutContext(t), 2, 10*time.Second)
 	if err != nil || len(got) != 2 || got[0].Task.ID != "1" || got[1].Task.ID != "2" || got[0].Delivery != 1 || got[0].Task.With["to"] != to {
 		t.Fatalf("got %+v, %v", got, err)
 	}
@@ -59,32 +59,32 @@ func TestTasksAreFetchedOnceAcknowledged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, err = s.Fetch(soon(t), 2, 2*time.Second)
+	got, err = s.Fetch(timeoutContext(t), 2, 2*time.Second)
 	if err != nil || len(got) != 1 || got[0].Task.ID != "3" {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	if err := got[0].Nak(0); err != nil {
 		t.Fatal(err)
 	}
-	again, err := s.Fetch(soon(t), 1, 5*time.Second)
+	again, err := s.Fetch(timeoutContext(t), 1, 5*time.Second)
 	if err != nil || len(again) != 1 || again[0].Task.ID != "3" || again[0].Delivery != 2 {
 		t.Fatalf("after it was given back: %+v, %v", again, err)
 	}
 	if err := again[0].Ack(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := s.Fetch(soon(t), 1, 50*time.Millisecond); err != nil || len(got) != 0 {
+	if got, err := s.Fetch(timeoutContext(t), 1, 50*time.Millisecond); err != nil || len(got) != 0 {
 		t.Errorf("nothing is left: got %+v, %v", got, err)
 	}
 }
 
-// A request for tasks is lost with its connection. Whoever waited for it would
-// leave new tasks lying.
-func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
+// A pending fetch is lost with its connection. If Fetch kept waiting on it, new tasks
+// would sit in the queue.
+func TestFetch_RecoversAfterReconnect(t *testing.T) {
 	in := start(t)
 	c := dial(t, in.worker)
 	s := c.Tasks("", "build")
-	consumer, err := s.find(soon(t))
+	consumer, err := s.lookupConsumer(timeoutContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
 		ended <- err
 	}()
 	for waiting := 0; waiting == 0; {
-		info, err := consumer.Info(soon(t))
+		info, err := consumer.Info(timeoutContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,12 +108,12 @@ func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-	case <-soon(t).Done():
+	case <-timeoutContext(t).Done():
 		t.Fatal("Fetch still waits for the answer to a lost request")
 	}
-	in.send(t, in.key, build("1")) // not sooner: a task that goes to the closing connection comes again after 30 s
+	in.publishTasks(t, in.key, buildTask("1")) // only now: a task sent to the closing connection is not redelivered for 30 s
 	eventually(t, "the task comes", func() bool {
-		got, err := s.Fetch(soon(t), 1, time.Second)
+		got, err := s.Fetch(timeoutContext(t), 1, time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,18 +121,18 @@ func TestTasksAreAskedForAgainWhenTheConnectionIsBack(t *testing.T) {
 	})
 }
 
-func TestTaskThatTheEngineDidNotSignIsNeverGiven(t *testing.T) {
+func TestFetch_SkipsUntrustedTasks(t *testing.T) {
 	in := start(t)
 	_, foreign, _ := ed25519.GenerateKey(nil)
-	other := build("other kind")
+	other := buildTask("other kind")
 	other.Kind = "deploy" // signed, but put on another kind's subject
-	in.send(t, foreign, build("forged"))
-	in.send(t, in.key, other, build("good"))
+	in.publishTasks(t, foreign, buildTask("forged"))
+	in.publishTasks(t, in.key, other, buildTask("good"))
 	conn := dial(t, in.worker)
 	s := conn.Tasks("", "build")
 	var ids []string
 	eventually(t, "the good one comes", func() bool {
-		got, err := s.Fetch(soon(t), 10, 200*time.Millisecond)
+		got, err := s.Fetch(timeoutContext(t), 10, 200*time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,19 +153,19 @@ func TestTaskThatTheEngineDidNotSignIsNeverGiven(t *testing.T) {
 	if err := conn.TrustTaskKeys(nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Fetch(soon(t), 1, time.Millisecond); err == nil {
+	if _, err := s.Fetch(timeoutContext(t), 1, time.Millisecond); err == nil {
 		t.Error("tasks are taken without a key to check them")
 	}
 }
 
-func TestFetchSaysWhyThereCanBeNoTasks(t *testing.T) {
+func TestFetch_Errors(t *testing.T) {
 	in := start(t)
 	conn := dial(t, in.worker)
-	if _, err := conn.Tasks("", "scan").Fetch(soon(t), 1, time.Millisecond); !errors.Is(err, ErrNoTasks) {
+	if _, err := conn.Tasks("", "scan").Fetch(timeoutContext(t), 1, time.Millisecond); !errors.Is(err, ErrNoTasks) {
 		t.Errorf("no consumer: got %v", err)
 	}
 	var r *Refusal
-	if _, err := conn.Tasks("gpu", "build").Fetch(soon(t), 1, time.Millisecond); !errors.As(err, &r) || r.Code != events.CodeDenied {
+	if _, err := conn.Tasks("gpu", "build").Fetch(timeoutContext(t), 1, time.Millisecond); !errors.As(err, &r) || r.Code != events.CodeDenied {
 		t.Errorf("another pool: got %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -175,7 +175,7 @@ func TestFetchSaysWhyThereCanBeNoTasks(t *testing.T) {
 	}
 }
 
-func TestOutputIsAllStoredWhenCloseReturns(t *testing.T) {
+func TestOutput_CloseFlushesAllChunks(t *testing.T) {
 	in := start(t)
 	w := dial(t, in.worker).Output("r1", "verify.test", "1")
 	const n = 500
@@ -184,7 +184,7 @@ func TestOutputIsAllStoredWhenCloseReturns(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := w.Close(soon(t)); err != nil {
+	if err := w.Close(timeoutContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	js, _ := jetstream.New(in.work)
@@ -192,7 +192,7 @@ func TestOutputIsAllStoredWhenCloseReturns(t *testing.T) {
 	if err != nil || s.CachedInfo().State.Msgs != n {
 		t.Fatalf("%d chunks are stored (%v), want %d", s.CachedInfo().State.Msgs, err, n)
 	}
-	if m := lastOf(t, in.work, events.StreamOutput, "penstock.output.r1.verify=2Etest.1"); len(m.Data) == 0 {
+	if m := lastMessage(t, in.work, events.StreamOutput, "penstock.output.r1.verify=2Etest.1"); len(m.Data) == 0 {
 		t.Error("nothing on the attempt's subject")
 	}
 	if err := w.Write(events.Chunk{}); err == nil {
@@ -216,17 +216,17 @@ func TestOutputSurvivesARestartOfTheServer(t *testing.T) {
 	if err := in.up(); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Close(soon(t)); err != nil {
+	if err := w.Close(timeoutContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	js, _ := jetstream.New(in.work)
-	s, err := js.Stream(soon(t), events.StreamOutput)
+	s, err := js.Stream(timeoutContext(t), events.StreamOutput)
 	if err != nil || s.CachedInfo().State.Msgs < 11 {
 		t.Fatalf("%v, %+v", err, s)
 	}
 }
 
-func TestOutputThatIsNotAllowedIsReported(t *testing.T) {
+func TestOutput_ReportsDeniedPublish(t *testing.T) {
 	t.Parallel()
 	in := start(t)
 	w := dial(t, in.bot).Output("r1", "build", "1")

@@ -1,17 +1,15 @@
-// Package funnel lets many goroutines send over one connection without
-// queueing at its lock.
+// Package funnel lets many goroutines send over one connection without contending for its lock.
 //
-// A connection's lock is held while its buffer is written out. When hundreds
-// of goroutines want to send, each has to be woken to take the lock and let go
-// of it again, behind all others that want to run. In a funnel whoever comes
-// first sends what the others bring meanwhile, and they do not wait: what is
-// added is sent in order, by one goroutine at a time. A funnel that is not
-// busy costs nothing: who adds then sends at once.
+// A connection holds its lock while it flushes its buffer. When hundreds of goroutines
+// send, each must be woken to acquire and release the lock, behind every other
+// runnable goroutine. With a funnel, the first caller starts sending and later callers
+// enqueue their values without waiting. Values are sent in order, by one goroutine at
+// a time. An idle funnel adds no delay: the caller sends immediately.
 package funnel
 
 import "sync"
 
-// Funnel gathers values and has them sent. Make it with New.
+// Funnel batches values and sends them. Create one with New.
 type Funnel[T any] struct {
 	send func([]T)
 
@@ -22,15 +20,14 @@ type Funnel[T any] struct {
 	sending bool
 }
 
-// New makes a funnel. send is never called twice at a time. It must not keep
-// the slice.
+// New returns a Funnel. send is never called concurrently and must not retain the slice.
 func New[T any](send func([]T)) *Funnel[T] {
 	f := &Funnel[T]{send: send}
 	f.idle.L = &f.mu
 	return f
 }
 
-// Add has v sent: now, by this goroutine, or soon by another one.
+// Add sends v, either immediately on this goroutine or soon on another.
 func (f *Funnel[T]) Add(v T) {
 	f.mu.Lock()
 	f.waiting = append(f.waiting, v)
@@ -39,14 +36,14 @@ func (f *Funnel[T]) Add(v T) {
 		return
 	}
 	f.sending = true
-	if f.next() {
-		go f.drain() // the one who came first is not kept for the others
+	if f.sendBatch() {
+		go f.drain() // do not block the first caller on other callers' values
 	}
 }
 
-// next sends what waits, and reports whether more has come meanwhile; if not,
-// nobody sends any more. It is called with the lock held and returns without.
-func (f *Funnel[T]) next() (more bool) {
+// sendBatch sends the queued values and reports whether more arrived meanwhile. If
+// not, the funnel becomes idle. It must be called with the lock held, and releases it.
+func (f *Funnel[T]) sendBatch() (more bool) {
 	batch := f.waiting
 	f.waiting, f.spare = f.spare[:0], nil
 	f.mu.Unlock()
@@ -65,11 +62,11 @@ func (f *Funnel[T]) next() (more bool) {
 func (f *Funnel[T]) drain() {
 	for more := true; more; {
 		f.mu.Lock()
-		more = f.next()
+		more = f.sendBatch()
 	}
 }
 
-// Wait returns when everything that was added before has been sent.
+// Wait blocks until all previously added values have been sent.
 func (f *Funnel[T]) Wait() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus/funnel"
 )
 
-func TestEverythingIsSentOnceInOrderByOneAtATime(t *testing.T) {
+func TestFunnel_SendsOnceInOrderSerially(t *testing.T) {
 	const senders, each = 16, 500
 	var busy atomic.Int32
 	last := map[int]int{}
@@ -41,7 +41,7 @@ func TestEverythingIsSentOnceInOrderByOneAtATime(t *testing.T) {
 	}
 }
 
-func TestWhoAddsIsNotKeptForTheOthers(t *testing.T) {
+func TestAdd_DoesNotBlockDuringSend(t *testing.T) {
 	entered, release := make(chan struct{}), make(chan struct{})
 	var sent atomic.Int32
 	f := funnel.New(func(batch []int) {
@@ -66,7 +66,7 @@ func TestWhoAddsIsNotKeptForTheOthers(t *testing.T) {
 	}
 }
 
-func TestOneThatAddsFromWithinIsSentLater(t *testing.T) {
+func TestAdd_FromSendCallback(t *testing.T) {
 	var f *funnel.Funnel[int]
 	var got []int
 	f = funnel.New(func(batch []int) {

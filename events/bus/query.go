@@ -10,16 +10,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// questions is where a principal is asked about a topic: below its inbox, from
-// which nobody else of its account may read.
-func questions(inbox, topic string) string { return inbox + ".ask." + topic }
+// querySubject returns the subject on which a principal receives queries about topic.
+// It is under the principal's inbox, which no one else in its account may read.
+func querySubject(inbox, topic string) string { return inbox + ".ask." + topic }
 
-// Answer answers what the engine asks this principal about a topic, until ctx
-// ends. Every process of the principal is asked; nil leaves it to another one.
+// Answer responds to the engine's queries about topic until ctx is done. Every process
+// of the principal receives each query; answer returns nil to let another process
+// respond.
 func (c *Conn) Answer(ctx context.Context, topic string, answer func(request []byte) []byte) error {
 	inbox := cmp.Or(c.cred.InboxPrefix, InboxPrefix(c.cred.Name))
-	sub, err := c.nc.Subscribe(questions(inbox, topic), func(m *nats.Msg) {
-		go func() { // an answer may wait for something new
+	sub, err := c.nc.Subscribe(querySubject(inbox, topic), func(m *nats.Msg) {
+		go func() { // answer may block until there is new data
 			if p := answer(m.Data); p != nil && m.Reply != "" {
 				if err := m.Respond(p); err != nil {
 					c.log.Warn("could not send an answer", "topic", topic, "error", err)
@@ -34,9 +35,9 @@ func (c *Conn) Answer(ctx context.Context, topic string, answer func(request []b
 	return sub.Unsubscribe()
 }
 
-// Ask asks workers about a topic, over a connection of the engine to their
-// account, and gives the first answer. A worker may publish only what tasks
-// print, so that is where its answer goes.
+// Ask queries workers about topic over the engine's connection to their account, and
+// returns the first response. Workers may publish only task output, so the reply
+// subject is an output subject.
 func Ask(ctx context.Context, nc *nats.Conn, workers []string, topic string, request []byte) ([]byte, error) {
 	reply := "penstock.output.ask." + events.Token(nats.NewInbox()[len(nats.InboxPrefix):])
 	sub, err := nc.SubscribeSync(reply)
@@ -45,13 +46,13 @@ func Ask(ctx context.Context, nc *nats.Conn, workers []string, topic string, req
 	}
 	defer sub.Unsubscribe()
 	for _, worker := range workers {
-		if err := nc.PublishRequest(questions(InboxPrefix(worker), topic), reply, request); err != nil {
+		if err := nc.PublishRequest(querySubject(InboxPrefix(worker), topic), reply, request); err != nil {
 			return nil, err
 		}
 	}
 	for range workers {
 		m, err := sub.NextMsgWithContext(ctx)
-		if errors.Is(err, nats.ErrNoResponders) { // of one of them
+		if errors.Is(err, nats.ErrNoResponders) { // this worker is not listening; another may be
 			continue
 		}
 		if err != nil {

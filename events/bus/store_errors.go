@@ -7,32 +7,31 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// StoreError is what an error of JetStream means for a message that was to be
-// stored, or for a stream that was asked for something.
+// StoreError classifies a JetStream error from a publish or a stream request.
 type StoreError int
 
 const (
 	StoreOther    StoreError = iota // another error, or none
-	StoreStale                      // not stored: a newer message than the expected one is there
-	StoreInFlight                   // a write with the same expectation is in process; a former leader says so too, so it may be stored
-	StoreInDoubt                    // writing failed: it may be stored
-	StoreFull                       // not stored: there is no room
-	StoreBusy                       // not stored: too many others wait; the same may be sent again
+	StoreStale                      // not stored: the stream has a newer message than expected
+	StoreInFlight                   // a write with the same expected sequence is in progress; a former leader also reports this, so the message may be stored
+	StoreInDoubt                    // the write failed, but the message may be stored
+	StoreFull                       // not stored: out of space
+	StoreBusy                       // not stored: too many pending requests; safe to retry
 	StoreTooLarge                   // not stored: the message is larger than the stream accepts
-	StoreNoLeader                   // the cluster has no leader for this, or has just changed it
+	StoreNoLeader                   // there is no leader, or the leader just changed
 )
 
-// storeErrors are the server's error codes, as its errors.json lists them.
+// storeErrors classifies the error codes listed in the NATS server's errors.json.
 var storeErrors = map[jetstream.ErrorCode]StoreError{
 	jetstream.JSErrCodeStreamWrongLastSequence:         StoreStale,
 	jetstream.JSErrCodeStreamWrongLastSequenceConstant: StoreInFlight,
 
-	10077: StoreInDoubt, // a failure to store, whatever it is
+	10077: StoreInDoubt, // generic store failure
 
-	10002: StoreFull, // limits of the account
+	10002: StoreFull, // account limits exceeded
 	10023: StoreFull, // insufficient resources
 	10047: StoreFull, // insufficient storage
-	10122: StoreFull, // the account's limit of a stream
+	10122: StoreFull, // the account's per-stream limit
 
 	10167: StoreBusy, // too many requests
 	10210: StoreBusy, // too many atomic batches
@@ -43,10 +42,10 @@ var storeErrors = map[jetstream.ErrorCode]StoreError{
 	10009: StoreNoLeader, // this server is not the leader
 	10118: StoreNoLeader, // all servers of the stream are offline
 	10119: StoreNoLeader, // all servers of the consumer are offline
-	10176: StoreNoLeader, // a leader without the beginning of an atomic batch
+	10176: StoreNoLeader, // the leader is missing the start of an atomic batch
 }
 
-// StoreErrorOf tells what an error of JetStream means.
+// StoreErrorOf classifies a JetStream error.
 func StoreErrorOf(err error) StoreError {
 	api, ok := errors.AsType[*jetstream.APIError](err)
 	if !ok {

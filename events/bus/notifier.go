@@ -7,14 +7,15 @@ import (
 	"time"
 )
 
-// waiters tell those who wait for a key that it has happened.
-type waiters struct {
+// keyedNotifier signals subscribers by key.
+type keyedNotifier struct {
 	mu    sync.Mutex
 	byKey map[string]map[chan struct{}]bool
 }
 
-// on gives a channel that gets a value when key is told, and an end to it.
-func (w *waiters) on(key string) (<-chan struct{}, func()) {
+// subscribe returns a channel that receives a value when key is signaled, and a
+// function that unsubscribes.
+func (w *keyedNotifier) subscribe(key string) (<-chan struct{}, func()) {
 	ch := make(chan struct{}, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -35,35 +36,36 @@ func (w *waiters) on(key string) (<-chan struct{}, func()) {
 	}
 }
 
-func (w *waiters) tell(key string) {
+func (w *keyedNotifier) notify(key string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for ch := range w.byKey[key] {
 		select {
 		case ch <- struct{}{}:
-		default: // told already
+		default: // a signal is already pending
 		}
 	}
 }
 
-// signals are waiters for one thing.
-type signals struct{ w waiters }
+// notifier is a keyedNotifier with a single key.
+type notifier struct{ w keyedNotifier }
 
-func (s *signals) on() (<-chan struct{}, func()) { return s.w.on("") }
-func (s *signals) tell()                         { s.w.tell("") }
+func (s *notifier) subscribe() (<-chan struct{}, func()) { return s.w.subscribe("") }
+func (s *notifier) notify()                              { s.w.notify("") }
 
-// backoff spreads repeats: from 50 ms, doubling up to 2 s, each between half
-// and the whole of that.
+// backoff spaces out retries. The delay starts at 50 ms and doubles up to 2 s, with
+// jitter between half and all of that value.
 type backoff struct{ next time.Duration }
 
 func newBackoff() *backoff { return &backoff{next: 50 * time.Millisecond} }
 
-const maxPause = 2 * time.Second
+const maxBackoff = 2 * time.Second
 
-// sleep waits, at least atLeast, until ctx ends, whose error it returns.
+// sleep waits for the next delay, or for atLeast plus jitter if atLeast is positive.
+// It returns ctx.Err() if ctx is done first.
 func (b *backoff) sleep(ctx context.Context, atLeast time.Duration) error {
 	d := b.next/2 + rand.N(b.next/2)
-	b.next = min(2*b.next, maxPause)
+	b.next = min(2*b.next, maxBackoff)
 	if atLeast > 0 {
 		d = atLeast + rand.N(atLeast/2+1)
 	}
