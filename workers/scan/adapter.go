@@ -15,101 +15,102 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// adapter is what there is to know of a tool: how to call it, where its
-// report is, which exit codes say that it ran, and how it rates.
+// adapter describes a scanning tool: how to invoke it, where it writes its report,
+// which exit codes mean that it ran, and how it rates severity.
 type adapter struct {
 	name string
-	// source and artifact are the arguments to scan a folder and a file, nil
-	// when the tool cannot. A report that args do not put anywhere is on the
-	// standard output.
-	source, artifact func(c call) []string
-	env              []string // beyond proc.Env
-	offlineEnv       []string // when the worker has no network
-	packages         bool     // it knows the packages of most languages
-	onlyGo           bool     // source has to be a Go module
-	asks             bool     // it needs the network when database is no index that it can read
-	ran              []int    // exit codes of a scan that got to its end
-	nothing          []int    // exit codes of "nothing here to scan", without a report
-	unrated          severity // of what the tool does not rate; without it, SARIF's level counts
-	messageIsTitle   bool     // the result's message says more than the rule's name
-	unstable         []string // partial fingerprints that differ between equal scans
+	// source and artifact return the arguments to scan a directory and a file. Each is
+	// nil if the tool cannot do that. If the arguments do not name the report path, the
+	// report is read from standard output.
+	source, artifact     func(c invocation) []string
+	env                  []string // in addition to proc.Env
+	offlineEnv           []string // when the worker has no network
+	multiEcosystem       bool     // supports the packages of most languages
+	onlyGo               bool     // the source must be a Go module
+	needsNetwork         bool     // needs the network unless the database has an index that it can read
+	okExitCodes          []int    // exit codes of a completed scan
+	emptyExitCodes       []int    // exit codes that mean "nothing to scan", with no report
+	defaultSeverity      severity // for findings that the tool does not rate; if zero, the SARIF level is used
+	messageIsTitle       bool     // the result's message is more informative than the rule's name
+	unstableFingerprints []string // partial fingerprints that differ between identical scans
 }
 
-// call is one use of a tool.
-type call struct {
-	target   string // what to scan, absolute
-	image    bool   // it is an image, as docker save writes one
-	report   string // where to put the report, absolute
-	database string // the OSV folder, absolute, or empty
+// invocation holds the parameters of one run of a tool.
+type invocation struct {
+	target   string // absolute path to scan
+	image    bool   // target is an image in the format of docker save
+	report   string // absolute path of the report
+	database string // absolute path of the OSV directory, or empty
 	offline  bool
-	// settings is an empty file in an empty folder, to be given to a tool that
-	// would take its settings from beside what it scans; empty when it may.
-	settings string
+	// emptyConfig is an empty file in an empty directory, passed to tools that would
+	// otherwise load configuration from the scan target. It is "" if the tool may load
+	// that configuration.
+	emptyConfig string
 }
 
-// anySARIF reads a report that was made elsewhere.
+// anySARIF is the adapter for externally generated reports.
 var anySARIF = adapter{name: "sarif"}
 
-// of is how to read a run of the tool driver: what was made elsewhere by a
-// tool that is known here counts as if it had been called here.
-func (a adapter) of(driver string) adapter {
+// forDriver returns the adapter for a SARIF run by the named tool. An external report
+// from a known tool is treated as if the tool had run here.
+func (a adapter) forDriver(driver string) adapter {
 	if a.name != anySARIF.name {
 		return a
 	}
 	if known, ok := adapters[strings.ToLower(driver)]; ok {
 		a = known
 	}
-	a.name = firstOf(line(driver), anySARIF.name)
+	a.name = firstNonBlank(sanitizeLine(driver), anySARIF.name)
 	return a
 }
 
-// adapters are the tools by name. They are asked for exit code 0 with
-// findings where they have such a switch: the report says what was found.
+// adapters maps tool names to adapters. Tools that have the option are told to exit
+// with 0 even with findings, which are read from the report.
 var adapters = map[string]adapter{
 	"gitleaks": {
-		source: func(c call) []string {
-			if c.settings != "" { // it looks for settings at the top of its target, and has no switch against that
+		source: func(c invocation) []string {
+			if c.emptyConfig != "" { // gitleaks always loads configuration from the root of its target
 				c.target = filepath.Dir(c.target)
 			}
 			return []string{"gitleaks", "dir", "--no-banner", "--no-color", "--redact", "--exit-code", "0",
 				"--report-format", "sarif", "--report-path", c.report, c.target}
 		},
-		ran: []int{0}, unrated: high, messageIsTitle: true,
-		unstable: []string{"commitSha", "email", "author", "date", "commitMessage"},
+		okExitCodes: []int{0}, defaultSeverity: high, messageIsTitle: true,
+		unstableFingerprints: []string{"commitSha", "email", "author", "date", "commitMessage"},
 	},
 	"trivy": {
-		source:   func(c call) []string { return trivy("fs", c) },
-		artifact: func(c call) []string { return trivy("rootfs", c) },
-		// by variables, since older versions refuse a switch that they do not know
-		offlineEnv: []string{"TRIVY_SKIP_VERSION_CHECK=true", "TRIVY_DISABLE_TELEMETRY=true"},
-		ran:        []int{0}, unrated: high, packages: true,
+		source:   func(c invocation) []string { return trivyArgs("fs", c) },
+		artifact: func(c invocation) []string { return trivyArgs("rootfs", c) },
+		// environment variables, because older versions reject unknown flags
+		offlineEnv:  []string{"TRIVY_SKIP_VERSION_CHECK=true", "TRIVY_DISABLE_TELEMETRY=true"},
+		okExitCodes: []int{0}, defaultSeverity: high, multiEcosystem: true,
 	},
 	"grype": {
-		source:     func(c call) []string { return grype("dir:", c) },
-		artifact:   func(c call) []string { return grype("file:", c) },
-		env:        []string{"GRYPE_CHECK_FOR_APP_UPDATE=false", "GRYPE_DB_CACHE_DIR"},
-		offlineEnv: []string{"GRYPE_DB_AUTO_UPDATE=false", "GRYPE_DB_VALIDATE_AGE=false"},
-		ran:        []int{0}, unrated: high, packages: true,
+		source:      func(c invocation) []string { return grypeArgs("dir:", c) },
+		artifact:    func(c invocation) []string { return grypeArgs("file:", c) },
+		env:         []string{"GRYPE_CHECK_FOR_APP_UPDATE=false", "GRYPE_DB_CACHE_DIR"},
+		offlineEnv:  []string{"GRYPE_DB_AUTO_UPDATE=false", "GRYPE_DB_VALIDATE_AGE=false"},
+		okExitCodes: []int{0}, defaultSeverity: high, multiEcosystem: true,
 	},
 	"osv-scanner": {
-		source: func(c call) []string {
+		source: func(c invocation) []string {
 			args := []string{"osv-scanner", "scan", "--format", "sarif", "--recursive"}
 			if c.offline {
 				args = append(args, "--offline")
 			}
-			if c.settings != "" {
-				args = append(args, "--config", c.settings, "--no-ignore")
+			if c.emptyConfig != "" {
+				args = append(args, "--config", c.emptyConfig, "--no-ignore")
 			}
 			return append(args, c.target)
 		},
-		env: []string{"OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY"},
-		ran: []int{0, 1}, nothing: []int{128}, unrated: high, packages: true, messageIsTitle: true,
+		env:         []string{"OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY"},
+		okExitCodes: []int{0, 1}, emptyExitCodes: []int{128}, defaultSeverity: high, multiEcosystem: true, messageIsTitle: true,
 	},
 	"govulncheck": {
-		source:   func(c call) []string { return append(govulncheck(c), "-C", c.target, "./...") },
-		artifact: func(c call) []string { return append(govulncheck(c), "-mode", "binary", c.target) },
-		onlyGo:   true, asks: true,
-		ran: []int{0, 3}, messageIsTitle: true,
+		source:   func(c invocation) []string { return append(govulncheckArgs(c), "-C", c.target, "./...") },
+		artifact: func(c invocation) []string { return append(govulncheckArgs(c), "-mode", "binary", c.target) },
+		onlyGo:   true, needsNetwork: true,
+		okExitCodes: []int{0, 3}, messageIsTitle: true,
 	},
 }
 
@@ -120,7 +121,7 @@ func init() {
 	}
 }
 
-func trivy(mode string, c call) []string {
+func trivyArgs(mode string, c invocation) []string {
 	if c.image {
 		mode, c.target = "image", "--input="+c.target
 	}
@@ -131,23 +132,24 @@ func trivy(mode string, c call) []string {
 	return append(args, c.target)
 }
 
-func grype(scheme string, c call) []string {
+func grypeArgs(scheme string, c invocation) []string {
 	if c.image {
 		scheme = "docker-archive:"
 	}
 	return []string{"grype", scheme + c.target, "--quiet", "--output", "sarif", "--file", c.report}
 }
 
-// govulncheck reads the OSV folder itself when it has the index of its protocol.
-func govulncheck(c call) []string {
+// govulncheckArgs returns the common govulncheck arguments. The tool reads the OSV
+// directory directly if it has a Go vulnerability database index.
+func govulncheckArgs(c invocation) []string {
 	args := []string{"govulncheck", "-format", "sarif"}
-	if indexed(c.database) {
+	if hasVulnDBIndex(c.database) {
 		args = append(args, "-db", "file://"+filepath.ToSlash(c.database))
 	}
 	return args
 }
 
-func indexed(database string) bool {
+func hasVulnDBIndex(database string) bool {
 	return database != "" && exists(filepath.Join(database, "index", "db.json"))
 }
 
@@ -156,17 +158,17 @@ func exists(path string) bool {
 	return err == nil
 }
 
-func (a adapter) scansSource(s subject) bool {
+func (a adapter) scansSource(s scanTarget) bool {
 	return a.source != nil && s.checkout != "" && (!a.onlyGo || exists(filepath.Join(s.checkout, "go.mod")))
 }
 
-func (a adapter) scansArtifact(s subject) bool { return a.artifact != nil && s.artifact != "" }
+func (a adapter) scansArtifact(s scanTarget) bool { return a.artifact != nil && s.artifact != "" }
 
-// unsuitable is why the tool has nothing to do with s; empty when it has.
-func (a adapter) unsuitable(s subject) string {
+// unsuitableReason returns why the tool cannot scan s, or "" if it can.
+func (a adapter) unsuitableReason(s scanTarget) string {
 	switch {
 	case a.scansSource(s) || a.scansArtifact(s):
-		if a.asks && s.offline && !indexed(s.database) {
+		if a.needsNetwork && s.offline && !hasVulnDBIndex(s.database) {
 			return "needs the network, which this worker must not use, or a database with the index of vuln.go.dev"
 		}
 		return ""
@@ -176,18 +178,18 @@ func (a adapter) unsuitable(s subject) string {
 	return "cannot scan an artifact: give a repository and a commit as well"
 }
 
-// failed is why there are no findings to rely on.
-func failed(code, text string) error {
+// taskError returns the error for a scan that produced no reliable findings.
+func taskError(code, text string) error {
 	return &events.TaskError{Code: code, Message: text, Retryable: code == "tool_failed"}
 }
 
-// maxReport bounds a report, in bytes.
-const maxReport = 256 << 20
+// maxReportSize is the maximum size of a report, in bytes.
+const maxReportSize = 256 << 20
 
-// run calls the tool on c.target and reads its report. The tool runs in an
-// empty folder, because most look for settings where they are called: whoever
-// writes a change must not decide by it what is seen of it.
-func (a adapter) run(ctx context.Context, job *workers.Job, c call, isArtifact, ownSettings bool) ([]finding, error) {
+// run runs the tool on c.target and reads its report. Unless ownSettings is set, the
+// tool runs in an empty directory, because most tools load configuration from the
+// working directory and the author of a change must not control how it is scanned.
+func (a adapter) run(ctx context.Context, job *workers.Job, c invocation, isArtifact, ownSettings bool) ([]finding, error) {
 	arguments, root := a.source, c.target
 	if isArtifact {
 		arguments, root = a.artifact, filepath.Dir(c.target)
@@ -198,8 +200,8 @@ func (a adapter) run(ctx context.Context, job *workers.Job, c call, isArtifact, 
 		if dir, err = os.MkdirTemp(job.Dir, a.name+"-"); err != nil {
 			return nil, err
 		}
-		c.settings = filepath.Join(dir, "none")
-		if err := os.WriteFile(c.settings, nil, 0o600); err != nil {
+		c.emptyConfig = filepath.Join(dir, "none")
+		if err := os.WriteFile(c.emptyConfig, nil, 0o600); err != nil {
 			return nil, err
 		}
 	}
@@ -217,28 +219,27 @@ func (a adapter) run(ctx context.Context, job *workers.Job, c call, isArtifact, 
 	}
 	args := arguments(c)
 	fmt.Fprintf(job.Note, "scanning with %q\n", args)
-	code, tail, err := a.call(ctx, job, proc.Command{Args: args, Dir: dir, Env: proc.Env(env...)}, c.report)
+	code, tail, err := a.runCommand(ctx, job, proc.Command{Args: args, Dir: dir, Env: proc.Env(env...)}, c.report)
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(a.nothing, code) { // which is not the same as clean
+	if slices.Contains(a.emptyExitCodes, code) { // nothing scanned is not the same as clean
 		return []finding{{Tool: a.name, Rule: "nothing-scanned", Severity: low,
 			Title: a.name + " found no packages that it knows how to check"}}, nil
 	}
-	if !slices.Contains(a.ran, code) {
-		return nil, failed("tool_failed", fmt.Sprintf("%s failed with exit code %d: %s", a.name, code, line(firstOf(tail, "no output"))))
+	if !slices.Contains(a.okExitCodes, code) {
+		return nil, taskError("tool_failed", fmt.Sprintf("%s failed with exit code %d: %s", a.name, code, sanitizeLine(firstNonBlank(tail, "no output"))))
 	}
 	fs, err := readReportFile(c.report, a, root)
 	if err != nil {
-		return nil, failed("report_unreadable", fmt.Sprintf("%s: %v", a.name, err))
+		return nil, taskError("report_unreadable", fmt.Sprintf("%s: %v", a.name, err))
 	}
 	return fs, nil
 }
 
-// call runs the command. What it prints goes to the report when it is one
-// that reports on its standard output, which shows by the report's path
-// missing from its arguments.
-func (a adapter) call(ctx context.Context, job *workers.Job, cmd proc.Command, report string) (code int, tail string, err error) {
+// runCommand runs the tool. If the report path is not among its arguments, its
+// standard output is saved as the report.
+func (a adapter) runCommand(ctx context.Context, job *workers.Job, cmd proc.Command, report string) (code int, tail string, err error) {
 	var end proc.Tail
 	cmd.Stdout, cmd.Stderr = job.Stdout, io.MultiWriter(job.Stderr, &end)
 	if !slices.Contains(cmd.Args, report) {
@@ -247,30 +248,30 @@ func (a adapter) call(ctx context.Context, job *workers.Job, cmd proc.Command, r
 			return 0, "", err
 		}
 		defer f.Close()
-		cmd.Stdout = &capped{w: f, left: maxReport + 1}
+		cmd.Stdout = &truncatingWriter{w: f, left: maxReportSize + 1}
 	}
 	err = proc.Run(ctx, cmd)
 	exit, exited := errors.AsType[*proc.ExitError](err)
 	start, notStarted := errors.AsType[*proc.StartError](err)
 	switch {
 	case exited && exit.Signal != "":
-		return 0, "", failed("tool_failed", exit.Error())
+		return 0, "", taskError("tool_failed", exit.Error())
 	case exited:
 		return exit.Code, end.Lines(3), nil
 	case notStarted:
-		return 0, "", failed("tool_missing", start.Error()+"; install it there or take it out of tools")
+		return 0, "", taskError("tool_missing", start.Error()+"; install it there or take it out of tools")
 	}
 	return 0, "", err
 }
 
-// capped takes everything and passes on the first bytes: one too many shows
-// that a report is too large.
-type capped struct {
+// truncatingWriter accepts all writes but forwards only the first bytes. Callers allow
+// one byte over the limit to detect an oversized report.
+type truncatingWriter struct {
 	w    io.Writer
 	left int
 }
 
-func (c *capped) Write(p []byte) (int, error) {
+func (c *truncatingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p[:min(len(p), c.left)])
 	c.left -= n
 	if err != nil {
@@ -290,8 +291,8 @@ func readReportFile(path string, a adapter, root string) ([]finding, error) {
 	defer f.Close()
 	if info, err := f.Stat(); err != nil {
 		return nil, err
-	} else if info.Size() > maxReport {
-		return nil, fmt.Errorf("the report is larger than %d MiB", maxReport>>20)
+	} else if info.Size() > maxReportSize {
+		return nil, fmt.Errorf("the report is larger than %d MiB", maxReportSize>>20)
 	}
 	return readSARIF(f, a, root)
 }

@@ -17,8 +17,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// Secrets for tests are put together here, so that no scanner takes this file
-// for a leak.
+// Test secrets are built by concatenation so that scanners do not flag this file.
 var (
 	awsKey      = "AKIA" + "2345672345672345"
 	githubToken = "ghp_" + "x7Kq2mPz9LwR4tYb8NcV1sDf6GhJ3aQeU5Zo"
@@ -27,8 +26,8 @@ var (
 	pemBody     = strings.Repeat("MIIEpAIBAAKCAQEA", 4)
 )
 
-// watch waits until path exists; it yields while it does not.
-func watch(t *testing.T, path string) func(func(int) bool) {
+// pollUntilExists returns an iterator that yields until path exists.
+func pollUntilExists(t *testing.T, path string) func(func(int) bool) {
 	return func(yield func(int) bool) {
 		deadline := time.Now().Add(time.Minute)
 		for i := 0; ; i++ {
@@ -53,17 +52,17 @@ const agpl = `GNU AFFERO GENERAL PUBLIC LICENSE
                        Version 3, 19 November 2007`
 
 // goBinary builds a program that uses example.com/sample v1.2.3 (AGPL) and
-// example.com/other v0.9.0 (MIT), from a module proxy of files, and gives the
-// path of the binary and the module cache.
+// example.com/other v0.9.0 (MIT) from a file-based module proxy. It returns the paths
+// of the binary and the module cache.
 func goBinary(t *testing.T) (binary, cache string) {
 	t.Helper()
 	proxy, src := t.TempDir(), t.TempDir()
 	cache = t.TempDir()
 	for _, m := range []struct{ path, version, licence string }{{"example.com/sample", "v1.2.3", agpl}, {"example.com/other", "v0.9.0", mit}} {
-		serve(t, proxy, m.path, m.version, map[string]string{
+		addProxyModule(t, proxy, m.path, m.version, map[string]string{
 			"go.mod": "module " + m.path + "\n\ngo 1.24\n", "LICENSE": m.licence, "m.go": "package m\n\nfunc Run() {}\n"})
 	}
-	write(t, src, map[string]string{
+	writeFiles(t, src, map[string]string{
 		"go.mod":  "module a.example/app\n\ngo 1.24\n\nrequire (\n\texample.com/sample v1.2.3\n\texample.com/other v0.9.0\n)\n",
 		"main.go": "package main\n\nimport (\n\to \"example.com/other\"\n\ts \"example.com/sample\"\n)\n\nfunc main() { o.Run(); s.Run() }\n",
 	})
@@ -78,7 +77,7 @@ func goBinary(t *testing.T) (binary, cache string) {
 	return binary, cache
 }
 
-func write(t *testing.T, dir string, files map[string]string) {
+func writeFiles(t *testing.T, dir string, files map[string]string) {
 	t.Helper()
 	for name, content := range files {
 		path := filepath.Join(dir, name)
@@ -91,12 +90,12 @@ func write(t *testing.T, dir string, files map[string]string) {
 	}
 }
 
-// serve adds a version of a module to a proxy of files.
-func serve(t *testing.T, proxy, path, version string, files map[string]string) {
+// addProxyModule adds a module version to a file-based module proxy.
+func addProxyModule(t *testing.T, proxy, path, version string, files map[string]string) {
 	t.Helper()
 	src, at := t.TempDir(), path+"/@v/"
-	write(t, src, files)
-	write(t, proxy, map[string]string{at + "list": version + "\n", at + version + ".mod": files["go.mod"],
+	writeFiles(t, src, files)
+	writeFiles(t, proxy, map[string]string{at + "list": version + "\n", at + version + ".mod": files["go.mod"],
 		at + version + ".info": `{"Version":"` + version + `","Time":"2026-01-01T00:00:00Z"}`})
 	f, err := os.Create(filepath.Join(proxy, at, version+".zip"))
 	if err != nil {
@@ -117,18 +116,18 @@ func read(t *testing.T, path string) []byte {
 	return p
 }
 
-// osv is an entry of a database about example.com/sample, with more fields.
+// osv returns an OSV entry for example.com/sample. more holds extra JSON fields.
 func osv(id, more, events string) string {
 	return `{"id":"` + id + `","summary":"Summary of ` + id + `","affected":[{"package":{"ecosystem":"Go","name":"example.com/sample"},
 "ranges":[{"type":"SEMVER","events":[` + events + `]}]}]` + more + `}`
 }
 
-func TestABinarysModulesAreMatchedWithTheDatabase(t *testing.T) {
+func TestBuiltin_MatchesBinaryModules(t *testing.T) {
 	binary, cache := goBinary(t)
 	db := t.TempDir()
-	write(t, db, map[string]string{
+	writeFiles(t, db, map[string]string{
 		"a/GO-2026-0001.json": osv("GO-2026-0001", `,"aliases":["CVE-2026-1"]`, `{"introduced":"0"},{"fixed":"1.2.4"}`),
-		// the same vulnerability from another collection, which rates it
+		// the same vulnerability from another source, with a severity
 		"b/GHSA-1.json": osv("GHSA-1", `,"aliases":["CVE-2026-1"],"severity":[{"type":"CVSS_V3","score":"CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H"}]`,
 			`{"introduced":"1.0.0"},{"fixed":"1.2.5"}`),
 		"word.json":    osv("GO-2026-0002", `,"severity":[{"type":"CVSS_V4","score":"CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/VC:L/VI:N/VA:N/SC:N/SI:N/SA:N"}],"database_specific":{"severity":"MODERATE"}`, `{"introduced":"1.2.3"}`),
@@ -152,8 +151,8 @@ func TestABinarysModulesAreMatchedWithTheDatabase(t *testing.T) {
 		"medium GO-2026-0002 artifact example.com/sample@v1.2.3",
 		"low GO-2026-0004 artifact stdlib@GO→v99.0.0",
 	}
-	got := found(t, r)
-	for i := range got { // the Go version is that of the machine
+	got := findingSummaries(t, r)
+	for i := range got { // the Go version depends on the machine
 		if head, tail, ok := strings.Cut(got[i], "stdlib@v"); ok {
 			_, fix, _ := strings.Cut(tail, "→")
 			got[i] = head + "stdlib@GO→" + fix
@@ -167,34 +166,34 @@ func TestABinarysModulesAreMatchedWithTheDatabase(t *testing.T) {
 	}
 }
 
-func TestWhatWasNotCheckedIsAFinding(t *testing.T) {
+func TestBuiltin_ReportsSkippedChecks(t *testing.T) {
 	binary, _ := goBinary(t)
 	job := workertest.New(t, nil)
 	job.With = map[string]any{"artifact": workertest.Store(t, job, "app", read(t, binary)), "licences": []any{"GPL-3.0"}}
 	r := scan.New(scan.Options{ModuleCache: t.TempDir()}).Do(t.Context(), job)
-	if diff := cmp.Diff(found(t, r), []string{"low licence-unchecked artifact", "low no-database artifact"}); diff != "" {
+	if diff := cmp.Diff(findingSummaries(t, r), []string{"low licence-unchecked artifact", "low no-database artifact"}); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 }
 
-func TestAnArtifactThatIsNoGoBinaryIsNotClean(t *testing.T) {
+func TestBuiltin_FailsOnNonGoArtifact(t *testing.T) {
 	job := workertest.New(t, nil)
 	job.With = map[string]any{"artifact": workertest.Store(t, job, "x", []byte("#!/bin/sh\n"))}
 	r := scan.New(scan.Options{}).Do(t.Context(), job)
 	wantFailure(t, r, "artifact_unreadable", "not a Go binary")
 }
 
-func TestABrokenDatabaseIsNotClean(t *testing.T) {
+func TestBuiltin_FailsOnInvalidDatabase(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"go.mod": "module a.example/m\n", "db/x.json": `{"id":`, "none/readme.txt": "", "noid/x.json": `{"a":1}`})
 	for path, word := range map[string]string{"db": "x.json", "none": "no .json", "noid": "no id", "missing": "not in the checkout", "../..": "out of the checkout", "/does/not/exist": "no such file"} {
-		r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "database": path})
+		r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "database": path})
 		wantFailure(t, r, "database_unreadable", word)
 	}
 }
 
-func TestTheFactsOfABinaryAreCompared(t *testing.T) {
+func TestBuiltin_ChecksBinaryVCSInfo(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"go.mod": "module a.example/app\n\ngo 1.24\n", "main.go": "package main\n\nfunc main() {}\n"})
-	write(t, dir, map[string]string{"main.go": "package main\n\nfunc main() { println() }\n"})
+	writeFiles(t, dir, map[string]string{"main.go": "package main\n\nfunc main() { println() }\n"})
 	binary := filepath.Join(t.TempDir(), "app")
 	cmd := exec.Command("go", "build", "-buildvcs=true", "-o", binary, ".")
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=", "GOWORK=off", "GOTOOLCHAIN=local")
@@ -210,13 +209,13 @@ func TestTheFactsOfABinaryAreCompared(t *testing.T) {
 	} {
 		job := workertest.New(t, nil)
 		job.With = map[string]any{"artifact": workertest.Store(t, job, "app", read(t, binary)), "commit": c.commit}
-		if diff := cmp.Diff(found(t, scan.New(scan.Options{}).Do(t.Context(), job)), c.want); diff != "" {
+		if diff := cmp.Diff(findingSummaries(t, scan.New(scan.Options{}).Do(t.Context(), job)), c.want); diff != "" {
 			t.Errorf("built from %s, asked for %s (-got +want):\n%s", commit, c.commit, diff)
 		}
 	}
 }
 
-func TestWithoutAnArtifactTheRequirementsAreChecked(t *testing.T) {
+func TestBuiltin_ChecksGoModWithoutArtifact(t *testing.T) {
 	dir, commit := repository(t, map[string]string{
 		"go.mod": "module a.example/m\n\ngo 1.24\n\nrequire (\n\texample.com/sample v1.2.3\n\texample.com/fork v1.0.0\n\texample.com/near v1.0.0 // indirect\n)\n\n" +
 			"replace example.com/fork => example.com/sample v1.1.0\n\nreplace example.com/near => ./near\n",
@@ -224,20 +223,20 @@ func TestWithoutAnArtifactTheRequirementsAreChecked(t *testing.T) {
 		"vendor/example.com/sample/LICENSE": mit,
 		"db/x.json":                         osv("GO-2026-0001", `,"database_specific":{"severity":"CRITICAL"}`, `{"introduced":"0"},{"fixed":"1.2.0"}`),
 	})
-	r, _ := do(t, scan.Options{ModuleCache: t.TempDir()}, map[string]any{"repository": dir, "commit": commit, "database": "db", "licences": []string{"agpl-3.0"}})
+	r, _ := runScan(t, scan.Options{ModuleCache: t.TempDir()}, map[string]any{"repository": dir, "commit": commit, "database": "db", "licences": []string{"agpl-3.0"}})
 	want := []string{
 		"critical GO-2026-0001 go.mod example.com/sample@v1.1.0→v1.2.0",
 		"high licence-denied/AGPL-3.0 go.mod example.com/near@",
 		"low local-module go.mod",
 	}
-	if diff := cmp.Diff(found(t, r), want); diff != "" {
+	if diff := cmp.Diff(findingSummaries(t, r), want); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 }
 
-func TestTheStandardLibraryOfACheckoutIsMatched(t *testing.T) {
+func TestBuiltin_MatchesCheckoutStdlib(t *testing.T) {
 	db := t.TempDir()
-	write(t, db, map[string]string{"GO-2026-0004.JSON": `{"id":"GO-2026-0004","affected":[{"package":{"ecosystem":"Go","name":"stdlib"},
+	writeFiles(t, db, map[string]string{"GO-2026-0004.JSON": `{"id":"GO-2026-0004","affected":[{"package":{"ecosystem":"Go","name":"stdlib"},
 "ranges":[{"type":"SEMVER","events":[{"introduced":"0"},{"fixed":"1.22.4"}]}]}],"database_specific":{"severity":"LOW"}}`})
 	dir, commit := repository(t, map[string]string{
 		"a/go.mod":          "module a.example/a\n\ngo 1.21.0\n\ntoolchain go1.22.3\n",
@@ -248,7 +247,7 @@ func TestTheStandardLibraryOfACheckoutIsMatched(t *testing.T) {
 		"testdata/x/go.mod": "module a.example/x\n\ngo 1.22.1\n",
 		"web/yarn.lock":     "",
 	})
-	r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "database": db})
+	r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "database": db})
 	want := []string{
 		"low GO-2026-0004 a/go.mod stdlib@v1.22.3→v1.22.4",
 		"low GO-2026-0004 b/go.mod stdlib@v1.22.1→v1.22.4",
@@ -256,14 +255,14 @@ func TestTheStandardLibraryOfACheckoutIsMatched(t *testing.T) {
 		"low unreadable-module e/go.mod",
 		"low unversioned-module d/go.mod",
 	}
-	got := found(t, r)
+	got := findingSummaries(t, r)
 	slices.Sort(got)
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 }
 
-func TestTextIsSearchedHoweverItIsSaved(t *testing.T) {
+func TestSecrets_EncodingsAndLargeFiles(t *testing.T) {
 	utf16 := func(order unicode.Endianness, mark unicode.BOMPolicy, text string) string {
 		p, err := unicode.UTF16(order, mark).NewEncoder().String(text)
 		if err != nil {
@@ -280,15 +279,15 @@ func TestTextIsSearchedHoweverItIsSaved(t *testing.T) {
 		"dump.sql":   strings.Repeat("INSERT INTO t VALUES (1);\n", 200_000) + awsKey, // 5 MB
 		"two.env":    awsKey + " " + other + " " + awsKey,
 	})
-	r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
+	r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
 	want := []string{"high aws-access-key big.reg:2", "high aws-access-key deploy.ps1:2", "high aws-access-key dump.sql:200001",
 		"high aws-access-key plain.sql:2", "high aws-access-key two.env:1", "high aws-access-key two.env:1"}
-	if diff := cmp.Diff(found(t, r), want); diff != "" {
+	if diff := cmp.Diff(findingSummaries(t, r), want); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 }
 
-func TestSecretsInTheSourceAreFoundAndNotShown(t *testing.T) {
+func TestSecrets_FoundAndMasked(t *testing.T) {
 	dir, commit := repository(t, map[string]string{
 		"key.pem":    pemHead + "\n" + pemBody + "\n",
 		"one.go":     "k := `" + strings.ReplaceAll(pemHead, "RSA ", "") + `\n` + pemBody + "`\n",
@@ -300,7 +299,7 @@ func TestSecretsInTheSourceAreFoundAndNotShown(t *testing.T) {
 		"bin.dat":    "\x00" + awsKey,
 		"weak.env":   `password = "hunter2hunter2hunter2"`,
 	})
-	r, job := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
+	r, job := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
 	want := []string{
 		"high aws-access-key a.env:2",
 		"high github-token a.env:3",
@@ -309,7 +308,7 @@ func TestSecretsInTheSourceAreFoundAndNotShown(t *testing.T) {
 		"high slack-token b.env:1",
 		"high slack-webhook c.env:1",
 	}
-	if diff := cmp.Diff(found(t, r), want); diff != "" {
+	if diff := cmp.Diff(findingSummaries(t, r), want); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 	report := string(workertest.Content(t, job, r.Outputs["report"].(string)))

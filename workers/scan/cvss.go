@@ -10,9 +10,10 @@ import (
 	gocvss40 "github.com/pandatix/go-cvss/40"
 )
 
-// cvssScore is the score, 0 to 10, of a vector such as
-// "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H": the base score, which does
-// not change with time and place; version 4 has one score of all that is said.
+// cvssScore returns the score, 0 to 10, of a vector such as
+// "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H". It is the base score, which excludes
+// temporal and environmental metrics; version 4 has a single score that covers all
+// metrics.
 func cvssScore(vector string) (float64, error) {
 	switch version, _, _ := strings.Cut(vector, "/"); version {
 	case "CVSS:4.0":
@@ -36,7 +37,7 @@ func cvssScore(vector string) (float64, error) {
 	}
 	v, err := gocvss20.ParseVector(vector)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a CVSS vector: %w", line(vector), err)
+		return 0, fmt.Errorf("%q is not a CVSS vector: %w", sanitizeLine(vector), err)
 	}
 	return v.BaseScore(), nil
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// severity orders findings; its names are those of the outputs.
+// severity ranks findings. Its names match the task's output keys.
 type severity int
 
 const (
@@ -26,8 +26,9 @@ var severityNames = map[severity]string{low: "low", medium: "medium", high: "hig
 
 func (s severity) String() string { return severityNames[s] }
 
-// severityOf reads the words that tools and databases use; 0 for none of them.
-func severityOf(word string) severity {
+// parseSeverity parses the severity names that tools and databases use. It returns 0
+// for an unknown name.
+func parseSeverity(word string) severity {
 	switch strings.ToLower(strings.TrimSpace(word)) {
 	case "critical":
 		return critical
@@ -41,8 +42,8 @@ func severityOf(word string) severity {
 	return 0
 }
 
-// severityOfScore is the rating of a CVSS score; 0 for a score of 0, which
-// tools also write when they know none.
+// severityOfScore returns the severity for a CVSS score. It returns 0 for a score of
+// 0, which tools also use for "unknown".
 func severityOfScore(score float64) severity {
 	switch {
 	case score >= 9:
@@ -57,48 +58,46 @@ func severityOfScore(score float64) severity {
 	return 0
 }
 
-// finding is one thing that a tool found.
+// finding is one issue reported by a tool.
 type finding struct {
 	Tool     string // name of the adapter
 	Rule     string // "CVE-2024-1", "private-key"
 	Severity severity
 	Title    string // one line
-	Place    place
-	Package  string // module or package, with Version and, when known, the one that Fixed it
+	Location findingLocation
+	Package  string // affected module or package; Version is its version and Fixed, if known, the fixed one
 	Version  string
 	Fixed    string
 	URL      string // where to read more
-	// Fingerprint is the same for the same finding in another scan, even if
-	// its line has moved.
-	Fingerprint string
-	own         []string // what the tool itself says makes it unique
-	sum         uint64   // of all that the tool says of it
+	// Fingerprint identifies a finding across scans, even if its line has moved.
+	Fingerprint      string
+	toolFingerprints []string // the tool's own fingerprints
+	resultHash       uint64   // hash of the tool's raw result
 }
 
-// place is where a finding is.
-type place struct {
-	Path         string // with slashes, within what was scanned; artifactLocation; or a name in the code, "pkg.Type.Func"
-	Line, Column int    // from 1; 0 when not known
+// findingLocation is the location of a finding.
+type findingLocation struct {
+	Path         string // slash-separated path in the scan target, artifactLocation, or a symbol such as "pkg.Type.Func"
+	Line, Column int    // 1-based; 0 if unknown
 }
 
-// String is "path:line".
-func (p place) String() string {
+// String returns "path:line".
+func (p findingLocation) String() string {
 	if p.Line == 0 {
 		return p.Path
 	}
 	return p.Path + ":" + strconv.Itoa(p.Line)
 }
 
-// settle makes fs what is reported: sorted by severity, then by what they
-// are, each with its fingerprint. Only what is repeated word for word counts
-// once.
-func settle(fs []finding) []finding {
-	slices.SortStableFunc(fs, compare)
-	fs = slices.CompactFunc(fs, func(a, b finding) bool { return compare(a, b) == 0 })
+// normalizeFindings sorts fs by severity and then by content, and assigns
+// fingerprints. Only exact duplicates are removed.
+func normalizeFindings(fs []finding) []finding {
+	slices.SortStableFunc(fs, compareFindings)
+	fs = slices.CompactFunc(fs, func(a, b finding) bool { return compareFindings(a, b) == 0 })
 	seen := map[string]int{}
 	for i := range fs {
 		f := &fs[i]
-		key := strings.Join(append([]string{f.Tool, f.Rule, f.Place.Path, f.Package, f.Version}, f.own...), "\x00")
+		key := strings.Join(append([]string{f.Tool, f.Rule, f.Location.Path, f.Package, f.Version}, f.toolFingerprints...), "\x00")
 		seen[key]++
 		sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%d", key, seen[key]))
 		f.Fingerprint = fmt.Sprintf("%x", sum[:12])
@@ -106,21 +105,22 @@ func settle(fs []finding) []finding {
 	return fs
 }
 
-func compare(a, b finding) int {
+func compareFindings(a, b finding) int {
 	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(a.Tool, b.Tool), cmp.Compare(a.Rule, b.Rule),
-		cmp.Compare(a.Package, b.Package), cmp.Compare(a.Version, b.Version), cmp.Compare(a.Place.Path, b.Place.Path), cmp.Compare(a.Place.Line, b.Place.Line),
-		cmp.Compare(a.Title, b.Title), cmp.Compare(a.Fixed, b.Fixed), slices.Compare(a.own, b.own), cmp.Compare(a.Place.Column, b.Place.Column), cmp.Compare(a.sum, b.sum))
+		cmp.Compare(a.Package, b.Package), cmp.Compare(a.Version, b.Version), cmp.Compare(a.Location.Path, b.Location.Path), cmp.Compare(a.Location.Line, b.Location.Line),
+		cmp.Compare(a.Title, b.Title), cmp.Compare(a.Fixed, b.Fixed), slices.Compare(a.toolFingerprints, b.toolFingerprints), cmp.Compare(a.Location.Column, b.Location.Column), cmp.Compare(a.resultHash, b.resultHash))
 }
 
-// The outputs list the worst findings, at most maxListed of them in at most
-// maxListedSize bytes of JSON: a result may have 48 KiB. The report holds all.
+// The outputs list the most severe findings, at most maxListed of them in at most
+// maxListedSize bytes of JSON, because a result is limited to 48 KiB. The report has
+// all findings.
 const (
 	maxListed     = 200
 	maxListedSize = 46 << 10
 )
 
-// outputs are the counts and the list of the result.
-func outputs(fs []finding) (map[string]any, error) {
+// buildOutputs returns the counts and the list of findings for the task result.
+func buildOutputs(fs []finding) (map[string]any, error) {
 	counts := map[severity]int{}
 	for _, f := range fs {
 		counts[f.Severity]++
@@ -128,7 +128,7 @@ func outputs(fs []finding) (map[string]any, error) {
 	list, size := []any{}, 0
 	for _, f := range fs[:min(len(fs), maxListed)] {
 		entry := map[string]any{"tool": f.Tool, "rule": f.Rule, "severity": f.Severity.String(), "title": f.Title,
-			"location": f.Place.String(), "package": f.Package, "version": f.Version, "fixed": f.Fixed, "fingerprint": f.Fingerprint}
+			"location": f.Location.String(), "package": f.Package, "version": f.Version, "fixed": f.Fixed, "fingerprint": f.Fingerprint}
 		text, err := json.Marshal(entry)
 		if err != nil {
 			return nil, err
@@ -142,8 +142,8 @@ func outputs(fs []finding) (map[string]any, error) {
 		"total": len(fs), "findings": list}, nil
 }
 
-// line is text on one line, without control characters, of bounded length.
-func line(text string) string {
+// sanitizeLine collapses text to one line, removes control characters, and truncates it.
+func sanitizeLine(text string) string {
 	text = strings.Join(strings.Fields(strings.Map(func(r rune) rune {
 		if r < ' ' && r != '\n' && r != '\t' || r >= 0x7f && r < 0xa0 {
 			return -1

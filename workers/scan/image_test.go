@@ -16,7 +16,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-func TestAnImageIsScanned(t *testing.T) {
+func TestScan_Image(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"go.mod": "module acme.example/shop\n", "main.go": "package main\n\nfunc main() {}\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
@@ -39,11 +39,11 @@ func TestAnImageIsScanned(t *testing.T) {
 	}
 	for tool, input := range map[string]string{"trivy": "--input=*/image.tar", "grype": "docker-archive:*/image.tar"} {
 		flag := map[string]string{"trivy": "--output", "grype": "--file"}[tool]
-		install(t, tool, `for a; do case "$a" in `+input+`) tar -tf "${a#*[:=]}" | grep -q manifest.json || exit 9; seen=1;; esac; done; [ "$seen" ] || exit 8
-`+writeReport(recorded(t, tool), flag, "0"))
+		installFakeTool(t, tool, `for a; do case "$a" in `+input+`) tar -tf "${a#*[:=]}" | grep -q manifest.json || exit 9; seen=1;; esac; done; [ "$seen" ] || exit 8
+`+copyReportScript(recordedReport(t, tool), flag, "0"))
 	}
-	r, job := do(t, scan.Options{}, map[string]any{"artifact": to.Name + "@" + digest, "tools": []string{"builtin", "trivy", "grype"}})
-	if got := found(t, r); len(got) < 3 {
+	r, job := runScan(t, scan.Options{}, map[string]any{"artifact": to.Name + "@" + digest, "tools": []string{"builtin", "trivy", "grype"}})
+	if got := findingSummaries(t, r); len(got) < 3 {
 		t.Errorf("found %v", got)
 	}
 	if said := workertest.Text(job.Stdout); !strings.Contains(said, "module acme.example/shop") {

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestScoresAreThoseOfTheSpecification(t *testing.T) {
+func TestCVSSScore(t *testing.T) {
 	for vector, want := range map[string]float64{
 		"CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H":                    9.8,
 		"CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:C/C:H/I:H/A:H":                    10,
@@ -40,7 +40,7 @@ func TestScoresAreThoseOfTheSpecification(t *testing.T) {
 	}
 }
 
-func TestAnAdvisoryHasTheWorstThatIsSaidOfIt(t *testing.T) {
+func TestAdvisory_UsesHighestSeverity(t *testing.T) {
 	const seven = `{"type":"CVSS_V3","score":"CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:N/I:N/A:H"}`
 	const ten = `{"type":"CVSS_V4","score":"CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/VC:H/VI:H/VA:H/SC:H/SI:H/SA:H"}`
 	for more, want := range map[string]severity{
@@ -63,7 +63,7 @@ func TestAnAdvisoryHasTheWorstThatIsSaidOfIt(t *testing.T) {
 	}
 }
 
-func TestAnAdvisoryIsAboutGoHoweverThatIsSpelled(t *testing.T) {
+func TestAdvisory_GoEcosystemSpellings(t *testing.T) {
 	for spelled, want := range map[string]bool{"Go": true, " GO\u00a0": true, "Go.": true, "Ｇｏ": true, "golang": true, "npm": false, "Cargo": false, "Google": false, "": false} {
 		a, err := readAdvisory([]byte(`{"id":"X","affected":[{"package":{"ecosystem":"` + spelled + `","name":"m"}}]}`))
 		if err != nil || (a != nil) != want {
@@ -72,7 +72,7 @@ func TestAnAdvisoryIsAboutGoHoweverThatIsSpelled(t *testing.T) {
 	}
 }
 
-func TestRangesAreReadByTheirVersionsNotTheirOrder(t *testing.T) {
+func TestOSVRange_SortsEventsByVersion(t *testing.T) {
 	r := osvRange{Type: "SEMVER", Events: []osvEvent{{Introduced: "2.0.0"}, {Fixed: "1.5.0"}, {Fixed: "2.1.0-rc.2"}, {Introduced: "0"}}}
 	for version, want := range map[string]struct {
 		affected bool
@@ -98,7 +98,7 @@ func TestRangesAreReadByTheirVersionsNotTheirOrder(t *testing.T) {
 	}
 }
 
-func TestGoVersionsBecomeVersionsOfTheStandardLibrary(t *testing.T) {
+func TestGoVersion(t *testing.T) {
 	for tag, want := range map[string]string{"go1.26.8": "v1.26.8", "go1.22rc1": "v1.22.0-rc.1", "go1.21": "v1.21.0", "go1.26.8 X:nodwarf5": "v1.26.8",
 		"go1.24.1-acme": "v1.24.1", "devel go1.27-abc": "", "": ""} {
 		if got := goVersion(tag); got != want {
@@ -107,7 +107,7 @@ func TestGoVersionsBecomeVersionsOfTheStandardLibrary(t *testing.T) {
 	}
 }
 
-func TestLicencesAreRecognised(t *testing.T) {
+func TestDetectLicenses(t *testing.T) {
 	bsd := "Redistribution and use in source and binary forms, with or without\nmodification, are permitted provided that"
 	for text, want := range map[string][]string{
 		"Permission is hereby granted, free of charge, to any person obtaining a copy\nof this software. The above copyright notice and\n  this permission notice shall be included in all": {"MIT"},
@@ -130,32 +130,32 @@ func TestLicencesAreRecognised(t *testing.T) {
 		"All rights reserved.": nil,
 		"":                     nil,
 	} {
-		if got := recognise(text); !slices.Equal(got, want) {
+		if got := detectLicenses(text); !slices.Equal(got, want) {
 			t.Errorf("%.70q: %q, want %q", text, got, want)
 		}
 	}
 }
 
-func TestReportsOfAFolderNameFilesWithinIt(t *testing.T) {
+func TestRelativePath(t *testing.T) {
 	for uri, want := range map[string]string{"file:///work/a%20b/c.go": "a b/c.go", "./x.go": "x.go", "x.go": "x.go", "/work/y.go": "y.go",
 		"/elsewhere/z.go": "/elsewhere/z.go", "https://x.example/y": "https://x.example/y"} {
-		if got := relative(uri, "/work"); got != want {
+		if got := relativePath(uri, "/work"); got != want {
 			t.Errorf("%s: %s, want %s", uri, got, want)
 		}
 	}
 }
 
-func TestAFileThatIsTooLargeIsToldOf(t *testing.T) {
+func TestFindSecrets_ReportsOversizedFile(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "huge.sql")
 	if err := os.WriteFile(name, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Truncate(name, maxSource+1); err != nil { // takes no room
+	if err := os.Truncate(name, maxSourceFileSize+1); err != nil { // sparse file
 		t.Fatal(err)
 	}
 	fs, err := findSecrets(dir)
-	if err != nil || len(fs) != 1 || fs[0].Rule != "unsearched-files" || fs[0].Severity != low || fs[0].Place.Path != "huge.sql" {
+	if err != nil || len(fs) != 1 || fs[0].Rule != "unsearched-files" || fs[0].Severity != low || fs[0].Location.Path != "huge.sql" {
 		t.Errorf("%+v, %v; want a low finding about huge.sql", fs, err)
 	}
 }
@@ -179,8 +179,8 @@ func FuzzReadSARIF(f *testing.F) {
 				continue
 			}
 			again, _ := readSARIF(bytes.NewReader(report), a, "/src")
-			fs = settle(fs)
-			if diff := cmp.Diff(settle(again), fs, cmp.AllowUnexported(finding{})); diff != "" {
+			fs = normalizeFindings(fs)
+			if diff := cmp.Diff(normalizeFindings(again), fs, cmp.AllowUnexported(finding{})); diff != "" {
 				t.Fatalf("two readings differ:\n%s", diff)
 			}
 			for _, x := range fs {
@@ -219,12 +219,12 @@ func FuzzRecognise(f *testing.F) {
 	f.Add("Permission is hereby granted, free of charge, to any person obtaining a copy")
 	f.Add("GNU GENERAL PUBLIC LICENSE Version 3, 29 June 2007")
 	f.Fuzz(func(t *testing.T, text string) {
-		ids := recognise(text)
+		ids := detectLicenses(text)
 		if !slices.IsSorted(ids) || len(slices.Compact(slices.Clone(ids))) != len(ids) {
 			t.Fatalf("%q is not a sorted set", ids)
 		}
 		for _, id := range ids {
-			if !slices.Contains(recognise(" "+text+"\n"), id) {
+			if !slices.Contains(detectLicenses(" "+text+"\n"), id) {
 				t.Fatalf("space around the text changes %q", ids)
 			}
 		}

@@ -13,14 +13,14 @@ import (
 	xmodule "golang.org/x/mod/module"
 )
 
-// notLetters is what may differ between two copies of a licence text.
+// notLetters matches the characters that may differ between copies of a license.
 var notLetters = regexp.MustCompile(`[^a-z0-9+]+`)
 
-// licenceTexts are the licences by phrases of their texts, in lower case with
-// every run of other characters made one space. A text has the licence when
-// it holds all of one line's phrases and none of its exceptions. The titles
-// of the GNU licences count with their date only: other licences name them.
-var licenceTexts = []struct {
+// licenseTexts identifies licenses by phrases, in lowercase with each run of other
+// characters replaced by one space. A text matches an entry if it contains every
+// phrase in has and none in hasNot. GNU license titles match only with their date,
+// because other licenses mention them.
+var licenseTexts = []struct {
 	id     string
 	has    []string
 	hasNot []string
@@ -54,12 +54,13 @@ var licenceTexts = []struct {
 
 const bsdGrant = "redistribution and use in source and binary forms with or without modification are permitted"
 
-// recognise names the licences whose text or notice is in text, by their SPDX
-// identifiers without "-only" and "-or-later", sorted; nil for none known.
-func recognise(text string) []string {
+// detectLicenses returns the sorted SPDX identifiers, without "-only" or "-or-later",
+// of the licenses whose text or notice appears in text. It returns nil if none is
+// recognized.
+func detectLicenses(text string) []string {
 	flat := notLetters.ReplaceAllString(strings.ToLower(text), " ")
 	var ids []string
-	for _, l := range licenceTexts {
+	for _, l := range licenseTexts {
 		if slices.Contains(ids, l.id) {
 			continue
 		}
@@ -73,8 +74,9 @@ func recognise(text string) []string {
 	return ids
 }
 
-// plainID is an SPDX identifier without what does not change the licence.
-func plainID(id string) string {
+// normalizeSPDXID lowercases an SPDX identifier and strips suffixes that do not change
+// the license.
+func normalizeSPDXID(id string) string {
 	id = strings.ToLower(strings.TrimSpace(id))
 	for _, suffix := range []string{"-only", "-or-later", "+"} {
 		id = strings.TrimSuffix(id, suffix)
@@ -82,39 +84,39 @@ func plainID(id string) string {
 	return id
 }
 
-var licenceFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|unlicense)([-._].*)?$`)
+var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[cs]e|copying|unlicense)([-._].*)?$`)
 
-// maxLicence bounds a licence file, in bytes.
-const maxLicence = 1 << 20
+// maxLicenseSize is the maximum number of bytes read from a license file.
+const maxLicenseSize = 1 << 20
 
-// licencesIn are the licences of the files for it in a folder. found is false
-// when there is no such file or folder.
-func licencesIn(folder string) (ids []string, found bool) {
+// licensesInDir returns the licenses detected in a directory's license files. found is
+// false if the directory does not exist or has no license file.
+func licensesInDir(folder string) (ids []string, found bool) {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
 		return nil, false
 	}
 	for _, e := range entries {
-		if !e.Type().IsRegular() || !licenceFile.MatchString(e.Name()) || strings.HasSuffix(e.Name(), ".go") {
+		if !e.Type().IsRegular() || !licenseFilePattern.MatchString(e.Name()) || strings.HasSuffix(e.Name(), ".go") {
 			continue
 		}
 		f, err := os.Open(filepath.Join(folder, e.Name()))
 		if err != nil {
 			continue
 		}
-		p, err := io.ReadAll(io.LimitReader(f, maxLicence))
+		p, err := io.ReadAll(io.LimitReader(f, maxLicenseSize))
 		f.Close()
 		if err != nil {
 			continue
 		}
 		found = true
-		ids = append(ids, recognise(string(p))...)
+		ids = append(ids, detectLicenses(string(p))...)
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids), found
 }
 
-// moduleCache is where the Go command keeps modules.
+// moduleCache returns the go command's module cache directory.
 func moduleCache() string {
 	if dir := os.Getenv("GOMODCACHE"); dir != "" {
 		return dir
@@ -122,14 +124,14 @@ func moduleCache() string {
 	return filepath.Join(filepath.SplitList(build.Default.GOPATH + string(filepath.ListSeparator))[0], "pkg", "mod")
 }
 
-// licencesOf looks m up in the vendor folder of the checkout and in the cache.
-func licencesOf(m module, checkout, cache string) ([]string, bool) {
+// moduleLicenses returns the licenses of m, from the checkout or the module cache.
+func moduleLicenses(m module, checkout, cache string) ([]string, bool) {
 	if checkout != "" {
-		if ids, ok := licencesIn(filepath.Join(checkout, "vendor", filepath.FromSlash(m.Path))); ok {
+		if ids, ok := licensesInDir(filepath.Join(checkout, "vendor", filepath.FromSlash(m.Path))); ok {
 			return ids, true
 		}
 		if m.local != "" && filepath.IsLocal(m.local) {
-			return licencesIn(filepath.Join(checkout, m.local))
+			return licensesInDir(filepath.Join(checkout, m.local))
 		}
 	}
 	path, err := xmodule.EscapePath(m.Path)
@@ -140,18 +142,17 @@ func licencesOf(m module, checkout, cache string) ([]string, bool) {
 	if err != nil {
 		return nil, false
 	}
-	return licencesIn(filepath.Join(cache, filepath.FromSlash(path)+"@"+version))
+	return licensesInDir(filepath.Join(cache, filepath.FromSlash(path)+"@"+version))
 }
 
-// checkLicences compares the licences of the modules with those that are
-// denied. What could not be looked up is a finding too, of low severity:
-// silence would say that it is fine.
-func (inv *inventory) checkLicences(denied []string, checkout, cache string) []finding {
+// checkLicenses reports modules that have a denied license. A license that cannot be
+// determined is a low-severity finding, so that it is not mistaken for an allowed one.
+func (inv *inventory) checkLicenses(denied []string, checkout, cache string) []finding {
 	var fs []finding
 	var unseen []string
 	for _, m := range inv.modules {
-		f := finding{Tool: builtin, Place: place{Path: inv.from}, Package: m.Path, Version: m.Version}
-		ids, found := licencesOf(m, checkout, cache)
+		f := finding{Tool: builtin, Location: findingLocation{Path: inv.location}, Package: m.Path, Version: m.Version}
+		ids, found := moduleLicenses(m, checkout, cache)
 		switch {
 		case !found:
 			unseen = append(unseen, m.Path)
@@ -160,15 +161,15 @@ func (inv *inventory) checkLicences(denied []string, checkout, cache string) []f
 			fs = append(fs, f)
 		}
 		for _, id := range ids {
-			if slices.ContainsFunc(denied, func(d string) bool { return plainID(d) == plainID(id) }) {
+			if slices.ContainsFunc(denied, func(d string) bool { return normalizeSPDXID(d) == normalizeSPDXID(id) }) {
 				f.Rule, f.Severity, f.Title = "licence-denied/"+id, high, fmt.Sprintf("%s is under %s, which is denied", m.Path, id)
 				fs = append(fs, f)
 			}
 		}
 	}
 	if len(unseen) > 0 {
-		fs = append(fs, finding{Tool: builtin, Rule: "licence-unchecked", Severity: low, Place: place{Path: inv.from},
-			Title: line(fmt.Sprintf("the licences of %d modules are unknown because their source is not on this worker: %s", len(unseen), strings.Join(unseen, ", ")))})
+		fs = append(fs, finding{Tool: builtin, Rule: "licence-unchecked", Severity: low, Location: findingLocation{Path: inv.location},
+			Title: sanitizeLine(fmt.Sprintf("the licences of %d modules are unknown because their source is not on this worker: %s", len(unseen), strings.Join(unseen, ", ")))})
 	}
 	return fs
 }

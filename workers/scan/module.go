@@ -16,31 +16,31 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/gomod"
 )
 
-// module is a module whose code is in a binary, or would be.
+// module is a Go module that is, or would be, linked into a binary.
 type module struct {
 	Path, Version string
-	local         string // folder that replaces it
+	local         string // directory that replaces the module
 }
 
-// inventory is what is known of how a thing is made.
+// inventory lists the modules and Go version of a binary or a go.mod file.
 type inventory struct {
-	from    string // for people and as the location of findings
-	modules []module
-	main    string // path of the main module
-	goTag   string // "go1.26.8"
-	least   bool   // goTag is the least that go.mod allows, and not what it names
-	facts   []finding
+	location    string // shown in logs and used as the location of findings
+	modules     []module
+	main        string // path of the main module
+	goTag       string // "go1.26.8"
+	isMinimumGo bool   // goTag is the minimum that go.mod allows, not a named toolchain
+	findings    []finding
 }
 
-// inspectBinary reads what the Go toolchain wrote into the binary at path.
-// Commit is the one that it should be built from, empty when that is not known.
+// inspectBinary reads the build information of the Go binary at path. commit is the
+// commit that it should have been built from, or "" if unknown.
 func inspectBinary(path, commit string) (inventory, error) {
 	bi, err := buildinfo.ReadFile(path)
 	if err != nil {
 		return inventory{}, fmt.Errorf("the artifact is not a Go binary with build information (%w): "+
 			"the builtin check cannot look inside; name another tool in tools", err)
 	}
-	inv := inventory{from: artifactLocation, main: bi.Main.Path, goTag: bi.GoVersion}
+	inv := inventory{location: artifactLocation, main: bi.Main.Path, goTag: bi.GoVersion}
 	for _, d := range bi.Deps {
 		inv.modules = append(inv.modules, moduleOf(d))
 	}
@@ -64,8 +64,7 @@ func moduleOf(d *debug.Module) module {
 	return m
 }
 
-// inspectSource reads the requirements in the go.mod at path, which findings
-// call name.
+// inspectSource reads the requirements in the go.mod at path. Findings use name as their location.
 func inspectSource(path, name string) (inventory, error) {
 	p, err := os.ReadFile(path)
 	if err != nil {
@@ -75,7 +74,7 @@ func inspectSource(path, name string) (inventory, error) {
 	if err != nil {
 		return inventory{}, err
 	}
-	inv := inventory{from: name}
+	inv := inventory{location: name}
 	if f.Module != nil {
 		inv.main = f.Module.Mod.Path
 	}
@@ -83,7 +82,7 @@ func inspectSource(path, name string) (inventory, error) {
 	if err != nil {
 		full = f
 	}
-	inv.checkGo(full)
+	inv.setGoVersion(full)
 	for _, d := range gomod.Requirements(f.Require, full.Replace) {
 		inv.modules = append(inv.modules, moduleOf(d))
 	}
@@ -91,51 +90,50 @@ func inspectSource(path, name string) (inventory, error) {
 	return inv, nil
 }
 
-// checkGo takes the Go version that f names: that of its toolchain, or the
-// least that its go line allows. Before Go 1.21 that line was none.
-func (inv *inventory) checkGo(f *modfile.File) {
+// setGoVersion records the Go version of f: its toolchain, or else the minimum that
+// its go line allows. Before Go 1.21, the go line was not a minimum.
+func (inv *inventory) setGoVersion(f *modfile.File) {
 	if f.Go != nil && semver.Compare("v"+f.Go.Version, "v1.21") >= 0 {
-		inv.goTag, inv.least = "go"+f.Go.Version, true
+		inv.goTag, inv.isMinimumGo = "go"+f.Go.Version, true
 	}
 	if f.Toolchain != nil && semver.Compare(goVersion(f.Toolchain.Name), goVersion(inv.goTag)) > 0 {
-		inv.goTag, inv.least = f.Toolchain.Name, false
+		inv.goTag, inv.isMinimumGo = f.Toolchain.Name, false
 	}
 }
 
-// checkOrigin compares what the binary says of its source with what it
-// should be.
+// checkOrigin checks the binary's VCS information against the expected commit.
 func (inv *inventory) checkOrigin(settings map[string]string, commit string) {
 	revision := settings["vcs.revision"]
 	if commit != "" && revision != "" && !strings.HasPrefix(revision, commit) {
-		inv.fact("other-commit", high, fmt.Sprintf("built from commit %s, not from %s", revision, commit))
+		inv.addFinding("other-commit", high, fmt.Sprintf("built from commit %s, not from %s", revision, commit))
 	}
 	if settings["vcs.modified"] == "true" {
-		inv.fact("uncommitted-changes", medium, "built from a checkout with changes that are in no commit")
+		inv.addFinding("uncommitted-changes", medium, "built from a checkout with changes that are in no commit")
 	}
 }
 
-// checkModules reports modules that no advisory can be matched with.
+// checkModules reports modules that cannot be matched against advisories.
 func (inv *inventory) checkModules() {
 	slices.SortFunc(inv.modules, func(a, b module) int {
 		return cmp.Or(cmp.Compare(a.Path, b.Path), semver.Compare(a.Version, b.Version))
 	})
 	for _, m := range inv.modules {
 		if m.local != "" {
-			inv.fact("local-module", low, fmt.Sprintf("%s is replaced by the folder %s: its version and vulnerabilities are unknown", m.Path, m.local))
+			inv.addFinding("local-module", low, fmt.Sprintf("%s is replaced by the folder %s: its version and vulnerabilities are unknown", m.Path, m.local))
 		} else if !semver.IsValid(m.Version) {
-			inv.fact("unversioned-module", low, fmt.Sprintf("%s has no version (%s): its vulnerabilities are unknown", m.Path, m.Version))
+			inv.addFinding("unversioned-module", low, fmt.Sprintf("%s has no version (%s): its vulnerabilities are unknown", m.Path, m.Version))
 		}
 	}
 }
 
-func (inv *inventory) fact(rule string, s severity, title string) {
-	inv.facts = append(inv.facts, finding{Tool: builtin, Rule: rule, Severity: s, Title: line(title), Place: place{Path: inv.from}})
+func (inv *inventory) addFinding(rule string, s severity, title string) {
+	inv.findings = append(inv.findings, finding{Tool: builtin, Rule: rule, Severity: s, Title: sanitizeLine(title), Location: findingLocation{Path: inv.location}})
 }
 
 var goTag = regexp.MustCompile(`^go(\d+)\.(\d+)(?:\.(\d+))?(?:(rc|beta)(\d+))?(?:[-+ ].*)?$`)
 
-// goVersion is the version of the standard library for a Go version such as
-// "go1.22rc1" or "go1.26.8 X:nodwarf5"; empty for builds between releases.
+// goVersion returns the standard library's semantic version for a Go version such as
+// "go1.22rc1" or "go1.26.8 X:nodwarf5". It returns "" for development builds.
 func goVersion(tag string) string {
 	m := goTag.FindStringSubmatch(tag)
 	if m == nil {
@@ -148,11 +146,11 @@ func goVersion(tag string) string {
 	return v
 }
 
-// match are the findings of db for the modules and the standard library of inv.
+// match returns the findings in db for the modules and standard library of inv.
 func (inv *inventory) match(db database) []finding {
 	var fs []finding
 	for _, m := range inv.modules {
-		fs = append(fs, db.match(m.Path, m.Version, inv.from)...)
+		fs = append(fs, db.match(m.Path, m.Version, inv.location)...)
 	}
 	v := goVersion(inv.goTag)
 	if v == "" {
@@ -160,20 +158,20 @@ func (inv *inventory) match(db database) []finding {
 		if inv.goTag != "" {
 			what = inv.goTag + " is no released version of Go"
 		}
-		return append(fs, finding{Tool: builtin, Rule: "unversioned-module", Severity: low, Place: place{Path: inv.from},
-			Title: line(what + ": the vulnerabilities of its standard library are not known")})
+		return append(fs, finding{Tool: builtin, Rule: "unversioned-module", Severity: low, Location: findingLocation{Path: inv.location},
+			Title: sanitizeLine(what + ": the vulnerabilities of its standard library are not known")})
 	}
-	library := db.match("stdlib", v, inv.from)
+	library := db.match("stdlib", v, inv.location)
 	for i := range library {
-		if inv.least {
-			library[i].Title = line(fmt.Sprintf("%.200s (go.mod allows a build with %s; a toolchain line can name a newer one)", library[i].Title, inv.goTag))
+		if inv.isMinimumGo {
+			library[i].Title = sanitizeLine(fmt.Sprintf("%.200s (go.mod allows a build with %s; a toolchain line can name a newer one)", library[i].Title, inv.goTag))
 		}
 	}
 	return append(fs, library...)
 }
 
-// match joins the advisories that are about the same vulnerability: databases
-// that collect from others hold it once for each.
+// match returns the findings for one module version. It merges advisories for the same
+// vulnerability, because aggregated databases have one entry per source.
 func (db database) match(path, version, location string) []finding {
 	type group struct {
 		ids []string
@@ -188,44 +186,46 @@ func (db database) match(path, version, location string) []finding {
 		}
 		g := &group{}
 		names := append([]string{a.ID}, a.Aliases...)
-		groups = slices.DeleteFunc(groups, func(o *group) bool { // a may join groups that were apart
+		groups = slices.DeleteFunc(groups, func(o *group) bool { // a can link groups that were separate
 			same := slices.ContainsFunc(names, func(n string) bool { return slices.Contains(o.ids, n) })
 			if same {
-				g.ids, g.all, g.fix = append(g.ids, o.ids...), append(g.all, o.all...), lower(g.fix, o.fix)
+				g.ids, g.all, g.fix = append(g.ids, o.ids...), append(g.all, o.all...), minVersion(g.fix, o.fix)
 			}
 			return same
 		})
-		g.ids, g.all, g.fix = append(g.ids, names...), append(g.all, a), lower(g.fix, fix)
+		g.ids, g.all, g.fix = append(g.ids, names...), append(g.all, a), minVersion(g.fix, fix)
 		groups = append(groups, g)
 	}
 	var fs []finding
 	for _, g := range groups {
-		slices.SortFunc(g.all, func(a, b *advisory) int { return cmp.Or(rank(a.ID)-rank(b.ID), cmp.Compare(a.ID, b.ID)) })
+		slices.SortFunc(g.all, func(a, b *advisory) int {
+			return cmp.Or(advisoryRank(a.ID)-advisoryRank(b.ID), cmp.Compare(a.ID, b.ID))
+		})
 		first := g.all[0]
 		worst := severity(0)
 		for _, a := range g.all {
 			worst = max(worst, a.severity(path))
 		}
-		title := firstOf(first.Summary, first.Details, first.ID)
-		if worst == 0 { // unknown must not pass as harmless
+		title := firstNonBlank(first.Summary, first.Details, first.ID)
+		if worst == 0 { // unrated must not be treated as harmless
 			worst, title = high, title+" (no severity is known; counted as high)"
 		}
-		fs = append(fs, finding{Tool: builtin, Rule: line(first.ID), Severity: worst, Title: line(title), Place: place{Path: location},
+		fs = append(fs, finding{Tool: builtin, Rule: sanitizeLine(first.ID), Severity: worst, Title: sanitizeLine(title), Location: findingLocation{Path: location},
 			Package: path, Version: version, Fixed: g.fix, URL: first.Database.URL})
 	}
 	return fs
 }
 
-// rank prefers the Go team's own advisories.
-func rank(id string) int {
+// advisoryRank sorts the Go team's own advisories first.
+func advisoryRank(id string) int {
 	if strings.HasPrefix(id, "GO-") {
 		return 0
 	}
 	return 1
 }
 
-// lower is the lower of two versions, either of which may be empty.
-func lower(a, b string) string {
+// minVersion returns the lower of two versions, ignoring an empty one.
+func minVersion(a, b string) string {
 	if a == "" || b != "" && semver.Compare(b, a) < 0 {
 		return b
 	}

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// advisory is an entry in the OSV format, as far as Go modules need it
+// advisory is the subset of an OSV entry that Go modules need
 // (https://ossf.github.io/osv-schema/).
 type advisory struct {
 	ID        string        `json:"id"`
@@ -47,17 +47,17 @@ type osvAffected struct {
 	Database osvSpecific   `json:"database_specific"`
 }
 
-// ecosystem is where a package comes from. In entries that people write it is
-// spelled in more than one way, and one that is not known would match nothing.
+// ecosystem is an OSV package ecosystem. Handwritten entries spell "Go" in several
+// ways, so it is normalized; an unrecognized spelling would match nothing.
 type ecosystem string
 
 const goModules ecosystem = "Go"
 
-var goSpelled = regexp.MustCompile(`(?i)^\PL*go(lang)?\PL*$`)
+var goEcosystemPattern = regexp.MustCompile(`(?i)^\PL*go(lang)?\PL*$`)
 
 func (e *ecosystem) UnmarshalText(text []byte) error {
 	*e = ecosystem(text)
-	if goSpelled.Match(norm.NFKC.Bytes(text)) {
+	if goEcosystemPattern.Match(norm.NFKC.Bytes(text)) {
 		*e = goModules
 	}
 	return nil
@@ -75,22 +75,21 @@ type osvEvent struct {
 	Limit        string `json:"limit"`
 }
 
-// osvSpecific is what a database adds; severity may be anything there.
+// osvSpecific holds database-specific fields. Severity can have any JSON type.
 type osvSpecific struct {
 	Severity any    `json:"severity"`
 	URL      string `json:"url"`
 }
 
-// database are the advisories about Go modules, by module path.
+// database maps Go module paths to their advisories.
 type database map[string][]*advisory
 
-// maxAdvisory bounds one file of a database, in bytes.
-const maxAdvisory = 16 << 20
+// maxAdvisorySize is the maximum size of one database file, in bytes.
+const maxAdvisorySize = 16 << 20
 
-// openDatabase reads every .json file below folder. A file that cannot be
-// read is an error: a scan must not pass because of a half-read database. The
-// folder index of the Go vulnerability database's own layout is left out, as
-// are other ecosystems.
+// openDatabase reads every .json file under folder. An unreadable file is an error, so
+// that a scan cannot pass on a partially loaded database. It skips the Go
+// vulnerability database's index directory and other ecosystems.
 func openDatabase(folder string) (database, error) {
 	db, files := database{}, 0
 	err := filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
@@ -102,8 +101,8 @@ func openDatabase(folder string) (database, error) {
 		case d.IsDir() || !strings.EqualFold(filepath.Ext(path), ".json"):
 			return nil
 		}
-		if info, err := os.Stat(path); err != nil || info.Size() > maxAdvisory {
-			return cmp.Or(err, fmt.Errorf("%s is larger than %d MiB", path, maxAdvisory>>20))
+		if info, err := os.Stat(path); err != nil || info.Size() > maxAdvisorySize {
+			return cmp.Or(err, fmt.Errorf("%s is larger than %d MiB", path, maxAdvisorySize>>20))
 		}
 		p, err := os.ReadFile(path)
 		if err != nil {
@@ -126,13 +125,13 @@ func openDatabase(folder string) (database, error) {
 	return db, nil
 }
 
-// readAdvisory reads one entry; nil when it is withdrawn or not about Go.
+// readAdvisory parses one entry. It returns nil if the entry is withdrawn or does not affect Go.
 func readAdvisory(p []byte) (*advisory, error) {
 	p, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), p)
 	if err != nil {
 		return nil, err
 	}
-	var head struct { // most entries of a large collection are about something else
+	var head struct { // most entries in a large database are for other ecosystems
 		ID       string `json:"id"`
 		Affected []struct {
 			Package struct {
@@ -175,9 +174,9 @@ func (db database) add(a *advisory) {
 	}
 }
 
-// affects reports whether a is about this version of the module, and the
-// lowest version above it that fixes it, if there is one. Versions are those
-// of Go, "v1.2.3"; the format has them without the v.
+// affects reports whether a applies to this version of the module, and returns the
+// lowest later version that fixes it, if any. Versions use Go's form, "v1.2.3"; OSV
+// omits the v.
 func (a *advisory) affects(module, version string) (affected bool, fixed string) {
 	for _, af := range a.Affected {
 		if af.Package.Ecosystem != goModules || af.Package.Name != module {
@@ -197,8 +196,8 @@ func (a *advisory) affects(module, version string) (affected bool, fixed string)
 	return affected, fixed
 }
 
-// contains goes through the events in the order of their versions; the last
-// one that is not above version decides.
+// contains reports whether version is in the range, and returns the next fixed
+// version. Events are sorted by version, and the last one at or below version decides.
 func (r osvRange) contains(version string) (affected bool, fixed string) {
 	if r.Type != "SEMVER" && r.Type != "ECOSYSTEM" || !semver.IsValid(version) {
 		return false, ""
@@ -206,7 +205,7 @@ func (r osvRange) contains(version string) (affected bool, fixed string) {
 	type point struct {
 		version string
 		opens   bool
-		after   bool // counts only above its version
+		after   bool // applies only to later versions
 	}
 	var points []point
 	limits, below := 0, false
@@ -215,17 +214,17 @@ func (r osvRange) contains(version string) (affected bool, fixed string) {
 		case e.Introduced == "0":
 			points = append(points, point{opens: true})
 		case e.Introduced != "":
-			points = append(points, point{version: canonical(e.Introduced), opens: true})
+			points = append(points, point{version: withVPrefix(e.Introduced), opens: true})
 		case e.Fixed != "":
-			points = append(points, point{version: canonical(e.Fixed)})
-			if f := canonical(e.Fixed); semver.Compare(f, version) > 0 && (fixed == "" || semver.Compare(f, fixed) < 0) {
+			points = append(points, point{version: withVPrefix(e.Fixed)})
+			if f := withVPrefix(e.Fixed); semver.Compare(f, version) > 0 && (fixed == "" || semver.Compare(f, fixed) < 0) {
 				fixed = f
 			}
 		case e.LastAffected != "":
-			points = append(points, point{version: canonical(e.LastAffected), after: true})
+			points = append(points, point{version: withVPrefix(e.LastAffected), after: true})
 		case e.Limit != "":
 			limits++
-			below = below || e.Limit == "*" || semver.Compare(version, canonical(e.Limit)) < 0
+			below = below || e.Limit == "*" || semver.Compare(version, withVPrefix(e.Limit)) < 0
 		}
 	}
 	if limits > 0 && !below {
@@ -240,29 +239,29 @@ func (r osvRange) contains(version string) (affected bool, fixed string) {
 	return affected, fixed
 }
 
-func canonical(v string) string { return "v" + strings.TrimPrefix(v, "v") }
+func withVPrefix(v string) string { return "v" + strings.TrimPrefix(v, "v") }
 
-// severity is the worst rating that a gives for module; 0 when it gives none.
+// severity returns the highest severity that a gives for module, or 0 if it gives none.
 func (a *advisory) severity(module string) severity {
-	worst := rating(a.Severity, a.Database)
+	worst := highestSeverity(a.Severity, a.Database)
 	for _, af := range a.Affected {
 		if af.Package.Name == module {
-			worst = max(worst, rating(af.Severity, af.Database))
+			worst = max(worst, highestSeverity(af.Severity, af.Database))
 		}
 	}
 	return worst
 }
 
-// rating is the worst that is said: by a score of any version of CVSS, by the
-// word that some put in its place, or by the word of the database.
-func rating(list []osvSeverity, specific osvSpecific) severity {
+// highestSeverity returns the highest severity among the CVSS scores of any version,
+// severity names used in place of a score, and the database's own severity.
+func highestSeverity(list []osvSeverity, specific osvSpecific) severity {
 	word, _ := specific.Severity.(string)
-	worst := severityOf(word)
+	worst := parseSeverity(word)
 	for _, s := range list {
 		if score, err := cvssScore(s.Score); err == nil {
 			worst = max(worst, severityOfScore(score))
 		} else {
-			worst = max(worst, severityOf(s.Score))
+			worst = max(worst, parseSeverity(s.Score))
 		}
 	}
 	return worst

@@ -5,28 +5,28 @@ import (
 	"strings"
 )
 
-// SARIF has no place for the package that a vulnerability is in. Every tool
-// puts it into its texts, in its own way; these are the ways of the tools
-// that have an adapter. The first that matches counts.
+// SARIF has no field for the vulnerable package, so each tool puts it in the message
+// in its own format. packagePatterns covers the tools that have an adapter. The first
+// match wins.
 var packagePatterns = []*regexp.Regexp{
-	// trivy: a line each
+	// trivy: one field per line
 	regexp.MustCompile(`(?s)Package: (?P<package>\S+)\s+Installed Version: (?P<version>\S+)(?:.*?Fixed Version: (?P<fixed>[^\s,]+))?`),
 	// grype: one sentence
 	regexp.MustCompile(`vulnerability in \S+ package: (?P<package>[^\s,]+), version (?P<version>\S+)`),
 	// osv-scanner
 	regexp.MustCompile(`Package '(?P<package>[^'\s]+)@(?P<version>[^'@\s]+)' is vulnerable`),
-	// govulncheck, which names packages and, for what is only required, modules
+	// govulncheck: names the package, or the module if it is only required
 	regexp.MustCompile(`(?:vulnerable functions in|vulnerable code in|depends on|requires|imports|calls) .*?\((?P<package>[^\s(),]+)`),
 }
 
-// fixedPatterns find the fixing version where it stands apart.
+// fixedPatterns match a fixed version that is given separately, in the rule's help.
 var fixedPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`Fix Version: (\S+)`),
 	regexp.MustCompile(`(?s)Fixed Versions?:? ?\n?\W*(v?\d[^\s,|]*)`),
 }
 
-// packageOf finds the package, its version and the version that fixes it in
-// the message of a result and the help of its rule; empty for what is not there.
+// packageOf extracts the package, its version and the fixed version from a result's
+// message and its rule's help. Missing values are empty.
 func packageOf(message, help string) (pkg, version, fixed string) {
 	for _, p := range packagePatterns {
 		m := p.FindStringSubmatch(message)
@@ -39,7 +39,7 @@ func packageOf(message, help string) (pkg, version, fixed string) {
 			}
 			return ""
 		}
-		pkg, version, fixed = line(get("package")), line(get("version")), line(get("fixed"))
+		pkg, version, fixed = sanitizeLine(get("package")), sanitizeLine(get("version")), sanitizeLine(get("fixed"))
 		break
 	}
 	if pkg == "" || fixed != "" {
@@ -47,7 +47,7 @@ func packageOf(message, help string) (pkg, version, fixed string) {
 	}
 	for _, p := range fixedPatterns {
 		if m := p.FindStringSubmatch(help); m != nil {
-			return pkg, version, line(strings.TrimRight(m[1], ".,"))
+			return pkg, version, sanitizeLine(strings.TrimRight(m[1], ".,"))
 		}
 	}
 	return pkg, version, ""

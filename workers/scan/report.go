@@ -11,21 +11,22 @@ import (
 	"strings"
 )
 
-// sarifLevels and scores carry a severity through a report and back.
+// sarifLevels and severityScores encode a severity so that it survives a round trip
+// through a report.
 var (
-	sarifLevels = map[severity]string{low: "note", medium: "warning", high: "error", critical: "error"}
-	scores      = map[severity]string{low: "2.0", medium: "5.5", high: "8.0", critical: "9.5"}
+	sarifLevels    = map[severity]string{low: "note", medium: "warning", high: "error", critical: "error"}
+	severityScores = map[severity]string{low: "2.0", medium: "5.5", high: "8.0", critical: "9.5"}
 )
 
-// writeReport writes one SARIF report with a run for each tool, one result at
-// a time. It is made from the findings and not from the tools' reports,
-// because those may quote the secrets that they found.
+// writeReport streams one SARIF report with a run for each tool. It is built from the
+// findings rather than the tools' reports, which may quote the secrets that they
+// found.
 func writeReport(to io.Writer, tools []string, fs []finding) error {
 	runs := map[string][]*finding{}
 	for _, name := range tools {
 		runs[name] = nil
 	}
-	for i := range fs { // a report from elsewhere brings the names of its tools
+	for i := range fs { // an external report adds its own tool names
 		runs[fs[i].Tool] = append(runs[fs[i].Tool], &fs[i])
 	}
 	w := &reportWriter{w: bufio.NewWriter(to)}
@@ -46,7 +47,7 @@ func writeReport(to io.Writer, tools []string, fs []finding) error {
 	return nil
 }
 
-// reportWriter keeps the first error.
+// reportWriter is a buffered writer that remembers the first error.
 type reportWriter struct {
 	w   *bufio.Writer
 	err error
@@ -67,7 +68,7 @@ func (w *reportWriter) json(v any) *reportWriter {
 	return w.text(string(p))
 }
 
-// object is one of JSON.
+// object is a JSON object.
 type object = map[string]any
 
 func (w *reportWriter) run(tool string, fs []*finding) {
@@ -94,7 +95,7 @@ func (w *reportWriter) run(tool string, fs []*finding) {
 }
 
 func resultOf(f *finding, rule int) object {
-	properties := object{"security-severity": scores[f.Severity], "severity": f.Severity.String()}
+	properties := object{"security-severity": severityScores[f.Severity], "severity": f.Severity.String()}
 	for key, value := range map[string]string{"package": f.Package, "version": f.Version, "fixed": f.Fixed} {
 		if value != "" {
 			properties[key] = value
@@ -102,14 +103,14 @@ func resultOf(f *finding, rule int) object {
 	}
 	result := object{"ruleId": f.Rule, "ruleIndex": rule, "level": sarifLevels[f.Severity], "message": object{"text": f.Title},
 		"partialFingerprints": object{"penstock/v1": f.Fingerprint}, "properties": properties}
-	if f.Place.Path == "" {
+	if f.Location.Path == "" {
 		return result
 	}
-	at := object{"artifactLocation": object{"uri": uriOf(f.Place.Path)}}
-	if f.Place.Line > 0 {
-		region := object{"startLine": f.Place.Line}
-		if f.Place.Column > 0 {
-			region["startColumn"] = f.Place.Column
+	at := object{"artifactLocation": object{"uri": uriOf(f.Location.Path)}}
+	if f.Location.Line > 0 {
+		region := object{"startLine": f.Location.Line}
+		if f.Location.Column > 0 {
+			region["startColumn"] = f.Location.Column
 		}
 		at["region"] = region
 	}
@@ -117,7 +118,7 @@ func resultOf(f *finding, rule int) object {
 	return result
 }
 
-// uriOf is a path as a reference; what a tool gave as an address stays one.
+// uriOf converts a path to a URI reference. A URL is returned unchanged.
 func uriOf(path string) string {
 	if u, err := url.Parse(path); err == nil && u.Scheme != "" && u.Host != "" {
 		return path

@@ -14,13 +14,12 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// The reader knows the few parts of SARIF 2.1.0 that a finding is made of and
-// passes over everything else, since tools differ in the rest and some write
-// what the schema does not allow. What the counts depend on must have its
-// type: a result that cannot be read is an error, because a gate must not
-// decide on a part of a report.
+// The reader decodes only the parts of SARIF 2.1.0 that a finding needs and skips the
+// rest, where tools differ and some violate the schema. Fields that affect the counts
+// must have the correct type: an unreadable result is an error, because a gate must
+// not be evaluated on a partial report.
 
-// sarifRun is what a run says of itself, without its results.
+// sarifRun is the metadata of a run, without its results.
 type sarifRun struct {
 	Tool struct {
 		Driver     sarifComponent   `json:"driver"`
@@ -30,11 +29,11 @@ type sarifRun struct {
 	Artifacts   []struct {
 		Location sarifURI `json:"location"`
 	}
-	Elsewhere struct { // externalPropertyFileReferences
+	External struct { // externalPropertyFileReferences
 		Results []struct{} `json:"results"`
 	}
-	HasResults bool              // a list of results, which may be empty
-	components []*sarifComponent // of Tool, the driver first
+	HasResults bool              // the run has a results array, possibly empty
+	components []*sarifComponent // components of Tool, driver first
 }
 
 type sarifInvocation struct {
@@ -61,25 +60,25 @@ type sarifConfiguration struct {
 }
 
 type sarifResult struct {
-	RuleID       string         `json:"ruleId"`
-	Index        *wholeNumber   `json:"ruleIndex"`
-	Rule         sarifReference `json:"rule"`
-	Kind         string         `json:"kind"`
-	Level        string         `json:"level"`
-	Baseline     string         `json:"baselineState"`
-	Message      sarifMessage   `json:"message"`
-	Locations    []sarifPlace   `json:"locations"`
-	Partial      any            `json:"partialFingerprints"`
-	Fingerprints any            `json:"fingerprints"`
+	RuleID       string          `json:"ruleId"`
+	Index        *wholeNumber    `json:"ruleIndex"`
+	Rule         sarifReference  `json:"rule"`
+	Kind         string          `json:"kind"`
+	Level        string          `json:"level"`
+	Baseline     string          `json:"baselineState"`
+	Message      sarifMessage    `json:"message"`
+	Locations    []sarifLocation `json:"locations"`
+	Partial      any             `json:"partialFingerprints"`
+	Fingerprints any             `json:"fingerprints"`
 	Suppressions []struct {
 		Status string `json:"status"`
 	} `json:"suppressions"`
 	Properties sarifProperties `json:"properties"`
-	sum        uint64          // of the result as it is written
+	hash       uint64          // hash of the raw JSON
 }
 
-// UnmarshalJSON also takes the sum of the text, which tells two results of
-// one rule in one line apart.
+// UnmarshalJSON also hashes the raw JSON, to distinguish two results for the same rule
+// on the same line.
 func (r *sarifResult) UnmarshalJSON(text []byte) error {
 	type plain sarifResult
 	if err := json.Unmarshal(text, (*plain)(r)); err != nil {
@@ -87,11 +86,11 @@ func (r *sarifResult) UnmarshalJSON(text []byte) error {
 	}
 	h := fnv.New64a()
 	h.Write(text)
-	r.sum = h.Sum64()
+	r.hash = h.Sum64()
 	return nil
 }
 
-// sarifProperties are those that rate a result or a rule.
+// sarifProperties holds the properties that determine the severity of a result or rule.
 type sarifProperties struct {
 	Severity any `json:"security-severity"`
 	Tags     any `json:"tags"`
@@ -103,7 +102,7 @@ type sarifMessage struct {
 	Arguments []any  `json:"arguments"`
 }
 
-type sarifPlace struct {
+type sarifLocation struct {
 	Physical struct {
 		Artifact sarifURI `json:"artifactLocation"`
 		Region   struct {
@@ -122,7 +121,7 @@ type sarifURI struct {
 	Index *wholeNumber `json:"index"`
 }
 
-// wholeNumber may be written as 7.0, which is one too, or in quotes.
+// wholeNumber is an integer that may also be written as 7.0 or in quotes.
 type wholeNumber int
 
 func (n *wholeNumber) UnmarshalJSON(text []byte) error {
@@ -137,20 +136,20 @@ func (n *wholeNumber) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// readSARIF reads a report. a says how its tool rates; root is the folder
-// that was scanned, which is taken off absolute locations. The results are
-// decoded one at a time, because there can be hundreds of thousands, and in a
-// second pass, because a run may describe its rules behind its results.
+// readSARIF reads a report, using a to determine severities. root is the scanned
+// directory and is stripped from absolute locations. Results are decoded one at a time
+// because there can be hundreds of thousands, and in a second pass because a run may
+// list its rules after its results.
 func readSARIF(report io.ReadSeeker, a adapter, root string) ([]finding, error) {
 	runs, err := readRuns(report)
 	if err != nil {
 		return nil, err
 	}
 	for i := range runs {
-		if err := runs[i].completed(); err != nil {
+		if err := runs[i].checkCompleted(); err != nil {
 			return nil, err
 		}
-		runs[i].prepare()
+		runs[i].indexRules()
 	}
 	if _, err := report.Seek(0, io.SeekStart); err != nil {
 		return nil, err
@@ -158,12 +157,12 @@ func readSARIF(report io.ReadSeeker, a adapter, root string) ([]finding, error) 
 	var fs []finding
 	_, err = eachProperty(report, func(run int, name string, d *json.Decoder) error {
 		if name != "results" {
-			return d.Decode(&ignored{})
+			return d.Decode(&discardedValue{})
 		}
-		rated := a.of(runs[run].Tool.Driver.Name)
+		rated := a.forDriver(runs[run].Tool.Driver.Name)
 		_, err := eachElement(d, func() error {
 			var r sarifResult
-			if err := d.Decode(&r); err != nil || !r.counts() {
+			if err := d.Decode(&r); err != nil || !r.isActiveFinding() {
 				return err
 			}
 			fs = append(fs, runs[run].finding(&r, rated, root))
@@ -174,7 +173,7 @@ func readSARIF(report io.ReadSeeker, a adapter, root string) ([]finding, error) 
 	return fs, err
 }
 
-// readRuns reads what the runs say of themselves, and passes over the results.
+// readRuns reads the metadata of each run and skips the results.
 func readRuns(report io.Reader) ([]sarifRun, error) {
 	var runs []sarifRun
 	n, err := eachProperty(report, func(i int, name string, d *json.Decoder) (err error) {
@@ -189,12 +188,12 @@ func readRuns(report io.Reader) ([]sarifRun, error) {
 		case "artifacts":
 			return d.Decode(&run.Artifacts)
 		case "externalpropertyfilereferences":
-			return d.Decode(&run.Elsewhere)
+			return d.Decode(&run.External)
 		case "results":
-			run.HasResults, err = eachElement(d, func() error { return d.Decode(&ignored{}) })
+			run.HasResults, err = eachElement(d, func() error { return d.Decode(&discardedValue{}) })
 			return err
 		}
-		return d.Decode(&ignored{})
+		return d.Decode(&discardedValue{})
 	})
 	if err == nil && (n == 0 || n > len(runs)) {
 		err = errors.New("the report has no runs or an empty run: no tool has scanned")
@@ -202,26 +201,25 @@ func readRuns(report io.Reader) ([]sarifRun, error) {
 	return runs, err
 }
 
-// completed reports a run whose tool did not get to its end: that it found
-// nothing proves nothing then. The specification has an error among the
-// notifications mean that the run failed, and has a run that found nothing
-// hold an empty list of results.
-func (run *sarifRun) completed() error {
-	tool := firstOf(line(run.Tool.Driver.Name), "the tool")
+// checkCompleted returns an error if the run's tool did not finish, in which case an
+// absence of findings proves nothing. By the specification, an error notification
+// means that the run failed, and a run without findings has an empty results array.
+func (run *sarifRun) checkCompleted() error {
+	tool := firstNonBlank(sanitizeLine(run.Tool.Driver.Name), "the tool")
 	incomplete, reason := false, ""
 	for _, in := range run.Invocations {
 		incomplete = incomplete || in.Successful != nil && !*in.Successful || in.StartFailure != ""
-		reason = firstOf(reason, in.StartFailure)
+		reason = firstNonBlank(reason, in.StartFailure)
 		for _, n := range append(in.Execution, in.Configuration...) {
 			if strings.EqualFold(strings.TrimSpace(n.Level), "error") {
-				incomplete, reason = true, firstOf(reason, n.Message.format(nil), n.Exception.Message)
+				incomplete, reason = true, firstNonBlank(reason, n.Message.format(nil), n.Exception.Message)
 			}
 		}
 	}
 	switch {
 	case incomplete:
-		return fmt.Errorf("%s reports that it did not complete: %s", tool, firstOf(line(reason), "no reason given"))
-	case len(run.Elsewhere.Results) > 0:
+		return fmt.Errorf("%s reports that it did not complete: %s", tool, firstNonBlank(sanitizeLine(reason), "no reason given"))
+	case len(run.External.Results) > 0:
 		return fmt.Errorf("the results of %s are in separate files, which are not supported: let it write a single report", tool)
 	case !run.HasResults:
 		return fmt.Errorf("the report of %s has no list of results, so the tool did not scan (without findings the list is empty)", tool)
@@ -229,9 +227,9 @@ func (run *sarifRun) completed() error {
 	return nil
 }
 
-// eachProperty calls f for each property of each run of a report, with the
-// decoder in front of its value, which f must read. Names are in lower case,
-// as some tools write them in capitals. It returns the number of runs.
+// eachProperty calls f for each property of each run in a report, with the decoder
+// positioned at the value, which f must consume. Names are lowercased because some
+// tools capitalize them. It returns the number of runs.
 func eachProperty(report io.Reader, f func(run int, name string, d *json.Decoder) error) (runs int, err error) {
 	d := json.NewDecoder(transform.NewReader(report, unicode.BOMOverride(transform.Nop)))
 	if !d.More() {
@@ -249,7 +247,7 @@ func eachProperty(report io.Reader, f func(run int, name string, d *json.Decoder
 			})
 			return err
 		}
-		return d.Decode(&ignored{})
+		return d.Decode(&discardedValue{})
 	})
 	if err == nil && d.More() {
 		err = errors.New("unexpected data after its end")
@@ -266,10 +264,10 @@ func eachProperty(report io.Reader, f func(run int, name string, d *json.Decoder
 	return runs, nil
 }
 
-// eachKey calls f for each key of the object that d is in front of.
+// eachKey calls f for each key of the next object in d.
 func eachKey(d *json.Decoder, f func(name string) error) error {
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return orWrong(err, t, "an object")
+		return tokenError(err, t, "an object")
 	}
 	for d.More() {
 		t, err := d.Token()
@@ -284,13 +282,13 @@ func eachKey(d *json.Decoder, f func(name string) error) error {
 	return err
 }
 
-// eachElement calls f for each element of the array that d is in front of;
-// found is false for a null in its place.
+// eachElement calls f for each element of the next array in d. found is false if the
+// value is null.
 func eachElement(d *json.Decoder, f func() error) (found bool, err error) {
 	if t, err := d.Token(); err != nil || t == nil {
 		return false, err
 	} else if t != json.Delim('[') {
-		return false, orWrong(nil, t, "a list")
+		return false, tokenError(nil, t, "a list")
 	}
 	for d.More() {
 		if err := f(); err != nil {
@@ -301,14 +299,14 @@ func eachElement(d *json.Decoder, f func() error) (found bool, err error) {
 	return true, err
 }
 
-func orWrong(err error, got json.Token, want string) error {
+func tokenError(err error, got json.Token, want string) error {
 	if err != nil {
 		return err
 	}
 	return fmt.Errorf("got %.20q, want %s", fmt.Sprint(got), want)
 }
 
-// ignored takes any value and keeps nothing.
-type ignored struct{}
+// discardedValue decodes any JSON value and discards it.
+type discardedValue struct{}
 
-func (*ignored) UnmarshalJSON([]byte) error { return nil }
+func (*discardedValue) UnmarshalJSON([]byte) error { return nil }

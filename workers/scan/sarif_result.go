@@ -42,9 +42,8 @@ type sarifReference struct {
 	} `json:"toolComponent"`
 }
 
-// prepare makes the rules ready to be looked up, and gives them the levels
-// with which the tool was called.
-func (run *sarifRun) prepare() {
+// indexRules indexes the rules by ID and applies the invocations' level overrides.
+func (run *sarifRun) indexRules() {
 	run.components = []*sarifComponent{&run.Tool.Driver}
 	for i := range run.Tool.Extensions {
 		run.components = append(run.components, &run.Tool.Extensions[i])
@@ -66,7 +65,7 @@ func (run *sarifRun) prepare() {
 	}
 }
 
-// component is the one that ref names; the driver when it names none.
+// component returns the component that ref names, or the driver if it names none.
 func (run *sarifRun) component(ref sarifReference) *sarifComponent {
 	to := ref.Component
 	for i, c := range run.Tool.Extensions {
@@ -77,8 +76,8 @@ func (run *sarifRun) component(ref sarifReference) *sarifComponent {
 	return &run.Tool.Driver
 }
 
-// rule is the description that ref names: by its id, else by its index, which
-// some tools leave at 0 everywhere. It is empty when there is none.
+// rule returns the rule that ref names. It prefers the ID to the index, which some
+// tools always leave at 0. It returns an empty rule if there is no match.
 func (run *sarifRun) rule(ref sarifReference) *sarifRule {
 	home := run.component(ref)
 	if ref.ID == "" {
@@ -87,7 +86,7 @@ func (run *sarifRun) rule(ref sarifReference) *sarifRule {
 		}
 		return &sarifRule{}
 	}
-	for id := ref.ID; id != ""; id = id[:max(strings.LastIndexByte(id, '/'), 0)] { // "CA1000/1" is a case of "CA1000"
+	for id := ref.ID; id != ""; id = id[:max(strings.LastIndexByte(id, '/'), 0)] { // "CA1000/1" falls back to "CA1000"
 		if rule := home.byID[id]; rule != nil {
 			return rule
 		}
@@ -100,9 +99,9 @@ func (run *sarifRun) rule(ref sarifReference) *sarifRule {
 	return &sarifRule{}
 }
 
-// counts reports whether r is a problem that is there and not accepted. One
-// suppression that is rejected or under review outweighs the others.
-func (r *sarifResult) counts() bool {
+// isActiveFinding reports whether r is a problem that is still present and not
+// suppressed. A suppression that is rejected or under review overrides the others.
+func (r *sarifResult) isActiveFinding() bool {
 	switch r.Kind {
 	case "pass", "notApplicable", "informational":
 		return false
@@ -116,38 +115,38 @@ func (r *sarifResult) counts() bool {
 
 func (run *sarifRun) finding(r *sarifResult, a adapter, root string) finding {
 	ref := r.Rule
-	ref.ID = firstOf(r.RuleID, ref.ID)
+	ref.ID = firstNonBlank(r.RuleID, ref.ID)
 	if r.Index != nil {
 		ref.Index = r.Index
 	}
 	rule := run.rule(ref)
 	text := r.Message.format(rule)
 	f := finding{
-		Tool:     a.name,
-		Rule:     firstOf(line(firstOf(ref.ID, rule.ID)), "unnamed"),
-		Severity: severityOfResult(r, rule, a),
-		Title:    line(firstOf(rule.Short.Text, text, rule.Full.Text, rule.Name, rule.ID)),
-		Place:    run.place(r, root),
-		URL:      rule.HelpURI,
-		sum:      r.sum,
+		Tool:       a.name,
+		Rule:       firstNonBlank(sanitizeLine(firstNonBlank(ref.ID, rule.ID)), "unnamed"),
+		Severity:   severityOfResult(r, rule, a),
+		Title:      sanitizeLine(firstNonBlank(rule.Short.Text, text, rule.Full.Text, rule.Name, rule.ID)),
+		Location:   run.resultLocation(r, root),
+		URL:        rule.HelpURI,
+		resultHash: r.hash,
 	}
 	if a.messageIsTitle {
-		f.Title = line(firstOf(text, f.Title))
+		f.Title = sanitizeLine(firstNonBlank(text, f.Title))
 	}
 	f.Package, f.Version, f.Fixed = packageOf(text, rule.Help.Text)
 	for _, prints := range []any{r.Fingerprints, r.Partial} {
-		m, _ := prints.(map[string]any) // some tools put other things there
+		m, _ := prints.(map[string]any) // some tools use other types here
 		for k, v := range m {
-			if text, ok := v.(string); ok && !slices.Contains(a.unstable, k) {
-				f.own = append(f.own, k+"="+text)
+			if text, ok := v.(string); ok && !slices.Contains(a.unstableFingerprints, k) {
+				f.toolFingerprints = append(f.toolFingerprints, k+"="+text)
 			}
 		}
 	}
-	slices.Sort(f.own)
+	slices.Sort(f.toolFingerprints)
 	return f
 }
 
-// severityOfResult takes the most exact statement there is.
+// severityOfResult returns the severity from the most specific source available.
 func severityOfResult(r *sarifResult, rule *sarifRule, a adapter) severity {
 	if s := r.Properties.severity(); s != 0 {
 		return s
@@ -155,14 +154,14 @@ func severityOfResult(r *sarifResult, rule *sarifRule, a adapter) severity {
 	if s := rule.Properties.severity(); s != 0 {
 		return s
 	}
-	if a.unrated != 0 {
-		return a.unrated
+	if a.defaultSeverity != 0 {
+		return a.defaultSeverity
 	}
-	return severityOfLevel(firstOf(r.Level, rule.Default.Level, "warning"))
+	return severityOfLevel(firstNonBlank(r.Level, rule.Default.Level, "warning"))
 }
 
-// severityOfLevel also reads levels that the specification does not have. One
-// that says nothing is no low rating, so it counts as high.
+// severityOfLevel converts a SARIF level, including nonstandard ones. An unrecognized
+// level is no evidence of low severity, so it is treated as high.
 func severityOfLevel(level string) severity {
 	switch strings.ToLower(strings.TrimSpace(level)) {
 	case "warning", "warn":
@@ -170,7 +169,7 @@ func severityOfLevel(level string) severity {
 	case "note", "none", "info":
 		return low
 	}
-	return cmp.Or(severityOf(level), high)
+	return cmp.Or(parseSeverity(level), high)
 }
 
 func (p sarifProperties) severity() severity {
@@ -184,21 +183,21 @@ func (p sarifProperties) severity() severity {
 			if s := severityOfScore(n); s != 0 {
 				return s
 			}
-		} else if s := severityOf(v); s != 0 {
+		} else if s := parseSeverity(v); s != 0 {
 			return s
 		}
 	}
 	tags, _ := p.Tags.([]any)
 	for _, tag := range tags {
 		word, _ := tag.(string)
-		if s := severityOf(word); s != 0 {
+		if s := parseSeverity(word); s != 0 {
 			return s
 		}
 	}
 	return 0
 }
 
-// format is the text of m, with its arguments put in.
+// format returns the text of m with its arguments substituted.
 func (m sarifMessage) format(rule *sarifRule) string {
 	text := m.Text
 	if text == "" && rule != nil {
@@ -207,7 +206,7 @@ func (m sarifMessage) format(rule *sarifRule) string {
 	if len(m.Arguments) == 0 {
 		return text
 	}
-	return placeholder.ReplaceAllStringFunc(text, func(p string) string { // in one pass: arguments may hold braces themselves
+	return placeholder.ReplaceAllStringFunc(text, func(p string) string { // single pass, because arguments may contain braces
 		if i, err := strconv.Atoi(p[1 : len(p)-1]); err == nil && i < len(m.Arguments) {
 			return fmt.Sprint(m.Arguments[i])
 		}
@@ -217,9 +216,9 @@ func (m sarifMessage) format(rule *sarifRule) string {
 
 var placeholder = regexp.MustCompile(`\{\d+\}`)
 
-func (run *sarifRun) place(r *sarifResult, root string) place {
+func (run *sarifRun) resultLocation(r *sarifResult, root string) findingLocation {
 	if len(r.Locations) == 0 {
-		return place{}
+		return findingLocation{}
 	}
 	l := r.Locations[0]
 	uri := l.Physical.Artifact.URI
@@ -227,19 +226,19 @@ func (run *sarifRun) place(r *sarifResult, root string) place {
 		uri = run.Artifacts[*i].Location.URI
 	}
 	if uri != "" {
-		return place{Path: line(relative(uri, root)), Line: max(int(l.Physical.Region.StartLine), 0), Column: max(int(l.Physical.Region.StartColumn), 0)}
+		return findingLocation{Path: sanitizeLine(relativePath(uri, root)), Line: max(int(l.Physical.Region.StartLine), 0), Column: max(int(l.Physical.Region.StartColumn), 0)}
 	}
 	if len(l.Logical) > 0 {
-		return place{Path: line(firstOf(l.Logical[0].Qualified, l.Logical[0].Name))}
+		return findingLocation{Path: sanitizeLine(firstNonBlank(l.Logical[0].Qualified, l.Logical[0].Name))}
 	}
-	return place{}
+	return findingLocation{}
 }
 
-// driveLetter begins an absolute path of Windows.
+// driveLetter matches the start of an absolute Windows path.
 var driveLetter = regexp.MustCompile(`^/?[A-Za-z]:[/\\]`)
 
-// relative is the path of uri within root, or uri as it is.
-func relative(uri, root string) string {
+// relativePath returns the path of uri relative to root. A location outside root stays absolute.
+func relativePath(uri, root string) string {
 	path := uri
 	if u, err := url.Parse(uri); err == nil && (u.Scheme == "" || u.Scheme == "file") {
 		path = u.Path
@@ -256,7 +255,7 @@ func relative(uri, root string) string {
 	return path
 }
 
-func firstOf(texts ...string) string {
+func firstNonBlank(texts ...string) string {
 	for _, t := range texts {
 		if strings.TrimSpace(t) != "" {
 			return t

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// read gives the findings of a report with one run, as "severity rule place".
+// read returns the findings of a single-run report as "severity rule location".
 func read(t *testing.T, a adapter, run string) []string {
 	t.Helper()
 	fs, err := readSARIF(strings.NewReader(`{"version":"2.1.0","runs":[{`+run+`}]}`), a, "/src")
@@ -19,13 +19,13 @@ func read(t *testing.T, a adapter, run string) []string {
 		t.Fatalf("%s: %v", run, err)
 	}
 	var list []string
-	for _, f := range settle(fs) {
-		list = append(list, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Rule, f.Place)))
+	for _, f := range normalizeFindings(fs) {
+		list = append(list, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Rule, f.Location)))
 	}
 	return list
 }
 
-func TestAReportOfAToolThatDidNotGetToItsEndIsRefused(t *testing.T) {
+func TestReadSARIF_RejectsIncompleteRun(t *testing.T) {
 	for runs, reason := range map[string]string{
 		``:                                 "no tool has scanned",
 		`{}`:                               "no tool has scanned",
@@ -53,7 +53,7 @@ func TestAReportOfAToolThatDidNotGetToItsEndIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhatAToolDoesNotRateIsHigh(t *testing.T) {
+func TestReadSARIF_UnratedIsHigh(t *testing.T) {
 	const unrated = `"tool":{"driver":{"name":%q,"rules":[{"id":"GO-1","properties":{%s}}]}},"results":[{"ruleId":"GO-1","level":%q}]`
 	for _, c := range []struct{ tool, properties, level, want string }{
 		{"osv-scanner", ``, "warning", "high GO-1"},
@@ -64,7 +64,7 @@ func TestWhatAToolDoesNotRateIsHigh(t *testing.T) {
 		{"other", ``, "warning", "medium GO-1"},
 	} {
 		run := fmt.Sprintf(unrated, c.tool, c.properties, c.level)
-		for _, a := range []adapter{anySARIF, adapters[strings.ToLower(c.tool)]} { // made elsewhere, and here
+		for _, a := range []adapter{anySARIF, adapters[strings.ToLower(c.tool)]} { // as an external report and as a local run
 			if got := read(t, a, run); len(got) != 1 || got[0] != c.want {
 				t.Errorf("%s by %q: %q, want %s", run, a.name, got, c.want)
 			}
@@ -72,37 +72,37 @@ func TestWhatAToolDoesNotRateIsHigh(t *testing.T) {
 	}
 }
 
-func TestDifferentFindingsInOneLineCountEach(t *testing.T) {
+func TestReadSARIF_KeepsDistinctFindingsOnOneLine(t *testing.T) {
 	at := func(column int, more string) string {
 		return fmt.Sprintf(`{"ruleId":"no-undef","level":"error","message":{"text":"not defined"}%s,
 "locations":[{"physicalLocation":{"artifactLocation":{"uri":"a.js"},"region":{"startLine":3,"startColumn":%d}}}]}`, more, column)
 	}
 	got := read(t, anySARIF, `"results":[`+strings.Join([]string{at(5, ""), at(13, ""), at(13, `,"rank":1`), at(5, "")}, ",")+`]`)
-	if len(got) != 3 { // the last repeats the first word for word
+	if len(got) != 3 { // the last is an exact duplicate of the first
 		t.Errorf("%q, want 3 findings", got)
 	}
 }
 
-func TestResultsAreReadAsTheSpecificationSays(t *testing.T) {
+func TestReadSARIF_FollowsSpecification(t *testing.T) {
 	for run, want := range map[string]string{
-		// a suppression that was rejected outweighs a comment in the source
+		// a rejected suppression overrides a comment in the source
 		`"results":[{"ruleId":"a","suppressions":[{"kind":"inSource"},{"kind":"external","status":"rejected"}]}]`: "medium a",
 		`"results":[{"ruleId":"a","suppressions":[{"kind":"inSource"},{"kind":"external","status":"accepted"}]}]`: "",
 		`"results":[{"ruleId":"a","suppressions":[]}]`:                                                            "medium a",
-		// a rule of an extension, with a namesake in the driver
+		// an extension's rule with the same ID as one in the driver
 		`"tool":{"driver":{"rules":[{"id":"A","defaultConfiguration":{"level":"note"}}]},"extensions":[{"rules":[{"id":"A","properties":{"security-severity":"9.8"}}]}]},
 "results":[{"ruleId":"A","rule":{"toolComponent":{"index":0}}}]`: "critical A",
-		// the level with which the tool was called; the rules stand behind the results
+		// an invocation overrides the level; the rules come after the results
 		`"results":[{"ruleId":"A"}],"invocations":[{"ruleConfigurationOverrides":[{"descriptor":{"id":"A"},"configuration":{"level":"error"}}]}],
 "tool":{"driver":{"rules":[{"id":"A","defaultConfiguration":{"level":"note"}}]}}`: "high A",
-		// levels as tools write them that do not keep to it
+		// nonstandard levels that tools write
 		`"results":[{"ruleId":"a","level":"ERROR"}]`:     "high a",
 		`"results":[{"ruleId":"a","level":" Warning "}]`: "medium a",
 		`"results":[{"ruleId":"a","level":"Note"}]`:      "low a",
 		`"results":[{"ruleId":"a","level":"info"}]`:      "low a",
 		`"results":[{"ruleId":"a","level":"critical"}]`:  "critical a",
 		`"results":[{"ruleId":"a","level":"fatal"}]`:     "high a",
-		// what the counts do not need may have another form
+		// fields that do not affect the counts may have other types
 		`"results":[{"ruleId":"a","fingerprints":{"component":{"name":"jquery"}},"partialFingerprints":[],"message":{"text":"{0}","arguments":[7]}}]`: "medium a",
 		`"results":[{"ruleId":"a","locations":[{"physicalLocation":{"artifactLocation":{"uri":"file:///C:/src/a.c"},"region":{"startLine":7.0}}}]}]`:  "medium a C:/src/a.c:7",
 	} {
@@ -112,7 +112,7 @@ func TestResultsAreReadAsTheSpecificationSays(t *testing.T) {
 	}
 }
 
-func TestAReportInUTF16IsRead(t *testing.T) {
+func TestReadSARIF_UTF16(t *testing.T) {
 	const report = `{"Version":"2.1.0","Runs":[{"Results":[{"ruleId":"Prüfung","message":{"text":"\u001b[31mrot\u001b[0m"}}]}]}`
 	p, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes([]byte(report))
 	if err != nil {
@@ -123,14 +123,14 @@ func TestAReportInUTF16IsRead(t *testing.T) {
 	}
 }
 
-func TestTheWrittenReportKeepsPlaces(t *testing.T) {
+func TestWriteReport_PreservesLocations(t *testing.T) {
 	var want []string
 	var fs []finding
 	for _, path := range []string{"a:b/c.pem", "100% a.pem", "a#b.pem", "C:/src/a.c", "/abs/x.go", "https://x.example/y", "pkg.Type.Func", "plain/x.go"} {
-		fs = append(fs, finding{Tool: "x", Rule: "r", Severity: high, Title: "t", Place: place{Path: path, Line: 7, Column: 2}})
+		fs = append(fs, finding{Tool: "x", Rule: "r", Severity: high, Title: "t", Location: findingLocation{Path: path, Line: 7, Column: 2}})
 	}
-	for _, f := range settle(fs) {
-		want = append(want, f.Place.String())
+	for _, f := range normalizeFindings(fs) {
+		want = append(want, f.Location.String())
 	}
 	var b bytes.Buffer
 	if err := writeReport(&b, []string{"quiet"}, fs); err != nil {
@@ -141,16 +141,15 @@ func TestTheWrittenReportKeepsPlaces(t *testing.T) {
 		t.Fatalf("%v\n%s", err, b.Bytes())
 	}
 	var got []string
-	for _, f := range settle(back) {
-		got = append(got, f.Place.String())
+	for _, f := range normalizeFindings(back) {
+		got = append(got, f.Location.String())
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("places read back (-got +want):\n%s", diff)
 	}
 }
 
-// As many and as long findings as there may be: counts are exact, and the
-// outputs fit into a result.
+// With very many long findings, the counts stay exact and the outputs fit in a result.
 func TestManyFindingsFitIntoAResult(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(`{"version":"2.1.0","runs":[{"results":[`)
@@ -162,7 +161,7 @@ func TestManyFindingsFitIntoAResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := outputs(settle(fs))
+	out, err := buildOutputs(normalizeFindings(fs))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,47 +1,45 @@
-// Package scan is the worker of kind "scan": it looks for vulnerabilities,
-// secrets and denied licences, and reports what it found by severity. It does
-// not judge: the task has succeeded when every tool got to its end, and a
-// gate decides on the numbers. What could not be looked at is never reported
-// as clean: it fails the task, or is a finding of its own.
+// Package scan is the worker of kind "scan". It looks for vulnerabilities, secrets and
+// denied licenses, and reports the findings by severity. It applies no policy: the
+// task succeeds when every tool completes, and a gate evaluates the counts. Anything
+// that could not be scanned is never reported as clean; it either fails the task or
+// becomes a finding.
 //
-// Inputs: artifact (a digest, or an image with its digest: trivy and grype scan
-// all of it, the others the program that it runs), repository and commit (one of both is needed),
-// and
+// Inputs: artifact (a digest, or an image with its digest; trivy and grype scan the
+// whole image, other tools only the program that it runs), repository and commit
+// (either an artifact or a repository is required), and:
 //
 //   - tools: builtin, gitleaks, trivy, grype, osv-scanner, govulncheck; auto
-//     stands for builtin and all of those that this worker has. Default:
-//     builtin, or nothing when there is a sarif.
-//   - sarif: path in the checkout of a SARIF report by any other tool.
-//   - database: folder of OSV files, absolute or in the checkout, for builtin
-//     (and govulncheck, when it has that tool's index).
-//   - licences: SPDX identifiers that are denied, for builtin.
-//   - config: tools that may read their settings in the checkout, such as
-//     .gitleaks.toml, .trivyignore or osv-scanner.toml. Without it no tool
-//     does, so that a change cannot decide what is seen of it. A comment that
-//     allows one line, as gitleaks and builtin know them, always counts.
+//     selects builtin and every tool installed on this worker. Default:
+//     builtin, or none if sarif is set.
+//   - sarif: path in the checkout of a SARIF report from any other tool.
+//   - database: directory of OSV files, absolute or in the checkout, for builtin
+//     (and for govulncheck, if it has that tool's index).
+//   - licences: denied SPDX identifiers, for builtin.
+//   - config: tools that may load configuration from the checkout, such as
+//     .gitleaks.toml, .trivyignore or osv-scanner.toml. By default none do, so
+//     that a change cannot control how it is scanned. Inline comments that allow
+//     a single line, which gitleaks and builtin support, always apply.
 //
-// The builtin check needs nothing installed and no network. It reads the
-// modules, their versions and the Go version out of the binary (without an
-// artifact, out of the go.mod files of the checkout), matches them with the
-// database by module, not by function, compares the binary's commit with the
-// one asked for, and looks for a few unmistakable forms of secrets in the
-// text files of the checkout. The Go version of a go.mod is that of its
-// toolchain line, else the least one that its go line allows.
+// The builtin check needs no installed tools and no network. It reads the modules,
+// their versions and the Go version from the binary (or, without an artifact, from the
+// checkout's go.mod files) and matches them against the database by module, not by
+// function. It also compares the binary's commit with the requested one, and searches
+// the checkout's text files for a few unmistakable secret formats. The Go version of a
+// go.mod is its toolchain line, or else the minimum that its go line allows.
 //
-// A report counts only when its tool got to its end: one without a list of
-// results, or with an error among its notifications, fails the task with the
-// tool's reason.
+// A report is accepted only if its tool completed. A report with no results array or
+// with an error notification fails the task with the tool's reason.
 //
-// Outputs: critical, high, medium, low and total (exact counts), findings (the
-// worst first, at most 200 in 46 KiB, each with tool, rule, severity,
-// title, location, package, version, fixed, fingerprint), tools (those that
-// ran), report (the digest of all findings as one SARIF report).
+// Outputs: critical, high, medium, low and total (exact counts), findings (most severe
+// first, at most 200 in 46 KiB, each with tool, rule, severity, title, location,
+// package, version, fixed, fingerprint), tools (those that ran), report (the digest of
+// a SARIF report with all findings).
 //
-// Severities: a score (security-severity, CVSS) from 9.0 is critical, from 7.0
-// high, from 4.0 medium, else low. An advisory has the worst that is said of
-// it. Without a score SARIF's error is high, warning medium, note low; but what
-// gitleaks, trivy, grype or osv-scanner do not rate, and an advisory with no
-// rating at all, is high.
+// Severities: a score (security-severity, CVSS) of at least 9.0 is critical, 7.0 high,
+// 4.0 medium, and anything lower is low. An advisory gets the highest of its ratings.
+// Without a score, SARIF's error is high, warning is medium, and note is low. Unrated
+// findings from gitleaks, trivy, grype or osv-scanner, and unrated advisories, are
+// high.
 package scan
 
 import (
@@ -62,16 +60,16 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
-// Options of the handler; the zero value is ready for use.
+// Options configures the handler. The zero value is ready to use.
 type Options struct {
 	// Database is the folder of OSV files for tasks that name none. Default:
 	// the environment variable PENSTOCK_OSV_DATABASE.
 	Database string
-	// Offline calls the tools with their switches against using the network.
-	// The environment variable PENSTOCK_SCAN_OFFLINE=1 does the same.
+	// Offline runs the tools with the flags that disable network access. The
+	// environment variable PENSTOCK_SCAN_OFFLINE=1 does the same.
 	Offline bool
-	// ModuleCache is where the sources of modules are, for their licences.
-	// Default: that of the Go command.
+	// ModuleCache is the directory of module sources, used to find their licenses.
+	// Default: the go command's module cache.
 	ModuleCache string
 }
 
@@ -89,22 +87,22 @@ func New(opts Options) workers.Handler {
 	return &handler{opts}
 }
 
-// subject is what is scanned, as it lies on this worker.
-type subject struct {
-	artifact string // path, or empty; of an image its program
+// scanTarget holds the local paths of what is scanned.
+type scanTarget struct {
+	artifact string // path, or empty; for an image, its program
 	image    string // path of the whole image, or empty
 	checkout string // path, or empty
-	commit   string // full name when there is a checkout
+	commit   string // full hash if there is a checkout
 	database string // absolute path, or empty
 	offline  bool
 }
 
-// Do scans.
+// Do runs a scan task.
 func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	var in inputs
 	err := kind.Read(job, &in)
 	if err == nil {
-		err = in.check()
+		err = in.validate()
 	}
 	var out map[string]any
 	if err == nil {
@@ -121,14 +119,14 @@ func (h *handler) scan(ctx context.Context, job *workers.Job, in inputs) (map[st
 	if err != nil {
 		return nil, err
 	}
-	tools, err := in.chosen(s)
+	tools, err := in.selectTools(s)
 	if err != nil {
 		return nil, err
 	}
 	var fs []finding
 	for _, name := range tools {
 		job.Progress("scanning with " + name)
-		found, err := h.use(ctx, job, in, s, name, tools)
+		found, err := h.runTool(ctx, job, in, s, name, tools)
 		if err != nil {
 			return nil, err
 		}
@@ -136,13 +134,13 @@ func (h *handler) scan(ctx context.Context, job *workers.Job, in inputs) (map[st
 			return nil, err
 		}
 		fmt.Fprintf(job.Note, "%s: %d findings\n", name, len(found))
-		if slices.ContainsFunc(found, func(f finding) bool { return strings.ContainsRune(f.Title+f.Place.Path, utf8.RuneError) }) {
+		if slices.ContainsFunc(found, func(f finding) bool { return strings.ContainsRune(f.Title+f.Location.Path, utf8.RuneError) }) {
 			fmt.Fprintf(job.Note, "%s: the report is not in UTF-8; unreadable characters are shown as %c\n", name, utf8.RuneError)
 		}
 		fs = append(fs, found...)
 	}
-	fs = settle(fs)
-	out, err := outputs(fs)
+	fs = normalizeFindings(fs)
+	out, err := buildOutputs(fs)
 	if err != nil {
 		return nil, err
 	}
@@ -169,12 +167,12 @@ func storeReport(ctx context.Context, job *workers.Job, tools []string, fs []fin
 	return digest, nil
 }
 
-// fetch brings the artifact, the checkout and the way to the database.
-func (h *handler) fetch(ctx context.Context, job *workers.Job, in inputs) (subject, error) {
-	s := subject{commit: hexOnly(in.Commit), offline: h.opts.Offline}
+// fetch downloads the artifact, clones the repository and resolves the database path.
+func (h *handler) fetch(ctx context.Context, job *workers.Job, in inputs) (scanTarget, error) {
+	s := scanTarget{commit: fullCommitOrEmpty(in.Commit), offline: h.opts.Offline}
 	if in.Repository != "" {
 		c, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: in.Repository, Commit: in.Commit,
-			Dir: filepath.Join(job.Dir, "source", "checkout"), Note: job.Note}) // alone in its folder, see gitleaks
+			Dir: filepath.Join(job.Dir, "source", "checkout"), Note: job.Note}) // alone in its parent directory, which gitleaks scans
 		if err != nil {
 			return s, err
 		}
@@ -197,12 +195,13 @@ func (h *handler) fetch(ctx context.Context, job *workers.Job, in inputs) (subje
 		s.artifact = path
 	}
 	var err error
-	s.database, err = h.database(in, s.checkout)
+	s.database, err = h.databasePath(in, s.checkout)
 	return s, err
 }
 
-// hexOnly is name when it can be the name of a commit rather than of a tag.
-func hexOnly(name string) string {
+// fullCommitOrEmpty returns name if it is long enough to be a full commit hash rather
+// than a tag, and "" otherwise.
+func fullCommitOrEmpty(name string) string {
 	if len(name) < 40 {
 		return ""
 	}
@@ -223,33 +222,33 @@ func fetchArtifact(ctx context.Context, job *workers.Job, digest string) (string
 		if ctx.Err() != nil {
 			return "", err
 		}
-		return "", failed("artifact_missing", fmt.Sprintf("the artifact %s cannot be fetched: %v", digest, err))
+		return "", taskError("artifact_missing", fmt.Sprintf("the artifact %s cannot be fetched: %v", digest, err))
 	}
 	return f.Name(), f.Close()
 }
 
-func (h *handler) database(in inputs, checkout string) (string, error) {
-	name := firstOf(in.Database, h.opts.Database)
+func (h *handler) databasePath(in inputs, checkout string) (string, error) {
+	name := firstNonBlank(in.Database, h.opts.Database)
 	switch {
 	case name == "":
 		return "", nil
 	case filepath.IsAbs(name):
 		return name, nil
-	case in.Database == "": // of the options: counts from where the worker runs
+	case in.Database == "": // from Options: relative to the worker's working directory
 		return filepath.Abs(name)
 	case checkout == "":
-		return "", failed("database_unreadable", fmt.Sprintf("the vulnerability database %q is a path in the checkout, and there is none: "+
-			"give a repository and a commit, or an absolute path", line(name)))
+		return "", taskError("database_unreadable", fmt.Sprintf("the vulnerability database %q is a path in the checkout, and there is none: "+
+			"give a repository and a commit, or an absolute path", sanitizeLine(name)))
 	}
-	path, err := within(checkout, name)
+	path, err := resolveWithin(checkout, name)
 	if err != nil {
-		return "", failed("database_unreadable", "the vulnerability database "+err.Error())
+		return "", taskError("database_unreadable", "the vulnerability database "+err.Error())
 	}
 	return path, nil
 }
 
-// chosen are the tools to use, in a fixed order, each once.
-func (in inputs) chosen(s subject) ([]string, error) {
+// selectTools returns the tools to run, sorted and without duplicates.
+func (in inputs) selectTools(s scanTarget) ([]string, error) {
 	var tools []string
 	for _, name := range in.Tools {
 		if name != "auto" {
@@ -258,7 +257,7 @@ func (in inputs) chosen(s subject) ([]string, error) {
 		}
 		tools = append(tools, builtin)
 		for name, a := range adapters {
-			if _, err := exec.LookPath(name); err == nil && a.unsuitable(s) == "" {
+			if _, err := exec.LookPath(name); err == nil && a.unsuitableReason(s) == "" {
 				tools = append(tools, name)
 			}
 		}
@@ -272,30 +271,30 @@ func (in inputs) chosen(s subject) ([]string, error) {
 	slices.Sort(tools)
 	tools = slices.Compact(tools)
 	for _, name := range tools {
-		if why := adapters[name].unsuitable(s); why != "" && name != builtin && name != anySARIF.name {
-			return nil, failed("tool_unsuitable", fmt.Sprintf("%s %s; or take it out of tools", name, why))
+		if why := adapters[name].unsuitableReason(s); why != "" && name != builtin && name != anySARIF.name {
+			return nil, taskError("tool_unsuitable", fmt.Sprintf("%s %s; or take it out of tools", name, why))
 		}
 	}
 	return tools, nil
 }
 
-// use runs one tool on all there is that it can scan.
-func (h *handler) use(ctx context.Context, job *workers.Job, in inputs, s subject, name string, tools []string) ([]finding, error) {
+// runTool runs one tool on every part of s that it can scan.
+func (h *handler) runTool(ctx context.Context, job *workers.Job, in inputs, s scanTarget, name string, tools []string) ([]finding, error) {
 	switch name {
 	case builtin:
 		return h.checkBuiltin(job, in, s, tools)
 	case anySARIF.name:
-		path, err := within(s.checkout, in.Sarif)
+		path, err := resolveWithin(s.checkout, in.Sarif)
 		if err != nil {
-			return nil, failed("report_unreadable", "the report "+err.Error())
+			return nil, taskError("report_unreadable", "the report "+err.Error())
 		}
 		fs, err := readReportFile(path, anySARIF, s.checkout)
 		if err != nil {
-			return nil, failed("report_unreadable", fmt.Sprintf("%s: %v", in.Sarif, err))
+			return nil, taskError("report_unreadable", fmt.Sprintf("%s: %v", in.Sarif, err))
 		}
 		return fs, nil
 	}
-	a, c := adapters[name], call{database: s.database, offline: s.offline}
+	a, c := adapters[name], invocation{database: s.database, offline: s.offline}
 	ownSettings := slices.Contains(in.Config, name)
 	var all []finding
 	if a.scansSource(s) {
@@ -308,7 +307,7 @@ func (h *handler) use(ctx context.Context, job *workers.Job, in inputs, s subjec
 	}
 	if a.scansArtifact(s) {
 		c.target = s.artifact
-		if s.image != "" && a.packages { // it looks into all of an image
+		if s.image != "" && a.multiEcosystem { // the tool can scan a whole image
 			c.target, c.image = s.image, true
 		}
 		fs, err := a.run(ctx, job, c, true, ownSettings)
@@ -316,7 +315,7 @@ func (h *handler) use(ctx context.Context, job *workers.Job, in inputs, s subjec
 			return nil, err
 		}
 		for i := range fs {
-			fs[i].Place = place{Path: artifactLocation}
+			fs[i].Location = findingLocation{Path: artifactLocation}
 		}
 		all = append(all, fs...)
 	}

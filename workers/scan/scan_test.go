@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// repository is a git repository with these files in one commit.
+// repository creates a Git repository with these files in one commit.
 func repository(t *testing.T, files map[string]string) (dir, commit string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -47,8 +47,8 @@ func git(t *testing.T, dir string, args ...string) string {
 	return string(out)
 }
 
-// install puts a shell script named like a tool in front of PATH.
-func install(t *testing.T, name, script string) {
+// installFakeTool puts a shell script with the tool's name first on PATH.
+func installFakeTool(t *testing.T, name, script string) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o755); err != nil {
@@ -57,7 +57,7 @@ func install(t *testing.T, name, script string) {
 	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 }
 
-func recorded(t *testing.T, name string) string {
+func recordedReport(t *testing.T, name string) string {
 	t.Helper()
 	path, err := filepath.Abs(filepath.Join("testdata", "reports", name+".sarif"))
 	if err != nil {
@@ -66,14 +66,15 @@ func recorded(t *testing.T, name string) string {
 	return path
 }
 
-func do(t *testing.T, opts scan.Options, with map[string]any) (events.Result, *workers.Job) {
+func runScan(t *testing.T, opts scan.Options, with map[string]any) (events.Result, *workers.Job) {
 	t.Helper()
 	job := workertest.New(t, with)
 	return scan.New(opts).Do(t.Context(), job), job
 }
 
-// found are the findings of a scan that ran, as "severity rule location package@version→fixed".
-func found(t *testing.T, r events.Result) []string {
+// findingSummaries returns the findings of a successful scan as "severity rule
+// location package@version→fixed".
+func findingSummaries(t *testing.T, r events.Result) []string {
 	t.Helper()
 	if r.Outcome != events.Succeeded {
 		t.Fatalf("outcome %s: %v", r.Outcome, r.Error)
@@ -100,45 +101,45 @@ func wantFailure(t *testing.T, r events.Result, code, word string) {
 	}
 }
 
-// writeReport is a script that copies a recorded report to the argument after flag.
-func writeReport(report, flag string, exit string) string {
+// copyReportScript returns a script that copies a recorded report to the path after flag.
+func copyReportScript(report, flag string, exit string) string {
 	return `while [ $# -gt 0 ]; do [ "$1" = ` + flag + ` ] && cp ` + report + ` "$2"; shift; done; exit ` + exit + "\n"
 }
 
-func TestTheReportOfEachToolIsUnderstood(t *testing.T) {
+func TestScan_ParsesRecordedReports(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"go.mod": "module a.example/m\n"})
 	for _, c := range []struct {
 		tool, script string
 		want         []string
 	}{
-		{"gitleaks", writeReport(recorded(t, "gitleaks"), "--report-path", "0"), []string{
+		{"gitleaks", copyReportScript(recordedReport(t, "gitleaks"), "--report-path", "0"), []string{
 			"high generic-api-key deploy/settings.env:12",
 			"high private-key keys/old.pem:1",
 		}},
-		{"trivy", writeReport(recorded(t, "trivy"), "--output", "0"), []string{
+		{"trivy", copyReportScript(recordedReport(t, "trivy"), "--output", "0"), []string{
 			"critical CVE-2024-0001 go.mod:11 example.com/sample@v1.2.3→1.2.4",
 			"high CVE-2023-44487 go.mod:9 golang.org/x/net@v0.10.0→0.17.0",
 			"low CVE-2024-0002 go.mod:10 example.com/quiet@v1.0.0",
 		}},
-		{"grype", writeReport(recorded(t, "grype"), "--file", "0"), []string{
+		{"grype", copyReportScript(recordedReport(t, "grype"), "--file", "0"), []string{
 			"medium GHSA-aaaa-bbbb-cccc-golang.org/x/text /go.mod:1 golang.org/x/text@v0.3.0→0.3.3",
 		}},
-		// exits with 1 when it has findings, and names files by absolute address
-		{"osv-scanner", `for last; do :; done; sed "s#/src#$last#" ` + recorded(t, "osv-scanner") + "; exit 1\n", []string{
+		// exits with 1 when it has findings, and reports absolute file URIs
+		{"osv-scanner", `for last; do :; done; sed "s#/src#$last#" ` + recordedReport(t, "osv-scanner") + "; exit 1\n", []string{
 			"high CVE-2021-38561 go.mod golang.org/x/text@0.3.0",
 		}},
 		{"osv-scanner", "exit 128\n", []string{"low nothing-scanned"}},
 		// exits with 0 although it has findings
-		{"govulncheck", "cat " + recorded(t, "govulncheck") + "\n", []string{
+		{"govulncheck", "cat " + recordedReport(t, "govulncheck") + "\n", []string{
 			"high GO-2021-0113 go.mod:1 golang.org/x/text/language@",
 			"medium GO-2022-1059 go.mod:1 golang.org/x/text/language@",
 			"low GO-2020-0015 go.mod:1 golang.org/x/text@",
 		}},
 	} {
 		t.Run(c.tool, func(t *testing.T) {
-			install(t, c.tool, c.script)
-			r, job := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{c.tool}})
-			if diff := cmp.Diff(found(t, r), c.want); diff != "" {
+			installFakeTool(t, c.tool, c.script)
+			r, job := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{c.tool}})
+			if diff := cmp.Diff(findingSummaries(t, r), c.want); diff != "" {
 				t.Errorf("findings (-got +want):\n%s", diff)
 			}
 			if r.Outputs["total"] != len(c.want) || !slices.Equal(r.Outputs["tools"].([]string), []string{c.tool}) {
@@ -151,8 +152,8 @@ func TestTheReportOfEachToolIsUnderstood(t *testing.T) {
 	}
 }
 
-// The tools here look for settings where the real ones do.
-func TestToolsReadNoSettingsFromWhatTheyJudge(t *testing.T) {
+// The fake tools look for configuration in the same places as the real ones.
+func TestScan_IgnoresToolConfigInCheckout(t *testing.T) {
 	dir, commit := repository(t, map[string]string{".gitleaks.toml": "x", ".gitleaksignore": "x", "trivy.yaml": "x", ".trivyignore": "x", ".grype.yaml": "x", "osv-scanner.toml": "x"})
 	const none = `{"version":"2.1.0","runs":[{"results":[]}]}`
 	for tool, settings := range map[string]string{
@@ -161,31 +162,31 @@ func TestToolsReadNoSettingsFromWhatTheyJudge(t *testing.T) {
 		"grype":       `[ -e .grype.yaml ]`,
 		"osv-scanner": `case "$*" in *"--config "*" --no-ignore "*) false;; esac`,
 	} {
-		install(t, tool, `if `+settings+`; then echo has settings >&2; exit 9; fi
+		installFakeTool(t, tool, `if `+settings+`; then echo has settings >&2; exit 9; fi
 echo '`+none+`'; while [ $# -gt 0 ]; do case "$1" in --report-path|--output|--file) echo '`+none+`' >"$2";; esac; shift; done`+"\n")
 		with := map[string]any{"repository": dir, "commit": commit, "tools": []string{tool}}
-		r, _ := do(t, scan.Options{}, with)
-		if list := found(t, r); list != nil {
+		r, _ := runScan(t, scan.Options{}, with)
+		if list := findingSummaries(t, r); list != nil {
 			t.Errorf("%s: findings %q", tool, list)
 		}
 		with["config"] = []any{tool}
-		r, _ = do(t, scan.Options{}, with)
+		r, _ = runScan(t, scan.Options{}, with)
 		wantFailure(t, r, "tool_failed", "has settings")
 	}
 }
 
-func TestToolsAreToldToStayOffline(t *testing.T) {
+func TestScan_PassesOfflineFlags(t *testing.T) {
 	dir, commit := repository(t, nil)
 	for tool, want := range map[string]string{"trivy": "TRIVY_DISABLE_TELEMETRY=true", "osv-scanner": "--offline", "grype": "GRYPE_DB_AUTO_UPDATE=false"} {
-		install(t, tool, `echo "$@" >&2; env >&2; exit 9`)
-		_, job := do(t, scan.Options{Offline: true}, map[string]any{"repository": dir, "commit": commit, "tools": []string{tool}})
+		installFakeTool(t, tool, `echo "$@" >&2; env >&2; exit 9`)
+		_, job := runScan(t, scan.Options{Offline: true}, map[string]any{"repository": dir, "commit": commit, "tools": []string{tool}})
 		if got := workertest.Text(job.Stderr); !strings.Contains(got, want) {
 			t.Errorf("%s was not told %s: %s", tool, want, got)
 		}
 	}
 }
 
-func TestARequestThatCannotBeReliedOnFails(t *testing.T) {
+func TestScan_Failures(t *testing.T) {
 	dir, _ := repository(t, map[string]string{
 		"empty.sarif":  "",
 		"broken.sarif": `{"version":"2.1.0","runs":[{"results":[{"ruleId":`,
@@ -200,10 +201,10 @@ func TestARequestThatCannotBeReliedOnFails(t *testing.T) {
 	git(t, dir, "add", "--all")
 	git(t, dir, "-c", "user.name=a", "-c", "user.email=a@x.example", "commit", "--quiet", "-m", "link")
 	commit := strings.TrimSpace(git(t, dir, "rev-parse", "HEAD"))
-	install(t, "gitleaks", "echo cannot open the folder >&2; exit 1\n")
-	install(t, "trivy", "exit 0\n")
-	install(t, "grype", writeReport(recorded(t, "grype"), "--file", "0")+"\n")
-	install(t, "govulncheck", "kill -9 $$\n")
+	installFakeTool(t, "gitleaks", "echo cannot open the folder >&2; exit 1\n")
+	installFakeTool(t, "trivy", "exit 0\n")
+	installFakeTool(t, "grype", copyReportScript(recordedReport(t, "grype"), "--file", "0")+"\n")
+	installFakeTool(t, "govulncheck", "kill -9 $$\n")
 	source := map[string]any{"repository": dir, "commit": commit}
 	for _, c := range []struct {
 		with map[string]any
@@ -243,28 +244,28 @@ func TestARequestThatCannotBeReliedOnFails(t *testing.T) {
 				continue
 			}
 		}
-		r, _ := do(t, scan.Options{}, with)
+		r, _ := runScan(t, scan.Options{}, with)
 		wantFailure(t, r, c.code, c.word)
 	}
 }
 
-func TestGovulncheckIsForGoModules(t *testing.T) {
-	install(t, "govulncheck", "echo only works with Go modules >&2; exit 1\n")
+func TestGovulncheck_UnsuitableTargets(t *testing.T) {
+	installFakeTool(t, "govulncheck", "echo only works with Go modules >&2; exit 1\n")
 	dir, commit := repository(t, map[string]string{"index.js": "", "sub/go.mod": "module a.example/m\n"})
-	r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
+	r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
 	wantFailure(t, r, "tool_unsuitable", "no go.mod at its top")
 	dir, commit = repository(t, map[string]string{"go.mod": "module a.example/m\n"})
-	r, _ = do(t, scan.Options{Offline: true}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
+	r, _ = runScan(t, scan.Options{Offline: true}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
 	wantFailure(t, r, "tool_unsuitable", "needs the network")
 }
 
-func TestAnythingThatWritesSARIFIsRead(t *testing.T) {
-	report, err := os.ReadFile(recorded(t, "other"))
+func TestScan_ReadsExternalSARIF(t *testing.T) {
+	report, err := os.ReadFile(recordedReport(t, "other"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir, commit := repository(t, map[string]string{"out/lint.sarif": "\ufeff" + string(report)})
-	r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "sarif": "out/lint.sarif"})
+	r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "sarif": "out/lint.sarif"})
 	want := []string{
 		"critical A3",
 		"high A1",
@@ -273,7 +274,7 @@ func TestAnythingThatWritesSARIFIsRead(t *testing.T) {
 		"medium Z9",
 		"low A2 pkg.Type.Func",
 	}
-	if diff := cmp.Diff(found(t, r), want); diff != "" {
+	if diff := cmp.Diff(findingSummaries(t, r), want); diff != "" {
 		t.Errorf("findings (-got +want):\n%s", diff)
 	}
 	last := r.Outputs["findings"].([]any)[5].(map[string]any)
@@ -282,27 +283,27 @@ func TestAnythingThatWritesSARIFIsRead(t *testing.T) {
 	}
 }
 
-func TestTheMergedReportHoldsEveryFindingAndReadsBack(t *testing.T) {
+func TestMergedReport_RoundTrip(t *testing.T) {
 	many := map[string]string{}
 	for i := range 250 { // more than the outputs list
 		many[filepath.Join("keys", string(rune('a'+i%26)), strings.Repeat("k", i/26+1)+".env")] = "id = " + awsKey + "\n"
 	}
 	dir, commit := repository(t, many)
-	install(t, "trivy", writeReport(recorded(t, "trivy"), "--output", "0"))
-	r, job := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"trivy", "builtin"}})
-	if n := len(found(t, r)); n != 200 || r.Outputs["total"] != 253 || r.Outputs["critical"] != 1 || r.Outputs["high"] != 251 || r.Outputs["low"] != 1 {
+	installFakeTool(t, "trivy", copyReportScript(recordedReport(t, "trivy"), "--output", "0"))
+	r, job := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"trivy", "builtin"}})
+	if n := len(findingSummaries(t, r)); n != 200 || r.Outputs["total"] != 253 || r.Outputs["critical"] != 1 || r.Outputs["high"] != 251 || r.Outputs["low"] != 1 {
 		t.Fatalf("%d listed, outputs %v %v %v %v; want 200 listed, total 253, 1 critical, 251 high, 1 low", n,
 			r.Outputs["total"], r.Outputs["critical"], r.Outputs["high"], r.Outputs["low"])
 	}
 	report := workertest.Content(t, job, r.Outputs["report"].(string))
 	again, commit := repository(t, map[string]string{"merged.sarif": string(report)})
-	back, _ := do(t, scan.Options{}, map[string]any{"repository": again, "commit": commit, "sarif": "merged.sarif"})
-	if diff := cmp.Diff(found(t, back), found(t, r), cmp.Transformer("rules", withoutPackage)); diff != "" {
+	back, _ := runScan(t, scan.Options{}, map[string]any{"repository": again, "commit": commit, "sarif": "merged.sarif"})
+	if diff := cmp.Diff(findingSummaries(t, back), findingSummaries(t, r), cmp.Transformer("rules", withoutPackage)); diff != "" {
 		t.Errorf("the report read back (-got +want):\n%s", diff)
 	}
 }
 
-// withoutPackage drops what SARIF has no place for.
+// withoutPackage drops the package details, which SARIF has no field for.
 func withoutPackage(list []string) (out []string) {
 	for _, l := range list {
 		f := strings.Fields(l)
@@ -311,22 +312,22 @@ func withoutPackage(list []string) (out []string) {
 	return out
 }
 
-func TestTwoScansOfTheSameGiveTheSame(t *testing.T) {
+func TestScan_IsDeterministic(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"a.env": awsKey, "b/c.env": "x\n" + awsKey})
-	install(t, "trivy", writeReport(recorded(t, "trivy"), "--output", "0"))
+	installFakeTool(t, "trivy", copyReportScript(recordedReport(t, "trivy"), "--output", "0"))
 	with := map[string]any{"repository": dir, "commit": commit, "tools": []string{"trivy", "builtin", "trivy"}}
-	first, _ := do(t, scan.Options{}, with)
-	second, _ := do(t, scan.Options{}, with)
+	first, _ := runScan(t, scan.Options{}, with)
+	second, _ := runScan(t, scan.Options{}, with)
 	if diff := cmp.Diff(first, second); diff != "" || first.Outcome != events.Succeeded {
 		t.Errorf("outcome %s, results differ:\n%s", first.Outcome, diff)
 	}
 }
 
-func TestAFingerprintOutlivesAMovedLine(t *testing.T) {
+func TestFingerprint_StableWhenLineMoves(t *testing.T) {
 	prints := func(content string) (list []any) {
 		dir, commit := repository(t, map[string]string{"a.env": content})
-		r, _ := do(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
-		found(t, r)
+		r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit})
+		findingSummaries(t, r)
 		for _, f := range r.Outputs["findings"].([]any) {
 			list = append(list, f.(map[string]any)["fingerprint"])
 		}
@@ -341,12 +342,12 @@ func TestAFingerprintOutlivesAMovedLine(t *testing.T) {
 func TestCancelStopsTheTool(t *testing.T) {
 	dir, commit := repository(t, nil)
 	started := filepath.Join(t.TempDir(), "started")
-	install(t, "trivy", "mkfifo "+started+".pipe; : > "+started+"; read x < "+started+".pipe\n")
+	installFakeTool(t, "trivy", "mkfifo "+started+".pipe; : > "+started+"; read x < "+started+".pipe\n")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	job := workertest.New(t, map[string]any{"repository": dir, "commit": commit, "tools": []string{"trivy"}})
 	done := make(chan events.Result, 1)
 	go func() { done <- scan.New(scan.Options{}).Do(ctx, job) }()
-	for range watch(t, started) {
+	for range pollUntilExists(t, started) {
 	}
 	cancel(workers.ErrCancelled)
 	if r := <-done; r.Outcome != events.Cancelled {
@@ -354,7 +355,7 @@ func TestCancelStopsTheTool(t *testing.T) {
 	}
 }
 
-func TestTheRealToolsAreUnderstood(t *testing.T) {
+func TestScan_RealTools(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"go.mod": "module a.example/m\n\ngo 1.24\n", "main.go": "package main\n\nfunc main() {}\n",
 		"deploy.env": "TOKEN=" + githubToken + "\n"})
 	for _, tool := range []string{"gitleaks", "trivy", "grype", "osv-scanner", "govulncheck"} {
@@ -372,7 +373,7 @@ func TestTheRealToolsAreUnderstood(t *testing.T) {
 			if r.Error != nil && r.Error.Code == "tool_failed" && (tool == "trivy" || tool == "grype" || tool == "osv-scanner") {
 				t.Skipf("%s has no vulnerability database here: %v", tool, r.Error)
 			}
-			list := found(t, r)
+			list := findingSummaries(t, r)
 			if tool == "gitleaks" && (len(list) == 0 || !strings.Contains(list[0], "deploy.env:1")) {
 				t.Errorf("findings %q, want the token in deploy.env", list)
 			}
@@ -386,7 +387,7 @@ func TestTheRealToolsAreUnderstood(t *testing.T) {
 	}
 }
 
-// goDatabase is a database in the layout that govulncheck asks for.
+// goDatabase creates a database in the layout that govulncheck expects.
 func goDatabase(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -14,12 +14,11 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// allowSecret on the line of a secret, or on the one before it, says that it
-// is meant to be there.
+// allowSecret marks a secret as intentional when it is on the same or the previous line.
 const allowSecret = "penstock:allow-secret"
 
-// secretPatterns are forms that hardly anything but a secret has. A line
-// without one of the signs is not compared with the form, which takes longer.
+// secretPatterns are formats that rarely match anything but a secret. The slower
+// regular expression runs only on lines that contain one of the substrings in signs.
 var secretPatterns = []struct {
 	rule, what string
 	signs      []string
@@ -33,14 +32,14 @@ var secretPatterns = []struct {
 	{"slack-webhook", "a Slack webhook", []string{"hooks.slack.com/"}, regexp.MustCompile(`hooks\.slack\.com/(?:services|workflows)/T[A-Z0-9]{8,}/[A-Z0-9]{8,}/[A-Za-z0-9]{20,}`)},
 }
 
-// keyBody is a line of a PEM block, to tell a key from a text about keys.
+// keyBody matches a line of a PEM block, to distinguish a key from text about keys.
 var keyBody = regexp.MustCompile(`[A-Za-z0-9+/]{40,}`)
 
-// maxSource bounds a file in which secrets are looked for, in bytes.
-const maxSource = 64 << 20
+// maxSourceFileSize is the size, in bytes, of the largest file searched for secrets.
+const maxSourceFileSize = 64 << 20
 
-// findSecrets looks through the text files of a checkout. Symbolic links are
-// not followed. Files that are too large are a finding.
+// findSecrets searches the text files of a checkout. It does not follow symbolic
+// links. Files that are too large to search are reported as a finding.
 func findSecrets(root string) ([]finding, error) {
 	var found []finding
 	var skipped []string
@@ -59,7 +58,7 @@ func findSecrets(root string) ([]finding, error) {
 		}
 		if info, err := d.Info(); err != nil {
 			return err
-		} else if info.Size() > maxSource {
+		} else if info.Size() > maxSourceFileSize {
 			skipped = append(skipped, filepath.ToSlash(rel))
 			return nil
 		}
@@ -67,35 +66,35 @@ func findSecrets(root string) ([]finding, error) {
 		if err != nil {
 			return err
 		}
-		found = append(found, secretsIn(p, filepath.ToSlash(rel))...)
+		found = append(found, secretsInFile(p, filepath.ToSlash(rel))...)
 		return nil
 	})
 	if len(skipped) > 0 {
-		found = append(found, finding{Tool: builtin, Rule: "unsearched-files", Severity: low, Place: place{Path: line(skipped[0])},
-			Title: line(fmt.Sprintf("%d files larger than %d MiB were not searched for secrets: %s", len(skipped), maxSource>>20, strings.Join(skipped, ", ")))})
+		found = append(found, finding{Tool: builtin, Rule: "unsearched-files", Severity: low, Location: findingLocation{Path: sanitizeLine(skipped[0])},
+			Title: sanitizeLine(fmt.Sprintf("%d files larger than %d MiB were not searched for secrets: %s", len(skipped), maxSourceFileSize>>20, strings.Join(skipped, ", ")))})
 	}
 	return found, err
 }
 
-// secretsIn are the secrets in the content of the file name.
-func secretsIn(content []byte, name string) []finding {
+// secretsInFile returns the secrets in content, which was read from the named file.
+func secretsInFile(content []byte, name string) []finding {
 	var found []finding
-	allowed := false // by the line before
-	rest := textOf(content)
+	allowed := false // the previous line has allowSecret
+	rest := decodeText(content)
 	for n := 1; len(rest) > 0; n++ {
 		var l []byte
 		l, rest, _ = bytes.Cut(rest, []byte("\n"))
 		allows := bytes.Contains(l, []byte(allowSecret))
 		if !allows && !allowed {
-			found = append(found, secretsInLine(l, rest, place{Path: line(name), Line: n})...)
+			found = append(found, secretsInLine(l, rest, findingLocation{Path: sanitizeLine(name), Line: n})...)
 		}
 		allowed = allows
 	}
 	return found
 }
 
-// secretsInLine are the different secrets in l; rest is what follows it.
-func secretsInLine(l, rest []byte, at place) (found []finding) {
+// secretsInLine returns the distinct secrets in l. rest is the remainder of the file.
+func secretsInLine(l, rest []byte, at findingLocation) (found []finding) {
 	for _, p := range secretPatterns {
 		if !slices.ContainsFunc(p.signs, func(sign string) bool { return bytes.Contains(l, []byte(sign)) }) {
 			continue
@@ -103,23 +102,23 @@ func secretsInLine(l, rest []byte, at place) (found []finding) {
 		seen := map[string]bool{}
 		for _, m := range p.form.FindAllIndex(l, -1) {
 			value := string(l[m[0]:m[1]])
-			if seen[value] || !genuine(p.rule, value, l[m[1]:], rest) {
+			if seen[value] || !looksLikeRealSecret(p.rule, value, l[m[1]:], rest) {
 				continue
 			}
 			seen[value] = true
 			at.Column = utf8.RuneCount(l[:m[0]]) + 1
-			found = append(found, finding{Tool: builtin, Rule: p.rule, Severity: high, Place: at,
-				Title: fmt.Sprintf("%s is in the source: %s", p.what, masked(p.rule, value))})
+			found = append(found, finding{Tool: builtin, Rule: p.rule, Severity: high, Location: at,
+				Title: fmt.Sprintf("%s is in the source: %s", p.what, maskSecret(p.rule, value))})
 		}
 	}
 	return found
 }
 
-// textOf is content in UTF-8; nil when it is no text. Windows PowerShell, SQL
-// Server Management Studio and others write UTF-16.
-func textOf(content []byte) []byte {
+// decodeText returns content as UTF-8, or nil if it is binary. Windows PowerShell, SQL
+// Server Management Studio and other tools write UTF-16.
+func decodeText(content []byte) []byte {
 	head := content[:min(len(content), 8<<10)]
-	zeros := [2]int{} // at even and at odd places
+	zeros := [2]int{} // zero bytes at even and odd offsets
 	for i, b := range head {
 		if b == 0 {
 			zeros[i%2]++
@@ -142,12 +141,12 @@ func textOf(content []byte) []byte {
 	return text
 }
 
-// genuine sorts out examples and texts about secrets.
-func genuine(rule, value string, rest, following []byte) bool {
+// looksLikeRealSecret filters out examples and text that only mentions secrets.
+func looksLikeRealSecret(rule, value string, rest, following []byte) bool {
 	if rule != "private-key" {
 		return !strings.Contains(strings.ToUpper(value), "EXAMPLE")
 	}
-	if keyBody.Match(rest) { // a key in one line, with \n written out
+	if keyBody.Match(rest) { // a key on one line, with escaped newlines
 		return true
 	}
 	for range 6 {
@@ -159,8 +158,8 @@ func genuine(rule, value string, rest, following []byte) bool {
 	return false
 }
 
-// masked shows the beginning, enough to find it.
-func masked(rule, value string) string {
+// maskSecret returns just enough of the start of a secret to locate it.
+func maskSecret(rule, value string) string {
 	if rule == "private-key" {
 		return strings.Trim(value, "-")
 	}
