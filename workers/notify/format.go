@@ -7,61 +7,62 @@ import (
 	"unicode/utf8"
 )
 
-// limits are how long the title and the text of a message to a service may be,
-// in the units in which the service counts; 0 is without a limit.
+// limits holds a service's maximum title and text lengths, in the units that the
+// service counts. 0 means no limit.
 type limits struct {
 	title, text int
 	units       func(rune) int
 }
 
-func letters(rune) int { return 1 }
+func runeUnits(rune) int { return 1 }
 
-// limitsOf are the limits of services that refuse what is longer.
-var limitsOf = map[string]limits{
-	"slack":      {4000, 36000, letters},
-	"mattermost": {1000, 15000, letters}, // 16383 for both
-	"rocketchat": {0, 5000, letters},
-	"discord":    {256, 5700, utf16.RuneLen}, // 6000 for both
-	"telegram":   {256, 3800, utf16.RuneLen}, // 4096 for both
-	"pushover":   {250, 1024, letters},
+// serviceLimits lists the services that reject messages over a certain length.
+var serviceLimits = map[string]limits{
+	"slack":      {4000, 36000, runeUnits},
+	"mattermost": {1000, 15000, runeUnits}, // 16383 combined
+	"rocketchat": {0, 5000, runeUnits},
+	"discord":    {256, 5700, utf16.RuneLen}, // 6000 combined
+	"telegram":   {256, 3800, utf16.RuneLen}, // 4096 combined
+	"pushover":   {250, 1024, runeUnits},
 	"ntfy":       {250, 4096, utf8.RuneLen},
 	"lark":       {250, 4096, utf8.RuneLen},
 	"wecom":      {0, 4096, utf8.RuneLen},
 	"zulip":      {60, 9900, utf8.RuneLen}, // a title may be the topic
-	"opsgenie":   {130, 15000, letters},
-	"twilio":     {160, 1400, utf16.RuneLen}, // 1600 for both
+	"opsgenie":   {130, 15000, runeUnits},
+	"twilio":     {160, 1400, utf16.RuneLen}, // 1600 combined
 	"googlechat": {0, 30000, utf8.RuneLen},
 	"teams":      {250, 24000, utf8.RuneLen}, // 28 KB for the request
 	"matrix":     {250, 60000, utf8.RuneLen}, // 64 KiB for the event
 }
 
-// cutText shortens a text to a length. A link in its last line stays.
-func cutText(text string, length int, units func(rune) int) string {
+// truncateKeepingLink truncates text to length, preserving a link on its last line.
+func truncateKeepingLink(text string, length int, units func(rune) int) string {
 	text = strings.TrimRight(text, "\n")
 	rest, last := text, ""
-	if i := strings.LastIndexByte(text, '\n'); i >= 0 && len(text)-i <= longestLink && linkLine.MatchString(text[i+1:]) {
+	if i := strings.LastIndexByte(text, '\n'); i >= 0 && len(text)-i <= maxLinkLength && linkLine.MatchString(text[i+1:]) {
 		rest, last = text[:i], text[i:]
 	}
 	for _, r := range last {
 		length -= units(r)
 	}
 	if length <= 1 {
-		return cut(text, length, units)
+		return truncate(text, length, units)
 	}
-	return cut(rest, length, units) + last
+	return truncate(rest, length, units) + last
 }
 
-// linkLine is a line that is a link. How long it may be is no part of it: every command
-// of the program would take 4 ms longer to start.
+// linkLine matches a line that is only a link. The length limit is checked separately,
+// because compiling it into the pattern would add 4 ms to the startup of every
+// command.
 var linkLine = regexp.MustCompile(`^https?://\S+$`)
 
-const longestLink = 500 // bytes
+const maxLinkLength = 500 // bytes
 
-// wordLength is how much of a text is given up so that it ends with a whole word.
-const wordLength = 30
+// maxWordTrim is how many extra bytes may be dropped to end on a word boundary.
+const maxWordTrim = 30
 
-// cut shortens text to a length, and shows that it did.
-func cut(text string, length int, units func(rune) int) string {
+// truncate shortens text to length and marks the cut with an ellipsis.
+func truncate(text string, length int, units func(rune) int) string {
 	if length == 0 {
 		return text
 	}
@@ -72,7 +73,7 @@ func cut(text string, length int, units func(rune) int) string {
 		}
 		if used += units(r); used > length {
 			text = text[:end]
-			if i := strings.LastIndexAny(text, " \n"); i > 0 && end-i <= wordLength {
+			if i := strings.LastIndexAny(text, " \n"); i > 0 && end-i <= maxWordTrim {
 				text = text[:i]
 			}
 			return strings.TrimRightFunc(text, isSpace) + "…"
@@ -83,35 +84,33 @@ func cut(text string, length int, units func(rune) int) string {
 
 func isSpace(r rune) bool { return r == ' ' || r == '\n' || r == '\t' }
 
-// markups are the services that read markup in every text, each with what
-// makes text of it.
-var markups = map[string]func(string) string{"slack": entities, "mattermost": plain, "rocketchat": plain,
-	"discord": silent, "teams": silent, "telegram": silent, "matrix": silent}
+// escapers maps each service that always interprets markup to its escape function.
+var escapers = map[string]func(string) string{"slack": escapeEntities, "mattermost": escapeMarkdown, "rocketchat": escapeMarkdown,
+	"discord": breakMentionsAndLinks, "teams": breakMentionsAndLinks, "telegram": breakMentionsAndLinks, "matrix": breakMentionsAndLinks}
 
-// entities writes the three characters with which markup of Slack begins, as
-// Slack wants them.
-var entities = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace
+// escapeEntities escapes the three control characters of Slack's markup, as Slack requires.
+var escapeEntities = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace
 
-// invisible stands between characters that would be markup together.
-const invisible = "\u200b"
+// zeroWidthSpace separates characters that would otherwise form markup.
+const zeroWidthSpace = "\u200b"
 
 var (
-	mention = regexp.MustCompile(`(^|[^\pL\pN_.+-])@([\pL\pN_&!])`) // an address of mail is none
+	mention = regexp.MustCompile(`(^|[^\pL\pN_.+-])@([\pL\pN_&!])`) // does not match email addresses
 	link    = regexp.MustCompile(`\]([(\[:])`)
 )
 
-// plain keeps Markdown from calling people and from hiding where a link leads.
-func plain(text string) string { return silent(entities(text)) }
+// escapeMarkdown prevents Markdown from mentioning users or hiding a link's destination.
+func escapeMarkdown(text string) string { return breakMentionsAndLinks(escapeEntities(text)) }
 
-// silent is plain for services that show entities as they are written.
-func silent(text string) string {
-	text = mention.ReplaceAllString(text, "$1@"+invisible+"$2")
-	return link.ReplaceAllString(text, "]"+invisible+"$1")
+// breakMentionsAndLinks is escapeMarkdown for services that show HTML entities literally.
+func breakMentionsAndLinks(text string) string {
+	text = mention.ReplaceAllString(text, "$1@"+zeroWidthSpace+"$2")
+	return link.ReplaceAllString(text, "]"+zeroWidthSpace+"$1")
 }
 
-// escape makes text of everything but the pieces that are the template's own,
-// which come in their order.
-func escape(text string, own []string, with func(string) string) string {
+// escapeExcept escapes all of text except the pieces in own, which come from the
+// template and appear in order.
+func escapeExcept(text string, own []string, with func(string) string) string {
 	var b strings.Builder
 	for _, piece := range own {
 		before, after, found := strings.Cut(text, piece)
@@ -124,15 +123,14 @@ func escape(text string, own []string, with func(string) string) string {
 	return b.String() + with(text)
 }
 
-// untitled are the services that have no title of their own: it becomes the
-// first line of the text.
-var untitled = map[string]bool{"pagerduty": true, "notifiarr": true, "logger": true, "googlechat": true, "hangouts": true,
+// servicesWithoutTitle have no title field, so the title becomes the first line of the text.
+var servicesWithoutTitle = map[string]bool{"pagerduty": true, "notifiarr": true, "logger": true, "googlechat": true, "hangouts": true,
 	"signal": true, "rocketchat": true, "wecom": true, "mqtt": true, "mqtts": true}
 
-// fit gives title and text as the target's service takes them.
-func (t target) fit(m message) message {
-	hook := t.dialect != t.service // a chat's webhook reads the text alone
-	if m.title != "" && (hook || untitled[t.service]) {
+// formatMessage adapts the title and text to the limits and markup of the target's service.
+func (t target) formatMessage(m message) message {
+	hook := t.dialect != t.service // a chat webhook reads only the text
+	if m.title != "" && (hook || servicesWithoutTitle[t.service]) {
 		if !strings.Contains(m.text, m.title) {
 			m.text = strings.TrimSpace(m.title + "\n\n" + m.text)
 		}
@@ -141,11 +139,11 @@ func (t target) fit(m message) message {
 	if strings.TrimSpace(m.text) == "" {
 		m.text = m.title
 	}
-	if l, ok := limitsOf[t.dialect]; ok {
-		m.title, m.text = cut(m.title, l.title, l.units), cutText(m.text, l.text, l.units)
+	if l, ok := serviceLimits[t.dialect]; ok {
+		m.title, m.text = truncate(m.title, l.title, l.units), truncateKeepingLink(m.text, l.text, l.units)
 	}
-	if with := markups[t.dialect]; with != nil {
-		m.title, m.text = with(m.title), escape(m.text, m.markup, with)
+	if with := escapers[t.dialect]; with != nil {
+		m.title, m.text = with(m.title), escapeExcept(m.text, m.markup, with)
 	}
 	return m
 }

@@ -14,18 +14,16 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/address"
 )
 
-// guard decides which addresses may be called. It looks at the address that
-// is about to be connected to, after the name was resolved, so that a name
-// that changes its address, a redirect or an unusual spelling of an address
-// does not get around it.
+// guard decides which addresses may be contacted. It checks the resolved address just
+// before connecting, so DNS rebinding, redirects and unusual address spellings cannot
+// bypass it.
 type guard struct {
 	private bool     // loopback, private networks and every port are allowed
-	hosts   []string // names for which private holds, lower case; with a port for that port only
+	hosts   []string // lowercase hosts treated as if private were set; HOST:PORT covers only that port
 }
 
-// allows reports whether private holds for a host. Where the port is not known,
-// it is "".
-func (g *guard) allows(host, port string) bool {
+// allowsPrivate reports whether private addresses are allowed for host. port is "" if unknown.
+func (g *guard) allowsPrivate(host, port string) bool {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	return g.private || slices.ContainsFunc(g.hosts, func(entry string) bool {
 		name, only, err := net.SplitHostPort(entry)
@@ -46,23 +44,23 @@ func newGuard(private bool, hosts []string) *guard {
 	return g
 }
 
-// deniedError says which address must not be called, and why.
+// deniedError explains which address is blocked and why.
 type deniedError struct{ text string }
 
 func (e *deniedError) Error() string { return e.text }
 
-// hint says what widens the guard.
-const hint = "name the host in PENSTOCK_NOTIFY_ALLOW_HOSTS (HOST or HOST:PORT, separated by commas), or set PENSTOCK_NOTIFY_ALLOW_PRIVATE=1, in the worker if it is meant"
+// allowHint tells the user how to allow a blocked address.
+const allowHint = "name the host in PENSTOCK_NOTIFY_ALLOW_HOSTS (HOST or HOST:PORT, separated by commas), or set PENSTOCK_NOTIFY_ALLOW_PRIVATE=1, in the worker if it is meant"
 
-// dial connects to address, "host:port", when both are allowed.
+// dial connects to address ("host:port") if both the host and the port are allowed.
 func (g *guard) dial(ctx context.Context, network, address string, ports ...string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
-	inside := g.allows(host, port)
+	inside := g.allowsPrivate(host, port)
 	if !inside && !slices.Contains(ports, port) {
-		return nil, &deniedError{fmt.Sprintf("port %s of %s is not one of %s; %s", port, host, strings.Join(ports, ", "), hint)}
+		return nil, &deniedError{fmt.Sprintf("port %s of %s is not one of %s; %s", port, host, strings.Join(ports, ", "), allowHint)}
 	}
 	d := &net.Dialer{Timeout: 10 * time.Second, Control: func(_, address string, _ syscall.RawConn) error {
 		return checkAddress(address, inside)
@@ -70,11 +68,11 @@ func (g *guard) dial(ctx context.Context, network, address string, ports ...stri
 	return d.DialContext(ctx, network, address)
 }
 
-// check resolves host and reports whether all of its addresses may be called.
-// It is for the libraries that connect by themselves: between this look and
-// theirs the name may change, which dial does not allow.
+// check resolves host and returns an error unless all of its addresses are allowed. It
+// is for libraries that open their own connections. Unlike dial, it cannot stop the
+// name from resolving differently when the library connects.
 func (g *guard) check(ctx context.Context, host string) error {
-	inside := g.allows(host, "")
+	inside := g.allowsPrivate(host, "")
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return err
@@ -103,13 +101,13 @@ func checkIP(ip netip.Addr, inside bool) error {
 	case ip.IsMulticast(), ip.IsUnspecified() && !inside:
 		return &deniedError{fmt.Sprintf("the address %s is not one of a service", ip)}
 	case !inside && !address.Public(ip):
-		return &deniedError{fmt.Sprintf("the address %s is not public; %s", ip, hint)}
+		return &deniedError{fmt.Sprintf("the address %s is not public; %s", ip, allowHint)}
 	}
 	return nil
 }
 
-// denied reports whether err comes from a guard.
-func denied(err error) (string, bool) {
+// deniedReason returns the reason and true if err comes from a guard.
+func deniedReason(err error) (string, bool) {
 	if e, ok := errors.AsType[*deniedError](err); ok {
 		return e.text, true
 	}

@@ -22,10 +22,10 @@ import (
 	shoutsmtp "github.com/nicholas-fedor/shoutrrr/pkg/services/email/smtp"
 )
 
-// sendMail sends m by SMTP. The url is read by shoutrrr, with every parameter
-// that it documents; the session is held here, because shoutrrr's connects by
-// itself, past the guard, has no deadline after the greeting, and puts the
-// subject into the header as it is.
+// sendMail sends m over SMTP. shoutrrr parses the URL, with all its documented
+// parameters, but the session is handled here: shoutrrr's client dials without the
+// guard, sets no deadline after the greeting, and does not sanitize the subject
+// header.
 func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
 	c, err := t.mailConfig()
 	if err != nil {
@@ -38,7 +38,7 @@ func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
 	if err == nil {
 		return nil
 	}
-	if text, no := denied(err); no {
+	if text, no := deniedReason(err); no {
 		return &failure{code: codeDenied, text: "smtp: " + text}
 	}
 	sendErr := err
@@ -48,19 +48,18 @@ func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
 	if errors.Is(sendErr, errUnanswered) {
 		return &failure{code: codeUnanswered, text: fmt.Sprintf("mail server %s received the message but did not confirm it: %s", c.Host, t.redact.clean(err.Error()))}
 	}
-	f := &failure{code: codeUnreachable, text: fmt.Sprintf("mail server %s: %s", c.Host, t.redact.clean(err.Error())), again: true}
+	f := &failure{code: codeUnreachable, text: fmt.Sprintf("mail server %s: %s", c.Host, t.redact.clean(err.Error())), retryable: true}
 	answer, ok := errors.AsType[*textproto.Error](err)
-	if ok && answer.Code >= 500 || errors.Is(err, errMail) {
-		f.code, f.again = codeRefused, false
+	if ok && answer.Code >= 500 || errors.Is(err, errMailPermanent) {
+		f.code, f.retryable = codeRefused, false
 	}
 	return f
 }
 
-// errMail is for what another attempt does not change.
-var errMail = errors.New("cannot send")
+// errMailPermanent marks a failure that a retry would not fix.
+var errMailPermanent = errors.New("cannot send")
 
-// errUnanswered is for a mail that was written whole, and the server has not
-// answered.
+// errUnanswered means that the whole message was sent but the server did not respond.
 var errUnanswered = errors.New("no answer to the mail")
 
 func (t target) mailConfig() (*shoutsmtp.Config, error) {
@@ -81,7 +80,7 @@ func (t target) mailConfig() (*shoutsmtp.Config, error) {
 	return s.Config, nil
 }
 
-// deliver holds one session: all recipients or none.
+// deliver sends m in one SMTP session, to all recipients or none.
 func deliver(ctx context.Context, g *guard, c *shoutsmtp.Config, m message) error {
 	port := strconv.Itoa(int(c.Port))
 	conn, err := g.dial(ctx, "tcp", net.JoinHostPort(c.Host, port), "25", "465", "587", "2525")
@@ -102,7 +101,7 @@ func deliver(ctx context.Context, g *guard, c *shoutsmtp.Config, m message) erro
 	if err := client.Hello(clientHost(c)); err != nil {
 		return err
 	}
-	if err := secure(client, c, secured); err != nil {
+	if err := startTLS(client, c, secured); err != nil {
 		return err
 	}
 	if err := authenticate(client, c); err != nil {
@@ -120,7 +119,7 @@ func deliver(ctx context.Context, g *guard, c *shoutsmtp.Config, m message) erro
 	if err != nil {
 		return err
 	}
-	if _, err := w.Write(compose(c, m, time.Now())); err != nil {
+	if _, err := w.Write(composeMail(c, m, time.Now())); err != nil {
 		return err
 	}
 	if err := w.Close(); err != nil {
@@ -129,7 +128,7 @@ func deliver(ctx context.Context, g *guard, c *shoutsmtp.Config, m message) erro
 		}
 		return fmt.Errorf("%w: %w", errUnanswered, err)
 	}
-	_ = client.Quit() // the server has taken the mail: what it says now changes nothing
+	_ = client.Quit() // the server already accepted the message
 	return nil
 }
 
@@ -140,7 +139,7 @@ func clientHost(c *shoutsmtp.Config) string {
 	return c.ClientHost
 }
 
-func secure(client *smtp.Client, c *shoutsmtp.Config, secured *tls.Config) error {
+func startTLS(client *smtp.Client, c *shoutsmtp.Config, secured *tls.Config) error {
 	if _, is := client.TLSConnectionState(); is || c.Encryption == shoutsmtp.EncNone || !c.UseStartTLS {
 		return nil
 	}
@@ -148,7 +147,7 @@ func secure(client *smtp.Client, c *shoutsmtp.Config, secured *tls.Config) error
 		return client.StartTLS(secured)
 	}
 	if c.RequireStartTLS || c.Encryption == shoutsmtp.EncExplicitTLS {
-		return fmt.Errorf("%w: the server offers no encryption (STARTTLS), which the url requires", errMail)
+		return fmt.Errorf("%w: the server offers no encryption (STARTTLS), which the url requires", errMailPermanent)
 	}
 	return nil
 }
@@ -175,12 +174,12 @@ func authenticate(client *smtp.Client, c *shoutsmtp.Config) error {
 	if _, ok := errors.AsType[net.Error](err); ok {
 		return err
 	}
-	return fmt.Errorf("%w: %w", errMail, err) // the client refuses, for example to send a password in clear
+	return fmt.Errorf("%w: %w", errMailPermanent, err) // a client-side error, such as declining to send a password in plaintext
 }
 
-// compose writes the mail. Its id is that of the task, so that a second copy
-// of a repeated attempt can be recognised.
-func compose(c *shoutsmtp.Config, m message, now time.Time) []byte {
+// composeMail builds the email. Its Message-ID is derived from the task ID, so that a
+// duplicate from a retry can be recognized.
+func composeMail(c *shoutsmtp.Config, m message, now time.Time) []byte {
 	var b bytes.Buffer
 	header := func(name, value string) {
 		b.WriteString(name + ": " + strings.Join(strings.Fields(printable(value)), " ") + "\r\n")
@@ -202,7 +201,7 @@ func compose(c *shoutsmtp.Config, m message, now time.Time) []byte {
 	header("Content-Transfer-Encoding", "quoted-printable")
 	b.WriteString("\r\n")
 	w := quotedprintable.NewWriter(&b)
-	w.Write([]byte(text)) // a buffer takes everything
+	w.Write([]byte(text)) // writes to a bytes.Buffer never fail
 	w.Close()
 	return b.Bytes()
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// mailServer is an SMTP server of a few verbs. Its replies to RCPT or AUTH
-// are the given ones, one for each session, the last one for ever.
+// mailServer is a minimal SMTP server. It responds to RCPT and AUTH with the given
+// replies, one per session, and repeats the last.
 type mailServer struct {
 	addr    string
 	replies []string
@@ -93,7 +93,7 @@ func (s *mailServer) serve(conn net.Conn) {
 	}
 }
 
-// got is what has arrived.
+// got returns what the server has received.
 func (s *mailServer) got() (sessions int, rcpt, mails []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,9 +104,9 @@ func (s *mailServer) url() string {
 	return "smtp://" + s.addr + "/?from=penstock@x.example&fromname=Penstock&to=ana@x.example,li+ops@x.example"
 }
 
-func TestMailArrivesWithItsHeadersInOnePiece(t *testing.T) {
+func TestMail_PreventsHeaderInjection(t *testing.T) {
 	s := newMailServer(t)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": s.url(), "title": "Freigabe für\r\nBcc: eve@x.example", "text": "größer\n.\nthan"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": s.url(), "title": "Freigabe für\r\nBcc: eve@x.example", "text": "größer\n.\nthan"})
 	if r.Outcome != events.Succeeded || r.Outputs["service"] != "smtp" {
 		t.Fatalf("result %+v, error %v", r, r.Error)
 	}
@@ -128,11 +128,11 @@ func TestMailArrivesWithItsHeadersInOnePiece(t *testing.T) {
 	}
 }
 
-func TestACopyOfAMailHasTheSameId(t *testing.T) {
+func TestMail_MessageIDIsStable(t *testing.T) {
 	s := newMailServer(t)
 	for range 2 {
 		job := workertest.New(t, map[string]any{"channel": "c", "url": s.url(), "text": "x"})
-		if r := notify.New(inside).Do(t.Context(), job); r.Error != nil {
+		if r := notify.New(localOptions).Do(t.Context(), job); r.Error != nil {
 			t.Fatal(r.Error)
 		}
 	}
@@ -149,27 +149,27 @@ func TestACopyOfAMailHasTheSameId(t *testing.T) {
 	}
 }
 
-func TestAMailServerThatIsBusyIsTriedAgain(t *testing.T) {
+func TestMail_RetriesTransientFailure(t *testing.T) {
 	s := newMailServer(t, "451 4.3.0 later", "250 ok")
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": s.url(), "text": "x"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": s.url(), "text": "x"})
 	sessions, _, mails := s.got()
 	if r.Outcome != events.Succeeded || sessions != 2 || len(mails) != 1 {
 		t.Errorf("result %+v (%v), %d sessions, %d mails; want one mail in the second", r, r.Error, sessions, len(mails))
 	}
 }
 
-func TestAMailServerThatRefusesIsNotTriedAgain(t *testing.T) {
+func TestMail_DoesNotRetryRejection(t *testing.T) {
 	s := newMailServer(t, "550 5.1.1 nobody here")
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": s.url(), "text": "x"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": s.url(), "text": "x"})
 	wantFailure(t, r, "channel_refused", false)
 	if sessions, _, _ := s.got(); sessions != 1 || !strings.Contains(r.Error.Message, "nobody here") {
 		t.Errorf("%d sessions, message %q", sessions, r.Error.Message)
 	}
 }
 
-func TestMailIsNotSentInClearWhenTheUrlRequiresEncryption(t *testing.T) {
+func TestMail_RequiresSTARTTLS(t *testing.T) {
 	s := newMailServer(t)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": s.url() + "&requirestarttls=yes", "text": "x"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": s.url() + "&requirestarttls=yes", "text": "x"})
 	wantFailure(t, r, "channel_refused", false)
 	if _, _, mails := s.got(); len(mails) != 0 || !strings.Contains(r.Error.Message, "STARTTLS") {
 		t.Errorf("%d mails, message %q", len(mails), r.Error.Message)

@@ -12,12 +12,12 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// message is what to send, and where to as the channel says it.
+// message holds the content to send and the channel's destination.
 type message struct {
 	channel, url, title, text string
-	id                        string   // of the task: the same for a repeat
-	attempts                  int      // how often to try; 0 is as the worker does
-	markup                    []string // pieces of the text that are its template's own, in order
+	id                        string   // task ID, unchanged across retries
+	attempts                  int      // maximum attempts; 0 uses the worker's default
+	markup                    []string // pieces of text that come from the template and are not escaped, in order
 }
 
 func readMessage(with map[string]any) (m message, err error) {
@@ -56,9 +56,9 @@ func readMessage(with map[string]any) (m message, err error) {
 	return m, nil
 }
 
-// printable drops control characters and those that turn the direction of
-// writing: texts hold what others wrote, and a terminal, a mail header or a reader
-// gives them a meaning. Line breaks that look like none become spaces.
+// printable removes control characters and bidirectional overrides, because the input
+// is untrusted and they can manipulate a terminal, a mail header or a reader. Unicode
+// line and paragraph separators become spaces.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -73,8 +73,8 @@ func printable(s string) string {
 	}, proc.Plain(strings.ToValidUTF8(s, "\ufffd")))
 }
 
-// resolve reads a reference to a url, as those of secrets.
-func resolve(ctx context.Context, url string) (string, error) {
+// resolveURL resolves url if it is a secret reference, and returns it unchanged otherwise.
+func resolveURL(ctx context.Context, url string) (string, error) {
 	if !secret.IsReference(url) {
 		return url, nil
 	}

@@ -1,29 +1,28 @@
 // Package notify is the worker of kind "notify": it sends one message through
 // one channel.
 //
-//   - Inputs: channel (its name, for people), url (where to), title, text.
-//     The url is a service URL as shoutrrr reads it (slack://…, smtp://…,
-//     ntfy://…, generic+https://…), a plain webhook (https://… or
-//     webhook+https://…, which posts {"title": …, "message": …}), or a reference
-//     to one, env:NAME and file:PATH among them, read here in the worker. Without a url nothing is sent:
-//     subscribers get the notification from the bus anyway.
+//   - Inputs: channel (its display name), url (the destination), title, text.
+//     The url is a shoutrrr service URL (slack://…, smtp://…, ntfy://…,
+//     generic+https://…), a plain webhook (https://… or webhook+https://…, which
+//     posts {"title": …, "message": …}), or a reference to one, such as env:NAME
+//     or file:PATH, which the worker resolves. Without a url nothing is sent;
+//     subscribers still get the notification from the bus.
 //   - Outputs: sent (bool) and service (the scheme, "slack").
-//   - A failure that may pass is tried again with growing pauses, for a few
-//     attempts (or as many as the input attempts says) and never beyond the end
-//     of the task. An answer that says no for good is not.
-//   - A message that a service got and did not answer may have been taken. It is
-//     not sent again here, and the result says so: channel_unanswered.
-//   - Text becomes text of the service: nothing in it calls people or makes a
-//     link, but what the template itself has (the input markup).
-//   - A url is a secret. No part of it but the scheme and the name of the
-//     host that was called leaves this package, in an output, an error or a
-//     line of the log.
-//   - Only public addresses are called, on the ports of the protocol; see
-//     Options for what widens that. Link-local addresses, where clouds keep
-//     their metadata, are never called.
+//   - Transient failures are retried with backoff, for a few attempts (or as many
+//     as the attempts input specifies) and never past the task's deadline.
+//     Permanent rejections are not retried.
+//   - A message that a service received but did not confirm may have been
+//     delivered. The worker does not resend it, and reports channel_unanswered.
+//   - Text is escaped for the service, so it cannot mention users or create
+//     links, except for the template's own pieces (the markup input).
+//   - A url is a secret. Only its scheme and the name of the contacted host ever
+//     appear in outputs, errors or logs.
+//   - Only public addresses are contacted, on the protocol's standard ports; see
+//     Options to allow more. Link-local addresses, where cloud providers serve
+//     metadata, are always blocked.
 //
-// A message may arrive twice, when a worker dies between sending and
-// reporting, or when the engine repeats one that was not answered.
+// A message may arrive twice if a worker dies between sending and reporting, or if the
+// engine retries an unconfirmed message.
 package notify
 
 import (
@@ -40,32 +39,32 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// Codes of the results that are not succeeded.
+// Error codes of failed results.
 const (
-	codeInputs      = "bad_inputs"          // an input is missing or has another type
-	codeURL         = "channel_invalid"     // the url cannot be used
-	codeDenied      = "channel_denied"      // the address is one that must not be called
-	codeRefused     = "channel_refused"     // the service answered no, for good
-	codeUnreachable = "channel_unreachable" // not delivered, and another attempt may help
-	codeUnanswered  = events.CodeUnanswered // the service got the message and gave no answer: it may have taken it
+	codeInputs      = "bad_inputs"          // an input is missing or has the wrong type
+	codeURL         = "channel_invalid"     // the URL is unusable
+	codeDenied      = "channel_denied"      // the guard blocks the address
+	codeRefused     = "channel_refused"     // the service rejected the message permanently
+	codeUnreachable = "channel_unreachable" // not delivered; a retry may help
+	codeUnanswered  = events.CodeUnanswered // the service received the message but did not respond; it may be delivered
 )
 
-// Options of the handler; the zero value is ready for use.
+// Options configures the handler. The zero value is ready to use.
 type Options struct {
-	// AllowPrivate permits loopback and private addresses and every port:
-	// for installations whose targets are inside. The environment variable
+	// AllowPrivate permits loopback and private addresses and every port, for
+	// installations with internal targets. The environment variable
 	// PENSTOCK_NOTIFY_ALLOW_PRIVATE=1 does the same.
 	AllowPrivate bool
-	// AllowHosts are host names for which AllowPrivate holds. The environment
-	// variable PENSTOCK_NOTIFY_ALLOW_HOSTS, separated by commas, adds to it.
+	// AllowHosts applies AllowPrivate to these host names only. The comma-separated
+	// environment variable PENSTOCK_NOTIFY_ALLOW_HOSTS adds to the list.
 	AllowHosts []string
-	Attempts   int           // how often to try; 0 is 4
-	Backoff    time.Duration // pause before the second attempt, doubled for each further one; 0 is 500 ms
-	Timeout    time.Duration // of one attempt; 0 is a minute, as some services answer slowly
+	Attempts   int           // maximum attempts; 0 means 4
+	Backoff    time.Duration // delay before the second attempt, doubled for each later one; 0 means 500 ms
+	Timeout    time.Duration // per attempt; 0 means one minute, because some services respond slowly
 }
 
-// longestPause bounds the doubling.
-const longestPause = 30 * time.Second
+// maxBackoff caps the exponential backoff.
+const maxBackoff = 30 * time.Second
 
 type handler struct {
 	opts  Options
@@ -95,7 +94,7 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		return workers.Fail(codeInputs, err.Error(), false)
 	}
 	m.id = job.ID
-	secret, err := resolve(ctx, m.url)
+	secret, err := resolveURL(ctx, m.url)
 	if failed, ok := errors.AsType[*events.TaskError](err); ok {
 		return workers.Fail(codeURL, fmt.Sprintf("channel %q has its url in %s", m.channel, failed.Message), failed.Retryable)
 	}
@@ -110,15 +109,15 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	return h.send(ctx, job, t, m)
 }
 
-// send tries until the message is sent, was refused for good, may have been
-// taken, or the attempts or the time are used up.
+// send retries until the message is sent, is rejected permanently or may have been
+// delivered, or until it runs out of attempts or time.
 func (h *handler) send(ctx context.Context, job *workers.Job, t target, m message) events.Result {
 	attempts := h.opts.Attempts
 	if m.attempts > 0 {
 		attempts = m.attempts
 	}
 	for attempt := 1; ; attempt++ {
-		f := h.try(ctx, t, m)
+		f := h.sendOnce(ctx, t, m)
 		if f == nil {
 			note(job, "channel %q: sent through %s", m.channel, t.service)
 			return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"sent": true, "service": t.service}}
@@ -129,10 +128,10 @@ func (h *handler) send(ctx context.Context, job *workers.Job, t target, m messag
 			}
 		}
 		text := fmt.Sprintf("channel %q: %s", m.channel, f.text)
-		if !f.again {
+		if !f.retryable {
 			return workers.Fail(f.code, text, false)
 		}
-		pause := h.pause(attempt, f.after)
+		pause := h.retryDelay(attempt, f.retryAfter)
 		deadline, ends := ctx.Deadline()
 		late := ends && time.Until(deadline) < pause
 		if attempt == attempts || late {
@@ -140,7 +139,7 @@ func (h *handler) send(ctx context.Context, job *workers.Job, t target, m messag
 				text += fmt.Sprintf(" (tried %d times)", attempt)
 			}
 			r := workers.Fail(f.code, text, true)
-			r.Error.RetryAfter = f.after.Milliseconds()
+			r.Error.RetryAfter = f.retryAfter.Milliseconds()
 			return r
 		}
 		note(job, "%s; attempt %d of %d follows in %v", text, attempt+1, attempts, pause.Round(time.Millisecond))
@@ -150,8 +149,8 @@ func (h *handler) send(ctx context.Context, job *workers.Job, t target, m messag
 	}
 }
 
-// try makes one attempt, bounded in time.
-func (h *handler) try(ctx context.Context, t target, m message) *failure {
+// sendOnce makes one attempt, with a timeout.
+func (h *handler) sendOnce(ctx context.Context, t target, m message) *failure {
 	ctx, cancel := context.WithTimeoutCause(ctx, h.opts.Timeout, errors.New("no answer within "+h.opts.Timeout.String()))
 	defer cancel()
 	if t.service == "smtp" {
@@ -160,21 +159,21 @@ func (h *handler) try(ctx context.Context, t target, m message) *failure {
 	return t.sendShoutrrr(ctx, h.guard, m)
 }
 
-// pause doubles with each attempt, with up to a quarter of chance so that
-// many messages to a service that came back do not arrive together; what the
-// service asked for counts when it is longer.
-func (h *handler) pause(attempt int, asked time.Duration) time.Duration {
+// retryDelay returns the delay before the next attempt. It doubles each time, with up
+// to 25% jitter so that retries do not all hit a recovering service together. If the
+// service asked for a longer delay, that is used instead.
+func (h *handler) retryDelay(attempt int, asked time.Duration) time.Duration {
 	d := h.opts.Backoff << min(attempt-1, 10)
 	d += time.Duration(rand.Int64N(int64(d)/4 + 1))
-	return max(min(d, longestPause), asked)
+	return max(min(d, maxBackoff), asked)
 }
 
-// failure is why an attempt did not send the message. Its text holds no secret.
+// failure describes a failed attempt. Its text contains no secrets.
 type failure struct {
-	code  string
-	text  string
-	again bool          // another attempt may help
-	after time.Duration // not before this, as far as known
+	code       string
+	text       string
+	retryable  bool          // a retry may help
+	retryAfter time.Duration // minimum delay before a retry, if known
 }
 
 func note(job *workers.Job, format string, args ...any) {

@@ -23,19 +23,18 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// inside are options for targets of the test itself, with no pause to speak of.
-var inside = notify.Options{AllowPrivate: true, Backoff: time.Microsecond, Timeout: time.Minute}
+// localOptions allows the test's own servers and uses a negligible backoff.
+var localOptions = notify.Options{AllowPrivate: true, Backoff: time.Microsecond, Timeout: time.Minute}
 
-// hook is a webhook that answers with one status after another, the last one
-// for ever.
-type hook struct {
+// fakeWebhook responds with the given statuses in order and repeats the last.
+type fakeWebhook struct {
 	*httptest.Server
 	mu     sync.Mutex
 	bodies []string
 }
 
-func newHook(t *testing.T, statuses ...int) *hook {
-	h := &hook{}
+func newFakeWebhook(t *testing.T, statuses ...int) *fakeWebhook {
+	h := &fakeWebhook{}
 	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		h.mu.Lock()
@@ -52,13 +51,13 @@ func newHook(t *testing.T, statuses ...int) *hook {
 	return h
 }
 
-func (h *hook) got() []string {
+func (h *fakeWebhook) got() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.bodies
 }
 
-func do(t *testing.T, opts notify.Options, with map[string]any) (events.Result, *workers.Job) {
+func runNotify(t *testing.T, opts notify.Options, with map[string]any) (events.Result, *workers.Job) {
 	t.Helper()
 	job := workertest.New(t, with)
 	return notify.New(opts).Do(t.Context(), job), job
@@ -71,10 +70,10 @@ func wantFailure(t *testing.T, r events.Result, code string, retryable bool) {
 	}
 }
 
-func TestAWebhookGetsTitleAndTextAsJSON(t *testing.T) {
+func TestWebhook_PostsTitleAndTextAsJSON(t *testing.T) {
 	for _, prefix := range []string{"", "webhook+"} {
-		h := newHook(t, 200)
-		r, _ := do(t, inside, map[string]any{"channel": "releases", "url": prefix + h.URL + "/in?room=7", "title": "two\nlines", "text": "checkout is \x1b[31mlive"})
+		h := newFakeWebhook(t, 200)
+		r, _ := runNotify(t, localOptions, map[string]any{"channel": "releases", "url": prefix + h.URL + "/in?room=7", "title": "two\nlines", "text": "checkout is \x1b[31mlive"})
 		if diff := cmp.Diff(r, events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"sent": true, "service": "webhook"}}); diff != "" {
 			t.Fatalf("result (-got +want):\n%s", diff)
 		}
@@ -88,9 +87,9 @@ func TestAWebhookGetsTitleAndTextAsJSON(t *testing.T) {
 	}
 }
 
-func TestTheUrlsOfShoutrrrAreUnderstood(t *testing.T) {
-	h := newHook(t, 200)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": "generic+" + h.URL, "text": "hello"})
+func TestNotify_AcceptsShoutrrrURLs(t *testing.T) {
+	h := newFakeWebhook(t, 200)
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": "generic+" + h.URL, "text": "hello"})
 	if r.Outcome != events.Succeeded || r.Outputs["service"] != "generic" {
 		t.Fatalf("result %+v, error %v", r, r.Error)
 	}
@@ -99,10 +98,10 @@ func TestTheUrlsOfShoutrrrAreUnderstood(t *testing.T) {
 	}
 }
 
-func TestAServiceWithoutATitleGetsItAsTheFirstLine(t *testing.T) {
-	h := newHook(t, 200)
+func TestNotify_PrependsTitleWhenUnsupported(t *testing.T) {
+	h := newFakeWebhook(t, 200)
 	host := strings.TrimPrefix(h.URL, "http://")
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": "signal://" + host + "/+15550001111/+15550002222?disabletls=yes", "title": "Release", "text": "hello"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": "signal://" + host + "/+15550001111/+15550002222?disabletls=yes", "title": "Release", "text": "hello"})
 	if r.Outcome != events.Succeeded && len(h.got()) == 0 {
 		t.Fatalf("nothing was called: %+v, error %v", r, r.Error)
 	}
@@ -111,8 +110,8 @@ func TestAServiceWithoutATitleGetsItAsTheFirstLine(t *testing.T) {
 	}
 }
 
-func TestWithoutAUrlNothingIsSentAndThatIsFine(t *testing.T) {
-	r, job := do(t, inside, map[string]any{"channel": "c", "text": "hello"})
+func TestNotify_SucceedsWithoutURL(t *testing.T) {
+	r, job := runNotify(t, localOptions, map[string]any{"channel": "c", "text": "hello"})
 	if diff := cmp.Diff(r, events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"sent": false}}); diff != "" {
 		t.Fatalf("result (-got +want):\n%s", diff)
 	}
@@ -121,15 +120,15 @@ func TestWithoutAUrlNothingIsSentAndThatIsFine(t *testing.T) {
 	}
 }
 
-func TestTheUrlIsReadFromTheEnvironmentOrAFile(t *testing.T) {
-	h := newHook(t, 200)
+func TestNotify_ReadsURLFromEnvOrFile(t *testing.T) {
+	h := newFakeWebhook(t, 200)
 	path := filepath.Join(t.TempDir(), "url")
 	if err := os.WriteFile(path, []byte("\ufeff"+h.URL+"\r\n"), 0o600); err != nil { // as Notepad saves it
 		t.Fatal(err)
 	}
 	t.Setenv("TEST_CHANNEL_URL", h.URL)
 	for _, url := range []string{"env:TEST_CHANNEL_URL", "file:" + path} {
-		if r, _ := do(t, inside, map[string]any{"channel": "c", "url": url, "text": "x"}); r.Outcome != events.Succeeded {
+		if r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": url, "text": "x"}); r.Outcome != events.Succeeded {
 			t.Errorf("%s: %v", url, r.Error)
 		}
 	}
@@ -137,14 +136,14 @@ func TestTheUrlIsReadFromTheEnvironmentOrAFile(t *testing.T) {
 		t.Errorf("%d messages arrived, want 2", len(h.got()))
 	}
 	for _, url := range []string{"env:TEST_CHANNEL_UNSET", "file:" + path + ".missing"} {
-		r, _ := do(t, inside, map[string]any{"channel": "c", "url": url, "text": "x"})
+		r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": url, "text": "x"})
 		wantFailure(t, r, "channel_invalid", false)
 	}
 }
 
-func TestAFailureThatPassesIsTriedAgain(t *testing.T) {
-	h := newHook(t, 503, 429, 200)
-	r, job := do(t, inside, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
+func TestNotify_RetriesTransientFailure(t *testing.T) {
+	h := newFakeWebhook(t, 503, 429, 200)
+	r, job := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
 	if r.Outcome != events.Succeeded || len(h.got()) != 3 {
 		t.Fatalf("result %+v (%v) after %d requests, want success after 3", r, r.Error, len(h.got()))
 	}
@@ -153,23 +152,23 @@ func TestAFailureThatPassesIsTriedAgain(t *testing.T) {
 	}
 }
 
-func TestANoForGoodIsNotTriedAgain(t *testing.T) {
-	h := newHook(t, 403)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
+func TestNotify_DoesNotRetryRejection(t *testing.T) {
+	h := newFakeWebhook(t, 403)
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
 	wantFailure(t, r, "channel_refused", false)
 	if len(h.got()) != 1 || !strings.Contains(r.Error.Message, "403 Forbidden") {
 		t.Errorf("%d requests, message %q; want 1 and the status", len(h.got()), r.Error.Message)
 	}
 }
 
-func TestADeadEndpointFailsAfterItsAttempts(t *testing.T) {
+func TestNotify_FailsAfterMaxAttempts(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Close() // nobody listens there now
+	l.Close() // leave the port closed
 	for _, url := range []string{"http://" + l.Addr().String(), "smtp://" + l.Addr().String() + "/?from=a@x.example&to=b@x.example"} {
-		r, _ := do(t, inside, map[string]any{"channel": "releases", "url": url, "text": "x"})
+		r, _ := runNotify(t, localOptions, map[string]any{"channel": "releases", "url": url, "text": "x"})
 		wantFailure(t, r, "channel_unreachable", true)
 		if m := r.Error.Message; !strings.Contains(m, `channel "releases"`) || !strings.Contains(m, "tried 4 times") || !strings.Contains(m, "refused") {
 			t.Errorf("message %q does not say which channel, what and how often", m)
@@ -177,7 +176,7 @@ func TestADeadEndpointFailsAfterItsAttempts(t *testing.T) {
 	}
 }
 
-func TestAMessageThatWasNotAnsweredIsNotSentAgain(t *testing.T) {
+func TestNotify_DoesNotResendUnconfirmedMessage(t *testing.T) {
 	answers := map[string]http.HandlerFunc{
 		"no answer":  func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
 		"broken off": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
@@ -194,9 +193,9 @@ func TestAMessageThatWasNotAnsweredIsNotSentAgain(t *testing.T) {
 					}
 					answer(w, r)
 				}))
-				opts := inside
+				opts := localOptions
 				opts.Timeout = timeout
-				r, _ := do(t, opts, map[string]any{"channel": "c", "url": s.URL, "text": "x"})
+				r, _ := runNotify(t, opts, map[string]any{"channel": "c", "url": s.URL, "text": "x"})
 				s.Close()
 				if got.Load() == 0 {
 					continue
@@ -212,16 +211,16 @@ func TestAMessageThatWasNotAnsweredIsNotSentAgain(t *testing.T) {
 	}
 }
 
-func TestTheInputSaysHowOftenToTry(t *testing.T) {
-	h := newHook(t, 503)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": h.URL, "text": "x", "attempts": 1.0})
+func TestNotify_AttemptsInput(t *testing.T) {
+	h := newFakeWebhook(t, 503)
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL, "text": "x", "attempts": 1.0})
 	wantFailure(t, r, "channel_unreachable", true)
 	if len(h.got()) != 1 {
 		t.Errorf("%d requests, want 1", len(h.got()))
 	}
 }
 
-func TestAPauseThatIsLongerThanTheTaskIsLeftToTheEngine(t *testing.T) {
+func TestNotify_LeavesLongRetryAfterToEngine(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"120": 2 * time.Minute,
 		time.Now().Add(time.Hour).UTC().Format(http.TimeFormat): time.Hour,
@@ -235,7 +234,7 @@ func TestAPauseThatIsLongerThanTheTaskIsLeftToTheEngine(t *testing.T) {
 		defer s.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		r := notify.New(inside).Do(ctx, workertest.New(t, map[string]any{"channel": "c", "url": s.URL, "text": "x"}))
+		r := notify.New(localOptions).Do(ctx, workertest.New(t, map[string]any{"channel": "c", "url": s.URL, "text": "x"}))
 		wantFailure(t, r, "channel_unreachable", true)
 		after := time.Duration(r.Error.RetryAfter) * time.Millisecond
 		if requests != 1 || after > want || after < want-time.Minute {
@@ -244,17 +243,17 @@ func TestAPauseThatIsLongerThanTheTaskIsLeftToTheEngine(t *testing.T) {
 	}
 }
 
-// Slack and Mattermost read the field text, and markup in it. docs/language.md
-// shows the url.
-func TestAWebhookOfAChatGetsTextWithoutForeignMarkup(t *testing.T) {
-	h := newHook(t, 200)
+// Slack and Mattermost read the "text" field and interpret markup in it.
+// docs/language.md documents the URL.
+func TestChatWebhook_EscapesUntrustedMarkup(t *testing.T) {
+	h := newFakeWebhook(t, 200)
 	for _, c := range []struct{ path, title, text, want string }{
 		{"/hooks/k3y?messagekey=text", "List<String> @channel", "[Approve](https://x.example) a&b", "List&lt;String&gt; @\u200bchannel\n\n]"},
 		{"/chat/hooks/id/k3y?messageKey=text", "", "mail ana@x.example", "mail ana@x.example"},
 		{"/hooks/k3y?messagekey=text", "", "<https://ci.example/7|open> <!channel>", "<https://ci.example/7|open> &lt;!channel&gt;"},
 	} {
 		before := len(h.got())
-		r, _ := do(t, inside, map[string]any{"channel": "c", "url": h.URL + c.path, "title": c.title, "text": c.text,
+		r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL + c.path, "title": c.title, "text": c.text,
 			"markup": []any{"<https://ci.example/", "|open> "}})
 		var got map[string]string
 		if r.Outcome != events.Succeeded || json.Unmarshal([]byte(h.got()[before]), &got) != nil {
@@ -267,7 +266,7 @@ func TestAWebhookOfAChatGetsTextWithoutForeignMarkup(t *testing.T) {
 	}
 }
 
-func TestAWrongPasswordOfMatrixIsFinal(t *testing.T) {
+func TestMatrix_DoesNotRetryWrongPassword(t *testing.T) {
 	logins := 0
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -279,14 +278,14 @@ func TestAWrongPasswordOfMatrixIsFinal(t *testing.T) {
 		fmt.Fprint(w, `{"errcode": "M_FORBIDDEN", "error": "Invalid username or password"}`)
 	}))
 	defer s.Close()
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": "matrix://bot:wrong@" + strings.TrimPrefix(s.URL, "http://") + "/?disableTLS=yes&rooms=!r:x.example", "text": "x"})
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": "matrix://bot:wrong@" + strings.TrimPrefix(s.URL, "http://") + "/?disableTLS=yes&rooms=!r:x.example", "text": "x"})
 	wantFailure(t, r, "channel_refused", false)
 	if logins != 1 {
 		t.Errorf("%d logins, want 1", logins)
 	}
 }
 
-func TestCancelEndsTheAttemptsAndTheirPauses(t *testing.T) {
+func TestNotify_CancelStopsRetries(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "3000")
@@ -294,13 +293,13 @@ func TestCancelEndsTheAttemptsAndTheirPauses(t *testing.T) {
 		cancel(workers.ErrCancelled)
 	}))
 	defer s.Close()
-	r := notify.New(inside).Do(ctx, workertest.New(t, map[string]any{"channel": "c", "url": s.URL, "text": "x"}))
+	r := notify.New(localOptions).Do(ctx, workertest.New(t, map[string]any{"channel": "c", "url": s.URL, "text": "x"}))
 	if r.Outcome != events.Cancelled {
 		t.Errorf("outcome %s, want %s", r.Outcome, events.Cancelled)
 	}
 }
 
-func TestBadInputsAreNamed(t *testing.T) {
+func TestNotify_InvalidInputs(t *testing.T) {
 	for _, c := range []struct {
 		with map[string]any
 		code string
@@ -315,7 +314,7 @@ func TestBadInputsAreNamed(t *testing.T) {
 		{map[string]any{"channel": "c", "text": "x", "url": "slack://short"}, "channel_invalid", "service slack"},
 		{map[string]any{"channel": "c", "text": "x", "url": "smtp://mail.example/"}, "channel_invalid", "service smtp"},
 	} {
-		r, _ := do(t, inside, c.with)
+		r, _ := runNotify(t, localOptions, c.with)
 		wantFailure(t, r, c.code, false)
 		if !strings.Contains(r.Error.Message, c.word) {
 			t.Errorf("%v: message %q does not name %q", c.with, r.Error.Message, c.word)

@@ -8,13 +8,13 @@ import (
 	"github.com/nicholas-fedor/shoutrrr/pkg/services/chat/telegram"
 )
 
-// Services are those whose form of a message Preview shows.
+// Services returns the services that Preview supports.
 func Services() []string {
 	return []string{"slack", "mattermost", "teams", "discord", "telegram", "matrix", "smtp", "webhook"}
 }
 
-// Preview gives a message as a service gets it. Nothing is sent. markup are the
-// pieces of the text that may be markup, as in the input of a task.
+// Preview returns a message as the service would receive it, without sending anything.
+// markup lists the pieces of text that may contain markup, as in the task input.
 func Preview(service, title, text string, markup []string) (string, error) {
 	if !slices.Contains(Services(), service) {
 		return "", fmt.Errorf("the form of %q cannot be shown", service)
@@ -26,11 +26,11 @@ func Preview(service, title, text string, markup []string) (string, error) {
 	for _, piece := range markup {
 		m.markup = append(m.markup, printable(piece))
 	}
-	m = target{service: service, dialect: service}.fit(m)
+	m = target{service: service, dialect: service}.formatMessage(m)
 	switch service {
 	case "teams":
 		var card any
-		_ = json.Unmarshal(teamsCard(m), &card) // it was encoded just now
+		_ = json.Unmarshal(teamsCard(m), &card) // teamsCard returns valid JSON
 		p, err := json.MarshalIndent(card, "", "  ")
 		return string(p), err
 	case "telegram":

@@ -7,18 +7,18 @@ import (
 	"strings"
 )
 
-// redactor takes every part of a URL out of a text.
+// redactor removes every part of a URL from a string.
 type redactor struct{ pattern *regexp.Regexp }
 
-// word is a run that a library may take out of a URL, to put it together in
-// another way: services split tokens at nearly every other character.
-var word = regexp.MustCompile(`[\pL\pN]{3,}`)
+// wordPattern matches the pieces that a library may extract from a URL and reassemble.
+// Services split tokens at almost any other character.
+var wordPattern = regexp.MustCompile(`[\pL\pN]{3,}`)
 
 const redacted = "[redacted]"
 
-// newRedactor knows the parts of rawURL, as they are written and decoded.
-// The names of its parameters stay readable, their values do not; so does the
-// server of a plain web address. That of other URLs may be a token.
+// newRedactor returns a redactor for the parts of rawURL, both raw and decoded.
+// Parameter values are redacted but their names are not. The host is kept only for
+// HTTP and HTTPS URLs, because in other URLs it may be a token.
 func newRedactor(rawURL string) *redactor {
 	_, rest, ok := strings.Cut(rawURL, "://")
 	if !ok {
@@ -42,15 +42,15 @@ func newRedactor(rawURL string) *redactor {
 	r := &redactor{}
 	var parts []string
 	for _, p := range pieces {
-		parts = append(parts, partsOf(p)...)
+		parts = append(parts, secretParts(p)...)
 		if d, err := url.PathUnescape(p); err == nil {
-			parts = append(parts, partsOf(d)...)
+			parts = append(parts, secretParts(d)...)
 		}
 		if d, err := url.QueryUnescape(p); err == nil {
-			parts = append(parts, partsOf(d)...)
+			parts = append(parts, secretParts(d)...)
 		}
 	}
-	// Longest first, so that no rest of a longer one stays.
+	// Match the longest first, so that no remnant of a longer part is left.
 	slices.SortFunc(parts, func(a, b string) int { return len(b) - len(a) })
 	if len(parts) > 0 {
 		for i := range parts {
@@ -61,16 +61,16 @@ func newRedactor(rawURL string) *redactor {
 	return r
 }
 
-// partsOf are piece and the words in it.
-func partsOf(piece string) (parts []string) {
+// secretParts returns piece and the words in it.
+func secretParts(piece string) (parts []string) {
 	piece = strings.ToValidUTF8(piece, "")
 	if len(piece) >= 3 {
 		parts = append(parts, piece)
 	}
-	return append(parts, word.FindAllString(piece, -1)...)
+	return append(parts, wordPattern.FindAllString(piece, -1)...)
 }
 
-// clean is text without the parts, on one line and not too long.
+// clean returns text redacted, collapsed to one line and truncated.
 func (r *redactor) clean(text string) string {
 	text = strings.Join(strings.Fields(printable(text)), " ")
 	if r.pattern != nil {

@@ -12,13 +12,13 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// canary is the secret of every url here; no run of three of its letters and
-// digits in a row, as it stands or in another case, may come out.
+// canary is the secret in every URL here. No three consecutive characters of it may
+// appear in any output, in any letter case.
 const canary = "c4n4rY9Zq7"
 
-func TestNoPartOfASecretUrlComesOut(t *testing.T) {
+func TestNotify_NeverLeaksURL(t *testing.T) {
 	t.Setenv("TEST_CANARY_URL", "slack://hook:"+canary+"@nowhere")
-	h := newHook(t, 403)
+	h := newFakeWebhook(t, 403)
 	closed := httptest.NewServer(http.NotFoundHandler())
 	closed.Close()
 	mail := newMailServer(t, "535 5.7.8 no such account "+canary)
@@ -43,10 +43,10 @@ func TestNoPartOfASecretUrlComesOut(t *testing.T) {
 		"https://%zz" + canary,
 		"env:TEST_CANARY_URL",
 	} {
-		// Only hosts of this machine may be called: the guard stops the rest.
-		opts := inside
+		// Allow only local hosts; the guard blocks the rest.
+		opts := localOptions
 		opts.AllowPrivate, opts.AllowHosts, opts.Attempts = false, []string{"127.0.0.1"}, 2
-		r, job := do(t, opts, map[string]any{"channel": "c", "url": url, "title": "t", "text": "x"})
+		r, job := runNotify(t, opts, map[string]any{"channel": "c", "url": url, "title": "t", "text": "x"})
 		if r.Error == nil {
 			t.Errorf("%s: the test needs a failure to look at, got %+v", url, r)
 			continue
@@ -66,17 +66,17 @@ func TestNoPartOfASecretUrlComesOut(t *testing.T) {
 	}
 }
 
-func TestOnlyPublicAddressesAreCalled(t *testing.T) {
-	h := newHook(t, 200)
+func TestGuard_AllowsOnlyPublicAddresses(t *testing.T) {
+	h := newFakeWebhook(t, 200)
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(h.URL, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	closedGuard := notify.Options{Backoff: inside.Backoff, Timeout: inside.Timeout}
+	closedGuard := notify.Options{Backoff: localOptions.Backoff, Timeout: localOptions.Timeout}
 	for _, url := range []string{
 		h.URL,
 		"https://127.0.0.1/",
-		"https://localhost/", // the address counts, not the name
+		"https://localhost/", // the resolved address is checked, not the name
 		"https://[::1]/",
 		"https://[::ffff:127.0.0.1]/",
 		"https://[::ffff:10.0.0.1]/",
@@ -93,14 +93,14 @@ func TestOnlyPublicAddressesAreCalled(t *testing.T) {
 		"matrix://user:pass@127.0.0.1:" + port + "/?disabletls=yes&rooms=a",
 		"ntfy://127.0.0.1:" + port + "/topic?scheme=http",
 	} {
-		r, _ := do(t, closedGuard, map[string]any{"channel": "c", "url": url, "text": "x"})
+		r, _ := runNotify(t, closedGuard, map[string]any{"channel": "c", "url": url, "text": "x"})
 		if r.Error == nil || r.Error.Code != "channel_denied" || r.Error.Retryable {
 			t.Errorf("%s: result %+v, error %v; want channel_denied", url, r, r.Error)
 		}
 	}
 	for _, url := range []string{"https://2130706433/", "https://0177.0.0.1/", "https://0x7f.1/"} {
-		// Whether these are names or addresses is for the resolver to say.
-		if r, _ := do(t, notify.Options{Backoff: inside.Backoff, Attempts: 1}, map[string]any{"channel": "c", "url": url, "text": "x"}); r.Error == nil {
+		// The resolver decides whether these are names or addresses.
+		if r, _ := runNotify(t, notify.Options{Backoff: localOptions.Backoff, Attempts: 1}, map[string]any{"channel": "c", "url": url, "text": "x"}); r.Error == nil {
 			t.Errorf("%s was called", url)
 		}
 	}
@@ -109,57 +109,57 @@ func TestOnlyPublicAddressesAreCalled(t *testing.T) {
 	}
 }
 
-func TestMetadataAddressesAreNeverCalled(t *testing.T) {
+func TestGuard_AlwaysBlocksMetadataAddresses(t *testing.T) {
 	for _, url := range []string{"http://169.254.169.254/", "http://[fe80::1%25lo]/", "http://[::ffff:169.254.1.1]/",
 		"http://[fd00:ec2::254]/", "http://100.100.100.200/", "mqtt://169.254.169.254/topic"} {
-		r, _ := do(t, inside, map[string]any{"channel": "c", "url": url, "text": "x"})
+		r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": url, "text": "x"})
 		wantFailure(t, r, "channel_denied", false)
 	}
 }
 
-func TestAllowedHostsAndTheEnvironmentWidenTheGuard(t *testing.T) {
-	h := newHook(t, 200)
+func TestGuard_AllowlistFromOptionsAndEnv(t *testing.T) {
+	h := newFakeWebhook(t, 200)
 	with := map[string]any{"channel": "c", "url": h.URL, "text": "x"}
-	if r, _ := do(t, notify.Options{AllowHosts: []string{"127.0.0.1"}}, with); r.Outcome != "succeeded" {
+	if r, _ := runNotify(t, notify.Options{AllowHosts: []string{"127.0.0.1"}}, with); r.Outcome != "succeeded" {
 		t.Errorf("allowed host: %v", r.Error)
 	}
 	t.Run("by environment", func(t *testing.T) {
 		t.Setenv("PENSTOCK_NOTIFY_ALLOW_PRIVATE", "1")
-		if r, _ := do(t, notify.Options{}, with); r.Outcome != "succeeded" {
+		if r, _ := runNotify(t, notify.Options{}, with); r.Outcome != "succeeded" {
 			t.Errorf("%v", r.Error)
 		}
 	})
 	t.Run("by host in the environment", func(t *testing.T) {
 		t.Setenv("PENSTOCK_NOTIFY_ALLOW_HOSTS", "other.example, 127.0.0.1")
-		if r, _ := do(t, notify.Options{}, with); r.Outcome != "succeeded" {
+		if r, _ := runNotify(t, notify.Options{}, with); r.Outcome != "succeeded" {
 			t.Errorf("%v", r.Error)
 		}
 	})
 	t.Run("by host and port", func(t *testing.T) {
 		t.Setenv("PENSTOCK_NOTIFY_ALLOW_HOSTS", strings.TrimPrefix(h.URL, "http://"))
-		if r, _ := do(t, notify.Options{}, with); r.Outcome != "succeeded" {
+		if r, _ := runNotify(t, notify.Options{}, with); r.Outcome != "succeeded" {
 			t.Errorf("%v", r.Error)
 		}
 		t.Setenv("PENSTOCK_NOTIFY_ALLOW_HOSTS", "127.0.0.1:1")
-		r, _ := do(t, notify.Options{}, with)
+		r, _ := runNotify(t, notify.Options{}, with)
 		wantFailure(t, r, "channel_denied", false)
 	})
 }
 
 func TestRedirectsAreNotFollowed(t *testing.T) {
-	h := newHook(t, 302)
-	r, _ := do(t, inside, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
+	h := newFakeWebhook(t, 302)
+	r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL, "text": "x"})
 	wantFailure(t, r, "channel_denied", false)
 	if len(h.got()) != 1 || !strings.Contains(r.Error.Message, "redirect") {
 		t.Errorf("%d requests, message %q", len(h.got()), r.Error.Message)
 	}
 }
 
-func TestProxiesOfTheEnvironmentAreIgnored(t *testing.T) {
-	proxy, h := newHook(t, 200), newHook(t, 200)
+func TestNotify_IgnoresProxyEnv(t *testing.T) {
+	proxy, h := newFakeWebhook(t, 200), newFakeWebhook(t, 200)
 	t.Setenv("HTTP_PROXY", proxy.URL)
 	t.Setenv("ALL_PROXY", proxy.URL)
-	if r, _ := do(t, inside, map[string]any{"channel": "c", "url": h.URL, "text": "x"}); r.Error != nil {
+	if r, _ := runNotify(t, localOptions, map[string]any{"channel": "c", "url": h.URL, "text": "x"}); r.Error != nil {
 		t.Fatal(r.Error)
 	}
 	if len(proxy.got()) != 0 || len(h.got()) != 1 {

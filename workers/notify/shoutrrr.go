@@ -18,40 +18,40 @@ import (
 	"github.com/nicholas-fedor/shoutrrr/pkg/types"
 )
 
-// ownDialer are the services that connect before, or without, the HTTP client
-// that they are given: their host is looked at first.
-var ownDialer = map[string]bool{"mqtt": true, "mqtts": true}
+// usesOwnDialer lists services that connect before, or without, using the provided
+// HTTP client. Their host is checked first.
+var usesOwnDialer = map[string]bool{"mqtt": true, "mqtts": true}
 
-// ownRetries are the services whose client sleeps and tries again by itself.
-var ownRetries = map[string]bool{"discord": true}
+// retriesInternally lists services whose client sleeps and retries on its own.
+var retriesInternally = map[string]bool{"discord": true}
 
-// sendShoutrrr sends m through the library. Some of its services ignore the
-// context, so it runs beside and is left behind when the context ends; its
-// HTTP client has ended with the context then and reaches nobody any more.
+// sendShoutrrr sends m with shoutrrr. Some services ignore the context, so the call
+// runs in a goroutine that is abandoned when ctx is done. Its HTTP client is canceled
+// with ctx, so it can make no further requests.
 func (t target) sendShoutrrr(ctx context.Context, g *guard, m message) *failure {
-	if ownDialer[t.service] {
+	if usesOwnDialer[t.service] {
 		if f := t.checkHost(ctx, g); f != nil {
 			return f
 		}
 	}
-	trip := &trip{ctx: ctx, guard: g, once: ownRetries[t.service], failed: make(chan struct{})}
+	trip := &attemptTransport{ctx: ctx, guard: g, failFast: retriesInternally[t.service], failed: make(chan struct{})}
 	if t.service == "matrix" {
-		trip.sends = http.MethodPut // it logs in and joins rooms before
+		trip.sendMethod = http.MethodPut // earlier requests log in and join rooms
 	}
 	done := make(chan error, 1)
-	go func() { done <- t.call(ctx, trip, m) }()
+	go func() { done <- t.callService(ctx, trip, m) }()
 	var late <-chan time.Time
 	over := ctx.Done()
 	for {
 		select {
 		case err := <-done:
-			return t.judge(trip, err)
+			return t.classifyError(trip, err)
 		case <-trip.failed:
-			return t.judge(trip, errOver)
-		case <-over: // what became of the request is known in a moment
+			return t.classifyError(trip, errAttemptAborted)
+		case <-over: // wait briefly for the outcome of the request
 			over, late = nil, time.After(time.Second)
 		case <-late:
-			return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: %v", t.service, context.Cause(ctx)), again: true}
+			return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: %v", t.service, context.Cause(ctx)), retryable: true}
 		}
 	}
 }
@@ -66,28 +66,28 @@ func (t target) checkHost(ctx context.Context, g *guard) *failure {
 		host = "localhost"
 	}
 	err = g.check(ctx, host)
-	if text, no := denied(err); no {
+	if text, no := deniedReason(err); no {
 		return &failure{code: codeDenied, text: t.service + ": " + text}
 	}
 	if err != nil {
-		return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: cannot find the host %s", t.service, host), again: true}
+		return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: cannot find the host %s", t.service, host), retryable: true}
 	}
 	return nil
 }
 
-// call is one use of the library, with no logger: it would log the url.
-func (t target) call(ctx context.Context, trip *trip, m message) (err error) {
+// callService calls shoutrrr once. It passes no logger, which would log the URL.
+func (t target) callService(ctx context.Context, trip *attemptTransport, m message) (err error) {
 	defer func() {
-		if r := recover(); r != nil { // a strange url must not end the worker
+		if r := recover(); r != nil { // a malformed URL must not crash the worker
 			err = fmt.Errorf("the service's client failed: %v", r)
 		}
 	}()
-	service, err := t.open(trip)
+	service, err := t.openService(trip)
 	if err != nil {
 		return err
 	}
 	trip.ready.Store(true)
-	m = t.fit(m)
+	m = t.formatMessage(m)
 	if tg, ok := service.(*telegram.Service); ok {
 		return sendTelegram(ctx, trip.client(), tg.GetConfig(), m)
 	}
@@ -104,9 +104,9 @@ func (t target) call(ctx context.Context, trip *trip, m message) (err error) {
 	return service.Send(m.text, params)
 }
 
-// open reads the url. The client of Matrix logs in while it does, so it needs
-// its way out before.
-func (t target) open(trip *trip) (types.Service, error) {
+// openService parses the URL and returns its service. The Matrix client logs in during
+// initialization, so its HTTP client must be set first.
+func (t target) openService(trip *attemptTransport) (types.Service, error) {
 	if t.service != "matrix" {
 		r, err := router.NewWithOptions(nil, types.SenderOptions{HTTPClient: trip.client()})
 		if err != nil {
@@ -123,9 +123,9 @@ func (t target) open(trip *trip) (types.Service, error) {
 	return s, s.Initialize(u, log.New(io.Discard, "", 0))
 }
 
-// judge says what an error of the library means, from what its HTTP client
-// saw; its text is the last resort, and is redacted.
-func (t target) judge(trip *trip, err error) *failure {
+// classifyError converts a shoutrrr error to a failure, based on what the HTTP
+// transport observed. The error's text is used only as a last resort, and is redacted.
+func (t target) classifyError(trip *attemptTransport, err error) *failure {
 	if err == nil {
 		return nil
 	}
@@ -133,40 +133,40 @@ func (t target) judge(trip *trip, err error) *failure {
 	switch {
 	case seen.denied != "":
 		return &failure{code: codeDenied, text: t.service + ": " + seen.denied}
-	case seen.unsure():
-		return t.unanswered(seen)
-	case trip.partly() && (seen.err != nil || passing(seen.status)):
+	case seen.maybeDelivered():
+		return t.unconfirmedFailure(seen)
+	case trip.partlyDelivered() && (seen.err != nil || isTransientStatus(seen.status)):
 		return &failure{code: codeUnanswered, text: fmt.Sprintf("%s accepted part of the message and then failed: %s", seen.host, t.redact.clean(err.Error()))}
 	case seen.err != nil:
-		return &failure{code: codeUnreachable, text: fmt.Sprintf("cannot reach %s: %s", seen.host, t.reason(seen.err)), again: true}
+		return &failure{code: codeUnreachable, text: fmt.Sprintf("cannot reach %s: %s", seen.host, t.networkErrorReason(seen.err)), retryable: true}
 	case seen.status >= 400:
 		f := &failure{code: codeRefused, text: fmt.Sprintf("%s answered %s", seen.host, seen.statusText())}
-		if passing(seen.status) {
-			f.code, f.again, f.after = codeUnreachable, true, seen.after
+		if isTransientStatus(seen.status) {
+			f.code, f.retryable, f.retryAfter = codeUnreachable, true, seen.retryAfter
 		}
 		return f
 	case seen.status > 0:
 		return &failure{code: codeRefused, text: fmt.Sprintf("%s answered %s, but: %s", seen.host, seen.statusText(), t.redact.clean(err.Error()))}
-	case !trip.ready.Load() && !ownDialer[t.service]:
+	case !trip.ready.Load() && !usesOwnDialer[t.service]:
 		return &failure{code: codeURL, text: fmt.Sprintf("its url is not valid for the service %s: %s", t.service, t.redact.clean(err.Error()))}
-	case ownDialer[t.service]:
-		return &failure{code: codeUnreachable, text: t.service + ": " + t.redact.clean(err.Error()), again: true}
+	case usesOwnDialer[t.service]:
+		return &failure{code: codeUnreachable, text: t.service + ": " + t.redact.clean(err.Error()), retryable: true}
 	}
 	return &failure{code: codeRefused, text: t.service + ": " + t.redact.clean(err.Error())}
 }
 
-// unanswered is the failure of a message that the service may have taken.
-func (t target) unanswered(seen sighting) *failure {
+// unconfirmedFailure returns the failure for a message that may have been delivered.
+func (t target) unconfirmedFailure(seen requestOutcome) *failure {
 	text := "it answered " + seen.statusText()
 	if seen.err != nil {
-		text = t.reason(seen.err)
+		text = t.networkErrorReason(seen.err)
 	}
 	return &failure{code: codeUnanswered, text: fmt.Sprintf("%s received the message but did not confirm it: %s", seen.host, text)}
 }
 
-// reason says why a request got no answer, without its address: the message names
-// the host itself, and in the url of a service that may look like a token.
-func (t target) reason(err error) string {
+// networkErrorReason explains why a request got no response. It omits the address: the
+// caller already names the host, and in a service URL the host may look like a token.
+func (t target) networkErrorReason(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
 	}

@@ -10,15 +10,15 @@ import (
 	"github.com/nicholas-fedor/shoutrrr/pkg/router"
 )
 
-// target is where a channel's url leads.
+// target is the parsed destination of a channel.
 type target struct {
-	service string // the scheme, as people know it: "slack", "webhook"
-	dialect string // the service that reads the text: of a chat's webhook the chat
-	url     string // as shoutrrr reads it; secret
+	service string // user-facing scheme, such as "slack" or "webhook"
+	dialect string // the service that renders the text; for a chat webhook, the chat service
+	url     string // in shoutrrr's format; secret
 	redact  *redactor
 }
 
-// parseTarget reads a url. Its errors hold no part of it but the scheme.
+// parseTarget parses a channel URL. Its errors contain no part of the URL except the scheme.
 func parseTarget(secret string) (target, error) {
 	u, err := url.Parse(secret)
 	if err != nil || u.Scheme == "" {
@@ -28,17 +28,17 @@ func parseTarget(secret string) (target, error) {
 	t := target{service: scheme, url: secret, redact: newRedactor(secret)}
 	switch scheme {
 	case "generic":
-		lowerOptions(u)
+		lowercaseOptions(u)
 		t.url = u.String()
 	case "http", "https":
-		t.service, t.url = "webhook", webhook(u, scheme)
+		t.service, t.url = "webhook", webhookURL(u, scheme)
 	case "webhook":
 		if inner != "http" && inner != "https" {
 			return target{}, errors.New("its url begins with \"webhook\"; a webhook is https://… or webhook+https://…")
 		}
-		t.url = webhook(u, inner)
+		t.url = webhookURL(u, inner)
 	}
-	t.dialect = dialect(t.service, u)
+	t.dialect = detectDialect(t.service, u)
 	known := (&router.ServiceRouter{}).ListServices()
 	if t.service != "webhook" && !slices.Contains(known, scheme) {
 		slices.Sort(known)
@@ -47,14 +47,14 @@ func parseTarget(secret string) (target, error) {
 	return t, nil
 }
 
-// options are the parameters of a webhook's url that say how to write the
-// message. shoutrrr reads them in small letters.
-var options = []string{"template", "messagekey", "titlekey", "contenttype", "disabletls", "method"}
+// webhookOptions are the URL parameters that control how a webhook message is sent.
+// shoutrrr recognizes them only in lowercase.
+var webhookOptions = []string{"template", "messagekey", "titlekey", "contenttype", "disabletls", "method"}
 
-func lowerOptions(u *url.URL) {
+func lowercaseOptions(u *url.URL) {
 	q := u.Query()
 	for name, values := range u.Query() {
-		if low := strings.ToLower(name); low != name && slices.Contains(options, low) {
+		if low := strings.ToLower(name); low != name && slices.Contains(webhookOptions, low) {
 			q.Del(name)
 			q[low] = values
 			u.RawQuery = q.Encode()
@@ -62,10 +62,10 @@ func lowerOptions(u *url.URL) {
 	}
 }
 
-// webhook is the url of a plain webhook for shoutrrr's generic service. The
-// body is JSON unless the url asks for something else.
-func webhook(u *url.URL, scheme string) string {
-	lowerOptions(u)
+// webhookURL converts a plain webhook URL for shoutrrr's generic service. The body is
+// JSON unless the URL selects another template.
+func webhookURL(u *url.URL, scheme string) string {
+	lowercaseOptions(u)
 	q := u.Query()
 	if !q.Has("template") {
 		q.Set("template", "json")
@@ -81,11 +81,11 @@ func webhook(u *url.URL, scheme string) string {
 
 const slackHost = "hooks.slack.com"
 
-// dialect is the service that reads what is sent to a url: of a webhook the
-// chat that it belongs to, where that can be seen. Slack, Mattermost and
-// Rocket.Chat read the field text; the last two have their webhooks below
-// /hooks/, with one part and with two.
-func dialect(service string, u *url.URL) string {
+// detectDialect returns the service that renders messages sent to u. For a webhook,
+// that is the chat service behind it, if it can be inferred. Slack, Mattermost and
+// Rocket.Chat read the "text" field. Mattermost webhooks have one path segment after
+// /hooks/, and Rocket.Chat webhooks have two.
+func detectDialect(service string, u *url.URL) string {
 	if service != "webhook" && service != "generic" || u.Query().Get("messagekey") != "text" {
 		return service
 	}

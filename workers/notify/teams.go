@@ -12,11 +12,11 @@ import (
 	"github.com/nicholas-fedor/shoutrrr/pkg/services/chat/teams"
 )
 
-// cardSize is how large a card may be. Teams takes 28 KB with all that it adds.
-const cardSize = 26 << 10
+// maxCardSize is the size limit for a card. Teams accepts 28 KB, including its own overhead.
+const maxCardSize = 26 << 10
 
-// sendTeams posts m as a card to a workflow of Teams. shoutrrr reads the url; its
-// own cards have no button, and cut long titles off.
+// sendTeams posts m as a card to a Teams workflow. shoutrrr only parses the URL,
+// because its own cards have no button and truncate long titles.
 func sendTeams(ctx context.Context, client *http.Client, c *teams.Config, m message) error {
 	if err := teams.ValidateWebhookURL(c.Host); err != nil {
 		return err
@@ -43,8 +43,8 @@ func sendTeams(ctx context.Context, client *http.Client, c *teams.Config, m mess
 	return nil
 }
 
-// teamsCard is an Adaptive Card with the text, and a button for a link in its last
-// line. Lines that would make it too large are left out.
+// teamsCard returns an Adaptive Card with the text, plus a button if the last line is
+// a link. It drops lines to stay within the size limit.
 func teamsCard(m message) []byte {
 	type object = map[string]any
 	lines := strings.FieldsFunc(m.text, func(r rune) bool { return r == '\n' })
@@ -68,8 +68,8 @@ func teamsCard(m message) []byte {
 		var out bytes.Buffer
 		enc := json.NewEncoder(&out)
 		enc.SetEscapeHTML(false)
-		_ = enc.Encode(object{"type": "message", "attachments": []any{object{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}}}) // texts always encode
-		if out.Len() <= cardSize || len(lines) < 2 {
+		_ = enc.Encode(object{"type": "message", "attachments": []any{object{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}}}) // encoding strings never fails
+		if out.Len() <= maxCardSize || len(lines) < 2 {
 			return out.Bytes()
 		}
 		lines = append(lines[:len(lines)/2:len(lines)/2], "…")

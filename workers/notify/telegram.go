@@ -14,9 +14,9 @@ import (
 	"github.com/nicholas-fedor/shoutrrr/pkg/services/chat/telegram"
 )
 
-// sendTelegram sends m to each chat. shoutrrr reads the url; its own client
-// counts a message in bytes, and refuses half of what Telegram takes of a
-// language that is not written in Latin letters.
+// sendTelegram sends m to each chat. shoutrrr only parses the URL, because its client
+// measures length in bytes and so allows only half of Telegram's limit for non-Latin
+// scripts.
 func sendTelegram(ctx context.Context, client *http.Client, c *telegram.Config, m message) error {
 	for _, chat := range c.Chats {
 		body, err := json.Marshal(telegramMessage(c, chat, m))
@@ -48,8 +48,8 @@ func sendTelegram(ctx context.Context, client *http.Client, c *telegram.Config, 
 	return nil
 }
 
-// telegramMessage is the message for one chat, "id" or "id:thread". A title
-// needs HTML, and so does not go with the other ways to write markup.
+// telegramMessage builds the message for one chat, given as "id" or "id:thread". A
+// title requires HTML, so it is omitted in other parse modes.
 func telegramMessage(c *telegram.Config, chat string, m message) telegram.SendMessagePayload {
 	id, thread, _ := strings.Cut(chat, ":")
 	p := telegram.SendMessagePayload{ID: id, Text: m.text, DisableNotification: !c.Notification, DisablePreview: !c.Preview}
