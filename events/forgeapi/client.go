@@ -18,32 +18,32 @@ import (
 )
 
 const (
-	timeout      = 20 * time.Second // of a request with its answer
-	maxAnswer    = 16 << 20         // bytes
-	maxRedirects = 5
+	requestTimeout  = 20 * time.Second // per request, including the response
+	maxResponseSize = 16 << 20         // bytes
+	maxRedirects    = 5
 )
 
-// Client sends requests to the API of a forge.
+// Client sends requests to a Git provider's API.
 type Client struct {
-	of    Options
-	root  *url.URL // ends in /
-	token atomic.Pointer[string]
-	http  *http.Client
-	ids   sync.Map // of GitLab's projects, by their paths
+	opts       Options
+	root       *url.URL // ends in /
+	token      atomic.Pointer[string]
+	http       *http.Client
+	projectIDs sync.Map // GitLab project IDs, by path
 }
 
-// Options say which forge a Client speaks to, and who it is there.
+// Options selects the Git provider and credentials for a Client.
 type Options struct {
-	Name  string // of the client, in errors
+	Name  string // name of the client in error messages
 	Kind  string // GitHub, GitLab, Gitea or Bitbucket
-	URL   string // of a server of one's own, such as https://git.acme.example
-	API   string // root of the API, where that does not follow from URL
+	URL   string // URL of a self-hosted server, such as https://git.acme.example
+	API   string // API root, if it cannot be derived from URL
 	Token func() (string, error)
-	HTTP  *http.Client // http.DefaultClient when nil; its timeout and its redirects are the Client's own
+	HTTP  *http.Client // optional; only its Transport is used, as Client handles timeouts and redirects
 }
 
-// New gives a client. It reads the token when it is made, and once more when the
-// forge refuses it: there may be a new one.
+// New returns a Client. The token is read now, and again whenever the provider rejects
+// it, in case it was rotated.
 func New(o Options) (*Client, error) {
 	root, err := apiRoot(o.Kind, o.URL)
 	if o.API != "" {
@@ -52,11 +52,11 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o.Name, err)
 	}
-	client := &Client{of: o, root: root, http: &http.Client{}}
+	client := &Client{opts: o, root: root, http: &http.Client{}}
 	if o.HTTP != nil {
 		client.http.Transport = o.HTTP.Transport
 	}
-	client.http.Timeout, client.http.CheckRedirect = timeout, func(*http.Request, []*http.Request) error {
+	client.http.Timeout, client.http.CheckRedirect = requestTimeout, func(*http.Request, []*http.Request) error {
 		return http.ErrUseLastResponse // see send
 	}
 	token, err := client.readToken()
@@ -67,22 +67,22 @@ func New(o Options) (*Client, error) {
 	return client, nil
 }
 
-// Kind is that of the forge.
-func (c *Client) Kind() string { return c.of.Kind }
+// Kind returns the kind of Git provider.
+func (c *Client) Kind() string { return c.opts.Kind }
 
-// Root is the address of the API. It ends in /.
+// Root returns the API's base URL, which ends in /.
 func (c *Client) Root() string { return c.root.String() }
 
 func (c *Client) readToken() (string, error) {
-	token, err := c.of.Token()
+	token, err := c.opts.Token()
 	if err == nil && strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		err = fmt.Errorf("%s: its token has spaces or characters that no token has", c.of.Name)
+		err = fmt.Errorf("%s: its token has spaces or characters that no token has", c.opts.Name)
 	}
 	return token, err
 }
 
-// renewed reports whether there is another token than the one that was refused.
-func (c *Client) renewed(refused string) bool {
+// reloadToken rereads the token and reports whether it differs from the rejected one.
+func (c *Client) reloadToken(refused string) bool {
 	token, err := c.readToken()
 	if err != nil || token == refused {
 		return false
@@ -91,10 +91,11 @@ func (c *Client) renewed(refused string) bool {
 	return true
 }
 
-// Do sends a request below the API's root, such as "repos/acme/checkout/hooks".
-// in and out are JSON and may be nil.
+// Do sends a request to a path under the API root, such as
+// "repos/acme/checkout/hooks". in is encoded as JSON and the response is decoded into
+// out; either may be nil.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
-	u, err := c.address(path)
+	u, err := c.resolveURL(path)
 	if err != nil {
 		return err
 	}
@@ -102,32 +103,32 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 	return err
 }
 
-// Repository is where a repository such as acme/checkout is below the API's root.
-// The address of GitLab has the number of the project, since what is written to one
-// that has moved is taken by no other name.
+// Repository returns the API path of a repository such as acme/checkout. For GitLab it
+// uses the numeric project ID, because a project that has moved accepts writes only by
+// ID.
 func (c *Client) Repository(ctx context.Context, path string) (string, error) {
 	switch {
-	case c.of.Kind == GitLab:
-		id, known := c.ids.Load(path)
+	case c.opts.Kind == GitLab:
+		id, known := c.projectIDs.Load(path)
 		if !known {
 			var p Payload
 			if err := c.Do(ctx, http.MethodGet, "projects/"+url.PathEscape(path), nil, &p); err != nil {
 				return "", err
 			}
 			id = p.Int("id")
-			c.ids.Store(path, id)
+			c.projectIDs.Store(path, id)
 		}
 		return fmt.Sprintf("projects/%d", id), nil
 	case c.Cloud():
 		return "repositories/" + path, nil
-	case c.of.Kind == Bitbucket:
+	case c.opts.Kind == Bitbucket:
 		project, name, _ := strings.Cut(path, "/")
 		return "projects/" + project + "/repos/" + name, nil
 	}
 	return "repos/" + path, nil
 }
 
-func (c *Client) address(path string) (*url.URL, error) {
+func (c *Client) resolveURL(path string) (*url.URL, error) {
 	u, err := url.Parse(c.root.String() + strings.TrimPrefix(path, "/"))
 	if err != nil {
 		return nil, &Refused{Err: err}
@@ -135,8 +136,9 @@ func (c *Client) address(path string) (*url.URL, error) {
 	return u, nil
 }
 
-// send follows redirects itself: renamed repositories have them, and net/http
-// would change the method after some and take a GitLab token to any host.
+// send sends a request and handles redirects, which renamed repositories return.
+// net/http would change the method on some redirects and forward a GitLab token to any
+// host.
 func (c *Client) send(ctx context.Context, method string, to *url.URL, in, out any) (http.Header, error) {
 	var body []byte
 	if in != nil {
@@ -147,7 +149,7 @@ func (c *Client) send(ctx context.Context, method string, to *url.URL, in, out a
 	}
 	for range maxRedirects {
 		token := *c.token.Load()
-		r, answer, err := c.once(ctx, method, to, body, token)
+		r, answer, err := c.sendOnce(ctx, method, to, body, token)
 		if err != nil {
 			return nil, err
 		}
@@ -161,17 +163,17 @@ func (c *Client) send(ctx context.Context, method string, to *url.URL, in, out a
 			}
 			return r.Header, nil
 		case r.StatusCode < 400:
-			if to, err = redirect(r); err != nil {
+			if to, err = redirectTarget(r); err != nil {
 				return nil, &Refused{Err: fmt.Errorf("%s %s: %w", method, r.Request.URL.Redacted(), err)}
 			}
-		case r.StatusCode != http.StatusUnauthorized || !c.renewed(token):
-			return nil, refusal(r, answer, token)
+		case r.StatusCode != http.StatusUnauthorized || !c.reloadToken(token):
+			return nil, responseError(r, answer, token)
 		}
 	}
 	return nil, &Refused{Err: fmt.Errorf("%s %s: more than %d redirects", method, to.Redacted(), maxRedirects)}
 }
 
-func (c *Client) once(ctx context.Context, method string, to *url.URL, body []byte, token string) (*http.Response, []byte, error) {
+func (c *Client) sendOnce(ctx context.Context, method string, to *url.URL, body []byte, token string) (*http.Response, []byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, to.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, &Refused{Err: err}
@@ -184,15 +186,15 @@ func (c *Client) once(ctx context.Context, method string, to *url.URL, body []by
 	c.authorize(req, token)
 	r, err := c.http.Do(req)
 	if err != nil {
-		return nil, nil, away(ctx, err)
+		return nil, nil, unreachableError(ctx, err)
 	}
 	defer r.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(r.Body, maxAnswer+1))
+	answer, err := io.ReadAll(io.LimitReader(r.Body, maxResponseSize+1))
 	if err != nil {
-		return nil, nil, away(ctx, fmt.Errorf("%s %s: %w", method, to.Redacted(), err))
+		return nil, nil, unreachableError(ctx, fmt.Errorf("%s %s: %w", method, to.Redacted(), err))
 	}
-	if len(answer) > maxAnswer {
-		return nil, nil, &Refused{Err: fmt.Errorf("%s %s: the answer has more than %d bytes", method, to.Redacted(), maxAnswer)}
+	if len(answer) > maxResponseSize {
+		return nil, nil, &Refused{Err: fmt.Errorf("%s %s: the answer has more than %d bytes", method, to.Redacted(), maxResponseSize)}
 	}
 	return r, answer, nil
 }
@@ -200,28 +202,27 @@ func (c *Client) once(ctx context.Context, method string, to *url.URL, body []by
 func (c *Client) authorize(req *http.Request, token string) {
 	switch user, password, both := strings.Cut(token, ":"); {
 	case token == "":
-	case c.of.Kind == GitLab:
+	case c.opts.Kind == GitLab:
 		req.Header.Set("PRIVATE-TOKEN", token)
-	case c.of.Kind == Gitea:
+	case c.opts.Kind == Gitea:
 		req.Header.Set("Authorization", "token "+token)
-	case c.of.Kind == Bitbucket && both: // the API token of a person, after the e-mail address
+	case c.opts.Kind == Bitbucket && both: // a user's API token, as "email:token"
 		req.SetBasicAuth(user, password)
 	default:
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 }
 
-// away is the error of a forge that does not answer. The end of ctx is the
-// caller's doing.
-func away(ctx context.Context, err error) error {
+// unreachableError wraps a transport error in *Busy, unless the caller canceled ctx.
+func unreachableError(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
 	return &Busy{Err: err}
 }
 
-// redirect gives where an answer sends the request, which takes the token along.
-func redirect(r *http.Response) (*url.URL, error) {
+// redirectTarget returns the target of a redirect if it is safe to send the token there.
+func redirectTarget(r *http.Response) (*url.URL, error) {
 	from := r.Request.URL
 	to, err := r.Location()
 	if err != nil {

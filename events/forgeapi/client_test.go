@@ -17,19 +17,19 @@ import (
 
 func newClient(t *testing.T, kind, address, token string) *forgeapi.Client {
 	t.Helper()
-	c, err := forgeapi.New(forgeapi.Options{Name: kind, Kind: kind, URL: address, Token: gives(token)})
+	c, err := forgeapi.New(forgeapi.Options{Name: kind, Kind: kind, URL: address, Token: staticToken(token)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// gives gives a token as Options want it.
-func gives(token string) func() (string, error) {
+// staticToken returns an Options.Token function for a fixed token.
+func staticToken(token string) func() (string, error) {
 	return func() (string, error) { return token, nil }
 }
 
-// serve gives a server that stands for a forgeapi.
+// serve starts a fake Git provider and returns its URL.
 func serve(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	s := httptest.NewServer(h)
@@ -37,7 +37,7 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 	return s.URL
 }
 
-func TestTheAddressOfTheAPIFollowsFromThatForPeople(t *testing.T) {
+func TestNew_DerivesAPIRootFromWebURL(t *testing.T) {
 	for _, c := range []struct{ kind, address, root string }{
 		{forgeapi.GitHub, "", "https://api.github.com/"},
 		{forgeapi.GitHub, "https://github.com", "https://api.github.com/"},
@@ -57,10 +57,10 @@ func TestTheAddressOfTheAPIFollowsFromThatForPeople(t *testing.T) {
 	}
 	for _, wrong := range []forgeapi.Options{
 		{Kind: forgeapi.Gitea}, {Kind: "slack"}, {Kind: forgeapi.GitHub, URL: "git.acme.example"}, {Kind: forgeapi.GitHub, URL: "https://me:word@git.acme.example"},
-		{Kind: forgeapi.GitHub, Token: gives("a b")},
+		{Kind: forgeapi.GitHub, Token: staticToken("a b")},
 	} {
 		if wrong.Token == nil {
-			wrong.Token = gives("t")
+			wrong.Token = staticToken("t")
 		}
 		if _, err := forgeapi.New(wrong); err == nil {
 			t.Errorf("%+v is a forge", wrong)
@@ -68,7 +68,7 @@ func TestTheAddressOfTheAPIFollowsFromThatForPeople(t *testing.T) {
 	}
 }
 
-func TestEachForgeGetsTheTokenAsItWantsIt(t *testing.T) {
+func TestDo_AuthHeaderPerProvider(t *testing.T) {
 	var got http.Header
 	address := serve(t, func(_ http.ResponseWriter, r *http.Request) { got = r.Header })
 	for _, c := range []struct{ kind, token, header, value string }{
@@ -84,7 +84,7 @@ func TestEachForgeGetsTheTokenAsItWantsIt(t *testing.T) {
 	}
 }
 
-func TestATokenThatIsRenewedIsReadAgain(t *testing.T) {
+func TestDo_ReloadsRotatedToken(t *testing.T) {
 	token := "old"
 	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer new" {
@@ -104,7 +104,7 @@ func TestATokenThatIsRenewedIsReadAgain(t *testing.T) {
 	}
 }
 
-func TestRefusalsSayWhetherToTryAgain(t *testing.T) {
+func TestDo_ClassifiesErrors(t *testing.T) {
 	soon := fmt.Sprint(time.Now().Add(90 * time.Second).Unix())
 	for _, c := range []struct {
 		kind   string
@@ -157,7 +157,7 @@ func TestRefusalsSayWhetherToTryAgain(t *testing.T) {
 	}
 }
 
-func TestARenamedRepositoryIsFollowedWithMethodAndBody(t *testing.T) {
+func TestDo_RedirectKeepsMethodAndBody(t *testing.T) {
 	stranger := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("a stranger got %s", r.Header) })
 	var got string
 	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -181,12 +181,12 @@ func TestARenamedRepositoryIsFollowedWithMethodAndBody(t *testing.T) {
 	}
 }
 
-func TestListsAreReadToTheirEnd(t *testing.T) {
+func TestPagination(t *testing.T) {
 	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		switch r.URL.Path + " " + q.Get("page") + q.Get("start") {
 		case "/api/v3/list ", "/api/v4/list ", "/api/v1/list ":
-			q.Set("page", "2") // as a server says that knows itself by another name
+			q.Set("page", "2") // simulate a server that reports a different host name for itself
 			w.Header().Set("Link", fmt.Sprintf(`<http://inside:3000%s?%s>; rel="next", <http://inside:3000%[1]s?page=2>; rel="last"`, r.URL.Path, q.Encode()))
 			fmt.Fprintf(w, `["%s","b"]`, r.URL.RawQuery)
 		case "/2.0/list ":
@@ -202,7 +202,7 @@ func TestListsAreReadToTheirEnd(t *testing.T) {
 			io.WriteString(w, map[bool]string{true: `{"values":[]}`, false: `[]`}[strings.Contains(r.URL.Path, "rest") || strings.Contains(r.URL.Path, "2.0")])
 		}
 	})
-	cloud, err := forgeapi.New(forgeapi.Options{Kind: forgeapi.Bitbucket, API: address + "/2.0/", Token: gives("t")})
+	cloud, err := forgeapi.New(forgeapi.Options{Kind: forgeapi.Bitbucket, API: address + "/2.0/", Token: staticToken("t")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,28 +14,28 @@ import (
 	"unicode"
 )
 
-// Busy is the error of a service that takes nothing at the moment, whatever it is
-// asked: it is away, its limit is reached, or it refuses the token.
+// Busy means that the service is not accepting any requests right now: it is
+// unreachable, is rate limiting, or rejects the token.
 type Busy struct {
-	After time.Duration // not before, if the service says so
+	After time.Duration // minimum delay before a retry, if the service gave one
 	Err   error
 }
 
 func (b *Busy) Error() string { return b.Err.Error() }
 func (b *Busy) Unwrap() error { return b.Err }
 
-// Refused is an error that no repetition would mend.
+// Refused is a permanent error that a retry would not fix.
 type Refused struct{ Err error }
 
 func (r *Refused) Error() string { return r.Err.Error() }
 func (r *Refused) Unwrap() error { return r.Err }
 
-// Error is a refusal of a forge.
+// Error is an error response from a Git provider.
 type Error struct {
-	Request string // method and address
+	Request string // method and URL
 	Status  int
 	Message string
-	Fields  map[string]string // what is wrong with each field that the forge names
+	Fields  map[string]string // validation errors, by field name
 }
 
 func (e *Error) Error() string {
@@ -46,7 +46,7 @@ func (e *Error) Error() string {
 	return text
 }
 
-// StatusOf is the HTTP status of a refusal, 0 for other errors.
+// StatusOf returns the HTTP status of an *Error, or 0 for other errors.
 func StatusOf(err error) int {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Status
@@ -54,12 +54,12 @@ func StatusOf(err error) int {
 	return 0
 }
 
-// refusal makes the error of an answer: a *Busy if a later request may
-// do better, a *Refused if this one never will.
-func refusal(r *http.Response, body []byte, token string) error {
+// responseError converts an error response to a *Busy if a later request may succeed,
+// or a *Refused if this one never will. Other server errors are a plain *Error.
+func responseError(r *http.Response, body []byte, token string) error {
 	e := &Error{Request: r.Request.Method + " " + r.Request.URL.Redacted(), Status: r.StatusCode}
-	e.read(body, token)
-	if after, limited := limit(r, e.Message, time.Now()); limited {
+	e.parseBody(body, token)
+	if after, limited := rateLimitDelay(r, e.Message, time.Now()); limited {
 		return &Busy{After: after, Err: e}
 	}
 	switch r.StatusCode {
@@ -67,15 +67,15 @@ func refusal(r *http.Response, body []byte, token string) error {
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return &Busy{Err: e}
 	}
-	if r.StatusCode >= 500 { // perhaps of this request alone
+	if r.StatusCode >= 500 { // may be specific to this request
 		return e
 	}
 	return &Refused{Err: e}
 }
 
-// limit reports whether a limit of requests is reached, and how long it holds.
-// GitHub answers 403 for two kinds of limits, and for missing rights.
-func limit(r *http.Response, message string, now time.Time) (after time.Duration, limited bool) {
+// rateLimitDelay reports whether the response is a rate limit, and how long to wait.
+// GitHub returns 403 for two kinds of rate limits and also for missing permissions.
+func rateLimitDelay(r *http.Response, message string, now time.Time) (after time.Duration, limited bool) {
 	spent := r.Header.Get("X-RateLimit-Remaining") == "0"
 	wait := r.Header.Get("Retry-After")
 	switch r.StatusCode {
@@ -104,28 +104,28 @@ func limit(r *http.Response, message string, now time.Time) (after time.Duration
 	return time.Minute, true // as GitHub advises
 }
 
-// read takes the words of a refusal from its body. Each forge has a form of its
-// own, and proxies answer with pages.
-func (e *Error) read(body []byte, token string) {
+// parseBody extracts the error details from a response body. Each provider has its own
+// format, and proxies respond with HTML.
+func (e *Error) parseBody(body []byte, token string) {
 	var b struct {
-		Message     json.RawMessage `json:"message"`           // text; of GitLab also fields
-		Error       json.RawMessage `json:"error"`             // text; of Bitbucket Cloud an object
-		Description string          `json:"error_description"` // of GitLab, with OAuth
-		Errors      json.RawMessage `json:"errors"`            // of GitHub and Bitbucket Data Center
+		Message     json.RawMessage `json:"message"`           // string; GitLab also sends field errors here
+		Error       json.RawMessage `json:"error"`             // string; an object for Bitbucket Cloud
+		Description string          `json:"error_description"` // GitLab OAuth errors
+		Errors      json.RawMessage `json:"errors"`            // GitHub and Bitbucket Data Center
 	}
 	if json.Unmarshal(body, &b) != nil {
 		return
 	}
 	e.Fields = map[string]string{}
-	e.take(b.Message)
-	e.take(b.Error)
-	e.say(b.Description)
+	e.parseEntry(b.Message)
+	e.parseEntry(b.Error)
+	e.appendMessage(b.Description)
 	var list []json.RawMessage
 	if json.Unmarshal(b.Errors, &list) != nil {
 		list = []json.RawMessage{b.Errors}
 	}
 	for _, one := range list {
-		e.take(one)
+		e.parseEntry(one)
 	}
 	clean := func(s string) string {
 		if token != "" {
@@ -139,18 +139,18 @@ func (e *Error) read(body []byte, token string) {
 	}
 }
 
-func (e *Error) say(text string) {
+func (e *Error) appendMessage(text string) {
 	if text != "" && !strings.Contains(e.Message, text) {
 		e.Message = strings.TrimPrefix(e.Message+"; "+text, "; ")
 	}
 }
 
-// take reads a text, a description of what is wrong with a field, or an object
-// with a list of faults for each field.
-func (e *Error) take(p json.RawMessage) {
+// parseEntry parses a string, a single field error, or an object that maps each field
+// to a list of errors.
+func (e *Error) parseEntry(p json.RawMessage) {
 	var text string
 	if json.Unmarshal(p, &text) == nil {
-		e.say(text)
+		e.appendMessage(text)
 		return
 	}
 	var one struct {
@@ -165,25 +165,25 @@ func (e *Error) take(p json.RawMessage) {
 		if name := cmp.Or(one.Field, one.Context); name != "" {
 			e.Fields[name] = cmp.Or(one.Message, one.Code)
 		} else {
-			e.say(cmp.Or(one.Message, one.Code))
-			e.say(one.Detail)
+			e.appendMessage(cmp.Or(one.Message, one.Code))
+			e.appendMessage(one.Detail)
 		}
-		e.name(one.Fields)
+		e.addFieldErrors(one.Fields)
 		return
 	}
 	var fields map[string]any
 	if json.Unmarshal(p, &fields) == nil {
-		e.name(fields)
+		e.addFieldErrors(fields)
 	}
 }
 
-func (e *Error) name(fields map[string]any) {
+func (e *Error) addFieldErrors(fields map[string]any) {
 	for name, faults := range fields {
 		e.Fields[name] = strings.Trim(fmt.Sprint(faults), "[]")
 	}
 }
 
-// Line makes one line of a text, with at most n characters.
+// Line collapses s to one line of at most n characters.
 func Line(s string, n int) string {
 	s = strings.Join(strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
 	if r := []rune(s); len(r) > n {

@@ -11,25 +11,25 @@ import (
 	"time"
 )
 
-// MergeRequest is one of a repository. Some forges call it a pull request.
+// MergeRequest is a merge request, which some providers call a pull request.
 type MergeRequest struct {
 	Number      int64
 	Title, Text string
 	From, Into  string // branches
 	State       State
-	URL         string // for people
-	Commit      string // that has merged it, where the forge tells
-	// Outdated says that its branch must be made anew on top of Into before it can be merged.
+	URL         string // web page
+	Commit      string // merge commit, if the provider reports it
+	// Outdated means that the branch must be recreated on top of Into before it can be merged.
 	Outdated bool
 
-	head    string // the newest commit of From
-	status  string // how far the forge is with its checks, in its own words
-	merging bool   // the forge will merge it by itself
-	id      string // GitHub's, beside the number
-	version int    // of Bitbucket Data Center
+	head      string // head commit of From
+	status    string // provider-specific merge status
+	autoMerge bool   // auto-merge is enabled
+	nodeID    string // GitHub's GraphQL node ID
+	version   int    // Bitbucket Data Center's optimistic locking version
 }
 
-// State is that of a merge request.
+// State is the state of a merge request.
 type State int
 
 // States of merge requests.
@@ -39,29 +39,29 @@ const (
 	Closed
 )
 
-// MergeRequests are those of a repository.
+// MergeRequests manages the merge requests of one repository.
 type MergeRequests interface {
-	// Find gives the number of the newest one from a branch, which was opened since a
-	// time; 0 if there is none.
+	// Find returns the number of the newest merge request from branch, or 0 if there is
+	// none. Requests opened before since may be ignored.
 	Find(ctx context.Context, branch string, since time.Time) (int64, error)
 	Get(ctx context.Context, number int64) (*MergeRequest, error)
-	// Open opens one with title, text and branches, and gives its number.
+	// Open creates a merge request from the title, text and branches of r, and returns its number.
 	Open(ctx context.Context, r MergeRequest) (int64, error)
 	Close(ctx context.Context, r *MergeRequest) error
-	// MergeWhenReady has the forge merge one as soon as its rules are met. It reports
-	// whether the forge has taken that up; else it is to be asked again later.
+	// MergeWhenReady asks the provider to merge r as soon as its requirements are met.
+	// It reports whether the provider accepted; if not, call it again later.
 	MergeWhenReady(ctx context.Context, r *MergeRequest) (bool, error)
 }
 
-// MergeRequests gives those of a repository by its path, such as acme/clusters.
+// MergeRequests returns the merge request API for a repository path such as acme/clusters.
 func (c *Client) MergeRequests(path string) MergeRequests {
-	r := requests{c, path}
+	r := repoClient{c, path}
 	switch {
-	case c.of.Kind == GitHub:
+	case c.opts.Kind == GitHub:
 		return gitHubRequests{r}
-	case c.of.Kind == GitLab:
+	case c.opts.Kind == GitLab:
 		return gitLabRequests{r}
-	case c.of.Kind == Gitea:
+	case c.opts.Kind == Gitea:
 		return giteaRequests{gitHubRequests{r}}
 	case c.Cloud():
 		return cloudRequests{r}
@@ -69,20 +69,20 @@ func (c *Client) MergeRequests(path string) MergeRequests {
 	return dataCenterRequests{r}
 }
 
-// MergesAlone reports whether MergeWhenReady can work: the API of Bitbucket Cloud
-// has nothing for it.
+// MergesAlone reports whether MergeWhenReady is supported. The Bitbucket Cloud API has
+// no auto-merge.
 func (c *Client) MergesAlone() bool { return !c.Cloud() }
 
 type object map[string]any
 
-// requests are those of a repository.
-type requests struct {
+// repoClient is a Client scoped to one repository.
+type repoClient struct {
 	*Client
 	path string
 }
 
-// send is Do below the repository, and gives what the forge answers.
-func (r requests) send(ctx context.Context, method string, in any, format string, args ...any) (out Payload, err error) {
+// send calls Do with a path under the repository and returns the response.
+func (r repoClient) send(ctx context.Context, method string, in any, format string, args ...any) (out Payload, err error) {
 	root, err := r.Repository(ctx, r.path)
 	if err != nil {
 		return nil, err
@@ -91,9 +91,10 @@ func (r requests) send(ctx context.Context, method string, in any, format string
 	return out, err
 }
 
-// newest gives a number of the first item of a list below the repository, unless
-// next says that another one is to be looked at.
-func (r requests) newest(ctx context.Context, list, number string, next func(Payload) (skip, more bool)) (found int64, err error) {
+// findFirst returns the field named by number from the first item of a list under the
+// repository. If next is not nil, it decides whether to skip an item and whether to
+// continue.
+func (r repoClient) findFirst(ctx context.Context, list, number string, next func(Payload) (skip, more bool)) (found int64, err error) {
 	root, err := r.Repository(ctx, r.path)
 	if err != nil {
 		return 0, err
@@ -122,18 +123,18 @@ func query(pairs ...string) string {
 	return "?" + q.Encode()
 }
 
-type gitHubRequests struct{ requests }
+type gitHubRequests struct{ repoClient }
 
 func (g gitHubRequests) Find(ctx context.Context, branch string, _ time.Time) (int64, error) {
 	owner, _, _ := strings.Cut(g.path, "/")
-	return g.newest(ctx, "/pulls"+query("state", "all", "head", owner+":"+branch), "number", nil)
+	return g.findFirst(ctx, "/pulls"+query("state", "all", "head", owner+":"+branch), "number", nil)
 }
 
 func (g gitHubRequests) Get(ctx context.Context, number int64) (*MergeRequest, error) {
 	p, err := g.send(ctx, http.MethodGet, nil, "/pulls/%d", number)
 	status := p.Text("mergeable_state")
 	r := &MergeRequest{Number: p.Int("number"), Title: p.Text("title"), Text: p.Text("body"), URL: p.Text("html_url"), head: p.Text("head.sha"),
-		id: p.Text("node_id"), status: status, Outdated: status == "dirty" || status == "behind", merging: p["auto_merge"] != nil}
+		nodeID: p.Text("node_id"), status: status, Outdated: status == "dirty" || status == "behind", autoMerge: p["auto_merge"] != nil}
 	switch {
 	case p.Is("merged"):
 		r.State, r.Commit = Merged, p.Text("merge_commit_sha")
@@ -153,17 +154,18 @@ func (g gitHubRequests) Close(ctx context.Context, r *MergeRequest) error {
 	return err
 }
 
-// MergeWhenReady merges what is ready, because GitHub takes no order for that.
+// MergeWhenReady merges a ready pull request directly, because GitHub does not allow
+// auto-merge on one.
 func (g gitHubRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bool, error) {
-	if r.merging || r.status == "" || r.status == "unknown" {
-		return r.merging, nil
+	if r.autoMerge || r.status == "" || r.status == "unknown" {
+		return r.autoMerge, nil
 	}
 	may, err := g.send(ctx, http.MethodGet, nil, "")
 	if err != nil {
 		return false, err
 	}
 	method, title, text := "merge", "", ""
-	if may["allow_merge_commit"] == false { // it is missing where the token may not know
+	if may["allow_merge_commit"] == false { // the field is absent if the token lacks permission to read it
 		method = "rebase"
 		if may.Is("allow_squash_merge") {
 			method, title, text = "squash", r.Title, r.Text
@@ -178,38 +180,38 @@ func (g gitHubRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bo
 		_, err := g.send(ctx, http.MethodPut, in, "/pulls/%d/merge", r.Number)
 		return true, err
 	}
-	return true, g.arm(ctx, r, method, title, text)
+	return true, g.enableAutoMerge(ctx, r, method, title, text)
 }
 
-const armQuery = `mutation($id: ID!, $method: PullRequestMergeMethod!, $title: String, $text: String, $head: GitObjectID) {
+const autoMergeMutation = `mutation($id: ID!, $method: PullRequestMergeMethod!, $title: String, $text: String, $head: GitObjectID) {
   enablePullRequestAutoMerge(input: {pullRequestId: $id, mergeMethod: $method, commitHeadline: $title, commitBody: $text, expectedHeadOid: $head}) { clientMutationId }
 }`
 
-// arm is what only the GraphQL API has.
-func (g gitHubRequests) arm(ctx context.Context, r *MergeRequest, method, title, text string) error {
-	variables := object{"id": r.id, "method": map[string]string{"merge": "MERGE", "squash": "SQUASH", "rebase": "REBASE"}[method], "head": r.head}
+// enableAutoMerge enables auto-merge, which only the GraphQL API supports.
+func (g gitHubRequests) enableAutoMerge(ctx context.Context, r *MergeRequest, method, title, text string) error {
+	variables := object{"id": r.nodeID, "method": map[string]string{"merge": "MERGE", "squash": "SQUASH", "rebase": "REBASE"}[method], "head": r.head}
 	if title != "" {
 		variables["title"], variables["text"] = title, text
 	}
 	var answer Payload
 	to := g.root.JoinPath("graphql")
-	if g.root.Path != "/" { // of a server of one's own: /api/v3/ and /api/graphql
+	if g.root.Path != "/" { // self-hosted: /api/v3/ and /api/graphql
 		to = g.root.JoinPath("..", "graphql")
 	}
-	_, err := g.Client.send(ctx, http.MethodPost, to, object{"query": armQuery, "variables": variables}, &answer)
+	_, err := g.Client.send(ctx, http.MethodPost, to, object{"query": autoMergeMutation, "variables": variables}, &answer)
 	if errs := answer.List("errors"); err == nil && len(errs) > 0 {
 		err = &Refused{fmt.Errorf("GitHub: %s", Line(errs[0].Text("message"), 300))}
 	}
 	return err
 }
 
-// giteaRequests are those of Gitea and Forgejo, whose lists know no branch.
+// giteaRequests implements MergeRequests for Gitea and Forgejo, which cannot filter by branch.
 type giteaRequests struct{ gitHubRequests }
 
 func (g giteaRequests) Find(ctx context.Context, branch string, since time.Time) (int64, error) {
-	return g.newest(ctx, "/pulls"+query("state", "all", "sort", "recentupdate"), "number", func(p Payload) (skip, more bool) {
-		updated, _ := time.Parse(time.RFC3339, p.Text("updated_at"))  // without a time it is long ago
-		return p.Text("head.label") != branch, !updated.Before(since) // the label also has a branch that is gone
+	return g.findFirst(ctx, "/pulls"+query("state", "all", "sort", "recentupdate"), "number", func(p Payload) (skip, more bool) {
+		updated, _ := time.Parse(time.RFC3339, p.Text("updated_at"))  // a missing time counts as old
+		return p.Text("head.label") != branch, !updated.Before(since) // the label names the branch even after it is deleted
 	})
 }
 
@@ -221,9 +223,9 @@ func (g giteaRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (boo
 	style := cmp.Or(repository.Text("default_merge_style"), "merge")
 	_, err = g.send(ctx, http.MethodPost, object{"Do": style, "merge_when_checks_succeed": true}, "/pulls/%d/merge", r.Number)
 	switch StatusOf(err) {
-	case http.StatusMethodNotAllowed: // its checks of the request have just begun
+	case http.StatusMethodNotAllowed: // Gitea has only just started checking the pull request
 		return false, err
-	case http.StatusConflict: // it will already
+	case http.StatusConflict: // auto-merge is already scheduled
 		return true, nil
 	}
 	return err == nil, err

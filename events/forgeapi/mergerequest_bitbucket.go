@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// cloudRequests are those of Bitbucket Cloud.
-type cloudRequests struct{ requests }
+// cloudRequests implements MergeRequests for Bitbucket Cloud.
+type cloudRequests struct{ repoClient }
 
 func (b cloudRequests) Find(ctx context.Context, branch string, _ time.Time) (int64, error) {
-	return b.newest(ctx, "/pullrequests"+query("q", fmt.Sprintf("source.branch.name = %q", branch), "sort", "-created_on",
+	return b.findFirst(ctx, "/pullrequests"+query("q", fmt.Sprintf("source.branch.name = %q", branch), "sort", "-created_on",
 		"state", "OPEN", "state", "MERGED", "state", "DECLINED", "state", "SUPERSEDED"), "id", nil)
 }
 
@@ -48,13 +48,13 @@ func (b cloudRequests) MergeWhenReady(context.Context, *MergeRequest) (bool, err
 	return false, &Refused{errors.New("the API of Bitbucket Cloud cannot be told to merge later")}
 }
 
-// dataCenterRequests are those of Bitbucket Data Center.
-type dataCenterRequests struct{ requests }
+// dataCenterRequests implements MergeRequests for Bitbucket Data Center.
+type dataCenterRequests struct{ repoClient }
 
-const heads = "refs/heads/"
+const branchRefPrefix = "refs/heads/"
 
 func (b dataCenterRequests) Find(ctx context.Context, branch string, _ time.Time) (int64, error) {
-	return b.newest(ctx, "/pull-requests"+query("at", heads+branch, "direction", "OUTGOING", "state", "ALL", "order", "NEWEST"), "id", nil)
+	return b.findFirst(ctx, "/pull-requests"+query("at", branchRefPrefix+branch, "direction", "OUTGOING", "state", "ALL", "order", "NEWEST"), "id", nil)
 }
 
 func (b dataCenterRequests) Get(ctx context.Context, number int64) (*MergeRequest, error) {
@@ -70,7 +70,7 @@ func (b dataCenterRequests) Get(ctx context.Context, number int64) (*MergeReques
 func (b dataCenterRequests) Open(ctx context.Context, r MergeRequest) (int64, error) {
 	project, name, _ := strings.Cut(b.path, "/")
 	ref := func(branch string) object {
-		return object{"id": heads + branch, "repository": object{"slug": name, "project": object{"key": project}}}
+		return object{"id": branchRefPrefix + branch, "repository": object{"slug": name, "project": object{"key": project}}}
 	}
 	p, err := b.send(ctx, http.MethodPost, object{"title": r.Title, "description": r.Text, "fromRef": ref(r.From), "toRef": ref(r.Into)}, "/pull-requests")
 	return p.Int("id"), err

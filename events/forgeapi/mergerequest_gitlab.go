@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-type gitLabRequests struct{ requests }
+type gitLabRequests struct{ repoClient }
 
 func (g gitLabRequests) Find(ctx context.Context, branch string, _ time.Time) (int64, error) {
-	return g.newest(ctx, "/merge_requests"+query("state", "all", "source_branch", branch), "iid", nil)
+	return g.findFirst(ctx, "/merge_requests"+query("state", "all", "source_branch", branch), "iid", nil)
 }
 
 func (g gitLabRequests) Get(ctx context.Context, number int64) (*MergeRequest, error) {
 	m, err := g.send(ctx, http.MethodGet, nil, "/merge_requests/%d", number)
-	status := cmp.Or(m.Text("detailed_merge_status"), m.Text("merge_status")) // the first since 15.6
+	status := cmp.Or(m.Text("detailed_merge_status"), m.Text("merge_status")) // detailed_merge_status requires GitLab 15.6
 	r := &MergeRequest{Number: m.Int("iid"), Title: m.Text("title"), Text: m.Text("description"), URL: m.Text("web_url"), head: m.Text("sha"),
-		status: status, merging: m.Is("merge_when_pipeline_succeeds"), Outdated: status == "need_rebase" || status == "conflict" || status == "cannot_be_merged"}
+		status: status, autoMerge: m.Is("merge_when_pipeline_succeeds"), Outdated: status == "need_rebase" || status == "conflict" || status == "cannot_be_merged"}
 	switch m.Text("state") {
 	case "merged":
 		r.State, r.Commit = Merged, cmp.Or(m.Text("merge_commit_sha"), m.Text("squash_commit_sha"), r.head)
@@ -37,8 +37,8 @@ func (g gitLabRequests) Close(ctx context.Context, r *MergeRequest) error {
 	return err
 }
 
-// MergeWhenReady merges what is ready: GitLab refuses to wait for a pipeline where
-// there is none.
+// MergeWhenReady merges a ready request directly, because GitLab rejects auto-merge if
+// there is no pipeline to wait for.
 func (g gitLabRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bool, error) {
 	in := object{"sha": r.head, "should_remove_source_branch": true}
 	switch r.status {
@@ -46,9 +46,9 @@ func (g gitLabRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bo
 		return false, nil
 	case "mergeable", "can_be_merged":
 	default:
-		in["auto_merge"], in["merge_when_pipeline_succeeds"] = true, true // the second until 17.11
+		in["auto_merge"], in["merge_when_pipeline_succeeds"] = true, true // the latter is for GitLab before 17.11
 	}
-	if r.merging {
+	if r.autoMerge {
 		return true, nil
 	}
 	_, err := g.send(ctx, http.MethodPut, in, "/merge_requests/%d/merge", r.Number)

@@ -14,23 +14,23 @@ import (
 
 type fields = map[string]any
 
-// desk has the merge requests of a repository acme/clusters. Its routes answer as
-// the documentation of each forge says.
-type desk struct {
-	title, text, from, into, state string // of request 7; "" before it is there
-	ready                          bool   // people and checks agree
-	armed                          bool   // it merges by itself
-	refusal                        string // of GitHub's GraphQL API
+// fakeProvider holds the merge requests of the repository acme/clusters. Its routes
+// respond as each provider's documentation describes.
+type fakeProvider struct {
+	title, text, from, into, state string // fields of request 7; "" until it is opened
+	ready                          bool   // approved, and checks pass
+	autoMerge                      bool   // auto-merge is enabled
+	graphQLError                   string // error for GitHub's GraphQL API to return
 }
 
-func (d *desk) merge() {
-	if d.armed && d.ready {
+func (d *fakeProvider) merge() {
+	if d.autoMerge && d.ready {
 		d.state = "merged"
 	}
 }
 
-func newDesk(t *testing.T, routes func(d *desk, handle func(pattern string, answer func(r *http.Request, in fields) (int, any)))) (*desk, string) {
-	d, mux := &desk{}, http.NewServeMux()
+func newFakeProvider(t *testing.T, routes func(d *fakeProvider, handle func(pattern string, answer func(r *http.Request, in fields) (int, any)))) (*fakeProvider, string) {
+	d, mux := &fakeProvider{}, http.NewServeMux()
 	routes(d, func(pattern string, answer func(*http.Request, fields) (int, any)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			in := fields{}
@@ -54,19 +54,19 @@ func newDesk(t *testing.T, routes func(d *desk, handle func(pattern string, answ
 	return d, server.URL
 }
 
-func (d *desk) list(shown bool, one func() any) []any {
+func (d *fakeProvider) list(shown bool, one func() any) []any {
 	if d.state == "" || !shown {
 		return []any{}
 	}
 	return []any{one()}
 }
 
-func (d *desk) open(in fields, title, text, from, into string) {
+func (d *fakeProvider) open(in fields, title, text, from, into string) {
 	d.title, d.text, d.from, d.into, d.state = fmt.Sprint(in[title]), fmt.Sprint(in[text]), from, into, "open"
 }
 
-// pulls are those of GitHub and Gitea.
-func pulls(d *desk, root string, handle func(string, func(*http.Request, fields) (int, any)), filters bool) {
+// registerPullRoutes registers the routes that GitHub and Gitea share.
+func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*http.Request, fields) (int, any)), filters bool) {
 	pull := func() any {
 		state, status := d.state, "blocked"
 		if state == "merged" {
@@ -94,12 +94,12 @@ func pulls(d *desk, root string, handle func(string, func(*http.Request, fields)
 
 var forges = map[string]struct {
 	kind   string
-	api    string // where it does not follow from the address
-	routes func(d *desk, handle func(string, func(*http.Request, fields) (int, any)))
+	api    string // API path, if it cannot be derived from the URL
+	routes func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any)))
 }{
-	"GitHub": {kind: forgeapi.GitHub, routes: func(d *desk, handle func(string, func(*http.Request, fields) (int, any))) {
+	"GitHub": {kind: forgeapi.GitHub, routes: func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any))) {
 		const root = "/api/v3/repos/acme/clusters"
-		pulls(d, root, handle, true)
+		registerPullRoutes(d, root, handle, true)
 		handle("GET "+root, func(*http.Request, fields) (int, any) { return 200, fields{"allow_merge_commit": true} })
 		handle("PUT "+root+"/pulls/7/merge", func(_ *http.Request, in fields) (int, any) {
 			if !d.ready || in["sha"] != "h7" {
@@ -109,29 +109,29 @@ var forges = map[string]struct {
 			return 200, fields{"merged": true}
 		})
 		handle("POST /api/graphql", func(_ *http.Request, in fields) (int, any) {
-			if v := in["variables"].(fields); d.refusal != "" || d.ready || v["id"] != "PR_7" || v["method"] != "MERGE" {
-				return 200, fields{"data": nil, "errors": []fields{{"message": d.refusal}}}
+			if v := in["variables"].(fields); d.graphQLError != "" || d.ready || v["id"] != "PR_7" || v["method"] != "MERGE" {
+				return 200, fields{"data": nil, "errors": []fields{{"message": d.graphQLError}}}
 			}
-			d.armed = true
+			d.autoMerge = true
 			return 200, fields{"data": fields{}}
 		})
 	}},
-	"Gitea": {kind: forgeapi.Gitea, routes: func(d *desk, handle func(string, func(*http.Request, fields) (int, any))) {
+	"Gitea": {kind: forgeapi.Gitea, routes: func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any))) {
 		const root = "/api/v1/repos/acme/clusters"
-		pulls(d, root, handle, false)
+		registerPullRoutes(d, root, handle, false)
 		handle("GET "+root, func(*http.Request, fields) (int, any) { return 200, fields{"default_merge_style": "rebase"} })
 		handle("POST "+root+"/pulls/7/merge", func(_ *http.Request, in fields) (int, any) {
 			if in["Do"] != "rebase" || in["merge_when_checks_succeed"] != true {
 				return 405, fields{"message": "merge is not allowed an allowed merge style for this repository"}
 			}
-			if d.armed {
+			if d.autoMerge {
 				return 409, fields{"message": "pull request is already scheduled to auto merge when checks succeed"}
 			}
-			d.armed = true
+			d.autoMerge = true
 			return 201, nil
 		})
 	}},
-	"GitLab": {kind: forgeapi.GitLab, routes: func(d *desk, handle func(string, func(*http.Request, fields) (int, any))) {
+	"GitLab": {kind: forgeapi.GitLab, routes: func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any))) {
 		const root = "/api/v4/projects/9/merge_requests"
 		request := func() any {
 			status := "not_approved"
@@ -164,11 +164,11 @@ var forges = map[string]struct {
 			if in["sha"] != "h7" || !d.ready && in["auto_merge"] != true {
 				return 405, fields{"message": "405 Method Not Allowed"}
 			}
-			d.armed = true
+			d.autoMerge = true
 			return 200, request()
 		})
 	}},
-	"Bitbucket Cloud": {kind: forgeapi.Bitbucket, api: "/2.0/", routes: func(d *desk, handle func(string, func(*http.Request, fields) (int, any))) {
+	"Bitbucket Cloud": {kind: forgeapi.Bitbucket, api: "/2.0/", routes: func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any))) {
 		const root = "/2.0/repositories/acme/clusters/pullrequests"
 		request := func() any {
 			return fields{"id": 7, "title": d.title, "description": d.text, "state": map[string]string{"open": "OPEN", "merged": "MERGED", "closed": "DECLINED"}[d.state],
@@ -185,7 +185,7 @@ var forges = map[string]struct {
 		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { return 200, request() })
 		handle("POST "+root+"/7/decline", func(*http.Request, fields) (int, any) { d.state = "closed"; return 200, request() })
 	}},
-	"Bitbucket Data Center": {kind: forgeapi.Bitbucket, routes: func(d *desk, handle func(string, func(*http.Request, fields) (int, any))) {
+	"Bitbucket Data Center": {kind: forgeapi.Bitbucket, routes: func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any))) {
 		const root = "/rest/api/latest/projects/acme/repos/clusters/pull-requests"
 		request := func() any {
 			return fields{"id": 7, "version": 3, "title": d.title, "description": d.text, "state": map[string]string{"open": "OPEN", "merged": "MERGED", "closed": "DECLINED"}[d.state],
@@ -209,16 +209,16 @@ var forges = map[string]struct {
 		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { d.merge(); return 200, request() })
 		handle("POST "+root+"/7/decline", func(r *http.Request, _ fields) (int, any) { return changes(r, func() { d.state = "closed" }) })
 		handle("POST "+root+"/7/merge", func(r *http.Request, in fields) (int, any) {
-			return changes(r, func() { d.armed = in["autoMerge"] == true })
+			return changes(r, func() { d.autoMerge = in["autoMerge"] == true })
 		})
 	}},
 }
 
-func TestAMergeRequestIsOpenedFoundAndMerged(t *testing.T) {
+func TestMergeRequest_Lifecycle(t *testing.T) {
 	for name, f := range forges {
 		t.Run(name, func(t *testing.T) {
-			d, address := newDesk(t, f.routes)
-			o := forgeapi.Options{Name: name, Kind: f.kind, URL: address, Token: gives("t")}
+			d, address := newFakeProvider(t, f.routes)
+			o := forgeapi.Options{Name: name, Kind: f.kind, URL: address, Token: staticToken("t")}
 			if f.api != "" {
 				o.API = address + f.api
 			}
@@ -252,13 +252,13 @@ func TestAMergeRequestIsOpenedFoundAndMerged(t *testing.T) {
 				t.Fatalf("it will merge: %v, %v", done, err)
 			}
 			if get(forgeapi.Open); !done {
-				d.state = "merged" // by a person
+				d.state = "merged" // merged manually
 			}
 			d.ready = true
 			if r := get(forgeapi.Merged); r.Commit != "c7" {
 				t.Errorf("merged by %s", r.Commit)
 			}
-			d.state, d.armed = "open", false
+			d.state, d.autoMerge = "open", false
 			if err := requests.Close(t.Context(), get(forgeapi.Open)); err != nil {
 				t.Error(err)
 			}
@@ -274,15 +274,15 @@ func TestAMergeRequestIsOpenedFoundAndMerged(t *testing.T) {
 	}
 }
 
-func TestGitHubSaysWhyItDoesNotMerge(t *testing.T) {
-	d, address := newDesk(t, forges["GitHub"].routes)
-	d.state, d.refusal = "open", "Auto merge is not allowed for this repository"
+func TestMergeWhenReady_ReportsGitHubError(t *testing.T) {
+	d, address := newFakeProvider(t, forges["GitHub"].routes)
+	d.state, d.graphQLError = "open", "Auto merge is not allowed for this repository"
 	requests := newClient(t, forgeapi.GitHub, address, "t").MergeRequests("acme/clusters")
 	r, err := requests.Get(t.Context(), 7)
 	if err == nil {
 		_, err = requests.MergeWhenReady(t.Context(), r)
 	}
-	if err == nil || !strings.Contains(err.Error(), d.refusal) {
+	if err == nil || !strings.Contains(err.Error(), d.graphQLError) {
 		t.Error(err)
 	}
 }

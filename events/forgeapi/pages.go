@@ -10,21 +10,20 @@ import (
 	"strings"
 )
 
-// Pages calls each for every item of a list on all its pages, until it returns
-// false.
+// Pages calls each for every item in a paginated list, until each returns false.
 func (c *Client) Pages(ctx context.Context, path string, each func(item json.RawMessage) (more bool, err error)) error {
-	at, err := c.address(path)
+	at, err := c.resolveURL(path)
 	if err != nil {
 		return err
 	}
-	c.size(at)
+	c.setPageSize(at)
 	for at != nil {
 		var body json.RawMessage
 		header, err := c.send(ctx, http.MethodGet, at, nil, &body)
 		if err != nil {
 			return err
 		}
-		items, next, err := c.page(at, header, body)
+		items, next, err := c.parsePage(at, header, body)
 		if err != nil {
 			return &Refused{Err: err}
 		}
@@ -38,15 +37,15 @@ func (c *Client) Pages(ctx context.Context, path string, each func(item json.Raw
 	return nil
 }
 
-// size asks for long pages where the path does not say how long.
-func (c *Client) size(at *url.URL) {
+// setPageSize requests large pages unless the URL already sets a page size.
+func (c *Client) setPageSize(at *url.URL) {
 	name, most := "per_page", "100"
 	switch {
-	case c.of.Kind == Gitea:
+	case c.opts.Kind == Gitea:
 		name, most = "limit", "50"
 	case c.Cloud():
 		name, most = "pagelen", "50"
-	case c.of.Kind == Bitbucket:
+	case c.opts.Kind == Bitbucket:
 		name = "limit"
 	}
 	if q := at.Query(); !q.Has(name) {
@@ -55,27 +54,27 @@ func (c *Client) size(at *url.URL) {
 	}
 }
 
-// Cloud reports whether the forge is Bitbucket Cloud, whose API is another than
-// that of Bitbucket Data Center.
+// Cloud reports whether the provider is Bitbucket Cloud, whose API differs from that
+// of Bitbucket Data Center.
 func (c *Client) Cloud() bool {
-	return c.of.Kind == Bitbucket && strings.HasSuffix(c.root.Path, "/2.0/")
+	return c.opts.Kind == Bitbucket && strings.HasSuffix(c.root.Path, "/2.0/")
 }
 
-// page gives the items of a page, and the address of the next one.
-func (c *Client) page(at *url.URL, header http.Header, body json.RawMessage) (items []json.RawMessage, next *url.URL, err error) {
+// parsePage returns the items of a page and the URL of the next page.
+func (c *Client) parsePage(at *url.URL, header http.Header, body json.RawMessage) (items []json.RawMessage, next *url.URL, err error) {
 	if len(body) == 0 {
 		return nil, nil, nil
 	}
-	if c.of.Kind != Bitbucket {
+	if c.opts.Kind != Bitbucket {
 		if err = json.Unmarshal(body, &items); err == nil {
-			next, err = c.next(at, linked(header))
+			next, err = c.resolveNextPage(at, nextPageURL(header))
 		}
 		return items, next, err
 	}
 	var p struct {
 		Values []json.RawMessage `json:"values"`
-		Next   string            `json:"next"`          // of Bitbucket Cloud
-		Start  *int              `json:"nextPageStart"` // of Data Center
+		Next   string            `json:"next"`          // Bitbucket Cloud
+		Start  *int              `json:"nextPageStart"` // Bitbucket Data Center
 	}
 	if err = json.Unmarshal(body, &p); err == nil && p.Start != nil {
 		q := at.Query()
@@ -83,14 +82,14 @@ func (c *Client) page(at *url.URL, header http.Header, body json.RawMessage) (it
 		p.Next = "?" + q.Encode()
 	}
 	if err == nil {
-		next, err = c.next(at, p.Next)
+		next, err = c.resolveNextPage(at, p.Next)
 	}
 	return p.Values, next, err
 }
 
-// next reads the address of the next page. The host stays that of the
-// connection: behind a proxy a forge may know itself by another name.
-func (c *Client) next(at *url.URL, text string) (*url.URL, error) {
+// resolveNextPage resolves the URL of the next page. It keeps the current host,
+// because a server behind a proxy may report a different name for itself.
+func (c *Client) resolveNextPage(at *url.URL, text string) (*url.URL, error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -105,8 +104,8 @@ func (c *Client) next(at *url.URL, text string) (*url.URL, error) {
 	return u, nil
 }
 
-// linked gives the address with rel="next" in the header Link.
-func linked(header http.Header) string {
+// nextPageURL returns the rel="next" URL from the Link header.
+func nextPageURL(header http.Header) string {
 	for _, value := range header.Values("Link") {
 		for rest := value; ; {
 			_, after, found := strings.Cut(rest, "<")

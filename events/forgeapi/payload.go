@@ -2,12 +2,12 @@ package forgeapi
 
 import "strings"
 
-// Payload is a JSON object of a forge, of which little is read. A value is
-// named by its path, such as "pull_request.head.sha"; one that is missing or of
-// another type is the zero value.
+// Payload is a JSON object from a Git provider, for callers that need only a few
+// fields. Values are addressed by a path such as "pull_request.head.sha". A value that
+// is missing or has the wrong type is returned as the zero value.
 type Payload map[string]any
 
-// At gives any value.
+// At returns the value at path, of any type.
 func (p Payload) At(path string) any {
 	var v any = map[string]any(p)
 	for name := range strings.SplitSeq(path, ".") {
@@ -17,31 +17,31 @@ func (p Payload) At(path string) any {
 	return v
 }
 
-// Text gives a string.
+// Text returns the string at path.
 func (p Payload) Text(path string) string {
 	v, _ := p.At(path).(string)
 	return v
 }
 
-// Int gives a whole number.
+// Int returns the integer at path.
 func (p Payload) Int(path string) int64 {
 	v, _ := p.At(path).(float64)
 	return int64(v)
 }
 
-// Is gives a truth value.
+// Is returns the boolean at path.
 func (p Payload) Is(path string) bool {
 	v, _ := p.At(path).(bool)
 	return v
 }
 
-// In gives an object.
+// In returns the object at path.
 func (p Payload) In(path string) Payload {
 	v, _ := p.At(path).(map[string]any)
 	return v
 }
 
-// List gives the objects of a list.
+// List returns the objects in the array at path.
 func (p Payload) List(path string) (all []Payload) {
 	list, _ := p.At(path).([]any)
 	for _, v := range list {

@@ -5,15 +5,16 @@ import (
 	"strings"
 )
 
-// Path gives the path of a repository in a forge, such as acme/checkout, if its
-// address leads there. server is the address of the forge, empty for the public one.
+// Path returns the path of a repository, such as acme/checkout, and reports whether
+// its address belongs to the given provider. server is the provider's URL, or "" for
+// its public service.
 func Path(kind, server, repository string) (path string, fits bool) {
 	host, path := Split(repository)
-	s := services[kind]
+	s := providers[kind]
 	if server == "" {
 		name, _, _ := strings.Cut(host, ":")
-		name = strings.TrimPrefix(strings.TrimPrefix(name, "alt"), "ssh.") // for ssh through a firewall
-		return path, s.public != "" && name == s.public && strings.Contains(path, "/")
+		name = strings.TrimPrefix(strings.TrimPrefix(name, "alt"), "ssh.") // alternate hosts for SSH through a firewall
+		return path, s.webHost != "" && name == s.webHost && strings.Contains(path, "/")
 	}
 	own, below := Split(server)
 	name, port, _ := strings.Cut(host, ":")
@@ -21,7 +22,7 @@ func Path(kind, server, repository string) (path string, fits bool) {
 	if name != ownName || port != ownPort && strings.HasPrefix(repository, "http") {
 		return "", false
 	}
-	if below != "" && strings.HasPrefix(path, below+"/") { // a forge below a path, which ssh does not know
+	if below != "" && strings.HasPrefix(path, below+"/") { // the server is under a subpath, which SSH addresses omit
 		path = path[len(below)+1:]
 	}
 	if kind == Bitbucket {
@@ -30,9 +31,9 @@ func Path(kind, server, repository string) (path string, fits bool) {
 	return path, strings.Contains(path, "/")
 }
 
-// Split takes the address of a repository or a server apart: https://host/path,
-// ssh://user@host:port/path or user@host:path. Neither a port that is usual nor
-// .git is part of it.
+// Split splits a repository or server address into host and path. It accepts
+// https://host/path, ssh://user@host:port/path and user@host:path, and strips default
+// ports and the .git suffix.
 func Split(address string) (host, path string) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

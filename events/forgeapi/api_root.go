@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Kinds of forges.
+// Kinds of Git providers.
 const (
 	GitHub    = "github"
 	GitLab    = "gitlab"
@@ -15,35 +15,37 @@ const (
 	Bitbucket = "bitbucket"
 )
 
-// service says where the API of a kind of forge is.
-type service struct {
-	public string // host of the public one, for people
-	api    string // host of its API
-	path   string // of its API
-	own    string // path of the API on a server of one's own
+// providerEndpoints describes where a kind of Git provider serves its API.
+type providerEndpoints struct {
+	webHost        string // web host of the public service
+	apiHost        string // API host of the public service
+	path           string // API path on the public service
+	selfHostedPath string // API path on a self-hosted server
 }
 
-var services = map[string]service{
+var providers = map[string]providerEndpoints{
 	GitHub:    {"github.com", "api.github.com", "/", "/api/v3/"},
 	GitLab:    {"gitlab.com", "gitlab.com", "/api/v4/", "/api/v4/"},
-	Gitea:     {own: "/api/v1/"},
+	Gitea:     {selfHostedPath: "/api/v1/"},
 	Bitbucket: {"bitbucket.org", "api.bitbucket.org", "/2.0/", "/rest/api/latest/"},
 }
 
-func (s service) root() *url.URL { return &url.URL{Scheme: "https", Host: s.api, Path: s.path} }
+func (s providerEndpoints) root() *url.URL {
+	return &url.URL{Scheme: "https", Host: s.apiHost, Path: s.path}
+}
 
-// IsForge reports whether a kind of service is a forge.
-func IsForge(kind string) bool { return services[kind] != service{} }
+// IsForge reports whether kind is a Git provider.
+func IsForge(kind string) bool { return providers[kind] != providerEndpoints{} }
 
-// apiRoot gives the root of the API of a forge whose address people know. An
-// empty address is that of the public service.
+// apiRoot derives the API root from a provider's web URL. An empty address means the
+// public service.
 func apiRoot(kind, address string) (*url.URL, error) {
-	s, ok := services[kind]
+	s, ok := providers[kind]
 	if !ok {
 		return nil, fmt.Errorf("%s is no forge", kind)
 	}
 	if address == "" {
-		if s.public == "" {
+		if s.webHost == "" {
 			return nil, fmt.Errorf("%s has no public service; give the url of the server, such as https://git.example.com", kind)
 		}
 		return s.root(), nil
@@ -56,15 +58,15 @@ func apiRoot(kind, address string) (*url.URL, error) {
 		return nil, errors.New("the address of a forge has no user, password, query or fragment; the token is given apart")
 	}
 	host := strings.TrimPrefix(strings.ToLower(u.Hostname()), "www.")
-	if host == s.public || host == s.api {
+	if host == s.webHost || host == s.apiHost {
 		return s.root(), nil
 	}
 	if kind == GitHub && strings.HasSuffix(host, ".ghe.com") { // Enterprise Cloud with data residency
 		return &url.URL{Scheme: "https", Host: "api." + strings.TrimPrefix(host, "api."), Path: "/"}, nil
 	}
 	path := strings.TrimSuffix(u.Path, "/") + "/"
-	if !strings.HasSuffix(path, s.own) {
-		path = strings.TrimSuffix(path, "/") + s.own
+	if !strings.HasSuffix(path, s.selfHostedPath) {
+		path = strings.TrimSuffix(path, "/") + s.selfHostedPath
 	}
 	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: path}, nil
 }
