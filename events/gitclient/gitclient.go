@@ -1,6 +1,5 @@
-// Package gitclient runs the git command line client of this machine, for the engine
-// and the workers. It knows whether that is new enough, how it runs ssh, and how it
-// logs in.
+// Package gitclient runs the local git command for the engine and the workers. It
+// checks the Git version and configures SSH and authentication.
 package gitclient
 
 import (
@@ -12,12 +11,12 @@ import (
 	"strings"
 )
 
-// Least is the oldest version of git that works: since 2.31 a repository's URL
-// can be given in the environment, where no list of processes shows its password.
+// Least is the minimum supported Git version. Since 2.31, a repository URL can be
+// passed in the environment, which keeps its password out of the process list.
 const Least = "2.31"
 
-// TooOld is an error that says so when git is older than Least. A git that is
-// missing, or does not tell its version, is none.
+// TooOld returns an error if git is older than Least. It returns nil if git is missing
+// or does not report its version.
 func TooOld(ctx context.Context, env []string) error {
 	out, _ := command(ctx, env, "version").Output()
 	version := strings.TrimPrefix(strings.TrimSpace(string(out)), "git version ")
@@ -28,15 +27,16 @@ func TooOld(ctx context.Context, env []string) error {
 	return fmt.Errorf("git %s is too old: version %s or newer is needed", version, Least)
 }
 
-// SSH gives the variables that tell git how to run ssh. What the user has set up
-// is kept: GIT_SSH_COMMAND, core.sshCommand, GIT_SSH, in git's own order. OpenSSH
-// never asks a person unless GIT_SSH_COMMAND or GIT_SSH says how it is run.
+// SSH returns the environment variables that tell git how to run ssh. It keeps the
+// user's settings, in git's own order of precedence: GIT_SSH_COMMAND, core.sshCommand,
+// GIT_SSH. OpenSSH never prompts, unless GIT_SSH_COMMAND or GIT_SSH overrides how it
+// is run.
 func SSH(ctx context.Context, env []string) []string {
 	const quiet = " -o BatchMode=yes"
 	if ssh := os.Getenv("GIT_SSH_COMMAND"); ssh != "" {
 		return []string{"GIT_SSH_COMMAND=" + ssh}
 	}
-	out, _ := command(ctx, env, "config", "--get", "core.sshCommand").Output() // it fails where there is none
+	out, _ := command(ctx, env, "config", "--get", "core.sshCommand").Output() // fails if the setting is absent
 	configured := strings.TrimSpace(string(out))
 	program, _, _ := strings.Cut(configured, " ")
 	switch program = strings.TrimSuffix(path.Base(program), ".exe"); {
@@ -50,7 +50,7 @@ func SSH(ctx context.Context, env []string) []string {
 	return []string{"GIT_SSH_COMMAND=ssh" + quiet + " -o ConnectTimeout=20"}
 }
 
-// command is a command of git that needs no repository.
+// command returns a git command that needs no repository.
 func command(ctx context.Context, env []string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Env, cmd.Dir = env, os.TempDir()

@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events/gitclient"
 )
 
-func TestWhatTheUserHasSetUpForSSHIsKept(t *testing.T) {
+func TestSSH_KeepsUserSettings(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -45,7 +45,7 @@ func TestWhatTheUserHasSetUpForSSHIsKept(t *testing.T) {
 	}
 }
 
-func TestAnOldGitIsTold(t *testing.T) {
+func TestTooOld(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	for version, old := range map[string]bool{"git version 2.30.2": true, "git version 1.8.3.1": true, "git version 2.31.0": false,
@@ -60,7 +60,7 @@ func TestAnOldGitIsTold(t *testing.T) {
 	}
 }
 
-func TestACommandThatAnOldGitDoesNotKnowSaysThatGitIsOld(t *testing.T) {
+func TestRun_ReportsOldGit(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	for _, exit := range []string{"128", "129"} { // a fatal error, and an unknown option
@@ -74,7 +74,7 @@ func TestACommandThatAnOldGitDoesNotKnowSaysThatGitIsOld(t *testing.T) {
 	}
 }
 
-func TestNoPartOfALoginIsRepeated(t *testing.T) {
+func TestRun_RedactsCredentials(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	for _, login := range []string{"s3cret", "s3%2Fcret", "robot:s3cret", "robot:s3%2Fcret", "s3%2Fcret:x-oauth-basic"} {
@@ -88,10 +88,10 @@ func TestNoPartOfALoginIsRepeated(t *testing.T) {
 	}
 }
 
-func TestAURLIsShownWithoutItsLogin(t *testing.T) {
+func TestRedact(t *testing.T) {
 	for repository, want := range map[string]string{
 		"https://robot:s3cret@git.acme.example/a@b":    "https://***@git.acme.example/a@b",
-		"https://robot:s3/cret@git.acme.example/shop":  "https://***@git.acme.example/shop", // no URL: the slash is not escaped
+		"https://robot:s3/cret@git.acme.example/shop":  "https://***@git.acme.example/shop", // not a valid URL: the slash is not escaped
 		"https://git.acme.example/a@b":                 "https://git.acme.example/a@b",
 		"ssh://git@git.acme.example/shop":              "ssh://git@git.acme.example/shop",
 		"ssh://git:s3cret@git.acme.example/shop":       "ssh://***@git.acme.example/shop",
@@ -104,7 +104,7 @@ func TestAURLIsShownWithoutItsLogin(t *testing.T) {
 	}
 }
 
-func TestACommandSaysWhatWentWrongAndNoSecret(t *testing.T) {
+func TestRun_ErrorHasCauseWithoutSecrets(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -122,7 +122,7 @@ func TestACommandSaysWhatWentWrongAndNoSecret(t *testing.T) {
 	}
 }
 
-func TestWhatACommandStartsEndsWithIt(t *testing.T) {
+func TestRun_CancelKillsChildProcesses(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -147,6 +147,6 @@ func TestWhatACommandStartsEndsWithIt(t *testing.T) {
 }
 
 func read(path string) string {
-	text, _ := os.ReadFile(path) // it may not be there
+	text, _ := os.ReadFile(path) // the file may not exist
 	return string(text)
 }

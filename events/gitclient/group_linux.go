@@ -2,8 +2,8 @@ package gitclient
 
 import "syscall"
 
-// ownGroup makes a process the leader of a group, and has the kernel kill it when this
-// one dies.
-func ownGroup() *syscall.SysProcAttr {
+// newGroupAttr returns attributes that make a process a group leader and have the
+// kernel kill it when this process dies.
+func newGroupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

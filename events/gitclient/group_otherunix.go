@@ -4,5 +4,5 @@ package gitclient
 
 import "syscall"
 
-// ownGroup makes a process the leader of a group.
-func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+// newGroupAttr returns attributes that make a process a group leader.
+func newGroupAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

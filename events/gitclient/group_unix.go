@@ -7,10 +7,10 @@ import (
 	"syscall"
 )
 
-// group makes a command end with everything that it started: git starts ssh and
-// programs for its protocols.
-func group(cmd *exec.Cmd) {
-	cmd.SysProcAttr = ownGroup()
+// killGroupOnCancel makes cancellation kill cmd and all of its children, such as the
+// ssh and protocol helpers that git starts.
+func killGroupOnCancel(cmd *exec.Cmd) {
+	cmd.SysProcAttr = newGroupAttr()
 	cmd.Cancel = func() error { return killGroup(cmd.Process.Pid) }
 }
 

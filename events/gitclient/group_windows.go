@@ -5,13 +5,13 @@ import (
 	"strconv"
 )
 
-// group makes a command end with everything that it started: git starts ssh and
-// programs for its protocols.
-func group(cmd *exec.Cmd) {
+// killGroupOnCancel makes cancellation kill cmd and all of its children, such as the
+// ssh and protocol helpers that git starts.
+func killGroupOnCancel(cmd *exec.Cmd) {
 	cmd.Cancel = func() error { return killGroup(cmd.Process.Pid) }
 }
 
-// killGroup ends a process that runs, and those below it.
+// killGroup kills a running process and its descendants.
 func killGroup(leader int) error {
 	return exec.Command("taskkill", "/T", "/F", "/PID", strconv.Itoa(leader)).Run()
 }

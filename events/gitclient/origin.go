@@ -9,15 +9,16 @@ import (
 	"unicode"
 )
 
-// helper is a credential helper that tells git what stands in its environment. It
-// is run for the host of the repository alone, and before any other.
-const helper = `!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$PENSTOCK_GIT_USERNAME" "$PENSTOCK_GIT_PASSWORD"; }; f`
+// credentialHelper is a Git credential helper that returns the credentials in its
+// environment. It runs only for the repository's host, ahead of any other helper.
+const credentialHelper = `!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$PENSTOCK_GIT_USERNAME" "$PENSTOCK_GIT_PASSWORD"; }; f`
 
-// Origin gives the variables that make a repository the remote called origin. What
-// its URL has to log in goes to git by the environment: git hands the URL itself to
-// other programs as an argument, which the list of processes shows to everybody.
+// Origin returns the environment variables that configure repository as the remote
+// named origin. Credentials in the URL are passed separately in the environment,
+// because git passes the URL to other programs as an argument, which anyone can see in
+// the process list.
 func Origin(repository string) []string {
-	bare, login := cut(repository)
+	bare, login := splitCredentials(repository)
 	config := [][2]string{{"remote.origin.url", bare}}
 	var env []string
 	if login != nil {
@@ -25,7 +26,7 @@ func Origin(repository string) []string {
 		host, _, _ := strings.Cut(rest, "/")
 		scope := "credential." + scheme + "://" + host
 		if password, ok := login.Password(); ok {
-			config = append(config, [2]string{scope + ".helper", ""}, [2]string{scope + ".helper", helper})
+			config = append(config, [2]string{scope + ".helper", ""}, [2]string{scope + ".helper", credentialHelper})
 			env = append(env, "PENSTOCK_GIT_USERNAME="+login.Username(), "PENSTOCK_GIT_PASSWORD="+password)
 		} else {
 			config = append(config, [2]string{scope + ".username", login.Username()})
@@ -38,16 +39,16 @@ func Origin(repository string) []string {
 	return env
 }
 
-// Bare is a repository without what its URL has to log in. An ssh address keeps its
-// user, who is no secret.
+// Bare returns the repository URL without credentials. An SSH address keeps its user
+// name, which is not secret.
 func Bare(repository string) string {
-	bare, _ := cut(repository)
+	bare, _ := splitCredentials(repository)
 	return bare
 }
 
-// cut takes what is needed to log in out of a URL. The password of an ssh address
-// nothing can use.
-func cut(repository string) (bare string, login *url.Userinfo) {
+// splitCredentials separates the credentials from a URL. The password of an SSH URL is
+// dropped, because nothing can use it.
+func splitCredentials(repository string) (bare string, login *url.Userinfo) {
 	u, err := url.Parse(repository)
 	scheme, rest, ok := strings.Cut(repository, "://")
 	if err != nil || !ok || u.User == nil {
@@ -61,13 +62,13 @@ func cut(repository string) (bare string, login *url.Userinfo) {
 	return bare, u.User
 }
 
-// Redact hides the user information of a URL, as people may see it: a token may stand
-// in either part of it.
+// Redact masks the user information in a URL for display. Both the user name and the
+// password are masked, because either may be a token.
 func Redact(repository string) string {
 	scheme, rest, ok := strings.Cut(repository, "://")
 	authority, _, _ := strings.Cut(rest, "/")
 	at := strings.LastIndex(authority, "@")
-	if _, err := url.Parse(repository); err != nil { // as with a password that has a slash
+	if _, err := url.Parse(repository); err != nil { // for example, a password that contains a slash
 		at = strings.LastIndex(rest, "@")
 	}
 	if !ok || at < 0 || scheme == "ssh" && !strings.Contains(rest[:at], ":") {
@@ -76,14 +77,14 @@ func Redact(repository string) string {
 	return scheme + "://***" + rest[at:]
 }
 
-// hide takes what is secret in the URL of a repository out of what git said.
-func hide(said, repository string) string {
+// redactOutput removes the secrets of a repository URL from git's output.
+func redactOutput(said, repository string) string {
 	said = strings.ReplaceAll(said, repository, Redact(repository))
 	u, err := url.Parse(repository)
 	if err != nil || u.User == nil {
 		return said
 	}
-	var secrets []string // and what stands for them
+	var secrets []string // pairs of secret and replacement
 	password, _ := u.User.Password()
 	escapedName, escaped, _ := strings.Cut(u.User.String(), ":")
 	for _, secret := range []string{password, escaped} {
@@ -92,15 +93,15 @@ func hide(said, repository string) string {
 		}
 	}
 	for _, name := range []string{u.User.Username(), escapedName} {
-		if name != "" && u.Scheme != "ssh" { // git says who could not log in
+		if name != "" && u.Scheme != "ssh" { // git prints the user name when authentication fails
 			secrets = append(secrets, name+"@", "***@", name+":", "***:")
 		}
 	}
 	return strings.NewReplacer(secrets...).Replace(said)
 }
 
-// Scheme checks the URL of a repository and gives its scheme: file, https, ssh, or
-// http, which reaches this host only.
+// Scheme validates a repository URL and returns its scheme: file, https, ssh, or http,
+// which is allowed only for loopback hosts.
 func Scheme(repository string) (string, error) {
 	u, err := url.Parse(repository)
 	if err != nil || u.Scheme == "" {
@@ -125,7 +126,7 @@ func Scheme(repository string) (string, error) {
 	return u.Scheme, nil
 }
 
-// IsName reports whether a text may be the name of a branch, a tag or a commit.
+// IsName reports whether text can be the name of a branch, tag or commit.
 func IsName(text string) bool {
 	return !strings.ContainsAny(text, " ~^:?*[\\") && !strings.ContainsFunc(text, unicode.IsControl) &&
 		!strings.HasPrefix(text, "-") && !strings.HasPrefix(text, "/") && !strings.HasSuffix(text, "/") && !strings.HasSuffix(text, ".") &&

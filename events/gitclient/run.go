@@ -14,20 +14,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// safety comes before every subcommand.
-var safety = []string{
+// safetyArgs are passed before every subcommand.
+var safetyArgs = []string{
 	"-c", "protocol.ext.allow=never", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "core.quotePath=false",
 	"-c", "submodule.recurse=false", "-c", "fetch.recurseSubmodules=false", "-c", "fetch.writeCommitGraph=false",
-	// nothing may go on in the background
+	// no background work
 	"-c", "gc.auto=0", "-c", "maintenance.auto=false",
 	"-c", "init.defaultBranch=main", "-c", "advice.detachedHead=false", "-c", "log.showSignature=false", "-c", "diff.renames=false",
-	// a server that stops sending must not hold the caller until its timeout
+	// a stalled server must not block the caller until its timeout
 	"-c", "http.lowSpeedLimit=1000", "-c", "http.lowSpeedTime=60",
 }
 
-// passed are the variables of this process that git, its credential helpers and its
-// filters may see: where programs are, how to reach a repository and how to log in.
-var passed = []string{
+// inheritedEnv lists the environment variables passed to git, its credential helpers
+// and its filters: those needed to find programs, reach a repository and authenticate.
+var inheritedEnv = []string{
 	"PATH", "HOME", "USER", "LOGNAME", "TZ", "TMPDIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME",
 	"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "all_proxy", "no_proxy",
 	"SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "GIT_SSL_CAINFO", "GIT_SSL_CAPATH",
@@ -35,21 +35,21 @@ var passed = []string{
 	"SYSTEMROOT", "SystemRoot", "COMSPEC", "PATHEXT", "TEMP", "TMP", "USERPROFILE", "APPDATA", "LOCALAPPDATA",
 }
 
-// killAfter is how long the output of git is waited for when git has ended.
-const killAfter = 5 * time.Second
+// outputWaitDelay is how long to wait for remaining output after git exits.
+const outputWaitDelay = 5 * time.Second
 
-// Client runs git for one repository, which is not trusted: no hook runs, git asks no
-// person and uses no other protocol than those that are allowed.
+// Client runs git for one untrusted repository. Hooks are disabled, git never prompts,
+// and only the allowed protocols are used.
 type Client struct {
 	repository string
 	env        []string
 }
 
-// New gives a Client for a repository: a path, a URL or user@host:path. protocols are
-// those that git may use, separated by colons.
+// New returns a Client for a repository, given as a path, a URL or user@host:path.
+// protocols is a colon-separated list of the protocols that git may use.
 func New(ctx context.Context, repository, protocols string) *Client {
 	env := []string{"GIT_TERMINAL_PROMPT=0", "GCM_INTERACTIVE=never", "LC_ALL=C", "GIT_OPTIONAL_LOCKS=0", "GIT_ALLOW_PROTOCOL=" + protocols}
-	for _, name := range passed {
+	for _, name := range inheritedEnv {
 		if v, ok := os.LookupEnv(name); ok {
 			env = append(env, name+"="+v)
 		}
@@ -60,50 +60,50 @@ func New(ctx context.Context, repository, protocols string) *Client {
 	return &Client{repository, append(env, Origin(repository)...)}
 }
 
-// Command is a subcommand of git.
+// Command is a git subcommand.
 type Command struct {
 	Args   []string
-	Dir    string   // where it runs
-	Env    []string // variables beside those that every command has
+	Dir    string   // working directory
+	Env    []string // added to the client's environment
 	Stdin  io.Reader
 	Stdout io.Writer
 }
 
-// Run runs a command, for which the repository is the remote called origin. Nothing of
-// the command outlives it. The error is the cause of ctx once that has ended, an
+// Run runs a command with the repository configured as the remote named origin. No
+// child process outlives the call. The error is the cause of ctx if it is done, an
 // *UnusableError, or an *Error.
 func (c *Client) Run(ctx context.Context, command Command) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	var said tail
-	cmd := exec.CommandContext(ctx, "git", append(slices.Clone(safety), command.Args...)...)
+	var said tailBuffer
+	cmd := exec.CommandContext(ctx, "git", append(slices.Clone(safetyArgs), command.Args...)...)
 	cmd.Dir, cmd.Env = command.Dir, append(slices.Clip(c.env), command.Env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = command.Stdin, command.Stdout, &said, killAfter
-	group(cmd)
-	// The kernel takes the death of the thread that started a process for the death
-	// of its parent, so the thread must live as long.
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = command.Stdin, command.Stdout, &said, outputWaitDelay
+	killGroupOnCancel(cmd)
+	// The kernel sends the parent-death signal when the thread that started the process
+	// exits, so that thread must outlive the process.
 	runtime.LockOSThread()
 	err := cmd.Run()
 	runtime.UnlockOSThread()
 	if cmd.Process != nil {
-		killGroup(cmd.Process.Pid) // what it has left in the background
+		killGroup(cmd.Process.Pid) // kill leftover background processes
 	}
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case errors.Is(err, exec.ErrWaitDelay): // something that it left behind held the output
+	case errors.Is(err, exec.ErrWaitDelay): // a leftover process held the output open
 		return nil
 	case errors.Is(err, exec.ErrNotFound):
 		return &UnusableError{"git is not installed on this host, or not in the PATH of this process: install the package git, or the command line tools on macOS"}
 	}
 	e := &Error{Err: err}
 	for _, line := range said.lines() {
-		e.Said = append(e.Said, hide(line, c.repository))
+		e.Said = append(e.Said, redactOutput(line, c.repository))
 	}
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() >= fatal {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() >= fatalExitCode {
 		if old := TooOld(ctx, cmd.Env); old != nil {
 			return &UnusableError{old.Error() + " on this host"}
 		}
@@ -111,19 +111,18 @@ func (c *Client) Run(ctx context.Context, command Command) error {
 	return e
 }
 
-// fatal is the exit code of git for what it cannot do; the next one is for options
-// that it does not know.
-const fatal = 128
+// fatalExitCode is git's exit code for a fatal error. 129 is for an unknown option.
+const fatalExitCode = 128
 
-// UnusableError says that there is no git, or that it is too old.
+// UnusableError means that git is not installed or is too old.
 type UnusableError struct{ text string }
 
 func (e *UnusableError) Error() string { return e.text }
 
-// Error is a command of git that failed.
+// Error describes a failed git command.
 type Error struct {
 	Err  error
-	Said []string // the last lines that git printed, without what is secret
+	Said []string // the last lines that git printed, with secrets redacted
 }
 
 func (e *Error) Error() string {
@@ -135,7 +134,8 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Says reports whether err is an *Error with one of some texts, in any case.
+// Says reports whether err is an *Error whose output contains one of texts, ignoring
+// the case of the output. texts must be lowercase.
 func Says(err error, texts ...string) bool {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -145,7 +145,7 @@ func Says(err error, texts ...string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(said, text) })
 }
 
-// advice is what to do about an error, where that is known.
+// advice returns a suggested fix for known errors.
 func advice(err error) string {
 	switch {
 	case Says(err, "dubious ownership"):
@@ -158,27 +158,27 @@ func advice(err error) string {
 	return ""
 }
 
-// tail keeps the end of what git says.
-type tail []byte
+// tailBuffer keeps the last tailSize bytes written to it.
+type tailBuffer []byte
 
 const tailSize = 4 << 10
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	*t = append(*t, p...)
 	*t = (*t)[max(0, len(*t)-tailSize):]
 	return len(p), nil
 }
 
-// empty are the beginnings of lines that say nothing.
-var empty = []string{"warning: filtering not recognized", "Please make sure you have the correct access rights", "and the repository exists."}
+// noisePrefixes identify output lines that carry no useful information.
+var noisePrefixes = []string{"warning: filtering not recognized", "Please make sure you have the correct access rights", "and the repository exists."}
 
-// lines are the last ones, without the words that every failure begins with.
-func (t tail) lines() (kept []string) {
+// lines returns the last few lines, without the "fatal: " and "error: " prefixes.
+func (t tailBuffer) lines() (kept []string) {
 	lines := strings.Split(strings.TrimSpace(strings.ToValidUTF8(string(t), "?")), "\n")
 	for _, line := range lines[max(0, len(lines)-5):] {
 		line = strings.TrimSpace(events.Plain(line))
 		line = strings.TrimPrefix(strings.TrimPrefix(line, "fatal: "), "error: ")
-		if line != "" && !slices.ContainsFunc(empty, func(words string) bool { return strings.HasPrefix(line, words) }) {
+		if line != "" && !slices.ContainsFunc(noisePrefixes, func(words string) bool { return strings.HasPrefix(line, words) }) {
 			kept = append(kept, line)
 		}
 	}
