@@ -11,12 +11,12 @@ import (
 	"unsafe"
 )
 
-// Append appends the JSON of a struct, byte for byte as json.Marshal gives it.
+// Append appends the JSON encoding of a struct, byte for byte the same as json.Marshal.
 //
-// The tags of a type are read once. Then each field is read at its offset, which
-// takes a third of the time of encoding/json. What is written seldom is left to
-// that package: most maps, and numbers with a fraction. A json.RawMessage with the tag
-// `wire:"compact"` is known to be compact JSON, and is not looked at again.
+// A type's tags are parsed once. After that, each field is read at its offset, which
+// takes a third of the time of encoding/json. Uncommon types fall back to that
+// package: most maps, and floating-point numbers. A json.RawMessage tagged
+// `wire:"compact"` is assumed to be compact JSON and is copied without validation.
 func Append[T any](b []byte, v *T) ([]byte, error) {
 	typ := reflect.TypeFor[T]()
 	write, known := writers.Load(typ)
@@ -28,11 +28,11 @@ func Append[T any](b []byte, v *T) ([]byte, error) {
 
 var writers sync.Map // reflect.Type → writer
 
-// writer appends the value of its type that stands at p.
+// writer appends the JSON encoding of the value at p.
 type writer func(b []byte, p unsafe.Pointer) ([]byte, error)
 
-// writerOf makes the writer of a type. made has those of types that are being
-// read: a type can contain itself.
+// writerOf builds the writer for a type. made holds the writers under construction, to
+// support recursive types.
 func writerOf(typ reflect.Type, made map[reflect.Type]*writer) *writer {
 	if w := made[typ]; w != nil {
 		return w
@@ -53,7 +53,7 @@ func writerOf(typ reflect.Type, made map[reflect.Type]*writer) *writer {
 	case typ == reflect.TypeFor[map[string]any]():
 		*w = func(b []byte, p unsafe.Pointer) ([]byte, error) { return appendAny(b, *(*map[string]any)(p), maxDepth) }
 	case typ == reflect.TypeFor[map[string]int]():
-		*w = plain(appendCounts)
+		*w = infallibleWriter(appendCounts)
 	case typ.Kind() == reflect.Pointer:
 		of := writerOf(typ.Elem(), made)
 		*w = func(b []byte, p unsafe.Pointer) ([]byte, error) {
@@ -68,13 +68,13 @@ func writerOf(typ reflect.Type, made map[reflect.Type]*writer) *writer {
 		}
 	case address.Implements(reflect.TypeFor[json.Marshaler]()), address.Implements(reflect.TypeFor[encoding.TextMarshaler]()), typ == reflect.TypeFor[json.Number]():
 	case typ.Kind() == reflect.String:
-		*w = plain(AppendText)
+		*w = infallibleWriter(AppendText)
 	case typ.Kind() == reflect.Bool:
-		*w = plain(strconv.AppendBool)
+		*w = infallibleWriter(strconv.AppendBool)
 	case typ.Kind() == reflect.Int:
-		*w = plain(appendInt[int])
+		*w = infallibleWriter(appendInt[int])
 	case typ.Kind() == reflect.Int64:
-		*w = plain(appendInt[int64])
+		*w = infallibleWriter(appendInt[int64])
 	case typ.Kind() == reflect.Slice && typ.Elem().Kind() != reflect.Uint8:
 		*w = listWriter(typ.Elem(), made)
 	case typ.Kind() == reflect.Struct:
@@ -85,15 +85,15 @@ func writerOf(typ reflect.Type, made map[reflect.Type]*writer) *writer {
 	return w
 }
 
-// plain is the writer of values that are appended without an error.
-func plain[T any](put func([]byte, T) []byte) writer {
+// infallibleWriter adapts an append function that cannot fail.
+func infallibleWriter[T any](put func([]byte, T) []byte) writer {
 	return func(b []byte, p unsafe.Pointer) ([]byte, error) { return put(b, *(*T)(p)), nil }
 }
 
-// maxDepth is how deep maps are followed. encoding/json refuses one that contains itself.
+// maxDepth is the map nesting depth at which to fall back to encoding/json, which detects cycles.
 const maxDepth = 100
 
-// appendAny appends what stands in inputs and outputs.
+// appendAny appends a dynamically typed value, such as a task input or output.
 func appendAny(b []byte, v any, depth int) ([]byte, error) {
 	var err error
 	switch v := v.(type) {
@@ -109,7 +109,7 @@ func appendAny(b []byte, v any, depth int) ([]byte, error) {
 		}
 		o := Open(b)
 		for _, k := range Keys(v) {
-			o.field(k)
+			o.appendEscapedName(k)
 			if o.buf, err = appendAny(o.buf, v[k], depth-1); err != nil {
 				return o.buf, err
 			}
@@ -125,7 +125,7 @@ func appendInt[T int | int64](b []byte, n T) []byte { return strconv.AppendInt(b
 func listWriter(elem reflect.Type, made map[reflect.Type]*writer) writer {
 	of := writerOf(elem, made)
 	return func(b []byte, p unsafe.Pointer) ([]byte, error) {
-		list := *(*[]struct{})(p) // whatever it holds, its length and its place are the same
+		list := *(*[]struct{})(p) // a slice header has the same layout for every element type
 		if list == nil {
 			return append(b, "null"...), nil
 		}
@@ -145,17 +145,17 @@ func listWriter(elem reflect.Type, made map[reflect.Type]*writer) writer {
 
 // field is a field of a struct.
 type field struct {
-	name   string // as it is written: `"id":`
+	name   string // encoded form: `"id":`
 	offset uintptr
 	typ    reflect.Type
-	omit   reflect.Kind // of a field that is left out when it is empty; reflect.Invalid for one that is not
+	omit   reflect.Kind // the field's kind if it is omitted when empty, otherwise reflect.Invalid
 	write  *writer
 }
 
 type fields []field
 
-// fieldsOf reads the fields of a struct; nil if its tags ask for more than this
-// package does.
+// fieldsOf returns the fields of a struct, or nil if its tags use features that this
+// package does not support.
 func fieldsOf(typ reflect.Type, made map[reflect.Type]*writer) fields {
 	all := fields{}
 	for f := range typ.Fields() {
@@ -173,14 +173,14 @@ func fieldsOf(typ reflect.Type, made map[reflect.Type]*writer) fields {
 			return nil
 		}
 		if x.write = writerOf(f.Type, made); f.Tag.Get("wire") == "compact" {
-			x.write = &compact
+			x.write = &compactRawWriter
 		}
 		all = append(all, x)
 	}
 	return all
 }
 
-var compact writer = func(b []byte, p unsafe.Pointer) ([]byte, error) {
+var compactRawWriter writer = func(b []byte, p unsafe.Pointer) ([]byte, error) {
 	if raw := *(*json.RawMessage)(p); raw != nil {
 		return append(b, raw...), nil
 	}
@@ -192,7 +192,7 @@ func (all fields) write(b []byte, p unsafe.Pointer) ([]byte, error) {
 	b = append(b, '{')
 	for i := range all {
 		f, at, empty := &all[i], unsafe.Add(p, all[i].offset), false
-		switch f.omit { // here, and not in a function: most fields are empty
+		switch f.omit { // inlined for speed, because most fields are empty
 		case reflect.Invalid:
 		case reflect.String:
 			empty = *(*string)(at) == ""

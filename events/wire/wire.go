@@ -1,9 +1,8 @@
-// Package wire writes JSON that is written very often: records, states, tasks
-// and events. It appends it to a slice of bytes, byte for byte what json.Marshal
-// gives.
+// Package wire is a fast JSON encoder for frequently written values: records, states,
+// tasks and events. It appends to a byte slice, and its output is byte for byte the
+// same as json.Marshal.
 //
-// Append writes structs by their tags. A type whose JSON is not that of its
-// fields writes an Object.
+// Append encodes structs according to their tags. Types with a custom encoding use Object.
 package wire
 
 import (
@@ -20,14 +19,14 @@ type Object struct {
 	err error
 }
 
-// Open begins an object behind b.
+// Open starts an object at the end of b.
 func Open(b []byte) Object { return Object{buf: append(b, '{')} }
 
-// Close ends the object and gives all that was appended, or the first error.
+// Close ends the object and returns the buffer and the first error, if any.
 func (o *Object) Close() ([]byte, error) { return append(o.buf, '}'), o.err }
 
-// name appends the name of a field, and the comma before it.
-func (o *Object) name(name string) {
+// appendName appends a field name without escaping it, after a comma if needed.
+func (o *Object) appendName(name string) {
 	if o.buf[len(o.buf)-1] != '{' {
 		o.buf = append(o.buf, ',')
 	}
@@ -36,56 +35,56 @@ func (o *Object) name(name string) {
 	o.buf = append(o.buf, '"', ':')
 }
 
-// Text is a string.
+// Text appends a string field.
 func (o *Object) Text(name, v string) {
-	o.name(name)
+	o.appendName(name)
 	o.buf = AppendText(o.buf, v)
 }
 
-// TextIf is a string that is left out when it is empty.
+// TextIf appends a string field unless it is empty.
 func (o *Object) TextIf(name, v string) {
 	if v != "" {
 		o.Text(name, v)
 	}
 }
 
-// MemberIf is TextIf for a name that is no constant of the program.
+// MemberIf is like TextIf, but escapes name, which need not be a constant.
 func (o *Object) MemberIf(name, v string) {
 	if v != "" {
-		o.field(name)
+		o.appendEscapedName(name)
 		o.buf = AppendText(o.buf, v)
 	}
 }
 
-// Int is a whole number.
+// Int appends an integer field.
 func (o *Object) Int(name string, v int64) {
-	o.name(name)
+	o.appendName(name)
 	o.buf = strconv.AppendInt(o.buf, v, 10)
 }
 
-// IntIf is a whole number that is left out when it is zero.
+// IntIf appends an integer field unless it is zero.
 func (o *Object) IntIf(name string, v int64) {
 	if v != 0 {
 		o.Int(name, v)
 	}
 }
 
-// TrueIf is a truth value that is left out when it is false.
+// TrueIf appends a boolean field unless it is false.
 func (o *Object) TrueIf(name string, v bool) {
 	if v {
-		o.name(name)
+		o.appendName(name)
 		o.buf = append(o.buf, "true"...)
 	}
 }
 
-// Time is a time as encoding/json writes it.
+// Time appends a time field in the format of encoding/json.
 func (o *Object) Time(name string, v time.Time) { o.Any(name, v) }
 
-// TextsIf is a list of strings that is left out when it is empty.
+// TextsIf appends an array of strings unless it is empty.
 func (o *Object) TextsIf(name string, list []string) { SliceIf(o, name, list) }
 
-// Any is a value that is written seldom: by encoding/json. Whether it is left
-// out is asked before.
+// Any appends a field using encoding/json, for rarely written values. It never omits
+// the field; that is up to the caller.
 func (o *Object) Any(name string, v any) {
 	p, err := json.Marshal(v)
 	if err != nil {
@@ -95,9 +94,9 @@ func (o *Object) Any(name string, v any) {
 	o.Raw(name, p)
 }
 
-// Raw is a value that is JSON already.
+// Raw appends a field whose value is already encoded.
 func (o *Object) Raw(name string, p []byte) {
-	o.name(name)
+	o.appendName(name)
 	o.buf = append(o.buf, p...)
 }
 
@@ -106,9 +105,9 @@ type Appender interface {
 	AppendJSON(b []byte) ([]byte, error)
 }
 
-// Put is a value that appends itself.
+// Put appends a field whose value encodes itself.
 func (o *Object) Put(name string, v Appender) {
-	o.name(name)
+	o.appendName(name)
 	o.append(v)
 }
 
@@ -121,13 +120,12 @@ func (o *Object) append(v Appender) {
 	o.buf = b
 }
 
-// ListIf is a list of values that append themselves; it is left out when it is
-// empty.
+// ListIf appends an array of Appenders unless it is empty.
 func ListIf[T Appender](o *Object, name string, list []T) {
 	if len(list) == 0 {
 		return
 	}
-	o.name(name)
+	o.appendName(name)
 	for i, v := range list {
 		o.buf = append(o.buf, "[,"[min(i, 1)])
 		o.append(v)
@@ -135,7 +133,7 @@ func ListIf[T Appender](o *Object, name string, list []T) {
 	o.buf = append(o.buf, ']')
 }
 
-// ItemsIf is ListIf for values that append themselves by their address.
+// ItemsIf is like ListIf for types whose AppendJSON has a pointer receiver.
 func ItemsIf[T any, P interface {
 	*T
 	Appender
@@ -156,7 +154,7 @@ func (o *Object) fail(err error) {
 // AppendText appends a string as encoding/json writes it.
 func AppendText(b []byte, s string) []byte {
 	for i := range len(s) {
-		if c := s[i]; c >= utf8.RuneSelf || special[c] {
+		if c := s[i]; c >= utf8.RuneSelf || needsEscape[c] {
 			q, _ := json.Marshal(s) // a string always encodes
 			return append(b, q...)
 		}
@@ -166,36 +164,36 @@ func AppendText(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// special tells of the ASCII characters that do not stand for themselves.
-var special = func() (t [utf8.RuneSelf]bool) {
+// needsEscape marks the ASCII characters that encoding/json escapes.
+var needsEscape = func() (t [utf8.RuneSelf]bool) {
 	for c := range t {
 		t[c] = c < ' ' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&'
 	}
 	return t
 }()
 
-// AnyIf is a value that is written seldom and left out when it is nil.
+// AnyIf appends a field using encoding/json unless v is nil.
 func AnyIf[T any](o *Object, name string, v *T) {
 	if v != nil {
 		o.Any(name, v)
 	}
 }
 
-// MapIf is a map that is written seldom and left out when it is empty.
+// MapIf appends a map using encoding/json unless it is empty.
 func MapIf[V any](o *Object, name string, m map[string]V) {
 	if len(m) > 0 {
 		o.Any(name, m)
 	}
 }
 
-// SliceIf is a list that is written seldom and left out when it is empty.
+// SliceIf appends a slice using encoding/json unless it is empty.
 func SliceIf[S ~[]T, T any](o *Object, name string, list S) {
 	if len(list) > 0 {
 		o.Any(name, list)
 	}
 }
 
-// PutIf is a value that appends itself and is left out when it is nil.
+// PutIf is like Put, but omits a nil value.
 func PutIf[T any, P interface {
 	*T
 	Appender
@@ -205,10 +203,10 @@ func PutIf[T any, P interface {
 	}
 }
 
-// CountsIf is a map of numbers that is left out when it is empty.
+// CountsIf appends a map of integers unless it is empty.
 func (o *Object) CountsIf(name string, m map[string]int) {
 	if len(m) > 0 {
-		o.name(name)
+		o.appendName(name)
 		o.buf = appendCounts(o.buf, m)
 	}
 }
@@ -219,13 +217,13 @@ func appendCounts(b []byte, m map[string]int) []byte {
 	}
 	o := Open(b)
 	for _, k := range Keys(m) {
-		o.field(k)
+		o.appendEscapedName(k)
 		o.buf = strconv.AppendInt(o.buf, int64(m[k]), 10)
 	}
 	return append(o.buf, '}')
 }
 
-// Keys are those of a map, sorted, as encoding/json writes them.
+// Keys returns the keys of m, sorted as encoding/json writes them.
 func Keys[V any](m map[string]V) []string {
 	if len(m) == 0 {
 		return nil
@@ -238,8 +236,8 @@ func Keys[V any](m map[string]V) []string {
 	return keys
 }
 
-// field is name for a name that is no constant of the program.
-func (o *Object) field(name string) {
+// appendEscapedName is like appendName, but escapes name, which need not be a constant.
+func (o *Object) appendEscapedName(name string) {
 	if o.buf[len(o.buf)-1] != '{' {
 		o.buf = append(o.buf, ',')
 	}

@@ -1,5 +1,4 @@
-// Package wiretest holds what types that append their own JSON against
-// encoding/json.
+// Package wiretest checks custom AppendJSON methods against encoding/json.
 package wiretest
 
 import (
@@ -12,9 +11,9 @@ import (
 	"github.com/penstock-cd/penstock/events/wire"
 )
 
-// Same fills the fields of a T one at a time, all of them together, and some of them
-// and of what is in them. It fails the test where what T appends differs from what
-// json.Marshal gives.
+// Same fails the test if T's AppendJSON differs from json.Marshal. It tries the zero
+// value, each field set alone, all fields set, and random subsets of the fields and
+// nested values.
 func Same[T any, P interface {
 	*T
 	wire.Appender
@@ -50,14 +49,14 @@ func compare(t testing.TB, v wire.Appender, what string) {
 	}
 }
 
-// text has everything in it that JSON writes in another way.
-const text = "a<b> & \"c\"\\\n\u2028é\xff"
+// stringWithEscapes contains every kind of character that JSON escapes.
+const stringWithEscapes = "a<b> & \"c\"\\\n\u2028é\xff"
 
-// maxDepth is how deep structs in structs are filled.
+// maxDepth limits how deeply nested structs are filled.
 const maxDepth = 4
 
-// fill gives v, and what is in it, a value that is not left out. Where empty is there,
-// it says what stays as it is.
+// fill recursively sets v to a nonempty value. If empty is not nil, it selects the
+// nested values to leave unset.
 func fill(v reflect.Value, depth int, empty func() bool) {
 	if depth > 0 && empty != nil && empty() {
 		return
@@ -72,7 +71,7 @@ func fill(v reflect.Value, depth int, empty func() bool) {
 	}
 	switch v.Kind() {
 	case reflect.String:
-		v.SetString(text)
+		v.SetString(stringWithEscapes)
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Int, reflect.Int64:
@@ -80,7 +79,7 @@ func fill(v reflect.Value, depth int, empty func() bool) {
 	case reflect.Float64:
 		v.SetFloat(0.25)
 	case reflect.Interface:
-		v.Set(reflect.ValueOf([]any{text, 7.5, true, nil, map[string]any{"$k": "v", "a": int64(1)}}))
+		v.Set(reflect.ValueOf([]any{stringWithEscapes, 7.5, true, nil, map[string]any{"$k": "v", "a": int64(1)}}))
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), depth+1, empty)
@@ -90,7 +89,7 @@ func fill(v reflect.Value, depth int, empty func() bool) {
 		fill(v.Index(1), depth+1, empty)
 	case reflect.Map:
 		v.Set(reflect.MakeMap(v.Type()))
-		for _, key := range []string{"b", text, "a"} {
+		for _, key := range []string{"b", stringWithEscapes, "a"} {
 			e := reflect.New(v.Type().Elem()).Elem()
 			fill(e, depth+1, empty)
 			v.SetMapIndex(reflect.ValueOf(key).Convert(v.Type().Key()), e)
