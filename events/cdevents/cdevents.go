@@ -1,5 +1,5 @@
-// Package cdevents says in the words of CDEvents (https://cdevents.dev) what
-// Penstock reports, for tools that measure or draw deliveries of many systems.
+// Package cdevents converts Penstock events to CDEvents (https://cdevents.dev), for
+// tools that measure or visualize delivery across many systems.
 package cdevents
 
 import (
@@ -19,10 +19,10 @@ const Version = "0.5.1"
 
 const (
 	prefix = "dev.cdevents."
-	suffix = ".0.3.0" // all types of Version that are used here have the same
+	suffix = ".0.3.0" // the same for every event type used here
 )
 
-// Types are the types of the events that From gives.
+// Types returns the event types that From can produce.
 func Types() []string {
 	var types []string
 	for _, what := range []string{"pipelinerun.started", "pipelinerun.finished", "taskrun.started", "taskrun.finished", "build.started", "build.finished",
@@ -33,12 +33,12 @@ func Types() []string {
 	return types
 }
 
-// object is JSON. Members that are empty texts are left out.
+// object is a JSON object. converter.add omits empty strings from a subject's content.
 type object map[string]any
 
-// From gives the CDEvents for an event of Penstock, in order: none, one or
-// several. site is the address of the server, for links to runs; it may be empty.
-// The same event gives the same ids, so that receivers know a repeat.
+// From converts a Penstock event to zero or more CDEvents, in order. site is the
+// server's URL, used for links to runs; it may be empty. The same event always yields
+// the same IDs, so receivers can detect duplicates.
 func From(e *events.Event, site string) []events.Event {
 	if !strings.HasPrefix(e.Type, events.TypePrefix) {
 		return nil
@@ -47,98 +47,98 @@ func From(e *events.Event, site string) []events.Event {
 	if err != nil {
 		return nil
 	}
-	c := &converter{e: e, h: h, id: e.ID, at: e.Time.UTC(), page: strings.TrimSuffix(site, "/") + "/runs/" + h.Run}
+	c := &converter{e: e, h: h, id: e.ID, at: e.Time.UTC(), runURL: strings.TrimSuffix(site, "/") + "/runs/" + h.Run}
 	if site == "" {
-		c.page = "urn:penstock:run:" + h.Run
+		c.runURL = "urn:penstock:run:" + h.Run
 	}
 	switch e.Type {
 	case events.RunStarted:
-		c.add("pipelinerun.started", h.Run, object{"pipelineName": h.Workflow, "uri": c.page})
+		c.add("pipelinerun.started", h.Run, object{"pipelineName": h.Workflow, "uri": c.runURL})
 	case events.RunFinished:
-		c.add("pipelinerun.finished", h.Run, object{"pipelineName": h.Workflow, "uri": c.page, "outcome": outcome(h.Outcome), "errors": problem(h)})
+		c.add("pipelinerun.finished", h.Run, object{"pipelineName": h.Workflow, "uri": c.runURL, "outcome": outcome(h.Outcome), "errors": errorText(h)})
 	case events.TaskStarted:
-		c.started(c.at)
+		c.addTaskStarted(c.at)
 	case events.TaskFinished:
-		c.finished()
+		c.addTaskFinished()
 	case events.EnvironmentDeployed:
-		if h.Artifact == "" { // what was there was taken away
+		if h.Artifact == "" { // the deployment was removed
 			c.add("service.removed", h.Workflow, object{"environment": object{"id": h.Environment}})
 			break
 		}
-		c.service("service.deployed")
+		c.addServiceEvent("service.deployed")
 	case events.EffectUndone:
-		if h.Environment != "" && h.Artifact != "" && !strings.Contains(h.Environment, "@") { // of a flag no service is told
-			c.service("service.rolledback")
+		if h.Environment != "" && h.Artifact != "" && !strings.Contains(h.Environment, "@") { // feature flags produce no service events
+			c.addServiceEvent("service.rolledback")
 		}
 	case events.DefinitionApplied:
-		c.environments("environment.modified")
+		c.addEnvironmentEvents("environment.modified")
 	case events.DefinitionRemoved:
-		c.environments("environment.deleted")
+		c.addEnvironmentEvents("environment.deleted")
 	}
 	return c.out
 }
 
 type converter struct {
-	e    *events.Event
-	h    *events.Happening
-	id   string // begins the ids of what is told
-	at   time.Time
-	page string // of the run
-	out  []events.Event
+	e      *events.Event
+	h      *events.Happening
+	id     string // prefix of the generated event IDs
+	at     time.Time
+	runURL string // link to the run
+	out    []events.Event
 }
 
-// task identifies an attempt.
-func (c *converter) task() string {
+// attemptID identifies a task attempt.
+func (c *converter) attemptID() string {
 	return fmt.Sprintf("%s/%s/%d", c.h.Run, c.h.State, max(c.h.Attempt, 1))
 }
 
-func (c *converter) taskrun() object {
-	return object{"taskName": c.h.State, "uri": c.page, "pipelineRun": object{"id": c.h.Run}}
+func (c *converter) taskRunContent() object {
+	return object{"taskName": c.h.State, "uri": c.runURL, "pipelineRun": object{"id": c.h.Run}}
 }
 
-// brief is the time within which a task may end without an event for its start.
-const brief = 3 * time.Second
+// shortTaskThreshold is the duration within which a task may finish without a start event.
+const shortTaskThreshold = 3 * time.Second
 
-// started tells that an attempt has begun. Its end may tell that again, so the id
-// is made of the attempt.
-func (c *converter) started(at time.Time) {
+// addTaskStarted adds the start events for an attempt. They may be emitted again when
+// it finishes, so their IDs are derived from the attempt.
+func (c *converter) addTaskStarted(at time.Time) {
 	id, end := c.id, c.at
 	c.id, c.at = "started", at
 	defer func() { c.id, c.at = id, end }()
-	c.add("taskrun.started", c.task(), c.taskrun())
+	c.add("taskrun.started", c.attemptID(), c.taskRunContent())
 	switch c.h.Kind {
 	case "build":
-		c.add("build.started", c.task(), object{})
+		c.add("build.started", c.attemptID(), object{})
 	case "test":
-		c.add("testsuiterun.started", c.task(), object{"environment": object{"id": c.workers()}, "testSuite": object{"id": c.h.State}})
+		c.add("testsuiterun.started", c.attemptID(), object{"environment": object{"id": c.taskEnvironment()}, "testSuite": object{"id": c.h.State}})
 	}
 }
 
-func (c *converter) finished() {
-	if took := time.Duration(c.h.DurationMs) * time.Millisecond; c.h.Worker != "" && took < brief {
-		c.started(c.at.Add(-took))
+func (c *converter) addTaskFinished() {
+	if took := time.Duration(c.h.DurationMs) * time.Millisecond; c.h.Worker != "" && took < shortTaskThreshold {
+		c.addTaskStarted(c.at.Add(-took))
 	}
-	run := c.taskrun()
-	run["outcome"], run["errors"] = outcome(c.h.Outcome), problem(c.h)
-	c.add("taskrun.finished", c.task(), run)
+	run := c.taskRunContent()
+	run["outcome"], run["errors"] = outcome(c.h.Outcome), errorText(c.h)
+	c.add("taskrun.finished", c.attemptID(), run)
 	switch c.h.Kind {
 	case "build":
-		c.built()
+		c.addBuildFinished()
 	case "test":
-		c.add("testsuiterun.finished", c.task(), object{"environment": object{"id": c.workers()}, "testSuite": object{"id": c.h.State},
-			"outcome": outcome(c.h.Outcome), "reason": problem(c.h)})
+		c.add("testsuiterun.finished", c.attemptID(), object{"environment": object{"id": c.taskEnvironment()}, "testSuite": object{"id": c.h.State},
+			"outcome": outcome(c.h.Outcome), "reason": errorText(c.h)})
 	}
 }
 
-// workers is the environment of a task that names none.
-func (c *converter) workers() string {
+// taskEnvironment returns the task's environment, or "workers" if it has none.
+func (c *converter) taskEnvironment() string {
 	if c.h.Environment != "" {
 		return c.h.Environment
 	}
 	return "workers"
 }
 
-func (c *converter) built() {
+func (c *converter) addBuildFinished() {
 	text := func(name string) string {
 		s, _ := c.h.Outputs[name].(string)
 		return s
@@ -148,17 +148,17 @@ func (c *converter) built() {
 		artifact = text("digest")
 	}
 	artifact = PURL(artifact, c.h.Workflow)
-	c.add("build.finished", c.task(), object{"artifactId": artifact})
+	c.add("build.finished", c.attemptID(), object{"artifactId": artifact})
 	if commit := text("commit"); artifact != "" && commit != "" {
 		c.add("artifact.packaged", artifact, object{"change": object{"id": commit}})
 	}
 }
 
-func (c *converter) service(what string) {
+func (c *converter) addServiceEvent(what string) {
 	c.add(what, c.h.Workflow, object{"environment": object{"id": c.h.Environment}, "artifactId": PURL(c.h.Artifact, c.h.Workflow)})
 }
 
-func (c *converter) environments(what string) {
+func (c *converter) addEnvironmentEvents(what string) {
 	for _, d := range c.h.Definitions {
 		document, _, _ := strings.Cut(d, " ")
 		if name, ok := strings.CutPrefix(document, "Environment/"); ok {
@@ -167,7 +167,7 @@ func (c *converter) environments(what string) {
 	}
 }
 
-// add writes an event about a subject. All that Penstock says of it is in customData.
+// add appends an event about a subject. The original event data goes in customData.
 func (c *converter) add(what, subject string, content object) {
 	id := strings.Join([]string{c.id, what, subject}, "/")
 	maps.DeleteFunc(content, func(_ string, v any) bool { return v == "" })
@@ -179,7 +179,7 @@ func (c *converter) add(what, subject string, content object) {
 	data, err := json.Marshal(object{"context": about, "subject": object{"id": subject, "source": c.e.Source, "content": content},
 		"customData": json.RawMessage(c.e.Data), "customDataContentType": "application/json"})
 	if err != nil {
-		return // unreachable: it is JSON that was read
+		return // unreachable: the data was already parsed as JSON
 	}
 	c.out = append(c.out, events.Event{ID: id, Source: c.e.Source, Type: typ, Subject: subject, Time: c.at, DataContentType: "application/json", Data: data})
 }
@@ -196,16 +196,16 @@ func outcome(of string) string {
 	return "failure"
 }
 
-func problem(h *events.Happening) string {
+func errorText(h *events.Happening) string {
 	if h.Error == nil {
 		return ""
 	}
 	return h.Error.Code + ": " + h.Error.Message
 }
 
-// PURL is a package URL (https://github.com/package-url/purl-spec) for an artifact:
-// the digest of a file, which has the name of the workflow, or an image,
-// name@sha256:….
+// PURL returns the package URL (https://github.com/package-url/purl-spec) of an
+// artifact. The artifact is either a file digest, which is named after the workflow,
+// or an image in the form name@sha256:….
 func PURL(artifact, workflow string) string {
 	name, digest, isImage := strings.Cut(artifact, "@")
 	if artifact == "" {

@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events/cdevents"
 )
 
-// schemas are those of the specification, by the type of the event.
+// schemas returns the specification's JSON schemas, by event type.
 func schemas(t *testing.T) map[string]*jsonschema.Schema {
 	t.Helper()
 	c := jsonschema.NewCompiler()
@@ -74,12 +74,12 @@ func event(t *testing.T, typ string, h events.Happening) *events.Event {
 
 const digest = "sha256:2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
 
-func TestEveryStepIsAValidCDEvent(t *testing.T) {
+func TestFrom_ProducesValidCDEvents(t *testing.T) {
 	all, told := schemas(t), map[string]bool{}
 	for _, c := range []struct {
 		typ  string
 		h    events.Happening
-		want string // types, and a part of the last one
+		want string // event types, then "|" and a substring of the last event
 	}{
 		{events.RunStarted, events.Happening{}, `pipelinerun.started|"uri":"https://cd.acme.example/runs/3j4qym5tgsvnv6bk"`},
 		{events.RunFinished, events.Happening{Outcome: events.Succeeded}, `pipelinerun.finished|"outcome":"success"`},
@@ -92,7 +92,7 @@ func TestEveryStepIsAValidCDEvent(t *testing.T) {
 			`taskrun.started build.started taskrun.finished build.finished artifact.packaged|"change":{"id":"1f2e"}`},
 		{events.TaskFinished, events.Happening{State: "test", Kind: "test", Attempt: 1, Worker: "w", Outcome: events.TimedOut},
 			`taskrun.started testsuiterun.started taskrun.finished testsuiterun.finished|"outcome":"failure"`},
-		{events.TaskFinished, events.Happening{State: "test", Kind: "test", Attempt: 1, Outcome: events.Cancelled}, `taskrun.finished testsuiterun.finished|"outcome":"cancel"`}, // nobody took it
+		{events.TaskFinished, events.Happening{State: "test", Kind: "test", Attempt: 1, Outcome: events.Cancelled}, `taskrun.finished testsuiterun.finished|"outcome":"cancel"`}, // no worker claimed it
 		{events.EnvironmentDeployed, events.Happening{Environment: "staging", Artifact: digest}, `service.deployed|"environment":{"id":"staging"}`},
 		{events.EnvironmentDeployed, events.Happening{Environment: "staging"}, `service.removed|"environment":{"id":"staging"}`},
 		{events.EffectUndone, events.Happening{Environment: "staging", Artifact: digest}, `service.rolledback|"artifactId":"pkg:generic/release@sha256%3A2c26`},
@@ -131,8 +131,8 @@ func TestEveryStepIsAValidCDEvent(t *testing.T) {
 	}
 }
 
-// The start of a short task is told at its end, and may have been told before.
-func TestAStartIsTheSameEventWheneverItIsTold(t *testing.T) {
+// A short task's start is emitted when it finishes, and may duplicate an earlier start event.
+func TestFrom_StartEventIDIsStable(t *testing.T) {
 	h := events.Happening{State: "build", Kind: "build", Attempt: 1, Worker: "w"}
 	first := cdevents.From(event(t, events.TaskStarted, h), "")
 	h.DurationMs = 2000
@@ -147,7 +147,7 @@ func TestAStartIsTheSameEventWheneverItIsTold(t *testing.T) {
 	}
 }
 
-func TestArtifactsHavePackageURLs(t *testing.T) {
+func TestPURL(t *testing.T) {
 	for artifact, want := range map[string]string{
 		digest: "pkg:generic/release@" + strings.ReplaceAll(digest, ":", "%3A"),
 		"registry.acme.example:5000/shop/Checkout:1.2@" + digest: "pkg:oci/checkout@" + strings.ReplaceAll(digest, ":", "%3A") + "?repository_url=registry.acme.example%3A5000%2Fshop%2FCheckout",
