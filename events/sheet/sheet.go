@@ -1,4 +1,4 @@
-// Package sheet writes answers of the server as CSV for spreadsheets.
+// Package sheet writes server responses as CSV for spreadsheets.
 package sheet
 
 import (
@@ -13,19 +13,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// formula is where a spreadsheet would begin to calculate: at the beginning of a
-// cell, which is also behind a semicolon where that separates cells.
-var formula = regexp.MustCompile(`(^|;)(\s*)(["']*[=+\-@＝＋－＠])`)
+// formulaStart matches where a spreadsheet would start a formula: at the start of a
+// cell, or after a semicolon, which some locales use as the cell separator.
+var formulaStart = regexp.MustCompile(`(^|;)(\s*)(["']*[=+\-@＝＋－＠])`)
 
-// Cell is a text as a cell that stays text.
-func Cell(s string) string { return formula.ReplaceAllString(s, "$1$2'$3") }
+// Cell escapes s so that a spreadsheet treats it as text rather than a formula.
+func Cell(s string) string { return formulaStart.ReplaceAllString(s, "$1$2'$3") }
 
 var measureColumns = []string{"of", "service", "stage", "environment", "week", "begins", "deployments", "per week",
 	"lead time median (s)", "lead time slowest tenth (s)", "lead times", "lead times from the start of a run",
 	"failed", "fail rate", "recovery median (s)", "recovery slowest tenth (s)", "recoveries", "rework", "rework rate", "never live"}
 
-// Measures writes the total, each service and each environment, and where there are
-// weeks a row for each instead.
+// Measures writes DORA metrics with a row for the total, each service and each
+// environment. An entry with weekly data gets one row per week instead.
 func Measures(out io.Writer, m events.Measures) error {
 	rows := [][]string{slices.Clone(measureColumns)}
 	for _, part := range []struct {
@@ -45,23 +45,23 @@ func Measures(out io.Writer, m events.Measures) error {
 }
 
 func measureRow(of string, which, m events.Measure, begins time.Time) []string {
-	row := []string{of, which.Service, which.Stage, which.Environment, m.Week, begins.UTC().Format(time.RFC3339), strconv.Itoa(m.Deployments), number(m.PerWeek)}
-	row = append(append(row, times(m.LeadTime)...), strconv.Itoa(m.FromStart), strconv.Itoa(m.Failed), rate(m.FailRate, m))
-	return append(append(row, times(m.Recovery)...), strconv.Itoa(m.Rework), rate(m.ReworkRate, m), strconv.Itoa(m.NeverLive))
+	row := []string{of, which.Service, which.Stage, which.Environment, m.Week, begins.UTC().Format(time.RFC3339), strconv.Itoa(m.Deployments), formatFloat(m.PerWeek)}
+	row = append(append(row, spanCells(m.LeadTime)...), strconv.Itoa(m.FromStart), strconv.Itoa(m.Failed), formatRate(m.FailRate, m))
+	return append(append(row, spanCells(m.Recovery)...), strconv.Itoa(m.Rework), formatRate(m.ReworkRate, m), strconv.Itoa(m.NeverLive))
 }
 
-func number(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
+func formatFloat(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
 
-// rate is empty where there is nothing that it could be of.
-func rate(f float64, m events.Measure) string {
+// formatRate formats a rate, or returns "" if there were no deployments.
+func formatRate(f float64, m events.Measure) string {
 	if m.Deployments == 0 {
 		return ""
 	}
-	return number(f)
+	return formatFloat(f)
 }
 
-// times are the median, the slowest tenth and the number.
-func times(s events.Span) []string {
+// spanCells returns the cells for the median, the p90 and the sample count.
+func spanCells(s events.Span) []string {
 	if s.Of == 0 {
 		return []string{"", "", "0"}
 	}
@@ -105,17 +105,17 @@ func Definitions(out io.Writer, changes []events.DefinitionChange) error {
 	return Write(out, rows...)
 }
 
-// Between stands between the items of a cell. A semicolon would begin a new cell
-// where that is what separates them.
+// Between separates the items in a cell. A semicolon would start a new cell in locales
+// that use it as the separator.
 const Between = " | "
 
-var lines = strings.NewReplacer("\r\n", " ", "\n", " ", "\r", " ", "\t", " ")
+var lineBreakReplacer = strings.NewReplacer("\r\n", " ", "\n", " ", "\r", " ", "\t", " ")
 
-// Write writes rows whose cells are all text, each in one line.
+// Write writes rows as CSV, with each cell escaped as text and collapsed to one line.
 func Write(out io.Writer, rows ...[]string) error {
 	for _, row := range rows {
 		for i := range row {
-			row[i] = Cell(lines.Replace(row[i]))
+			row[i] = Cell(lineBreakReplacer.Replace(row[i]))
 		}
 	}
 	return csv.NewWriter(out).WriteAll(rows)

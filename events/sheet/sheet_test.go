@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events/sheet"
 )
 
-func TestMeasuresAsATable(t *testing.T) {
+func TestMeasures_CSV(t *testing.T) {
 	t.Parallel()
 	monday := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)
 	week := events.Measure{Week: "2026-W52", Begins: &monday, Deployments: 4, PerWeek: 4, LeadTime: events.Span{Of: 3, Median: 40, Slow: 97}, FromStart: 1,
@@ -22,7 +22,7 @@ func TestMeasuresAsATable(t *testing.T) {
 	if err := sheet.Measures(&b, events.Measures{From: monday, Total: events.Measure{}, Environments: []events.Measure{place}}); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := csv.NewReader(strings.NewReader(b.String())).ReadAll() // which wants rows of the same length
+	rows, err := csv.NewReader(strings.NewReader(b.String())).ReadAll() // ReadAll requires rows of equal length
 	if err != nil || len(rows) != 3 {
 		t.Fatalf("%v\n%s", err, b.String())
 	}
