@@ -1,28 +1,26 @@
-// Package deploy is the worker of kind "deploy": it brings an artifact to an
-// environment by a strategy.
+// Package deploy implements the worker of kind "deploy", which deploys an artifact to
+// an environment using a strategy.
 //
-// Three things work together, each behind an interface, so that one can come
-// without the others:
+// It has three independent parts, each behind an interface:
 //
-//   - a Driver knows one sort of target ("local", "docker"). It is chosen by the only key of the environment's target
-//     and owns where the steps are carried out.
-//   - a Target is one environment as a strategy sees it: start a release
-//     beside what runs, wait for its health, share out the traffic, stop it.
+//   - a Driver handles one kind of target ("local", "docker"). It is selected by the
+//     only key of the environment's target and decides where the steps run.
+//   - a Target is a strategy's view of one environment: start a release alongside the
+//     live one, wait until it is healthy, split traffic, stop it.
 //   - a Strategy is the order of those steps (recreate, blue-green, rolling,
 //     canary). It is the same for every target.
 //
-// Run is the frame around a strategy, and the promise of this package: in the
-// end either the new release is live, or everything is as it was before
-// (Facts["undone"] is true), or the outcome is inconclusive and a person has
-// to look. A cancel and a timeout undo as a failure does. There is one point
-// of no return, Rollout.Commit; after it the old release is only cleared away.
-// A deployment that did not succeed also reports events.FactServed if it served
-// or interrupted traffic.
+// Run wraps a strategy and provides this package's guarantee: in the end either the new
+// release is live, or everything is as it was before (Facts["undone"] is true), or the
+// outcome is inconclusive and an operator must investigate. Cancellation and timeouts
+// roll back just as a failure does. Rollout.Commit is the only point of no return;
+// after it, all that remains is to clean up the old release. A deployment that did not
+// succeed also reports events.FactServed if it served or interrupted traffic.
 //
-// A deployment must not run twice. A driver therefore compares the fence of
-// the task with the highest its target has seen, remembers the result of each
-// attempt on the target, and can tell afterwards what became of an attempt
-// whose worker was lost (Driver.Settle).
+// A deployment must not run twice. A driver therefore compares the task's fence with
+// the highest one its target has seen, stores the result of each attempt on the target,
+// and can later determine the result of an attempt whose worker was lost
+// (Driver.Settle).
 package deploy
 
 import (
@@ -42,35 +40,35 @@ import (
 // Kind is the task kind of this worker.
 const Kind = "deploy"
 
-// FactUndone is the fact of a Result that did not succeed which says that
-// nothing of the attempt remains on the target.
+// FactUndone is the fact in an unsuccessful Result that reports that nothing of the
+// attempt remains on the target.
 const FactUndone = "undone"
 
-// Driver carries out deployments on one sort of target. Its results follow
-// the promise of this package.
+// Driver runs deployments on one kind of target. Its results follow the guarantee in
+// the package documentation.
 type Driver interface {
-	// Deploy carries r out, or, if the target knows the attempt already,
-	// waits for its end and returns the same result again. When ctx ends the
-	// deployment is undone before Deploy returns.
+	// Deploy runs r. If the target already knows the attempt, Deploy waits for it to finish
+	// and returns the same result. If ctx is done, the deployment is rolled back before
+	// Deploy returns.
 	Deploy(ctx context.Context, r Request, from workers.Artifacts, to Reporter) events.Result
-	// Settle returns the result of the attempt r.Attempt, whose worker was
-	// lost, waiting for its end when it is still going on. An attempt that
-	// never reached the target is refused there from now on; its result is
-	// failed, code "not_started", undone. Only the attempt, the environment and
-	// the target of r are set. When ctx ends the attempt is left alone.
+	// Settle returns the result of the attempt r.Attempt, whose worker was lost, and waits
+	// for it if it is still running. An attempt that never reached the target is rejected
+	// there from now on; its result is failed and undone, with code "not_started". Only the
+	// attempt, environment and target of r are set. If ctx is done, the attempt is left
+	// alone.
 	Settle(ctx context.Context, r Request, to Reporter) events.Result
 }
 
-// Reporter takes what people want to see while a deployment runs. Its
-// methods are safe for concurrent use.
+// Reporter receives the user-visible output of a running deployment. Its methods are
+// safe for concurrent use.
 type Reporter interface {
-	Progress(line string) // where it stands, one line
+	Progress(line string) // the current status, one line
 	Note(line string)     // what was done, one line
 	Output(text string)   // what the deployed program printed
 }
 
-// New gives the handler of kind "deploy" over the drivers by the name of
-// their sort of target, which is the key under "target" of an Environment.
+// New returns the handler of kind "deploy". drivers is keyed by target kind, which is
+// the key under "target" in an Environment.
 func New(drivers map[string]Driver) workers.Handler {
 	return &handler{drivers: maps.Clone(drivers)}
 }
@@ -79,9 +77,9 @@ type handler struct{ drivers map[string]Driver }
 
 // Do implements workers.Handler.
 func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
-	driver, conf, err := h.driver(job.Environment, job.State)
+	driver, conf, err := h.driverFor(job.Environment, job.State)
 	if err != nil {
-		return untouched("invalid_target", err.Error(), false)
+		return failWithoutChanges("invalid_target", err.Error(), false)
 	}
 	to := jobReporter{job}
 	r := newRequest(job, conf)
@@ -94,17 +92,17 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		r.Attempt = attempt
 		return driver.Settle(ctx, r, to)
 	}
-	if err := r.read(job.With); err != nil {
-		return untouched("invalid_input", err.Error(), false)
+	if err := r.readInputs(job.With); err != nil {
+		return failWithoutChanges("invalid_input", err.Error(), false)
 	}
 	if err := checkArtifacts(r, job.Environment); err != nil {
-		return untouched("invalid_target", err.Error(), false)
+		return failWithoutChanges("invalid_target", err.Error(), false)
 	}
 	if !r.Removes() {
 		r.Values, err = job.Secrets(ctx)
 	}
-	if failed, ok := errors.AsType[*events.TaskError](err); ok && r.Undo == "" && ctx.Err() == nil { // an undo goes on with what the target knows
-		return untouched(failed.Code, failed.Message, failed.Retryable)
+	if failed, ok := errors.AsType[*events.TaskError](err); ok && r.Undo == "" && ctx.Err() == nil { // a rollback continues with what the target already has
+		return failWithoutChanges(failed.Code, failed.Message, failed.Retryable)
 	}
 	return driver.Deploy(ctx, r, job.Artifacts, to)
 }
@@ -123,8 +121,8 @@ func checkArtifacts(r Request, e *events.TaskEnvironment) error {
 	return nil
 }
 
-// driver finds who serves the environment's target, and its configuration.
-func (h *handler) driver(e *events.TaskEnvironment, state string) (Driver, map[string]any, error) {
+// driverFor returns the driver and the configuration of the environment's target.
+func (h *handler) driverFor(e *events.TaskEnvironment, state string) (Driver, map[string]any, error) {
 	known := strings.Join(slices.Sorted(maps.Keys(h.drivers)), ", ")
 	if e == nil {
 		return nil, nil, fmt.Errorf("task %s names no environment; a deployment needs an environment with a target (%s)", state, known)
@@ -147,8 +145,9 @@ func (h *handler) driver(e *events.TaskEnvironment, state string) (Driver, map[s
 	}
 }
 
-// untouched is the result of a deployment that failed before its first effect.
-func untouched(code, message string, retryable bool) events.Result {
+// failWithoutChanges returns the result of a deployment that failed before it changed
+// anything.
+func failWithoutChanges(code, message string, retryable bool) events.Result {
 	r := workers.Fail(code, message, retryable)
 	r.Facts = map[string]any{FactUndone: true}
 	return r

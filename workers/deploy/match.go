@@ -7,24 +7,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Matches is how often a pattern stands in what versions print, each minute. It
-// is nil where none of their instances ran.
+// Matches holds a pattern's matches per minute in the output of the new and old
+// versions. A field is nil if no such instance ran.
 type Matches struct {
 	New *float64 `json:"new,omitempty"`
 	Old *float64 `json:"old,omitempty"` // of all others that ran at the same time
 }
 
-// Reader is a Driver whose targets keep what instances print.
+// Reader is a Driver whose targets store the output of instances.
 type Reader interface {
 	Driver
-	// Match counts a regular expression in what was printed lately by the
-	// artifact of r, and by others.
+	// Match counts the matches of a regular expression in the recent output of the artifact
+	// of r and of other artifacts.
 	Match(ctx context.Context, r Request, pattern string, window time.Duration) (Matches, error)
 }
 
-// Match counts a pattern in what an artifact and others print in an environment.
+// Match counts the matches of a pattern in the output of an artifact, and of the other
+// artifacts in an environment.
 func Match(ctx context.Context, drivers map[string]Driver, e *events.TaskEnvironment, artifact, pattern string, window time.Duration) (Matches, error) {
-	reader, r, err := answering[Reader](drivers, e, artifact, "keeps nothing that is printed")
+	reader, r, err := analysisDriver[Reader](drivers, e, artifact, "keeps nothing that is printed")
 	if err != nil {
 		return Matches{}, err
 	}

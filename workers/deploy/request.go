@@ -18,19 +18,19 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// Request is one deployment, as a task asks for it.
+// Request describes the deployment that a task asks for.
 type Request struct {
-	Attempt     string         `json:"attempt"` // Task.ID: the same for a repeat
+	Attempt     string         `json:"attempt"` // Task.ID; unchanged if the task is redelivered
 	Run         string         `json:"run"`
 	Environment string         `json:"environment"`
 	Fence       events.Fence   `json:"fence"`
-	Timeout     Span           `json:"timeout,omitzero"` // how long all of it may take; 0 leaves it to the driver
+	Timeout     Span           `json:"timeout,omitzero"` // for the whole deployment; 0 lets the driver choose
 	Strategy    string         `json:"strategy"`
 	Artifact    string         `json:"artifact"`         // sha256:<64 hex digits>
-	Undo        string         `json:"undo,omitempty"`   // of an undo: the artifact that is taken back; Artifact is what was there before, "" for nothing
-	Step        int            `json:"step,omitempty"`   // of a canary, from 1; 0 is a whole deployment
+	Undo        string         `json:"undo,omitempty"`   // in a rollback, the artifact to roll back; Artifact is then the previous one, or "" for none
+	Step        int            `json:"step,omitempty"`   // the canary step, from 1; 0 for a full deployment
 	Weight      int            `json:"weight,omitempty"` // the percentage of the traffic that the step gives
-	Action      string         `json:"action,omitempty"` // ActionStop or ActionRemove, as a person wants it; then it is an undo too
+	Action      string         `json:"action,omitempty"` // ActionStop or ActionRemove, requested by a user; Undo is then set too
 	Config      map[string]any `json:"config,omitempty"` // of the environment
 	// Artifacts has every artifact that is to be live by name, including those that
 	// do not change. Artifact is one of them. It is nil for a deployment without names.
@@ -42,12 +42,12 @@ type Request struct {
 	// Redeploy is events.KindRollback or events.KindRestart if the version was live
 	// before. The driver must then run no migrations or other one-time jobs.
 	Redeploy string `json:"redeploy,omitempty"`
-	// Target is the driver's part of the environment's target, Settings
-	// included; With are the settings that the task gives on top of it.
+	// Target is the driver's part of the environment's target, including Settings. With
+	// holds the task's overrides of those settings.
 	Target map[string]any `json:"target,omitempty"`
 	With   Settings       `json:"with"`
-	// Secrets are references by name, and Values what the worker has read there,
-	// which no file may have.
+	// Secrets holds secret references by name. Values holds the values that the worker
+	// resolved, which must never be written to a file.
 	Secrets map[string]string `json:"secrets,omitempty"`
 	Values  map[string]string `json:"-"`
 	// Options are settings of Target that only its driver knows; it moves them here.
@@ -58,22 +58,22 @@ type Request struct {
 
 // Actions that leave nothing live.
 const (
-	ActionStop   = "stop"   // what is needed to start it again stays
-	ActionRemove = "remove" // its files go too
+	ActionStop   = "stop"   // keeps what is needed to start it again
+	ActionRemove = "remove" // also deletes its files
 )
 
-// Settings say how a release is to run. They stand in the environment's
-// target and, with precedence, in the task's inputs. Zero means not given.
+// Settings configure how a release runs. They come from the environment's target and
+// from the task's inputs, which take precedence. A zero value means unset.
 type Settings struct {
 	Instances     int               `json:"instances,omitempty"`
 	Args          []string          `json:"args,omitempty"`
 	Env           map[string]string `json:"env,omitempty"`
-	Health        string            `json:"health,omitempty"`        // a path that answers 2xx or 3xx, or "tcp"
-	HealthCommand []string          `json:"healthCommand,omitempty"` // instead of Health: a program that ends with 0
+	Health        string            `json:"health,omitempty"`        // a path that responds with 2xx or 3xx, or "tcp"
+	HealthCommand []string          `json:"healthCommand,omitempty"` // replaces Health: a command that must exit with 0
 	HealthTimeout Span              `json:"healthTimeout,omitzero"`
-	Bake          Span              `json:"bake,omitzero"`     // how long it must live with the traffic before the old release is stopped
-	Drain         Span              `json:"drain,omitzero"`    // how long requests in flight may take to end
-	Sticky        bool              `json:"sticky,omitempty"`  // who has been at an instance comes back to it
+	Bake          Span              `json:"bake,omitzero"`     // how long it must stay up under traffic before the old release is stopped
+	Drain         Span              `json:"drain,omitzero"`    // how long requests in flight may take to finish
+	Sticky        bool              `json:"sticky,omitempty"`  // route each client to the same instance
 	Preview       string            `json:"preview,omitempty"` // a header, "X-Preview: yes", that chooses the new version
 }
 
@@ -85,12 +85,12 @@ const (
 	DefaultDrain         = Span(5 * time.Second)
 )
 
-// HealthTCP as Settings.Health means that a connection which is accepted, and
-// stays open, is health enough.
+// HealthTCP is the value of Settings.Health that treats an instance as healthy if it
+// accepts a connection and keeps it open.
 const HealthTCP = "tcp"
 
-// Over gives s with everything that top has on top of it. Env is merged by
-// name, everything else replaced.
+// Over returns s overridden by the fields that are set in top. Env is merged by name;
+// other fields are replaced.
 func (s Settings) Over(top Settings) Settings {
 	s.Instances, s.Health, s.Preview = cmp.Or(top.Instances, s.Instances), cmp.Or(top.Health, s.Health), cmp.Or(top.Preview, s.Preview)
 	s.HealthTimeout, s.Bake, s.Drain = cmp.Or(top.HealthTimeout, s.HealthTimeout), cmp.Or(top.Bake, s.Bake), cmp.Or(top.Drain, s.Drain)
@@ -110,7 +110,7 @@ func (s Settings) Over(top Settings) Settings {
 	return s
 }
 
-// Complete fills in the defaults and reports everything that is wrong.
+// Complete fills in the defaults and returns all validation errors.
 func (s Settings) Complete() (Settings, error) {
 	s = Settings{Instances: 1, Health: DefaultHealth, HealthTimeout: DefaultHealthTimeout, Bake: DefaultBake, Drain: DefaultDrain}.Over(s)
 	var errs []error
@@ -137,28 +137,28 @@ func (s Settings) Complete() (Settings, error) {
 	return s, errors.Join(errs...)
 }
 
-// artifactForm is a digest, with the name of an image before it or without.
-var artifactForm = regexp.MustCompile(`^([^\s@]+@)?sha256:[0-9a-f]{64}$`)
+// artifactPattern matches a digest, optionally preceded by an image name.
+var artifactPattern = regexp.MustCompile(`^([^\s@]+@)?sha256:[0-9a-f]{64}$`)
 
-var artifactName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
+var artifactNamePattern = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 
-// newRequest takes from the job what does not depend on its inputs.
+// newRequest returns a request with the fields that do not depend on the job's inputs.
 func newRequest(job *workers.Job, target map[string]any) Request {
 	return Request{Attempt: job.ID, Run: job.Run, Environment: job.Environment.Name, Fence: job.Fence, Redeploy: job.Redeploy,
 		Timeout: Span(time.Duration(job.Timeout) * time.Millisecond), Config: job.Environment.Config, Secrets: job.Environment.Secrets, Target: target, Job: job}
 }
 
-// Lost gives the request of an attempt whose worker was lost as that worker had
-// it. Settle gets less.
+// Lost reconstructs the full request of an attempt whose worker was lost. The request
+// passed to Settle lacks the task's inputs.
 func (r Request) Lost() (Request, error) {
 	with := maps.Clone(r.Job.With)
 	delete(with, "attempt")
-	err := r.read(with)
+	err := r.readInputs(with)
 	return r, err
 }
 
-// read takes the task's inputs and reports everything that is wrong.
-func (r *Request) read(with map[string]any) error {
+// readInputs parses the task's inputs into r and returns all validation errors.
+func (r *Request) readInputs(with map[string]any) error {
 	var in struct {
 		Artifact  string            `json:"artifact"`
 		Artifacts map[string]string `json:"artifacts"`
@@ -179,7 +179,7 @@ func (r *Request) read(with map[string]any) error {
 	switch in.Action {
 	case "":
 		errs = slices.Concat(r.readKeep(in.Keep, in.Artifacts), r.readArtifacts(in.Artifacts))
-	case ActionStop, ActionRemove: // an undo before which nothing was
+	case ActionStop, ActionRemove: // a rollback with no previous artifact
 		r.Action, r.Undo, r.Artifact = in.Action, in.Artifact, ""
 	default:
 		errs = append(errs, fmt.Errorf("with.action: %q is neither %q nor %q", in.Action, ActionStop, ActionRemove))
@@ -187,10 +187,10 @@ func (r *Request) read(with map[string]any) error {
 	if in.Weight < 0 || in.Weight > 100 {
 		errs = append(errs, fmt.Errorf("with.weight: %d is not a percentage", in.Weight))
 	}
-	if r.Undo != "" && !artifactForm.MatchString(r.Undo) {
+	if r.Undo != "" && !artifactPattern.MatchString(r.Undo) {
 		errs = append(errs, fmt.Errorf("with.undo: %q is not a digest (sha256: and 64 hex digits)", r.Undo))
 	}
-	if !artifactForm.MatchString(r.Artifact) && !r.Removes() {
+	if !artifactPattern.MatchString(r.Artifact) && !r.Removes() {
 		errs = append(errs, fmt.Errorf("with.artifact: %q is not a digest (sha256: and 64 hex digits); use the digest that a build returned", r.Artifact))
 	}
 	if Strategies()[r.Strategy] == nil {
@@ -199,8 +199,8 @@ func (r *Request) read(with map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// readKeep takes the kept names and reports everything that is wrong. Only an undo
-// may keep all names: it then removes those that its deployment added.
+// readKeep sets the kept names and returns all validation errors. Only a rollback may
+// keep all names: it then removes those that its deployment added.
 func (r *Request) readKeep(keep []string, artifacts map[string]string) (errs []error) {
 	if len(keep) == 0 {
 		return nil
@@ -215,7 +215,7 @@ func (r *Request) readKeep(keep []string, artifacts map[string]string) (errs []e
 	for _, name := range slices.Sorted(maps.Keys(artifacts)) {
 		if !slices.Contains(keep, name) {
 			r.Artifact = cmp.Or(r.Artifact, artifacts[name])
-			listed = listed || same(r.Artifact, artifacts[name])
+			listed = listed || sameArtifact(r.Artifact, artifacts[name])
 		}
 	}
 	if !listed && r.Undo == "" {
@@ -224,7 +224,7 @@ func (r *Request) readKeep(keep []string, artifacts map[string]string) (errs []e
 	return errs
 }
 
-// readArtifacts takes the named artifacts and reports everything that is wrong.
+// readArtifacts sets the named artifacts and returns all validation errors.
 func (r *Request) readArtifacts(artifacts map[string]string) (errs []error) {
 	if len(artifacts) == 0 {
 		return nil
@@ -233,11 +233,11 @@ func (r *Request) readArtifacts(artifacts map[string]string) (errs []error) {
 	found := false
 	for _, name := range slices.Sorted(maps.Keys(artifacts)) {
 		r.Artifact = cmp.Or(r.Artifact, artifacts[name])
-		found = found || same(r.Artifact, artifacts[name])
-		if !artifactName.MatchString(name) {
+		found = found || sameArtifact(r.Artifact, artifacts[name])
+		if !artifactNamePattern.MatchString(name) {
 			errs = append(errs, fmt.Errorf("with.artifacts: %q is not a valid name; use letters, digits, dots, dashes and underscores", name))
 		}
-		if !artifactForm.MatchString(artifacts[name]) {
+		if !artifactPattern.MatchString(artifacts[name]) {
 			errs = append(errs, fmt.Errorf("with.artifacts.%s: %q is not a digest (sha256: and 64 hex digits); use the digest that a build returned", name, artifacts[name]))
 		}
 	}
@@ -247,11 +247,11 @@ func (r *Request) readArtifacts(artifacts map[string]string) (errs []error) {
 	return errs
 }
 
-// Removes reports whether an undo leaves nothing live.
+// Removes reports whether r is a rollback that leaves nothing live.
 func (r *Request) Removes() bool { return r.Undo != "" && r.Artifact == "" }
 
-// Decode reads a structure of JSON values into dst, a pointer to a struct; a
-// key that dst does not have is an error.
+// Decode decodes a map of JSON values into dst, a pointer to a struct. An unknown key
+// is an error.
 func Decode(from map[string]any, dst any) error {
 	text, err := json.Marshal(from)
 	if err != nil {
@@ -269,10 +269,10 @@ func Decode(from map[string]any, dst any) error {
 	return nil
 }
 
-// Environ gives the variables that tell a release where and why it runs:
+// Environ returns the variables that tell a release where and why it runs:
 // PENSTOCK_ENVIRONMENT, PENSTOCK_ARTIFACT, PENSTOCK_RUN, and the environment's
-// configuration as PENSTOCK_CONFIG_<NAME>, NAME in capitals, text as it is and
-// everything else as JSON. Each named artifact is in PENSTOCK_ARTIFACT_<NAME>.
+// configuration as PENSTOCK_CONFIG_<NAME>, with NAME in uppercase, strings unchanged
+// and other values as JSON. Each named artifact is in PENSTOCK_ARTIFACT_<NAME>.
 func (r *Request) Environ() map[string]string {
 	env := map[string]string{"PENSTOCK_ENVIRONMENT": r.Environment, "PENSTOCK_ARTIFACT": r.Artifact, "PENSTOCK_RUN": r.Run}
 	for name, artifact := range r.Artifacts {
@@ -283,7 +283,7 @@ func (r *Request) Environ() map[string]string {
 		if !ok {
 			b, err := json.Marshal(v)
 			if err != nil {
-				continue // unreachable unless a caller put a Go value there that JSON does not have
+				continue // unreachable unless a caller set a value that JSON cannot encode
 			}
 			text = string(b)
 		}
@@ -292,16 +292,16 @@ func (r *Request) Environ() map[string]string {
 	return env
 }
 
-// Span is a length of time that JSON writes as in Go ("1m30s"), "d" for 24
-// hours included; a number is seconds.
+// Span is a duration that is encoded in JSON in Go's format ("1m30s"). Decoding also
+// accepts "d" for 24 hours, and a number of seconds.
 type Span time.Duration
 
 func (s Span) String() string { return time.Duration(s).String() }
 
-// MarshalJSON writes the Go form.
+// MarshalJSON encodes s in the format of time.Duration.
 func (s Span) MarshalJSON() ([]byte, error) { return json.Marshal(s.String()) }
 
-// UnmarshalJSON reads text or a number of seconds.
+// UnmarshalJSON accepts a string or a number of seconds.
 func (s *Span) UnmarshalJSON(p []byte) error {
 	var seconds float64
 	if json.Unmarshal(p, &seconds) == nil {

@@ -10,31 +10,31 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// UndoTime is how long an undo may take beyond the release's own health
-// timeout and drain time.
+// UndoTime is how long a rollback may take beyond the release's own health timeout and
+// drain time.
 const UndoTime = time.Minute
 
-// Rollout is one release on its way to a target. A Strategy works through
-// it, so that what it did can be undone.
+// Rollout is the deployment of one release to a target. A Strategy acts through it so
+// that its steps can be rolled back.
 type Rollout struct {
 	Target
 	Reporter
 	Release Release
 
-	undo      []step // of what was done, in order
+	undo      []undoStep // in the order in which the steps ran
 	committed bool
 	served    bool // the rollout has served or interrupted traffic
 }
 
-type step struct {
+type undoStep struct {
 	what string
 	do   func(context.Context) error
 }
 
-// Undo registers how to take back what the strategy is about to do. It comes
-// first, because an effect may be there although its call returned an error.
+// Undo registers how to roll back the strategy's next step. Call it before the step,
+// because a step can take effect even if it returns an error.
 func (r *Rollout) Undo(what string, do func(context.Context) error) {
-	r.undo = append(r.undo, step{what, do})
+	r.undo = append(r.undo, undoStep{what, do})
 }
 
 // trafficRecorder is a Target that can remember across a crash that a rollout has
@@ -52,8 +52,8 @@ func (r *Rollout) expose(ctx context.Context, shares map[Group]int) error {
 	return r.Weights(ctx, shares)
 }
 
-// Commit passes the point of no return: the group is the live release, and
-// nothing before is undone any more.
+// Commit passes the point of no return: g becomes the live release, and earlier steps
+// are no longer rolled back.
 func (r *Rollout) Commit(ctx context.Context, g Group) error {
 	if err := r.Target.Commit(ctx, g); err != nil {
 		return err
@@ -62,20 +62,20 @@ func (r *Rollout) Commit(ctx context.Context, g Group) error {
 	return nil
 }
 
-// Run takes release to target by the strategy; see the package's promise.
-// Outputs of success are those of the kind but "url" and "durationMs", which
-// the driver adds.
+// Run deploys release to target using strategy s, with the guarantee in the package
+// documentation. On success it returns the outputs of the task kind except "url" and
+// "durationMs", which the driver adds.
 func Run(ctx context.Context, s Strategy, target Target, release Release, to Reporter) events.Result {
 	previous, _, err := target.Current(ctx)
 	r := &Rollout{Target: target, Reporter: to, Release: release}
 	if err == nil {
-		err = r.prepare(ctx, s)
+		err = r.prepareAndApply(ctx, s)
 	}
 	if r.committed {
-		if err != nil { // the release is live: what is left is to clear away, and is no failure of it
+		if err != nil { // the release is live, so a cleanup error does not fail the deployment
 			to.Note("clearing away after the deployment: " + err.Error())
 		}
-		return succeeded(release, previous.Release.Artifact, release.Settings.Instances)
+		return successResult(release, previous.Release.Artifact, release.Settings.Instances)
 	}
 	if err == nil {
 		err = errors.New("the strategy ended without making the release live") // unreachable unless a strategy is wrong
@@ -83,22 +83,22 @@ func Run(ctx context.Context, s Strategy, target Target, release Release, to Rep
 	return r.fail(ctx, err)
 }
 
-func (r *Rollout) prepare(ctx context.Context, s Strategy) error {
+func (r *Rollout) prepareAndApply(ctx context.Context, s Strategy) error {
 	r.Undo("forget the prepared release", func(ctx context.Context) error { return r.Forgo(ctx, r.Release) })
 	if err := r.Prepare(ctx, r.Release); err != nil {
 		return err
 	}
 	if _, ok := s.(canary); !ok {
-		if err := r.alone(ctx); err != nil {
+		if err := r.evictLeftoverCanary(ctx); err != nil {
 			return err
 		}
 	}
 	return s.Apply(ctx, r)
 }
 
-// fail undoes everything and says what happened.
+// fail rolls back every step and returns the result for err.
 func (r *Rollout) fail(ctx context.Context, err error) events.Result {
-	result := failed(err)
+	result := failureResult(err)
 	if ctx.Err() != nil {
 		result = workers.Interrupted(ctx)
 	}
@@ -118,16 +118,16 @@ func (r *Rollout) fail(ctx context.Context, err error) events.Result {
 	return result
 }
 
-// failed is the result for err.
-func failed(err error) events.Result {
+// failureResult converts err to a failed result.
+func failureResult(err error) events.Result {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return workers.Fail(f.Code, f.Message, f.Retryable)
 	}
 	return workers.Fail("deploy_failed", err.Error(), true)
 }
 
-// undoAll takes the steps back, the last first. It goes on after an error,
-// to leave as little as possible.
+// undoAll rolls back the steps in reverse order. It continues after an error, to leave
+// as little behind as possible.
 func (r *Rollout) undoAll(ctx context.Context) error {
 	limit := UndoTime + time.Duration(r.Release.Settings.HealthTimeout+r.Release.Settings.Drain)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)

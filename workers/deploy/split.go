@@ -9,10 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Canary gives the new release a percentage of the traffic, beside the live
-// one, and starts it if it is not there yet. With 100 it becomes the live one.
-// With 0 it gets only requests that ask for it. A step that fails takes back
-// only itself.
+// Canary returns a strategy that runs the new release alongside the live one with a
+// percentage of the traffic, and starts it if necessary. At 100 it becomes the live
+// release. At 0 it gets only preview requests. A failed step rolls back only that step.
 func Canary(weight int) Strategy { return canary{weight} }
 
 type canary struct{ weight int }
@@ -32,12 +31,12 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 	}
 	size := c.instances(r.Release.Settings.Instances)
 	var green Group
-	if there && same(beside.Release.Artifact, r.Release.Artifact) && beside.Release.Run == r.Release.Run {
+	if there && sameArtifact(beside.Release.Artifact, r.Release.Artifact) && beside.Release.Run == r.Release.Run {
 		green = beside.Group
 		err = r.resize(ctx, target, beside, size)
 	} else {
 		if there {
-			if err := r.dissolve(ctx, target, beside, live, isLive, share); err != nil {
+			if err := r.evictCanary(ctx, target, beside, live, isLive, share); err != nil {
 				return err
 			}
 			share = 0
@@ -47,10 +46,10 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 	if err != nil {
 		return err
 	}
-	before := split(live, isLive, green, share)
+	before := splitWeights(live, isLive, green, share)
 	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, before) })
 	if c.weight == 100 {
-		if err := takeOver(ctx, r, green, "the new version"); err != nil || !isLive {
+		if err := promote(ctx, r, green, "the new version"); err != nil || !isLive {
 			return err
 		}
 		return retire(ctx, r, live, "the old version")
@@ -59,15 +58,15 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 	if c.weight == 0 { // only preview requests reach it
 		setWeights = r.Weights
 	}
-	if err := setWeights(ctx, split(live, isLive, green, c.weight)); err != nil {
+	if err := setWeights(ctx, splitWeights(live, isLive, green, c.weight)); err != nil {
 		return err
 	}
 	r.Progress(fmt.Sprintf("the new version has %d %% of the traffic", c.weight))
 	if err := r.Verify(ctx, green); err != nil {
-		r.printed("the new version", err)
+		r.reportLastOutput("the new version", err)
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the last moment at which a cancel still counts
+	if err := ctx.Err(); err != nil { // the last point at which cancellation takes effect
 		return err
 	}
 	if err := target.Share(ctx, green, c.weight); err != nil {
@@ -79,11 +78,11 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 
 var errNoSplit = &Failure{Code: "invalid_target", Message: "this target cannot split traffic; use a target that can, or the strategy blue-green"}
 
-// instances is how many of n instances a part of the traffic needs.
+// instances returns how many of n instances the canary's weight needs.
 func (c canary) instances(n int) int { return max(1, (n*c.weight+99)/100) }
 
-// split shares the traffic between the live release and the one beside it.
-func split(live Running, isLive bool, beside Group, weight int) map[Group]int {
+// splitWeights returns the traffic weights of the live release and the canary.
+func splitWeights(live Running, isLive bool, beside Group, weight int) map[Group]int {
 	shares := map[Group]int{}
 	if isLive {
 		shares[live.Group] = 100 - weight
@@ -94,7 +93,7 @@ func split(live Running, isLive bool, beside Group, weight int) map[Group]int {
 	return shares
 }
 
-// resize brings a group that is there to n instances.
+// resize scales an existing group to n instances.
 func (r *Rollout) resize(ctx context.Context, target Splitter, g Running, n int) error {
 	had := g.Release.Settings.Instances
 	if had == n {
@@ -104,34 +103,35 @@ func (r *Rollout) resize(ctx context.Context, target Splitter, g Running, n int)
 	return target.Scale(ctx, g.Group, n)
 }
 
-// dissolve takes a release away that stands beside the live one, which gets all
-// of the traffic.
-func (r *Rollout) dissolve(ctx context.Context, target Splitter, beside, live Running, isLive bool, share int) error {
+// evictCanary routes all traffic to the live release and stops the canary. A rollback
+// restores the canary.
+func (r *Rollout) evictCanary(ctx context.Context, target Splitter, beside, live Running, isLive bool, share int) error {
 	stopped := false
 	r.Undo("bring back what stood beside the live release", func(ctx context.Context) error {
-		return r.besideAgain(ctx, target, beside, share, stopped)
+		return r.restoreCanary(ctx, target, beside, share, stopped)
 	})
-	if err := r.unshare(ctx, target, live, isLive); err != nil {
+	if err := r.routeAllToLive(ctx, target, live, isLive); err != nil {
 		return err
 	}
 	stopped = true
-	return clear(ctx, r, beside.Group)
+	return drainAndStop(ctx, r, beside.Group)
 }
 
-// unshare gives all of the traffic to the live release.
-func (r *Rollout) unshare(ctx context.Context, target Splitter, live Running, isLive bool) error {
-	if err := r.Weights(ctx, split(live, isLive, "", 0)); err != nil {
+// routeAllToLive routes all traffic to the live release and records that there is no
+// canary.
+func (r *Rollout) routeAllToLive(ctx context.Context, target Splitter, live Running, isLive bool) error {
+	if err := r.Weights(ctx, splitWeights(live, isLive, "", 0)); err != nil {
 		return err
 	}
 	return target.Share(ctx, "", 0)
 }
 
-// besideAgain gives a release its part of the traffic back, and starts it again
-// where that is needed.
-func (r *Rollout) besideAgain(ctx context.Context, target Splitter, beside Running, share int, stopped bool) error {
+// restoreCanary restores the canary's share of the traffic, and restarts it first if it
+// was stopped.
+func (r *Rollout) restoreCanary(ctx context.Context, target Splitter, beside Running, share int, stopped bool) error {
 	group := beside.Group
 	if stopped {
-		err := r.Stop(ctx, group) // what is left of it, if the stop was interrupted
+		err := r.Stop(ctx, group) // in case the earlier stop was interrupted
 		if err == nil {
 			group, err = r.Start(ctx, beside.Release)
 		}
@@ -142,16 +142,16 @@ func (r *Rollout) besideAgain(ctx context.Context, target Splitter, beside Runni
 			return err
 		}
 	}
-	live, isLive, err := r.Current(ctx) // it may have been started again as well
+	live, isLive, err := r.Current(ctx) // it may have been restarted too
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.Weights(ctx, split(live, isLive, group, share)), target.Share(ctx, group, share))
+	return errors.Join(r.Weights(ctx, splitWeights(live, isLive, group, share)), target.Share(ctx, group, share))
 }
 
-// alone makes sure that nothing stands beside the live release: what an
-// unfinished canary left there is replaced with the live one.
-func (r *Rollout) alone(ctx context.Context) error {
+// evictLeftoverCanary removes any release that an unfinished canary left alongside the
+// live one.
+func (r *Rollout) evictLeftoverCanary(ctx context.Context) error {
 	target, ok := r.Target.(Splitter)
 	if !ok {
 		return nil
@@ -164,11 +164,11 @@ func (r *Rollout) alone(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.dissolve(ctx, target, beside, live, isLive, share)
+	return r.evictCanary(ctx, target, beside, live, isLive, share)
 }
 
-// rolling replaces instance by instance: a new one takes the place of an old
-// one when it is healthy. There are never fewer than before, and one more at most.
+// rolling replaces instances one at a time, each once its replacement is healthy. There
+// are never fewer instances than before, and at most one extra.
 type rolling struct{}
 
 func (rolling) Apply(ctx context.Context, r *Rollout) error {
@@ -197,19 +197,19 @@ func (rolling) Apply(ctx context.Context, r *Rollout) error {
 			return err
 		}
 		if err := target.Scale(ctx, fresh, n+1); err != nil {
-			r.printed("the new version", err)
+			r.reportLastOutput("the new version", err)
 			return err
 		}
 		r.Progress(fmt.Sprintf("%d of %d instances are new", n+1, want))
 	}
-	if err := takeOver(ctx, r, fresh, "the new version"); err != nil {
+	if err := promote(ctx, r, fresh, "the new version"); err != nil {
 		return err
 	}
 	return retire(ctx, r, old, "the last old instance")
 }
 
-// startHealthy starts n instances of the release and waits for their health.
-// name is what people call them in this strategy.
+// startHealthy starts n instances of the release and waits until they are healthy. name
+// is what this strategy's messages call them.
 func startHealthy(ctx context.Context, r *Rollout, name string, n int) (Group, error) {
 	began := time.Now()
 	release := r.Release
@@ -223,11 +223,11 @@ func startHealthy(ctx context.Context, r *Rollout, name string, n int) (Group, e
 	if err != nil {
 		return "", err
 	}
-	r.Undo("stop "+name, func(ctx context.Context) error { return clear(ctx, r, g) })
+	r.Undo("stop "+name, func(ctx context.Context) error { return drainAndStop(ctx, r, g) })
 	if err := r.Healthy(ctx, g); err != nil {
-		r.printed(name, err)
+		r.reportLastOutput(name, err)
 		return "", err
 	}
-	r.Progress(fmt.Sprintf("%s healthy after %s", name, took(time.Since(began))))
+	r.Progress(fmt.Sprintf("%s healthy after %s", name, formatDuration(time.Since(began))))
 	return g, nil
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// splitSite is a site on which a second release can stay beside the live one.
-type splitSite struct {
-	*site
+// fakeSplitter is a fakeTarget that supports a canary.
+type fakeSplitter struct {
+	*fakeTarget
 	beside deploy.Group
 	weight int
 }
 
-// newSplitSite has three instances of v1, and where weight is not negative v2
-// beside them, with that part of the traffic.
-func newSplitSite(weight int) *splitSite {
-	s := &splitSite{site: newSite()}
+// newFakeSplitter returns a target with three instances of v1. Unless weight is
+// negative, it also has a canary of v2 with that percentage of the traffic.
+func newFakeSplitter(weight int) *fakeSplitter {
+	s := &fakeSplitter{fakeTarget: newFakeTarget()}
 	s.running["old"] = deploy.Release{Artifact: "v1", Settings: deploy.Settings{Instances: 3}}
 	if weight >= 0 {
 		if r := s.step(weight); r.Outcome != events.Succeeded {
@@ -33,12 +33,12 @@ func newSplitSite(weight int) *splitSite {
 	return s
 }
 
-func (s *splitSite) Beside(context.Context) (deploy.Running, int, bool, error) {
+func (s *fakeSplitter) Beside(context.Context) (deploy.Running, int, bool, error) {
 	r, ok := s.running[s.beside]
 	return deploy.Running{Group: s.beside, Release: r}, s.weight, ok, nil
 }
 
-func (s *splitSite) Share(_ context.Context, g deploy.Group, weight int) error {
+func (s *fakeSplitter) Share(_ context.Context, g deploy.Group, weight int) error {
 	was, had := s.beside, s.weight
 	err := s.call("share", func() { s.beside, s.weight = g, weight })
 	if err != nil {
@@ -47,12 +47,12 @@ func (s *splitSite) Share(_ context.Context, g deploy.Group, weight int) error {
 	return err
 }
 
-func (s *splitSite) Scale(_ context.Context, g deploy.Group, n int) error {
+func (s *fakeSplitter) Scale(_ context.Context, g deploy.Group, n int) error {
 	r := s.running[g]
 	had := r.Settings.Instances
 	err := s.call("scale", func() { r.Settings.Instances = n })
 	if err != nil && n > had {
-		r.Settings.Instances = had // by contract nothing of what was added runs after an error
+		r.Settings.Instances = had // by contract, no added instance runs after an error
 	}
 	if _, ok := s.running[g]; ok {
 		s.running[g] = r
@@ -60,16 +60,16 @@ func (s *splitSite) Scale(_ context.Context, g deploy.Group, n int) error {
 	return err
 }
 
-func (s *splitSite) Commit(ctx context.Context, g deploy.Group) error {
-	err := s.site.Commit(ctx, g)
+func (s *fakeSplitter) Commit(ctx context.Context, g deploy.Group) error {
+	err := s.fakeTarget.Commit(ctx, g)
 	if err == nil {
 		s.beside, s.weight = "", 0
 	}
 	return err
 }
 
-// view is all that a user and an operator can see.
-func (s *splitSite) view() string {
+// view describes everything that users and operators can observe.
+func (s *fakeSplitter) view() string {
 	var runs []string
 	for g, r := range s.running {
 		runs = append(runs, fmt.Sprintf("%d of %s with %d %%", r.Settings.Instances, r.Artifact, s.shares[g]))
@@ -78,42 +78,44 @@ func (s *splitSite) view() string {
 	return fmt.Sprintf("live %s, beside %s at %d, runs %s", s.running[s.live].Artifact, s.running[s.beside].Artifact, s.weight, strings.Join(runs, ", "))
 }
 
-var second = deploy.Release{Artifact: "v2", Run: "r", Settings: deploy.Settings{Instances: 3}}
+var releaseV2 = deploy.Release{Artifact: "v2", Run: "r", Settings: deploy.Settings{Instances: 3}}
 
-func (s *splitSite) step(weight int) events.Result { return s.stepWhile(context.Background(), weight) }
-
-func (s *splitSite) stepWhile(ctx context.Context, weight int) events.Result {
-	return deploy.Run(ctx, deploy.Canary(weight), s, second, silent{})
+func (s *fakeSplitter) step(weight int) events.Result {
+	return s.stepContext(context.Background(), weight)
 }
 
-func (s *splitSite) undo() events.Result {
+func (s *fakeSplitter) stepContext(ctx context.Context, weight int) events.Result {
+	return deploy.Run(ctx, deploy.Canary(weight), s, releaseV2, nopReporter{})
+}
+
+func (s *fakeSplitter) undo() events.Result {
 	first := deploy.Release{Artifact: "v1", Settings: deploy.Settings{Instances: 3}}
-	return deploy.Undo(context.Background(), deploy.Canary(100), s, first, "v2", silent{})
+	return deploy.Undo(context.Background(), deploy.Canary(100), s, first, "v2", nopReporter{})
 }
 
-// Whatever breaks at whatever step of a canary, or of a rolling deployment, and
-// on the way back, the outcome tells the truth about what is there.
-func TestOutcomeIsTrueWhateverBreaksBesideTheLiveRelease(t *testing.T) {
-	rolling := func(s *splitSite) events.Result {
-		return deploy.Run(context.Background(), deploy.Strategies()["rolling"], s, second, silent{})
+// The outcome must match the state of the target, whichever call fails during a canary
+// step, a rolling deployment or a rollback.
+func TestCanaryAndRolling_OutcomeMatchesStateOnFailure(t *testing.T) {
+	rolling := func(s *fakeSplitter) events.Result {
+		return deploy.Run(context.Background(), deploy.Strategies()["rolling"], s, releaseV2, nopReporter{})
 	}
 	for name, c := range map[string]struct {
 		from int // the weight of the step before, -1 for none
-		do   func(*splitSite) events.Result
+		do   func(*fakeSplitter) events.Result
 	}{
-		"first step, no traffic":  {-1, func(s *splitSite) events.Result { return s.step(0) }},
-		"first step":              {-1, func(s *splitSite) events.Result { return s.step(10) }},
-		"more traffic":            {10, func(s *splitSite) events.Result { return s.step(60) }},
-		"all traffic":             {60, func(s *splitSite) events.Result { return s.step(100) }},
-		"undo without traffic":    {0, (*splitSite).undo},
-		"undo in the middle":      {60, (*splitSite).undo},
-		"undo at the end":         {100, (*splitSite).undo},
+		"first step, no traffic":  {-1, func(s *fakeSplitter) events.Result { return s.step(0) }},
+		"first step":              {-1, func(s *fakeSplitter) events.Result { return s.step(10) }},
+		"more traffic":            {10, func(s *fakeSplitter) events.Result { return s.step(60) }},
+		"all traffic":             {60, func(s *fakeSplitter) events.Result { return s.step(100) }},
+		"undo without traffic":    {0, (*fakeSplitter).undo},
+		"undo in the middle":      {60, (*fakeSplitter).undo},
+		"undo at the end":         {100, (*fakeSplitter).undo},
 		"rolling":                 {-1, rolling},
 		"rolling after a canary":  {60, rolling},
 		"the same canary, rolled": {100, rolling},
 	} {
 		t.Run(name, func(t *testing.T) {
-			good := newSplitSite(c.from)
+			good := newFakeSplitter(c.from)
 			if r := c.do(good); r.Outcome != events.Succeeded {
 				t.Fatalf("%s %+v", r.Outcome, r.Error)
 			}
@@ -123,10 +125,10 @@ func TestOutcomeIsTrueWhateverBreaksBesideTheLiveRelease(t *testing.T) {
 			}
 			for _, late := range []bool{false, true} {
 				for one := range calls {
-					for two := one; two < calls+6; two++ { // the second one is often in the undo
-						s := newSplitSite(c.from)
+					for two := one; two < calls+6; two++ { // the second failure often hits the rollback
+						s := newFakeSplitter(c.from)
 						before := s.view()
-						s.broken, s.late = map[int]bool{one: true, two: true}, late
+						s.broken, s.failAfterEffect = map[int]bool{one: true, two: true}, late
 						r := c.do(s)
 						undone, _ := r.Facts[deploy.FactUndone].(bool)
 						where := fmt.Sprintf("calls %d and %d break, late %v: %v: %s, undone %v\n%s", one, two, late, s.calls, r.Outcome, undone, s.view())
@@ -147,20 +149,20 @@ func TestOutcomeIsTrueWhateverBreaksBesideTheLiveRelease(t *testing.T) {
 	}
 }
 
-func TestACancelledStepTakesBackOnlyItself(t *testing.T) {
+func TestCanary_CancelRollsBackOnlyCurrentStep(t *testing.T) {
 	for from, weight := range map[int]int{-1: 10, 10: 60, 60: 100} {
-		good := newSplitSite(from)
+		good := newFakeSplitter(from)
 		good.step(weight)
 		for when := range len(good.calls) {
-			s := newSplitSite(from)
+			s := newFakeSplitter(from)
 			before := s.view()
 			ctx, cancel := context.WithCancelCause(t.Context())
-			s.at = func(call int) {
+			s.beforeCall = func(call int) {
 				if call == when {
 					cancel(workers.ErrCancelled)
 				}
 			}
-			r := s.stepWhile(ctx, weight)
+			r := s.stepContext(ctx, weight)
 			cancel(nil)
 			undone, _ := r.Facts[deploy.FactUndone].(bool)
 			switch {

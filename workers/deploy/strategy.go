@@ -8,22 +8,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Strategy is an order of steps that takes a release to a target. Apply
-// registers with r how to take each step back before it does it, and ends
-// with r.Commit and then with clearing the old release away. It returns soon
-// after ctx has ended; after r.Commit it no longer heeds ctx.
+// Strategy is a sequence of steps that deploys a release to a target. Before each step,
+// Apply registers with r how to roll it back. It finishes by calling r.Commit and then
+// cleaning up the old release. It returns promptly once ctx is done, but ignores ctx
+// after r.Commit.
 type Strategy interface {
 	Apply(ctx context.Context, r *Rollout) error
 }
 
-// Strategies are the strategies by the name that a workflow gives.
+// Strategies returns the strategies by the name that workflows use.
 func Strategies() map[string]Strategy {
 	return map[string]Strategy{"recreate": recreate{}, "blue-green": blueGreen{}, "rolling": rolling{}, "canary": canary{100}}
 }
 
-// blueGreen starts the new release (green) beside the old one (blue), moves
-// all traffic at once when it is healthy, and stops the old one. Until it is
-// healthy nobody notices; requests in flight end where they began.
+// blueGreen starts the new release (green) alongside the old one (blue), switches all
+// traffic once green is healthy, and stops blue. Users notice nothing before the
+// switch, and requests in flight finish where they started.
 type blueGreen struct{}
 
 func (blueGreen) Apply(ctx context.Context, r *Rollout) error {
@@ -40,7 +40,7 @@ func (blueGreen) Apply(ctx context.Context, r *Rollout) error {
 		shares[blue.Group] = 100
 	}
 	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, shares) })
-	if err := takeOver(ctx, r, green, "green"); err != nil {
+	if err := promote(ctx, r, green, "green"); err != nil {
 		return err
 	}
 	if live {
@@ -49,8 +49,8 @@ func (blueGreen) Apply(ctx context.Context, r *Rollout) error {
 	return nil
 }
 
-// recreate stops the old release, then starts the new one: for programs of
-// which two must not run at once. Requests in between are refused.
+// recreate stops the old release and then starts the new one. It is for programs whose
+// versions must not overlap. Requests in between are rejected.
 type recreate struct{}
 
 func (recreate) Apply(ctx context.Context, r *Rollout) error {
@@ -63,7 +63,7 @@ func (recreate) Apply(ctx context.Context, r *Rollout) error {
 		if err := r.expose(ctx, nil); err != nil {
 			return err
 		}
-		if err := clear(ctx, r, old.Group); err != nil {
+		if err := drainAndStop(ctx, r, old.Group); err != nil {
 			return err
 		}
 		r.Progress("stopped " + events.ShortArtifact(old.Release.Artifact))
@@ -73,53 +73,53 @@ func (recreate) Apply(ctx context.Context, r *Rollout) error {
 		return err
 	}
 	r.Undo("take the traffic away", func(ctx context.Context) error { return r.Weights(ctx, nil) })
-	return takeOver(ctx, r, group, "new")
+	return promote(ctx, r, group, "new")
 }
 
-// printed shows the last that a release printed before it failed.
-func (r *Rollout) printed(name string, err error) {
+// reportLastOutput reports the last output of a release that failed.
+func (r *Rollout) reportLastOutput(name string, err error) {
 	if f, ok := errors.AsType[*Failure](err); ok && f.Output != "" {
 		r.Note("the last that " + name + " printed:")
 		r.Output(f.Output)
 	}
 }
 
-// takeOver moves all traffic to g and makes it the live release.
-func takeOver(ctx context.Context, r *Rollout, g Group, name string) error {
+// promote moves all traffic to g and makes it the live release.
+func promote(ctx context.Context, r *Rollout, g Group, name string) error {
 	if err := r.expose(ctx, map[Group]int{g: 100}); err != nil {
 		return err
 	}
 	r.Progress("switched 100 % to " + name)
 	if err := r.Verify(ctx, g); err != nil {
-		r.printed(name, err)
+		r.reportLastOutput(name, err)
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the last moment at which a cancel still counts
+	if err := ctx.Err(); err != nil { // the last point at which cancellation takes effect
 		return err
 	}
 	return r.Commit(ctx, g)
 }
 
-// retire stops the release that was live until now.
+// retire drains and stops the previously live release.
 func retire(ctx context.Context, r *Rollout, old Running, name string) error {
 	ctx = context.WithoutCancel(ctx)
-	err := clear(ctx, r, old.Group)
+	err := drainAndStop(ctx, r, old.Group)
 	r.Progress(fmt.Sprintf("%s, %s, drained and stopped", name, events.ShortArtifact(old.Release.Artifact)))
 	return err
 }
 
-// clear drains and stops g. Requests that outlast the drain time are cut off.
-func clear(ctx context.Context, r *Rollout, g Group) error {
+// drainAndStop drains and stops g. Requests that outlast the drain time are cut off.
+func drainAndStop(ctx context.Context, r *Rollout, g Group) error {
 	if err := r.Drain(ctx, g); err != nil {
 		r.Note(err.Error())
 	}
 	return r.Stop(ctx, g)
 }
 
-// restart makes the release that was stopped live again, and lets it serve
-// even when its health check does not pass: it did before.
+// restart makes the stopped release live again. It gets traffic even if its health
+// check fails, because it was serving before.
 func restart(ctx context.Context, r *Rollout, old Running) error {
-	if err := r.Stop(ctx, old.Group); err != nil { // what is left of it, if the stop was interrupted
+	if err := r.Stop(ctx, old.Group); err != nil { // in case the earlier stop was interrupted
 		return err
 	}
 	g, err := r.Start(ctx, old.Release)
