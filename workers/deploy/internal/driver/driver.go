@@ -1,6 +1,6 @@
-// Package driver has what the drivers of targets have in common: whose tasks they do,
-// how they wait and go back, and how they say what came of a task. Frame is all of a
-// driver but the work on its environments.
+// Package driver contains the code that target drivers share: identifying the engine,
+// polling, rolling back and building task results. Frame implements all of a driver
+// except the operations on its environments.
 package driver
 
 import (
@@ -20,22 +20,23 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// Unavailable says that the target cannot be reached now.
+// Unavailable returns the retryable failure for a target that is unreachable.
 func Unavailable(err error) error {
 	return &deploy.Failure{Code: "target_unavailable", Message: err.Error(), Retryable: true}
 }
 
-// Invalid says what is wrong with the target of an environment; kind is its key.
+// Invalid returns the failure for invalid target settings; kind is the target's key.
 func Invalid(r deploy.Request, kind string, err error) error {
 	return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("environment %q: target.%s: %v", r.Environment, kind, err)}
 }
 
-// Stale says that a later task has come to the environment of r.
+// Stale returns the failure for a request that a newer task in its environment has
+// superseded.
 func Stale(r deploy.Request) error {
 	return &deploy.Failure{Code: "stale_fence", Message: fmt.Sprintf("environment %q: grant %d.%d is older than its latest; nothing was changed", r.Environment, r.Fence.Grant, r.Fence.Version)}
 }
 
-// Failed is the result for err, or for the end of ctx.
+// Failed returns the result for err, or for the interruption if ctx is done.
 func Failed(ctx context.Context, err error) events.Result {
 	if f, ok := errors.AsType[*deploy.Failure](err); ok && ctx.Err() == nil {
 		return workers.Fail(f.Code, f.Message, f.Retryable)
@@ -43,7 +44,7 @@ func Failed(ctx context.Context, err error) events.Result {
 	return kind.Failed(ctx, err, "deploy_failed")
 }
 
-// Untouched is the result of a deployment of which nothing is left.
+// Untouched returns the result of a failed deployment that left no changes behind.
 func Untouched(ctx context.Context, err error) events.Result {
 	r := Failed(ctx, err)
 	r.Facts = map[string]any{deploy.FactUndone: true}
@@ -65,8 +66,8 @@ func WithServed(r events.Result, served bool) events.Result {
 // Served reports whether a result has events.FactServed.
 func Served(r events.Result) bool { return r.Facts[events.FactServed] == true }
 
-// Unknown is the result when nobody can tell what is there, or the end of ctx keeps
-// a question from being answered.
+// Unknown returns an inconclusive result, for when the state of the target cannot be
+// determined. If ctx is done, it returns the result for the interruption instead.
 func Unknown(ctx context.Context, code, message string) events.Result {
 	if ctx.Err() != nil {
 		return workers.Interrupted(ctx)
@@ -74,8 +75,8 @@ func Unknown(ctx context.Context, code, message string) events.Result {
 	return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: code, Message: message}}
 }
 
-// Back takes back what a task has done, because of why, and gives its result. undo has
-// so much time, also after the end of ctx.
+// Back rolls back a task that failed with why, and returns the task's result. undo may
+// run for up to limit, even after ctx is done.
 func Back(ctx context.Context, to deploy.Reporter, why error, limit time.Duration, undo func(context.Context) error) events.Result {
 	result := Untouched(ctx, why)
 	to.Progress(result.Error.Message)
@@ -91,11 +92,11 @@ func Back(ctx context.Context, to deploy.Reporter, why error, limit time.Duratio
 	return result
 }
 
-// Poll looks again and again, after pauses that grow to the longest, until there is
-// nothing to wait for. At the end of ctx the error is its cause.
-func Poll(ctx context.Context, longest time.Duration, look func() (done bool, err error)) error {
-	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, longest) {
-		if done, err := look(); done || err != nil {
+// Poll calls check until it reports done or fails, with delays that grow to maxDelay.
+// If ctx is done, Poll returns its cause.
+func Poll(ctx context.Context, maxDelay time.Duration, check func() (done bool, err error)) error {
+	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, maxDelay) {
+		if done, err := check(); done || err != nil {
 			return err
 		}
 		if !repeat.Pause(ctx, pause) {
@@ -104,11 +105,11 @@ func Poll(ctx context.Context, longest time.Duration, look func() (done bool, er
 	}
 }
 
-// Same reports whether two artifacts are the same: an image is its digest, whatever
-// registry it comes from.
+// Same reports whether two artifacts have the same digest. The registry of an image is
+// ignored.
 func Same(a, b string) bool { return events.ArtifactDigest(a) == events.ArtifactDigest(b) }
 
-// Untagged takes tag and digest from an image.
+// Untagged returns an image name without its tag and digest.
 func Untagged(image string) string {
 	image, _, _ = strings.Cut(image, "@")
 	if i := strings.LastIndexByte(image, ':'); i > strings.LastIndexByte(image, '/') {
@@ -117,7 +118,7 @@ func Untagged(image string) string {
 	return image
 }
 
-// Expand puts variables into a text; one that is not there is an error.
+// Expand substitutes variables in a string. An undefined variable is an error.
 func Expand(text string, variables map[string]string) (string, error) {
 	var missing []string
 	out := os.Expand(text, func(name string) string {
@@ -134,13 +135,13 @@ func Expand(text string, variables map[string]string) (string, error) {
 	return out, nil
 }
 
-// At gives a reporter that says where a line comes from.
-func At(place string, to deploy.Reporter) deploy.Reporter { return placed{to, place} }
+// At returns a reporter that prefixes progress lines and notes with place.
+func At(place string, to deploy.Reporter) deploy.Reporter { return prefixReporter{to, place} }
 
-type placed struct {
+type prefixReporter struct {
 	deploy.Reporter
-	place string
+	prefix string
 }
 
-func (p placed) Progress(line string) { p.Reporter.Progress(p.place + ": " + line) }
-func (p placed) Note(line string)     { p.Reporter.Note(p.place + ": " + line) }
+func (p prefixReporter) Progress(line string) { p.Reporter.Progress(p.prefix + ": " + line) }
+func (p prefixReporter) Note(line string)     { p.Reporter.Note(p.prefix + ": " + line) }

@@ -9,16 +9,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Engine is the engine whose tasks a driver does. Environments and fences of two
-// installations have nothing to do with each other, even in one place. The zero
-// value knows none yet.
+// Engine identifies the engine that a driver works for. The environments and fences of
+// different installations are independent, even on the same target. The zero value has
+// not been greeted yet.
 type Engine struct {
 	mu      sync.Mutex
 	info    events.ServerInfo
 	greeted chan struct{} // closed by the first Greet
 }
 
-func (e *Engine) known() chan struct{} {
+func (e *Engine) greetedChan() chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.greeted == nil {
@@ -27,9 +27,9 @@ func (e *Engine) known() chan struct{} {
 	return e.greeted
 }
 
-// Greet takes what the engine says of itself.
+// Greet records the engine's server info.
 func (e *Engine) Greet(info events.ServerInfo) {
-	known := e.known()
+	known := e.greetedChan()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.info.Installation == "" && info.Installation != "" {
@@ -38,22 +38,22 @@ func (e *Engine) Greet(info events.ServerInfo) {
 	e.info = info
 }
 
-// Info is what the engine has said of itself last.
+// Info returns the latest server info.
 func (e *Engine) Info() events.ServerInfo {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.info
 }
 
-// greetTime is how long a deployment waits for the engine's answer to a hello.
-const greetTime = 30 * time.Second
+// greetTimeout is how long a deployment waits for the engine's response to a hello.
+const greetTimeout = 30 * time.Second
 
-// Await is Info, once the engine has said something.
+// Await waits until the engine has identified itself and returns its server info.
 func (e *Engine) Await(ctx context.Context) (events.ServerInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetTime)
+	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
 	select {
-	case <-e.known():
+	case <-e.greetedChan():
 		return e.Info(), nil
 	case <-ctx.Done():
 		return events.ServerInfo{}, errors.New("the engine did not identify its installation")

@@ -9,65 +9,65 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// Frame is a deploy.Driver for targets beside which nothing of Penstock stays: each
-// task opens its environment, and finds there what others have done.
+// Frame is a deploy.Driver for targets that have no long-running Penstock process. Each
+// task opens its environment and reads the state that earlier tasks left.
 type Frame struct {
-	engine  *Engine
-	lookout *lookout
-	target  Target
+	engine *Engine
+	drift  *driftWatcher
+	target Target
 }
 
-// Target is a sort of target.
+// Target describes one kind of target.
 type Target struct {
-	// Dir keeps where the environments are that were deployed, for Targets. Without it
-	// these are unknown.
+	// Dir stores the list of deployed environments, for Targets. If it is empty, they are
+	// not tracked.
 	Dir string
-	// Check says what is wrong with a request.
+	// Check validates a request.
 	Check func(r deploy.Request) error
-	// Tells reports whether Running can tell what runs where a request deploys. Without
-	// it that is so everywhere.
+	// Tells reports whether the request's environment supports Running. If it is nil, all
+	// environments do.
 	Tells func(r deploy.Request) bool
 	// Open opens the environment of a task that Check has accepted.
 	Open func(ctx context.Context, t Task) (Environment, error)
 }
 
-// Task is what a driver is asked for.
+// Task is a request to a driver, with its dependencies.
 type Task struct {
 	deploy.Request
-	Engine events.ServerInfo // whose task it is
-	From   workers.Artifacts // nil where nothing is deployed
+	Engine events.ServerInfo // the engine that issued the task
+	From   workers.Artifacts // nil if the task deploys nothing
 	To     deploy.Reporter
-	Looks  bool // it only asks what runs
+	Looks  bool // the task only queries what is running
 }
 
-// Environment is one that was opened for a task.
+// Environment is an environment opened for one task.
 type Environment interface {
-	// Deploy and Settle do what those of deploy.Driver do.
+	// Deploy and Settle behave like the methods of deploy.Driver.
 	Deploy(ctx context.Context) events.Result
 	Settle(ctx context.Context) events.Result
-	// Running tells what runs. An error says that it could not find out.
+	// Running returns what is running, or an error if that cannot be determined.
 	Running(ctx context.Context) (events.TargetInfo, error)
 	Close()
 }
 
-// New gives the frame of a driver. It deploys nothing before Greet.
+// New returns the Frame for a target. It deploys nothing until Greet is called.
 func New(target Target) Frame {
 	f := Frame{engine: &Engine{}, target: target}
-	f.lookout = &lookout{engine: f.engine, root: target.Dir, look: f.look, seen: map[string]*sight{}}
+	f.drift = &driftWatcher{engine: f.engine, root: target.Dir, query: f.queryRunning, seen: map[string]*observation{}}
 	return f
 }
 
 var _ deploy.Driver = (*Frame)(nil)
 
-// Greet takes what the engine says of itself: environments and fences of two
-// installations have nothing to do with each other, even in one place.
+// Greet records the engine's server info. The environments and fences of different
+// installations are independent, even on the same target.
 func (f *Frame) Greet(info events.ServerInfo) { f.engine.Greet(info) }
 
-// Guard looks at what runs, for Targets, until ctx ends.
-func (f *Frame) Guard(ctx context.Context) { f.lookout.guard(ctx) }
+// Guard periodically checks what is running, for Targets, until ctx is done.
+func (f *Frame) Guard(ctx context.Context) { f.drift.run(ctx) }
 
-// Targets tells what runs in the environments that this worker has deployed to.
-func (f *Frame) Targets() []events.TargetInfo { return f.lookout.targets() }
+// Targets returns what is running in the environments that this worker has deployed to.
+func (f *Frame) Targets() []events.TargetInfo { return f.drift.targets() }
 
 func (f *Frame) open(ctx context.Context, t Task) (e Environment, err error) {
 	if t.Engine, err = f.engine.Await(ctx); err != nil {
@@ -92,7 +92,7 @@ func (f *Frame) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 	if result.Outcome == events.Succeeded {
 		result.Outputs["durationMs"] = time.Since(began).Milliseconds()
 	}
-	return f.remember(r, result, to)
+	return f.trackEnvironment(r, result, to)
 }
 
 // Settle implements deploy.Driver.
@@ -101,7 +101,7 @@ func (f *Frame) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 	if err == nil {
 		err = f.target.Check(r)
 	}
-	if err != nil { // the lost worker refused it, too
+	if err != nil { // the lost worker rejected it too
 		return Untouched(ctx, err)
 	}
 	e, err := f.open(ctx, Task{Request: r, To: to})
@@ -109,22 +109,22 @@ func (f *Frame) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 		return Unknown(ctx, "target_unavailable", "the worker was lost, and what it did is unknown: "+err.Error())
 	}
 	defer e.Close()
-	return f.remember(r, e.Settle(ctx), to)
+	return f.trackEnvironment(r, e.Settle(ctx), to)
 }
 
-// remember has the environment looked at from now on.
-func (f *Frame) remember(r deploy.Request, result events.Result, to deploy.Reporter) events.Result {
+// trackEnvironment registers the environment for drift checks and returns result.
+func (f *Frame) trackEnvironment(r deploy.Request, result events.Result, to deploy.Reporter) events.Result {
 	if f.target.Tells != nil && !f.target.Tells(r) {
 		return result
 	}
-	if err := f.lookout.remember(r, result); err != nil {
+	if err := f.drift.track(r, result); err != nil {
 		to.Note("this worker will not notice if something else runs there: " + err.Error())
 	}
 	return result
 }
 
-func (f *Frame) look(ctx context.Context, r deploy.Request) (info events.TargetInfo, err error) {
-	e, err := f.open(ctx, Task{Request: r, To: silent{}, Looks: true})
+func (f *Frame) queryRunning(ctx context.Context, r deploy.Request) (info events.TargetInfo, err error) {
+	e, err := f.open(ctx, Task{Request: r, To: nopReporter{}, Looks: true})
 	if err != nil {
 		return info, err
 	}
@@ -132,9 +132,9 @@ func (f *Frame) look(ctx context.Context, r deploy.Request) (info events.TargetI
 	return e.Running(ctx)
 }
 
-// silent is a deploy.Reporter for a look.
-type silent struct{}
+// nopReporter is a deploy.Reporter that discards everything, for drift checks.
+type nopReporter struct{}
 
-func (silent) Progress(string) {}
-func (silent) Note(string)     {}
-func (silent) Output(string)   {}
+func (nopReporter) Progress(string) {}
+func (nopReporter) Note(string)     {}
+func (nopReporter) Output(string)   {}

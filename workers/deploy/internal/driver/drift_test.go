@@ -14,36 +14,37 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// guarded runs a test with a lookout that knows the environment shop, in a file.
-func guarded(t *testing.T, look func(context.Context, deploy.Request) (events.TargetInfo, error), test func(t *testing.T, l *lookout, file string)) {
+// withDriftWatcher runs a test with a driftWatcher that tracks the environment shop in
+// file.
+func withDriftWatcher(t *testing.T, look func(context.Context, deploy.Request) (events.TargetInfo, error), test func(t *testing.T, l *driftWatcher, file string)) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		l := &lookout{engine: &Engine{}, root: dir, look: look, seen: map[string]*sight{}}
+		l := &driftWatcher{engine: &Engine{}, root: dir, query: look, seen: map[string]*observation{}}
 		l.engine.Greet(events.ServerInfo{Installation: "acme"})
-		remember(t, l, "sha256:1", false)
+		trackDeployment(t, l, "sha256:1", false)
 		ctx, cancel := context.WithCancel(t.Context())
-		go l.guard(ctx)
+		go l.run(ctx)
 		test(t, l, filepath.Join(dir, "acme", "shop.json"))
 		cancel()
 		synctest.Wait()
 	})
 }
 
-func remember(t *testing.T, l *lookout, artifact string, masked bool) {
+func trackDeployment(t *testing.T, l *driftWatcher, artifact string, masked bool) {
 	t.Helper()
 	r := deploy.Request{Environment: "shop", Run: "r1", Artifact: artifact, Job: &workers.Job{Task: events.Task{Masked: masked}}}
-	if err := l.remember(r, events.Result{Outcome: events.Succeeded}); err != nil {
+	if err := l.track(r, events.Result{Outcome: events.Succeeded}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestWhatTakesLongIsLookedAtSeldom(t *testing.T) {
+func TestDriftWatcher_SlowChecksRunLessOften(t *testing.T) {
 	looks := 0
-	guarded(t, func(_ context.Context, r deploy.Request) (events.TargetInfo, error) {
+	withDriftWatcher(t, func(_ context.Context, r deploy.Request) (events.TargetInfo, error) {
 		looks++
 		time.Sleep(20 * time.Second)
 		return events.TargetInfo{Artifact: r.Artifact}, nil
-	}, func(t *testing.T, l *lookout, _ string) {
+	}, func(t *testing.T, l *driftWatcher, _ string) {
 		time.Sleep(16 * time.Minute)
 		if looks != 1 {
 			t.Errorf("%d looks in 16 minutes", looks)
@@ -52,22 +53,22 @@ func TestWhatTakesLongIsLookedAtSeldom(t *testing.T) {
 		if looks != 2 {
 			t.Errorf("%d looks in 18 minutes", looks)
 		}
-		remember(t, l, "sha256:2", false) // something else was deployed
+		trackDeployment(t, l, "sha256:2", false) // something else was deployed
 		time.Sleep(time.Minute)
 		if got := l.targets(); len(got) != 1 || got[0] != (events.TargetInfo{Environment: "shop", Run: "r1", Artifact: "sha256:2"}) {
 			t.Errorf("after a deployment: %+v", got)
 		}
-		remember(t, l, "", false)
+		trackDeployment(t, l, "", false)
 		if got := l.targets(); len(got) != 0 {
 			t.Errorf("after it was removed: %+v", got)
 		}
 	})
 }
 
-func TestWhatNobodyCanTellForLongIsForgotten(t *testing.T) {
-	guarded(t, func(context.Context, deploy.Request) (events.TargetInfo, error) {
+func TestDriftWatcher_ForgetsUnreachableEnvironment(t *testing.T) {
+	withDriftWatcher(t, func(context.Context, deploy.Request) (events.TargetInfo, error) {
 		return events.TargetInfo{}, errors.New("the host is gone")
-	}, func(t *testing.T, l *lookout, file string) {
+	}, func(t *testing.T, l *driftWatcher, file string) {
 		old := time.Now().Add(-30*24*time.Hour + 10*time.Minute)
 		if err := os.Chtimes(file, old, old); err != nil {
 			t.Fatal(err)
@@ -84,8 +85,8 @@ func TestWhatNobodyCanTellForLongIsForgotten(t *testing.T) {
 }
 
 func TestSecretInputsAreNotKept(t *testing.T) {
-	guarded(t, func(context.Context, deploy.Request) (events.TargetInfo, error) { return events.TargetInfo{}, nil }, func(t *testing.T, l *lookout, file string) {
-		remember(t, l, "sha256:2", true)
+	withDriftWatcher(t, func(context.Context, deploy.Request) (events.TargetInfo, error) { return events.TargetInfo{}, nil }, func(t *testing.T, l *driftWatcher, file string) {
+		trackDeployment(t, l, "sha256:2", true)
 		if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("a deployment with secret inputs is on the disk: %v", err)
 		}

@@ -19,32 +19,32 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// lookout looks from time to time at the environments that a worker has deployed to.
-// Each is a file, so that a worker that starts again knows it.
-type lookout struct {
-	engine *Engine // whose tasks the worker does
+// driftWatcher periodically checks the environments that a worker has deployed to. Each
+// is stored in a file so that it survives a worker restart.
+type driftWatcher struct {
+	engine *Engine // the engine that the worker works for
 	root   string
-	look   func(ctx context.Context, r deploy.Request) (events.TargetInfo, error) // with a job of its own
+	query  func(ctx context.Context, r deploy.Request) (events.TargetInfo, error) // r has a synthetic job
 
 	mu   sync.Mutex
-	seen map[string]*sight // by file
+	seen map[string]*observation // by file
 }
 
-// sight is what was seen in an environment.
-type sight struct {
+// observation is the result of the last check of an environment.
+type observation struct {
 	info events.TargetInfo
 	ok   bool
-	next time.Time // when to look again
+	next time.Time // when the next check is due
 }
 
-// dir has the files of the installation.
-func (l *lookout) dir() string {
+// dir returns the directory of the installation's files.
+func (l *driftWatcher) dir() string {
 	return filepath.Join(l.root, events.Token(l.engine.Info().Installation))
 }
 
-// remember notes where something was deployed, or that nothing is left there. A task
-// with secret inputs is not noted: they would lie on the disk.
-func (l *lookout) remember(r deploy.Request, result events.Result) error {
+// track records a successful deployment, or forgets an environment that is now empty. A
+// task with secret inputs is not recorded, to keep them off the disk.
+func (l *driftWatcher) track(r deploy.Request, result events.Result) error {
 	if l.root == "" || result.Outcome != events.Succeeded {
 		return nil
 	}
@@ -62,29 +62,29 @@ func (l *lookout) remember(r deploy.Request, result events.Result) error {
 	return errors.Join(err, os.MkdirAll(l.dir(), 0o700), os.WriteFile(path, text, 0o600))
 }
 
-// An environment is looked at seldom if that takes long, and forgotten when nobody
-// could tell for long what runs there.
+// An environment whose check is slow is checked less often. One whose checks keep
+// failing is eventually forgotten.
 const (
-	tick     = 10 * time.Second
-	soonest  = 2 * time.Minute
-	latest   = time.Hour
-	share    = 50 // of the time, one part goes into looking
-	lookTime = time.Minute
-	forget   = 30 * 24 * time.Hour
+	scanInterval        = 10 * time.Second
+	minCheckInterval    = 2 * time.Minute
+	maxCheckInterval    = time.Hour
+	checkIntervalFactor = 50 // the interval, as a multiple of the duration of the last check
+	checkTimeout        = time.Minute
+	forgetAfter         = 30 * 24 * time.Hour
 )
 
-// guard looks until ctx ends.
-func (l *lookout) guard(ctx context.Context) {
+// run checks the environments until ctx is done.
+func (l *driftWatcher) run(ctx context.Context) {
 	select {
-	case <-l.engine.known():
+	case <-l.engine.greetedChan():
 	case <-ctx.Done():
 		return
 	}
-	every := time.NewTicker(tick)
+	every := time.NewTicker(scanInterval)
 	defer every.Stop()
 	for {
 		for _, path := range files.Glob(l.dir(), "*.json") {
-			l.visit(ctx, path)
+			l.checkIfDue(ctx, path)
 		}
 		select {
 		case <-every.C:
@@ -94,7 +94,7 @@ func (l *lookout) guard(ctx context.Context) {
 	}
 }
 
-func (l *lookout) visit(ctx context.Context, path string) {
+func (l *driftWatcher) checkIfDue(ctx context.Context, path string) {
 	l.mu.Lock()
 	old := l.seen[path]
 	l.mu.Unlock()
@@ -107,14 +107,14 @@ func (l *lookout) visit(ctx context.Context, path string) {
 		return
 	}
 	began := time.Now()
-	info, err := l.see(ctx, r)
+	info, err := l.queryWithJob(ctx, r)
 	if ctx.Err() != nil {
 		return
 	}
-	now := &sight{info: info, ok: err == nil, next: time.Now().Add(min(max(share*time.Since(began), soonest), latest))}
+	now := &observation{info: info, ok: err == nil, next: time.Now().Add(min(max(checkIntervalFactor*time.Since(began), minCheckInterval), maxCheckInterval))}
 	if file, gone := os.Stat(path); now.ok {
-		_ = os.Chtimes(path, time.Time{}, time.Now()) // else it is forgotten too soon
-	} else if gone == nil && time.Since(file.ModTime()) > forget {
+		_ = os.Chtimes(path, time.Time{}, time.Now()) // postpones forgetting it
+	} else if gone == nil && time.Since(file.ModTime()) > forgetAfter {
 		_ = os.Remove(path)
 	}
 	l.mu.Lock()
@@ -124,9 +124,9 @@ func (l *lookout) visit(ctx context.Context, path string) {
 	}
 }
 
-// see calls the driver with a job as a task has one.
-func (l *lookout) see(ctx context.Context, r deploy.Request) (events.TargetInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+// queryWithJob queries the driver with a synthetic job like that of a task.
+func (l *driftWatcher) queryWithJob(ctx context.Context, r deploy.Request) (events.TargetInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "penstock-look-")
 	if err != nil {
@@ -150,13 +150,13 @@ func (l *lookout) see(ctx context.Context, r deploy.Request) (events.TargetInfo,
 	if err != nil {
 		return events.TargetInfo{}, err
 	}
-	info, err := l.look(ctx, r)
+	info, err := l.query(ctx, r)
 	info.Environment, info.Run = r.Environment, r.Run
 	return info, err
 }
 
-// targets tells what runs in the environments, as far as that is known.
-func (l *lookout) targets() (list []events.TargetInfo) {
+// targets returns what is running in each environment whose last check succeeded.
+func (l *driftWatcher) targets() (list []events.TargetInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for path, s := range l.seen {
