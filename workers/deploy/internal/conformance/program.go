@@ -1,5 +1,5 @@
-// Package conformance is what every target of a deployment must do. The tests of
-// each target run it.
+// Package conformance is the test suite that every deployment target must pass. Each
+// target's tests run it.
 package conformance
 
 import (
@@ -13,22 +13,22 @@ import (
 // Main is the program that the suite deploys. A test binary calls it from
 // TestMain when its first argument is "conform"; version and mode follow.
 //
-//	GET  /         the version; in mode "flaky" every fourth request is answered 500,
-//	               in mode "mortal" the program ends at the fourth one
+//	GET  /         the version; in mode "flaky" every fourth request gets a 500,
+//	               in mode "mortal" the program exits on the fourth one
 //	POST /         the version, when the body has been read
 //	GET  /slow     the version, in two parts
 //	GET  /process  an ID that differs for each start of the program
 //	GET  /healthz  health; 500 in mode "sick"
 //
-// It listens on all addresses of its host or container, but on loopback where
-// HOST says so.
+// It listens on all addresses of its host or container, unless HOST restricts it to
+// loopback.
 func Main(args []string) {
 	fmt.Println("version", args[0])
 	fmt.Fprintln(os.Stderr, http.ListenAndServe(os.Getenv("HOST")+":"+os.Getenv("PORT"), Handler(args[0], args[1])))
 	os.Exit(1)
 }
 
-// Handler is what Main serves.
+// Handler returns the handler that Main serves.
 func Handler(version, mode string) http.Handler {
 	requests := make(chan int, 1)
 	requests <- 0
@@ -50,7 +50,7 @@ func Handler(version, mode string) http.Handler {
 	mux.HandleFunc("/slow", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, version[:1])
 		http.NewResponseController(w).Flush()
-		time.Sleep(50 * time.Millisecond) // the work
+		time.Sleep(50 * time.Millisecond) // simulates work
 		fmt.Fprint(w, version[1:])
 	})
 	process := rand.Text()

@@ -16,12 +16,12 @@ import (
 
 // rollbackMovesAllTraffic checks that no request reaches the bad version once the
 // restored one has responded, even with sessions, kept connections and previews.
-func rollbackMovesAllTraffic(t *testing.T, s *shop) {
+func rollbackMovesAllTraffic(t *testing.T, s *testEnv) {
 	s.site.Target["sticky"], s.site.Target["preview"] = true, "X-Preview: yes"
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
 	for _, original := range []string{"recreate", "rolling", "canary"} {
 		s.redeploy = ""
-		s.must(deployment(v2, "blue-green"))
+		s.mustDo(deployment(v2, "blue-green"))
 		var restored, stop atomic.Bool
 		var late atomic.Int64
 		var started, users sync.WaitGroup
@@ -35,12 +35,12 @@ func rollbackMovesAllTraffic(t *testing.T, s *shop) {
 			started.Add(1)
 			users.Go(func() {
 				defer client.CloseIdleConnections()
-				answer(client, req.Clone(t.Context()))
+				fetchBody(client, req.Clone(t.Context()))
 				started.Done()
-				for last := false; !last; time.Sleep(time.Millisecond) { // the load, not a wait
+				for last := false; !last; time.Sleep(time.Millisecond) { // paces the load
 					last = stop.Load()
 					after := restored.Load()
-					if got := answer(client, req.Clone(t.Context())); got == "v1" {
+					if got := fetchBody(client, req.Clone(t.Context())); got == "v1" {
 						restored.Store(true)
 					} else if after {
 						late.Add(1)
@@ -60,14 +60,14 @@ func rollbackMovesAllTraffic(t *testing.T, s *shop) {
 }
 
 // restartReplacesInstances deploys the live artifact again.
-func restartReplacesInstances(t *testing.T, s *shop) {
+func restartReplacesInstances(t *testing.T, s *testEnv) {
 	v1 := s.site.Artifact("v1", "ok")
-	s.must(deployment(v1, "blue-green"))
+	s.mustDo(deployment(v1, "blue-green"))
 	s.redeploy = events.KindRestart
 	for _, strategy := range []string{"blue-green", "recreate"} {
 		before := s.processes()
-		s.must(deployment(v1, strategy))
-		s.only(v1, 2)
+		s.mustDo(deployment(v1, strategy))
+		s.wantOnly(v1, 2)
 		for process := range s.processes() {
 			if before[process] {
 				t.Errorf("%s: process %s still serves", strategy, process)
@@ -77,18 +77,18 @@ func restartReplacesInstances(t *testing.T, s *shop) {
 }
 
 // processes returns the IDs of the processes that serve.
-func (s *shop) processes() map[string]bool {
+func (s *testEnv) processes() map[string]bool {
 	seen := map[string]bool{}
 	for range 4 {
 		req, _ := http.NewRequest(http.MethodGet, s.url+"/process", nil)
-		seen[answer(plain, req)] = true
+		seen[fetchBody(noKeepAliveClient, req)] = true
 	}
 	return seen
 }
 
 // missingArtifact rolls back to a file that is not in the artifact store.
-func missingArtifact(t *testing.T, s *shop) {
-	s.must(deployment(s.site.Artifact("v1", "ok"), "blue-green"))
+func missingArtifact(t *testing.T, s *testEnv) {
+	s.mustDo(deployment(s.site.Artifact("v1", "ok"), "blue-green"))
 	before := s.processes()
 	s.redeploy = events.KindRollback
 	for _, strategy := range []string{"recreate", "blue-green"} {

@@ -11,10 +11,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// servedThenFailed ends deployments after the new version has answered a user.
-func servedThenFailed(t *testing.T, s *shop) {
+// servedThenFailed interrupts deployments after the new version has served a request.
+func servedThenFailed(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "blue-green"))
+	s.mustDo(deployment(v1, "blue-green"))
 	for _, c := range []struct {
 		with  map[string]any
 		crash bool // of the supervisor; otherwise the task is canceled
@@ -29,7 +29,7 @@ func servedThenFailed(t *testing.T, s *shop) {
 		done := make(chan events.Result, 1)
 		req, _ := http.NewRequest(http.MethodGet, s.url, nil)
 		go func() { done <- s.do(ctx, c.with) }()
-		for len(done) == 0 && answer(plain, req) != "v2" {
+		for len(done) == 0 && fetchBody(noKeepAliveClient, req) != "v2" {
 			time.Sleep(5 * time.Millisecond)
 		}
 		if c.crash {
@@ -41,6 +41,6 @@ func servedThenFailed(t *testing.T, s *shop) {
 		s.want("facts", (<-done).Facts, want)
 		s.want("facts after the worker was lost", s.settle(c.with).Facts, want)
 		cancel(nil)
-		s.only(v1, 2)
+		s.wantOnly(v1, 2)
 	}
 }

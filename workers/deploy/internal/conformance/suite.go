@@ -25,41 +25,42 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// Site is an environment on the target under test, with nothing in it.
+// Site is an empty environment on the target under test.
 type Site struct {
 	Driver    deploy.Driver
 	Kind      string         // the key of the target: "local"
 	Target    map[string]any // its settings
 	Artifacts workers.Artifacts
-	// Artifact makes Main of a version and a mode ready to be deployed, and gives its digest.
+	// Artifact builds a deployable Main with a version and a mode, and returns its digest.
 	Artifact func(version, mode string) string
-	// Running gives the artifact of each instance that exists.
+	// Running returns the artifact of each existing instance.
 	Running func() []string
-	// Kill ends the supervisor as a power cut does. It comes back by itself or with the next task.
+	// Kill stops the supervisor abruptly, like a power failure. It restarts automatically
+	// or with the next task.
 	Kill func()
-	// Foreign says that the router is not Penstock's: it counts nothing, and knows
-	// neither sessions nor previews.
+	// Foreign means that the router is not Penstock's, so it has no metrics, sticky
+	// sessions or previews.
 	Foreign bool
 	// Overlaps says that the target starts a version alongside the live one even
 	// with the strategy recreate.
 	Overlaps bool
 }
 
-// ours are the tests of Penstock's router.
-var ours = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served",
+// builtinRouterTests are the tests that need Penstock's router.
+var builtinRouterTests = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served",
 	"a rollback moves all traffic together", "a restart replaces every instance", "a missing artifact changes nothing"}
 
-// Run runs the suite. open makes an environment that ends with the test.
+// Run runs the suite. open creates an environment that is cleaned up with the test.
 func Run(t *testing.T, open func(t *testing.T) *Site) {
-	for name, test := range map[string]func(*testing.T, *shop){
+	for name, test := range map[string]func(*testing.T, *testEnv){
 		"every strategy goes forward and back, and loses no request": everyStrategy,
 		"a canary goes up by its steps":                              canarySteps,
-		"a canary can be taken back at every step":                   canaryBack,
+		"a canary can be taken back at every step":                   canaryRollback,
 		"a canary survives the end of its supervisor":                canaryRestored,
-		"a version that is not healthy changes nothing":              sick,
-		"the router knows how each version does":                     figures,
-		"a canary that dies is not promoted":                         mortal,
-		"a session stays where it is":                                sticky,
+		"a version that is not healthy changes nothing":              unhealthyVersion,
+		"the router knows how each version does":                     routerMetrics,
+		"a canary that dies is not promoted":                         crashingCanary,
+		"a session stays where it is":                                stickySessions,
 		"a failure after the switch reports that it served":          servedThenFailed,
 		"a rollback moves all traffic together":                      rollbackMovesAllTraffic,
 		"a restart replaces every instance":                          restartReplacesInstances,
@@ -67,8 +68,8 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := &shop{T: t, site: open(t)}
-			if s.site.Foreign && slices.Contains(ours, name) {
+			s := &testEnv{T: t, site: open(t)}
+			if s.site.Foreign && slices.Contains(builtinRouterTests, name) {
 				t.Skip("the router is not Penstock's")
 			}
 			test(t, s)
@@ -76,18 +77,18 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 	}
 }
 
-// Tests runs the tests of a target, more of them at a time than there are
-// processors: they wait for processes and containers more than they compute.
+// Tests runs a target's tests with more parallelism than there are processors, because
+// they mostly wait for processes and containers.
 func Tests(m *testing.M) int {
 	flag.Parse()
 	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
-		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // it is a number
+		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number always parses
 	}
 	return m.Run()
 }
 
-// shop is the environment, as its users and its worker see it.
-type shop struct {
+// testEnv is the environment under test, as its users and its worker see it.
+type testEnv struct {
 	*testing.T
 	site     *Site
 	grant    int64
@@ -95,22 +96,22 @@ type shop struct {
 	redeploy string // of the next tasks
 }
 
-// do carries out a task.
-func (s *shop) do(ctx context.Context, with map[string]any) events.Result {
+// do runs a task.
+func (s *testEnv) do(ctx context.Context, with map[string]any) events.Result {
 	s.Helper()
 	s.grant++
 	return s.send(ctx, with, events.ModeRun)
 }
 
 // settle asks for the result of the last task, as if its worker was lost.
-func (s *shop) settle(with map[string]any) events.Result {
+func (s *testEnv) settle(with map[string]any) events.Result {
 	s.Helper()
 	with = maps.Clone(with)
 	with["attempt"] = fmt.Sprintf("task-%d", s.grant)
 	return s.send(s.Context(), with, events.ModeStatus)
 }
 
-func (s *shop) send(ctx context.Context, with map[string]any, mode string) events.Result {
+func (s *testEnv) send(ctx context.Context, with map[string]any, mode string) events.Result {
 	s.Helper()
 	settings := maps.Clone(s.site.Target)
 	job := workertest.New(s.T, with)
@@ -130,8 +131,8 @@ func (s *shop) send(ctx context.Context, with map[string]any, mode string) event
 	return r
 }
 
-// must carries out a task that succeeds.
-func (s *shop) must(with map[string]any) events.Result {
+// mustDo runs a task and fails the test unless it succeeds.
+func (s *testEnv) mustDo(with map[string]any) events.Result {
 	s.Helper()
 	r := s.do(s.Context(), with)
 	if r.Outcome != events.Succeeded {
@@ -156,8 +157,8 @@ func undo(artifact, previous string) map[string]any {
 	return with
 }
 
-// answers counts which versions answer n requests.
-func (s *shop) answers(n int, header ...string) map[string]int {
+// countResponses sends n requests and counts the responses by version.
+func (s *testEnv) countResponses(n int, header ...string) map[string]int {
 	s.Helper()
 	got := map[string]int{}
 	for range n {
@@ -168,14 +169,14 @@ func (s *shop) answers(n int, header ...string) map[string]int {
 		if len(header) == 2 {
 			req.Header.Set(header[0], header[1])
 		}
-		got[answer(plain, req)]++
+		got[fetchBody(noKeepAliveClient, req)]++
 	}
 	return got
 }
 
-var plain = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+var noKeepAliveClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
-func answer(c *http.Client, req *http.Request) string {
+func fetchBody(c *http.Client, req *http.Request) string {
 	resp, err := c.Do(req)
 	if err != nil {
 		return err.Error()
@@ -188,26 +189,26 @@ func answer(c *http.Client, req *http.Request) string {
 	return string(body)
 }
 
-func (s *shop) want(what string, got, want any) {
+func (s *testEnv) want(what string, got, want any) {
 	s.Helper()
 	if diff := cmp.Diff(got, want); diff != "" {
 		s.Errorf("%s (-got +want):\n%s", what, diff)
 	}
 }
 
-// shares wants the answers to n requests to come from versions in this ratio. A router
-// of others hears a little later what has changed.
-func (s *shop) shares(what string, n int, want map[string]int) {
+// wantShares checks how n requests are split among versions. It retries for a
+// third-party router, which picks up changes with a delay.
+func (s *testEnv) wantShares(what string, n int, want map[string]int) {
 	s.Helper()
-	got := s.answers(n)
-	for end := time.Now().Add(10 * time.Second); s.site.Foreign && !maps.Equal(got, want) && time.Now().Before(end); got = s.answers(n) {
+	got := s.countResponses(n)
+	for end := time.Now().Add(10 * time.Second); s.site.Foreign && !maps.Equal(got, want) && time.Now().Before(end); got = s.countResponses(n) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	s.want(what, got, want)
 }
 
-// only wants nothing but instances of one artifact.
-func (s *shop) only(artifact string, n int) {
+// wantOnly checks that exactly n instances run, all of one artifact.
+func (s *testEnv) wantOnly(artifact string, n int) {
 	s.Helper()
 	want := []string{}
 	for range n {
@@ -216,21 +217,21 @@ func (s *shop) only(artifact string, n int) {
 	s.want("what runs", s.site.Running(), want)
 }
 
-// reached waits until the way to a first version is open, which takes a moment after
-// it is healthy where the router is not Penstock's.
-func (s *shop) reached() {
+// waitReachable waits until the first version responds. With a third-party router, that
+// happens shortly after it becomes healthy.
+func (s *testEnv) waitReachable() {
 	for end := time.Now().Add(10 * time.Second); s.site.Foreign && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		req, _ := http.NewRequest(http.MethodGet, s.url, nil)
-		if got := answer(http.DefaultClient, req); got == "v1" || got == "v2" {
+		if got := fetchBody(http.DefaultClient, req); got == "v1" || got == "v2" {
 			return
 		}
 	}
 }
 
-// users ask all the time, on kept connections and on new ones, until the
-// function that it gives is called, which tells what went wrong.
-func (s *shop) users() (stop func() []string) {
-	s.reached()
+// startLoad sends requests continuously, on both reused and new connections, until stop
+// is called. stop returns the first few failures.
+func (s *testEnv) startLoad() (stop func() []string) {
+	s.waitReachable()
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	var mu sync.Mutex
@@ -246,17 +247,17 @@ func (s *shop) users() (stop func() []string) {
 				if n%4 == 3 {
 					req, _ = http.NewRequest(http.MethodPost, url, strings.NewReader(strings.Repeat("order ", 1000)))
 				}
-				if got := answer(client, req); got != "v1" && got != "v2" {
+				if got := fetchBody(client, req); got != "v1" && got != "v2" {
 					mu.Lock()
 					failed = append(failed, req.Method+" "+req.URL.Path+": "+got)
 					mu.Unlock()
 				}
 				sent.Add(1)
-				time.Sleep(time.Millisecond) // the load, not a wait
+				time.Sleep(time.Millisecond) // paces the load
 			}
 		})
 	}
-	for sent.Load() < 100 { // they are at it before anything changes
+	for sent.Load() < 100 { // the load must be running before anything changes
 		time.Sleep(time.Millisecond)
 	}
 	return func() []string {
@@ -267,83 +268,83 @@ func (s *shop) users() (stop func() []string) {
 	}
 }
 
-func everyStrategy(t *testing.T, s *shop) {
+func everyStrategy(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "blue-green"))
+	s.mustDo(deployment(v1, "blue-green"))
 	for _, strategy := range []string{"blue-green", "rolling", "canary"} {
-		stop := s.users()
+		stop := s.startLoad()
 		for _, to := range []string{v2, v1} {
-			s.must(deployment(to, strategy))
-			s.only(to, 2)
+			s.mustDo(deployment(to, strategy))
+			s.wantOnly(to, 2)
 		}
 		s.want(strategy+": failed requests", stop(), []string(nil))
 	}
-	s.must(deployment(v2, "recreate"))
-	s.only(v2, 2)
-	s.shares("recreate", 2, map[string]int{"v2": 2})
+	s.mustDo(deployment(v2, "recreate"))
+	s.wantOnly(v2, 2)
+	s.wantShares("recreate", 2, map[string]int{"v2": 2})
 }
 
-func canarySteps(t *testing.T, s *shop) {
+func canarySteps(t *testing.T, s *testEnv) {
 	s.site.Target["preview"] = "X-Preview: yes"
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "canary"))
-	stop := s.users()
+	s.mustDo(deployment(v1, "canary"))
+	stop := s.startLoad()
 	for i, weight := range []int{0, 25, 50, 100} {
-		r := s.must(step(v2, i+1, weight))
+		r := s.mustDo(step(v2, i+1, weight))
 		s.want("previous", r.Outputs["previous"], any(v1))
 		want := map[string]int{"v1": 100 - weight, "v2": weight}
 		maps.DeleteFunc(want, func(_ string, n int) bool { return n == 0 })
-		if weight == 0 || weight == 100 { // the users take their turns as well
-			s.shares("shares", 100, want)
+		if weight == 0 || weight == 100 { // otherwise the background load skews the counts
+			s.wantShares("shares", 100, want)
 		}
 		if !s.site.Foreign {
-			s.want("who asks for the new version gets it", s.answers(2, "X-Preview", "yes"), map[string]int{"v2": 2})
+			s.want("who asks for the new version gets it", s.countResponses(2, "X-Preview", "yes"), map[string]int{"v2": 2})
 		}
 	}
 	s.want("failed requests", stop(), []string(nil))
-	s.only(v2, 2)
+	s.wantOnly(v2, 2)
 }
 
-func canaryBack(t *testing.T, s *shop) {
+func canaryRollback(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "canary"))
-	stop := s.users()
+	s.mustDo(deployment(v1, "canary"))
+	stop := s.startLoad()
 	for _, weights := range [][]int{{0}, {10}, {10, 60}, {10, 60, 100}} {
 		for i, weight := range weights {
-			s.must(step(v2, i+1, weight))
+			s.mustDo(step(v2, i+1, weight))
 		}
-		for range 2 { // a repeat has nothing to do
-			s.must(undo(v2, v1))
+		for range 2 { // the second rollback is a no-op
+			s.mustDo(undo(v2, v1))
 		}
-		s.only(v1, 2)
+		s.wantOnly(v1, 2)
 	}
 	s.want("failed requests", stop(), []string(nil))
-	s.shares("shares", 20, map[string]int{"v1": 20})
-	s.must(step(v2, 1, 50))
+	s.wantShares("shares", 20, map[string]int{"v1": 20})
+	s.mustDo(step(v2, 1, 50))
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(workers.ErrCancelled)
 	if r := s.do(ctx, step(v2, 2, 80)); r.Outcome != events.Cancelled || r.Facts[deploy.FactUndone] != true {
 		t.Errorf("a cancelled step: %+v", r)
 	}
-	s.shares("a cancelled step takes back only itself", 20, map[string]int{"v1": 10, "v2": 10})
-	s.must(deployment(v1, "blue-green"))
-	s.only(v1, 2)
+	s.wantShares("a cancelled step takes back only itself", 20, map[string]int{"v1": 10, "v2": 10})
+	s.mustDo(deployment(v1, "blue-green"))
+	s.wantOnly(v1, 2)
 }
 
-func canaryRestored(t *testing.T, s *shop) {
+func canaryRestored(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "canary"))
-	s.must(step(v2, 1, 50))
+	s.mustDo(deployment(v1, "canary"))
+	s.mustDo(step(v2, 1, 50))
 	s.site.Kill()
-	s.must(step(v2, 1, 50)) // as a lost worker's task is given again
-	s.shares("shares", 20, map[string]int{"v1": 10, "v2": 10})
+	s.mustDo(step(v2, 1, 50)) // like the redelivery of a lost worker's task
+	s.wantShares("shares", 20, map[string]int{"v1": 10, "v2": 10})
 	s.site.Kill()
-	s.must(undo(v2, v1))
-	s.only(v1, 2)
-	s.shares("shares", 20, map[string]int{"v1": 20})
+	s.mustDo(undo(v2, v1))
+	s.wantOnly(v1, 2)
+	s.wantShares("shares", 20, map[string]int{"v1": 20})
 }
 
-func sick(t *testing.T, s *shop) {
+func unhealthyVersion(t *testing.T, s *testEnv) {
 	s.site.Target["healthTimeout"] = "1s"
 	bad := s.site.Artifact("v2", "sick")
 	if r := s.do(t.Context(), step(bad, 1, 10)); r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true {
@@ -351,10 +352,10 @@ func sick(t *testing.T, s *shop) {
 	} else {
 		s.want("the first deployment served", r.Facts[events.FactServed], nil)
 	}
-	s.only("", 0)
+	s.wantOnly("", 0)
 	s.site.Target["healthTimeout"] = "20s"
 	v1 := s.site.Artifact("v1", "ok")
-	s.must(deployment(v1, "rolling"))
+	s.mustDo(deployment(v1, "rolling"))
 	s.site.Target["healthTimeout"] = "1s"
 	for _, with := range []map[string]any{deployment(bad, "rolling"), deployment(bad, "blue-green"), deployment(bad, "recreate"), step(bad, 1, 10)} {
 		r := s.do(t.Context(), with)
@@ -367,18 +368,18 @@ func sick(t *testing.T, s *shop) {
 		}
 		s.want(fmt.Sprint(with["strategy"], " served or interrupted traffic"), r.Facts[events.FactServed], served)
 		s.want("served, after the worker was lost", s.settle(with).Facts[events.FactServed], served)
-		s.only(v1, 2)
-		s.shares("who answers", 4, map[string]int{"v1": 4})
+		s.wantOnly(v1, 2)
+		s.wantShares("who answers", 4, map[string]int{"v1": 4})
 	}
 }
 
-func figures(t *testing.T, s *shop) {
+func routerMetrics(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "flaky")
-	s.must(deployment(v1, "canary"))
+	s.mustDo(deployment(v1, "canary"))
 	with := step(v2, 1, 50)
 	with["instances"] = 1
-	s.must(with)
-	s.answers(40)
+	s.mustDo(with)
+	s.countResponses(40)
 	seen, err := s.site.Driver.(deploy.Watcher).Watch(t.Context(), deploy.Request{Environment: "shop", Artifact: v2, Target: s.site.Target}, time.Minute)
 	if err != nil {
 		t.Fatal(err)
@@ -398,47 +399,47 @@ func figures(t *testing.T, s *shop) {
 		t.Fatalf("%+v %v", printed, err)
 	}
 	s.want("what the versions print each minute", []float64{*printed.New, *printed.Old}, []float64{1, 2})
-	r := s.must(undo(v2, v1))
+	r := s.mustDo(undo(v2, v1))
 	s.want("whom the new version reached", []any{r.Outputs["requests"], r.Outputs["errors"]}, []any{20.0, 5.0})
 }
 
-func mortal(t *testing.T, s *shop) {
+func crashingCanary(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "mortal")
-	s.must(deployment(v1, "canary"))
-	s.must(step(v2, 1, 50))
-	s.want("who answers", s.answers(10)["v1"] >= 5, true) // the request that ends the new version goes to the old one
+	s.mustDo(deployment(v1, "canary"))
+	s.mustDo(step(v2, 1, 50))
+	s.want("who answers", s.countResponses(10)["v1"] >= 5, true) // the request that crashes the new version is retried on the old one
 	seen, err := s.site.Driver.(deploy.Watcher).Watch(t.Context(), deploy.Request{Environment: "shop", Artifact: v2, Target: s.site.Target}, time.Minute)
 	if err != nil || seen.New.Errors == 0 {
 		t.Errorf("%+v %v", seen, err)
 	}
-	for s.site.Running(); !strings.Contains(strings.Join(s.site.Running(), " "), v2); time.Sleep(10 * time.Millisecond) { // it is started again
+	for s.site.Running(); !strings.Contains(strings.Join(s.site.Running(), " "), v2); time.Sleep(10 * time.Millisecond) { // wait for its restart
 	}
 	if r := s.do(t.Context(), step(v2, 2, 100)); r.Outcome != events.Failed || r.Error.Code != "crashed" || !strings.Contains(r.Error.Message, "out of stock") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
-	s.must(undo(v2, v1))
-	s.only(v1, 2)
+	s.mustDo(undo(v2, v1))
+	s.wantOnly(v1, 2)
 }
 
-func sticky(t *testing.T, s *shop) {
+func stickySessions(t *testing.T, s *testEnv) {
 	s.site.Target["sticky"] = true
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
-	s.must(deployment(v1, "canary"))
-	s.must(step(v2, 1, 50))
+	s.mustDo(deployment(v1, "canary"))
+	s.mustDo(step(v2, 1, 50))
 	got := map[string]int{}
 	for range 10 {
 		jar, _ := cookiejar.New(nil) // never fails
-		client := &http.Client{Jar: jar, Transport: plain.Transport}
+		client := &http.Client{Jar: jar, Transport: noKeepAliveClient.Transport}
 		req, _ := http.NewRequest(http.MethodGet, s.url, nil)
-		first := answer(client, req)
+		first := fetchBody(client, req)
 		for range 3 {
-			if again := answer(client, req); again != first {
+			if again := fetchBody(client, req); again != first {
 				t.Errorf("a session went from %s to %s", first, again)
 			}
 		}
 		got[first]++
 	}
 	s.want("new sessions are shared out", got, map[string]int{"v1": 5, "v2": 5})
-	s.must(step(v2, 2, 100))
-	s.shares("who answers", 4, map[string]int{"v2": 4})
+	s.mustDo(step(v2, 2, 100))
+	s.wantShares("who answers", 4, map[string]int{"v2": 4})
 }
