@@ -15,28 +15,28 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// change is one deployment: a step from what there is to what is wanted.
+// change is one deployment, from the current versions to the desired ones.
 type change struct {
 	*tool
-	memory    *memory
+	state     *envState
 	from      workers.Artifacts
-	was       *versions // nil where nobody knows
+	was       *versions // nil if unknown
 	want      versions
-	version   driver.Version // that the request deploys; see resolve
+	version   driver.Version // what the request deploys; see resolveVersion
 	served    bool           // a command has affected traffic, as far as is known
 	reverting bool           // the deployment has failed
 }
 
-// deploy carries the request out. In the end the wanted versions are there, or
-// those from before, or the result says that nobody knows.
+// deploy runs the request. It ends with the desired versions, the previous versions, or
+// an inconclusive result.
 func (x *change) deploy(ctx context.Context) events.Result {
 	err := x.prepare(ctx)
 	if err == nil {
 		err = x.plan(ctx)
 	}
-	if err == nil && x.was != nil && x.request.Undo != "" && x.was.is(x.want) && x.was.Beside.Equal(x.want.Beside) {
+	if err == nil && x.was != nil && x.request.Undo != "" && x.was.sameTraffic(x.want) && x.was.Beside.Equal(x.want.Beside) {
 		x.to.Note("nothing is to be undone: what it brings back is there")
-		return x.succeeded(x.request.Undo)
+		return x.successResult(x.request.Undo)
 	}
 	if err == nil {
 		err = x.fetchAll(ctx)
@@ -45,39 +45,39 @@ func (x *change) deploy(ctx context.Context) events.Result {
 		err = driver.CheckImages(ctx, x.request)
 	}
 	if err == nil {
-		err = x.memory.begin(x.request, x.was, x.want, x.fetched())
+		err = x.state.beginAttempt(x.request, x.was, x.want, x.fetched())
 	}
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
 	now, result := &x.want, events.Result{}
-	if err := x.forward(ctx); err != nil {
-		now, result = x.back(ctx, err)
+	if err := x.rollForward(ctx); err != nil {
+		now, result = x.handleFailure(ctx, err)
 		result = driver.WithServed(result, x.served)
 	} else {
-		result = x.succeeded(x.previous())
+		result = x.successResult(x.previous())
 	}
-	if err := x.memory.end(x.request.Attempt, now, result); err != nil {
+	if err := x.state.endAttempt(x.request.Attempt, now, result); err != nil {
 		x.to.Note("this worker will not remember the deployment: " + err.Error())
 	}
 	return result
 }
 
-// plan says what is wanted, by what there is.
+// plan computes the desired versions from the current ones.
 func (x *change) plan(ctx context.Context) (err error) {
-	if x.was, err = x.look(ctx); err != nil {
+	if x.was, err = x.currentVersions(ctx); err != nil {
 		return err
 	}
 	r, was := x.request, versions{}
 	if x.was != nil {
 		was = *x.was
 	}
-	x.version = x.resolve(was.Live)
+	x.version = x.resolveVersion(was.Live)
 	x.want = versions{Live: x.version}
 	for _, name := range r.Keep {
 		driver.NoteDrift(x.to, r, name, x.version[name])
 	}
-	switch listed := x.listed(was); {
+	switch listed := x.withoutKept(was); {
 	case r.Undo == "" && r.Step > 0 && r.Weight < 100 && !was.Live.Equal(x.version):
 		x.want = versions{Live: was.Live, Beside: x.version, Weight: r.Weight}
 	case r.Undo == "" || x.was == nil:
@@ -88,28 +88,29 @@ func (x *change) plan(ctx context.Context) (err error) {
 	case !listed.Live.Has(r.Undo):
 		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("there is %s instead of %s, which should be rolled back; a person must decide", was, events.ShortArtifact(r.Undo))}
 	case len(x.Undo) == 0:
-		if name := dropped(was.Live, x.version); name != "" {
+		if name := droppedName(was.Live, x.version); name != "" {
 			return driver.Invalid(r, "command", fmt.Errorf("only the command undo can remove the artifact %s; add it, or remove the artifact by hand", name))
 		}
 	}
-	if r.Removes() && r.Action == "" && x.memory.blind(r.Undo) {
+	if r.Removes() && r.Action == "" && x.state.previousUnknown(r.Undo) {
 		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("nobody knows what was there before %s, so a person must decide; with the command status the target would tell", events.ShortArtifact(r.Undo))}
 	}
 	return nil
 }
 
-// look gives what there is: what status says, else what this worker remembers.
-func (x *change) look(ctx context.Context) (*versions, error) {
+// currentVersions returns the versions that the status command reports, or the saved
+// ones if the target has no such command.
+func (x *change) currentVersions(ctx context.Context) (*versions, error) {
 	if len(x.Status) == 0 {
-		return x.remembered(), nil
+		return x.savedVersions(), nil
 	}
-	answer, err := x.ask(ctx)
+	answer, err := x.queryStatus(ctx)
 	return &answer.versions, err
 }
 
-func (x *change) ask(ctx context.Context) (said, error) {
+func (x *change) queryStatus(ctx context.Context) (commandOutput, error) {
 	requested := driver.Requested(x.request)
-	answer, err := x.run(ctx, doesStatus, x.Status, requested, nil, nil)
+	answer, err := x.run(ctx, actionStatus, x.Status, requested, nil, nil)
 	switch {
 	case err != nil:
 	case len(requested) > 1 && (!answer.Known || answer.Live[""] != "" || answer.Beside[""] != ""):
@@ -120,10 +121,10 @@ func (x *change) ask(ctx context.Context) (said, error) {
 	return answer, err
 }
 
-// resolve returns the version that the request deploys. Names that it does not list
+// resolveVersion returns the version that the request deploys. Names that it does not list
 // keep their live artifact, and an undo gives them the one that they had before, unless
 // the request keeps them.
-func (x *change) resolve(live driver.Version) driver.Version {
+func (x *change) resolveVersion(live driver.Version) driver.Version {
 	requested, keep := driver.Requested(x.request), x.request.Keep
 	if requested.Named() == nil {
 		return requested
@@ -133,7 +134,7 @@ func (x *change) resolve(live driver.Version) driver.Version {
 		if live.Without(keep).Equal(requested.Without(keep)) {
 			return requested
 		}
-		earlier := maps.Clone(x.memory.before(live, keep))
+		earlier := maps.Clone(x.state.previousVersion(live, keep))
 		maps.DeleteFunc(earlier, func(name, _ string) bool { return live[name] == "" })
 		live = earlier
 	}
@@ -143,8 +144,8 @@ func (x *change) resolve(live driver.Version) driver.Version {
 	return version
 }
 
-// dropped returns a name that one version has and the next one lacks, or "".
-func dropped(from, to driver.Version) string {
+// droppedName returns a name that one version has and the next one lacks, or "".
+func droppedName(from, to driver.Version) string {
 	for _, name := range from.Names() {
 		if name != "" && to.Named() != nil && to[name] == "" {
 			return name
@@ -153,8 +154,8 @@ func dropped(from, to driver.Version) string {
 	return ""
 }
 
-// fetchAll gets the files of the version, and of the one to which a failure
-// would go back: later may be too late.
+// fetchAll downloads the files of the version, and of the one that a failure would roll
+// back to, which may no longer be available by then.
 func (x *change) fetchAll(ctx context.Context) error {
 	needed := []driver.Version{x.version}
 	if x.was != nil && (len(x.Undo) == 0 || x.request.Undo != "" || x.was.Live.Named() != nil) {
@@ -167,7 +168,7 @@ func (x *change) fetchAll(ctx context.Context) error {
 			}
 		}
 	}
-	if x.stands() || x.request.Undo != "" && len(x.Undo) > 0 { // apply does not run
+	if x.canaryRunning() || x.request.Undo != "" && len(x.Undo) > 0 { // apply does not run
 		return nil
 	}
 	requested := driver.Requested(x.request)
@@ -183,7 +184,7 @@ func (x *change) fetchAll(ctx context.Context) error {
 // digests may refer to a store that only the commands know.
 func (x *change) needsFile(artifact string) bool {
 	readsFile := slices.ContainsFunc(x.Apply, func(arg string) bool { return strings.Contains(arg, "$PENSTOCK_FILE") })
-	return x.memory.hadFile(artifact) || readsFile && strings.HasPrefix(artifact, "sha256:")
+	return x.state.hadFile(artifact) || readsFile && strings.HasPrefix(artifact, "sha256:")
 }
 
 // fetched returns the artifacts that have a file.
@@ -191,12 +192,12 @@ func (x *change) fetched() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(x.files)), func(artifact string) bool { return x.files[artifact] == "" })
 }
 
-// stands reports whether the version is there since an earlier step of its canary.
-func (x *change) stands() bool {
+// canaryRunning reports whether an earlier canary step already started the version.
+func (x *change) canaryRunning() bool {
 	return x.request.Undo == "" && x.request.Step > 1 && x.was != nil && x.was.Beside.Equal(x.version)
 }
 
-// replaced is the version that the deployment replaces.
+// replaced returns the version that the deployment replaces.
 func (x *change) replaced() driver.Version {
 	var was versions
 	if x.was != nil {
@@ -205,7 +206,7 @@ func (x *change) replaced() driver.Version {
 	switch undo := x.request.Undo; {
 	case undo == "":
 		return was.Live
-	case was.Beside.Named() != nil && x.listed(was).Beside.Has(undo):
+	case was.Beside.Named() != nil && x.withoutKept(was).Beside.Has(undo):
 		return was.Beside
 	case was.Live.Named() != nil && was.Live.Has(undo):
 		return was.Live
@@ -213,7 +214,7 @@ func (x *change) replaced() driver.Version {
 	return driver.Unnamed(x.request.Undo)
 }
 
-// previous is the artifact that the result reports as replaced.
+// previous returns the artifact that the result reports as replaced.
 func (x *change) previous() string {
 	if x.request.Undo != "" {
 		return x.request.Undo
@@ -221,15 +222,15 @@ func (x *change) previous() string {
 	return x.replaced().Pick(x.primary)
 }
 
-func (x *change) forward(ctx context.Context) error {
+func (x *change) rollForward(ctx context.Context) error {
 	if x.request.Undo != "" {
 		if err := x.restore(ctx, x.want, x.replaced(), x.Undo); err != nil {
 			return err
 		}
 		return x.confirm(ctx)
 	}
-	if !x.stands() {
-		if err := x.bring(ctx, x.version, x.replaced()); err != nil {
+	if !x.canaryRunning() {
+		if err := x.runApply(ctx, x.version, x.replaced()); err != nil {
 			return err
 		}
 	}
@@ -237,7 +238,7 @@ func (x *change) forward(ctx context.Context) error {
 	if len(x.want.Beside) == 0 {
 		weight = 100
 	}
-	if err := x.share(ctx, x.version, weight); err != nil {
+	if err := x.runShift(ctx, x.version, weight); err != nil {
 		return err
 	}
 	return x.confirm(ctx)
@@ -246,7 +247,7 @@ func (x *change) forward(ctx context.Context) error {
 // modify runs a command that changes the environment, and records whether it affects
 // traffic. With shift, apply starts a version without traffic.
 func (x *change) modify(ctx context.Context, action string, command []string, version, previous driver.Version, weight *int) error {
-	exposes := !x.reverting && (action == doesUndo || len(x.Shift) == 0 || weight != nil && *weight > 0)
+	exposes := !x.reverting && (action == actionUndo || len(x.Shift) == 0 || weight != nil && *weight > 0)
 	if exposes {
 		x.updateAttempt(func(a *attempt) { a.Exposed = true })
 	}
@@ -260,32 +261,32 @@ func (x *change) modify(ctx context.Context, action string, command []string, ve
 
 // updateAttempt saves progress for the worker that settles the attempt if this one is lost.
 func (x *change) updateAttempt(update func(*attempt)) {
-	update(x.memory.attempt(x.request.Attempt))
-	if err := x.memory.save(); err != nil {
+	update(x.state.attempt(x.request.Attempt))
+	if err := x.state.save(); err != nil {
 		x.to.Note("cannot save the progress of the deployment: " + err.Error())
 	}
 }
 
-// bring calls apply.
-func (x *change) bring(ctx context.Context, version, previous driver.Version) error {
-	return x.modify(ctx, doesApply, x.Apply, version, previous, nil)
+// runApply runs the apply command.
+func (x *change) runApply(ctx context.Context, version, previous driver.Version) error {
+	return x.modify(ctx, actionApply, x.Apply, version, previous, nil)
 }
 
-// share calls shift, where the target has it.
-func (x *change) share(ctx context.Context, version driver.Version, weight int) error {
+// runShift runs the shift command, if the target has one.
+func (x *change) runShift(ctx context.Context, version driver.Version, weight int) error {
 	if len(x.Shift) == 0 {
 		return nil
 	}
-	return x.modify(ctx, doesShift, x.Shift, version, x.replaced(), &weight)
+	return x.modify(ctx, actionShift, x.Shift, version, x.replaced(), &weight)
 }
 
-// confirm asks status whether what is wanted is there. The commands have said so:
-// where status cannot tell, that counts.
+// confirm checks with the status command that the desired versions are deployed. If
+// status fails, it trusts the commands, which succeeded.
 func (x *change) confirm(ctx context.Context) error {
 	if len(x.Status) == 0 {
 		return nil
 	}
-	now, err := x.ask(ctx)
+	now, err := x.queryStatus(ctx)
 	if err != nil {
 		x.to.Note("what is there was not confirmed: " + err.Error())
 		return nil
@@ -296,85 +297,86 @@ func (x *change) confirm(ctx context.Context) error {
 	return nil
 }
 
-// restore brings versions back in the place of gone, by undo if that is given.
+// restore replaces gone with the versions in to, using the undo command if one is
+// given.
 func (x *change) restore(ctx context.Context, to versions, gone driver.Version, undo []string) error {
 	var err error
 	switch {
 	case len(undo) > 0:
-		err = x.modify(ctx, doesUndo, undo, to.Live, gone, nil)
+		err = x.modify(ctx, actionUndo, undo, to.Live, gone, nil)
 	case len(to.Live) == 0:
 		return fmt.Errorf("nothing was there before, and without the command undo nobody can take %s away", gone)
 	default:
-		if err = x.bring(ctx, to.Live, gone); err == nil {
-			err = x.share(ctx, to.Live, 100)
+		if err = x.runApply(ctx, to.Live, gone); err == nil {
+			err = x.runShift(ctx, to.Live, 100)
 		}
 	}
 	if err == nil && len(to.Beside) > 0 {
-		if err = x.bring(ctx, to.Beside, nil); err == nil {
-			err = x.share(ctx, to.Beside, to.Weight)
+		if err = x.runApply(ctx, to.Beside, nil); err == nil {
+			err = x.runShift(ctx, to.Beside, to.Weight)
 		}
 	}
 	return err
 }
 
-// backTime is how long going back may take where the task has no timeout.
-const backTime = 10 * time.Minute
+// defaultRollbackTimeout limits a rollback if the task has no timeout.
+const defaultRollbackTimeout = 10 * time.Minute
 
-// back takes back what a deployment did that failed for a reason, and gives what
-// there is then; nil if nobody knows.
-func (x *change) back(ctx context.Context, why error) (*versions, events.Result) {
+// handleFailure rolls back a deployment that failed with why. It returns the resulting
+// versions, or nil if they are unknown, and the task's result.
+func (x *change) handleFailure(ctx context.Context, why error) (*versions, events.Result) {
 	x.reverting = true
 	if !x.touched {
 		return x.was, driver.Untouched(ctx, why)
 	}
-	limit := backTime
+	limit := defaultRollbackTimeout
 	if x.request.Timeout > 0 {
 		limit = max(time.Duration(x.request.Timeout), deploy.UndoTime)
 	}
-	result := driver.Back(ctx, x.to, why, limit, x.goBack)
+	result := driver.Back(ctx, x.to, why, limit, x.rollBack)
 	if result.Outcome == events.Inconclusive {
 		return nil, result
 	}
 	return x.was, result
 }
 
-func (x *change) goBack(ctx context.Context) error {
+func (x *change) rollBack(ctx context.Context) error {
 	if x.was == nil {
 		return errors.New("nobody knows what was there before; with the command status the target would tell")
 	}
-	if x.backAgain(ctx) {
+	if x.confirmRestored(ctx) {
 		x.served = false // status confirms that the commands changed nothing
 		return nil
 	}
 	if x.served {
 		x.updateAttempt(func(a *attempt) { a.Reverted = true })
 	}
-	if x.stands() && x.share(ctx, x.version, x.was.Weight) == nil && (len(x.Status) == 0 || x.backAgain(ctx)) {
+	if x.canaryRunning() && x.runShift(ctx, x.version, x.was.Weight) == nil && (len(x.Status) == 0 || x.confirmRestored(ctx)) {
 		return nil
 	}
 	undo := x.Undo
-	if x.request.Undo != "" { // it is what failed
+	if x.request.Undo != "" { // the undo command is what failed
 		undo = nil
 	}
 	if err := x.restore(ctx, *x.was, x.version, undo); err != nil {
 		return err
 	}
-	if name := dropped(x.version, x.was.Live); name != "" && len(undo) == 0 && len(x.Status) == 0 {
+	if name := droppedName(x.version, x.was.Live); name != "" && len(undo) == 0 && len(x.Status) == 0 {
 		return fmt.Errorf("the artifact %s may still be there, because the target has no command undo that removes it", name)
 	}
-	if len(x.Status) > 0 && !x.backAgain(ctx) {
+	if len(x.Status) > 0 && !x.confirmRestored(ctx) {
 		return fmt.Errorf("status does not say that %s is there again", x.was)
 	}
 	return nil
 }
 
-// backAgain reports whether status says that everything is as it was. It takes over
-// what kept names have now, so that going back does not overwrite that.
-func (x *change) backAgain(ctx context.Context) bool {
+// confirmRestored reports whether status shows the previous versions. It adopts the
+// current artifacts of kept names, so that a rollback does not overwrite them.
+func (x *change) confirmRestored(ctx context.Context) bool {
 	if len(x.Status) == 0 {
 		return false
 	}
-	now, err := x.ask(ctx)
+	now, err := x.queryStatus(ctx)
 	if err != nil {
 		return false
 	}
@@ -384,9 +386,9 @@ func (x *change) backAgain(ctx context.Context) bool {
 	return x.matches(now.versions, was)
 }
 
-func (x *change) succeeded(previous string) events.Result {
+func (x *change) successResult(previous string) events.Result {
 	if len(x.want.Live)+len(x.want.Beside) == 0 {
-		x.count = 0
+		x.instanceCount = 0
 	}
-	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": x.request.Artifact, "previous": previous, "instances": x.count, "url": x.url, "durationMs": 0}}
+	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": x.request.Artifact, "previous": previous, "instances": x.instanceCount, "url": x.url, "durationMs": 0}}
 }

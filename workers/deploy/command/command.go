@@ -1,14 +1,13 @@
-// Package command deploys with a tool of the user's own: the target names the
-// commands that bring an artifact, share out the traffic, go back, and tell what
-// is there.
+// Package command deploys with the user's own tool. The target names the commands that
+// deploy an artifact, shift traffic, roll back and report status.
 //
-// The tool has the environment, and the worker only a memory of what it did
-// there. So an attempt that was cut off is judged by what status says; without
-// status, or when that fails, nobody knows, and the result says so.
+// The tool owns the environment; the worker only records what it did there. The result
+// of an interrupted attempt therefore comes from the status command. If there is none,
+// or it fails, the result is inconclusive.
 //
-// A deployment is a step from what an environment has to what it is to have
-// (versions). Only one at a time goes on in an environment, also where several
-// workers of a host keep their memory in the same folder.
+// A deployment moves an environment from its current versions to the desired ones. Only
+// one runs in an environment at a time, even if several workers on a host share a state
+// directory.
 package command
 
 import (
@@ -24,9 +23,9 @@ import (
 
 // Options configure a Driver.
 type Options struct {
-	Dir string // keeps the memory of each environment; required
-	// Work is where commands run that need no checkout; the directory of this
-	// process when empty.
+	Dir string // stores the state of each environment; required
+	// Work is the working directory of commands that need no checkout. It defaults to that
+	// of this process.
 	Work string
 }
 
@@ -35,44 +34,44 @@ type Driver struct{ frame }
 
 type frame = driver.Frame
 
-// New gives a Driver. It deploys nothing before Greet.
+// New returns a Driver. It deploys nothing until Greet is called.
 func New(opt Options) *Driver {
 	return &Driver{driver.New(driver.Target{
-		Dir:   filepath.Join(opt.Dir, ".live"), // no installation has such a folder
-		Check: func(r deploy.Request) error { _, err := read(r); return err },
-		Tells: func(r deploy.Request) bool { c, err := read(r); return err == nil && len(c.Status) > 0 },
+		Dir:   filepath.Join(opt.Dir, ".live"), // cannot collide with an installation's directory
+		Check: func(r deploy.Request) error { _, err := parseConfig(r); return err },
+		Tells: func(r deploy.Request) bool { c, err := parseConfig(r); return err == nil && len(c.Status) > 0 },
 		Open:  opt.open,
 	})}
 }
 
-// busyTime is how long somebody who only looks waits for a deployment.
-const busyTime = time.Second
+// queryLockTimeout is how long a drift check waits for a running deployment.
+const queryLockTimeout = time.Second
 
-// open opens the memory of an environment, when nobody else works on it: the tool may
-// allow only one use at a time.
+// open locks and loads the state of an environment. It takes the lock for every task,
+// because the tool may not support concurrent use.
 func (opt Options) open(ctx context.Context, t driver.Task) (driver.Environment, error) {
-	c, err := read(t.Request)
+	c, err := parseConfig(t.Request)
 	if err != nil {
 		return nil, err
 	}
 	if t.Looks {
-		soon, cancel := context.WithTimeout(ctx, busyTime)
+		soon, cancel := context.WithTimeout(ctx, queryLockTimeout)
 		defer cancel()
 		ctx = soon
 	}
-	m := &memory{path: filepath.Join(opt.Dir, events.Token(t.Engine.Installation), events.Token(t.Environment))}
+	m := &envState{path: filepath.Join(opt.Dir, events.Token(t.Engine.Installation), events.Token(t.Environment))}
 	if err := m.open(ctx); err != nil {
 		return nil, driver.Unavailable(err)
 	}
-	return &change{tool: newTool(c, t, m, opt.Work), memory: m, from: t.From}, nil
+	return &change{tool: newTool(c, t, m, opt.Work), state: m, from: t.From}, nil
 }
 
 // Deploy implements driver.Environment.
 func (x *change) Deploy(ctx context.Context) events.Result {
-	if past := x.memory.attempt(x.request.Attempt); past != nil {
+	if past := x.state.attempt(x.request.Attempt); past != nil {
 		return x.settle(ctx, past)
 	}
-	if x.request.Fence.Before(x.memory.Fence) {
+	if x.request.Fence.Before(x.state.Fence) {
 		return driver.Untouched(ctx, driver.Stale(x.request))
 	}
 	return x.deploy(ctx)
@@ -80,18 +79,18 @@ func (x *change) Deploy(ctx context.Context) events.Result {
 
 // Settle implements driver.Environment.
 func (x *change) Settle(ctx context.Context) events.Result {
-	return x.settle(ctx, x.memory.attempt(x.request.Attempt))
+	return x.settle(ctx, x.state.attempt(x.request.Attempt))
 }
 
-// Running implements driver.Environment: it asks status.
+// Running implements driver.Environment by running the status command.
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
 	if err := x.prepare(ctx); err != nil {
 		return info, err
 	}
-	now, err := x.ask(ctx)
+	now, err := x.queryStatus(ctx)
 	info.Artifact, info.Artifacts = now.Live.Pick(x.primary), events.JoinArtifacts(now.Live.Named())
 	if len(now.Live) > 0 {
-		info.Instances, info.Healthy = x.count, x.count
+		info.Instances, info.Healthy = x.instanceCount, x.instanceCount
 	}
 	if err == nil && len(now.Beside) > 0 {
 		err = errors.New("a canary is under way")
@@ -100,4 +99,4 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 }
 
 // Close implements driver.Environment.
-func (x *change) Close() { x.memory.close() }
+func (x *change) Close() { x.state.close() }

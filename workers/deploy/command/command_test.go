@@ -25,7 +25,7 @@ import (
 
 var v1, v2 = "shop@sha256:" + strings.Repeat("1", 64), "shop@sha256:" + strings.Repeat("2", 64)
 
-func bring(artifact string) map[string]any {
+func deployInputs(artifact string) map[string]any {
 	return map[string]any{"artifact": artifact, "strategy": "recreate"}
 }
 
@@ -39,9 +39,9 @@ func undo(artifact, previous string) map[string]any {
 
 func undone(r events.Result) bool { return r.Facts[deploy.FactUndone] == true }
 
-// Whatever command breaks, before or after its effect, and on the way back too, the
-// outcome tells the truth about what is there.
-func TestOutcomeIsTrueWhateverBreaks(t *testing.T) {
+// The outcome must match the state of the target, whichever command fails, before or
+// after taking effect, including during the rollback.
+func TestOutcomeMatchesStateOnFailure(t *testing.T) {
 	t.Parallel()
 	split := []string{"apply", "shift", "status"}
 	for name, c := range map[string]struct {
@@ -49,23 +49,23 @@ func TestOutcomeIsTrueWhateverBreaks(t *testing.T) {
 		before   []map[string]any
 		with     map[string]any
 	}{
-		"replace":             {[]string{"apply", "status"}, []map[string]any{bring(v1)}, bring(v2)},
-		"replace, told by no": {[]string{"apply"}, []map[string]any{bring(v1)}, bring(v2)},
-		"roll back":           {[]string{"apply", "undo", "status"}, []map[string]any{bring(v1), bring(v2)}, undo(v2, v1)},
-		"remove":              {[]string{"apply", "undo", "status"}, []map[string]any{bring(v1)}, undo(v1, "")},
-		"first step":          {split, []map[string]any{bring(v1)}, step(v2, 1, 10)},
-		"more traffic":        {split, []map[string]any{bring(v1), step(v2, 1, 10)}, step(v2, 2, 60)},
-		"all traffic":         {split, []map[string]any{bring(v1), step(v2, 1, 10)}, step(v2, 2, 100)},
-		"canary back":         {split, []map[string]any{bring(v1), step(v2, 1, 10)}, undo(v2, v1)},
-		"over a canary":       {split, []map[string]any{bring(v1), step(v2, 1, 10)}, bring(v1)},
+		"replace":             {[]string{"apply", "status"}, []map[string]any{deployInputs(v1)}, deployInputs(v2)},
+		"replace, told by no": {[]string{"apply"}, []map[string]any{deployInputs(v1)}, deployInputs(v2)},
+		"roll back":           {[]string{"apply", "undo", "status"}, []map[string]any{deployInputs(v1), deployInputs(v2)}, undo(v2, v1)},
+		"remove":              {[]string{"apply", "undo", "status"}, []map[string]any{deployInputs(v1)}, undo(v1, "")},
+		"first step":          {split, []map[string]any{deployInputs(v1)}, step(v2, 1, 10)},
+		"more traffic":        {split, []map[string]any{deployInputs(v1), step(v2, 1, 10)}, step(v2, 2, 60)},
+		"all traffic":         {split, []map[string]any{deployInputs(v1), step(v2, 1, 10)}, step(v2, 2, 100)},
+		"canary back":         {split, []map[string]any{deployInputs(v1), step(v2, 1, 10)}, undo(v2, v1)},
+		"over a canary":       {split, []map[string]any{deployInputs(v1), step(v2, 1, 10)}, deployInputs(v1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			// try gives the traffic before and after the task, and how many calls it took.
+			// try returns the traffic before and after the task, and the number of calls.
 			try := func(broken string, late bool) (r events.Result, before, after string, calls int) {
 				s := newSite(t, c.commands...)
 				for _, with := range c.before {
-					s.must(with)
+					s.mustDo(with)
 				}
 				before = s.traffic()
 				os.Remove(filepath.Join(s.dir, "calls"))
@@ -97,7 +97,7 @@ func TestOutcomeIsTrueWhateverBreaks(t *testing.T) {
 	}
 }
 
-func TestACommandGetsTheTask(t *testing.T) {
+func TestCommandReceivesTask(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply")
 	s.target["apply"] = []any{"sh", "-c", `cat > "$SITE/stdin"; env > "$SITE/env"; cat "$PENSTOCK_FILE" > "$SITE/file"; echo '{"url": "http://here", "instances": 3}'`}
@@ -105,9 +105,9 @@ func TestACommandGetsTheTask(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	with := bring(artifact)
+	with := deployInputs(artifact)
 	with["instances"], with["env"] = 2, map[string]any{"COLOUR": "green", "PENSTOCK_ARTIFACT": "forged"}
-	r := s.must(with)
+	r := s.mustDo(with)
 	delete(r.Outputs, "durationMs")
 	if d := cmp.Diff(r.Outputs, map[string]any{"artifact": artifact, "previous": "", "url": "http://here", "instances": 3}); d != "" {
 		t.Error(d)
@@ -123,7 +123,7 @@ func TestACommandGetsTheTask(t *testing.T) {
 		t.Errorf("the file has %q", text("file"))
 	}
 	for _, want := range []string{"PENSTOCK_ACTION=apply", "PENSTOCK_ARTIFACT=" + artifact, "PENSTOCK_PREVIOUS=", "PENSTOCK_ENVIRONMENT=shop", "PENSTOCK_FENCE=1.1",
-		"PENSTOCK_STRATEGY=recreate", "PENSTOCK_INSTANCES=2", "PENSTOCK_CONFIG_REGION=eu", "PENSTOCK_TASK=" + s.id + "-1", "PENSTOCK_ATTEMPT=" + filepath.Join(s.memory, "acme", "shop", s.id+"-1"), "PENSTOCK_RUN=run-1", "COLOUR=green"} {
+		"PENSTOCK_STRATEGY=recreate", "PENSTOCK_INSTANCES=2", "PENSTOCK_CONFIG_REGION=eu", "PENSTOCK_TASK=" + s.id + "-1", "PENSTOCK_ATTEMPT=" + filepath.Join(s.stateDir, "acme", "shop", s.id+"-1"), "PENSTOCK_RUN=run-1", "COLOUR=green"} {
 		if !strings.Contains("\n"+text("env"), "\n"+want+"\n") {
 			t.Errorf("no variable %s in\n%s", want, text("env"))
 		}
@@ -140,15 +140,15 @@ func TestACommandGetsTheTask(t *testing.T) {
 	}
 }
 
-func TestACancelEndsTheToolAndGoesBack(t *testing.T) {
+func TestCancelStopsToolAndRollsBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply", "status")
-	s.must(bring(v1))
+	s.mustDo(deployInputs(v1))
 	tool := s.target["apply"].([]any)[1].(string)
 	s.target["apply"] = []any{"sh", "-c", `sh '` + tool + `'; case $PENSTOCK_ARTIFACT in *` + v2[10:] + `) sleep 1000 & echo $! > "$SITE/child"; echo begun; wait;; esac`}
 	ctx, cancel := context.WithCancelCause(t.Context())
-	job := s.job(bring(v2))
-	job.Stdout = writer(func(p []byte) {
+	job := s.job(deployInputs(v2))
+	job.Stdout = writerFunc(func(p []byte) {
 		if strings.Contains(string(p), "begun") {
 			cancel(workers.ErrCancelled)
 		}
@@ -163,23 +163,23 @@ func TestACancelEndsTheToolAndGoesBack(t *testing.T) {
 	}
 }
 
-type writer func([]byte)
+type writerFunc func([]byte)
 
-func (w writer) Write(p []byte) (int, error) { w(p); return len(p), nil }
+func (w writerFunc) Write(p []byte) (int, error) { w(p); return len(p), nil }
 
-func TestAnOlderDeploymentDoesNotOvertake(t *testing.T) {
+func TestStaleFenceIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply")
-	late := s.job(bring(v1))
-	s.must(bring(v2))
+	late := s.job(deployInputs(v1))
+	s.mustDo(deployInputs(v2))
 	s.restart()
 	if r := s.do(t.Context(), late); r.Outcome != events.Failed || r.Error.Code != "stale_fence" || !undone(r) || s.traffic() != v2+" 100" {
 		t.Errorf("%s %+v, traffic %q", r.Outcome, r.Error, s.traffic())
 	}
 }
 
-// lost gives what the engine is told after the worker of a task was lost.
-func (s *site) lost(job *workers.Job) events.Result {
+// settleLost returns the result that the engine gets after a task's worker is lost.
+func (s *site) settleLost(job *workers.Job) events.Result {
 	s.restart()
 	ask := *job
 	ask.Dir, ask.ID, ask.Mode = s.TempDir(), job.ID+"-status", events.ModeStatus
@@ -189,7 +189,7 @@ func (s *site) lost(job *workers.Job) events.Result {
 	return s.do(s.Context(), &ask)
 }
 
-func TestALostWorkerIsSettledByStatus(t *testing.T) {
+func TestSettle_UsesStatus(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
@@ -199,12 +199,12 @@ func TestALostWorkerIsSettledByStatus(t *testing.T) {
 		outcome string
 		undone  bool
 	}{
-		{"it was done", true, v2 + " 100", bring(v2), events.Succeeded, false},
-		{"it was not begun", true, v1 + " 100", bring(v2), events.Failed, true},
-		{"something else is there", true, v1 + " 50\n" + v2 + " 50", bring(v2), events.Inconclusive, false},
+		{"it was done", true, v2 + " 100", deployInputs(v2), events.Succeeded, false},
+		{"it was not begun", true, v1 + " 100", deployInputs(v2), events.Failed, true},
+		{"something else is there", true, v1 + " 50\n" + v2 + " 50", deployInputs(v2), events.Inconclusive, false},
 		{"a step was done", true, v1 + " 90\n" + v2 + " 10", step(v2, 1, 10), events.Succeeded, false},
 		{"a step got no traffic", true, v1 + " 100\n" + v2 + " 0", step(v2, 1, 10), events.Failed, true},
-		{"nobody can tell", false, v2 + " 100", bring(v2), events.Inconclusive, false},
+		{"nobody can tell", false, v2 + " 100", deployInputs(v2), events.Inconclusive, false},
 	} {
 		for _, where := range []string{"on this host", "on another one"} {
 			t.Run(c.name+" "+where, func(t *testing.T) {
@@ -214,19 +214,19 @@ func TestALostWorkerIsSettledByStatus(t *testing.T) {
 					commands = append(commands, "status")
 				}
 				s := newSite(t, commands...)
-				s.must(bring(v1))
+				s.mustDo(deployInputs(v1))
 				job := s.job(c.with)
 				if where == "on this host" {
 					want := map[string]any{"artifact": v2}
 					if c.with["step"] != nil {
 						want = map[string]any{"artifact": v1, "beside": v2, "weight": 10}
 					}
-					s.begun(job, want)
+					s.recordUnfinished(job, want)
 				}
 				if err := os.WriteFile(filepath.Join(s.dir, "traffic"), []byte(c.there+"\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				r := s.lost(job)
+				r := s.settleLost(job)
 				if r.Outcome != c.outcome || undone(r) != c.undone || r.Outcome == events.Succeeded && r.Outputs["previous"] != v1 {
 					t.Errorf("%s, undone %v, %v %+v", r.Outcome, undone(r), r.Outputs, r.Error)
 				}
@@ -241,21 +241,21 @@ func TestALostWorkerIsSettledByStatus(t *testing.T) {
 	}
 }
 
-func TestWhatAKilledWorkerLeftBehindEnds(t *testing.T) {
+func TestOrphanedProcessesAreKilled(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat("/proc/self/environ"); err != nil {
 		t.Skip("needs Linux")
 	}
 	s := newSite(t, "apply", "status")
-	s.must(bring(v1))
-	job := s.job(bring(v2))
+	s.mustDo(deployInputs(v1))
+	job := s.job(deployInputs(v2))
 	tool := exec.Command("sleep", "1000")
-	tool.Env = []string{"PENSTOCK_ATTEMPT=" + filepath.Join(s.memory, "acme", "shop", job.ID)}
+	tool.Env = []string{"PENSTOCK_ATTEMPT=" + filepath.Join(s.stateDir, "acme", "shop", job.ID)}
 	if err := tool.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.begun(job, map[string]any{"artifact": v2})
-	if r := s.lost(job); r.Outcome != events.Failed || !undone(r) {
+	s.recordUnfinished(job, map[string]any{"artifact": v2})
+	if r := s.settleLost(job); r.Outcome != events.Failed || !undone(r) {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 	if err := tool.Wait(); err == nil || tool.ProcessState.Exited() {
@@ -263,23 +263,23 @@ func TestWhatAKilledWorkerLeftBehindEnds(t *testing.T) {
 	}
 }
 
-// begun makes this host remember an attempt as when its worker was killed.
-func (s *site) begun(job *workers.Job, want map[string]any) {
+// recordUnfinished saves an attempt as if its worker had been killed.
+func (s *site) recordUnfinished(job *workers.Job, want map[string]any) {
 	s.Helper()
 	text, err := json.Marshal(map[string]any{"fence": job.Fence, "attempts": []any{map[string]any{"id": job.ID, "was": map[string]any{"artifact": v1}, "want": want}}})
 	if err == nil {
-		err = os.WriteFile(filepath.Join(s.memory, "acme", "shop.json"), text, 0o600)
+		err = os.WriteFile(filepath.Join(s.stateDir, "acme", "shop.json"), text, 0o600)
 	}
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-func TestAWorkerSeesWhatRunsThere(t *testing.T) {
+func TestTargets_ReportsRunningArtifact(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply", "status")
 	sees := func() (list []events.TargetInfo) {
-		s.restart() // it knows the environment afterwards
+		s.restart() // the environment is still tracked after a restart
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		go s.driver.Guard(ctx)
@@ -288,12 +288,12 @@ func TestAWorkerSeesWhatRunsThere(t *testing.T) {
 		}
 		return list
 	}
-	s.must(bring(v1))
+	s.mustDo(deployInputs(v1))
 	want := []events.TargetInfo{{Environment: "shop", Run: "run-1", Artifact: v1, Instances: 1, Healthy: 1}}
 	if d := cmp.Diff(want, sees()); d != "" {
 		t.Error(d)
 	}
-	if err := os.WriteFile(filepath.Join(s.dir, "traffic"), []byte(v2+" 100\n"), 0o600); err != nil { // by hand
+	if err := os.WriteFile(filepath.Join(s.dir, "traffic"), []byte(v2+" 100\n"), 0o600); err != nil { // a manual change
 		t.Fatal(err)
 	}
 	want[0].Artifact = v2
@@ -302,37 +302,37 @@ func TestAWorkerSeesWhatRunsThere(t *testing.T) {
 	}
 }
 
-func TestAWorkerLooksNowhereWithoutAStatus(t *testing.T) {
+func TestTargets_EmptyWithoutStatus(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply")
-	s.must(bring(v1))
-	if files, _ := filepath.Glob(filepath.Join(s.memory, ".live", "*", "*")); len(files) > 0 {
+	s.mustDo(deployInputs(v1))
+	if files, _ := filepath.Glob(filepath.Join(s.stateDir, ".live", "*", "*")); len(files) > 0 {
 		t.Errorf("the worker will look there: %q", files)
 	}
 }
 
-func TestNobodyGuessesWhatWasThere(t *testing.T) {
+func TestUnknownPreviousVersionIsNotGuessed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply", "undo")
 	s.set("BROKEN", "0")
-	if r := s.do(t.Context(), s.job(bring(v1))); r.Outcome != events.Inconclusive || !strings.Contains(r.Error.Message, "nobody knows what was there before") {
+	if r := s.do(t.Context(), s.job(deployInputs(v1))); r.Outcome != events.Inconclusive || !strings.Contains(r.Error.Message, "nobody knows what was there before") {
 		t.Errorf("the first deployment fails: %s %+v", r.Outcome, r.Error)
 	}
-	s.must(bring(v1))
+	s.mustDo(deployInputs(v1))
 	if r := s.do(t.Context(), s.job(undo(v1, ""))); r.Outcome != events.Failed || r.Error.Code != deploy.CodeNotOurs || s.traffic() == "" {
 		t.Errorf("a rollback to what nobody knows: %s %+v", r.Outcome, r.Error)
 	}
-	s.must(map[string]any{"artifact": v1, "strategy": "recreate", "action": deploy.ActionRemove}) // a person wants it
+	s.mustDo(map[string]any{"artifact": v1, "strategy": "recreate", "action": deploy.ActionRemove}) // an explicit request from a user
 	if s.traffic() != "" {
 		t.Errorf("%s is left", s.traffic())
 	}
 }
 
-func TestAToolThatChangedNothingIsBelieved(t *testing.T) {
+func TestToolReportsNoChange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.target["apply"] = []any{"sh", "-c", `echo the plan is stale >&2; echo '{"changed": false}'; exit 1`}
-	if r := s.do(t.Context(), s.job(bring(v1))); r.Outcome != events.Failed || r.Error.Code != "exit_1" || !undone(r) || !strings.Contains(r.Error.Message, "stale") {
+	if r := s.do(t.Context(), s.job(deployInputs(v1))); r.Outcome != events.Failed || r.Error.Code != "exit_1" || !undone(r) || !strings.Contains(r.Error.Message, "stale") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 }
@@ -343,13 +343,13 @@ func TestCommandsRunInACheckout(t *testing.T) {
 	commit := repo.Commit("deploy", map[string]string{"deploy.sh": "cat region > \"$SITE/region\"\n", "region": "eu-north"})
 	s := newSite(t)
 	s.target["apply"], s.target["repository"], s.target["commit"] = []any{"sh", "deploy.sh"}, repo.Dir, commit
-	s.must(bring(v1))
+	s.mustDo(deployInputs(v1))
 	if text, _ := os.ReadFile(filepath.Join(s.dir, "region")); string(text) != "eu-north" {
 		t.Errorf("got %q", text)
 	}
 }
 
-func TestWhatMakesNoSenseIsRefused(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(target, with map[string]any){
 		"apply is missing":               func(target, _ map[string]any) { delete(target, "apply") },
@@ -361,7 +361,7 @@ func TestWhatMakesNoSenseIsRefused(t *testing.T) {
 		"status must print":              func(target, _ map[string]any) { target["status"] = []any{"true"} },
 	} {
 		s := newSite(t, "apply")
-		with := bring(v1)
+		with := deployInputs(v1)
 		change(s.target, with)
 		if r := s.do(t.Context(), s.job(with)); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, want) || !undone(r) || s.traffic() != "" {
 			t.Errorf("%s: %s %+v", want, r.Outcome, r.Error)

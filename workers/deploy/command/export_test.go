@@ -2,5 +2,5 @@ package command
 
 import "reflect"
 
-// Documented are the structures whose keys users write or read.
-var Documented = []reflect.Type{reflect.TypeFor[config](), reflect.TypeFor[call](), reflect.TypeFor[said](), reflect.TypeFor[versions]()}
+// Documented lists the types whose JSON keys users write or read.
+var Documented = []reflect.Type{reflect.TypeFor[config](), reflect.TypeFor[commandInput](), reflect.TypeFor[commandOutput](), reflect.TypeFor[versions]()}

@@ -6,14 +6,13 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// listed returns versions without the names that the request keeps.
-func (x *change) listed(v versions) versions {
+// withoutKept returns versions without the names that the request keeps.
+func (x *change) withoutKept(v versions) versions {
 	v.Live, v.Beside = v.Live.Without(x.request.Keep), v.Beside.Without(x.request.Keep)
 	return v
 }
 
-// withKept returns a version whose kept names have the artifacts of another one,
-// where that has them.
+// withKept returns v with each kept name set to its artifact in from, if it has one.
 func (x *change) withKept(v, from driver.Version) driver.Version {
 	if v[""] != "" || len(x.request.Keep) == 0 {
 		return v
@@ -33,16 +32,16 @@ func (x *change) withKept(v, from driver.Version) driver.Version {
 func (x *change) matches(now, expected versions) bool {
 	expected.Live = x.withKept(expected.Live, now.Live)
 	now.Beside, expected.Beside = now.Beside.Without(x.request.Keep), expected.Beside.Without(x.request.Keep)
-	return now.is(expected)
+	return now.sameTraffic(expected)
 }
 
-// remembered returns what this host remembers, or nil. Kept names have their recorded
-// artifact, because another host may have deployed them since.
-func (x *change) remembered() *versions {
-	if x.memory.Now == nil {
+// savedVersions returns the versions that this host saved, or nil. Kept names have the
+// artifact from the request, because another host may have deployed them since.
+func (x *change) savedVersions() *versions {
+	if x.state.Now == nil {
 		return nil
 	}
-	now := *x.memory.Now
+	now := *x.state.Now
 	now.Live = x.withKept(now.Live, x.request.Artifacts)
 	return &now
 }

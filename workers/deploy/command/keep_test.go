@@ -16,13 +16,13 @@ func keepWorker(with map[string]any) map[string]any {
 	return with
 }
 
-// hotfix installs a worker by hand.
+// hotfix installs the worker artifact manually.
 func (p pair) hotfix(content string) {
 	p.write("worker.id", p.digest(content))
 	p.write("worker", content)
 }
 
-// settle asks what became of an attempt.
+// settle returns the result of a lost attempt.
 func (p pair) settle(attempt string, with map[string]any) events.Result {
 	with = maps.Clone(with)
 	with["attempt"] = attempt
@@ -33,7 +33,7 @@ func (p pair) settle(attempt string, with map[string]any) events.Result {
 
 func TestKeptName(t *testing.T) {
 	p := newPair(t, "apply", "status")
-	p.must(p.with("web1", "worker1"))
+	p.mustDo(p.with("web1", "worker1"))
 	p.hotfix("fix1")
 	job := p.job(keepWorker(p.with("web2", "worker1")))
 	if r := p.do(t.Context(), job); r.Error != nil || strings.Count(fmt.Sprint(job.Note), "worker stays at") != 1 {
@@ -46,21 +46,21 @@ func TestKeptName(t *testing.T) {
 	p.wantInstalled("web2 fix1")
 	p.hotfix("fix2")
 	for range 2 {
-		p.must(keepWorker(p.undo("web2", "web1", "worker1")))
+		p.mustDo(keepWorker(p.undo("web2", "web1", "worker1")))
 		p.wantInstalled("web1 fix2")
 	}
 	p.write("worker.id", "")
-	p.must(keepWorker(p.with("web2", "worker1")))
+	p.mustDo(keepWorker(p.with("web2", "worker1")))
 	p.wantInstalled("web2 worker1")
 
 	p.write("tool.sh", strings.Replace(pairScript, "! grep", "echo "+v2+" > worker.id; ! grep", 1)) // it changes during the deployment
-	p.must(keepWorker(p.with("web3", "worker1")))
+	p.mustDo(keepWorker(p.with("web3", "worker1")))
 }
 
 func TestKeptName_WithoutStatus(t *testing.T) {
 	p := newPair(t, "apply")
-	p.must(p.with("web1", "worker1"))
-	p.hotfix("worker2") // as another host deploys it
+	p.mustDo(p.with("web1", "worker1"))
+	p.hotfix("worker2") // as if another host had deployed it
 	if r := p.do(t.Context(), p.job(keepWorker(p.with("bad", "worker2")))); !undone(r) {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
@@ -69,18 +69,18 @@ func TestKeptName_WithoutStatus(t *testing.T) {
 
 func TestKeptName_UndoOfANewName(t *testing.T) {
 	p := newPair(t, "apply", "undo", "status")
-	p.must(p.with("web1", "worker1"))
+	p.mustDo(p.with("web1", "worker1"))
 	p.hotfix("fix1")
 	for range 2 {
-		p.must(keepWorker(map[string]any{"strategy": "recreate", "undo": p.digest("web1"), "artifacts": map[string]any{"worker": p.digest("worker1")}}))
+		p.mustDo(keepWorker(map[string]any{"strategy": "recreate", "undo": p.digest("web1"), "artifacts": map[string]any{"worker": p.digest("worker1")}}))
 		p.wantInstalled("fix1")
 	}
 }
 
 func TestKeptName_SettleOnAnotherHost(t *testing.T) {
 	p := newPair(t, "apply", "status")
-	p.must(p.with("web1", "worker1"))
-	p.memory = t.TempDir()
+	p.mustDo(p.with("web1", "worker1"))
+	p.stateDir = t.TempDir()
 	p.restart()
 	for _, worker := range []string{"worker1", "fix1"} {
 		p.hotfix(worker)
@@ -116,17 +116,17 @@ func TestKeptName_Canary(t *testing.T) {
 		return with
 	}
 	p.write("live", live("web1", "fix1"))
-	p.must(step(1, 10))
+	p.mustDo(step(1, 10))
 	p.write("live", live("web1", "fix2"))
 	if r := p.settle("lost", step(1, 10)); r.Outcome != events.Succeeded {
 		t.Errorf("a lost worker: %s %+v", r.Outcome, r.Error)
 	}
-	if p.must(keepWorker(p.undo("web2", "web1", "worker1"))); p.read("live") != live("web1", "fix2") || p.read("weight") != "0" {
+	if p.mustDo(keepWorker(p.undo("web2", "web1", "worker1"))); p.read("live") != live("web1", "fix2") || p.read("weight") != "0" {
 		t.Fatalf("after the undo: %s", p.read("live"))
 	}
-	p.must(step(1, 10))
+	p.mustDo(step(1, 10))
 	p.write("live", live("web1", "fix3"))
-	if p.must(step(2, 100)); p.read("live") != live("web2", "fix3") {
+	if p.mustDo(step(2, 100)); p.read("live") != live("web2", "fix3") {
 		t.Errorf("after the last step: %s", p.read("live"))
 	}
 }

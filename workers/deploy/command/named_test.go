@@ -92,9 +92,9 @@ func TestNamedArtifacts(t *testing.T) {
 	for _, commands := range [][]string{{"apply", "undo", "status"}, {"apply", "undo"}} {
 		t.Run(strings.Join(commands, " "), func(t *testing.T) {
 			p := newPair(t, commands...)
-			p.must(p.with("web1", ""))
-			p.must(p.with("web1", "worker1"))
-			p.must(p.with("web1", "worker2"))
+			p.mustDo(p.with("web1", ""))
+			p.mustDo(p.with("web1", "worker1"))
+			p.mustDo(p.with("web1", "worker2"))
 			p.wantInstalled("web1 worker2")
 			if got := p.read("last"); got != p.digest("worker1") {
 				t.Errorf("PENSTOCK_PREVIOUS_WORKER is %q", got)
@@ -107,11 +107,11 @@ func TestNamedArtifacts(t *testing.T) {
 				t.Errorf("an undo of what is not there: %s %+v", r.Outcome, r.Error)
 			}
 			for range 2 {
-				p.must(p.undo("web1", "web1", "worker1"))
+				p.mustDo(p.undo("web1", "web1", "worker1"))
 				p.wantInstalled("web1 worker1")
 			}
 			for range 2 {
-				p.must(p.undo("worker1", "web1", ""))
+				p.mustDo(p.undo("worker1", "web1", ""))
 				p.wantInstalled("web1")
 			}
 		})
@@ -120,8 +120,8 @@ func TestNamedArtifacts(t *testing.T) {
 
 func TestNamedArtifacts_SettleOnAnotherHost(t *testing.T) {
 	p := newPair(t, "apply", "status")
-	p.must(p.with("web1", "worker1"))
-	p.memory = t.TempDir()
+	p.mustDo(p.with("web1", "worker1"))
+	p.stateDir = t.TempDir()
 	p.restart()
 	settle := func(with map[string]any) events.Result {
 		with = maps.Clone(with)
@@ -150,7 +150,7 @@ func TestNamedArtifacts_StatusNeedsNames(t *testing.T) {
 
 func TestNamedArtifacts_ReportsWhatRuns(t *testing.T) {
 	p := newPair(t, "apply", "status")
-	p.must(p.with("web1", "worker1"))
+	p.mustDo(p.with("web1", "worker1"))
 	p.write("worker.id", v2)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -165,7 +165,7 @@ func TestNamedArtifacts_ReportsWhatRuns(t *testing.T) {
 
 func TestRedeploy(t *testing.T) {
 	p := newPair(t, "apply", "status")
-	p.must(p.with("web1", ""))
+	p.mustDo(p.with("web1", ""))
 	redeploy := func(kind string, with map[string]any) *workers.Job {
 		job := p.job(with)
 		job.Redeploy = kind
@@ -174,7 +174,7 @@ func TestRedeploy(t *testing.T) {
 	if r := p.do(t.Context(), redeploy(events.KindRestart, p.with("web1", ""))); r.Error != nil || p.read("last") != events.KindRestart {
 		t.Errorf("PENSTOCK_REDEPLOY is %q: %+v", p.read("last"), r.Error)
 	}
-	p.must(p.with("web2", ""))
+	p.mustDo(p.with("web2", ""))
 
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	defer server.Close()
@@ -205,6 +205,6 @@ func TestUnrelatedArtifactsKeyIsIgnored(t *testing.T) {
 	for _, unrelated := range []string{`["shop.zip"]`, `{"bundle": "shop.zip"}`} {
 		s := newSite(t, "apply")
 		s.target["status"] = []any{"echo", `{"artifact": "` + v1 + `", "artifacts": ` + unrelated + `}`}
-		s.must(bring(v1))
+		s.mustDo(deployInputs(v1))
 	}
 }

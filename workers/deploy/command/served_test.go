@@ -27,11 +27,11 @@ func TestServed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, c.commands...)
-			s.must(bring(v1))
+			s.mustDo(deployInputs(v1))
 			os.Remove(filepath.Join(s.dir, "calls"))
 			s.set("BROKEN", c.broken)
 			s.set("LATE", c.late)
-			job := s.job(bring(v2))
+			job := s.job(deployInputs(v2))
 			for range 2 { // the second result comes from the saved attempt
 				if r := s.do(t.Context(), job); !undone(r) || r.Facts[events.FactServed] != c.want {
 					t.Errorf("%s %v %+v", r.Outcome, r.Facts, r.Error)

@@ -8,26 +8,26 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// config is the "command" part of an environment's target. Its commands are
-// programs with their arguments.
+// config is the "command" part of an environment's target. Each command is a program
+// and its arguments.
 type config struct {
-	Apply       []string    `json:"apply,omitempty"`      // brings an artifact
-	Shift       []string    `json:"shift,omitempty"`      // gives one a share of the traffic; then Apply gives it none
-	Undo        []string    `json:"undo,omitempty"`       // brings back what was there; without it Apply does
-	Status      []string    `json:"status,omitempty"`     // tells what is there
-	Repository  string      `json:"repository,omitempty"` // in a checkout of which they run
+	Apply       []string    `json:"apply,omitempty"`      // deploys an artifact
+	Shift       []string    `json:"shift,omitempty"`      // sets an artifact's share of the traffic; if set, Apply routes no traffic
+	Undo        []string    `json:"undo,omitempty"`       // restores the previous version; Apply is used if unset
+	Status      []string    `json:"status,omitempty"`     // reports what is deployed
+	Repository  string      `json:"repository,omitempty"` // the commands run in a checkout of it
 	Commit      string      `json:"commit,omitempty"`
-	URL         string      `json:"url,omitempty"`        // where the application answers, if no command tells
+	URL         string      `json:"url,omitempty"`        // the application's URL, unless a command reports one
 	StopTimeout deploy.Span `json:"stopTimeout,omitzero"` // between SIGTERM and SIGKILL
 	deploy.Settings
 }
 
-// read reads what r says of its target, and reports everything that is wrong.
-func read(r deploy.Request) (config, error) {
+// parseConfig parses the target of r and returns all validation errors.
+func parseConfig(r deploy.Request) (config, error) {
 	var c config
 	err := deploy.Decode(r.Target, &c)
 	if err == nil {
-		err = errors.Join(c.problems(r)...)
+		err = errors.Join(c.validate(r)...)
 	}
 	if err != nil {
 		return c, driver.Invalid(r, "command", err)
@@ -37,7 +37,7 @@ func read(r deploy.Request) (config, error) {
 	return c, nil
 }
 
-func (c config) problems(r deploy.Request) (errs []error) {
+func (c config) validate(r deploy.Request) (errs []error) {
 	if len(c.Apply) == 0 {
 		errs = append(errs, errors.New("apply is missing: the program that brings an artifact, and its arguments"))
 	}

@@ -9,15 +9,15 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// settle finds out what became of an attempt whose worker was lost. past is what
-// this host remembers of it; nil if it was another one's, or never began.
+// settle determines the result of an attempt whose worker was lost. past is this host's
+// record of it, or nil if it ran on another host or never started.
 func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 	if past != nil && past.Result != nil {
 		return *past.Result
 	}
-	if x.memory.Fence.Before(x.request.Fence) { // from now on the lost worker is refused
-		x.memory.Fence = x.request.Fence
-		if err := x.memory.save(); err != nil {
+	if x.state.Fence.Before(x.request.Fence) { // fence off the lost worker
+		x.state.Fence = x.request.Fence
+		if err := x.state.save(); err != nil {
 			return driver.Unknown(ctx, "target_unavailable", err.Error())
 		}
 	}
@@ -25,46 +25,46 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 	if len(x.Status) == 0 {
 		return driver.WithServed(driver.Unknown(ctx, "worker_lost", "the worker was lost, and the target has no command status that tells what is there; look, and then free the environment"), exposed)
 	}
-	var now said
+	var now commandOutput
 	err := x.prepare(ctx)
 	if err == nil {
-		now, err = x.ask(ctx)
+		now, err = x.queryStatus(ctx)
 	}
 	if err != nil {
 		return driver.WithServed(driver.Unknown(ctx, "target_unavailable", "the worker was lost, and what is there is unknown: "+err.Error()), exposed)
 	}
 	if past == nil {
-		past = x.guess(now)
+		past = x.inferAttempt(now)
 	}
 	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: there is %s instead of %s; look, and then free the environment", now.versions, past.Want))
-	there, served := &now.versions, exposed || x.listed(now.versions).serves(x.resolve(now.Live).Without(x.request.Keep))
+	there, served := &now.versions, exposed || x.withoutKept(now.versions).serves(x.resolveVersion(now.Live).Without(x.request.Keep))
 	switch {
 	case past.Was != nil && x.matches(now.versions, *past.Was):
 		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before is there", Retryable: true})
 		served = past.Reverted
 	case past.Was != nil && x.matches(now.versions, past.Want):
 		x.was, x.want = past.Was, past.Want
-		result = x.succeeded(x.previous())
+		result = x.successResult(x.previous())
 	case x.matches(now.versions, past.Want):
 		result = driver.Unknown(ctx, "worker_lost", fmt.Sprintf("the worker was lost; %s is there, but nobody knows what was there before; look, and then free the environment", now.versions))
 	default:
 		there = nil
 	}
 	result = driver.WithServed(result, served)
-	if ctx.Err() == nil && x.memory.attempt(past.ID) != nil {
-		if err := x.memory.end(past.ID, there, result); err != nil {
+	if ctx.Err() == nil && x.state.attempt(past.ID) != nil {
+		if err := x.state.endAttempt(past.ID, there, result); err != nil {
 			x.to.Note("this worker will not remember the deployment: " + err.Error())
 		}
 	}
 	return result
 }
 
-// guess is an attempt of another host: what it wanted, and what must have been
-// there before, as far as what there is now tells.
-func (x *change) guess(now said) *attempt {
-	r, version := x.request, x.resolve(now.Live)
+// inferAttempt reconstructs an attempt that ran on another host: its desired versions
+// and, as far as the current status shows, the previous ones.
+func (x *change) inferAttempt(now commandOutput) *attempt {
+	r, version := x.request, x.resolveVersion(now.Live)
 	a := &attempt{Want: versions{Live: version}}
-	now.versions, version = x.listed(now.versions), version.Without(r.Keep) // kept names show nothing about the attempt
+	now.versions, version = x.withoutKept(now.versions), version.Without(r.Keep) // kept names show nothing about the attempt
 	isCanary := len(now.Beside) > 0 && now.Beside.Equal(version)
 	begun := now.Live.Equal(version) || isCanary
 	switch {
@@ -82,7 +82,7 @@ func (x *change) guess(now said) *attempt {
 	case r.Step > 0 && r.Weight < 100:
 		a.Want = versions{Live: now.Live, Beside: version, Weight: r.Weight}
 		a.Was = &versions{Live: now.Live}
-		if r.Step > 1 && !now.is(a.Want) && isCanary {
+		if r.Step > 1 && !now.sameTraffic(a.Want) && isCanary {
 			a.Was = &now.versions
 		}
 	case !begun && len(version) > 1:
@@ -93,8 +93,8 @@ func (x *change) guess(now said) *attempt {
 		a.Was = &now.versions
 	case now.Previous != nil:
 		a.Was = &versions{Live: *now.Previous}
-	case x.memory.Now != nil && !x.listed(*x.memory.Now).Live.Equal(version):
-		a.Was = x.memory.Now
+	case x.state.Now != nil && !x.withoutKept(*x.state.Now).Live.Equal(version):
+		a.Was = x.state.Now
 	}
 	return a
 }
@@ -102,8 +102,8 @@ func (x *change) guess(now said) *attempt {
 // knownStart returns the current versions if an attempt with several names cannot
 // have applied a part of them, and otherwise nil. A name that already has its
 // requested artifact may have had it before, or may have been updated.
-func (x *change) knownStart(now said) *versions {
-	if x.memory.Now != nil && now.is(x.listed(*x.memory.Now)) {
+func (x *change) knownStart(now commandOutput) *versions {
+	if x.state.Now != nil && now.sameTraffic(x.withoutKept(*x.state.Now)) {
 		return &now.versions
 	}
 	for name, artifact := range driver.Listed(x.request).Named() {

@@ -22,9 +22,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// script is a tool whose site is a folder. The file traffic has a line for the live
-// version and one for that beside it, each with its share; placed has the versions
-// that run. Calls whose numbers BROKEN has fail, with LATE after their effect.
+// script is a deployment tool that keeps its state in a directory. The file traffic has
+// one line each for the live version and the canary, with their weights; placed lists
+// the running versions. Calls whose numbers are in BROKEN fail, after taking effect if
+// LATE is set.
 const script = `set -eu
 cd "$SITE"
 n=0 broken=
@@ -67,21 +68,21 @@ esac
 [ "$PENSTOCK_ACTION" = status ] || echo "{\"url\": \"$ADDRESS\", \"instances\": $PENSTOCK_INSTANCES}"
 `
 
-// site is an environment that the script looks after.
+// site is an environment that the script manages.
 type site struct {
 	*testing.T
-	dir       string // of the script
-	memory    string // of the worker
-	work      string // where it was started
+	dir       string // the script's state
+	stateDir  string // the worker's state
+	work      string // the worker's working directory
 	driver    *command.Driver
 	target    map[string]any
 	artifacts *workertest.Artifacts
-	id        string // begins the ids of tasks: what a killed worker left behind is found by them, on the whole host
+	id        string // prefixes task IDs, which identify orphaned processes across the whole host
 	grant     int64
 }
 
 func newSite(t *testing.T, commands ...string) *site {
-	s := &site{T: t, dir: t.TempDir(), memory: t.TempDir(), artifacts: workertest.NewArtifacts(), id: rand.Text()}
+	s := &site{T: t, dir: t.TempDir(), stateDir: t.TempDir(), artifacts: workertest.NewArtifacts(), id: rand.Text()}
 	tool := filepath.Join(s.dir, "tool.sh")
 	if err := os.WriteFile(tool, []byte(script), 0o600); err != nil {
 		t.Fatal(err)
@@ -101,16 +102,16 @@ func newSite(t *testing.T, commands ...string) *site {
 	return s
 }
 
-// restart makes a worker that knows what the one before has written down.
+// restart creates a new worker that reads the previous one's state.
 func (s *site) restart() {
-	s.driver = command.New(command.Options{Dir: s.memory, Work: s.work})
+	s.driver = command.New(command.Options{Dir: s.stateDir, Work: s.work})
 	s.driver.Greet(events.ServerInfo{Installation: "acme"})
 }
 
 func (s *site) set(name, value string) { s.target["env"].(map[string]any)[name] = value }
 
-// placed are the versions that run, and traffic is who gets it.
-func (s *site) placed() []string {
+// runningVersions returns the versions that are running.
+func (s *site) runningVersions() []string {
 	list := []string{}
 	files, _ := filepath.Glob(filepath.Join(s.dir, "placed", "*"))
 	for _, f := range files {
@@ -130,7 +131,7 @@ func (s *site) traffic() string {
 	return strings.TrimSpace(string(text))
 }
 
-// job is a task for the environment.
+// job returns a task for the environment.
 func (s *site) job(with map[string]any) *workers.Job {
 	s.grant++
 	job := workertest.New(s.T, with)
@@ -144,7 +145,7 @@ func (s *site) do(ctx context.Context, job *workers.Job) events.Result {
 	return deploy.New(map[string]deploy.Driver{"command": s.driver}).Do(ctx, job)
 }
 
-func (s *site) must(with map[string]any) events.Result {
+func (s *site) mustDo(with map[string]any) events.Result {
 	s.Helper()
 	job := s.job(with)
 	r := s.do(s.Context(), job)
@@ -162,7 +163,7 @@ func TestTheTargetConforms(t *testing.T) {
 		front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			n := asked.Add(1)
 			version := ""
-			for version == "" { // what is placed may change between the two looks
+			for version == "" { // the running versions may change between the two reads
 				var live, beside string
 				var share, weight int64
 				fmt.Sscan(s.traffic(), &live, &share, &beside, &weight)
@@ -176,7 +177,7 @@ func TestTheTargetConforms(t *testing.T) {
 		}))
 		t.Cleanup(front.Close)
 		s.set("ADDRESS", front.URL)
-		at := &conformance.Site{Driver: s.driver, Kind: "command", Target: s.target, Artifacts: s.artifacts, Running: s.placed, Foreign: true, Overlaps: true}
+		at := &conformance.Site{Driver: s.driver, Kind: "command", Target: s.target, Artifacts: s.artifacts, Running: s.runningVersions, Foreign: true, Overlaps: true}
 		at.Artifact = func(version, mode string) string {
 			digest, _, err := s.artifacts.Put(t.Context(), version, strings.NewReader(version+" "+mode+"\n"))
 			if err != nil {

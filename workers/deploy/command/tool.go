@@ -28,27 +28,27 @@ import (
 
 // The commands of a target.
 const (
-	doesApply  = "apply"
-	doesShift  = "shift"
-	doesUndo   = "undo"
-	doesStatus = "status"
+	actionApply  = "apply"
+	actionShift  = "shift"
+	actionUndo   = "undo"
+	actionStatus = "status"
 )
 
 const codeBadStatus = "bad_status"
 
-// call is what a command is told, on its standard input.
-type call struct {
+// commandInput is the JSON that a command receives on standard input.
+type commandInput struct {
 	Action      string       `json:"action"` // apply, shift, undo or status
 	Environment string       `json:"environment"`
 	Run         string       `json:"run"`
 	Task        string       `json:"task"`
 	Fence       events.Fence `json:"fence"`
 	Strategy    string       `json:"strategy"`
-	Artifact    string       `json:"artifact"`         // that is to be there, "" for nothing
-	Previous    string       `json:"previous"`         // that it replaces
-	Weight      *int         `json:"weight,omitempty"` // of shift
-	File        string       `json:"file,omitempty"`   // with the artifact's content
-	// The same three by name, for a deployment with named artifacts.
+	Artifact    string       `json:"artifact"`         // the desired artifact, or "" for none
+	Previous    string       `json:"previous"`         // the artifact that it replaces
+	Weight      *int         `json:"weight,omitempty"` // for shift
+	File        string       `json:"file,omitempty"`   // the path of the artifact's content
+	// Artifact, Previous and File by name, for a deployment with named artifacts.
 	Artifacts         map[string]string `json:"artifacts,omitempty"`
 	PreviousArtifacts map[string]string `json:"previousArtifacts,omitempty"`
 	Files             map[string]string `json:"files,omitempty"`
@@ -57,37 +57,37 @@ type call struct {
 	Settings          deploy.Settings   `json:"settings"`
 }
 
-// said is what a command may print as its last line.
-type said struct {
+// commandOutput is the JSON that a command may print as its last line.
+type commandOutput struct {
 	versions
 	Known     bool            `json:"-"`         // whether it names an artifact
-	Artifacts json.RawMessage `json:"artifacts"` // see parse
+	Artifacts json.RawMessage `json:"artifacts"` // see parseOutput
 	Previous  *driver.Version `json:"previous"`
 	URL       string          `json:"url"`
 	Instances int             `json:"instances"`
 	Changed   *bool           `json:"changed"` // false: it failed before it changed anything
 }
 
-// tool are the commands of a target, for one task.
+// tool runs a target's commands for one task.
 type tool struct {
 	config
-	request deploy.Request
-	to      deploy.Reporter
-	primary string            // the name of the request's artifact
-	dir     string            // where they run
-	env     []string          // of the task
-	mark    string            // see memory
-	files   map[string]string // content of artifacts
-	touched bool              // a command that changes something has begun
-	url     string            // that a command has told last
-	count   int               // of instances, too
+	request       deploy.Request
+	to            deploy.Reporter
+	primary       string            // the name of the request's artifact
+	dir           string            // the working directory
+	env           []string          // the task's environment variables
+	marker        string            // see envState.processMarker
+	files         map[string]string // local paths, by artifact
+	touched       bool              // a command that may change the environment has started
+	url           string            // the last URL that a command reported
+	instanceCount int               // the last instance count that a command reported
 }
 
-func newTool(c config, t driver.Task, m *memory, work string) *tool {
-	return &tool{primary: driver.Primary(t.Request), config: c, mark: m.mark(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, count: c.Instances}
+func newTool(c config, t driver.Task, m *envState, work string) *tool {
+	return &tool{primary: driver.Primary(t.Request), config: c, marker: m.processMarker(t.Attempt), dir: work, request: t.Request, to: t.To, files: map[string]string{}, url: c.URL, instanceCount: c.Instances}
 }
 
-// prepare gets what the commands need.
+// prepare sets up the commands' environment variables and working directory.
 func (t *tool) prepare(ctx context.Context) (err error) {
 	job := t.request.Job
 	env, err := job.Environ(ctx, t.Env)
@@ -107,7 +107,8 @@ func (t *tool) prepare(ctx context.Context) (err error) {
 	return err
 }
 
-// fetch gets the content of an artifact that a build has stored. Others have none here.
+// fetch downloads an artifact from the artifact store. It skips artifacts that are
+// stored elsewhere.
 func (x *change) fetch(ctx context.Context, artifact string) error {
 	hex, stored := strings.CutPrefix(artifact, "sha256:")
 	if _, tried := x.files[artifact]; !stored || tried {
@@ -121,7 +122,7 @@ func (x *change) fetch(ctx context.Context, artifact string) error {
 	}
 	err = x.from.Get(ctx, artifact, f)
 	err = errors.Join(err, f.Close())
-	if errors.Is(err, workers.ErrNoArtifact) { // it is somewhere else, and the commands know where
+	if errors.Is(err, workers.ErrNoArtifact) { // it is stored elsewhere, and the commands know where
 		return os.Remove(path)
 	}
 	if err != nil {
@@ -132,9 +133,9 @@ func (x *change) fetch(ctx context.Context, artifact string) error {
 }
 
 // run runs a command of the target.
-func (t *tool) run(ctx context.Context, action string, command []string, version, previous driver.Version, weight *int) (said, error) {
+func (t *tool) run(ctx context.Context, action string, command []string, version, previous driver.Version, weight *int) (commandOutput, error) {
 	r, job := t.request, t.request.Job
-	c := call{Action: action, Environment: r.Environment, Run: r.Run, Task: r.Attempt, Fence: r.Fence, Strategy: r.Strategy, Redeploy: r.Redeploy,
+	c := commandInput{Action: action, Environment: r.Environment, Run: r.Run, Task: r.Attempt, Fence: r.Fence, Strategy: r.Strategy, Redeploy: r.Redeploy,
 		Artifact: version.Pick(t.primary), Artifacts: version.Named(), Previous: previous.Pick(t.primary), PreviousArtifacts: previous.Named(),
 		Weight: weight, Files: map[string]string{}, Config: r.Config, Settings: t.Settings}
 	c.File = t.files[c.Artifact]
@@ -145,13 +146,13 @@ func (t *tool) run(ctx context.Context, action string, command []string, version
 	}
 	text, err := json.Marshal(c)
 	if err != nil {
-		return said{}, err
+		return commandOutput{}, err
 	}
 	var tail proc.Tail
 	var last proc.LastLine
 	out := io.MultiWriter(job.Stdout, &tail, &last)
-	if action == doesStatus {
-		out = io.MultiWriter(&tail, &last) // it is asked often, and answers for the worker
+	if action == actionStatus {
+		out = io.MultiWriter(&tail, &last) // status runs often, and its output is meant for the worker
 	} else {
 		t.to.Note("running " + strings.Join(command, " "))
 		if len(version) == 0 {
@@ -161,22 +162,23 @@ func (t *tool) run(ctx context.Context, action string, command []string, version
 	}
 	err = proc.Run(ctx, proc.Command{Args: command, Dir: t.dir, Env: append(slices.Clip(t.env), t.variables(c)...), Stdin: strings.NewReader(string(text) + "\n"),
 		Stdout: out, Stderr: io.MultiWriter(job.Stderr, &tail), Grace: time.Duration(t.StopTimeout)})
-	answer, bad := parse(last.Object(), len(r.Artifacts) > 0)
+	answer, bad := parseOutput(last.Object(), len(r.Artifacts) > 0)
 	_, never := errors.AsType[*proc.StartError](err)
-	nothing := action == doesStatus || never || err != nil && answer.Changed != nil && !*answer.Changed
+	nothing := action == actionStatus || never || err != nil && answer.Changed != nil && !*answer.Changed
 	t.touched = t.touched || !nothing
 	if err != nil {
-		return said{}, problem(action, err, &tail)
+		return commandOutput{}, commandFailure(action, err, &tail)
 	}
-	if bad != nil && action == doesStatus {
-		return said{}, &deploy.Failure{Code: codeBadStatus, Message: "the last line of status: " + bad.Error()}
+	if bad != nil && action == actionStatus {
+		return commandOutput{}, &deploy.Failure{Code: codeBadStatus, Message: "the last line of status: " + bad.Error()}
 	}
-	t.url, t.count = cmp.Or(answer.URL, t.url), cmp.Or(answer.Instances, t.count)
+	t.url, t.instanceCount = cmp.Or(answer.URL, t.url), cmp.Or(answer.Instances, t.instanceCount)
 	return answer, nil
 }
 
-// variables are the main values of a call. Nothing of a definition replaces them.
-func (t *tool) variables(c call) []string {
+// variables returns the main fields of c as environment variables. A definition cannot
+// override them.
+func (t *tool) variables(c commandInput) []string {
 	r := t.request
 	r.Artifact, r.Artifacts = c.Artifact, c.Artifacts
 	env := r.Environ()
@@ -194,29 +196,29 @@ func (t *tool) variables(c call) []string {
 	if c.File != "" {
 		env["PENSTOCK_FILE"] = c.File
 	}
-	list := append(exec.Variables(&r.Job.Task), t.mark)
+	list := append(exec.Variables(&r.Job.Task), t.marker)
 	for name, value := range env {
 		list = append(list, name+"="+value)
 	}
 	return list
 }
 
-// problem says why a command did not end well, with the last that it printed.
-func problem(action string, err error, tail *proc.Tail) error {
+// commandFailure returns the failure for a command's error, with its last output.
+func commandFailure(action string, err error, tail *proc.Tail) error {
 	e := kind.Exited(err, tail)
 	return &deploy.Failure{Code: e.Code, Message: action + ": " + e.Message}
 }
 
-// parse reads the object of a last line, in which others than status need not mean
-// the worker. Without named artifacts, artifact has precedence over artifacts, which
-// a command may print for its own reasons.
-func parse(object map[string]any, named bool) (s said, err error) {
+// parseOutput parses the JSON object on a command's last line. For commands other than
+// status, that line may not be meant for the worker. Without named artifacts, artifact
+// takes precedence over artifacts, which a command may print for its own reasons.
+func parseOutput(object map[string]any, named bool) (s commandOutput, err error) {
 	text, err := json.Marshal(object)
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return said{}, fmt.Errorf("%s is a %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
+		return commandOutput{}, fmt.Errorf("%s is a %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
 	}
 	_, s.Known = object["artifact"].(string)
 	var byName driver.Version

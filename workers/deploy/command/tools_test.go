@@ -19,11 +19,11 @@ import (
 
 const manual = "../../../docs/tools.md"
 
-var block = regexp.MustCompile("(?ms)^```(\\S+) ?([^\n]*)\n(.*?)^```$")
+var codeBlock = regexp.MustCompile("(?ms)^```(\\S+) ?([^\n]*)\n(.*?)^```$")
 
-// example is a site whose target and scripts are those of a section of the manual.
-// Each stand-in is a program on PATH that knows only the command lines which its
-// original documents, and keeps its state in $SERVER.
+// example returns a site with the target and scripts from a section of the manual. Each
+// stand-in is a program on PATH that accepts only the real tool's documented command
+// lines, and keeps its state in $SERVER.
 func example(t *testing.T, heading string, standIns map[string]string) *site {
 	t.Helper()
 	t.Parallel()
@@ -44,7 +44,7 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 	section, _, _ = strings.Cut(section, "\n### ")
 	s := newSite(t)
 	files := map[string]string{"chart/Chart.yaml": "name: shop\n"}
-	for _, m := range block.FindAllStringSubmatch(section, -1) {
+	for _, m := range codeBlock.FindAllStringSubmatch(section, -1) {
 		switch {
 		case m[1] != "yaml":
 			files[m[2]] = m[3]
@@ -70,7 +70,7 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 			t.Fatal(err)
 		}
 	}
-	if out, err := exec.Command("cp", "-R", written+"/.", s.work).CombinedOutput(); err != nil { // those that were just written may be busy
+	if out, err := exec.Command("cp", "-R", written+"/.", s.work).CombinedOutput(); err != nil { // files that were just written may be busy
 		t.Fatalf("%v %s", err, out)
 	}
 	env, _ := s.target["env"].(map[string]any)
@@ -82,27 +82,27 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 	return s
 }
 
-// walk deploys twice, then something that fails, and goes back.
-func (s *site) walk(first, second, bad string) {
+// deployAndRollBack deploys two good versions and a failing one, then rolls back.
+func (s *site) deployAndRollBack(first, second, bad string) {
 	s.Helper()
-	s.must(bring(first))
-	if r := s.must(bring(second)); r.Outputs["previous"] != first {
+	s.mustDo(deployInputs(first))
+	if r := s.mustDo(deployInputs(second)); r.Outputs["previous"] != first {
 		s.Errorf("the second deployment replaced %v", r.Outputs["previous"])
 	}
-	job := s.job(bring(bad))
+	job := s.job(deployInputs(bad))
 	if r := s.do(s.Context(), job); r.Outcome != events.Failed || !undone(r) {
 		s.Errorf("a bad version: %s %+v\n%s%s", r.Outcome, r.Error, job.Note, job.Stderr)
 	}
-	if r := s.lost(s.job(bring(first))); r.Outcome != events.Failed || !undone(r) {
+	if r := s.settleLost(s.job(deployInputs(first))); r.Outcome != events.Failed || !undone(r) {
 		s.Errorf("a lost worker: %s %+v", r.Outcome, r.Error)
 	}
-	s.must(undo(second, first))
-	if r := s.must(bring(second)); r.Outputs["previous"] != first {
+	s.mustDo(undo(second, first))
+	if r := s.mustDo(deployInputs(second)); r.Outputs["previous"] != first {
 		s.Errorf("after the rollback there was %v", r.Outputs["previous"])
 	}
 }
 
-var v3 = "shop@sha256:" + strings.Repeat("3", 64) // does not get healthy
+var v3 = "shop@sha256:" + strings.Repeat("3", 64) // never becomes healthy
 
 func TestExampleSSH(t *testing.T) {
 	sleep, err := exec.LookPath("sleep")
@@ -137,7 +137,7 @@ esac`,
 		}
 		artifacts = append(artifacts, digest)
 	}
-	s.walk(artifacts[0], artifacts[1], artifacts[2])
+	s.deployAndRollBack(artifacts[0], artifacts[1], artifacts[2])
 }
 
 func TestExampleHelm(t *testing.T) {
@@ -153,8 +153,8 @@ case "$*" in
 "uninstall shop --wait") rm status ;;
 *) echo "Error: unknown command $*" >&2; exit 1 ;;
 esac`})
-	s.walk(v1, v2, v3)
-	s.must(map[string]any{"artifact": v2, "strategy": "recreate", "action": "remove"})
+	s.deployAndRollBack(v1, v2, v3)
+	s.mustDo(map[string]any{"artifact": v2, "strategy": "recreate", "action": "remove"})
 }
 
 func TestExampleAnsible(t *testing.T) {
@@ -164,12 +164,12 @@ func TestExampleAnsible(t *testing.T) {
 	case $4 in *333) echo 'shop-2 : ok=3 changed=1 unreachable=0 failed=1'; exit 2 ;; esac ;;
 *) echo "ansible-playbook: error: unrecognized arguments: $*" >&2; exit 2 ;;
 esac`})
-	s.must(bring(v1))
-	s.must(bring(v2))
-	if r := s.do(t.Context(), s.job(bring(v3))); r.Outcome != events.Failed || !undone(r) {
+	s.mustDo(deployInputs(v1))
+	s.mustDo(deployInputs(v2))
+	if r := s.do(t.Context(), s.job(deployInputs(v3))); r.Outcome != events.Failed || !undone(r) {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
-	s.must(undo(v2, v1))
+	s.mustDo(undo(v2, v1))
 	played, _ := os.ReadFile(filepath.Join(s.dir, "played"))
 	if want := strings.Join([]string{v1, v2, v3, v2, v1}, "\nartifact="); string(played) != "artifact="+want+"\n" {
 		t.Errorf("played:\n%s", played)
@@ -188,7 +188,7 @@ case "$*" in
 	echo "{\"Job\": {\"ID\": \"shop\", \"Stop\": false, \"Stable\": $(cat stable), \"TaskGroups\": [{\"Tasks\": [{\"Config\": {\"image\": \"$(cat image)\"}}]}]}}" ;;
 *) echo "Usage: nomad [-version] [-help] [-autocomplete-(un)install] <command> [args], not $*" >&2; exit 127 ;;
 esac`})
-	s.walk(v1, v2, v3)
+	s.deployAndRollBack(v1, v2, v3)
 }
 
 func TestExampleLambda(t *testing.T) {
@@ -220,28 +220,28 @@ case "$command $*" in
 "get-function-configuration --qualifier "*" --query Description --output text") cat "versions/$2" ;;
 *) usage "$command" "$@" ;;
 esac`})
-	for name, text := range map[string]string{"alias": `{"Name": "live", "FunctionVersion": "1"}`, "versions/1": ""} { // the function was made by hand
+	for name, text := range map[string]string{"alias": `{"Name": "live", "FunctionVersion": "1"}`, "versions/1": ""} { // the function was created manually
 		file := filepath.Join(s.dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(text+"\n"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.must(bring(v1))
+	s.mustDo(deployInputs(v1))
 	if r := s.do(t.Context(), s.job(step(v3, 1, 5))); r.Outcome != events.Failed || !undone(r) {
 		t.Errorf("a bad version: %s %+v", r.Outcome, r.Error)
 	}
 	for i, share := range []string{`:0.05}`, `:0.5`, `"}`} {
 		if i < 2 {
-			s.must(step(v2, i+1, []int{5, 50}[i]))
+			s.mustDo(step(v2, i+1, []int{5, 50}[i]))
 		} else {
-			s.must(undo(v2, v1))
+			s.mustDo(undo(v2, v1))
 		}
 		if text, _ := os.ReadFile(filepath.Join(s.dir, "alias")); !strings.Contains(string(text), share) {
 			t.Errorf("the alias is %s, want %s in it", text, share)
 		}
 	}
-	s.must(step(v2, 1, 10))
-	if r := s.must(step(v2, 2, 100)); r.Outputs["previous"] != v1 {
+	s.mustDo(step(v2, 1, 10))
+	if r := s.mustDo(step(v2, 2, 100)); r.Outputs["previous"] != v1 {
 		t.Errorf("it replaced %v", r.Outputs["previous"])
 	}
 }

@@ -19,16 +19,16 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// versions are what an environment has.
+// versions describes what is deployed in an environment.
 type versions struct {
-	Live   driver.Version `json:"artifact"`         // empty for nothing
-	Beside driver.Version `json:"beside,omitempty"` // a second one
+	Live   driver.Version `json:"artifact"`         // empty if nothing is live
+	Beside driver.Version `json:"beside,omitempty"` // the canary
 	Weight int            `json:"weight,omitempty"` // its percentage of the traffic
 }
 
-// is reports whether the same versions get the traffic. One without any need not
-// be seen by status.
-func (v versions) is(o versions) bool {
+// sameTraffic reports whether the same versions get the same traffic. It ignores a
+// canary without traffic, which status need not report.
+func (v versions) sameTraffic(o versions) bool {
 	return v.Live.Equal(o.Live) && v.Weight == o.Weight && (v.Weight == 0 || v.Beside.Equal(o.Beside))
 }
 
@@ -45,44 +45,45 @@ func (v versions) String() string {
 	return text
 }
 
-// memory is what this host knows of an environment: a file that survives the worker.
-type memory struct {
+// envState is this host's record of an environment. It is stored in a file that
+// survives worker restarts.
+type envState struct {
 	Fence    events.Fence `json:"fence"`              // the highest seen
-	Now      *versions    `json:"now,omitempty"`      // nil where nobody knows
+	Now      *versions    `json:"now,omitempty"`      // nil if unknown
 	Attempts []*attempt   `json:"attempts,omitempty"` // the oldest first
 
 	path string
 	lock *os.File
 }
 
-// attempt is one that has begun.
+// attempt is the record of a deployment attempt that has started.
 type attempt struct {
 	ID     string         `json:"id"`
 	At     time.Time      `json:"at"`
-	Was    *versions      `json:"was,omitempty"` // nil where nobody knew
+	Was    *versions      `json:"was,omitempty"` // nil if unknown
 	Want   versions       `json:"want"`
-	Result *events.Result `json:"result,omitempty"` // nil until its end
+	Result *events.Result `json:"result,omitempty"` // nil until it finishes
 	Files  []string       `json:"files,omitempty"`  // the artifacts that came from the artifact store
 	Undo   bool           `json:"undo,omitempty"`
 	// Exposed means that a command which can affect traffic has started. Reverted
 	// means that its effect had to be reversed.
 	Exposed  bool `json:"exposed,omitempty"`
 	Reverted bool `json:"reverted,omitempty"`
-	Swept    bool `json:"swept,omitempty"` // its worker was killed, and nothing of it runs any more
+	Swept    bool `json:"swept,omitempty"` // its worker was killed, and its processes have been stopped
 }
 
-// keepAttempts is how many attempts are remembered. A repeat comes within minutes.
-const keepAttempts = 100
+// maxAttempts is how many attempts are kept. Redeliveries arrive within minutes.
+const maxAttempts = 100
 
-// lockPause is how often a lock that somebody else has is tried.
-const lockPause = 100 * time.Millisecond
+// lockRetryInterval is the longest delay between attempts to take a held lock.
+const lockRetryInterval = 100 * time.Millisecond
 
-// open reads the memory when nobody else works on the environment.
-func (m *memory) open(ctx context.Context) (err error) {
+// open waits for the environment's lock and loads the state.
+func (m *envState) open(ctx context.Context) (err error) {
 	if err := os.MkdirAll(filepath.Dir(m.path), 0o700); err != nil {
 		return err
 	}
-	if err := driver.Poll(ctx, lockPause, func() (bool, error) {
+	if err := driver.Poll(ctx, lockRetryInterval, func() (bool, error) {
 		m.lock, err = files.Lock(m.path+".lock", true)
 		if errors.Is(err, files.ErrLocked) {
 			return false, nil
@@ -105,15 +106,15 @@ func (m *memory) open(ctx context.Context) (err error) {
 		m.close()
 		return fmt.Errorf("%s.json cannot be read; without it an older deployment could overwrite a newer one. Restore it, or remove it if nothing is being deployed: %w", m.path, err)
 	}
-	return m.sweep()
+	return m.killOrphans()
 }
 
-// sweep ends what attempts have left behind whose worker was killed: it would go
-// on changing things.
-func (m *memory) sweep() error {
+// killOrphans stops the processes of attempts whose worker was killed, which would
+// otherwise keep changing the environment.
+func (m *envState) killOrphans() error {
 	for _, a := range m.Attempts {
 		if a.Result == nil && !a.Swept {
-			proc.Sweep(m.mark(a.ID))
+			proc.Sweep(m.processMarker(a.ID))
 			a.Swept = true
 			if err := m.save(); err != nil {
 				m.close()
@@ -124,15 +125,17 @@ func (m *memory) sweep() error {
 	return nil
 }
 
-// mark is in the environment of the commands of an attempt. The path tells the
-// installations of a host apart.
-func (m *memory) mark(attempt string) string { return "PENSTOCK_ATTEMPT=" + m.path + "/" + attempt }
+// processMarker returns the environment variable that identifies an attempt's
+// processes. The path distinguishes installations on the same host.
+func (m *envState) processMarker(attempt string) string {
+	return "PENSTOCK_ATTEMPT=" + m.path + "/" + attempt
+}
 
-func (m *memory) close() { m.lock.Close() }
+func (m *envState) close() { m.lock.Close() }
 
-func (m *memory) save() error { return files.Write(m.path+".json", m) }
+func (m *envState) save() error { return files.Write(m.path+".json", m) }
 
-func (m *memory) attempt(id string) *attempt {
+func (m *envState) attempt(id string) *attempt {
 	for _, a := range m.Attempts {
 		if a.ID == id {
 			return a
@@ -141,17 +144,17 @@ func (m *memory) attempt(id string) *attempt {
 	return nil
 }
 
-// begin notes an attempt before anything changes.
-func (m *memory) begin(r deploy.Request, was *versions, want versions, files []string) error {
+// beginAttempt records an attempt before it changes anything.
+func (m *envState) beginAttempt(r deploy.Request, was *versions, want versions, files []string) error {
 	m.Fence, m.Now = r.Fence, nil
 	m.Attempts = append(m.Attempts, &attempt{ID: r.Attempt, Undo: r.Undo != "", At: time.Now().UTC(), Was: was, Want: want, Files: files})
-	m.Attempts = m.Attempts[max(0, len(m.Attempts)-keepAttempts):]
+	m.Attempts = m.Attempts[max(0, len(m.Attempts)-maxAttempts):]
 	return m.save()
 }
 
-// end notes the result of an attempt, and what there is now. What commands printed
-// may have secrets in it, and stays out.
-func (m *memory) end(id string, now *versions, result events.Result) error {
+// endAttempt records the result of an attempt and the current versions. It omits
+// command output, which may contain secrets.
+func (m *envState) endAttempt(id string, now *versions, result events.Result) error {
 	m.Now = now
 	if e := result.Error; e != nil {
 		short := *e
@@ -164,8 +167,8 @@ func (m *memory) end(id string, now *versions, result events.Result) error {
 	return m.save()
 }
 
-// blind reports whether an artifact came when nobody knew what was there.
-func (m *memory) blind(artifact string) bool {
+// previousUnknown reports whether an artifact was deployed over an unknown version.
+func (m *envState) previousUnknown(artifact string) bool {
 	for _, a := range slices.Backward(m.Attempts) {
 		if a.Want.Live.Has(artifact) {
 			return a.Was == nil
@@ -175,13 +178,13 @@ func (m *memory) blind(artifact string) bool {
 }
 
 // hadFile reports whether an attempt fetched an artifact from the artifact store.
-func (m *memory) hadFile(artifact string) bool {
+func (m *envState) hadFile(artifact string) bool {
 	return slices.ContainsFunc(m.Attempts, func(a *attempt) bool { return slices.Contains(a.Files, artifact) })
 }
 
-// before returns the version that a live version replaced, if this host deployed it.
+// previousVersion returns the version that a live version replaced, if this host deployed it.
 // It does not compare kept names.
-func (m *memory) before(live driver.Version, keep []string) driver.Version {
+func (m *envState) previousVersion(live driver.Version, keep []string) driver.Version {
 	live = live.Without(keep)
 	for _, a := range slices.Backward(m.Attempts) {
 		if !a.Undo && a.Was != nil && a.Want.Live.Without(keep).Equal(live) && !a.Was.Live.Without(keep).Equal(live) {
