@@ -32,7 +32,7 @@ func image(n string) string {
 
 var v1, v2 = image("1"), image("2")
 
-func bring(artifact string) map[string]any {
+func deployInputs(artifact string) map[string]any {
 	return map[string]any{"artifact": artifact, "strategy": "recreate"}
 }
 
@@ -42,17 +42,17 @@ func undo(artifact, previous string) map[string]any {
 
 func undone(r events.Result) bool { return r.Facts[deploy.FactUndone] == true }
 
-// cluster follows a branch of a bare repository.
+// cluster is a fake environment that follows a branch of a bare repository.
 type cluster struct {
 	*testing.T
-	people *workertest.Repo // who push to it, too
+	people *workertest.Repo // other users, who also push to it
 	bare   string
 	target map[string]any
 	driver *git.Driver
 	memory string
 	grant  atomic.Int64
-	stuck  atomic.Bool // it does not follow
-	url    string      // where it says what it runs
+	stuck  atomic.Bool // it has stopped syncing
+	url    string      // reports what it runs
 }
 
 func newCluster(t *testing.T, files map[string]string, initArgs ...string) *cluster {
@@ -91,14 +91,14 @@ func (c *cluster) show(file string) string { return c.git("show", "main:"+file) 
 
 func (c *cluster) commits() string { return c.git("rev-list", "--count", "main") }
 
-// hook makes the repository run a script before or after it takes a push.
+// hook installs a script that the repository runs before or after it receives a push.
 func (c *cluster) hook(name, script string) {
 	if err := os.WriteFile(filepath.Join(c.bare, "hooks", name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
 		c.Fatal(err)
 	}
 }
 
-// push is a commit of somebody else.
+// push pushes a commit as another user.
 func (c *cluster) push(files map[string]string) {
 	c.people.Git("fetch", "--quiet", "origin")
 	c.people.Git("reset", "--quiet", "--hard", "origin/main")
@@ -121,7 +121,7 @@ func (c *cluster) do(ctx context.Context, job *workers.Job) events.Result {
 	return deploy.New(map[string]deploy.Driver{"git": c.driver}).Do(ctx, &again)
 }
 
-func (c *cluster) must(with map[string]any) events.Result {
+func (c *cluster) mustDo(with map[string]any) events.Result {
 	c.Helper()
 	job := c.job(with)
 	r := c.do(c.Context(), job)
@@ -131,8 +131,8 @@ func (c *cluster) must(with map[string]any) events.Result {
 	return r
 }
 
-// lost gives what the engine is told after the worker of a task was lost.
-func (c *cluster) lost(job *workers.Job) events.Result {
+// settleLost returns the result that the engine gets after a task's worker is lost.
+func (c *cluster) settleLost(job *workers.Job) events.Result {
 	ask := *job
 	ask.ID, ask.Mode = job.ID+"-status", events.ModeStatus
 	ask.Fence.Version++

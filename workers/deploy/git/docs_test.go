@@ -33,8 +33,8 @@ func TestTheExamplesDeploy(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				var c *cluster
 				if m, ok := target["mergeRequest"].(map[string]any); ok {
-					f := newForge(t)
-					f.look, c = f.agree, f.cluster
+					f := newFakeGitHub(t)
+					f.onPoll, c = f.mergeAsIs, f.cluster
 					target["repository"], m["forge"] = f.address+"/acme/clusters.git", "github"
 				} else {
 					c = newCluster(t, map[string]string{file: kustomization, "shop/values.yaml": "image: {repository: shop, tag: '1'}\n"})
@@ -44,7 +44,7 @@ func TestTheExamplesDeploy(t *testing.T) {
 				if live["url"] != nil {
 					live["url"] = c.url
 				}
-				with := bring(v1)
+				with := deployInputs(v1)
 				with["env"] = map[string]any{"VERSION": "2"}
 				if places, ok := target["artifacts"].(map[string]any); ok {
 					places["web"].(map[string]any)["live"] = map[string]any{"url": c.url}
@@ -54,13 +54,14 @@ func TestTheExamplesDeploy(t *testing.T) {
 				if live["command"] != nil {
 					with["env"] = map[string]any{"PATH": c.kubectl() + ":" + os.Getenv("PATH")}
 				}
-				c.must(with)
+				c.mustDo(with)
 			})
 		}
 	}
 }
 
-// kubectl makes a stand-in that knows the command lines of the manual, and gives its folder.
+// kubectl creates a stand-in that accepts the manual's command lines, and returns its
+// directory.
 func (c *cluster) kubectl() string {
 	dir := c.TempDir()
 	script := `#!/bin/sh

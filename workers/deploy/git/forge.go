@@ -13,11 +13,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// hosts are forges that need not be named.
-var hosts = map[string]string{"github.com": forgeapi.GitHub, "gitlab.com": forgeapi.GitLab, "bitbucket.org": forgeapi.Bitbucket, "codeberg.org": forgeapi.Gitea}
+// knownProviders maps hosts to their Git provider, which then need not be configured.
+var knownProviders = map[string]string{"github.com": forgeapi.GitHub, "gitlab.com": forgeapi.GitLab, "bitbucket.org": forgeapi.Bitbucket, "codeberg.org": forgeapi.Gitea}
 
-// forge gives the merge requests of the repository.
-func (x *change) forge(ctx context.Context) (forgeapi.MergeRequests, error) {
+// mergeRequestAPI returns a client for the repository's merge requests.
+func (x *change) mergeRequestAPI(ctx context.Context) (forgeapi.MergeRequests, error) {
 	wrong := func(format string, args ...any) error {
 		return driver.Invalid(x.request, "git", fmt.Errorf("mergeRequest: "+format, args...))
 	}
@@ -25,12 +25,12 @@ func (x *change) forge(ctx context.Context) (forgeapi.MergeRequests, error) {
 	host, _ := forgeapi.Split(x.Repository)
 	name, _, _ := strings.Cut(host, ":")
 	if m.Forge == "" {
-		m.Forge = hosts[name]
+		m.Forge = knownProviders[name]
 	}
 	if !forgeapi.IsForge(m.Forge) {
 		return nil, wrong("say what kind of forge %s is: forge: github, gitlab, gitea or bitbucket", host)
 	}
-	if m.URL == "" && hosts[name] != m.Forge || m.URL == "" && m.Forge == forgeapi.Gitea {
+	if m.URL == "" && knownProviders[name] != m.Forge || m.URL == "" && m.Forge == forgeapi.Gitea {
 		m.URL = "https://" + name
 		if u, err := url.Parse(x.Repository); err == nil && strings.HasPrefix(u.Scheme, "http") {
 			m.URL = u.Scheme + "://" + u.Host

@@ -14,17 +14,17 @@ import (
 	"testing"
 )
 
-// forge is a GitHub of one's own with the repository acme/clusters, whose branch
-// main takes commits by merge requests only.
-type forge struct {
+// fakeGitHub is a self-hosted GitHub with the repository acme/clusters, whose main
+// branch accepts commits only through merge requests.
+type fakeGitHub struct {
 	*cluster
 	address string
 	mux     *http.ServeMux
 	mu      sync.Mutex
 	pulls   []*pull
-	// look is called when the worker looks at a request that is open.
-	look func(p *pull)
-	fail func(w http.ResponseWriter, r *http.Request) bool // may answer in its place
+	// onPoll is called when the worker polls an open request.
+	onPoll func(p *pull)
+	fail   func(w http.ResponseWriter, r *http.Request) bool // may respond instead of the normal handler
 }
 
 type pull struct {
@@ -33,8 +33,8 @@ type pull struct {
 	state             string // open, merged or closed
 }
 
-func newForge(t *testing.T) *forge {
-	f := &forge{cluster: newCluster(t, map[string]string{file: kustomization})}
+func newFakeGitHub(t *testing.T) *fakeGitHub {
+	f := &fakeGitHub{cluster: newCluster(t, map[string]string{file: kustomization})}
 	f.git("config", "http.receivepack", "true")
 	f.people.Git("config", "user.name", "Ana")
 	f.people.Git("config", "user.email", "ana@acme.example")
@@ -64,14 +64,14 @@ func newForge(t *testing.T) *forge {
 	return f
 }
 
-// long skips a test of what is rare.
-func long(t *testing.T) {
+// skipSlow skips a slow test of a rare case.
+func skipSlow(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
 }
 
-func (f *forge) routes(mux *http.ServeMux) {
+func (f *fakeGitHub) routes(mux *http.ServeMux) {
 	const root = "/api/v3/repos/acme/clusters"
 	answer := func(w http.ResponseWriter, status int, out any) {
 		w.WriteHeader(status)
@@ -96,7 +96,7 @@ func (f *forge) routes(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("POST "+root+"/pulls", func(w http.ResponseWriter, r *http.Request) {
 		var in struct{ Title, Body, Head, Base string }
-		if err := json.NewDecoder(r.Body).Decode(&in); err != nil || in.Base != "main" || !f.has(in.Head) {
+		if err := json.NewDecoder(r.Body).Decode(&in); err != nil || in.Base != "main" || !f.hasBranch(in.Head) {
 			answer(w, 422, map[string]any{"message": "Validation Failed"})
 			return
 		}
@@ -120,8 +120,8 @@ func (f *forge) routes(mux *http.ServeMux) {
 		}
 	}
 	mux.HandleFunc("GET "+root+"/pulls/{n}", one(func(p *pull, _ map[string]any) {
-		if f.look != nil && p.state == "open" {
-			f.look(p)
+		if f.onPoll != nil && p.state == "open" {
+			f.onPoll(p)
 		}
 	}))
 	mux.HandleFunc("PATCH "+root+"/pulls/{n}", one(func(p *pull, in map[string]any) {
@@ -130,20 +130,20 @@ func (f *forge) routes(mux *http.ServeMux) {
 		}
 	}))
 	mux.HandleFunc("POST /api/graphql", func(w http.ResponseWriter, _ *http.Request) {
-		f.look = f.agree
+		f.onPoll = f.mergeAsIs
 		answer(w, 200, map[string]any{"data": nil})
 	})
 }
 
-func (f *forge) has(branch string) bool {
+func (f *fakeGitHub) hasBranch(branch string) bool {
 	return f.git("for-each-ref", "refs/heads/"+branch) != ""
 }
 
-// agree merges a request as it is.
-func (f *forge) agree(p *pull) { f.merge(p, "--no-ff") }
+// mergeAsIs merges a request with a merge commit.
+func (f *fakeGitHub) mergeAsIs(p *pull) { f.merge(p, "--no-ff") }
 
-// merge does what a person does, today.
-func (f *forge) merge(p *pull, how string) {
+// merge merges a request as a user would, at the current time.
+func (f *fakeGitHub) merge(p *pull, how string) {
 	today := func(args ...string) {
 		f.people.Git(append([]string{"-c", "alias.today=!GIT_AUTHOR_DATE= GIT_COMMITTER_DATE= git", "today"}, args...)...)
 	}
@@ -157,9 +157,9 @@ func (f *forge) merge(p *pull, how string) {
 	p.state = "merged"
 }
 
-// clean fails the test unless there were so many requests, of which none is open,
-// and no branch is left.
-func (f *forge) clean(requests int) {
+// wantCleanedUp checks the number of requests, and that none is open and no branch is
+// left.
+func (f *fakeGitHub) wantCleanedUp(requests int) {
 	f.Helper()
 	if len(f.pulls) != requests {
 		f.Errorf("there were %d requests, want %d", len(f.pulls), requests)

@@ -1,12 +1,11 @@
-// Package git deploys by a commit: the environment follows a branch, as Argo CD
-// and Flux make it. A deployment sets a value in a YAML file there, and waits until
-// the environment says that it runs.
+// Package git deploys by committing to a branch that the environment follows, as with
+// Argo CD and Flux. A deployment sets a value in a YAML file and waits until the
+// environment reports that it runs that value.
 //
-// The branch is all the memory there is. The trailers of each commit say which
-// attempt made it, for which environment, and with which fence, so that any worker
-// can tell what became of an attempt, and a push whose answer was lost is not
-// repeated. Others may push at any time: then the value is set once more, on top
-// of theirs.
+// The branch is the only state. Each commit's trailers record its attempt, environment
+// and fence, so any worker can determine an attempt's result, and a push whose response
+// was lost is not repeated. Others may push at any time; the value is then set again on
+// top of their commit.
 package git
 
 import (
@@ -27,13 +26,13 @@ import (
 
 // Options configure a Driver.
 type Options struct {
-	// Edit gives a YAML file in which change has replaced each value to which a path
-	// leads, and nothing else; parse.Replace does. Required.
+	// Edit returns the YAML file with each value at path replaced by change, and nothing
+	// else modified. parse.Replace implements it. Required.
 	Edit func(file []byte, path string, change func(value string) (string, error)) ([]byte, error)
-	// Dir keeps where the environments are that were deployed, for Targets; without it
-	// these know nothing.
+	// Dir stores the list of deployed environments, for Targets. If it is empty, they are
+	// not tracked.
 	Dir string
-	// Commands allows targets to name a command that tells what runs.
+	// Commands allows targets to use a command as their live check.
 	Commands bool
 }
 
@@ -42,7 +41,7 @@ type Driver struct{ frame }
 
 type frame = driver.Frame
 
-// New gives a Driver. It deploys nothing before Greet.
+// New returns a Driver. It deploys nothing until Greet is called.
 func New(opt Options) *Driver {
 	client := address.NewClient(func(ip netip.Addr) error {
 		if address.Metadata(ip) {
@@ -52,15 +51,15 @@ func New(opt Options) *Driver {
 	})
 	return &Driver{driver.New(driver.Target{
 		Dir:   opt.Dir,
-		Check: func(r deploy.Request) error { _, err := read(r, opt.Commands); return err },
+		Check: func(r deploy.Request) error { _, err := parseConfig(r, opt.Commands); return err },
 		Open: func(ctx context.Context, t driver.Task) (driver.Environment, error) {
-			c, err := read(t.Request, opt.Commands)
+			c, err := parseConfig(t.Request, opt.Commands)
 			if err != nil {
 				return nil, err
 			}
 			t.To.Progress("fetching " + cmp.Or(c.File, "the branch"))
 			branch, err := gitsrc.OpenBranch(ctx, gitsrc.Request{Repository: c.Repository, Branch: c.Branch, Dir: filepath.Join(t.Job.Dir, "branch"), Note: t.Job.Note})
-			return &change{config: c, edits: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, places: c.placesOf(t.Request), kept: c.keptPlaces(t.Request)}, err
+			return &change{config: c, editYAML: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, locations: c.locationsOf(t.Request), kept: c.keptLocations(t.Request)}, err
 		},
 	})}
 }
@@ -68,23 +67,23 @@ func New(opt Options) *Driver {
 // Close implements driver.Environment.
 func (x *change) Close() {}
 
-// Running implements driver.Environment: it tells what the file says, and whether the
-// environment runs it.
+// Running implements driver.Environment. It reports the artifact in the file, and
+// whether the environment runs it.
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
 	info.Instances, info.Healthy = 1, 1
 	running := driver.Version{}
-	for _, p := range slices.Concat(x.places, x.kept) {
-		is, err := x.current(ctx, p)
+	for _, p := range slices.Concat(x.locations, x.kept) {
+		is, err := x.currentValue(ctx, p)
 		if err != nil {
 			return info, err
 		}
-		if running[p.name], err = x.stands(ctx, p, is); err != nil {
+		if running[p.name], err = x.resolveArtifact(ctx, p, is); err != nil {
 			return info, err
 		}
 		if p.Live == nil || !driver.Same(running[p.name], p.artifact) {
 			continue
 		}
-		ask, err := x.question(ctx, p, is, "")
+		ask, err := x.newProbe(ctx, p, is, "")
 		if err != nil {
 			return info, err
 		}
@@ -96,28 +95,29 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 	return info, nil
 }
 
-// current returns the value that the branch has at a place.
-func (x *change) current(ctx context.Context, p place) (string, error) {
+// currentValue returns the value that the branch has at a location.
+func (x *change) currentValue(ctx context.Context, p place) (string, error) {
 	file, err := x.branch.File(ctx, p.File)
 	if err != nil {
 		return "", err
 	}
-	_, is, _, err := x.set(file, p, keep)
+	_, is, _, err := x.setValue(file, p, keepValue)
 	return is, err
 }
 
-// stands gives the artifact for which a value is at a place, or else the value.
-func (x *change) stands(ctx context.Context, p place, value string) (string, error) {
+// resolveArtifact returns the artifact that a value at a location represents, or the
+// value itself if that is unknown.
+func (x *change) resolveArtifact(ctx context.Context, p place, value string) (string, error) {
 	if artifact := p.artifactOf(value); artifact != "" {
 		return artifact, nil
 	}
 	if want, err := driver.Expand(p.Value, x.variables(p, value)); p.Value != "" && err == nil && want == value {
 		return p.artifact, nil
 	}
-	since := x.since()
+	since := x.historyStart()
 	if p.Value != "" || slices.Contains(x.request.Keep, p.name) { // the deployment that set it may be much older than this one
 		since = time.Time{}
 	}
-	all, err := x.marks(ctx, since)
-	return cmp.Or(recorded(all, p, value), value, "nothing"), err
+	all, err := x.readRecords(ctx, since)
+	return cmp.Or(recordedArtifact(all, p, value), value, "nothing"), err
 }

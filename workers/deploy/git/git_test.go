@@ -16,11 +16,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-func TestADeploymentIsACommitOfOneValue(t *testing.T) {
+func TestDeploy_CommitsOneValue(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization, "README.md": "ours\n"})
 	c.target["live"], c.target["author"] = map[string]any{"url": c.url}, "Robot <robot@acme.example>"
 	before := c.git("rev-parse", "main:"+file)
-	if r := c.must(bring(v1)); r.Outputs["previous"] != "" || r.Outputs["artifact"] != v1 {
+	if r := c.mustDo(deployInputs(v1)); r.Outputs["previous"] != "" || r.Outputs["artifact"] != v1 {
 		t.Errorf("%v", r.Outputs)
 	}
 	if got, want := c.show(file), strings.TrimSpace(strings.Replace(kustomization, "sha256:0", v1[27:], 1)); got != want {
@@ -35,12 +35,12 @@ func TestADeploymentIsACommitOfOneValue(t *testing.T) {
 	if got := c.git("log", "-1", "--format=%(trailers:key=Penstock-Run,valueonly)", "main"); got != "run-1" {
 		t.Errorf("the trailer of the run has %q", got)
 	}
-	if r := c.must(bring(v2)); r.Outputs["previous"] != v1 {
+	if r := c.mustDo(deployInputs(v2)); r.Outputs["previous"] != v1 {
 		t.Errorf("%v", r.Outputs)
 	}
-	c.must(undo(v2, v1))
+	c.mustDo(undo(v2, v1))
 	c.push(map[string]string{"README.md": "theirs\n"})
-	c.must(undo(v1, ""))
+	c.mustDo(undo(v1, ""))
 	if c.git("rev-parse", "main:"+file) != before || c.commits() != "6" {
 		t.Errorf("%s commits, and\n%s", c.commits(), c.show(file))
 	}
@@ -52,36 +52,36 @@ func TestADeploymentIsACommitOfOneValue(t *testing.T) {
 func TestImagesOfAManifestAreFound(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "spec:\n  initContainers:\n  - image: registry.acme.example/shop:1\n  containers:\n  - image: registry.acme.example/shop:1 # both\n  - image: proxy:2\n"}, "--object-format=sha256")
 	before := c.git("rev-parse", "main:"+file)
-	c.must(bring(v1))
+	c.mustDo(deployInputs(v1))
 	if got := c.show(file); strings.Count(got, "image: "+v1) != 2 || !strings.Contains(got, "proxy:2") {
 		t.Error(got)
 	}
-	c.must(undo(v1, ""))
+	c.mustDo(undo(v1, ""))
 	if c.git("rev-parse", "main:"+file) != before {
 		t.Error(c.show(file))
 	}
 }
 
-func TestAnotherValueIsSet(t *testing.T) {
+func TestDeploy_CustomValue(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "image:\n  tag: '1.0' # of the chart\n"})
 	c.target["at"], c.target["value"], c.target["live"] = "image.tag", "$VERSION", map[string]any{"url": c.url}
 	for _, v := range []struct{ artifact, version, previous string }{{v1, "1.1", ""}, {v2, "1.2", v1}} {
-		with := bring(v.artifact)
+		with := deployInputs(v.artifact)
 		with["env"] = map[string]any{"VERSION": v.version}
-		if r := c.must(with); r.Outputs["previous"] != v.previous || !strings.Contains(c.show(file), "tag: '"+v.version+"' # of") {
+		if r := c.mustDo(with); r.Outputs["previous"] != v.previous || !strings.Contains(c.show(file), "tag: '"+v.version+"' # of") {
 			t.Errorf("%v\n%s", r.Outputs, c.show(file))
 		}
 	}
-	c.must(undo(v2, v1))
+	c.mustDo(undo(v2, v1))
 	if !strings.Contains(c.show(file), "'1.1'") {
 		t.Error(c.show(file))
 	}
-	if r := c.do(t.Context(), c.job(bring(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, "there is no $VERSION") {
+	if r := c.do(t.Context(), c.job(deployInputs(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, "there is no $VERSION") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 }
 
-func TestAllWhoPushAtOnceArrive(t *testing.T) {
+func TestConcurrentPushesAllSucceed(t *testing.T) {
 	const several = 3
 	files := map[string]string{file: kustomization}
 	for i := range several {
@@ -90,7 +90,7 @@ func TestAllWhoPushAtOnceArrive(t *testing.T) {
 	c := newCluster(t, files)
 	var all sync.WaitGroup
 	for i := range several {
-		job := c.job(bring(v1))
+		job := c.job(deployInputs(v1))
 		job.Environment = &events.TaskEnvironment{Name: fmt.Sprint("e", i), Target: map[string]any{"git": map[string]any{"repository": c.bare, "file": fmt.Sprint(i, ".yaml")}}}
 		all.Go(func() {
 			if r := c.do(t.Context(), job); r.Outcome != events.Succeeded {
@@ -104,23 +104,23 @@ func TestAllWhoPushAtOnceArrive(t *testing.T) {
 	}
 }
 
-func TestARefusedPushSaysWhatToDo(t *testing.T) {
+func TestRejectedPushHasHint(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	c.hook("pre-receive", "echo 'Changes must be made through a merge request' >&2; exit 1")
-	r := c.do(t.Context(), c.job(bring(v1)))
+	r := c.do(t.Context(), c.job(deployInputs(v1)))
 	if r.Outcome != events.Failed || r.Error.Code != "push_refused" || r.Error.Retryable || !undone(r) || r.Facts[events.FactServed] != nil ||
 		!strings.Contains(r.Error.Message, "through a merge request") || !strings.Contains(r.Error.Message, "allow its user to push there") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 }
 
-func TestWhatDoesNotGetLiveIsTakenBack(t *testing.T) {
+func TestFailedLiveCheckRevertsCommit(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	c.target["live"] = map[string]any{"url": c.url}
 	before := c.git("rev-parse", "main:"+file)
 	c.stuck.Store(true)
 	ctx, cancel := context.WithCancelCause(t.Context())
-	job := c.job(bring(v2))
+	job := c.job(deployInputs(v2))
 	job.Progress = func(line string) {
 		if strings.Contains(line, "does not contain sha256:222") {
 			cancel(workers.ErrTimeout)
@@ -129,14 +129,14 @@ func TestWhatDoesNotGetLiveIsTakenBack(t *testing.T) {
 	if r := c.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || r.Facts[events.FactServed] != true || c.git("rev-parse", "main:"+file) != before || c.commits() != "3" {
 		t.Errorf("%s %+v\n%s", r.Outcome, r.Error, c.git("log", "main"))
 	}
-	if r := c.lost(job); !undone(r) || r.Facts[events.FactServed] != true {
+	if r := c.settleLost(job); !undone(r) || r.Facts[events.FactServed] != true {
 		t.Errorf("after the worker was lost: %v", r.Facts)
 	}
 	if r := c.do(t.Context(), job); r.Outcome != events.Failed || !undone(r) || c.commits() != "3" {
 		t.Errorf("the attempt comes again: %s %+v", r.Outcome, r.Error)
 	}
 	ctx, stop := context.WithCancelCause(t.Context())
-	job = c.job(bring(v2))
+	job = c.job(deployInputs(v2))
 	job.Progress = func(string) {
 		if c.commits() == "4" {
 			stop(workers.ErrStopping)
@@ -146,52 +146,52 @@ func TestWhatDoesNotGetLiveIsTakenBack(t *testing.T) {
 		t.Errorf("a worker that stops: %s %+v", r.Outcome, r.Error)
 	}
 	job.Timeout = 1
-	if r := c.lost(job); r.Outcome != events.Failed || !undone(r) || c.git("rev-parse", "main:"+file) != before {
+	if r := c.settleLost(job); r.Outcome != events.Failed || !undone(r) || c.git("rev-parse", "main:"+file) != before {
 		t.Errorf("the next one: %s %+v", r.Outcome, r.Error)
 	}
 }
 
-func TestAPushWithoutAnAnswerIsNotRepeated(t *testing.T) {
+func TestPushWithLostResponseIsNotRepeated(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
-	c.hook("post-receive", `kill -9 "$PPID"`) // the server's end of this push
-	c.must(bring(v1))
+	c.hook("post-receive", `kill -9 "$PPID"`) // kills the server side of this push
+	c.mustDo(deployInputs(v1))
 	if c.commits() != "2" {
 		t.Error(c.git("log", "main"))
 	}
 }
 
-func TestALostWorkerIsSettledByTheBranch(t *testing.T) {
+func TestSettle_UsesBranchHistory(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
-	c.must(bring(v1))
-	done := c.job(bring(v2))
+	c.mustDo(deployInputs(v1))
+	done := c.job(deployInputs(v2))
 	if r := c.do(t.Context(), done); r.Outcome != events.Succeeded {
 		t.Fatalf("%+v", r.Error)
 	}
-	if r := c.lost(done); r.Outcome != events.Succeeded || r.Outputs["previous"] != v1 || c.commits() != "3" {
+	if r := c.settleLost(done); r.Outcome != events.Succeeded || r.Outputs["previous"] != v1 || c.commits() != "3" {
 		t.Errorf("it was done: %s %v %+v", r.Outcome, r.Outputs, r.Error)
 	}
-	late := c.job(bring(v1))
+	late := c.job(deployInputs(v1))
 	for range 2 {
-		if r := c.lost(late); r.Outcome != events.Failed || r.Error.Code != "not_started" || !undone(r) || c.commits() != "4" {
+		if r := c.settleLost(late); r.Outcome != events.Failed || r.Error.Code != "not_started" || !undone(r) || c.commits() != "4" {
 			t.Errorf("it was not begun: %s %+v", r.Outcome, r.Error)
 		}
 	}
 	if r := c.do(t.Context(), late); r.Outcome != events.Failed || !undone(r) || c.commits() != "4" {
 		t.Errorf("the lost worker comes late: %s %+v", r.Outcome, r.Error)
 	}
-	older := c.job(bring(v1))
+	older := c.job(deployInputs(v1))
 	older.Fence.Grant = 1
 	if r := c.do(t.Context(), older); r.Outcome != events.Failed || r.Error.Code != "stale_fence" || !undone(r) {
 		t.Errorf("an older deployment: %s %+v", r.Outcome, r.Error)
 	}
 }
 
-func TestAWorkerSeesWhatTheFileSays(t *testing.T) {
+func TestTargets_ReportsValueInFile(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	c.target["live"] = map[string]any{"url": c.url}
 	sees := func(artifact string, healthy int) {
 		t.Helper()
-		c.restart() // it knows the environment afterwards
+		c.restart() // the environment is still tracked after a restart
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		go c.driver.Guard(ctx)
@@ -204,11 +204,11 @@ func TestAWorkerSeesWhatTheFileSays(t *testing.T) {
 		}
 	}
 	before := c.show(file)
-	c.must(bring(v1))
+	c.mustDo(deployInputs(v1))
 	sees(v1, 1)
 	c.push(map[string]string{file: strings.Replace(before, "sha256:0", v2[27:], 1) + "\n"})
 	sees(v2, 1)
-	if res, err := http.Get(c.url); err != nil { // it follows, and then no more
+	if res, err := http.Get(c.url); err != nil { // let it sync once, then stop syncing
 		t.Fatal(err)
 	} else {
 		res.Body.Close()
@@ -218,7 +218,7 @@ func TestAWorkerSeesWhatTheFileSays(t *testing.T) {
 	sees(v1, 0)
 }
 
-func TestWhatMakesNoSenseIsRefused(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	for want, change := range map[string]func(target, with map[string]any){
 		"repository and file are needed":     func(target, _ map[string]any) { delete(target, "file") },
@@ -235,7 +235,7 @@ func TestWhatMakesNoSenseIsRefused(t *testing.T) {
 		"the artifact is no image":           func(_, with map[string]any) { with["artifact"] = v1[27:] },
 	} {
 		target := map[string]any{"repository": c.bare, "file": file}
-		with := bring(v1)
+		with := deployInputs(v1)
 		change(target, with)
 		job := c.job(with)
 		job.Environment = &events.TaskEnvironment{Name: "production", Target: map[string]any{"git": target}}

@@ -14,13 +14,13 @@ import (
 // read does not stop the deployment.
 func (x *change) planKept(ctx context.Context, to setter) setter {
 	for _, p := range x.kept {
-		is, err := x.current(ctx, p)
+		is, err := x.currentValue(ctx, p)
 		switch {
 		case err != nil:
 		case is == "":
-			x.places = append(x.places, p)
+			x.locations = append(x.locations, p)
 		default:
-			if is, err = x.stands(ctx, p, is); err == nil {
+			if is, err = x.resolveArtifact(ctx, p, is); err == nil {
 				driver.NoteDrift(x.to, x.request, p.name, is)
 			}
 		}
@@ -44,9 +44,10 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 	}
 }
 
-// lastValue returns the value that the newest deployment of a place's artifact set, or "".
+// lastValue returns the value that the newest deployment of a location's artifact set,
+// or "".
 func (x *change) lastValue(ctx context.Context, p place) (string, error) {
-	all, err := x.marks(ctx, time.Time{})
+	all, err := x.readRecords(ctx, time.Time{})
 	for _, m := range all {
 		if driver.Same(m.Version[p.name], p.artifact) {
 			return m.Now[p.name], nil
@@ -56,16 +57,16 @@ func (x *change) lastValue(ctx context.Context, p place) (string, error) {
 }
 
 // checkKept returns an error if the edited files change a kept value, because a listed
-// name has the same place.
+// name has the same location.
 func (x *change) checkKept(ctx context.Context, files map[string][]byte) error {
 	for _, p := range x.kept {
 		file, edited := files[p.File]
 		if !edited {
 			continue
 		}
-		if was, err := x.current(ctx, p); err == nil && was != "" {
-			if _, is, _, err := x.set(file, p, keep); err != nil || is != was {
-				return p.misplaced("another artifact sets the same value")
+		if was, err := x.currentValue(ctx, p); err == nil && was != "" {
+			if _, is, _, err := x.setValue(file, p, keepValue); err != nil || is != was {
+				return p.noValueError("another artifact sets the same value")
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func TestKeptName(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization, workerFile: "image: worker:0\n"})
 	c.target["artifacts"] = map[string]any{"web": nil, "worker": map[string]any{"file": workerFile, "at": "image"}}
 	recorded, hotfix := workerImage("a"), workerImage("9")
-	c.must(named(v1, recorded))
+	c.mustDo(named(v1, recorded))
 	c.push(map[string]string{workerFile: "image: " + hotfix + "\n"})
 	c.target["live"] = map[string]any{"url": c.url} // it never shows the worker
 	for _, step := range []struct {
@@ -37,8 +37,8 @@ func TestKeptName(t *testing.T) {
 		if r := c.do(t.Context(), job); r.Outcome != events.Succeeded {
 			t.Fatalf("%v: %+v", step, r.Error)
 		}
-		if step.redeploy != events.KindRestart { // that needs no commit
-			if r := c.lost(job); r.Outcome != events.Succeeded {
+		if step.redeploy != events.KindRestart { // a restart needs no commit
+			if r := c.settleLost(job); r.Outcome != events.Succeeded {
 				t.Fatalf("%v, after a lost worker: %+v", step, r.Error)
 			}
 		}
@@ -60,7 +60,7 @@ func TestKeptName(t *testing.T) {
 	delete(c.target, "live")
 	for _, step := range [][2]string{{"other: 1", "other: 1"}, {"image: ''", recorded}} {
 		c.push(map[string]string{workerFile: step[0] + "\n"})
-		if c.must(keeping("worker", named(v1, recorded))); !strings.Contains(c.show(workerFile), step[1]) {
+		if c.mustDo(keeping("worker", named(v1, recorded))); !strings.Contains(c.show(workerFile), step[1]) {
 			t.Errorf("%s became %s", step[0], c.show(workerFile))
 		}
 	}
@@ -72,7 +72,7 @@ func TestKeptName_Values(t *testing.T) {
 	run := func(with map[string]any, version, want string) {
 		t.Helper()
 		with["env"] = map[string]any{"VERSION": version}
-		if c.must(with); strings.ReplaceAll(c.show(file), "'", "") != want {
+		if c.mustDo(with); strings.ReplaceAll(c.show(file), "'", "") != want {
 			t.Fatalf("got\n%s\nwant\n%s", c.show(file), want)
 		}
 	}
@@ -85,7 +85,7 @@ func TestKeptName_Values(t *testing.T) {
 	run(keeping("web", named(v1, v1)), "v3", "web: v1\nworker: v3")
 }
 
-func TestKeptName_SharedPlace(t *testing.T) {
+func TestKeptName_SharedLocation(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "image: shop:0\n"})
 	c.target["artifacts"] = map[string]any{"web": map[string]any{"at": "image"}, "worker": map[string]any{"at": "image"}}
 	if r := c.do(t.Context(), c.job(keeping("worker", named(v1, v2)))); !undone(r) || c.commits() != "1" {
@@ -97,8 +97,8 @@ func TestListedNameChangedByHand(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "web: shop:0\nworker: worker:0\n"})
 	c.target["artifacts"] = map[string]any{"web": map[string]any{"at": "web"}, "worker": map[string]any{"at": "worker"}}
 	worker := workerImage("a")
-	c.must(named(v1, worker))
-	c.must(keeping("worker", named(v2, worker)))
+	c.mustDo(named(v1, worker))
+	c.mustDo(keeping("worker", named(v2, worker)))
 	c.push(map[string]string{file: "web: " + image("9") + "\nworker: " + worker + "\n"})
 	if r := c.do(t.Context(), c.job(keeping("worker", undoNamed(v2, v1, worker)))); r.Error == nil || r.Error.Code != deploy.CodeNotOurs {
 		t.Errorf("an undo: %s %+v", r.Outcome, r.Error)

@@ -20,18 +20,19 @@ import (
 
 const codeNotLive = "not_live"
 
-// liveTime is how long the environment may take where the state has no timeout.
-const liveTime = 30 * time.Minute
+// defaultLiveTimeout is how long to wait for the environment if the state has no
+// timeout.
+const defaultLiveTimeout = 30 * time.Minute
 
-// lastPause is the longest one between two questions to the environment.
-const lastPause = 10 * time.Second
+// maxLiveCheckDelay is the longest delay between two live checks.
+const maxLiveCheckDelay = 10 * time.Second
 
-// await returns when the environment says that it runs what the files have. It asks
-// about the artifacts that changed, or about all listed ones if none did.
-func (x *change) await(ctx context.Context, m mark) error {
-	places := slices.DeleteFunc(slices.Clone(x.places), func(p place) bool { return m.Was[p.name] == m.Now[p.name] })
+// awaitLive waits until the environment reports that it runs the committed values. It
+// checks the artifacts that changed, or all listed ones if none did.
+func (x *change) awaitLive(ctx context.Context, m commitRecord) error {
+	places := slices.DeleteFunc(slices.Clone(x.locations), func(p place) bool { return m.Was[p.name] == m.Now[p.name] })
 	if len(places) == 0 {
-		places = slices.DeleteFunc(slices.Clone(x.places), func(p place) bool { return slices.Contains(x.request.Keep, p.name) })
+		places = slices.DeleteFunc(slices.Clone(x.locations), func(p place) bool { return slices.Contains(x.request.Keep, p.name) })
 	}
 	var questions []func(context.Context) error
 	for _, p := range places {
@@ -40,7 +41,7 @@ func (x *change) await(ctx context.Context, m mark) error {
 		case p.artifact == "":
 			x.to.Note("the environment is not asked: nobody knows which artifact it is to run")
 		default:
-			ask, err := x.question(ctx, p, m.Now[p.name], m.Commit)
+			ask, err := x.newProbe(ctx, p, m.Now[p.name], m.Commit)
 			if err != nil {
 				return err
 			}
@@ -58,11 +59,11 @@ func (x *change) await(ctx context.Context, m mark) error {
 		}
 		return nil
 	}
-	limit := cmp.Or(time.Duration(x.request.Timeout), liveTime)
+	limit := cmp.Or(time.Duration(x.request.Timeout), defaultLiveTimeout)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	said := ""
-	if driver.Poll(ctx, lastPause, func() (bool, error) {
+	if driver.Poll(ctx, maxLiveCheckDelay, func() (bool, error) {
 		err := ask(ctx)
 		if err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
@@ -76,8 +77,9 @@ func (x *change) await(ctx context.Context, m mark) error {
 	return nil
 }
 
-// question gives what asks the environment once about the value at a place.
-func (x *change) question(ctx context.Context, p place, value, commit string) (func(context.Context) error, error) {
+// newProbe returns a function that runs the live check once for the value at a
+// location.
+func (x *change) newProbe(ctx context.Context, p place, value, commit string) (func(context.Context) error, error) {
 	variables := x.variables(p, value)
 	variables["PENSTOCK_COMMIT"] = commit
 	if p.Live.URL != "" {
@@ -86,7 +88,7 @@ func (x *change) question(ctx context.Context, p place, value, commit string) (f
 			usual = "$PENSTOCK_VALUE"
 		}
 		want, err := driver.Expand(cmp.Or(p.Live.Contains, usual), variables)
-		return func(ctx context.Context) error { return x.get(ctx, p.Live.URL, want) }, err
+		return func(ctx context.Context) error { return x.probeURL(ctx, p.Live.URL, want) }, err
 	}
 	env, err := x.request.Job.Environ(ctx, x.Env)
 	if err != nil {
@@ -98,14 +100,14 @@ func (x *change) question(ctx context.Context, p place, value, commit string) (f
 			env = append(env, name+"="+value)
 		}
 	}
-	return func(ctx context.Context) error { return x.run(ctx, p.Live.Command, proc.Env(env...)) }, nil
+	return func(ctx context.Context) error { return x.probeCommand(ctx, p.Live.Command, proc.Env(env...)) }, nil
 }
 
-// maxAnswer is how much of an answer is read, in bytes.
-const maxAnswer = 1 << 20
+// maxResponseBytes limits how much of a response is read.
+const maxResponseBytes = 1 << 20
 
-// get asks the address.
-func (x *change) get(ctx context.Context, address, want string) error {
+// probeURL checks that address responds with 2xx and a body that contains want.
+func (x *change) probeURL(ctx context.Context, address, want string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return err
@@ -115,7 +117,7 @@ func (x *change) get(ctx context.Context, address, want string) error {
 		return fmt.Errorf("%s does not answer: %w", req.URL.Host, e.Err)
 	}
 	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s does not answer: %w", req.URL.Host, err)
@@ -127,8 +129,8 @@ func (x *change) get(ctx context.Context, address, want string) error {
 	return nil
 }
 
-// run asks the command.
-func (x *change) run(ctx context.Context, command, env []string) error {
+// probeCommand checks that the command exits with 0.
+func (x *change) probeCommand(ctx context.Context, command, env []string) error {
 	var tail proc.Tail
 	err := proc.Run(ctx, proc.Command{Args: command, Dir: x.request.Job.Dir, Env: env, Stdout: &tail, Stderr: &tail})
 	if lines := tail.Lines(5); err != nil && lines != "" {

@@ -16,7 +16,7 @@ func workerImage(n string) string { return strings.Replace(image(n), "shop@", "w
 
 // named deploys web and worker; the task's artifact is always web.
 func named(web, worker string) map[string]any {
-	with, artifacts := bring(web), map[string]any{"web": web}
+	with, artifacts := deployInputs(web), map[string]any{"web": web}
 	if worker != "" {
 		artifacts["worker"] = worker
 	}
@@ -40,11 +40,11 @@ func TestNamedArtifacts(t *testing.T) {
 			t.Fatalf("%s commits, and\n%s\n%s", c.commits(), c.show(file), c.show(workerFile))
 		}
 	}
-	c.must(named(v1, ""))
-	c.must(named(v2, w1))
+	c.mustDo(named(v1, ""))
+	c.mustDo(named(v2, w1))
 	want("3", v2, w1)
 	job := c.job(named(v2, w2))
-	for _, r := range []events.Result{c.do(t.Context(), job), c.lost(job)} {
+	for _, r := range []events.Result{c.do(t.Context(), job), c.settleLost(job)} {
 		if r.Outcome != events.Succeeded || r.Outputs["artifact"] != v2 {
 			t.Fatalf("%s %+v", r.Outcome, r.Error)
 		}
@@ -62,14 +62,14 @@ func TestNamedArtifacts(t *testing.T) {
 	}
 
 	for range 2 {
-		c.must(undoNamed(v2, v2, w1))
+		c.mustDo(undoNamed(v2, v2, w1))
 		want("5", v2, w1)
 	}
 	for range 2 {
-		c.must(undoNamed(v2, v1, ""))
+		c.mustDo(undoNamed(v2, v1, ""))
 		want("6", v1, "worker:0")
 	}
-	c.must(undo(v1, ""))
+	c.mustDo(undo(v1, ""))
 	want("7", "sha256:0", "worker:0")
 }
 
@@ -79,8 +79,8 @@ func TestNamedArtifacts_Values(t *testing.T) {
 	w1, w2 := workerImage("a"), workerImage("b")
 	first, second := named(v1, w1), named(v1, w2)
 	first["env"], second["env"], second["artifact"] = map[string]any{"VERSION": "v1"}, map[string]any{"VERSION": "v2"}, w2
-	c.must(first)
-	if r := c.must(second); c.show(file) != "web: v1\nworker: v2" || r.Outputs["previous"] != w1 {
+	c.mustDo(first)
+	if r := c.mustDo(second); c.show(file) != "web: v1\nworker: v2" || r.Outputs["previous"] != w1 {
 		t.Fatalf("%v\n%s", r.Outputs, c.show(file))
 	}
 	c.push(map[string]string{file: "web: v1\nworker: hotfix\n"})
@@ -88,12 +88,12 @@ func TestNamedArtifacts_Values(t *testing.T) {
 		t.Errorf("an undo after someone changed the value: %s %+v", r.Outcome, r.Error)
 	}
 	c.push(map[string]string{file: "web: v1\nworker: v2\n"})
-	if c.must(undoNamed(w2, v1, w1)); c.show(file) != "web: v1\nworker: v1" {
+	if c.mustDo(undoNamed(w2, v1, w1)); c.show(file) != "web: v1\nworker: v1" {
 		t.Error(c.show(file))
 	}
 }
 
-func TestNamedArtifacts_SharedPlace(t *testing.T) {
+func TestNamedArtifacts_SharedLocation(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "image: shop:0\n"})
 	c.target["artifacts"] = map[string]any{"web": map[string]any{"at": "image"}, "worker": map[string]any{"at": "image"}}
 	if r := c.do(t.Context(), c.job(named(v1, v2))); !undone(r) || !strings.Contains(r.Error.Message, "another artifact sets the same value") || c.commits() != "1" {
@@ -102,13 +102,13 @@ func TestNamedArtifacts_SharedPlace(t *testing.T) {
 }
 
 func TestNamedArtifacts_MergeRequest(t *testing.T) {
-	f := newForge(t)
-	f.look = f.agree
+	f := newFakeGitHub(t)
+	f.onPoll = f.mergeAsIs
 	delete(f.target, "live") // it does not show the worker
 	f.push(map[string]string{workerFile: "image: worker:0\n"})
 	f.target["artifacts"] = map[string]any{"web": nil, "worker": map[string]any{"file": workerFile, "at": "image"}}
-	if f.must(named(v1, workerImage("a"))); !strings.Contains(f.show(file), events.ArtifactDigest(v1)) || f.show(workerFile) != "image: "+workerImage("a") {
+	if f.mustDo(named(v1, workerImage("a"))); !strings.Contains(f.show(file), events.ArtifactDigest(v1)) || f.show(workerFile) != "image: "+workerImage("a") {
 		t.Errorf("%s\n%s", f.show(file), f.show(workerFile))
 	}
-	f.clean(1)
+	f.wantCleanedUp(1)
 }

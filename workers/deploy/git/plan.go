@@ -22,27 +22,27 @@ func (x *change) plan(ctx context.Context) (setter, error) {
 	return x.planUndo(ctx)
 }
 
-// planDeploy sets every place to its artifact. With several names, a Value may use
-// variables that only an earlier deployment had, so it is kept while its artifact
-// stays the same.
+// planDeploy sets every location to its artifact. With several names, a Value may use
+// variables that only an earlier deployment had, so it is kept while its artifact stays
+// the same.
 func (x *change) planDeploy(ctx context.Context) (setter, error) {
-	if len(x.places) < 2 || !slices.ContainsFunc(x.places, func(p place) bool { return p.Value != "" }) {
+	if len(x.locations) < 2 || !slices.ContainsFunc(x.locations, func(p place) bool { return p.Value != "" }) {
 		return x.valueOf, nil
 	}
-	all, err := x.marks(ctx, time.Time{})
+	all, err := x.readRecords(ctx, time.Time{})
 	return func(p place, path, is string) (string, error) {
-		if p.Value != "" && p.name != x.primary().name && driver.Same(recorded(all, p, is), p.artifact) {
+		if p.Value != "" && p.name != x.primary().name && driver.Same(recordedArtifact(all, p, is), p.artifact) {
 			return is, nil
 		}
 		return x.valueOf(p, path, is)
 	}, err
 }
 
-func (x *change) notOurs(p place, is string) error {
+func (x *change) notOursError(p place, is string) error {
 	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s has %s instead of %s, which should be rolled back; a person must decide", p.File, is, events.ShortArtifact(x.request.Undo))}
 }
 
-func (x *change) noCommit() error {
+func (x *change) noCommitError() error {
 	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch says what was there before %s, so a person must decide", events.ShortArtifact(x.request.Undo))}
 }
 
@@ -55,19 +55,19 @@ func (x *change) planUndo(ctx context.Context) (setter, error) {
 			case driver.Same(is, r.Artifact):
 				return was, nil
 			case !driver.Same(is, r.Undo):
-				return "", x.notOurs(p, was)
+				return "", x.notOursError(p, was)
 			}
 			return x.valueOf(p, path, was)
 		}, nil
 	}
-	all, err := x.marks(ctx, time.Time{})
-	i := slices.IndexFunc(all, func(m mark) bool { return m.Version.Has(r.Undo) })
+	all, err := x.readRecords(ctx, time.Time{})
+	i := slices.IndexFunc(all, func(m commitRecord) bool { return m.Version.Has(r.Undo) })
 	if err == nil && i < 0 {
-		err = x.noCommit()
+		err = x.noCommitError()
 	}
 	return func(p place, _, is string) (string, error) {
 		if is != all[i].Now[""] && is != all[i].Was[""] {
-			return "", x.notOurs(p, is)
+			return "", x.notOursError(p, is)
 		}
 		return all[i].Was[""], nil
 	}, err
@@ -76,29 +76,29 @@ func (x *change) planUndo(ctx context.Context) (setter, error) {
 // planNamedUndo restores the earlier version. A name that the undone deployment
 // introduced gets back the value that it had before.
 func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
-	all, err := x.marks(ctx, time.Time{})
+	all, err := x.readRecords(ctx, time.Time{})
 	if err != nil {
 		return nil, err
 	}
-	ours := slices.DeleteFunc(slices.Clone(all), func(m mark) bool { return !m.Version.Without(x.request.Keep).Has(x.request.Undo) })
+	ours := slices.DeleteFunc(slices.Clone(all), func(m commitRecord) bool { return !m.Version.Without(x.request.Keep).Has(x.request.Undo) })
 	if len(ours) == 0 {
-		return x.planUndoWithoutMarks(ctx)
+		return x.planUndoWithoutRecords(ctx)
 	}
 	undone, wanted := ours[0].Version.Without(x.request.Keep), x.version(x.request)
 	if wanted.Named() == nil && undone.Named() != nil { // the names replaced an artifact without one
-		x.places = nil
+		x.locations = nil
 	}
 	for _, name := range undone.Names() {
 		if _, listed := x.Artifacts[name]; wanted[name] == "" && (listed || name == "") {
-			x.places = append(x.places, x.place(name, "", undone[name]))
+			x.locations = append(x.locations, x.locationFor(name, "", undone[name]))
 		}
 	}
 	return func(p place, path, is string) (string, error) {
-		if p.artifact != "" && (driver.Same(p.artifactOf(is), p.artifact) || driver.Same(recorded(all, p, is), p.artifact)) {
+		if p.artifact != "" && (driver.Same(p.artifactOf(is), p.artifact) || driver.Same(recordedArtifact(all, p, is), p.artifact)) {
 			return is, nil
 		}
-		changed := slices.DeleteFunc(slices.Clone(ours), func(m mark) bool { return m.Was[p.name] == m.Now[p.name] })
-		i := slices.IndexFunc(changed, func(m mark) bool { return m.Now[p.name] == is })
+		changed := slices.DeleteFunc(slices.Clone(ours), func(m commitRecord) bool { return m.Was[p.name] == m.Now[p.name] })
+		i := slices.IndexFunc(changed, func(m commitRecord) bool { return m.Now[p.name] == is })
 		switch {
 		case i >= 0 && p.artifact != "" && p.Value == "":
 			return x.valueOf(p, path, is)
@@ -106,28 +106,28 @@ func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
 			return changed[i].Was[p.name], nil
 		case len(changed) == 0, p.Value != "" && changed[0].Was[p.name] == is:
 			return is, nil
-		case p.artifact == "" && slices.ContainsFunc(changed, func(m mark) bool { return m.Was[p.name] == is }):
-			return is, nil // a repeat
+		case p.artifact == "" && slices.ContainsFunc(changed, func(m commitRecord) bool { return m.Was[p.name] == is }):
+			return is, nil // already rolled back
 		}
-		return "", x.notOurs(p, is)
+		return "", x.notOursError(p, is)
 	}, nil
 }
 
-// planUndoWithoutMarks restores the earlier version after a merge has dropped the
+// planUndoWithoutRecords restores the earlier version after a merge has dropped the
 // trailers. That works only where the values are digests.
-func (x *change) planUndoWithoutMarks(ctx context.Context) (setter, error) {
+func (x *change) planUndoWithoutRecords(ctx context.Context) (setter, error) {
 	current := driver.Version{}
-	for _, p := range x.places {
-		is, err := x.current(ctx, p)
+	for _, p := range x.locations {
+		is, err := x.currentValue(ctx, p)
 		if err != nil {
 			return nil, err
 		}
 		if current[p.name] = p.artifactOf(is); p.Value != "" {
-			return nil, x.noCommit()
+			return nil, x.noCommitError()
 		}
 	}
 	if len(current)+len(x.kept) < len(x.Artifacts) || !current.Has(x.request.Undo) && !current.Equal(x.version(x.request)) {
-		return nil, x.noCommit()
+		return nil, x.noCommitError()
 	}
 	return x.valueOf, nil
 }

@@ -14,38 +14,37 @@ import (
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 )
 
-// pushes is how often a commit is made when others are faster.
-const pushes = 10
+// maxPushAttempts limits the attempts to push when others push first.
+const maxPushAttempts = 10
 
-// pushTime bounds a push, which a cancel does not cut off: then nobody would know
-// whether it has arrived.
-const pushTime = 2 * time.Minute
+// pushTimeout limits a push. Cancellation does not interrupt a push, because its
+// outcome would then be unknown.
+const pushTimeout = 2 * time.Minute
 
-// lostError says that nobody knows whether a commit has arrived.
-type lostError struct{ why error }
+// unknownOutcomeError means that it is unknown whether a commit reached the branch.
+type unknownOutcomeError struct{ why error }
 
-func (e *lostError) Error() string { return e.why.Error() }
+func (e *unknownOutcomeError) Error() string { return e.why.Error() }
 
-// put brings values to the branch with a commit that has the mark m. It gives the
-// mark of the newest commit of the attempt, also when that was made before; without
-// a name there is none, because the values are there already. Without a setter the
-// commit is empty.
-func (x *change) put(ctx context.Context, m mark, to setter) (mark, error) {
-	var last error // of the push before
+// commitAndPush pushes a commit that sets the values and has the record m. It returns
+// the record of the attempt's newest commit, even if that was made earlier. Its Commit
+// is "" if the values were already set. With a nil setter, the commit is empty.
+func (x *change) commitAndPush(ctx context.Context, m commitRecord, to setter) (commitRecord, error) {
+	var last error // the error of the previous push
 	for try := 0; ; try++ {
-		before, done, err := x.begun(ctx, m)
+		before, done, err := x.findAttemptCommit(ctx, m)
 		if _, old := errors.AsType[*deploy.Failure](err); err != nil && !old && last != nil {
-			return m, &lostError{fmt.Errorf("%w; whether it has arrived is unknown: %w", last, err)}
+			return m, &unknownOutcomeError{fmt.Errorf("%w; whether it has arrived is unknown: %w", last, err)}
 		}
 		if err != nil || done {
 			return before, err
 		}
-		if try == pushes {
+		if try == maxPushAttempts {
 			return m, last
 		}
 		commit, err := x.commit(ctx, &m, to)
 		if err == nil {
-			err = ctx.Err() // the last moment at which a cancel still counts
+			err = ctx.Err() // the last point at which cancellation takes effect
 		}
 		if err != nil || commit == "" {
 			return m, err
@@ -63,98 +62,98 @@ func (x *change) put(ctx context.Context, m mark, to setter) (mark, error) {
 	}
 }
 
-// begun looks for an earlier commit of the attempt, and refuses one that is older
-// than the latest deployment.
-func (x *change) begun(ctx context.Context, m mark) (mark, bool, error) {
-	all, err := x.marks(ctx, x.since())
+// findAttemptCommit looks for an earlier commit of the attempt. It rejects an attempt
+// that is older than the latest deployment.
+func (x *change) findAttemptCommit(ctx context.Context, m commitRecord) (commitRecord, bool, error) {
+	all, err := x.readRecords(ctx, x.historyStart())
 	if err != nil {
 		return m, false, err
 	}
-	i := slices.IndexFunc(all, func(o mark) bool { return o.Task == m.Task })
+	i := slices.IndexFunc(all, func(o commitRecord) bool { return o.Task == m.Task })
 	if i >= 0 && all[i].Commit != m.Reverts {
 		return all[i], true, nil
 	}
-	if slices.ContainsFunc(all, func(o mark) bool { return m.Fence.Before(o.Fence) }) {
+	if slices.ContainsFunc(all, func(o commitRecord) bool { return m.Fence.Before(o.Fence) }) {
 		return m, false, driver.Stale(x.request)
 	}
 	return m, false, nil
 }
 
-// since is before the first commit that the attempt can have made, and before any
-// that has a higher fence.
-func (x *change) since() time.Time {
+// historyStart returns a time before the attempt's earliest possible commit, and before
+// any commit with a higher fence.
+func (x *change) historyStart() time.Time {
 	issued := x.request.Job.Issued
-	if x.request.Job.Mode == events.ModeStatus { // of an attempt that was issued before
+	if x.request.Job.Mode == events.ModeStatus { // the lost attempt was issued earlier
 		return issued.AddDate(0, -1, 0)
 	}
-	return issued.Add(-time.Hour) // clocks differ
+	return issued.Add(-time.Hour) // allow for clock skew
 }
 
-// commit makes a commit after the newest one, and completes its mark.
-func (x *change) commit(ctx context.Context, m *mark, to setter) (string, error) {
+// commit creates a commit on the tip of the branch, and fills in its record.
+func (x *change) commit(ctx context.Context, m *commitRecord, to setter) (string, error) {
 	if to == nil {
-		return x.branch.Commit(ctx, x.author, x.message(*m), "", nil)
+		return x.branch.Commit(ctx, x.author, x.commitMessage(*m), "", nil)
 	}
-	changed, err := x.edit(ctx, m, to)
+	changed, err := x.editFiles(ctx, m, to)
 	if err != nil || changed == nil {
 		return "", err
 	}
 	return x.commitFiles(ctx, *m, changed)
 }
 
-// commitFiles makes the commit of a mark, and logs the values that it changes.
-func (x *change) commitFiles(ctx context.Context, m mark, files map[string][]byte) (string, error) {
-	for _, p := range x.places {
+// commitFiles creates the commit for a record, and logs the values that it changes.
+func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[string][]byte) (string, error) {
+	for _, p := range x.locations {
 		if was, now := m.Was[p.name], m.Now[p.name]; was != now {
 			x.to.Note(fmt.Sprintf("%s: %s becomes %s", p.File, was, now))
 		}
 	}
-	return x.branch.CommitFiles(ctx, x.author, x.message(m), files)
+	return x.branch.CommitFiles(ctx, x.author, x.commitMessage(m), files)
 }
 
-// edit gives the files at the tip that get other values, and puts the values into
-// the mark. It gives nil if they are all there.
-func (x *change) edit(ctx context.Context, m *mark, to setter) (changed map[string][]byte, err error) {
+// editFiles returns the new content of the files that change, and stores the old and
+// new values in m. It returns nil if all values are already set.
+func (x *change) editFiles(ctx context.Context, m *commitRecord, to setter) (changed map[string][]byte, err error) {
 	m.Was, m.Now = map[string]string{}, map[string]string{}
 	files := map[string][]byte{}
-	for _, p := range x.places {
+	for _, p := range x.locations {
 		file, ok := files[p.File]
 		if !ok {
 			if file, err = x.branch.File(ctx, p.File); err != nil {
 				return nil, err
 			}
 		}
-		if file, m.Was[p.name], m.Now[p.name], err = x.set(file, p, to); err != nil {
+		if file, m.Was[p.name], m.Now[p.name], err = x.setValue(file, p, to); err != nil {
 			return nil, err
 		}
 		if m.Was[p.name] != m.Now[p.name] {
 			files[p.File], changed = file, files
 		}
 	}
-	for _, p := range x.places {
-		if file, ok := files[p.File]; ok && len(x.places) > 1 {
-			if _, is, _, err := x.set(file, p, keep); err == nil && is != m.Now[p.name] {
-				return nil, p.misplaced("another artifact sets the same value")
+	for _, p := range x.locations {
+		if file, ok := files[p.File]; ok && len(x.locations) > 1 {
+			if _, is, _, err := x.setValue(file, p, keepValue); err == nil && is != m.Now[p.name] {
+				return nil, p.noValueError("another artifact sets the same value")
 			}
 		}
 	}
 	return changed, x.checkKept(ctx, changed)
 }
 
-// push pushes a commit. After a failure that may pass it fetches what is there.
+// push pushes a commit. After a retryable failure, it fetches the branch.
 func (x *change) push(ctx context.Context, commit string) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pushTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pushTimeout)
 	defer cancel()
 	err := x.branch.Push(ctx, commit)
 	e, ok := errors.AsType[*events.TaskError](err)
 	if err == nil || ok && !e.Retryable {
 		return err
 	}
-	if e != nil && e.Code == gitsrc.CodeOvertaken { // all who were refused come back
+	if e != nil && e.Code == gitsrc.CodeOvertaken { // jitter, because every rejected pusher retries
 		time.Sleep(rand.N(100 * time.Millisecond))
 	}
 	if lost := x.branch.Fetch(ctx); lost != nil {
-		return &lostError{fmt.Errorf("%v; whether it has arrived is unknown: %w", err, lost)}
+		return &unknownOutcomeError{fmt.Errorf("%v; whether it has arrived is unknown: %w", err, lost)}
 	}
 	return err
 }

@@ -21,48 +21,48 @@ import (
 // config is the "git" part of an environment's target.
 type config struct {
 	Repository string            `json:"repository,omitempty"`
-	Branch     string            `json:"branch,omitempty"` // the repository's own when empty
+	Branch     string            `json:"branch,omitempty"` // the default branch if empty
 	File       string            `json:"file,omitempty"`
 	At         string            `json:"at,omitempty"`     // the path to the value in File; see place
-	Value      string            `json:"value,omitempty"`  // what is set there, with variables; by default the digest or the image
+	Value      string            `json:"value,omitempty"`  // the value to set, with variables; defaults to the digest or the image
 	Author     string            `json:"author,omitempty"` // of the commits, "Name <address>"
-	URL        string            `json:"url,omitempty"`    // where the application answers
+	URL        string            `json:"url,omitempty"`    // the application's URL
 	Live       *live             `json:"live,omitempty"`
 	Env        map[string]string `json:"env,omitempty"` // variables for Value and Live
-	// Artifacts has the place of each named artifact.
+	// Artifacts holds the location of each named artifact.
 	Artifacts map[string]place `json:"artifacts,omitempty"`
-	// MergeRequest brings commits by merge requests instead of pushes.
+	// MergeRequest makes commits go through merge requests instead of direct pushes.
 	MergeRequest *mergeRequest `json:"mergeRequest,omitempty"`
 
 	author *mail.Address
 }
 
-// mergeRequest says how merge requests are made.
+// mergeRequest configures how merge requests are opened.
 type mergeRequest struct {
 	Token     string `json:"token,omitempty"`     // a reference, as for secrets
-	Forge     string `json:"forge,omitempty"`     // its kind; that of Repository's host when empty
-	URL       string `json:"url,omitempty"`       // of the forge; the host of Repository when empty
-	AutoMerge bool   `json:"autoMerge,omitempty"` // the forge merges them when its rules are met
-	Undo      string `json:"undo,omitempty"`      // "push": what is taken back needs no request
+	Forge     string `json:"forge,omitempty"`     // the Git provider; inferred from Repository's host if empty
+	URL       string `json:"url,omitempty"`       // the provider's URL; defaults to Repository's host
+	AutoMerge bool   `json:"autoMerge,omitempty"` // the provider merges a request once its rules pass
+	Undo      string `json:"undo,omitempty"`      // "push": rollbacks skip the merge request
 }
 
-// live says how to ask whether the environment runs what is on the branch.
+// live configures how to check that the environment runs what is on the branch.
 type live struct {
-	URL      string   `json:"url,omitempty"`      // answers 2xx
-	Contains string   `json:"contains,omitempty"` // stands in the answer; with variables
-	Command  []string `json:"command,omitempty"`  // instead: ends with 0
+	URL      string   `json:"url,omitempty"`      // must respond with 2xx
+	Contains string   `json:"contains,omitempty"` // must appear in the response; may use variables
+	Command  []string `json:"command,omitempty"`  // replaces URL; must exit with 0
 }
 
 const undoPush = "push"
 
 const defaultAuthor = "Penstock <penstock@localhost>"
 
-// read reads what r says of its target, and reports everything that is wrong.
-func read(r deploy.Request, commands bool) (config, error) {
+// parseConfig parses the target of r and returns all validation errors.
+func parseConfig(r deploy.Request, commands bool) (config, error) {
 	var c config
 	err := deploy.Decode(r.Target, &c)
 	if err == nil {
-		err = errors.Join(c.problems(r, commands)...)
+		err = errors.Join(c.validate(r, commands)...)
 	}
 	if err != nil {
 		return c, driver.Invalid(r, "git", err)
@@ -80,8 +80,8 @@ func read(r deploy.Request, commands bool) (config, error) {
 	return c, nil
 }
 
-func (c config) problems(r deploy.Request, commands bool) (errs []error) {
-	if c.Repository == "" || slices.ContainsFunc(c.placesOf(r), func(p place) bool { return p.File == "" }) {
+func (c config) validate(r deploy.Request, commands bool) (errs []error) {
+	if c.Repository == "" || slices.ContainsFunc(c.locationsOf(r), func(p place) bool { return p.File == "" }) {
 		errs = append(errs, errors.New("repository and file are needed: the YAML file on a branch that the environment follows"))
 	}
 	if why, hint := targets.Strategy("git", r.Target, r.Strategy); r.Undo == "" && why != "" {
@@ -103,15 +103,15 @@ func (c config) problems(r deploy.Request, commands bool) (errs []error) {
 			errs = append(errs, fmt.Errorf("mergeRequest.undo: %q is not %q; without it, what is taken back is a merge request, too", m.Undo, undoPush))
 		}
 	}
-	errs = append(errs, c.Live.problem("", commands))
+	errs = append(errs, c.Live.validate("", commands))
 	for _, name := range slices.Sorted(maps.Keys(c.Artifacts)) {
-		errs = append(errs, c.Artifacts[name].Live.problem("artifacts."+name+".", commands))
+		errs = append(errs, c.Artifacts[name].Live.validate("artifacts."+name+".", commands))
 	}
 	return errs
 }
 
-// problem says what is wrong with a live check; prefix leads to it in the target.
-func (l *live) problem(prefix string, commands bool) error {
+// validate checks the settings of a live check. prefix is its path in the target.
+func (l *live) validate(prefix string, commands bool) error {
 	if l == nil {
 		return nil
 	}
@@ -129,8 +129,8 @@ func (l *live) problem(prefix string, commands bool) error {
 	return nil
 }
 
-// variables are what Value and Live can use, for a place and the value that the
-// file has there.
+// variables returns the variables available to Value and Live, for a location and its
+// value in the file.
 func (x *change) variables(p place, value string) map[string]string {
 	r := x.request
 	r.Artifact = p.artifact
@@ -141,7 +141,7 @@ func (x *change) variables(p place, value string) map[string]string {
 	return all
 }
 
-// cutImage gives the name and the digest of an artifact.
+// cutImage splits an artifact into its image name and digest.
 func cutImage(artifact string) (name, digest string) {
 	digest = events.ArtifactDigest(artifact)
 	return strings.TrimSuffix(strings.TrimSuffix(artifact, digest), "@"), digest

@@ -12,19 +12,19 @@ import (
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 )
 
-// Settle implements driver.Environment. If there is no
-// commit of it, an empty one keeps that worker from pushing one later.
+// Settle implements driver.Environment. If the attempt has no commit, Settle pushes an
+// empty one, which keeps the lost worker from pushing later.
 func (x *change) Settle(ctx context.Context) events.Result {
-	if x.byRequest(x.mark()) {
+	if x.needsMergeRequest(x.newRecord()) {
 		m, err := x.resume(ctx)
-		return x.judge(ctx, m, err)
+		return x.resultFor(ctx, m, err)
 	}
-	over := x.mark()
-	over.Artifact, over.Version, over.Reverts = "", nil, nothing
-	m, err := x.put(ctx, over, nil)
+	over := x.newRecord()
+	over.Artifact, over.Version, over.Reverts = "", nil, revertsNothing
+	m, err := x.commitAndPush(ctx, over, nil)
 	refused, _ := errors.AsType[*events.TaskError](err)
 	older, _ := errors.AsType[*deploy.Failure](err)
-	if refused != nil && refused.Code == gitsrc.CodePushRefused || older != nil { // the lost worker will be, too
+	if refused != nil && refused.Code == gitsrc.CodePushRefused || older != nil { // the lost worker's push would be rejected too
 		m, err = over, nil
 	}
 	if err != nil {
@@ -32,21 +32,21 @@ func (x *change) Settle(ctx context.Context) events.Result {
 	}
 	if m.Reverts != "" {
 		lost := &deploy.Failure{Code: "not_started", Message: "the worker was lost, and nothing of its deployment is on the branch", Retryable: true}
-		return driver.WithServed(driver.Untouched(context.WithoutCancel(ctx), lost), m.Reverts != nothing)
+		return driver.WithServed(driver.Untouched(context.WithoutCancel(ctx), lost), m.Reverts != revertsNothing)
 	}
 	return driver.WithServed(x.settlePushed(ctx, m), true)
 }
 
 // settlePushed continues an attempt whose commit is on the branch.
-func (x *change) settlePushed(ctx context.Context, m mark) events.Result {
-	switch err := x.await(ctx, m); {
+func (x *change) settlePushed(ctx context.Context, m commitRecord) events.Result {
+	switch err := x.awaitLive(ctx, m); {
 	case err == nil:
-		return x.succeeded(ctx, m)
+		return x.successResult(ctx, m)
 	case ctx.Err() != nil:
 		return workers.Interrupted(ctx)
 	case x.request.Undo != "":
 		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("the worker was lost after it had pushed %.12s, and %v; look, and then free the environment", m.Commit, err))
 	default:
-		return x.back(ctx, m, err)
+		return x.rollBack(ctx, m, err)
 	}
 }

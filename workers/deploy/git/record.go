@@ -13,23 +13,24 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// mark is what a commit says of the deployment that made it.
-type mark struct {
-	Commit       string // its name; "" where none was needed
+// commitRecord describes the deployment that made a commit. It is stored in the
+// commit's trailers.
+type commitRecord struct {
+	Commit       string // the commit ID; "" if no commit was needed
 	Installation string
 	Run, Task    string
 	Fence        events.Fence
-	Artifact     string            // that a deployment brings; "" for an undo
-	Version      driver.Version    // the artifacts that it sets, by the name of their place
-	Was, Now     map[string]string // the values before and since, likewise
-	// Reverts says that the attempt is over without an effect: it is the commit that
-	// is taken back, or nothing if there was none.
+	Artifact     string            // the deployed artifact; "" for a rollback
+	Version      driver.Version    // the artifacts that it sets, by location name
+	Was, Now     map[string]string // the old and new values, by location name
+	// Reverts is set if the attempt ended with no effect. It is the reverted commit, or
+	// revertsNothing if there was none.
 	Reverts string
 }
 
-const nothing = "nothing"
+const revertsNothing = "nothing"
 
-// trailers of a commit. The first one is how commits of an environment are found.
+// Commit trailers. The first one is used to find an environment's commits.
 const (
 	trailerEnvironment = "Penstock-Environment"
 	trailerRun         = "Penstock-Run"
@@ -43,13 +44,13 @@ const (
 	namedSuffix = "-Named"
 )
 
-// message is the whole message of the commit.
-func (x *change) message(m mark) string {
+// commitMessage returns the full commit message for a record.
+func (x *change) commitMessage(m commitRecord) string {
 	r, short := x.request, events.ShortArtifact
 	var subject, body string
 	version := x.version(r).String()
 	switch {
-	case m.Reverts == nothing:
+	case m.Reverts == revertsNothing:
 		subject, body = "Give up a deployment to "+r.Environment, "Its worker was lost before it had changed anything. This commit is empty: it keeps that worker from going on."
 	case m.Reverts != "":
 		subject, body = "Take "+version+" back from "+r.Environment, "This reverts commit "+m.Reverts+"."
@@ -87,8 +88,9 @@ func namedTrailers(trailer string, values map[string]string) (lines []string) {
 	return lines
 }
 
-// recorded returns the artifact that the newest deployment of a value at a place had, or "".
-func recorded(marks []mark, p place, value string) string {
+// recordedArtifact returns the artifact of the newest deployment that set a value at a
+// location, or "".
+func recordedArtifact(marks []commitRecord, p place, value string) string {
 	for _, m := range marks {
 		if artifact := m.Version[p.name]; artifact != "" && m.Now[p.name] == value {
 			return artifact
@@ -97,9 +99,9 @@ func recorded(marks []mark, p place, value string) string {
 	return ""
 }
 
-// parseMark reads the trailers of a message.
-func parseMark(commit, message string) mark {
-	m, at := mark{Commit: commit}, map[string]string{}
+// parseRecord parses the trailers of a commit message.
+func parseRecord(commit, message string) commitRecord {
+	m, at := commitRecord{Commit: commit}, map[string]string{}
 	named := map[string]map[string]string{trailerArtifact: {}, trailerWas: {}, trailerNow: {}}
 	for line := range strings.SplitSeq(message, "\n") {
 		if key, value, ok := strings.Cut(line, ": "); ok {
@@ -117,15 +119,15 @@ func parseMark(commit, message string) mark {
 	}
 	m.Run, m.Artifact, m.Reverts = at[trailerRun], at[trailerArtifact], at[trailerReverts]
 	m.Version, m.Was, m.Now = named[trailerArtifact], named[trailerWas], named[trailerNow]
-	_, _ = fmt.Sscanf(at[trailerTask], "%s %d.%d %s", &m.Task, &m.Fence.Grant, &m.Fence.Version, &m.Installation) // what is missing is no mark of ours
+	_, _ = fmt.Sscanf(at[trailerTask], "%s %d.%d %s", &m.Task, &m.Fence.Grant, &m.Fence.Version, &m.Installation) // a commit with missing fields is not one of ours
 	return m
 }
 
-// marks gives those of this environment since a time, the newest first.
-func (x *change) marks(ctx context.Context, since time.Time) (list []mark, err error) {
+// readRecords returns this environment's records since a time, newest first.
+func (x *change) readRecords(ctx context.Context, since time.Time) (list []commitRecord, err error) {
 	commits, messages, err := x.branch.Messages(ctx, trailerEnvironment+": "+x.request.Environment, since)
 	for i, commit := range commits {
-		if m := parseMark(commit, messages[i]); m.Installation == x.engine.Installation {
+		if m := parseRecord(commit, messages[i]); m.Installation == x.engine.Installation {
 			list = append(list, m)
 		}
 	}

@@ -17,66 +17,66 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestADeploymentIsAMergeRequest(t *testing.T) {
-	f := newForge(t)
-	f.look = func(p *pull) {
+func TestMergeRequest_Deploy(t *testing.T) {
+	f := newFakeGitHub(t)
+	f.onPoll = func(p *pull) {
 		if p.title != "Deploy shop@sha256:111111111111 to production" || !strings.HasPrefix(p.text, "https://penstock.acme.example/runs/run-1\n") || !strings.Contains(p.text, "\nPenstock-Run: run-1\n") {
 			t.Errorf("%s\n%s", p.title, p.text)
 		}
 		f.merge(p, "--squash")
 	}
-	f.must(bring(v1))
-	f.must(bring(v1)) // it is there already
-	f.clean(1)
-	f.look, f.target["mergeRequest"].(map[string]any)["autoMerge"] = nil, true
-	if r := f.must(bring(v2)); r.Outputs["previous"] != v1 {
+	f.mustDo(deployInputs(v1))
+	f.mustDo(deployInputs(v1)) // already deployed
+	f.wantCleanedUp(1)
+	f.onPoll, f.target["mergeRequest"].(map[string]any)["autoMerge"] = nil, true
+	if r := f.mustDo(deployInputs(v2)); r.Outputs["previous"] != v1 {
 		t.Errorf("%v", r.Outputs)
 	}
-	f.must(undo(v2, v1))
-	if f.clean(3); !strings.Contains(f.show(file), v1[27:]) {
+	f.mustDo(undo(v2, v1))
+	if f.wantCleanedUp(3); !strings.Contains(f.show(file), v1[27:]) {
 		t.Error(f.show(file))
 	}
 }
 
-func TestARequestThatIsClosedFailsTheDeployment(t *testing.T) {
-	f := newForge(t)
-	f.look = func(p *pull) { p.state = "closed" }
-	if r := f.do(t.Context(), f.job(bring(v1))); r.Outcome != events.Failed || r.Error.Code != "not_merged" || !strings.Contains(r.Error.Message, "/acme/clusters/pull/1 was closed") || !undone(r) || f.commits() != "1" {
+func TestMergeRequest_ClosedFailsDeployment(t *testing.T) {
+	f := newFakeGitHub(t)
+	f.onPoll = func(p *pull) { p.state = "closed" }
+	if r := f.do(t.Context(), f.job(deployInputs(v1))); r.Outcome != events.Failed || r.Error.Code != "not_merged" || !strings.Contains(r.Error.Message, "/acme/clusters/pull/1 was closed") || !undone(r) || f.commits() != "1" {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
-	f.clean(1)
+	f.wantCleanedUp(1)
 	ctx, cancel := context.WithCancelCause(t.Context())
-	f.look = func(*pull) { cancel(workers.ErrCancelled) }
-	if r := f.do(ctx, f.job(bring(v1))); r.Outcome != events.Cancelled || !undone(r) || f.commits() != "1" {
+	f.onPoll = func(*pull) { cancel(workers.ErrCancelled) }
+	if r := f.do(ctx, f.job(deployInputs(v1))); r.Outcome != events.Cancelled || !undone(r) || f.commits() != "1" {
 		t.Errorf("cancelled: %s %+v", r.Outcome, r.Error)
 	}
-	f.clean(2)
+	f.wantCleanedUp(2)
 }
 
-func TestAConflictMakesTheBranchAnew(t *testing.T) {
-	f := newForge(t)
+func TestMergeRequest_ConflictRecreatesBranch(t *testing.T) {
+	f := newFakeGitHub(t)
 	theirs := strings.Replace(kustomization, "sha256:0", "sha256:9", 1)
-	f.look = func(p *pull) {
+	f.onPoll = func(p *pull) {
 		switch {
 		case f.commits() == "1":
 			f.push(map[string]string{file: theirs})
 		case f.git("merge-base", "main", p.from) == f.git("rev-parse", "main"):
-			f.agree(p)
+			f.mergeAsIs(p)
 		}
 	}
-	if f.must(bring(v1)); f.show(file) != strings.TrimSpace(strings.Replace(theirs, "sha256:9", v1[27:], 1)) {
+	if f.mustDo(deployInputs(v1)); f.show(file) != strings.TrimSpace(strings.Replace(theirs, "sha256:9", v1[27:], 1)) {
 		t.Error(f.show(file))
 	}
-	f.clean(1)
+	f.wantCleanedUp(1)
 }
 
-func TestWhatDoesNotGetLiveIsTakenBackByARequest(t *testing.T) {
-	long(t)
-	f := newForge(t)
-	f.look = f.agree
+func TestMergeRequest_FailedLiveCheckReverts(t *testing.T) {
+	skipSlow(t)
+	f := newFakeGitHub(t)
+	f.onPoll = f.mergeAsIs
 	f.stuck.Store(true)
 	ctx, cancel := context.WithCancelCause(t.Context())
-	job := f.job(bring(v2))
+	job := f.job(deployInputs(v2))
 	job.Progress = func(line string) {
 		if strings.Contains(line, "does not contain sha256:222") {
 			cancel(workers.ErrTimeout)
@@ -86,32 +86,32 @@ func TestWhatDoesNotGetLiveIsTakenBackByARequest(t *testing.T) {
 	if r := f.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || f.git("rev-parse", "main:"+file) != before {
 		t.Errorf("%s %+v\n%s", r.Outcome, r.Error, f.git("log", "main"))
 	}
-	if f.clean(2); !strings.HasPrefix(f.pulls[1].title, "Take shop@sha256:222222222222 back") {
+	if f.wantCleanedUp(2); !strings.HasPrefix(f.pulls[1].title, "Take shop@sha256:222222222222 back") {
 		t.Error(f.pulls[1].title)
 	}
 }
 
-func TestALostWorkersRequestIsFoundAgain(t *testing.T) {
-	f := newForge(t)
-	job := f.job(bring(v1))
+func TestMergeRequest_ResumedAfterLostWorker(t *testing.T) {
+	f := newFakeGitHub(t)
+	job := f.job(deployInputs(v1))
 	ctx, stop := context.WithCancelCause(t.Context())
-	f.look = func(*pull) { stop(workers.ErrStopping) }
+	f.onPoll = func(*pull) { stop(workers.ErrStopping) }
 	if r := f.do(ctx, job); r.Outcome != events.Failed || r.Error.Code != events.CodeWorkerStopped || undone(r) {
 		t.Fatalf("%s %+v", r.Outcome, r.Error)
 	}
-	f.look = func(p *pull) { f.merge(p, "--squash") }
-	if r := f.lost(job); r.Outcome != events.Succeeded {
+	f.onPoll = func(p *pull) { f.merge(p, "--squash") }
+	if r := f.settleLost(job); r.Outcome != events.Succeeded {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
-	f.clean(1)
+	f.wantCleanedUp(1)
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		return // the branch alone has the same rules for those that come late
+		return // the rules for late workers are the same as with direct pushes
 	}
 	if r := f.do(t.Context(), job); r.Outcome != events.Succeeded {
 		t.Errorf("the attempt comes again: %s %+v", r.Outcome, r.Error)
 	}
-	late := f.job(bring(v2))
-	if r := f.lost(late); r.Outcome != events.Failed || !undone(r) {
+	late := f.job(deployInputs(v2))
+	if r := f.settleLost(late); r.Outcome != events.Failed || !undone(r) {
 		t.Errorf("it was not begun: %s %+v", r.Outcome, r.Error)
 	}
 	if r := f.do(t.Context(), late); r.Outcome != events.Failed || !undone(r) || len(f.pulls) != 1 {
@@ -119,32 +119,32 @@ func TestALostWorkersRequestIsFoundAgain(t *testing.T) {
 	}
 }
 
-func TestWhatAnEarlierDeploymentHasLeftIsClosed(t *testing.T) {
-	long(t)
-	f := newForge(t)
+func TestMergeRequest_ClosesSuperseded(t *testing.T) {
+	skipSlow(t)
+	f := newFakeGitHub(t)
 	ctx, stop := context.WithCancelCause(t.Context())
-	f.look = func(*pull) { stop(workers.ErrStopping) }
-	old := f.job(bring(v1))
+	f.onPoll = func(*pull) { stop(workers.ErrStopping) }
+	old := f.job(deployInputs(v1))
 	f.do(ctx, old)
-	f.look = func(p *pull) {
+	f.onPoll = func(p *pull) {
 		if p.number == 1 {
 			return
 		}
-		if f.look = f.agree; f.pulls[0].state != "closed" {
+		if f.onPoll = f.mergeAsIs; f.pulls[0].state != "closed" {
 			t.Errorf("the earlier request is %s", f.pulls[0].state)
 		}
 	}
-	f.must(bring(v2))
-	f.clean(2)
+	f.mustDo(deployInputs(v2))
+	f.wantCleanedUp(2)
 	if r := f.do(t.Context(), old); r.Outcome != events.Failed || r.Error.Code != "stale_fence" || !undone(r) {
 		t.Errorf("the earlier deployment comes late: %s %+v", r.Outcome, r.Error)
 	}
 }
 
-func TestAForgeThatIsAwayIsWaitedFor(t *testing.T) {
-	long(t)
-	f := newForge(t)
-	f.look = f.agree
+func TestMergeRequest_WaitsOutProviderOutage(t *testing.T) {
+	skipSlow(t)
+	f := newFakeGitHub(t)
+	f.onPoll = f.mergeAsIs
 	asked := 0
 	f.fail = func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") != "Bearer ghp_1" {
@@ -152,7 +152,7 @@ func TestAForgeThatIsAwayIsWaitedFor(t *testing.T) {
 		}
 		asked++
 		status := map[int]int{1: 502, 3: 503, 4: 429, 6: 500}[asked]
-		if r.Method == http.MethodPost { // its answer is lost
+		if r.Method == http.MethodPost { // the response is lost
 			f.mux.ServeHTTP(httptest.NewRecorder(), r)
 			status = 502
 		}
@@ -162,12 +162,12 @@ func TestAForgeThatIsAwayIsWaitedFor(t *testing.T) {
 		}
 		return status != 0
 	}
-	f.must(bring(v1))
-	f.clean(1)
+	f.mustDo(deployInputs(v1))
+	f.wantCleanedUp(1)
 }
 
-func TestAWrongForgeIsTold(t *testing.T) {
-	f := newForge(t)
+func TestMergeRequest_InvalidProviderIsReported(t *testing.T) {
+	f := newFakeGitHub(t)
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a forge without the repository was asked") }))
 	defer other.Close()
 	for want, change := range map[string]func(m map[string]any){
@@ -183,9 +183,9 @@ func TestAWrongForgeIsTold(t *testing.T) {
 		m := map[string]any{"forge": "github", "token": "env:GITHUB_TOKEN"}
 		change(m)
 		f.target["mergeRequest"] = m
-		if r := f.do(t.Context(), f.job(bring(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, want) || !undone(r) {
+		if r := f.do(t.Context(), f.job(deployInputs(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, want) || !undone(r) {
 			t.Errorf("%s: %s %+v", want, r.Outcome, r.Error)
 		}
 	}
-	f.clean(0)
+	f.wantCleanedUp(0)
 }

@@ -14,20 +14,21 @@ import (
 // anyImage is the path to all images in a manifest.
 const anyImage = "..image"
 
-// place is where the value of one artifact is on the branch.
+// place is the location of one artifact's value on the branch.
 type place struct {
 	File  string `json:"file,omitempty"`
 	At    string `json:"at,omitempty"`
 	Value string `json:"value,omitempty"`
 	Live  *live  `json:"live,omitempty"`
 
-	name     string // its key under artifacts; "" for the target's own place
-	artifact string // that is to be there; "" if an undo removes it
+	name     string // its key under artifacts; "" for the target's top-level location
+	artifact string // the desired artifact; "" if a rollback removes it
 	image    string // the name of the image that belongs there; "" for a file
 }
 
-// place returns the place of a name, for an artifact that replaces or is replaced by other.
-func (c config) place(name, artifact, other string) place {
+// locationFor returns the location of a name, for an artifact that replaces or is
+// replaced by other.
+func (c config) locationFor(name, artifact, other string) place {
 	p := place{At: c.At, Value: c.Value}
 	if name != "" {
 		p = c.Artifacts[name]
@@ -37,7 +38,7 @@ func (c config) place(name, artifact, other string) place {
 	return p
 }
 
-// version returns the artifacts that r sets, by the names of their places.
+// version returns the artifacts that r sets, by location name.
 func (c config) version(r deploy.Request) driver.Version {
 	if len(c.Artifacts) == 0 {
 		return driver.Unnamed(r.Artifact)
@@ -45,45 +46,45 @@ func (c config) version(r deploy.Request) driver.Version {
 	return driver.Listed(r)
 }
 
-// placesOf returns the places of the artifacts that r sets, sorted by name.
-func (c config) placesOf(r deploy.Request) (places []place) {
+// locationsOf returns the locations of the artifacts that r sets, sorted by name.
+func (c config) locationsOf(r deploy.Request) (places []place) {
 	version := c.version(r)
 	if len(version) == 0 && len(c.Artifacts) == 0 {
-		return []place{c.place("", "", r.Undo)}
+		return []place{c.locationFor("", "", r.Undo)}
 	}
 	for _, name := range version.Names() {
-		places = append(places, c.place(name, version[name], r.Undo))
+		places = append(places, c.locationFor(name, version[name], r.Undo))
 	}
 	return places
 }
 
-// keptPlaces returns the places of the names that r keeps.
-func (c config) keptPlaces(r deploy.Request) (places []place) {
+// keptLocations returns the locations of the names that r keeps.
+func (c config) keptLocations(r deploy.Request) (places []place) {
 	for _, name := range r.Keep {
 		if _, ok := c.Artifacts[name]; ok {
-			places = append(places, c.place(name, r.Artifacts[name], ""))
+			places = append(places, c.locationFor(name, r.Artifacts[name], ""))
 		}
 	}
 	return places
 }
 
-// primary returns the place of the artifact that the result reports.
+// primary returns the location of the artifact that the result reports.
 func (x *change) primary() place {
 	name := ""
 	if len(x.Artifacts) > 0 {
 		name = driver.Primary(x.request)
 	}
-	return x.place(name, x.request.Artifact, x.request.Undo)
+	return x.locationFor(name, x.request.Artifact, x.request.Undo)
 }
 
-// paths are where the value may be, the most certain first.
+// paths returns the candidate paths of the value, most specific first.
 func (p place) paths() ([]string, error) {
 	if p.At != "" {
 		return []string{p.At}, nil
 	}
 	name := driver.Untagged(p.image)
 	if name == "" {
-		return nil, p.misplaced("the artifact is no image, so nobody knows which value it is for")
+		return nil, p.noValueError("the artifact is no image, so nobody knows which value it is for")
 	}
 	return []string{
 		"images[newName=" + name + "].digest", "images[name=" + name + "].digest", // of a Kustomization
@@ -91,30 +92,31 @@ func (p place) paths() ([]string, error) {
 	}, nil
 }
 
-// setter gives the value that is to be at a path of a place, for the one that is there.
+// setter returns the new value for a path of a location, given the current one.
 type setter func(p place, path, was string) (string, error)
 
-// keep is the setter that only reads.
-func keep(_ place, _, was string) (string, error) { return was, nil }
+// keepValue is a setter that changes nothing, for reading values.
+func keepValue(_ place, _, was string) (string, error) { return was, nil }
 
-// set gives the file with other values at a place. All that are set were the same before.
-func (x *change) set(file []byte, p place, to setter) (changed []byte, was, now string, err error) {
+// setValue returns the file with the values at a location replaced. All values that
+// match must be equal beforehand.
+func (x *change) setValue(file []byte, p place, to setter) (changed []byte, was, now string, err error) {
 	paths, err := p.paths()
 	if err != nil {
 		return nil, "", "", err
 	}
 	for _, path := range paths {
 		found := false
-		changed, err = x.edits(file, path, func(value string) (string, error) {
+		changed, err = x.editYAML(file, path, func(value string) (string, error) {
 			if path == anyImage && p.At == "" && driver.Untagged(value) != driver.Untagged(p.image) {
 				return value, nil
 			}
 			if found && value != was {
-				return "", p.misplaced(fmt.Sprintf("there are different values, %q and %q", was, value))
+				return "", p.noValueError(fmt.Sprintf("there are different values, %q and %q", was, value))
 			}
 			next, err := to(p, path, value)
 			if err == nil && strings.ContainsFunc(value+next, unicode.IsControl) {
-				err = p.misplaced(fmt.Sprintf("a value has no line ends: %q, %q", value, next))
+				err = p.noValueError(fmt.Sprintf("a value has no line ends: %q, %q", value, next))
 			}
 			found, was, now = true, value, next
 			return next, err
@@ -122,46 +124,47 @@ func (x *change) set(file []byte, p place, to setter) (changed []byte, was, now 
 		if f, ok := errors.AsType[*deploy.Failure](err); ok {
 			err = f
 		} else if err != nil {
-			err = p.misplaced(err.Error())
+			err = p.noValueError(err.Error())
 		}
 		if err != nil || found {
 			return changed, was, now, err
 		}
 	}
-	return nil, "", "", x.absent(file, p, paths)
+	return nil, "", "", x.missingValueError(file, p, paths)
 }
 
-// absent says that there is nothing at the paths, or that only the last key is missing.
-func (x *change) absent(file []byte, p place, paths []string) error {
+// missingValueError reports that none of the paths exists, or that only the last key is
+// missing.
+func (x *change) missingValueError(file []byte, p place, paths []string) error {
 	for _, path := range paths {
 		above, ok := strings.CutSuffix(path, "].digest")
 		there := false
 		if ok {
-			_, _ = x.edits(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the path was read before
+			_, _ = x.editYAML(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the same path was parsed before
 		}
 		if there {
 			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest; write digest: '' there, once", p.File, above)}
 		}
 	}
-	return p.misplaced("there is nothing at " + strings.Join(paths, ", "))
+	return p.noValueError("there is nothing at " + strings.Join(paths, ", "))
 }
 
 const codeNoValue = "no_value"
 
-// misplaced says that the file has no value to set, and why.
-func (p place) misplaced(why string) error {
+// noValueError reports why the file has no value that can be set.
+func (p place) noValueError(why string) error {
 	if p.name != "" {
 		why = "artifact " + p.name + ": " + why
 	}
 	return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s; name the value with at, like images[name=shop].digest or spec.template.spec.containers[name=shop].image", p.File, why)}
 }
 
-// isDigest reports whether a value is a digest alone, or is to be one.
+// isDigest reports whether a value is, or should be, a bare digest.
 func isDigest(path, value string) bool {
 	return strings.HasPrefix(value, "sha256:") || strings.HasSuffix(path, "igest")
 }
 
-// valueOf is the setter for the artifact of a place: its digest, an image, or Value.
+// valueOf is the setter for a location's artifact: its digest, an image, or Value.
 func (x *change) valueOf(p place, path, was string) (string, error) {
 	name, digest := cutImage(p.artifact)
 	switch {
@@ -172,10 +175,11 @@ func (x *change) valueOf(p place, path, was string) (string, error) {
 	case strings.HasSuffix(path, "mage") || strings.ContainsAny(was, "/:@"):
 		return cmp.Or(name, driver.Untagged(was)) + "@" + digest, nil
 	}
-	return "", p.misplaced(fmt.Sprintf("%q is neither a digest nor an image; say with value what is to stand there", was))
+	return "", p.noValueError(fmt.Sprintf("%q is neither a digest nor an image; say with value what is to stand there", was))
 }
 
-// artifactOf is what a value at the place stands for; "" where it names no digest.
+// artifactOf returns the artifact that a value at the location refers to, or "" if the
+// value has no digest.
 func (p place) artifactOf(value string) string {
 	name, digest := cutImage(value)
 	if hex, ok := strings.CutPrefix(digest, "sha256:"); !ok || len(hex) != 64 || p.Value != "" {

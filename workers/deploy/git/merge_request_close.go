@@ -1,0 +1,164 @@
+package git
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/forgeapi"
+	"github.com/penstock-cd/penstock/workers"
+	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
+	"github.com/penstock-cd/penstock/workers/gitsrc"
+)
+
+// handleClosed completes the record of a merged request, or returns a failure for one
+// that was closed without merging.
+func (p *proposal) handleClosed(ctx context.Context, r *forgeapi.MergeRequest) error {
+	if err := p.deleteBranch(ctx); err != nil {
+		p.change.to.Note(fmt.Sprintf("the branch %s is left: %v", p.sourceBranch, err))
+	}
+	if r.State == forgeapi.Closed {
+		return &deploy.Failure{Code: "not_merged", Message: r.URL + " was closed without being merged"}
+	}
+	p.change.to.Progress(r.URL + " is merged")
+	if err := p.branch.Fetch(ctx); err == nil {
+		if m, done, err := p.findAttemptCommit(ctx, p.record); err == nil && done {
+			p.record = m
+			return nil
+		}
+	}
+	if was := parseRecord("", r.Text); len(p.record.Now) == 0 { // the merge has left no commit of ours
+		p.record.Was, p.record.Now = was.Was, was.Now
+	}
+	p.record.Commit = cmp.Or(r.Commit, p.branch.Tip)
+	return nil
+}
+
+// deleteBranch deletes the branch of the request.
+func (p *proposal) deleteBranch(ctx context.Context) error {
+	if p.pushed != "" && p.branch.Put(ctx, p.sourceBranch, p.pushed, "") == nil {
+		return nil
+	}
+	head, err := p.head(ctx)
+	if err == nil && head != nil {
+		err = p.branch.Put(ctx, p.sourceBranch, head.Tip, "")
+	}
+	return err
+}
+
+// abort closes the request because of why, unless it has been merged. It leaves open a
+// request that another worker takes over, or that reverts a deployment.
+func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
+	if cause := context.Cause(ctx); errors.Is(cause, workers.ErrStale) || errors.Is(cause, workers.ErrStopping) {
+		return p.record, &handoffError{why}
+	}
+	if why == errAlreadyApplied {
+		p.record.Commit, why = "", nil
+	}
+	if p.number == 0 && p.checkedTip == "" { // this attempt has no request
+		return p.record, why
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deploy.UndoTime)
+	defer cancel()
+	r, err := p.get(ctx)
+	if err == nil && r != nil && r.State == forgeapi.Open {
+		if p.record.Reverts != "" && why != nil {
+			return p.record, fmt.Errorf("%s takes it back once somebody merges it (%w)", r.URL, why)
+		}
+		closing := p.requests.Close(ctx, r)
+		if r, err = p.get(ctx); err == nil && r.State == forgeapi.Open {
+			err = cmp.Or(closing, errors.New("it is still open"))
+		}
+	}
+	if err == nil && r != nil && r.State == forgeapi.Merged {
+		return p.record, p.handleClosed(ctx, r)
+	}
+	if err == nil {
+		err = p.deleteBranch(ctx)
+	}
+	if err != nil {
+		return p.record, &unknownOutcomeError{fmt.Errorf("%w; the merge request from the branch %s could not be closed, so close it by hand: %w", cmp.Or(why, errAlreadyApplied), p.sourceBranch, err)}
+	}
+	return p.record, why
+}
+
+// closeSuperseded closes the requests that older deployments to the environment left
+// open. It rejects this deployment if a newer one exists.
+func (p *proposal) closeSuperseded(ctx context.Context) error {
+	all, err := p.branch.Beside(ctx, p.branchPrefix())
+	if err != nil {
+		return err
+	}
+	for _, b := range all {
+		m, err := p.tipRecord(ctx, b)
+		switch {
+		case err != nil:
+			return err
+		case b.Name == p.sourceBranch || m.Installation != p.record.Installation:
+			continue
+		case p.record.Fence.Before(m.Fence):
+			return driver.Stale(p.request)
+		}
+		old := &proposal{change: p.change, requests: p.requests, record: m, sourceBranch: b.Name, checkedTip: b.Tip, since: p.since.AddDate(0, -1, 0)}
+		old.record.Reverts = ""
+		if _, err := old.abort(ctx, errAlreadyApplied); err != nil {
+			return err
+		}
+		p.change.to.Note("closed what an earlier deployment had left in the branch " + b.Name)
+	}
+	p.requestBranches, p.fresh = all, true
+	return nil
+}
+
+// resume continues the merge request of an attempt whose worker was lost. If there is
+// none, an empty commit on its branch keeps that worker from opening one later.
+func (x *change) resume(ctx context.Context) (commitRecord, error) {
+	m := x.newRecord()
+	unknown := func(err error) (commitRecord, error) {
+		return m, &unknownOutcomeError{fmt.Errorf("the worker was lost, and what it did is unknown: %w", err)}
+	}
+	before, done, err := x.findAttemptCommit(ctx, m)
+	if _, old := errors.AsType[*deploy.Failure](err); err == nil && done || old {
+		return before, err
+	}
+	if err != nil {
+		return unknown(err)
+	}
+	to, err := x.plan(ctx)
+	if err != nil {
+		return m, err
+	}
+	p, err := x.newProposal(ctx, m, to)
+	if err != nil {
+		return m, err
+	}
+	over := m
+	over.Artifact, over.Version, over.Reverts = "", nil, revertsNothing
+	for range maxPushAttempts {
+		r, err := p.get(ctx)
+		if err != nil {
+			return unknown(err)
+		}
+		head, err := p.head(ctx)
+		if err != nil {
+			return unknown(err)
+		}
+		if r != nil || head != nil {
+			return p.run(ctx)
+		}
+		commit, err := p.branch.Commit(ctx, p.author, p.commitMessage(over), "", nil)
+		if err == nil {
+			err = p.branch.Put(ctx, p.sourceBranch, "", commit)
+		}
+		if e, ok := errors.AsType[*events.TaskError](err); err != nil && !(ok && e.Code == gitsrc.CodeOvertaken) {
+			return unknown(err)
+		}
+		if err == nil {
+			break
+		}
+	}
+	return over, nil
+}
