@@ -18,93 +18,94 @@ import (
 //	GET  /v1/status                       State
 //	POST /v1/deployments                  deploy.Request → verdict
 //	GET  /v1/deployments?attempt=A        404 when it is not known
-//	GET  /v1/deployments/follow?attempt=A messages, one a line, until the one with the result
+//	GET  /v1/deployments/follow?attempt=A messages, one per line, ending with the result
 //	POST /v1/deployments/settle           control
 //	POST /v1/deployments/cancel           control
 //	GET  /v1/traffic?artifact=A&window=1m deploy.Seen
 //	GET  /v1/matches?artifact=A&window=1m&pattern=P  deploy.Matches
 //	GET  /v1/printed?after=CURSOR         events.DeployedOutput
 //	POST /v1/secrets                      values by reference
-//	POST /v1/down                         ends everything, then answers
+//	POST /v1/down                         stops everything, then responds
 //
-// Every POST may be repeated.
+// Every POST is safe to repeat.
 
-// verdict answers a deployment: Refused is its result when it was not taken on.
-type verdict struct {
+// submitResponse is the response to a submitted deployment. Refused is its result if it
+// was rejected.
+type submitResponse struct {
 	Refused *events.Result `json:"refused,omitempty"`
 }
 
-// control is about an attempt.
-type control struct {
+// attemptRequest is the body of a request to settle or cancel an attempt.
+type attemptRequest struct {
 	Attempt string       `json:"attempt"`
 	Fence   events.Fence `json:"fence"`
-	Reason  string       `json:"reason,omitempty"` // of a cancel: a key of reasons
+	Reason  string       `json:"reason,omitempty"` // for a cancellation: a key of cancelReasons
 }
 
-// reasons are why a worker cancels, as they are written in a control.
-var reasons = map[string]error{
+// cancelReasons maps attemptRequest.Reason to the cause of the cancellation.
+var cancelReasons = map[string]error{
 	"cancelled": workers.ErrCancelled,
 	"timeout":   workers.ErrTimeout,
 	"stale":     workers.ErrStale,
 	"stopping":  workers.ErrStopping,
 }
 
-// handler serves the API; down is called when /v1/down has been answered.
+// handler serves the API. down is called after the response to /v1/down is written.
 func (s *supervisor) handler(down func()) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		st := s.status()
 		st.Supervisor = os.Getpid()
-		answer(w, st, nil)
+		writeResponse(w, st, nil)
 	})
-	mux.HandleFunc("POST /v1/deployments", accept(func(r deploy.Request) (any, error) {
+	mux.HandleFunc("POST /v1/deployments", jsonHandler(func(r deploy.Request) (any, error) {
 		refused, err := s.submit(r)
-		return verdict{refused}, err
+		return submitResponse{refused}, err
 	}))
 	mux.HandleFunc("GET /v1/deployments", func(w http.ResponseWriter, req *http.Request) {
 		if s.deployment(req.FormValue("attempt")) == nil {
 			http.Error(w, "this attempt is not known", http.StatusNotFound)
 			return
 		}
-		answer(w, struct{}{}, nil)
+		writeResponse(w, struct{}{}, nil)
 	})
 	mux.HandleFunc("GET /v1/deployments/follow", s.follow)
-	mux.HandleFunc("POST /v1/deployments/settle", accept(func(c control) (any, error) {
+	mux.HandleFunc("POST /v1/deployments/settle", jsonHandler(func(c attemptRequest) (any, error) {
 		return struct{}{}, s.settle(c.Attempt)
 	}))
-	mux.HandleFunc("POST /v1/deployments/cancel", accept(func(c control) (any, error) {
-		cause, ok := reasons[c.Reason]
+	mux.HandleFunc("POST /v1/deployments/cancel", jsonHandler(func(c attemptRequest) (any, error) {
+		cause, ok := cancelReasons[c.Reason]
 		if !ok {
 			cause = workers.ErrCancelled
 		}
-		return struct{}{}, s.stop(c.Attempt, c.Fence, cause)
+		return struct{}{}, s.cancelAttempt(c.Attempt, c.Fence, cause)
 	}))
 	mux.HandleFunc("GET /v1/traffic", func(w http.ResponseWriter, req *http.Request) {
 		window, err := time.ParseDuration(req.FormValue("window"))
-		answer(w, s.router.figures.lately(req.FormValue("artifact"), window), err)
+		writeResponse(w, s.router.metrics.recent(req.FormValue("artifact"), window), err)
 	})
 	mux.HandleFunc("GET /v1/matches", func(w http.ResponseWriter, req *http.Request) {
 		found, err := s.match(req.URL.Query())
-		answer(w, found, err)
+		writeResponse(w, found, err)
 	})
 	mux.HandleFunc("GET /v1/printed", func(w http.ResponseWriter, req *http.Request) {
-		answer(w, printed(s.dir, req.FormValue("after")), nil)
+		writeResponse(w, readLogs(s.dir, req.FormValue("after")), nil)
 	})
-	mux.HandleFunc("POST /v1/secrets", accept(func(values map[string]string) (any, error) {
+	mux.HandleFunc("POST /v1/secrets", jsonHandler(func(values map[string]string) (any, error) {
 		for reference, value := range values {
-			s.secrets.keep(reference, value)
+			s.secrets.store(reference, value)
 		}
 		return struct{}{}, nil
 	}))
 	mux.HandleFunc("POST /v1/down", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, struct{}{}, s.close(true))
+		writeResponse(w, struct{}{}, s.close(true))
 		down()
 	})
 	return mux
 }
 
-// accept reads the body of a request and answers what do gives for it.
-func accept[T any](do func(T) (any, error)) http.HandlerFunc {
+// jsonHandler decodes the request body, calls do, and responds with its result.
+func jsonHandler[T any](do func(T) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		var in T
 		if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, 4<<20)).Decode(&in); err != nil {
@@ -112,11 +113,11 @@ func accept[T any](do func(T) (any, error)) http.HandlerFunc {
 			return
 		}
 		out, err := do(in)
-		answer(w, out, err)
+		writeResponse(w, out, err)
 	}
 }
 
-func answer(w http.ResponseWriter, v any, err error) {
+func writeResponse(w http.ResponseWriter, v any, err error) {
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
@@ -128,7 +129,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 	}
 }
 
-// follow streams the messages of an attempt from the first one on.
+// follow streams all messages of an attempt, starting with the first.
 func (s *supervisor) follow(w http.ResponseWriter, req *http.Request) {
 	d := s.deployment(req.FormValue("attempt"))
 	if d == nil {

@@ -19,17 +19,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// keepArtifacts is how many executables stay beside the live and the previous
-// one, so that going back needs no transfer.
+// keepArtifacts is how many executables are kept in addition to the live and the
+// previous one, so that a rollback needs no transfer.
 const keepArtifacts = 3
 
-// artifactPath is where an artifact's executable lies.
+// artifactPath returns the path of an artifact's executable.
 func artifactPath(dir, digest string) string {
 	return filepath.Join(dir, artifactsDir, strings.TrimPrefix(digest, "sha256:"))
 }
 
-// fetchArtifact brings an artifact into dir, unless it is there, whole and
-// executable. It is stored by its digest and never changed afterwards.
+// fetchArtifact downloads an artifact into dir as an executable, unless an intact copy
+// exists. It is stored under its digest and never modified.
 func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifacts) error {
 	path := artifactPath(dir, digest)
 	if verifyArtifact(dir, digest) == nil {
@@ -42,7 +42,7 @@ func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifac
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // nothing is there after success
+	defer os.Remove(f.Name()) // a no-op after the rename
 	h := sha256.New()
 	err = from.Get(ctx, digest, io.MultiWriter(f, h))
 	if err == nil && "sha256:"+hex.EncodeToString(h.Sum(nil)) != digest {
@@ -57,7 +57,7 @@ func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifac
 	return files.SyncDir(filepath.Dir(path))
 }
 
-// verifyArtifact returns an error unless the artifact is there and whole.
+// verifyArtifact returns an error unless the artifact exists and matches its digest.
 func verifyArtifact(dir, digest string) error {
 	f, err := os.Open(artifactPath(dir, digest))
 	if err != nil {
@@ -74,13 +74,13 @@ func verifyArtifact(dir, digest string) error {
 	return nil
 }
 
-// prune removes old artifacts, and partial ones that nobody writes any more.
+// pruneArtifacts removes old artifacts and abandoned partial downloads.
 func pruneArtifacts(dir string, inUse ...string) {
 	prune(filepath.Join(dir, artifactsDir), keepArtifacts, func(name string) bool { return slices.Contains(inUse, "sha256:"+name) })
 }
 
-// prune removes from dir all but the newest keep files and those in use.
-// Temporary files, which begin with a dot, go when they are an hour old.
+// prune removes from dir all but the newest keep files and those in use. Temporary
+// files, whose names start with a dot, are removed after an hour.
 func prune(dir string, keep int, inUse func(name string) bool) {
 	entries, _ := os.ReadDir(dir)
 	var old []fs.FileInfo

@@ -24,10 +24,10 @@ import (
 // client talks to the supervisor of a directory.
 type client struct{ http *http.Client }
 
-// errNobody says that no supervisor answers.
-var errNobody = errors.New("no supervisor is running")
+// errNoSupervisor means that no supervisor responds.
+var errNoSupervisor = errors.New("no supervisor is running")
 
-// connect finds the supervisor of dir; dir is what realDir gives.
+// connect connects to the supervisor of dir, which must be a canonical path.
 func connect(ctx context.Context, dir string) (*client, State, error) {
 	a, err := addressOf(dir)
 	if err != nil {
@@ -42,7 +42,7 @@ func connect(ctx context.Context, dir string) (*client, State, error) {
 	var st State
 	if err := c.call(ctx, http.MethodGet, "/v1/status", nil, &st); err != nil || st.Dir != dir {
 		c.close()
-		return nil, State{}, errNobody
+		return nil, State{}, errNoSupervisor
 	}
 	return c, st, nil
 }
@@ -50,20 +50,20 @@ func connect(ctx context.Context, dir string) (*client, State, error) {
 func addressOf(dir string) (a address, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, addressFile))
 	if err != nil || json.Unmarshal(text, &a) != nil {
-		return a, errNobody
+		return a, errNoSupervisor
 	}
 	return a, nil
 }
 
 func (c *client) close() { c.http.CloseIdleConnections() }
 
-// refusal is an answer that is not 200.
-type refusal struct {
+// statusError is a response with a status other than 200.
+type statusError struct {
 	status int
 	text   string
 }
 
-func (r *refusal) Error() string { return "supervisor: " + r.text }
+func (r *statusError) Error() string { return "supervisor: " + r.text }
 
 func (c *client) do(ctx context.Context, method, path string, body any) (*http.Response, error) {
 	var in io.Reader
@@ -80,7 +80,7 @@ func (c *client) do(ctx context.Context, method, path string, body any) (*http.R
 	}
 	resp, err := c.http.Do(req)
 	if wrapped, ok := errors.AsType[*url.Error](err); ok {
-		err = wrapped.Err // the address is one of ours
+		err = wrapped.Err // the URL is a placeholder, so omit it
 	}
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (c *client) do(ctx context.Context, method, path string, body any) (*http.R
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
-		return nil, &refusal{resp.StatusCode, strings.TrimSpace(string(text))}
+		return nil, &statusError{resp.StatusCode, strings.TrimSpace(string(text))}
 	}
 	return resp, nil
 }
@@ -107,20 +107,20 @@ func (c *client) call(ctx context.Context, method, path string, body, result any
 }
 
 func (c *client) submit(ctx context.Context, r deploy.Request) (*events.Result, error) {
-	var v verdict
+	var v submitResponse
 	err := c.call(ctx, http.MethodPost, "/v1/deployments", r, &v)
 	return v.Refused, err
 }
 
-func (c *client) knows(ctx context.Context, attempt string) (bool, error) {
+func (c *client) hasAttempt(ctx context.Context, attempt string) (bool, error) {
 	err := c.call(ctx, http.MethodGet, "/v1/deployments?attempt="+url.QueryEscape(attempt), nil, nil)
-	if r, ok := errors.AsType[*refusal](err); ok && r.status == http.StatusNotFound {
+	if r, ok := errors.AsType[*statusError](err); ok && r.status == http.StatusNotFound {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// follow passes on what an attempt reports, from its beginning, until its result.
+// follow relays all of an attempt's messages to the reporter, and returns its result.
 func (c *client) follow(ctx context.Context, attempt string, to deploy.Reporter) (*events.Result, error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/deployments/follow?attempt="+url.QueryEscape(attempt), nil)
 	if err != nil {
@@ -135,11 +135,11 @@ func (c *client) follow(ctx context.Context, attempt string, to deploy.Reporter)
 		if m.Result != nil {
 			return m.Result, nil
 		}
-		pass(m, to)
+		relayMessage(m, to)
 	}
 }
 
-func pass(m message, to deploy.Reporter) {
+func relayMessage(m message, to deploy.Reporter) {
 	switch m.Kind {
 	case "progress":
 		to.Progress(m.Text)
@@ -151,14 +151,14 @@ func pass(m message, to deploy.Reporter) {
 	}
 }
 
-// startTime is how long a supervisor may take to answer, on a machine that has
-// a lot to do. One that cannot start ends at once, and is told earlier.
-const startTime = time.Minute
+// startTimeout is how long a new supervisor may take to respond on a busy machine. One
+// that cannot start exits immediately, which is reported sooner.
+const startTimeout = time.Minute
 
-// ensure connects to the supervisor of dir, starting one when there is none.
-// command starts it when "--dir" and dir are added.
-func ensure(ctx context.Context, dir string, command []string) (*client, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+// ensureSupervisor connects to the supervisor of dir, and starts one if there is none
+// by running command with "--dir" and dir appended.
+func ensureSupervisor(ctx context.Context, dir string, command []string) (*client, error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	var exited chan error
 	for {
@@ -167,7 +167,7 @@ func ensure(ctx context.Context, dir string, command []string) (*client, error) 
 		}
 		if exited == nil && ctx.Err() == nil {
 			var err error
-			if exited, err = start(dir, command); err != nil {
+			if exited, err = startSupervisor(dir, command); err != nil {
 				return nil, fmt.Errorf("supervisor of %s cannot be started: %w", dir, err)
 			}
 		}
@@ -176,7 +176,7 @@ func ensure(ctx context.Context, dir string, command []string) (*client, error) 
 			if code, ok := errors.AsType[*exec.ExitError](err); !ok || code.ExitCode() != exitLocked {
 				return nil, fmt.Errorf("supervisor of %s exited immediately (%v): %s", dir, err, lastLines(tail(filepath.Join(dir, logFile), 4<<10), 3))
 			}
-			exited = nil // another one is just starting, or ending
+			exited = nil // another supervisor is starting or exiting
 			repeat.Pause(ctx, 100*time.Millisecond)
 		case <-ctx.Done():
 			return nil, fmt.Errorf("supervisor of %s does not answer; see %s: %w", dir, filepath.Join(dir, logFile), context.Cause(ctx))
@@ -185,9 +185,9 @@ func ensure(ctx context.Context, dir string, command []string) (*client, error) 
 	}
 }
 
-// start starts a supervisor that outlives this process. The channel gets how
-// it ended, when it does while this process is still there.
-func start(dir string, command []string) (chan error, error) {
+// startSupervisor starts a supervisor that outlives this process. The channel receives
+// its exit status if it exits first.
+func startSupervisor(dir string, command []string) (chan error, error) {
 	path := filepath.Join(dir, logFile)
 	mode := os.O_CREATE | os.O_WRONLY | os.O_APPEND
 	if info, err := os.Stat(path); err == nil && info.Size() > outputCap {
@@ -209,10 +209,10 @@ func start(dir string, command []string) (chan error, error) {
 	return exited, nil
 }
 
-// Status tells what is live and what is going on in an environment, whose
-// directory is dir. A supervisor that is not running is not started.
+// Status returns the live release and the current activity of the environment in dir.
+// It does not start a supervisor.
 func Status(dir string) (State, error) {
-	dir, err := existing(dir)
+	dir, err := canonicalDir(dir)
 	if err != nil {
 		return State{}, err
 	}
@@ -221,15 +221,15 @@ func Status(dir string) (State, error) {
 		return st, nil
 	}
 	st, err := loadState(dir)
-	return describe(dir, st), err
+	return publicState(dir, st), err
 }
 
-// Down stops everything in an environment, whose directory is dir, and its
-// supervisor. Nothing is live there afterwards; the fence and the results of
-// attempts stay known. It returns when no process is left. A supervisor that
-// does not obey until ctx ends, at most a minute, is killed.
+// Down stops everything in the environment in dir, including its supervisor, and
+// returns when no process is left. Nothing is live afterward, but the fence and the
+// results of attempts are kept. A supervisor that has not complied when ctx is done, or
+// after a minute, is killed.
 func Down(ctx context.Context, dir string) error {
-	dir, err := existing(dir)
+	dir, err := canonicalDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -255,15 +255,15 @@ func Down(ctx context.Context, dir string) error {
 		return fmt.Errorf("environment in %s: %w", dir, errors.Join(err, lost))
 	}
 	defer lock.Close()
-	for supervisor != 0 && !gone(supervisor) && ctx.Err() == nil { // the lock ends a little earlier than the process
+	for supervisor != 0 && !processExited(supervisor) && ctx.Err() == nil { // the lock is released shortly before the process exits
 		repeat.Pause(ctx, time.Millisecond)
 	}
-	sweep(dir)
+	killOrphans(dir)
 	os.RemoveAll(secretsDir(dir))
-	return forget(dir)
+	return clearLiveRelease(dir)
 }
 
-// takeLock takes the lock that a supervisor which is just ending still holds.
+// takeLock takes the lock, waiting for an exiting supervisor to release it.
 func takeLock(dir string) (*os.File, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
@@ -276,8 +276,9 @@ func takeLock(dir string) (*os.File, error) {
 	}
 }
 
-// forget says in the state that nothing is live. The caller holds the lock.
-func forget(dir string) error {
+// clearLiveRelease records in the state that nothing is live. The caller holds the
+// lock.
+func clearLiveRelease(dir string) error {
 	st, err := loadState(dir)
 	if err != nil || st.Live == nil {
 		return err
@@ -286,8 +287,9 @@ func forget(dir string) error {
 	return st.save(dir)
 }
 
-// existing gives the one absolute name of a directory that is there.
-func existing(dir string) (string, error) {
+// canonicalDir returns the absolute path of an existing directory, with symlinks
+// resolved.
+func canonicalDir(dir string) (string, error) {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return "", err
@@ -295,7 +297,7 @@ func existing(dir string) (string, error) {
 	return filepath.Abs(dir)
 }
 
-// dialer makes every connection of a client by dial.
+// dialer adapts dial for use as an http.Transport's DialContext.
 func dialer(dial func(context.Context) (net.Conn, error)) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
 }

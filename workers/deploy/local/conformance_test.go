@@ -19,7 +19,7 @@ func TestTheTargetConforms(t *testing.T) {
 		t.Fatal(err)
 	}
 	conformance.Run(t, func(t *testing.T) *conformance.Site {
-		b := newBench(t)
+		b := newFixture(t)
 		return &conformance.Site{Driver: b.driver, Kind: "local", Target: b.target, Artifacts: b.artifacts,
 			Artifact: func(version, mode string) string {
 				digest, _, err := b.artifacts.Put(t.Context(), version, strings.NewReader(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' conform %s %s\n", self, version, mode)))

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// message is a line of what a deployment reports, as it goes to the worker.
-// The last one has the result.
+// message is one line of a deployment's report to the worker. The last one has the
+// result.
 type message struct {
 	Seq    int            `json:"seq"`            // 1, 2, …
 	Kind   string         `json:"kind,omitempty"` // "progress", "note" or "output"
@@ -19,8 +19,8 @@ type message struct {
 	Result *events.Result `json:"result,omitempty"`
 }
 
-// deployment is an attempt that the supervisor knows. It is the Reporter of
-// its rollout, and keeps what was reported for those who follow it.
+// deployment is an attempt that the supervisor knows. It is the Reporter of its
+// rollout, and stores the messages for its followers.
 type deployment struct {
 	request deploy.Request
 	ctx     context.Context
@@ -28,7 +28,7 @@ type deployment struct {
 
 	mu       sync.Mutex
 	messages []message
-	changed  chan struct{} // closed and replaced when there is more
+	changed  chan struct{} // closed and replaced when a message is added
 	result   *events.Result
 	ended    time.Time
 }
@@ -57,7 +57,7 @@ func (d *deployment) add(m message) {
 	d.changed = make(chan struct{})
 }
 
-// finish gives the deployment its result. The first one stands.
+// finish sets the deployment's result. Only the first call has an effect.
 func (d *deployment) finish(r events.Result) {
 	d.mu.Lock()
 	first := d.result == nil
@@ -77,15 +77,15 @@ func (d *deployment) finished() *events.Result {
 	return d.result
 }
 
-// age is how long ago it ended.
+// age returns the time since the deployment finished.
 func (d *deployment) age() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return time.Since(d.ended)
 }
 
-// since gives the messages after number seq, and a channel that is closed
-// when there are more.
+// since returns the messages after number seq, and a channel that is closed when there
+// are more.
 func (d *deployment) since(seq int) ([]message, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -66,8 +66,8 @@ func TestOutputOfAnInstanceIsCapped(t *testing.T) {
 func TestStateForgetsOldResultsAndKeepsTheRest(t *testing.T) {
 	dir := t.TempDir()
 	var s state
-	for i := range keepResults + 5 {
-		s.Pending = append(s.Pending, pending{Attempt: fmt.Sprint(i)})
+	for i := range maxResults + 5 {
+		s.Pending = append(s.Pending, pendingAttempt{Attempt: fmt.Sprint(i)})
 		s.settle(fmt.Sprint(i), workers.Fail("x", "y", false))
 	}
 	if err := s.save(dir); err != nil {
@@ -78,14 +78,14 @@ func TestStateForgetsOldResultsAndKeepsTheRest(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, first := got.result("4")
-	last, ok := got.result(fmt.Sprint(keepResults + 4))
+	last, ok := got.result(fmt.Sprint(maxResults + 4))
 	if first || !ok || last.Error.Code != "x" || len(got.Pending) != 0 {
 		t.Errorf("first %v, last %v, pending %v", first, last, got.Pending)
 	}
 }
 
 func TestStateThatCannotBeSavedChangesNothing(t *testing.T) {
-	s := newSupervisor(filepath.Join(t.TempDir(), "gone"), state{}, slog.New(slog.DiscardHandler), nil, loopbackHost) // a directory that is not there takes no file
+	s := newSupervisor(filepath.Join(t.TempDir(), "gone"), state{}, slog.New(slog.DiscardHandler), nil, loopbackHost) // saving fails because the directory does not exist
 	refused, err := s.submit(deploy.Request{Attempt: "a", Fence: events.Fence{Grant: 3}})
 	if err == nil || refused != nil || len(s.deployments) != 0 || s.state.Fence.Grant != 0 {
 		t.Errorf("submit: %v, %v, state %+v", refused, err, s.state)

@@ -24,7 +24,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// oneArtifact gives one content, whatever is asked for.
+// oneArtifact returns the same content for every digest.
 type oneArtifact []byte
 
 func (a oneArtifact) Get(_ context.Context, _ string, w io.Writer) error {
@@ -35,14 +35,14 @@ func (a oneArtifact) Put(context.Context, string, io.Reader) (string, int64, err
 	return "", 0, errors.New("nothing is stored here")
 }
 
-type deafReporter struct{}
+type nopReporter struct{}
 
-func (deafReporter) Progress(string) {}
-func (deafReporter) Note(string)     {}
-func (deafReporter) Output(string)   {}
+func (nopReporter) Progress(string) {}
+func (nopReporter) Note(string)     {}
+func (nopReporter) Output(string)   {}
 
-// bench is a worker with a "shop" environment, and the artifacts that it can deploy.
-type bench struct {
+// fixture is a worker with a "shop" environment, and the artifacts that it can deploy.
+type fixture struct {
 	t         *testing.T
 	root      string
 	driver    *local.Driver
@@ -54,14 +54,14 @@ type bench struct {
 	out       *workertest.Output
 }
 
-func newBench(t *testing.T) *bench {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	root := filepath.Join(t.TempDir(), "targets [1]") // a name is no pattern
+	root := filepath.Join(t.TempDir(), "targets [1]") // the name must not be treated as a glob pattern
 	if err := os.Mkdir(root, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	d := local.New(local.Options{Dir: root})
-	b := &bench{t: t, root: root, driver: d, handler: deploy.New(map[string]deploy.Driver{"local": d}),
+	b := &fixture{t: t, root: root, driver: d, handler: deploy.New(map[string]deploy.Driver{"local": d}),
 		artifacts: workertest.NewArtifacts(), note: &workertest.Output{}, out: &workertest.Output{},
 		target: map[string]any{"healthTimeout": "20s", "bake": "10ms"}}
 	t.Cleanup(func() {
@@ -76,10 +76,11 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-func (b *bench) dir() string { return b.driver.Dir("shop") }
+func (b *fixture) dir() string { return b.driver.Dir("shop") }
 
-// artifact is a program: this binary as a service of a version, in a mode.
-func (b *bench) artifact(version, mode string) (digest string, content []byte) {
+// artifact returns a program that runs this binary as a service with a version and a
+// mode.
+func (b *fixture) artifact(version, mode string) (digest string, content []byte) {
 	b.t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -96,8 +97,8 @@ func (b *bench) artifact(version, mode string) (digest string, content []byte) {
 	return digest, []byte(script)
 }
 
-// job is a task that deploys version in mode, under a grant of its own.
-func (b *bench) job(strategy, version, mode string) *workers.Job {
+// job returns a task with a new grant that deploys version in mode.
+func (b *fixture) job(strategy, version, mode string) *workers.Job {
 	b.t.Helper()
 	b.grant++
 	digest, _ := b.artifact(version, mode)
@@ -109,13 +110,13 @@ func (b *bench) job(strategy, version, mode string) *workers.Job {
 	return j
 }
 
-func (b *bench) deploy(strategy, version, mode string) events.Result {
+func (b *fixture) deploy(strategy, version, mode string) events.Result {
 	b.t.Helper()
 	return b.handler.Do(b.t.Context(), b.job(strategy, version, mode))
 }
 
-// mustDeploy deploys and gives the url of the environment.
-func (b *bench) mustDeploy(strategy, version, mode string) string {
+// mustDeploy deploys and returns the environment's URL.
+func (b *fixture) mustDeploy(strategy, version, mode string) string {
 	b.t.Helper()
 	r := b.deploy(strategy, version, mode)
 	if r.Outcome != events.Succeeded {
@@ -124,7 +125,7 @@ func (b *bench) mustDeploy(strategy, version, mode string) string {
 	return r.Outputs["url"].(string)
 }
 
-func (b *bench) status() local.State {
+func (b *fixture) status() local.State {
 	b.t.Helper()
 	st, err := local.Status(b.dir())
 	if err != nil {
@@ -133,15 +134,15 @@ func (b *bench) status() local.State {
 	return st
 }
 
-// settle asks what became of an attempt, as a status task does.
-func (b *bench) settle(ctx context.Context, attempt string) events.Result {
+// settle requests the result of an attempt, as a status task does.
+func (b *fixture) settle(ctx context.Context, attempt string) events.Result {
 	b.t.Helper()
 	j := b.job("blue-green", "status-of-"+attempt, "ok")
 	j.Mode, j.With["attempt"] = events.ModeStatus, attempt
 	return b.handler.Do(ctx, j)
 }
 
-// get asks path of url, on a connection of its own.
+// get requests url on a new connection.
 func get(t *testing.T, url string) string {
 	t.Helper()
 	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -154,9 +155,9 @@ func get(t *testing.T, url string) string {
 	return string(body)
 }
 
-// hammer asks url all the time on kept connections until stop, which gives
-// how many requests were sent and what went wrong.
-func hammer(t *testing.T, url string) (stop func() (sent int64, failed []string)) {
+// startLoad requests url continuously on reused connections until stop is called. stop
+// returns the number of requests and the failures.
+func startLoad(t *testing.T, url string) (stop func() (sent int64, failed []string)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -168,13 +169,13 @@ func hammer(t *testing.T, url string) (stop func() (sent int64, failed []string)
 			c := &http.Client{Transport: &http.Transport{}}
 			defer c.CloseIdleConnections()
 			for i := 0; ctx.Err() == nil; i++ {
-				if err := once(c, url, i); err != nil {
+				if err := sendRequest(c, url, i); err != nil {
 					mu.Lock()
 					failed = append(failed, err.Error())
 					mu.Unlock()
 				}
 				sent.Add(1)
-				time.Sleep(time.Millisecond) // the load, not a wait
+				time.Sleep(time.Millisecond) // paces the load
 			}
 		})
 	}
@@ -185,8 +186,8 @@ func hammer(t *testing.T, url string) (stop func() (sent int64, failed []string)
 	}
 }
 
-// once sends a request; every fourth one has a body and effects.
-func once(c *http.Client, url string, i int) error {
+// sendRequest sends a request. Every fourth one has a body and side effects.
+func sendRequest(c *http.Client, url string, i int) error {
 	resp, err := c.Get(url)
 	if i%4 == 3 {
 		if err == nil {
@@ -205,7 +206,7 @@ func once(c *http.Client, url string, i int) error {
 	return nil
 }
 
-// pids are those of everything in the environment, supervisor included.
+// pids returns the PIDs of all processes in the environment, including the supervisor.
 func pids(st local.State) []int {
 	list := []int{st.Supervisor}
 	for _, g := range st.Groups {

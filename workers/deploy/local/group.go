@@ -16,62 +16,62 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// A live instance that ends is started again after a pause that doubles.
+// A live instance that exits is restarted with exponential backoff.
 const (
-	restartPause    = 200 * time.Millisecond
-	restartPauseMax = 10 * time.Second
-	steadyAfter     = time.Minute // an instance that has lived so long has not failed at its start
+	restartDelay    = 200 * time.Millisecond
+	maxRestartDelay = 10 * time.Second
+	stableUptime    = time.Minute // an instance that ran this long did not fail at startup
 )
 
 // group is the instances of one release.
 //
-// A group begins with its instances started and not yet in the router. keep
-// puts them there, and from then on a goroutine per instance owns it: starts
-// it again when it ends, until it is taken away.
+// A new group's instances are started but not yet in the router. attach adds them to
+// it. After supervise, each instance has a goroutine that restarts it when it exits,
+// until it is removed.
 type group struct {
 	id      deploy.Group
 	release deploy.Release
 	s       *supervisor
 
-	mu        sync.Mutex
-	instances []*instance
-	serving   bool // attached to the router
-	kept      bool
+	mu         sync.Mutex
+	instances  []*instance
+	serving    bool // attached to the router
+	supervised bool
 }
 
-// instance is a place in a group. mu of the group guards what changes.
+// instance is a slot in a group, which outlives restarts. Its mutable fields are
+// guarded by group.mu.
 type instance struct {
-	process  host.Instance
-	ended    host.Instance // the one before, if there was one
-	backend  *backend      // nil while it gets no traffic
-	restarts int
-	failing  int // restarts in a row after lives shorter than steadyAfter
-	kept     bool
+	process    host.Instance
+	previous   host.Instance // the process before the last restart, if any
+	backend    *backend      // nil while it gets no traffic
+	restarts   int
+	failing    int // consecutive restarts after running for less than stableUptime
+	supervised bool
 
-	ctx    context.Context // ends when it is taken away
-	end    context.CancelFunc
-	keeper sync.WaitGroup
+	ctx     context.Context // canceled when the instance is removed
+	cancel  context.CancelFunc
+	monitor sync.WaitGroup
 }
 
-// startTries is how often an instance is started when somebody else took its
-// port in between.
-const startTries = 3
+// maxStartAttempts limits the starts of an instance whose port another process took.
+const maxStartAttempts = 3
 
-// begin starts an instance of a release.
-func (s *supervisor) begin(ctx context.Context, r deploy.Release, of deploy.Group) (host.Instance, error) {
-	name := fmt.Sprintf("%s-%s-%d", time.Now().UTC().Format("20060102T150405.000"), of, begun.Add(1))
+// startInstance starts an instance of a release.
+func (s *supervisor) startInstance(ctx context.Context, r deploy.Release, of deploy.Group) (host.Instance, error) {
+	name := fmt.Sprintf("%s-%s-%d", time.Now().UTC().Format("20060102T150405.000"), of, instanceCounter.Add(1))
 	file, err := openOutput(s.logPath(name))
 	if err != nil {
 		return nil, err
 	}
 	file.artifact = r.Artifact
-	s.printers.add(file)
-	r, out, err := s.reveal(ctx, r, name, file)
+	s.outputs.add(file)
+	r, out, err := s.injectSecrets(ctx, r, name, file)
 	if err != nil {
 		fmt.Fprintln(out, "not started:", err)
 		out.Close()
-		if s.restores() {
-			return unstarted{name, time.Now(), err}, nil
+		if s.isRestoring() {
+			return unstartedInstance{name, time.Now(), err}, nil
 		}
 		return nil, err
 	}
@@ -82,13 +82,14 @@ func (s *supervisor) begin(ctx context.Context, r deploy.Release, of deploy.Grou
 	return p, err
 }
 
-var begun atomic.Int64 // numbers instances
+var instanceCounter atomic.Int64 // numbers instances
 
 func (s *supervisor) logPath(instance string) string {
 	return filepath.Join(s.dir, logsDir, instance+".log")
 }
 
-// startGroup starts n instances of a release, or none. Those that run already are among them.
+// startGroup starts n instances of a release, or none on error. The instances in
+// running count toward n.
 func (s *supervisor) startGroup(ctx context.Context, id deploy.Group, r deploy.Release, n int, running ...host.Instance) (*group, error) {
 	g := &group{id: id, release: r, s: s}
 	for _, p := range running {
@@ -105,17 +106,17 @@ func (s *supervisor) startGroup(ctx context.Context, id deploy.Group, r deploy.R
 
 func newInstance(p host.Instance) *instance {
 	in := &instance{process: p}
-	in.ctx, in.end = context.WithCancel(context.Background())
+	in.ctx, in.cancel = context.WithCancel(context.Background())
 	return in
 }
 
-// start starts n further instances, or none, and leaves it to the caller to add them.
+// start starts n more instances, or none on error. The caller adds them to the group.
 func (g *group) start(ctx context.Context, n int) ([]*instance, error) {
 	var more []*instance
 	for range n {
-		p, err := g.s.begin(ctx, g.release, g.id)
+		p, err := g.s.startInstance(ctx, g.release, g.id)
 		if err != nil {
-			g.takeAway(ctx, more, 0)
+			g.stopInstances(ctx, more, 0)
 			return nil, err
 		}
 		more = append(more, newInstance(p))
@@ -123,15 +124,15 @@ func (g *group) start(ctx context.Context, n int) ([]*instance, error) {
 	return more, nil
 }
 
-// scale brings the group to n instances. New ones are healthy before they get
-// traffic; those that go finish their requests.
+// scale resizes the group to n instances. New ones are healthy before they get traffic,
+// and removed ones finish their requests.
 func (g *group) scale(ctx context.Context, n int, to deploy.Reporter) error {
 	g.mu.Lock()
 	had := len(g.instances)
 	gone := slices.Clone(g.instances[min(n, had):])
 	g.instances = g.instances[:min(n, had)]
 	g.mu.Unlock()
-	g.takeAway(ctx, gone, time.Duration(g.release.Settings.Drain))
+	g.stopInstances(ctx, gone, time.Duration(g.release.Settings.Drain))
 	if n <= had {
 		return nil
 	}
@@ -139,8 +140,8 @@ func (g *group) scale(ctx context.Context, n int, to deploy.Reporter) error {
 	if err != nil {
 		return err
 	}
-	if err := g.allHealthy(ctx, more, to); err != nil {
-		g.takeAway(ctx, more, 0)
+	if err := g.waitAllHealthy(ctx, more, to); err != nil {
+		g.stopInstances(ctx, more, 0)
 		return err
 	}
 	g.mu.Lock()
@@ -149,20 +150,20 @@ func (g *group) scale(ctx context.Context, n int, to deploy.Reporter) error {
 	if g.serving {
 		g.attachLocked()
 	}
-	if g.kept {
-		g.keepLocked()
+	if g.supervised {
+		g.superviseLocked()
 	}
 	return nil
 }
 
-// takeAway ends instances that are no longer in the list. Their requests get
-// until the drain time is over.
-func (g *group) takeAway(ctx context.Context, gone []*instance, drain time.Duration) {
+// stopInstances stops instances that were removed from the group. Their requests have
+// up to drain to finish.
+func (g *group) stopInstances(ctx context.Context, gone []*instance, drain time.Duration) {
 	var all sync.WaitGroup
 	for _, in := range gone {
 		all.Go(func() {
-			in.end()
-			in.keeper.Wait()
+			in.cancel()
+			in.monitor.Wait()
 			g.mu.Lock()
 			b := in.backend
 			in.backend = nil
@@ -176,22 +177,22 @@ func (g *group) takeAway(ctx context.Context, gone []*instance, drain time.Durat
 	all.Wait()
 }
 
-// healthy waits until every instance is healthy.
-func (g *group) healthy(ctx context.Context, to deploy.Reporter) error {
+// waitHealthy waits until every instance is healthy.
+func (g *group) waitHealthy(ctx context.Context, to deploy.Reporter) error {
 	g.mu.Lock()
 	list := slices.Clone(g.instances)
 	g.mu.Unlock()
-	return g.allHealthy(ctx, list, to)
+	return g.waitAllHealthy(ctx, list, to)
 }
 
-func (g *group) allHealthy(ctx context.Context, list []*instance, to deploy.Reporter) error {
-	ctx, cancel := context.WithCancelCause(ctx) // the first that fails ends the wait for the others
+func (g *group) waitAllHealthy(ctx context.Context, list []*instance, to deploy.Reporter) error {
+	ctx, cancel := context.WithCancelCause(ctx) // the first failure cancels the other waits
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	errs := make([]error, len(list))
 	for i, in := range list {
 		wg.Go(func() {
-			if errs[i] = g.instanceHealthy(ctx, in, to); errs[i] != nil {
+			if errs[i] = g.waitInstanceHealthy(ctx, in, to); errs[i] != nil {
 				cancel(errOtherInstance)
 			}
 		})
@@ -207,7 +208,7 @@ func (g *group) allHealthy(ctx context.Context, list []*instance, to deploy.Repo
 
 var errOtherInstance = errors.New("another instance is not healthy")
 
-func (g *group) instanceHealthy(ctx context.Context, in *instance, to deploy.Reporter) error {
+func (g *group) waitInstanceHealthy(ctx context.Context, in *instance, to deploy.Reporter) error {
 	for try := 1; ; try++ {
 		g.mu.Lock()
 		p, serving := in.process, in.backend != nil
@@ -217,11 +218,11 @@ func (g *group) instanceHealthy(ctx context.Context, in *instance, to deploy.Rep
 			to.Note(fmt.Sprintf("%s %s healthy after %s", g.id, p, time.Since(p.Started()).Round(10*time.Millisecond)))
 			return nil
 		}
-		if ctx.Err() != nil || serving || try == startTries || !p.Unlucky() {
+		if ctx.Err() != nil || serving || try == maxStartAttempts || !p.Unlucky() {
 			return err
 		}
 		to.Note(fmt.Sprintf("%s %s: another process took its port; restarting", g.id, p))
-		next, err := g.s.begin(ctx, g.release, g.id)
+		next, err := g.s.startInstance(ctx, g.release, g.id)
 		if err != nil {
 			return err
 		}
@@ -237,7 +238,7 @@ func (g *group) processOf(in *instance) host.Instance {
 	return in.process
 }
 
-// running are the processes or containers of the instances, in their order.
+// running returns the process or container of each instance, in order.
 func (g *group) running() []host.Instance {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -248,19 +249,20 @@ func (g *group) running() []host.Instance {
 	return list
 }
 
-// crashed gives an instance that has ended by itself since the group began.
+// crashed returns an instance that has exited unexpectedly since the group started, or
+// nil.
 func (g *group) crashed() host.Instance {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, in := range g.instances {
-		if in.ended != nil {
-			return in.ended
+		if in.previous != nil {
+			return in.previous
 		}
 	}
 	return nil
 }
 
-// failure says what was seen of an instance, and what it printed last.
+// failure returns a Failure with what was observed of an instance and its last output.
 func (g *group) failure(p host.Instance, code, seen string) error {
 	printed := tail(g.s.logPath(p.Name()), 8<<10)
 	message := fmt.Sprintf("an instance of %s (%s) %s", g.release.Artifact, p, seen)
@@ -290,40 +292,40 @@ func (g *group) attach() {
 
 func (g *group) attachLocked() {
 	for _, in := range g.instances {
-		if in.backend == nil && !ended(in.process) {
+		if in.backend == nil && !hasExited(in.process) {
 			in.backend = g.s.router.add(g.id, in.process.Address(), g.release.Artifact)
 		}
 	}
 }
 
-// keep sees to it that the instances are there, from now until they are taken away.
-func (g *group) keep() {
+// supervise keeps the instances running until they are removed.
+func (g *group) supervise() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.kept {
-		g.kept = true
-		g.keepLocked()
+	if !g.supervised {
+		g.supervised = true
+		g.superviseLocked()
 	}
 }
 
-func (g *group) keepLocked() {
+func (g *group) superviseLocked() {
 	for _, in := range g.instances {
-		if !in.kept {
-			in.kept = true
-			in.keeper.Go(func() { g.keepInstance(in) })
+		if !in.supervised {
+			in.supervised = true
+			in.monitor.Go(func() { g.superviseInstance(in) })
 		}
 	}
 }
 
-// keepInstance owns in: whenever its process ends, or does not become
-// healthy, it starts another one.
-func (g *group) keepInstance(in *instance) {
-	pause := restartPause
+// superviseInstance restarts the process of in whenever it exits or does not become
+// healthy.
+func (g *group) superviseInstance(in *instance) {
+	pause := restartDelay
 	for {
 		g.mu.Lock()
 		p, b := in.process, in.backend
 		g.mu.Unlock()
-		if b == nil && !ended(p) && awaitHealth(in.ctx, p, g.release.Settings) == nil {
+		if b == nil && !hasExited(p) && awaitHealth(in.ctx, p, g.release.Settings) == nil {
 			b = g.s.router.add(g.id, p.Address(), g.release.Artifact)
 			g.setInstance(in, p, b)
 		}
@@ -334,8 +336,8 @@ func (g *group) keepInstance(in *instance) {
 				return
 			}
 			g.s.router.remove(b)
-			if time.Since(p.Started()) > steadyAfter {
-				pause = restartPause
+			if time.Since(p.Started()) > stableUptime {
+				pause = restartDelay
 			}
 		}
 		if in.ctx.Err() != nil {
@@ -346,14 +348,14 @@ func (g *group) keepInstance(in *instance) {
 		if !repeat.Pause(in.ctx, pause) {
 			return
 		}
-		pause = min(2*pause, restartPauseMax)
-		next, err := g.s.begin(in.ctx, g.release, g.id)
+		pause = min(2*pause, maxRestartDelay)
+		next, err := g.s.startInstance(in.ctx, g.release, g.id)
 		if err != nil {
 			g.s.log.Error("instance cannot be started", "group", g.id, "error", err)
-			next = p // it has ended: the next round tries again
+			next = p // it has exited, so the next iteration retries
 		}
 		g.setInstance(in, next, nil)
-		g.s.clean() // of what earlier ones printed
+		g.s.pruneFiles() // remove the logs of earlier processes
 	}
 }
 
@@ -361,21 +363,21 @@ func (g *group) setInstance(in *instance, p host.Instance, b *backend) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if in.process != p {
-		in.ended = in.process
+		in.previous = in.process
 		in.restarts++
 		in.failing++
-		if time.Since(in.process.Started()) > steadyAfter {
+		if time.Since(in.process.Started()) > stableUptime {
 			in.failing = 1
 		}
 	}
 	in.process, in.backend = p, b
 }
 
-// stop ends all instances and forgets them. It may be called twice.
+// stop stops and removes all instances. It is safe to call twice.
 func (g *group) stop() {
 	g.mu.Lock()
 	gone := g.instances
 	g.instances = nil
 	g.mu.Unlock()
-	g.takeAway(context.Background(), gone, 0)
+	g.stopInstances(context.Background(), gone, 0)
 }

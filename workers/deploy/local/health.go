@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	healthPasses   = 3 // in a row
-	healthInterval = 100 * time.Millisecond
-	healthPatience = 2 * time.Second // for one answer
-	healthOpen     = 200 * time.Millisecond
+	healthPasses       = 3 // in a row
+	healthInterval     = 100 * time.Millisecond
+	healthCheckTimeout = 2 * time.Second // for one check
+	tcpOpenDuration    = 200 * time.Millisecond
 )
 
-// awaitHealth returns when p has passed its checks healthPasses times in a
-// row, with an error when it has ended, when the health timeout is over, or
-// when ctx has ended. The error tells what was seen.
+// awaitHealth waits until p has passed healthPasses consecutive checks. It fails if p
+// exits, the health timeout expires, or ctx is done. The error describes what the
+// checks found.
 func awaitHealth(ctx context.Context, p host.Instance, set deploy.Settings) error {
 	limit := time.Duration(set.HealthTimeout)
 	inTime, cancel := context.WithTimeout(ctx, limit)
@@ -36,7 +36,7 @@ func awaitHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 			passes++
 		} else {
 			passes = 0
-			if inTime.Err() == nil { // an error that only says that the time is over hides what was seen before
+			if inTime.Err() == nil { // a timeout error would hide the earlier, more useful one
 				seen = err
 			}
 		}
@@ -57,21 +57,21 @@ func awaitHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 		case <-time.After(healthInterval):
 		}
 	}
-	if ended(p) { // somebody else has answered on its port
+	if hasExited(p) { // another process responded on its port
 		return fmt.Errorf("it exited: %s", p.Exit())
 	}
 	return nil
 }
 
-// checkHealth asks once.
+// checkHealth runs one health check.
 func checkHealth(ctx context.Context, p host.Instance, set deploy.Settings) error {
-	ctx, cancel := context.WithTimeout(ctx, healthPatience)
+	ctx, cancel := context.WithTimeout(ctx, healthCheckTimeout)
 	defer cancel()
 	if len(set.HealthCommand) > 0 {
 		return p.Check(ctx, set.HealthCommand)
 	}
 	if set.Health == deploy.HealthTCP {
-		return checkOpen(ctx, p.Address())
+		return checkTCP(ctx, p.Address())
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Address()+set.Health, nil)
 	if err != nil {
@@ -89,16 +89,16 @@ func checkHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 	return errors.New(strings.TrimSpace(fmt.Sprintf("GET %s answered %s %s", set.Health, resp.Status, body)))
 }
 
-// checkOpen connects, and wants the connection to stay open for healthOpen. The
-// proxy of a container engine accepts connections before the program in the
-// container listens, and closes them at once.
-func checkOpen(ctx context.Context, address string) error {
+// checkTCP connects and requires the connection to stay open for tcpOpenDuration. A
+// container engine's proxy accepts connections before the program in the container
+// listens, and closes them immediately.
+func checkTCP(ctx context.Context, address string) error {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := c.SetReadDeadline(time.Now().Add(healthOpen)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(tcpOpenDuration)); err != nil {
 		return err
 	}
 	_, err = c.Read(make([]byte, 1)) // some protocols begin with a greeting
@@ -108,10 +108,10 @@ func checkOpen(ctx context.Context, address string) error {
 	return fmt.Errorf("%s accepts connections and closes them immediately: nothing listens behind it", address)
 }
 
-// watch waits for the bake time of g, which has the traffic, and wants all of it
-// to be alive all the time and healthy at the end.
-func (g *group) watch(ctx context.Context, to deploy.Reporter) error {
-	if p := g.crashed(); p != nil { // a canary, since its last step
+// bake waits out the bake time of g while it serves traffic. Every instance must stay
+// up throughout and be healthy at the end.
+func (g *group) bake(ctx context.Context, to deploy.Reporter) error {
+	if p := g.crashed(); p != nil { // a canary may have crashed since its last step
 		return g.failure(p, "crashed", "exited while it was serving traffic: "+p.Exit())
 	}
 	baked, cancel := context.WithTimeout(ctx, time.Duration(g.release.Settings.Bake))
@@ -135,5 +135,5 @@ func (g *group) watch(ctx context.Context, to deploy.Reporter) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return g.healthy(ctx, to)
+	return g.waitHealthy(ctx, to)
 }

@@ -1,33 +1,31 @@
 // Package local deploys to processes on this machine, behind a router.
 //
-// Every environment has a directory and, while something is live or going on
-// there, a supervisor: a process of its own that owns the router and the
-// instances and carries out the deployments. The worker starts it on demand
-// and is only its client, so that a worker that is killed in the middle
-// leaves nothing half-way: the deployment goes on, and its result is there
-// for whoever asks (Settle).
+// Every environment has a directory and, while a release is live or being deployed, a
+// supervisor: a separate process that owns the router and the instances and runs the
+// deployments. The worker starts it on demand and is only its client, so killing a
+// worker leaves nothing half done. The deployment continues, and any worker can fetch
+// its result (Settle).
 //
 //	worker ──control socket──▶ supervisor ──▶ instance (a process, PORT=…)
 //	clients ──────HTTP───────▶  router   ────▶ instance
 //
-// The router listens on one port of 127.0.0.1 for the life of the
-// environment. An instance is the artifact, an executable, started with PORT
-// set to a port of 127.0.0.1 to listen on; it is healthy when its health path
-// answers, gets SIGTERM to end and SIGKILL when it does not, is started again
-// when it ends by itself, and dies with the supervisor.
+// The router listens on one port of 127.0.0.1 for the life of the environment. An
+// instance is the artifact, an executable, started with PORT set to a port of 127.0.0.1
+// to listen on. It is healthy when its health path responds. It is stopped with SIGTERM
+// and then SIGKILL, is restarted if it exits, and dies with the supervisor.
 //
-// The rules that keep a deployment from happening twice or too late:
+// These rules keep a deployment from running twice or too late:
 //
-//   - one supervisor per directory (a file lock, held by the process), and one
-//     installation, whose tasks alone get there (owner.go);
-//   - the highest fence and the result of every attempt are on disk before
-//     anybody is told; an older fence is refused (stale_fence), a repeated
-//     attempt gets the result that it has;
-//   - a newer fence ends and undoes what an older one has going on;
-//   - an attempt that was settled before it arrived is refused when it does;
-//   - the live release is written down at the point of no return. A
-//     supervisor that finds a deployment unfinished at its start brings the
-//     live release back and records what that means for the attempt.
+//   - each directory has one supervisor (the process holds a file lock) and accepts
+//     tasks from only one installation (owner.go);
+//   - the highest fence and the result of every attempt are saved before they are
+//     reported; an older fence is rejected (stale_fence), and a repeated attempt gets
+//     its saved result;
+//   - a newer fence cancels and rolls back the deployment of an older one;
+//   - an attempt that was settled before it arrived is rejected when it arrives;
+//   - the live release is saved at the point of no return. A supervisor that finds an
+//     unfinished deployment at startup restores the live release and records the
+//     corresponding result for the attempt.
 package local
 
 import (
@@ -47,12 +45,12 @@ import (
 type Options struct {
 	// Dir holds a directory for each environment: Dir/<events.Token(name)>.
 	Dir string
-	// Command starts a supervisor when "--dir" and a directory are added to
-	// it; it must call Main. The default is this program with "supervise".
+	// Command starts a supervisor when "--dir" and a directory are appended to it; it must
+	// call Main. The default is this program with "supervise".
 	Command []string
-	// Before is where an earlier version kept environments; see Greet.
+	// Before is the directory in which an earlier version kept environments; see Greet.
 	Before string
-	// Greeted says that Greet will be called: nothing is deployed before.
+	// Greeted means that Greet will be called. Deployments then wait for it.
 	Greeted bool
 }
 
@@ -62,10 +60,10 @@ type Driver struct {
 	engine driver.Engine
 }
 
-// New gives a Driver. It starts nothing before a deployment.
+// New returns a Driver. It starts nothing until the first deployment.
 func New(opt Options) *Driver { return &Driver{opt: opt} }
 
-// Dir is the directory of an environment, for Status and Down.
+// Dir returns the directory of an environment, for Status and Down.
 func (d *Driver) Dir(environment string) string {
 	return filepath.Join(d.opt.Dir, events.Token(environment))
 }
@@ -80,52 +78,52 @@ func (d *Driver) command() ([]string, error) {
 
 // Deploy implements deploy.Driver.
 func (d *Driver) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
-	return bring(ctx, d.folder(r), r, from, to)
+	return deployAt(ctx, d.siteFor(r), r, from, to)
 }
 
 // Settle implements deploy.Driver.
 func (d *Driver) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
-	return settle(ctx, d.folder(r), r, to)
+	return settleAt(ctx, d.siteFor(r), r, to)
 }
 
 var _ deploy.Watcher = (*Driver)(nil)
 
-// folder is the environment's directory on this machine, as a site.
-type folder struct {
+// localSite is the site for an environment's directory on this machine.
+type localSite struct {
 	driver *Driver
 	path   string
-	dir    string // its one absolute name, once connected
+	dir    string // the canonical path, once connected
 }
 
-func (d *Driver) folder(r deploy.Request) *folder {
-	return &folder{driver: d, path: d.Dir(r.Environment)}
+func (d *Driver) siteFor(r deploy.Request) *localSite {
+	return &localSite{driver: d, path: d.Dir(r.Environment)}
 }
 
-func (f *folder) connect(ctx context.Context) (*client, error) {
+func (f *localSite) connect(ctx context.Context) (*client, error) {
 	command, err := f.driver.command()
 	if err != nil {
 		return nil, err
 	}
-	if f.dir, err = realDir(f.path); err != nil {
+	if f.dir, err = ensureDir(f.path); err != nil {
 		return nil, err
 	}
-	if err := f.driver.enter(ctx, f.dir); err != nil {
+	if err := f.driver.checkOwner(ctx, f.dir); err != nil {
 		return nil, err
 	}
-	return ensure(ctx, f.dir, command)
+	return ensureSupervisor(ctx, f.dir, command)
 }
 
-func (f *folder) bring(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
+func (f *localSite) transferArtifact(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
 	to.Progress("bringing artifact " + r.Artifact)
 	return fetchArtifact(ctx, f.dir, r.Artifact, from)
 }
 
-// guardInterval is how often Guard looks.
+// guardInterval is how often Guard checks for missing supervisors.
 const guardInterval = 2 * time.Second
 
-// Guard sees to it, until ctx ends, that every environment with a live
-// release has a supervisor: it starts those that are missing, for example
-// after the machine was restarted. A worker runs it beside its tasks.
+// Guard ensures that every environment with a live release has a supervisor, until ctx
+// is done. It starts missing ones, for example after a reboot. A worker runs it
+// alongside its tasks.
 func (d *Driver) Guard(ctx context.Context) error {
 	command, err := d.command()
 	if err != nil {
@@ -138,7 +136,7 @@ func (d *Driver) Guard(ctx context.Context) error {
 			if st, err := Status(dir); err != nil || st.Live == nil || st.Supervisor != 0 {
 				continue
 			}
-			if c, err := ensure(ctx, dir, command); err == nil {
+			if c, err := ensureSupervisor(ctx, dir, command); err == nil {
 				c.close()
 			}
 		}
@@ -150,12 +148,12 @@ func (d *Driver) Guard(ctx context.Context) error {
 	}
 }
 
-// Dirs are the directories of the environments below root, in the order of their names.
+// Dirs returns the environment directories under root, sorted by name.
 func Dirs(root string) []string {
 	found := files.Glob(root, "*/"+lockFile)
 	for i := range found {
 		found[i] = filepath.Dir(found[i])
-		if real, err := existing(found[i]); err == nil {
+		if real, err := canonicalDir(found[i]); err == nil {
 			found[i] = real
 		}
 	}

@@ -28,10 +28,10 @@ import (
 
 func TestBlueGreenLosesNoRequest(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	url := b.mustDeploy("blue-green", "v0", "ok")
-	stop := hammer(t, url)
-	switches := 2 // the suite of all targets has more
+	stop := startLoad(t, url)
+	switches := 2 // the conformance suite has more
 	if os.Getenv("PENSTOCK_LONG") != "" && !testing.Short() {
 		switches = 20
 	}
@@ -57,9 +57,9 @@ func TestBlueGreenLosesNoRequest(t *testing.T) {
 	}
 }
 
-func TestResultTellsWhatIsLiveAndWhatWasBefore(t *testing.T) {
+func TestResultReportsLiveAndPreviousArtifact(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["instances"] = 2
 	first := b.job("blue-green", "v1", "ok")
 	r := b.handler.Do(t.Context(), first)
@@ -81,20 +81,20 @@ func TestResultTellsWhatIsLiveAndWhatWasBefore(t *testing.T) {
 	}
 }
 
-// undoJob is a task that takes version back.
-func (b *bench) undoJob(strategy, before, version string) *workers.Job {
+// undoJob returns a task that rolls back version.
+func (b *fixture) undoJob(strategy, before, version string) *workers.Job {
 	j := b.job(strategy, "undo-"+version, "ok")
 	j.With["artifact"], j.With["undo"] = before, b.digest(version)
 	return j
 }
 
-func (b *bench) digest(version string) string { d, _ := b.artifact(version, "ok"); return d }
+func (b *fixture) digest(version string) string { d, _ := b.artifact(version, "ok"); return d }
 
-func TestAnUndoBringsBackWhatWasThere(t *testing.T) {
+func TestUndoRestoresPreviousRelease(t *testing.T) {
 	for _, strategy := range []string{"recreate", "blue-green"} {
 		t.Run(strategy, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t)
+			b := newFixture(t)
 			url := b.mustDeploy(strategy, "v1", "ok")
 			b.mustDeploy(strategy, "v2", "ok")
 			if r := b.handler.Do(t.Context(), b.undoJob(strategy, b.digest("v0"), "v1")); r.Error == nil || r.Error.Code != "not_ours" || !isUndone(r) || get(t, url) != "v2" {
@@ -120,7 +120,7 @@ func TestAnUndoBringsBackWhatWasThere(t *testing.T) {
 
 func TestInstanceSeesItsSettingsAndNotTheWorkers(t *testing.T) {
 	t.Setenv("PENSTOCK_CREDENTIAL", "secret of the worker")
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["env"], b.target["args"] = map[string]any{"A": "target", "B": "target"}, []any{"one"}
 	j := b.job("blue-green", "v1", "ok")
 	j.With["env"], j.With["args"] = map[string]any{"B": "task"}, []any{"two", "three"}
@@ -152,10 +152,10 @@ func TestNeverHealthyLeavesTheOldReleaseServing(t *testing.T) {
 	} {
 		t.Run(c.mode, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t)
+			b := newFixture(t)
 			url := b.mustDeploy("blue-green", "v1", "ok")
 			before := b.status()
-			stop := hammer(t, url)
+			stop := startLoad(t, url)
 			j := b.job("blue-green", "v2", c.mode)
 			j.With["healthTimeout"] = c.timeout
 			r := b.handler.Do(t.Context(), j)
@@ -172,7 +172,7 @@ func TestNeverHealthyLeavesTheOldReleaseServing(t *testing.T) {
 			if sent == 0 || len(failed) > 0 || get(t, url) != "v1" {
 				t.Errorf("%d requests, failed: %v; live: %s", sent, failed, get(t, url))
 			}
-			if diff := cmp.Diff(atRest(b.status()), atRest(before)); diff != "" {
+			if diff := cmp.Diff(groupsWithoutInFlight(b.status()), groupsWithoutInFlight(before)); diff != "" {
 				t.Errorf("what runs has changed (-after +before):\n%s", diff)
 			}
 		})
@@ -181,7 +181,7 @@ func TestNeverHealthyLeavesTheOldReleaseServing(t *testing.T) {
 
 func TestAPortThatClosesItsConnectionsIsNotHealthy(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["health"] = "tcp"
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	b.target["healthTimeout"] = "1s"
@@ -191,11 +191,11 @@ func TestAPortThatClosesItsConnectionsIsNotHealthy(t *testing.T) {
 	}
 }
 
-func TestAReleaseThatDiesWithTheTrafficGivesItBack(t *testing.T) {
+func TestCrashUnderTrafficRollsBack(t *testing.T) {
 	for _, strategy := range []string{"blue-green", "recreate"} {
 		t.Run(strategy, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t)
+			b := newFixture(t)
 			url := b.mustDeploy(strategy, "v1", "ok")
 			b.target["bake"] = "5m"
 			result := make(chan events.Result, 1)
@@ -216,8 +216,8 @@ func TestAReleaseThatDiesWithTheTrafficGivesItBack(t *testing.T) {
 	}
 }
 
-// atRest is what runs, whatever requests it has in hand at the moment.
-func atRest(s local.State) []local.GroupStatus {
+// groupsWithoutInFlight returns the running groups without their in-flight counts.
+func groupsWithoutInFlight(s local.State) []local.GroupStatus {
 	groups := slices.Clone(s.Groups)
 	for i := range groups {
 		groups[i].InFlight = 0
@@ -227,7 +227,7 @@ func atRest(s local.State) []local.GroupStatus {
 
 func TestRecreateThatFailsStartsTheOldReleaseAgain(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	url := b.mustDeploy("recreate", "v1", "ok")
 	live := b.status().Live
 	r := b.deploy("recreate", "v2", "crash")
@@ -254,7 +254,7 @@ func TestCancelAndTimeoutUndo(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t)
+			b := newFixture(t)
 			url := b.mustDeploy("blue-green", "v1", "ok")
 			ctx, cancel := context.WithCancelCause(t.Context())
 			result := make(chan events.Result, 1)
@@ -278,23 +278,23 @@ func TestCancelAndTimeoutUndo(t *testing.T) {
 	}
 }
 
-func TestTimeoutHoldsInTheSupervisorItself(t *testing.T) {
+func TestSupervisorEnforcesTimeout(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	j := b.job("blue-green", "v1", "sick")
-	j.Timeout = 500 // the job's context, which the worker ends, does not end
+	j.Timeout = 500 // the job's context, which a worker would cancel, is never canceled here
 	if r := b.handler.Do(t.Context(), j); r.Outcome != events.TimedOut || !isUndone(r) {
 		t.Errorf("got %s", failure(r))
 	}
 }
 
-func TestKilledWorkerLeavesNothingHalfWay(t *testing.T) {
+func TestDeploymentSurvivesKilledWorker(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.mustDeploy("blue-green", "v1", "ok")
 	gate := filepath.Join(t.TempDir(), "gate")
 	digest, content := b.artifact("v2", "gated")
-	o := order{b.root, content, deploy.Request{Attempt: "task-v2", Run: "run-v2", Environment: "shop", Fence: events.Fence{Grant: 50}, Strategy: "blue-green",
+	o := clientSpec{b.root, content, deploy.Request{Attempt: "task-v2", Run: "run-v2", Environment: "shop", Fence: events.Fence{Grant: 50}, Strategy: "blue-green",
 		Artifact: digest, Target: map[string]any{"healthTimeout": "30s", "env": map[string]any{"GATE": gate}}}}
 	text, _ := json.Marshal(o)
 	file := filepath.Join(t.TempDir(), "order")
@@ -325,7 +325,7 @@ func TestKilledWorkerLeavesNothingHalfWay(t *testing.T) {
 
 func TestRepeatedAttemptIsDoneOnce(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	j := b.job("blue-green", "v1", "ok")
 	first := b.handler.Do(t.Context(), j)
 	before := b.status()
@@ -333,14 +333,14 @@ func TestRepeatedAttemptIsDoneOnce(t *testing.T) {
 	if diff := cmp.Diff(again, first); diff != "" {
 		t.Errorf("result of the repeat (-again +first):\n%s", diff)
 	}
-	if diff := cmp.Diff(atRest(b.status()), atRest(before)); diff != "" {
+	if diff := cmp.Diff(groupsWithoutInFlight(b.status()), groupsWithoutInFlight(before)); diff != "" {
 		t.Errorf("what runs (-after +before):\n%s", diff)
 	}
 }
 
-func TestOlderFenceIsRefused(t *testing.T) {
+func TestStaleFenceIsRejected(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	old := b.job("blue-green", "v0", "ok")
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	r := b.handler.Do(t.Context(), old)
@@ -355,7 +355,7 @@ func TestOlderFenceIsRefused(t *testing.T) {
 
 func TestNewerFenceTakesOver(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	result := make(chan events.Result, 1)
 	old := b.job("blue-green", "v1", "sick")
 	go func() { result <- b.handler.Do(t.Context(), old) }()
@@ -371,7 +371,7 @@ func TestNewerFenceTakesOver(t *testing.T) {
 
 func TestSameGrantHasOneDeploymentAtATime(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan events.Result, 1)
 	one, two := b.job("blue-green", "v1", "sick"), b.job("blue-green", "v2", "ok")
@@ -385,9 +385,9 @@ func TestSameGrantHasOneDeploymentAtATime(t *testing.T) {
 	<-result
 }
 
-func TestAttemptThatNeverArrivedIsRefusedWhenItComesLate(t *testing.T) {
+func TestSettledAttemptIsRejectedOnLateArrival(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	late := b.job("blue-green", "v1", "ok")
 	if r := b.settle(t.Context(), late.ID); r.Outcome != events.Failed || r.Error.Code != "not_started" || !isUndone(r) {
 		t.Fatalf("settled: %s", failure(r))
@@ -400,9 +400,9 @@ func TestAttemptThatNeverArrivedIsRefusedWhenItComesLate(t *testing.T) {
 	}
 }
 
-func TestSupervisorKilledBringsTheLiveReleaseBack(t *testing.T) {
+func TestSupervisorKilled_RestoresLiveRelease(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	url := b.mustDeploy("blue-green", "v1", "stubborn")
 	before := b.status()
 	syscall.Kill(before.Supervisor, syscall.SIGKILL)
@@ -420,11 +420,11 @@ func TestSupervisorKilledBringsTheLiveReleaseBack(t *testing.T) {
 	}
 }
 
-func TestSupervisorKilledInTheMiddleRestoresAndUndoes(t *testing.T) {
+func TestSupervisorKilled_BeforeCommitRollsBack(t *testing.T) {
 	for _, strategy := range []string{"blue-green", "recreate"} {
 		t.Run(strategy, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t)
+			b := newFixture(t)
 			url := b.mustDeploy("blue-green", "v1", "ok")
 			j := b.job(strategy, "v2", "sick")
 			result := make(chan events.Result, 1)
@@ -448,9 +448,9 @@ func TestSupervisorKilledInTheMiddleRestoresAndUndoes(t *testing.T) {
 	}
 }
 
-func TestSupervisorKilledAfterThePointOfNoReturnHasSucceeded(t *testing.T) {
+func TestSupervisorKilled_AfterCommitSucceeds(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["drain"] = "10m"
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	resp, err := http.Get(url + "/hold?file=" + filepath.Join(t.TempDir(), "never")) // keeps v1 from being stopped
@@ -473,9 +473,9 @@ func TestSupervisorKilledAfterThePointOfNoReturnHasSucceeded(t *testing.T) {
 	}
 }
 
-func TestSecondSupervisorIsRefused(t *testing.T) {
+func TestSecondSupervisorIsRejected(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.mustDeploy("blue-green", "v1", "ok")
 	err := local.Supervise(t.Context(), b.dir())
 	if err == nil || !strings.Contains(err.Error(), "another supervisor") {
@@ -490,14 +490,14 @@ func TestSecondSupervisorIsRefused(t *testing.T) {
 
 func TestDownLeavesNoProcess(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.mustDeploy("blue-green", "v1", "stubborn")
 	st := b.status()
-	children := marked(t, st.Dir)
+	children := markedProcesses(t, st.Dir)
 	if len(children) < 2 || st.Supervisor == 0 {
 		t.Fatalf("the instance has no child, or no supervisor: %v, %+v", children, st)
 	}
-	for range 2 { // a repeat is no error
+	for range 2 { // the second call must succeed too
 		if err := local.Down(t.Context(), b.dir()); err != nil {
 			t.Fatal(err)
 		}
@@ -508,11 +508,12 @@ func TestDownLeavesNoProcess(t *testing.T) {
 	if st := b.status(); st.Live != nil || st.Supervisor != 0 {
 		t.Errorf("status: %+v", st)
 	}
-	// The router has ended with the supervisor. Its port says nothing: another test may have it by now.
+	// The router exited with the supervisor. Its port proves nothing, because another test
+	// may be using it by now.
 }
 
-// marked are the processes that belong to the environment in dir.
-func marked(t *testing.T, dir string) (list []int) {
+// markedProcesses returns the processes that belong to the environment in dir.
+func markedProcesses(t *testing.T, dir string) (list []int) {
 	t.Helper()
 	found, _ := filepath.Glob("/proc/[0-9]*/environ")
 	if len(found) == 0 {
@@ -528,9 +529,9 @@ func marked(t *testing.T, dir string) (list []int) {
 	return list
 }
 
-func TestRemovedDirectoryEndsEverything(t *testing.T) {
+func TestRemovingDirectoryStopsEverything(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.mustDeploy("blue-green", "v1", "ok")
 	st := b.status()
 	if err := os.RemoveAll(b.dir()); err != nil {
@@ -541,7 +542,7 @@ func TestRemovedDirectoryEndsEverything(t *testing.T) {
 
 func TestRequestInFlightEndsOnTheOldRelease(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["drain"] = "20s"
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	file := filepath.Join(t.TempDir(), "let-go")
@@ -551,7 +552,7 @@ func TestRequestInFlightEndsOnTheOldRelease(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	first := make([]byte, 3)
-	if _, err := resp.Body.Read(first); err != nil { // the first bytes come before the end: they are not held back
+	if _, err := resp.Body.Read(first); err != nil { // the first bytes arrive early, so the router does not buffer
 		t.Fatal(err)
 	}
 	result := make(chan events.Result, 1)
@@ -571,26 +572,26 @@ func TestRequestInFlightEndsOnTheOldRelease(t *testing.T) {
 	}
 }
 
-func TestInstanceThatEndsIsStartedAgain(t *testing.T) {
+func TestExitedInstanceIsRestarted(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.target["instances"] = 2
 	url := b.mustDeploy("blue-green", "v1", "ok")
-	stop := hammer(t, url)
+	stop := startLoad(t, url)
 	victim := b.status().Groups[0].Instances[0].PID
 	syscall.Kill(victim, syscall.SIGKILL)
 	eventually(t, "it was started again", func() bool {
 		in := b.status().Groups[0].Instances[0]
 		return in.Running && in.PID != victim && in.Restarts == 1
 	})
-	if _, failed := stop(); len(failed) > 4 { // at most what each of the four clients had just there
+	if _, failed := stop(); len(failed) > 4 { // at most one request in flight for each of the four clients
 		t.Errorf("failed: %v", failed)
 	}
 }
 
 func TestPortOfTheTargetMayChange(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	first := b.mustDeploy("blue-green", "v1", "ok")
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -608,9 +609,9 @@ func TestPortOfTheTargetMayChange(t *testing.T) {
 	eventually(t, "the first port is closed", func() bool { return strings.Contains(get(t, first), "refused") })
 }
 
-func TestWhatCannotBeDeployedSaysWhy(t *testing.T) {
+func TestInvalidDeploymentReportsCause(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	for _, c := range []struct {
 		name   string
 		change func(*workers.Job)
@@ -649,7 +650,7 @@ func TestWhatCannotBeDeployedSaysWhy(t *testing.T) {
 
 func TestLongDirectoryHasAShortSocket(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.root = filepath.Join(b.root, strings.Repeat("d", 120))
 	b.driver = local.New(local.Options{Dir: b.root})
 	b.handler = deploy.New(map[string]deploy.Driver{"local": b.driver})
@@ -658,9 +659,9 @@ func TestLongDirectoryHasAShortSocket(t *testing.T) {
 	}
 }
 
-func TestDamagedStateIsNotTakenForAnEmptyOne(t *testing.T) {
+func TestCorruptStateIsNotTreatedAsEmpty(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	b.mustDeploy("blue-green", "v1", "ok")
 	if err := local.Down(t.Context(), b.dir()); err != nil {
 		t.Fatal(err)
@@ -677,9 +678,9 @@ func TestDamagedStateIsNotTakenForAnEmptyOne(t *testing.T) {
 	}
 }
 
-func TestAQuestionAboutAnotherHostsEnvironmentLeavesNothingHere(t *testing.T) {
+func TestQueryForRemoteEnvironmentCreatesNoFiles(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	r := deploy.Request{Environment: "elsewhere", Artifact: "sha256:aa"}
 	if _, err := b.driver.Watch(t.Context(), r, time.Minute); err == nil || !strings.Contains(err.Error(), "does not run on this host") {
 		t.Errorf("watch: %v", err)

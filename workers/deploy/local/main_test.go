@@ -24,7 +24,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/local"
 )
 
-// TestMain makes the test binary stand for the other programs, by its first argument.
+// TestMain lets the test binary act as other programs, selected by its first argument.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -49,11 +49,10 @@ func TestMain(m *testing.M) {
 //	GET /hold     answers when the file that the query names exists
 //	GET /healthz  by mode: "ok"; "sick" and "mute" answer 500; "gated" is healthy when the file $GATE exists
 //
-// Mode "crash" prints a line and exits with 7. Mode "late" does so at
-// the first request that is no health check after one of these came through the
-// router. Mode "proxy" accepts connections
-// and closes them, as the proxy of a container engine does while nothing listens
-// in the container. Mode "stubborn" ignores SIGTERM and has a child that does.
+// Mode "crash" prints a line and exits with 7. Mode "late" does the same on the first
+// regular request after a health check came through the router. Mode "proxy" accepts
+// connections and closes them, as a container engine's proxy does while nothing listens
+// in the container. Mode "stubborn" ignores SIGTERM, and so does its child.
 func service(version, mode string) {
 	if mode == "crash" {
 		fmt.Println("panic: no database")
@@ -103,7 +102,7 @@ func service(version, mode string) {
 			return
 		}
 		w.Header().Set("Content-Length", "0")
-		http.NewResponseController(w).Flush() // the answer is out before anything else happens
+		http.NewResponseController(w).Flush() // send the response before anything else happens
 		if r.Header.Get("X-Forwarded-For") != "" {
 			verified.Store(true)
 		}
@@ -119,8 +118,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// order is what the "client" process is to deploy.
-type order struct {
+// clientSpec describes what the "client" process deploys.
+type clientSpec struct {
 	Dir     string
 	Content []byte
 	Request deploy.Request
@@ -128,13 +127,13 @@ type order struct {
 
 // client is a worker that deploys what the file says.
 func client(path string) {
-	var o order
+	var o clientSpec
 	text, err := os.ReadFile(path)
 	if err = errors.Join(err, json.Unmarshal(text, &o)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	r := local.New(local.Options{Dir: o.Dir}).Deploy(context.Background(), o.Request, oneArtifact(o.Content), deafReporter{})
+	r := local.New(local.Options{Dir: o.Dir}).Deploy(context.Background(), o.Request, oneArtifact(o.Content), nopReporter{})
 	fmt.Println(r.Outcome)
 	os.Exit(0)
 }
@@ -146,7 +145,7 @@ func alive(pid int) bool {
 	}
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
-		return !exists("/proc/self") // where there is no /proc the signal has told
+		return !exists("/proc/self") // without /proc, rely on the signal check
 	}
 	for i := len(text) - 1; i > 0; i-- {
 		if text[i] == ')' {
@@ -156,7 +155,7 @@ func alive(pid int) bool {
 	return true
 }
 
-// eventually waits until ok holds.
+// eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(10 * time.Millisecond) {

@@ -9,26 +9,27 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// mark is how much an instance had printed at a time.
-type mark struct {
+// outputCheckpoint records how many bytes an instance had written at a time.
+type outputCheckpoint struct {
 	at    time.Time
 	total int64
 }
 
-// note marks the time before something is printed. The caller holds mu.
-func (o *output) note(now time.Time) {
-	if n := len(o.marks); n == 0 || now.Sub(o.marks[n-1].at) >= slotTime {
-		o.marks = append(o.marks[max(0, n+1-slots):], mark{now, o.total})
+// addCheckpoint records the position before a write, at most once per slotDuration. The
+// caller holds mu.
+func (o *output) addCheckpoint(now time.Time) {
+	if n := len(o.checkpoints); n == 0 || now.Sub(o.checkpoints[n-1].at) >= slotDuration {
+		o.checkpoints = append(o.checkpoints[max(0, n+1-slots):], outputCheckpoint{now, o.total})
 	}
 }
 
-// since gives what was printed from a time on, as far as it is kept, and how many
-// bytes it was.
+// since returns the retained output since a time, and the number of bytes written since
+// then.
 func (o *output) since(from time.Time) (text string, printed int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, m := range o.marks {
-		if m.at.Add(slotTime).After(from) {
+	for _, m := range o.checkpoints {
+		if m.at.Add(slotDuration).After(from) {
 			printed = o.total - m.total
 			break
 		}
@@ -38,7 +39,7 @@ func (o *output) since(from time.Time) (text string, printed int64) {
 	}
 	size := sizeOf(o.path)
 	text, _ = readFrom(o.path, max(0, size-printed), int(printed))
-	if before := printed - size; before > 0 { // it was full in between
+	if before := printed - size; before > 0 { // the file was rotated in between
 		old := o.path + ".1"
 		earlier, _ := readFrom(old, max(0, sizeOf(old)-before), int(before))
 		text = earlier + text
@@ -46,26 +47,26 @@ func (o *output) since(from time.Time) (text string, printed int64) {
 	return text, printed
 }
 
-// printers are the outputs of the instances that run, or have lately.
-type printers struct {
+// outputSet holds the outputs of running and recently exited instances.
+type outputSet struct {
 	mu   sync.Mutex
 	list []*output
 }
 
-func (p *printers) add(o *output) {
+func (p *outputSet) add(o *output) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var list []*output
 	for _, old := range p.list {
-		if !old.endedBefore(time.Now().Add(-slots * slotTime)) {
+		if !old.endedBefore(time.Now().Add(-slots * slotDuration)) {
 			list = append(list, old)
 		}
 	}
 	p.list = append(list, o)
 }
 
-// of says which artifact has printed to the file of an instance.
-func (p *printers) of(path, artifact string) {
+// setArtifact sets the artifact of the instance whose log file is path.
+func (p *outputSet) setArtifact(path, artifact string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.list {
@@ -75,9 +76,9 @@ func (p *printers) of(path, artifact string) {
 	}
 }
 
-// match counts a pattern in what was printed lately.
-func (p *printers) match(artifact string, pattern *regexp.Regexp, window time.Duration) (found deploy.Matches) {
-	window = min(max(window, slotTime), (slots-1)*slotTime)
+// match counts the matches of a pattern per minute in recent output.
+func (p *outputSet) match(artifact string, pattern *regexp.Regexp, window time.Duration) (found deploy.Matches) {
+	window = min(max(window, slotDuration), (slots-1)*slotDuration)
 	from := time.Now().Add(-window)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,7 +94,7 @@ func (p *printers) match(artifact string, pattern *regexp.Regexp, window time.Du
 			*sum = new(float64)
 		}
 		if text, printed := o.since(from); text != "" {
-			share := float64(len(text)) / float64(printed) // that is still there
+			share := float64(len(text)) / float64(printed) // the fraction that is retained
 			**sum += float64(len(pattern.FindAllStringIndex(text, -1))) / share / window.Minutes()
 		}
 	}
@@ -115,5 +116,5 @@ func (s *supervisor) match(q url.Values) (found deploy.Matches, err error) {
 	if err != nil {
 		return found, err
 	}
-	return s.printers.match(q.Get("artifact"), pattern, window), nil
+	return s.outputs.match(q.Get("artifact"), pattern, window), nil
 }

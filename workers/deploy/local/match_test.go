@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-func TestMatchesAreThoseOfTheLastMinutes(t *testing.T) {
+func TestMatchCountsRecentOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p printers
+		var p outputSet
 		open := func(name, artifact string) *output {
 			o, err := openOutput(filepath.Join(t.TempDir(), name))
 			if err != nil {
@@ -42,7 +42,7 @@ func TestMatchesAreThoseOfTheLastMinutes(t *testing.T) {
 		crashed.Write([]byte("panic: 1\npanic: 2\n"))
 		old.Write([]byte("panic: 3\n"))
 		wants(2, 1)
-		crashed.Close() // and is started again
+		crashed.Close() // and is restarted
 		again := open("3", "new")
 		again.Write([]byte("panic: 4\n"))
 		wants(3, 1)

@@ -7,22 +7,21 @@ import (
 	"time"
 )
 
-// outputCap is how many bytes of an instance's output are kept at most,
-// twice: the current file and the one before it (".1").
+// outputCap is the size in bytes at which an instance's log file is rotated. The
+// current file and the previous one (".1") are kept.
 const outputCap = 1 << 20
 
-// output is the log file of one instance. When it is full it becomes the
-// file before, and a new one begins.
+// output is the rotating log file of one instance.
 type output struct {
 	mu   sync.Mutex
 	path string
 	f    *os.File
 	size int64
 
-	total    int64     // bytes that were printed
-	marks    []mark    // the oldest first
-	ended    time.Time // zero while it is open
-	artifact string    // that prints; guarded by printers
+	total       int64              // bytes written
+	checkpoints []outputCheckpoint // the oldest first
+	ended       time.Time          // zero while it is open
+	artifact    string             // the instance's artifact; guarded by outputSet.mu
 }
 
 func openOutput(path string) (*output, error) {
@@ -33,8 +32,8 @@ func openOutput(path string) (*output, error) {
 	return &output{path: path, f: f}, nil
 }
 
-// continueOutput adds to what an instance had printed before.
-func continueOutput(path string) (*output, error) {
+// appendOutput opens an instance's existing log file for appending.
+func appendOutput(path string) (*output, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
@@ -42,11 +41,11 @@ func continueOutput(path string) (*output, error) {
 	return &output{path: path, f: f, size: sizeOf(path)}, nil
 }
 
-// Write never fails: a full disk must not stop what prints.
+// Write never fails, because a full disk must not stop the instance.
 func (o *output) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.note(time.Now())
+	o.addCheckpoint(time.Now())
 	o.total += int64(len(p))
 	if o.size+int64(len(p)) > outputCap && o.size > 0 {
 		os.Rename(o.path, o.path+".1")
@@ -69,7 +68,8 @@ func (o *output) Close() error {
 	return o.f.Close()
 }
 
-// tail is the end of the file at path, at most max bytes, from the beginning of a line.
+// tail returns up to max bytes from the end of the file at path, starting at a line
+// boundary.
 func tail(path string, max int64) string {
 	f, err := os.Open(path)
 	if err != nil {

@@ -14,13 +14,14 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// ownerFile, in an environment's directory, names the installation whose runs
-// deploy there. Fences of two installations have nothing to do with each other,
-// so no other one gets in.
+// ownerFile, in an environment's directory, names the installation that deploys there.
+// Fences of different installations are not comparable, so other installations are
+// rejected.
 const ownerFile = "installation"
 
-// Targets tells what runs in the environments of this driver, and, until the
-// engine has been heard, in those that an earlier version kept at Options.Before.
+// Targets returns what is running in this driver's environments. That includes those
+// that an earlier version kept in Options.Before, unless another installation owns
+// them.
 func (d *Driver) Targets() []events.TargetInfo {
 	var list []events.TargetInfo
 	for _, dir := range d.dirs() {
@@ -34,21 +35,21 @@ func (d *Driver) Targets() []events.TargetInfo {
 	return list
 }
 
-// dirs are all directories of environments that may belong to this driver.
+// dirs returns all environment directories that may belong to this driver.
 func (d *Driver) dirs() []string {
 	list := Dirs(d.opt.Dir)
 	if d.opt.Before != "" {
 		list = append(list, Dirs(d.opt.Before)...)
 	}
 	slices.Sort(list)
-	return slices.Compact(list) // what was taken over is in both
+	return slices.Compact(list) // an adopted environment is in both
 }
 
-// Info is what the engine is told of an environment.
+// Info returns the summary of an environment that is reported to the engine.
 func (st State) Info() events.TargetInfo {
 	t := events.TargetInfo{Environment: st.Environment, Run: st.Live.Run, Artifact: st.Live.Artifact}
 	for _, g := range st.Groups {
-		if g.Weight == 0 { // on its way in or out
+		if g.Weight == 0 { // starting up or shutting down
 			continue
 		}
 		for _, in := range g.Instances {
@@ -62,13 +63,12 @@ func (st State) Info() events.TargetInfo {
 	return t
 }
 
-// Greet takes what the engine says of itself. Environments that its runs have
-// deployed belong to it from now on; those at Options.Before are used where they
-// are, so that what runs there goes on. With Options.Greeted nothing is deployed
-// before.
+// Greet records the engine's server info and claims the environments that its runs have
+// deployed. Those in Options.Before are used in place, so that their releases keep
+// running. With Options.Greeted, nothing is deployed until Greet is called.
 func (d *Driver) Greet(info events.ServerInfo) error {
 	if info.Installation == "" {
-		return nil // of an engine that is older than this
+		return nil // older engines send no installation ID
 	}
 	var errs []error
 	for _, dir := range d.dirs() {
@@ -83,8 +83,8 @@ func (d *Driver) Greet(info events.ServerInfo) error {
 		if _, err := os.Lstat(here); errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, os.MkdirAll(d.opt.Dir, 0o700), os.Symlink(dir, here))
 		}
-		if real, err := existing(here); err == nil && real == dir {
-			errs = append(errs, own(dir, info.Installation))
+		if real, err := canonicalDir(here); err == nil && real == dir {
+			errs = append(errs, setOwner(dir, info.Installation))
 		}
 	}
 	d.engine.Greet(info)
@@ -100,16 +100,16 @@ func ownerOf(dir string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func own(dir, installation string) error {
+func setOwner(dir, installation string) error {
 	if err := os.WriteFile(filepath.Join(dir, ownerFile), []byte(installation+"\n"), 0o600); err != nil {
 		return fmt.Errorf("%s: say whose it is: %w", dir, err)
 	}
 	return nil
 }
 
-// enter makes sure that the environment in dir belongs to the installation
-// whose task this is. A new one does from now on.
-func (d *Driver) enter(ctx context.Context, dir string) error {
+// checkOwner returns an error unless the environment in dir belongs to the task's
+// installation. It claims a new environment for that installation.
+func (d *Driver) checkOwner(ctx context.Context, dir string) error {
 	if d.opt.Greeted {
 		if _, err := d.engine.Await(ctx); err != nil {
 			return err
@@ -124,7 +124,7 @@ func (d *Driver) enter(ctx context.Context, dir string) error {
 		return nil
 	case owner == "":
 		if st, err := loadState(dir); err != nil || st.Live == nil {
-			return errors.Join(err, own(dir, installation))
+			return errors.Join(err, setOwner(dir, installation))
 		}
 	}
 	return &deploy.Failure{Code: "other_installation", Message: fmt.Sprintf("the deployment in %s belongs to another installation of Penstock and was not changed; "+

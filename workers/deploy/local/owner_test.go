@@ -17,14 +17,14 @@ import (
 )
 
 // use makes the next deployments go through another driver.
-func (b *bench) use(d *local.Driver) *local.Driver {
+func (b *fixture) use(d *local.Driver) *local.Driver {
 	b.driver, b.handler = d, deploy.New(map[string]deploy.Driver{"local": d})
 	return d
 }
 
-func TestAnUpgradeGoesOnWithWhatRunsWhereItIs(t *testing.T) {
+func TestUpgradeAdoptsEnvironmentsInPlace(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	before := b.root
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	running := pids(b.status())
@@ -44,18 +44,18 @@ func TestAnUpgradeGoesOnWithWhatRunsWhereItIs(t *testing.T) {
 		t.Errorf("the next deployment is at %s, not at %s, and answers %s; %v", again, url, get(t, url), d.Targets())
 	}
 
-	// Another installation, which finds the same folder, begins its own.
+	// Another installation that finds the same directory starts its own environment.
 	other := b.use(local.New(local.Options{Dir: filepath.Join(t.TempDir(), "targets"), Before: before, Greeted: true}))
 	t.Cleanup(func() { local.Down(context.Background(), other.Dir("shop")) })
 	if err := other.Greet(events.ServerInfo{Installation: "theirs"}); err != nil {
 		t.Fatal(err)
 	}
-	b.grant = 0 // its fences have nothing to do with ours
+	b.grant = 0 // its fences are independent of ours
 	if theirs := b.mustDeploy("blue-green", "w1", "ok"); theirs == url || get(t, theirs) != "w1" || get(t, url) != "v2" {
 		t.Errorf("theirs is at %s, ours at %s, which answers %s", theirs, url, get(t, url))
 	}
 
-	// In our folder it is refused, whatever its fence.
+	// In our directory it is rejected, regardless of its fence.
 	b.use(local.New(local.Options{Dir: before, Greeted: true})).Greet(events.ServerInfo{Installation: "theirs"})
 	b.grant = 1000
 	r := b.deploy("blue-green", "w2", "ok")
@@ -64,9 +64,9 @@ func TestAnUpgradeGoesOnWithWhatRunsWhereItIs(t *testing.T) {
 	}
 }
 
-func TestAnUnclaimedApplicationOfSomebodyElseIsLeftAlone(t *testing.T) {
+func TestUnclaimedForeignApplicationIsLeftAlone(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	b := newFixture(t)
 	url := b.mustDeploy("blue-green", "v1", "ok")
 	b.use(local.New(local.Options{Dir: b.root, Greeted: true})).Greet(events.ServerInfo{Installation: "theirs"})
 	if r := b.deploy("blue-green", "w1", "ok"); r.Error == nil || r.Error.Code != "other_installation" || get(t, url) != "v1" {

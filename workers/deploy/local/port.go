@@ -6,14 +6,14 @@ import (
 	"strconv"
 )
 
-// Free ports are looked for below the range from which systems take the
-// ports of outgoing connections, which come and go all the time.
+// Free ports are chosen below the ephemeral range, which outgoing connections use
+// constantly.
 const (
 	lowestPort  = 20000
 	highestPort = 32000
 )
 
-// listen opens a port of an address of this machine, or a free port when port is 0.
+// listen listens on a port of a local address, or on a free port if port is 0.
 func listen(host string, port int) (net.Listener, error) {
 	on := func(port int) (net.Listener, error) {
 		return net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
@@ -29,8 +29,8 @@ func listen(host string, port int) (net.Listener, error) {
 	return on(0)
 }
 
-// freePort finds a port for an instance. Somebody else may take it before the
-// instance does; the caller looks with portTaken.
+// freePort finds a port for an instance. Another process may take it first; the caller
+// checks that with portTaken.
 func freePort() (int, error) {
 	l, err := listen(loopbackHost, 0)
 	if err != nil {
@@ -40,7 +40,7 @@ func freePort() (int, error) {
 	return l.Addr().(*net.TCPAddr).Port, nil
 }
 
-// portTaken reports whether somebody listens on port.
+// portTaken reports whether a process is listening on port.
 func portTaken(port int) bool {
 	l, err := net.Listen("tcp", loopback(port))
 	if err != nil {

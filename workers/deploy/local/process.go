@@ -23,14 +23,14 @@ import (
 // its supervisor.
 const markerVariable = "PENSTOCK_SUPERVISOR"
 
-// stopGrace is how long an instance may take to end after SIGTERM.
+// stopGrace is how long an instance may take to exit after SIGTERM.
 const stopGrace = 5 * time.Second
 
-// inherited are the variables that an instance gets from the supervisor. The
-// rest stays away, because a worker's environment may hold credentials.
-var inherited = []string{"PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR"}
+// inheritedVariables are the variables that an instance gets from the supervisor.
+// Others are withheld, because a worker's environment may hold credentials.
+var inheritedVariables = []string{"PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR"}
 
-// processes are instances that run as processes on this machine.
+// processes implements host.Instances with processes on this machine.
 type processes struct {
 	dir     string // of the environment
 	log     *slog.Logger
@@ -48,10 +48,10 @@ func (h *processes) Verify(_ context.Context, r deploy.Release) error {
 	return verifyArtifact(h.dir, r.Artifact)
 }
 
-// Adopt implements host.Instances. Processes end with their supervisor; what is
-// left in spite of that is ended.
+// Adopt implements host.Instances. Processes die with their supervisor, so it only
+// kills any that survived.
 func (h *processes) Adopt(context.Context, []deploy.Release, func(string) (io.WriteCloser, error)) (map[string][]host.Instance, error) {
-	if n := sweep(h.dir); n > 0 {
+	if n := killOrphans(h.dir); n > 0 {
 		h.log.Warn("killed processes left behind by the previous supervisor", "processes", n)
 	}
 	return nil, nil
@@ -73,8 +73,8 @@ type process struct {
 	pid     int
 	port    int
 	started time.Time
-	done    chan struct{} // closed when it has ended and its output is complete
-	exit    string        // how it ended; read after done
+	done    chan struct{} // closed once it has exited and its output is complete
+	exit    string        // how it exited; read after done is closed
 	work    string
 }
 
@@ -97,9 +97,8 @@ func (h *processes) Start(_ context.Context, r deploy.Release, name string, out 
 	return p, nil
 }
 
-// spawn starts the program. A file that was written a moment ago may still be
-// open in a process that is just being forked somewhere else, which makes the
-// kernel refuse to run it for a moment.
+// spawn starts the program. It retries on ETXTBSY: a process that is being forked
+// concurrently may briefly hold a newly written file open.
 func (h *processes) spawn(p *process, r deploy.Release, out io.Writer) error {
 	for try := 0; ; try++ {
 		cmd := exec.Command(artifactPath(h.dir, r.Artifact), r.Settings.Args...)
@@ -124,11 +123,11 @@ func startFailure(r deploy.Release, err error) error {
 		r.Artifact, err, runtime.GOOS, runtime.GOARCH)}
 }
 
-// environ is the environment of an instance: what is inherited, what Penstock
-// says, what the definition says, and what nobody may change.
+// environ returns an instance's environment variables. In increasing precedence, they
+// are the inherited ones, Penstock's, the definition's, and the reserved ones.
 func (h *processes) environ(r deploy.Release, port int) []string {
 	env := map[string]string{}
-	for _, name := range inherited {
+	for _, name := range inheritedVariables {
 		if v, ok := os.LookupEnv(name); ok {
 			env[name] = v
 		}
@@ -145,7 +144,7 @@ func (h *processes) environ(r deploy.Release, port int) []string {
 
 func (p *process) wait(out io.Closer) {
 	err := p.cmd.Wait()
-	signalGroup(p.pid, true) // whatever it started goes with it
+	signalGroup(p.pid, true) // kill its children too
 	out.Close()
 	os.RemoveAll(p.work)
 	p.exit = p.cmd.ProcessState.String()
@@ -165,10 +164,12 @@ func (p *process) Started() time.Time    { return p.started }
 func (p *process) Done() <-chan struct{} { return p.done }
 func (p *process) Exit() string          { return p.exit }
 
-// Unlucky implements host.Instance: somebody else took the port before the program did.
-func (p *process) Unlucky() bool { return ended(p) && portTaken(p.port) }
+// Unlucky implements host.Instance. It reports whether another process took the port
+// first.
+func (p *process) Unlucky() bool { return hasExited(p) && portTaken(p.port) }
 
-// Check implements host.Instance. The command runs where the instance does, with its environment.
+// Check implements host.Instance. The command runs with the instance's working
+// directory and environment.
 func (p *process) Check(ctx context.Context, command []string) error {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Dir, cmd.Env = p.work, p.cmd.Env
@@ -180,9 +181,9 @@ func (p *process) Check(ctx context.Context, command []string) error {
 	return nil
 }
 
-// Stop implements host.Instance: the process and all that it started are asked, then killed.
+// Stop implements host.Instance. It sends the process group SIGTERM, then SIGKILL.
 func (p *process) Stop() {
-	if ended(p) { // its id may be somebody else's by now
+	if hasExited(p) { // its PID may have been reused
 		return
 	}
 	signalGroup(p.pid, false)
@@ -194,8 +195,8 @@ func (p *process) Stop() {
 	}
 }
 
-// ended reports whether an instance has ended.
-func ended(in host.Instance) bool {
+// hasExited reports whether an instance has exited.
+func hasExited(in host.Instance) bool {
 	select {
 	case <-in.Done():
 		return true
@@ -204,9 +205,9 @@ func ended(in host.Instance) bool {
 	}
 }
 
-// spawner starts programs from one thread that lives as long as the process:
-// on Linux the kernel kills an instance when the thread that started it ends,
-// which must not be one that the runtime may end earlier.
+// spawner starts programs from one thread that lives as long as the process. On Linux
+// the kernel kills an instance when the thread that started it exits, and the Go
+// runtime may end other threads at any time.
 type spawner chan func()
 
 func newSpawner() spawner {

@@ -13,17 +13,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// Remote is a deploy.Watcher for supervisors that run elsewhere, as SuperviseOn
-// makes them. Site says where that of an environment is; it may be called again
-// for the same request.
+// Remote is a deploy.Watcher for supervisors that run elsewhere with SuperviseOn. Site
+// returns the site of an environment's supervisor; it may be called repeatedly for the
+// same request.
 type Remote struct {
 	Site func(r deploy.Request) (host.Site, error)
 }
 
-// elsewhere is a host.Site, as visits see it.
-type elsewhere struct{ host.Site }
+// remoteSite adapts a host.Site to the site interface.
+type remoteSite struct{ host.Site }
 
-func (e elsewhere) connect(ctx context.Context) (*client, error) {
+func (e remoteSite) connect(ctx context.Context) (*client, error) {
 	c := &client{&http.Client{Transport: &http.Transport{DialContext: dialer(e.Dial)}}}
 	var st State
 	if err := c.call(ctx, http.MethodGet, "/v1/status", nil, &st); err != nil {
@@ -33,7 +33,7 @@ func (e elsewhere) connect(ctx context.Context) (*client, error) {
 	return c, nil
 }
 
-func (e elsewhere) bring(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
+func (e remoteSite) transferArtifact(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
 	return e.Bring(ctx, r, from, to)
 }
 
@@ -41,30 +41,31 @@ func (e elsewhere) bring(ctx context.Context, r deploy.Request, from workers.Art
 func (d *Remote) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	at, err := d.Site(r)
 	if err != nil {
-		return undone(workers.Fail("invalid_target", err.Error(), false))
+		return markUndone(workers.Fail("invalid_target", err.Error(), false))
 	}
-	return bring(ctx, elsewhere{at}, r, from, to)
+	return deployAt(ctx, remoteSite{at}, r, from, to)
 }
 
 // Settle implements deploy.Driver.
 func (d *Remote) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
 	at, err := d.Site(r)
 	if err != nil {
-		return undone(workers.Fail("invalid_target", err.Error(), false))
+		return markUndone(workers.Fail("invalid_target", err.Error(), false))
 	}
-	return settle(ctx, elsewhere{at}, r, to)
+	return settleAt(ctx, remoteSite{at}, r, to)
 }
 
-// Status tells what is live and what is going on in an environment. A supervisor
-// that began again, and cannot read the secrets there, gets those that r names.
+// Status returns the live release and the current activity of an environment. If a
+// restarted supervisor cannot resolve secrets on its host, Status sends it those that r
+// references.
 func (d *Remote) Status(ctx context.Context, r deploy.Request) (st State, err error) {
 	if err = d.get(ctx, r, "/v1/status", &st); err != nil {
 		return st, err
 	}
 	values := map[string]string{}
-	for _, reference := range r.Secrets { // and no others: the host may not choose
+	for _, reference := range r.Secrets { // only these: the host must not choose which secrets it gets
 		if slices.Contains(st.Lacks, reference) {
-			if value, err := secret.Resolve(ctx, reference); err == nil { // otherwise the next time
+			if value, err := secret.Resolve(ctx, reference); err == nil { // on error, the next call retries
 				values[reference] = value
 			}
 		}
@@ -75,12 +76,12 @@ func (d *Remote) Status(ctx context.Context, r deploy.Request) (st State, err er
 	return st, err
 }
 
-// Output gives what the instances have printed since a cursor.
+// Output returns the output of the instances since a cursor.
 func (d *Remote) Output(ctx context.Context, r deploy.Request, after string) (out events.DeployedOutput, err error) {
 	return out, d.get(ctx, r, "/v1/printed?after="+url.QueryEscape(after), &out)
 }
 
-// Down stops everything in an environment; its supervisor ends.
+// Down stops everything in an environment, including its supervisor.
 func (d *Remote) Down(ctx context.Context, r deploy.Request) error {
 	return d.call(ctx, r, http.MethodPost, "/v1/down", nil, nil)
 }
@@ -94,7 +95,7 @@ func (d *Remote) call(ctx context.Context, r deploy.Request, method, path string
 	if err != nil {
 		return err
 	}
-	c, err := elsewhere{at}.connect(ctx)
+	c, err := remoteSite{at}.connect(ctx)
 	if err != nil {
 		return err
 	}

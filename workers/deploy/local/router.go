@@ -20,47 +20,46 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// HeaderVersion is on every answer that came from a release: its artifact.
+// HeaderVersion is set on every response from a release. Its value is the artifact.
 const HeaderVersion = "X-Penstock-Version"
 
-// headerVerify marks the router's own questions, which are not counted.
+// headerVerify marks the router's own probes, which are not counted.
 const headerVerify = "X-Penstock-Verify"
 
-// Requests counts what the router has done since it started.
+// Requests counts the requests that the router has handled since it started.
 type Requests struct {
 	Total  int64 `json:"total"`
-	Failed int64 `json:"failed"` // answered by the router itself, or cut off, because no instance gave an answer
-	Errors int64 `json:"errors"` // answered 5xx by an instance
+	Failed int64 `json:"failed"` // rejected by the router or cut off, because no instance responded
+	Errors int64 `json:"errors"` // 5xx responses from instances
 }
 
-// router is the front door of an environment: it spreads requests over the
-// backends of the groups by weight, counts what is in flight, and tries a
-// request once more elsewhere when a connection fails and that is harmless.
+// router is an environment's reverse proxy. It distributes requests among the groups'
+// backends by weight and counts those in flight. If a connection fails, it retries the
+// request once on another backend, provided that is safe.
 //
-// A request chooses its backend and is counted there in one step under mu, so
-// after setWeights has returned no request goes to a backend of weight 0 that
-// inFlight does not see.
+// Choosing a backend and counting the request there is one step under mu. So once
+// setWeights has returned, inFlight sees every request to a backend with weight 0.
 type router struct {
-	log     *slog.Logger
-	host    string // the address that it listens on
-	verify  string // secret value of headerVerify
-	handler http.Handler
+	log         *slog.Logger
+	host        string // the address that it listens on
+	verifyToken string // secret value of headerVerify
+	handler     http.Handler
 
 	total, failed, serverErrors atomic.Int64
 
-	figures figures
+	metrics requestMetrics
 
 	mu       sync.Mutex
 	backends []*backend
 	weights  map[deploy.Group]int
-	rules    rules
+	rules    routingRules
 	credit   map[deploy.Group]int // smooth weighted round robin
-	turn     int                  // of backends within a group
+	turn     int                  // round robin among the backends of a group
 	idle     chan struct{}        // closed and replaced when a backend has become idle
-	doors    map[int]*http.Server // by port
+	servers  map[int]*http.Server // by port
 }
 
-// backend is one instance, as the router sees it. mu of the router guards it.
+// backend is the router's view of one instance. It is guarded by router.mu.
 type backend struct {
 	id       string // for the cookie of sticky sessions
 	group    deploy.Group
@@ -71,20 +70,20 @@ type backend struct {
 	up       bool
 }
 
-// idleConnection is how long a connection to an instance is kept for the next
-// request: less than common servers keep theirs, so that a request seldom
-// meets a connection that the instance is just closing.
-const idleConnection = 3 * time.Second
+// idleConnTimeout is how long an idle connection to an instance is kept. It is shorter
+// than the timeouts of common servers, so that a request rarely uses a connection that
+// the instance is closing.
+const idleConnTimeout = 3 * time.Second
 
 func newRouter(log *slog.Logger, host string) *router {
-	r := &router{log: log, host: host, verify: rand.Text(), credit: map[deploy.Group]int{}, idle: make(chan struct{}), doors: map[int]*http.Server{}}
+	r := &router{log: log, host: host, verifyToken: rand.Text(), credit: map[deploy.Group]int{}, idle: make(chan struct{}), servers: map[int]*http.Server{}}
 	r.handler = &httputil.ReverseProxy{
 		Rewrite:        r.rewrite,
 		Transport:      r,
 		FlushInterval:  -1,
 		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-		ErrorHandler:   r.refuse,
-		ModifyResponse: r.answered,
+		ErrorHandler:   r.handleProxyError,
+		ModifyResponse: r.modifyResponse,
 	}
 	return r
 }
@@ -93,7 +92,7 @@ func newRouter(log *slog.Logger, host string) *router {
 func (r *router) open(port int) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.doors[port] != nil {
+	if r.servers[port] != nil {
 		return port, nil
 	}
 	l, err := listen(r.host, port)
@@ -101,28 +100,28 @@ func (r *router) open(port int) (int, error) {
 		return 0, fmt.Errorf("router: %w", err)
 	}
 	port = l.Addr().(*net.TCPAddr).Port
-	door := &http.Server{Handler: r, ReadHeaderTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute,
+	srv := &http.Server{Handler: r, ReadHeaderTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute,
 		ErrorLog: slog.NewLogLogger(r.log.Handler(), slog.LevelDebug)}
-	r.doors[port] = door
+	r.servers[port] = srv
 	go func() {
-		if err := door.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			r.log.Error("router stopped listening", "port", port, "error", err)
 		}
 	}()
 	return port, nil
 }
 
-// shut closes a port; requests in flight get until ctx ends.
-func (r *router) shut(ctx context.Context, port int) error {
+// closePort closes a port. Requests in flight may finish until ctx is done.
+func (r *router) closePort(ctx context.Context, port int) error {
 	r.mu.Lock()
-	door := r.doors[port]
-	delete(r.doors, port)
+	srv := r.servers[port]
+	delete(r.servers, port)
 	r.mu.Unlock()
-	if door == nil {
+	if srv == nil {
 		return nil
 	}
-	if err := door.Shutdown(ctx); err != nil {
-		return door.Close()
+	if err := srv.Shutdown(ctx); err != nil {
+		return srv.Close()
 	}
 	return nil
 }
@@ -131,25 +130,25 @@ func (r *router) ports() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var ports []int
-	for p := range r.doors {
+	for p := range r.servers {
 		ports = append(ports, p)
 	}
 	return ports
 }
 
-// add makes an instance known; it gets traffic by its group's weight.
+// add registers an instance, which gets traffic according to its group's weight.
 func (r *router) add(g deploy.Group, address, artifact string) *backend {
 	b := &backend{id: rand.Text()[:12], group: g, address: address, artifact: artifact, up: true, client: &http.Transport{
 		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
-		MaxIdleConnsPerHost: 256, IdleConnTimeout: idleConnection, DisableCompression: true}}
+		MaxIdleConnsPerHost: 256, IdleConnTimeout: idleConnTimeout, DisableCompression: true}}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.backends = append(slices.Clone(r.backends), b)
 	return b
 }
 
-// retire gives an instance no more requests, waits until it has finished those
-// that it has, at most for limit, and forgets it.
+// retire stops sending requests to an instance, waits up to limit for those in flight,
+// and removes it.
 func (r *router) retire(ctx context.Context, b *backend, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -169,7 +168,7 @@ func (r *router) retire(ctx context.Context, b *backend, limit time.Duration) {
 	r.remove(b)
 }
 
-// remove forgets an instance; what it still does is not interrupted.
+// remove unregisters an instance without interrupting its requests.
 func (r *router) remove(b *backend) {
 	r.mu.Lock()
 	b.up = false
@@ -184,7 +183,8 @@ func (r *router) setWeights(w map[deploy.Group]int) {
 	r.weights, r.credit = w, map[deploy.Group]int{}
 }
 
-// acquire chooses a backend for a request, not one of tried, and counts it there.
+// acquire chooses a backend that is not in tried, and counts the request as in flight
+// there.
 func (r *router) acquire(req *http.Request, tried ...*backend) *backend {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -192,7 +192,7 @@ func (r *router) acquire(req *http.Request, tried ...*backend) *backend {
 	serving := func(b *backend) bool { return usable(b) && r.weights[b.group] > 0 }
 	chosen, decided := r.rules.choose(req, r.backends, serving, usable)
 	if !decided {
-		group, ok := r.groupInTurn(serving)
+		group, ok := r.nextGroup(serving)
 		if !ok {
 			return nil
 		}
@@ -204,8 +204,8 @@ func (r *router) acquire(req *http.Request, tried ...*backend) *backend {
 	return chosen
 }
 
-// groupInTurn chooses a group by the weights.
-func (r *router) groupInTurn(usable func(*backend) bool) (best deploy.Group, ok bool) {
+// nextGroup chooses a group by smooth weighted round robin.
+func (r *router) nextGroup(usable func(*backend) bool) (best deploy.Group, ok bool) {
 	seen, sum := map[deploy.Group]bool{}, 0
 	for _, b := range r.backends {
 		if !usable(b) || seen[b.group] {
@@ -222,7 +222,7 @@ func (r *router) groupInTurn(usable func(*backend) bool) (best deploy.Group, ok 
 	return best, len(seen) > 0
 }
 
-// leastBusy chooses among the backends with the least to do, in turn.
+// leastBusy chooses round robin among the backends with the fewest requests in flight.
 func (r *router) leastBusy(usable func(*backend) bool) *backend {
 	var free []*backend
 	for _, b := range r.backends {
@@ -250,8 +250,8 @@ func (r *router) release(b *backend) {
 	}
 }
 
-// inFlight is the number of requests that g is working on, and a channel that
-// is closed when it may have become less.
+// inFlight returns the number of requests in flight to g, and a channel that is closed
+// when that number may have dropped.
 func (r *router) inFlight(g deploy.Group) (n int, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -280,56 +280,59 @@ func (r *router) drain(ctx context.Context, g deploy.Group, limit time.Duration)
 	}
 }
 
-// passage is one request on its way: the backends it is counted at, the last
-// one being where it is.
-type passage struct {
-	held     []*backend
+// proxyRequest is the state of one request in flight. It is counted at each of its
+// backends; the last is the current one.
+type proxyRequest struct {
+	backends []*backend
 	began    time.Time
-	verified bool // it is the router's own
+	isProbe  bool // the router itself sent it
 }
 
-type passageKey struct{}
+type proxyRequestKey struct{}
 
-func passageOf(req *http.Request) *passage { return req.Context().Value(passageKey{}).(*passage) }
+func proxyRequestOf(req *http.Request) *proxyRequest {
+	return req.Context().Value(proxyRequestKey{}).(*proxyRequest)
+}
 
-// ServeHTTP takes one request to an instance.
+// ServeHTTP proxies one request to an instance.
 func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	p := &passage{began: time.Now()}
-	p.verified, req = r.own(req)
+	p := &proxyRequest{began: time.Now()}
+	p.isProbe, req = r.detectProbe(req)
 	finished := false
 	defer func() {
-		for _, b := range p.held {
+		for _, b := range p.backends {
 			r.release(b)
 		}
-		// ReverseProxy panics when an instance breaks off in the middle of an answer.
+		// ReverseProxy panics if an instance aborts in the middle of a response.
 		if !finished && req.Context().Err() == nil {
-			r.lost(p)
+			r.countFailure(p)
 		}
 	}()
-	if !p.verified {
+	if !p.isProbe {
 		r.total.Add(1)
 	}
 	b := r.acquire(req)
 	if b == nil {
-		r.lost(p)
+		r.countFailure(p)
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "nothing is running here at the moment", http.StatusServiceUnavailable)
 		finished = true
 		return
 	}
-	p.held = append(p.held, b)
-	r.handler.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), passageKey{}, p)))
+	p.backends = append(p.backends, b)
+	r.handler.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), proxyRequestKey{}, p)))
 	finished = true
 }
 
-// lost counts a request that no instance answered, before the client learns it.
-func (r *router) lost(p *passage) {
-	if p.verified {
+// countFailure counts a request that no instance responded to. It runs before the
+// client sees the failure.
+func (r *router) countFailure(p *proxyRequest) {
+	if p.isProbe {
 		return
 	}
 	r.failed.Add(1)
-	if len(p.held) > 0 {
-		r.figures.count(p.held[len(p.held)-1].artifact, time.Since(p.began), true)
+	if len(p.backends) > 0 {
+		r.metrics.record(p.backends[len(p.backends)-1].artifact, time.Since(p.began), true)
 	}
 }
 
@@ -339,77 +342,78 @@ func (r *router) rewrite(pr *httputil.ProxyRequest) {
 	pr.Out.URL.Scheme = "http"
 }
 
-// RoundTrip sends the request to the backend it was given to, and once more
-// to another one when that fails and a second time can do no harm.
+// RoundTrip sends the request to its backend. If that fails and a retry is safe, it
+// tries one other backend.
 func (r *router) RoundTrip(req *http.Request) (*http.Response, error) {
-	p := passageOf(req)
+	p := proxyRequestOf(req)
 	resp, err := p.send(req)
-	if err == nil || req.Context().Err() != nil || !harmless(req, err) {
+	if err == nil || req.Context().Err() != nil || !safeToRetry(req, err) {
 		return resp, err
 	}
-	other := r.acquire(req, p.held...)
+	other := r.acquire(req, p.backends...)
 	if other == nil {
 		return nil, err
 	}
-	if !p.verified { // the user does not notice, but it counts for that version
-		r.figures.count(p.held[len(p.held)-1].artifact, time.Since(p.began), true)
+	if !p.isProbe { // the user does not notice, but it counts for that version
+		r.metrics.record(p.backends[len(p.backends)-1].artifact, time.Since(p.began), true)
 	}
-	p.held = append(p.held, other)
+	p.backends = append(p.backends, other)
 	return p.send(req)
 }
 
-func (p *passage) send(req *http.Request) (*http.Response, error) {
-	b := p.held[len(p.held)-1]
+func (p *proxyRequest) send(req *http.Request) (*http.Response, error) {
+	b := p.backends[len(p.backends)-1]
 	req = req.WithContext(req.Context()) // a copy: the first try may still be reading its own
 	req.URL = &url.URL{Scheme: "http", Host: b.address, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery, ForceQuery: req.URL.ForceQuery}
 	if req.Body != nil && req.Body != http.NoBody {
-		req.Body = unclosed{req.Body}
+		req.Body = nopCloseBody{req.Body}
 	}
 	return b.client.RoundTrip(req)
 }
 
-// harmless reports whether req, which failed with err, can be sent again and
-// has no effect twice: it never reached anybody, or it has no effects.
-func harmless(req *http.Request, err error) bool {
+// safeToRetry reports whether req, which failed with err, can be sent again without
+// taking effect twice: it was never delivered, or it has no side effects.
+func safeToRetry(req *http.Request, err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return true
 	}
 	return (req.Method == http.MethodGet || req.Method == http.MethodHead) && (req.Body == nil || req.Body == http.NoBody)
 }
 
-// unclosed is the body of a request whose connection may fail before it is
-// read. The server that received the request closes it.
-type unclosed struct{ io.Reader }
+// nopCloseBody keeps a request body open for a retry if the connection fails before it
+// is read. The server that received the request closes it.
+type nopCloseBody struct{ io.Reader }
 
-func (unclosed) Close() error { return nil }
+func (nopCloseBody) Close() error { return nil }
 
-func (r *router) answered(resp *http.Response) error {
-	p := passageOf(resp.Request)
-	b := p.held[len(p.held)-1]
+func (r *router) modifyResponse(resp *http.Response) error {
+	p := proxyRequestOf(resp.Request)
+	b := p.backends[len(p.backends)-1]
 	resp.Header.Set(HeaderVersion, b.artifact)
-	r.stick(resp, b)
-	if p.verified {
+	r.setStickyCookie(resp, b)
+	if p.isProbe {
 		return nil
 	}
 	if resp.StatusCode >= 500 {
 		r.serverErrors.Add(1)
 	}
-	r.figures.count(b.artifact, time.Since(p.began), resp.StatusCode >= 500)
+	r.metrics.record(b.artifact, time.Since(p.began), resp.StatusCode >= 500)
 	return nil
 }
 
-// refuse answers a request that no instance answered.
-func (r *router) refuse(w http.ResponseWriter, req *http.Request, err error) {
-	if req.Context().Err() != nil { // the client has gone
+// handleProxyError responds to a request that no instance responded to.
+func (r *router) handleProxyError(w http.ResponseWriter, req *http.Request, err error) {
+	if req.Context().Err() != nil { // the client disconnected
 		w.WriteHeader(499)
 		return
 	}
-	r.lost(passageOf(req))
+	r.countFailure(proxyRequestOf(req))
 	r.log.Warn("no answer from an instance", "method", req.Method, "path", req.URL.Path, "error", err)
 	http.Error(w, "the instance did not answer", http.StatusBadGateway)
 }
 
-// check asks path through the front door; artifact must be who answers well.
+// check requests path through the router, and expects a successful response from
+// artifact.
 func (r *router) check(ctx context.Context, port int, path, artifact string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -417,7 +421,7 @@ func (r *router) check(ctx context.Context, port int, path, artifact string) err
 	if err != nil {
 		return err
 	}
-	req.Header.Set(headerVerify, r.verify+artifact)
+	req.Header.Set(headerVerify, r.verifyToken+artifact)
 	resp, err := plainClient.Do(req)
 	if err != nil {
 		return err
@@ -433,7 +437,7 @@ func (r *router) check(ctx context.Context, port int, path, artifact string) err
 	return nil
 }
 
-// plainClient makes a connection for each question and follows nothing.
+// plainClient opens a new connection for each request and does not follow redirects.
 var plainClient = &http.Client{
 	Transport:     &http.Transport{DisableKeepAlives: true, Proxy: nil},
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// backendOf is an instance that answers with its name.
-func backendOf(t *testing.T, name string) (address string) {
+// startBackend starts an instance that responds with its name.
+func startBackend(t *testing.T, name string) (address string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); r.Method == http.MethodPost && string(body) != "effects" {
@@ -31,7 +31,7 @@ func backendOf(t *testing.T, name string) (address string) {
 	return s.Listener.Addr().String()
 }
 
-// deadAddress is one where nobody listens.
+// deadAddress returns an address that nothing listens on.
 func deadAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,11 +49,11 @@ func openRouter(t *testing.T) (*router, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { r.shut(context.Background(), port) })
+	t.Cleanup(func() { r.closePort(context.Background(), port) })
 	return r, "http://" + loopback(port)
 }
 
-func ask(t *testing.T, method, url string) (int, string) {
+func doRequest(t *testing.T, method, url string) (int, string) {
 	t.Helper()
 	var body io.Reader
 	if method == http.MethodPost {
@@ -71,14 +71,14 @@ func ask(t *testing.T, method, url string) (int, string) {
 
 func TestTrafficFollowsTheWeights(t *testing.T) {
 	r, url := openRouter(t)
-	r.add("blue", backendOf(t, "blue"), "")
-	r.add("green", backendOf(t, "green1"), "")
-	r.add("green", backendOf(t, "green2"), "")
-	r.add("idle", backendOf(t, "idle"), "")
+	r.add("blue", startBackend(t, "blue"), "")
+	r.add("green", startBackend(t, "green1"), "")
+	r.add("green", startBackend(t, "green2"), "")
+	r.add("idle", startBackend(t, "idle"), "")
 	r.setWeights(map[deploy.Group]int{"blue": 90, "green": 10})
 	got := map[string]int{}
 	for range 100 {
-		_, name := ask(t, http.MethodGet, url)
+		_, name := doRequest(t, http.MethodGet, url)
 		got[strings.TrimRight(name, "12")]++
 	}
 	if diff := cmp.Diff(got, map[string]int{"blue": 90, "green": 10}); diff != "" {
@@ -88,23 +88,23 @@ func TestTrafficFollowsTheWeights(t *testing.T) {
 
 func TestInstancesOfAGroupShareItsTraffic(t *testing.T) {
 	r, url := openRouter(t)
-	r.add("g", backendOf(t, "one"), "")
-	r.add("other", backendOf(t, "other"), "")
-	r.add("g", backendOf(t, "two"), "")
+	r.add("g", startBackend(t, "one"), "")
+	r.add("other", startBackend(t, "other"), "")
+	r.add("g", startBackend(t, "two"), "")
 	r.setWeights(map[deploy.Group]int{"g": 1})
 	got := map[string]int{}
 	for range 30 {
-		_, name := ask(t, http.MethodGet, url)
+		_, name := doRequest(t, http.MethodGet, url)
 		got[name]++
-		atRestFor(t, r, "g") // an answered request may still count as in flight
+		waitIdle(t, r, "g") // an answered request may still count as in flight
 	}
 	if diff := cmp.Diff(got, map[string]int{"one": 15, "two": 15}); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 }
 
-// atRestFor waits until the router works on no request of the group.
-func atRestFor(t *testing.T, r *router, g deploy.Group) {
+// waitIdle waits until the group has no requests in flight.
+func waitIdle(t *testing.T, r *router, g deploy.Group) {
 	t.Helper()
 	for {
 		n, changed := r.inFlight(g)
@@ -119,7 +119,7 @@ func atRestFor(t *testing.T, r *router, g deploy.Group) {
 	}
 }
 
-func TestConnectionErrorIsTriedElsewhereWhenThatIsHarmless(t *testing.T) {
+func TestConnectionErrorIsRetriedWhenSafe(t *testing.T) {
 	var reached atomic.Int64
 	breaks := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		reached.Add(1)
@@ -138,12 +138,12 @@ func TestConnectionErrorIsTriedElsewhereWhenThatIsHarmless(t *testing.T) {
 		t.Run(c.what, func(t *testing.T) {
 			r, url := openRouter(t)
 			r.add("g", c.address, "")
-			r.add("g", backendOf(t, "alive"), "")
+			r.add("g", startBackend(t, "alive"), "")
 			r.setWeights(map[deploy.Group]int{"g": 1})
 			reached.Store(0)
 			lost := int64(0)
 			for range 10 {
-				switch code, body := ask(t, c.method, url); {
+				switch code, body := doRequest(t, c.method, url); {
 				case code == http.StatusBadGateway:
 					lost++
 				case code != http.StatusOK || body != "alive":
@@ -163,9 +163,9 @@ func TestConnectionErrorIsTriedElsewhereWhenThatIsHarmless(t *testing.T) {
 	}
 }
 
-func TestNothingLiveIsAnsweredAndCounted(t *testing.T) {
+func TestRequestWithoutBackendFailsAndIsCounted(t *testing.T) {
 	r, url := openRouter(t)
-	if code, _ := ask(t, http.MethodGet, url); code != http.StatusServiceUnavailable {
+	if code, _ := doRequest(t, http.MethodGet, url); code != http.StatusServiceUnavailable {
 		t.Errorf("got %d", code)
 	}
 	if n := r.counts(); n.Failed != 1 || n.Total != 1 {
@@ -173,7 +173,7 @@ func TestNothingLiveIsAnsweredAndCounted(t *testing.T) {
 	}
 }
 
-func TestAnswerThatBreaksOffIsCountedAsFailed(t *testing.T) {
+func TestAbortedResponseIsCountedAsFailed(t *testing.T) {
 	r, url := openRouter(t)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "100")
@@ -201,13 +201,13 @@ func TestAnswerThatBreaksOffIsCountedAsFailed(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForWhatIsInFlightAndNoLonger(t *testing.T) {
+func TestDrainWaitsOnlyForRequestsInFlight(t *testing.T) {
 	r, url := openRouter(t)
 	begun, letGo := make(chan bool), make(chan bool)
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { begun <- true; <-letGo }))
 	defer s.Close()
 	r.add("old", s.Listener.Addr().String(), "")
-	r.add("new", backendOf(t, "new"), "")
+	r.add("new", startBackend(t, "new"), "")
 	r.setWeights(map[deploy.Group]int{"old": 1})
 	answered := make(chan bool)
 	go func() {
@@ -228,7 +228,7 @@ func TestDrainWaitsForWhatIsInFlightAndNoLonger(t *testing.T) {
 		t.Error(err)
 	}
 	<-answered
-	if _, body := ask(t, http.MethodGet, url); body != "new" {
+	if _, body := doRequest(t, http.MethodGet, url); body != "new" {
 		t.Errorf("after the switch: %s", body)
 	}
 }

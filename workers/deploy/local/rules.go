@@ -9,35 +9,36 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// rules are what decides on a request before the weights do.
-type rules struct {
-	sticky bool         // who has been at an instance comes back to it
-	name   string       // a header,
-	value  string       // and its content, that choose
-	choice deploy.Group // the new version, also while it has no traffic
+// routingRules can choose a request's backend before the weights apply.
+type routingRules struct {
+	sticky        bool         // route each client to the same instance
+	previewHeader string       // a request with this header
+	previewValue  string       // and this value
+	previewGroup  deploy.Group // goes to this group, even if its weight is 0
 }
 
 // cookieInstance names the instance that a session belongs to.
 const cookieInstance = "penstock_instance"
 
-// wantedKey is in the context of the router's own questions: the artifact that is to answer.
-type wantedKey struct{}
+// probeArtifactKey is the context key for the artifact that must serve one of the
+// router's own probes.
+type probeArtifactKey struct{}
 
-// choose gives the backend that the request asks for, nil if it asks for none
-// that is there. decided says that the weights have no say then. serving are
-// those that have traffic, up also those that wait for it.
-func (u *rules) choose(req *http.Request, list []*backend, serving, up func(*backend) bool) (b *backend, decided bool) {
+// choose returns the backend that the request asks for, or nil if there is none.
+// decided means that the weights do not apply. serving matches the backends that get
+// traffic; up also matches those that do not get any yet.
+func (u *routingRules) choose(req *http.Request, list []*backend, serving, up func(*backend) bool) (b *backend, decided bool) {
 	first := func(ok func(*backend) bool) *backend {
 		if i := slices.IndexFunc(list, ok); i >= 0 {
 			return list[i]
 		}
 		return nil
 	}
-	if wanted, ok := req.Context().Value(wantedKey{}).(string); ok {
+	if wanted, ok := req.Context().Value(probeArtifactKey{}).(string); ok {
 		return first(func(b *backend) bool { return up(b) && b.artifact == wanted }), true
 	}
-	if u.name != "" && req.Header.Get(u.name) == u.value {
-		if b := first(func(b *backend) bool { return up(b) && b.group == u.choice }); b != nil {
+	if u.previewHeader != "" && req.Header.Get(u.previewHeader) == u.previewValue {
+		if b := first(func(b *backend) bool { return up(b) && b.group == u.previewGroup }); b != nil {
 			return b, true
 		}
 	}
@@ -52,25 +53,25 @@ func (u *rules) choose(req *http.Request, list []*backend, serving, up func(*bac
 	return b, b != nil
 }
 
-// setRules takes on what a release asks of the router; beside is the group of
-// the new version, where it stands beside the live one.
+// setRules applies a release's routing settings. beside is the group of the new version
+// if it runs alongside the live one.
 func (r *router) setRules(set deploy.Settings, beside deploy.Group) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.rules = rules{sticky: set.Sticky, choice: beside}
+	r.rules = routingRules{sticky: set.Sticky, previewGroup: beside}
 	if beside != "" {
-		r.rules.name, r.rules.value = cutHeader(set.Preview)
+		r.rules.previewHeader, r.rules.previewValue = cutHeader(set.Preview)
 	}
 }
 
-// cutHeader reads a header as people write it, "X-Preview: yes".
+// cutHeader splits a header such as "X-Preview: yes" into name and value.
 func cutHeader(text string) (name, value string) {
 	name, value, _ = strings.Cut(text, ":")
 	return strings.TrimSpace(name), strings.TrimSpace(value)
 }
 
-// stick lets the client of a sticky session come back.
-func (r *router) stick(resp *http.Response, b *backend) {
+// setStickyCookie pins the client to b if sessions are sticky.
+func (r *router) setStickyCookie(resp *http.Response, b *backend) {
 	r.mu.Lock()
 	sticky := r.rules.sticky
 	r.mu.Unlock()
@@ -83,13 +84,13 @@ func (r *router) stick(resp *http.Response, b *backend) {
 	resp.Header.Add("Set-Cookie", (&http.Cookie{Name: cookieInstance, Value: b.id, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}).String())
 }
 
-// own tells a question of the router itself, which names the artifact that is
-// to answer, from all others.
-func (r *router) own(req *http.Request) (bool, *http.Request) {
-	wanted, own := strings.CutPrefix(req.Header.Get(headerVerify), r.verify)
+// detectProbe reports whether req is one of the router's own probes. If so, the
+// returned request has the artifact that must serve it in its context.
+func (r *router) detectProbe(req *http.Request) (bool, *http.Request) {
+	wanted, own := strings.CutPrefix(req.Header.Get(headerVerify), r.verifyToken)
 	req.Header.Del(headerVerify)
 	if own {
-		req = req.WithContext(context.WithValue(req.Context(), wantedKey{}, wanted))
+		req = req.WithContext(context.WithValue(req.Context(), probeArtifactKey{}, wanted))
 	}
 	return own, req
 }

@@ -16,8 +16,8 @@ import (
 // filesVariable tells an instance where the files of its secrets are.
 const filesVariable = "PENSTOCK_SECRETS"
 
-// secretsDir is where the instances of dir have the files of their secrets: in
-// memory where the system has a place for that, as Linux does.
+// secretsDir returns the directory for the secret files of dir's instances. It is
+// memory-backed if the system supports that, as Linux does.
 func secretsDir(dir string) string {
 	if private, err := privateDir("/dev/shm"); err == nil {
 		return filepath.Join(private, shortName(dir))
@@ -25,7 +25,7 @@ func secretsDir(dir string) string {
 	return filepath.Join(dir, "secrets")
 }
 
-// writeSecrets makes the files of an instance.
+// writeSecrets writes an instance's secret files.
 func writeSecrets(at host.Secrets, instance string, values map[string]string) error {
 	dir := filepath.Join(at.Dir, instance)
 	if err := os.MkdirAll(dir, at.Perm|at.Perm&0o444>>2); err != nil {
@@ -34,11 +34,10 @@ func writeSecrets(at host.Secrets, instance string, values map[string]string) er
 	return secret.WriteFiles(dir, values, at.Perm)
 }
 
-// readSecrets gives what is in the files of an instance that an earlier supervisor
-// has started.
+// readSecrets reads the secret files of an instance that an earlier supervisor started.
 func readSecrets(at host.Secrets, instance string) map[string]string {
 	values := map[string]string{}
-	files, _ := os.ReadDir(filepath.Join(at.Dir, instance)) // one without secrets has none
+	files, _ := os.ReadDir(filepath.Join(at.Dir, instance)) // an instance without secrets has no directory
 	for _, f := range files {
 		if text, err := os.ReadFile(filepath.Join(at.Dir, instance, f.Name())); err == nil {
 			values[f.Name()] = string(text)
@@ -64,18 +63,20 @@ func (s *supervisor) sweepSecrets() {
 	}
 }
 
-// seal takes an instance's secrets out of what it prints to out. This is closed when
-// the instance has ended, and then their files go.
-func seal(at host.Secrets, instance string, values map[string]string, out io.WriteCloser) io.WriteCloser {
+// redactOutput returns a writer that redacts an instance's secrets from its output to
+// out. Closing it, when the instance exits, removes the secret files.
+func redactOutput(at host.Secrets, instance string, values map[string]string, out io.WriteCloser) io.WriteCloser {
 	if len(values) == 0 {
 		return out
 	}
-	return &sealed{blank.New(values).Writer(out), filepath.Join(at.Dir, instance)}
+	return &redactingWriter{blank.New(values).Writer(out), filepath.Join(at.Dir, instance)}
 }
 
-type sealed struct {
+type redactingWriter struct {
 	io.WriteCloser
 	files string
 }
 
-func (s *sealed) Close() error { return errors.Join(os.RemoveAll(s.files), s.WriteCloser.Close()) }
+func (s *redactingWriter) Close() error {
+	return errors.Join(os.RemoveAll(s.files), s.WriteCloser.Close())
+}

@@ -17,53 +17,53 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// secrets are the values of references, by these. They are in memory only: the
-// state on disk has the references.
-type secrets struct {
-	mu    sync.Mutex
-	known map[string]known
-	lacks []string // references that could not be read, and never were
+// secretCache holds secret values by reference, in memory only. The state on disk has
+// only the references.
+type secretCache struct {
+	mu      sync.Mutex
+	values  map[string]cachedSecret
+	missing []string // references that have never been resolved successfully
 }
 
-type known struct {
+type cachedSecret struct {
 	value string
 	at    time.Time
 }
 
-// fresh is how long a value is used without a look whether it has changed.
-const fresh = time.Minute
+// secretTTL is how long a value is used before it is resolved again.
+const secretTTL = time.Minute
 
-func (s *secrets) keep(reference, value string) {
+func (s *secretCache) store(reference, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known == nil {
-		s.known = map[string]known{}
+	if s.values == nil {
+		s.values = map[string]cachedSecret{}
 	}
-	s.known[reference] = known{value, time.Now()}
-	s.lacks = slices.DeleteFunc(s.lacks, func(r string) bool { return r == reference })
+	s.values[reference] = cachedSecret{value, time.Now()}
+	s.missing = slices.DeleteFunc(s.missing, func(r string) bool { return r == reference })
 }
 
-func (s *secrets) lack(reference string) {
+func (s *secretCache) markMissing(reference string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.Contains(s.lacks, reference) {
-		s.lacks = append(s.lacks, reference)
+	if !slices.Contains(s.missing, reference) {
+		s.missing = append(s.missing, reference)
 	}
 }
 
-func (s *secrets) lacking() []string {
+func (s *secretCache) missingReferences() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.lacks)
+	return slices.Clone(s.missing)
 }
 
-// blank takes them out of the error of a result, which may have what a health
-// check printed. The state on disk keeps it.
-func (s *secrets) blank(r events.Result) events.Result {
+// redact removes secret values from a result's error, which may include the output of a
+// health check and is saved to disk.
+func (s *secretCache) redact(r events.Result) events.Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	values := map[string]string{}
-	for reference, k := range s.known {
+	for reference, k := range s.values {
 		values[reference] = k.value
 	}
 	if r.Error != nil {
@@ -73,25 +73,25 @@ func (s *secrets) blank(r events.Result) events.Result {
 	return r
 }
 
-// of gives the values for a release. One that cannot be read now is what it was
-// before, so that an instance can be started again while a vault is away.
-func (s *secrets) of(ctx context.Context, r deploy.Release, log *slog.Logger) (map[string]string, error) {
+// resolve returns the secret values for a release. It falls back to the cached value of
+// one that cannot be read, so that an instance can restart while a vault is down.
+func (s *secretCache) resolve(ctx context.Context, r deploy.Release, log *slog.Logger) (map[string]string, error) {
 	values := map[string]string{}
 	for name, reference := range r.Secrets {
 		s.mu.Lock()
-		k, ok := s.known[reference]
+		k, ok := s.values[reference]
 		s.mu.Unlock()
 		values[name] = k.value
-		if ok && time.Since(k.at) < fresh {
+		if ok && time.Since(k.at) < secretTTL {
 			continue
 		}
 		now, err := secret.ResolveAll(ctx, map[string]string{name: reference})
 		switch {
 		case err == nil:
 			values[name] = now[name]
-			s.keep(reference, now[name])
+			s.store(reference, now[name])
 		case !ok:
-			s.lack(reference)
+			s.markMissing(reference)
 			return nil, err
 		default:
 			log.Warn("a secret cannot be read; using the value from before", "error", err)
@@ -100,10 +100,10 @@ func (s *secrets) of(ctx context.Context, r deploy.Release, log *slog.Logger) (m
 	return values, nil
 }
 
-// reveal gives an instance of a release its secrets, as variables and files, and
-// takes them out of what it prints to out.
-func (s *supervisor) reveal(ctx context.Context, r deploy.Release, instance string, out io.WriteCloser) (deploy.Release, io.WriteCloser, error) {
-	values, err := s.secrets.of(ctx, r, s.log)
+// injectSecrets provides an instance's secrets as variables and files, and redacts them
+// from its output to out.
+func (s *supervisor) injectSecrets(ctx context.Context, r deploy.Release, instance string, out io.WriteCloser) (deploy.Release, io.WriteCloser, error) {
+	values, err := s.secrets.resolve(ctx, r, s.log)
 	at := s.host.Secrets()
 	if err == nil && at.Only {
 		r.Settings.Env, err = secret.Asked(r.Settings.Env, values)
@@ -117,28 +117,28 @@ func (s *supervisor) reveal(ctx context.Context, r deploy.Release, instance stri
 	if failed, ok := errors.AsType[*events.TaskError](err); ok {
 		err = &deploy.Failure{Code: failed.Code, Message: failed.Message, Retryable: failed.Retryable}
 	}
-	return r, seal(at, instance, values, out), err
+	return r, redactOutput(at, instance, values, out), err
 }
 
-// unstarted stands for an instance of the live release that lacks a secret when
-// the supervisor begins. It is started again like one that has ended.
-type unstarted struct {
+// unstartedInstance is a placeholder for an instance of the live release that lacks a
+// secret when the supervisor starts. It is restarted like one that exited.
+type unstartedInstance struct {
 	name string
 	at   time.Time
 	why  error
 }
 
-var _ host.Instance = unstarted{}
+var _ host.Instance = unstartedInstance{}
 
-var over = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
+var closedChan = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
-func (u unstarted) Name() string                          { return u.name }
-func (u unstarted) String() string                        { return "an instance that was not started" }
-func (u unstarted) PID() int                              { return 0 }
-func (u unstarted) Address() string                       { return "" }
-func (u unstarted) Started() time.Time                    { return u.at }
-func (u unstarted) Done() <-chan struct{}                 { return over }
-func (u unstarted) Exit() string                          { return u.why.Error() }
-func (u unstarted) Unlucky() bool                         { return false }
-func (u unstarted) Check(context.Context, []string) error { return u.why }
-func (u unstarted) Stop()                                 {}
+func (u unstartedInstance) Name() string                          { return u.name }
+func (u unstartedInstance) String() string                        { return "an instance that was not started" }
+func (u unstartedInstance) PID() int                              { return 0 }
+func (u unstartedInstance) Address() string                       { return "" }
+func (u unstartedInstance) Started() time.Time                    { return u.at }
+func (u unstartedInstance) Done() <-chan struct{}                 { return closedChan }
+func (u unstartedInstance) Exit() string                          { return u.why.Error() }
+func (u unstartedInstance) Unlucky() bool                         { return false }
+func (u unstartedInstance) Check(context.Context, []string) error { return u.why }
+func (u unstartedInstance) Stop()                                 {}

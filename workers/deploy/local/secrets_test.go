@@ -36,7 +36,7 @@ func TestSecretsAreInTheApplicationOnly(t *testing.T) {
 		}
 	}
 	store("hunter2-one")
-	b := newBench(t)
+	b := newFixture(t)
 	job := b.job("blue-green", "v1", "ok")
 	job.Environment.Secrets = map[string]string{"db": "file:" + kept}
 	job.With["env"] = map[string]any{"DATABASE_URL": "secret:db"}
@@ -63,7 +63,7 @@ func TestSecretsAreInTheApplicationOnly(t *testing.T) {
 	sees("hunter2-one")
 	get(t, url+"/print")
 
-	if err := os.Remove(kept); err != nil { // a vault that is away
+	if err := os.Remove(kept); err != nil { // simulates an unreachable vault
 		t.Fatal(err)
 	}
 	before := b.status().Groups[0].Instances[0].PID
@@ -100,7 +100,7 @@ func TestSecretsAreInTheApplicationOnly(t *testing.T) {
 	printed := false
 	err := filepath.WalkDir(b.root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
-			return nil // it has just gone
+			return nil // it was just removed
 		}
 		text, _ := os.ReadFile(path)
 		printed = printed || bytes.Contains(text, []byte("connects to ***\n"))
@@ -126,10 +126,10 @@ func mode(path string) fs.FileMode {
 	return info.Mode().Perm()
 }
 
-// socket is the supervisor of a directory, as if it were on another host.
-type socket string
+// socketSite reaches a directory's supervisor as if it were on another host.
+type socketSite string
 
-func (s socket) Dial(ctx context.Context) (net.Conn, error) {
+func (s socketSite) Dial(ctx context.Context) (net.Conn, error) {
 	var at struct{ Socket string }
 	text, err := os.ReadFile(filepath.Join(string(s), "supervisor.json"))
 	if err = errors.Join(err, json.Unmarshal(text, &at)); err != nil {
@@ -138,13 +138,13 @@ func (s socket) Dial(ctx context.Context) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", at.Socket)
 }
 
-func (socket) Bring(context.Context, deploy.Request, workers.Artifacts, deploy.Reporter) error {
+func (socketSite) Bring(context.Context, deploy.Request, workers.Artifacts, deploy.Reporter) error {
 	return nil
 }
 
-func TestAWorkerGivesTheNextSupervisorWhatItCannotRead(t *testing.T) {
+func TestWorkerSendsMissingSecretsToRestartedSupervisor(t *testing.T) {
 	t.Setenv("TEST_DSN", "hunter2-one")
-	b := newBench(t)
+	b := newFixture(t)
 	job := b.job("blue-green", "v1", "ok")
 	job.Environment.Secrets = map[string]string{"db": "env:TEST_DSN"}
 	r := b.handler.Do(t.Context(), job)
@@ -157,7 +157,7 @@ func TestAWorkerGivesTheNextSupervisorWhatItCannotRead(t *testing.T) {
 	go b.driver.Guard(t.Context())
 	eventually(t, "the next supervisor lacks the secret", func() bool { return slices.Equal(b.status().Lacks, []string{"env:TEST_DSN"}) })
 	t.Setenv("TEST_DSN", "hunter2-two")
-	remote := local.Remote{Site: func(deploy.Request) (host.Site, error) { return socket(b.dir()), nil }}
+	remote := local.Remote{Site: func(deploy.Request) (host.Site, error) { return socketSite(b.dir()), nil }}
 	if _, err := remote.Status(t.Context(), deploy.Request{}); err != nil || len(b.status().Lacks) != 1 {
 		t.Errorf("it got a secret that nobody named: %v", err)
 	}
@@ -171,17 +171,17 @@ func TestAWorkerGivesTheNextSupervisorWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// older is a supervisor of a version that knows no secrets.
-type older struct {
-	socket
+// outdatedSupervisor is a supervisor version that predates secrets.
+type outdatedSupervisor struct {
+	socketSite
 	address string
 }
 
-func (o older) Dial(ctx context.Context) (net.Conn, error) {
+func (o outdatedSupervisor) Dial(ctx context.Context) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", o.address)
 }
 
-func TestAnOlderSupervisorStartsNothingWithoutItsSecrets(t *testing.T) {
+func TestOutdatedSupervisorIsRejectedWithSecrets(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") })
@@ -189,8 +189,10 @@ func TestAnOlderSupervisorStartsNothingWithoutItsSecrets(t *testing.T) {
 	mux.HandleFunc("POST /v1/deployments", func(http.ResponseWriter, *http.Request) { t.Error("it got the deployment") })
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	remote := local.Remote{Site: func(deploy.Request) (host.Site, error) { return older{address: server.Listener.Addr().String()}, nil }}
-	r := remote.Deploy(t.Context(), deploy.Request{Environment: "shop", Secrets: map[string]string{"db": "env:X"}, Values: map[string]string{"db": "hunter2"}}, nil, deafReporter{})
+	remote := local.Remote{Site: func(deploy.Request) (host.Site, error) {
+		return outdatedSupervisor{address: server.Listener.Addr().String()}, nil
+	}}
+	r := remote.Deploy(t.Context(), deploy.Request{Environment: "shop", Secrets: map[string]string{"db": "env:X"}, Values: map[string]string{"db": "hunter2"}}, nil, nopReporter{})
 	if r.Error == nil || r.Error.Code != "supervisor_outdated" || !isUndone(r) {
 		t.Errorf("got %s", failure(r))
 	}

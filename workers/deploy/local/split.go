@@ -14,36 +14,36 @@ import (
 func (t *target) Beside(context.Context) (deploy.Running, int, bool, error) {
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
-	if t.s.beside == nil || t.s.state.Beside == nil {
+	if t.s.canary == nil || t.s.state.Beside == nil {
 		return deploy.Running{}, 0, false, nil
 	}
-	return deploy.Running{Group: t.s.beside.id, Release: t.s.beside.sized()}, t.s.state.Beside.Weight, true, nil
+	return deploy.Running{Group: t.s.canary.id, Release: t.s.canary.currentRelease()}, t.s.state.Beside.Weight, true, nil
 }
 
 // Share implements deploy.Splitter.
 func (t *target) Share(_ context.Context, id deploy.Group, weight int) error {
 	var g *group
-	var beside *besideLive
+	var beside *canaryRelease
 	if id != "" {
 		var err error
 		if g, err = t.s.group(id); err != nil {
 			return err
 		}
-		g.keep()
-		beside = &besideLive{Release: g.sized(), By: t.attempt, Weight: weight, Since: time.Now().UTC()}
+		g.supervise()
+		beside = &canaryRelease{Release: g.currentRelease(), By: t.attempt, Weight: weight, Since: time.Now().UTC()}
 	}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	err := t.s.update(func(st *state) {
 		st.Beside = beside
 		if st.Port == 0 { // the first deployment is a canary
-			st.Port, st.Chosen = t.door, t.port == 0
+			st.Port, st.Chosen = t.routerPort, t.port == 0
 		}
 	})
 	if err != nil {
-		return notSaved(err)
+		return saveFailure(err)
 	}
-	t.s.beside = g
+	t.s.canary = g
 	return nil
 }
 
@@ -56,8 +56,8 @@ func (t *target) Scale(ctx context.Context, id deploy.Group, n int) error {
 	return g.scale(ctx, n, t.to)
 }
 
-// sized is the release with the number of instances that there are.
-func (g *group) sized() deploy.Release {
+// currentRelease returns the release with the current number of instances.
+func (g *group) currentRelease() deploy.Release {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	r := g.release
@@ -65,14 +65,14 @@ func (g *group) sized() deploy.Release {
 	return r
 }
 
-// compareGroups puts groups into the order in which they were started: g9 before g10.
+// compareGroups orders groups by start: g9 before g10.
 func compareGroups(a, b *group) int {
 	return cmp.Or(cmp.Compare(len(a.id), len(b.id)), cmp.Compare(a.id, b.id))
 }
 
-// route has the router follow the rules of the newest release. Where another
-// one is live, requests can ask for it.
-func (s *supervisor) route(newest *group) {
+// updateRoutingRules applies the routing settings of the newest release. If it is not
+// the live one, preview requests can select it.
+func (s *supervisor) updateRoutingRules(newest *group) {
 	s.mu.Lock()
 	beside := newest.id
 	if s.live == newest {
@@ -82,8 +82,8 @@ func (s *supervisor) route(newest *group) {
 	s.router.setRules(newest.release.Settings, beside)
 }
 
-// restoreBeside starts the release that stood beside the live one, and gives it its share again.
-func (t *target) restoreBeside(ctx context.Context, b besideLive, live deploy.Group) error {
+// restoreCanary restarts the saved canary and restores its share of the traffic.
+func (t *target) restoreCanary(ctx context.Context, b canaryRelease, live deploy.Group) error {
 	id, err := t.start(ctx, b.Release, t.s.adopted[b.Release.Attempt]...)
 	if err != nil {
 		return err
@@ -99,9 +99,9 @@ func (t *target) restoreBeside(ctx context.Context, b besideLive, live deploy.Gr
 	if live != "" {
 		shares[live] = 100 - b.Weight
 	}
-	g.keep()
+	g.supervise()
 	t.s.mu.Lock()
-	t.s.beside = g
+	t.s.canary = g
 	t.s.mu.Unlock()
 	return t.Weights(ctx, shares)
 }

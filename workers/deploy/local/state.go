@@ -23,27 +23,27 @@ const (
 	addressFile  = "supervisor.json" // where it listens
 	logFile      = "supervisor.log"
 	artifactsDir = "artifacts" // executables by digest
-	logsDir      = "logs"      // what instances printed
+	logsDir      = "logs"      // the output of instances
 	workDir      = "work"      // their working directories
 )
 
-// keepResults is how many attempts are remembered. A repeat comes within
-// minutes of the attempt; this is months of deployments.
-const keepResults = 1000
+// maxResults is how many attempt results are kept. That covers months of deployments,
+// and redeliveries arrive within minutes.
+const maxResults = 1000
 
-// state is what must survive the supervisor.
+// state is the data that must survive a supervisor restart.
 type state struct {
-	Environment string       `json:"environment,omitempty"`
-	Port        int          `json:"port,omitempty"`   // of the router
-	Chosen      bool         `json:"chosen,omitempty"` // Port was not asked for by the configuration
-	Fence       events.Fence `json:"fence"`            // the highest seen
-	Live        *liveRelease `json:"live,omitempty"`
-	Beside      *besideLive  `json:"beside,omitempty"`  // with a part of the traffic
-	Pending     []pending    `json:"pending,omitempty"` // accepted and not finished
-	Results     []settled    `json:"results,omitempty"` // the oldest first
+	Environment string           `json:"environment,omitempty"`
+	Port        int              `json:"port,omitempty"`   // of the router
+	Chosen      bool             `json:"chosen,omitempty"` // Port was chosen automatically, not configured
+	Fence       events.Fence     `json:"fence"`            // the highest seen
+	Live        *liveRelease     `json:"live,omitempty"`
+	Beside      *canaryRelease   `json:"beside,omitempty"`  // the canary
+	Pending     []pendingAttempt `json:"pending,omitempty"` // accepted and not finished
+	Results     []attemptResult  `json:"results,omitempty"` // the oldest first
 }
 
-// liveRelease is what gets the traffic.
+// liveRelease is the release that receives the traffic.
 type liveRelease struct {
 	Release  deploy.Release `json:"release"`
 	By       string         `json:"by,omitempty"`       // the attempt that made it live, if another one started it
@@ -51,28 +51,28 @@ type liveRelease struct {
 	Since    time.Time      `json:"since"`
 }
 
-// attempt is the one that made the release live.
+// attempt returns the attempt that made the release live.
 func (l *liveRelease) attempt() string { return cmp.Or(l.By, l.Release.Attempt) }
 
-// besideLive is a release beside the live one.
-type besideLive struct {
+// canaryRelease is a release that runs alongside the live one.
+type canaryRelease struct {
 	Release deploy.Release `json:"release"`
 	By      string         `json:"by"` // the attempt that gave it its weight
 	Weight  int            `json:"weight"`
 	Since   time.Time      `json:"since"`
 }
 
-// pending is a deployment that was accepted.
-type pending struct {
+// pendingAttempt is a deployment that was accepted and has not finished.
+type pendingAttempt struct {
 	Attempt  string    `json:"attempt"`
 	Accepted time.Time `json:"accepted"`
 	Removes  bool      `json:"removes,omitempty"`  // it leaves nothing live
-	Unsplits bool      `json:"unsplits,omitempty"` // it takes away what stands beside the live release
+	Unsplits bool      `json:"unsplits,omitempty"` // it removes the canary
 	Served   bool      `json:"served,omitempty"`   // it has served or interrupted traffic
 }
 
-// settled is the result of an attempt.
-type settled struct {
+// attemptResult is the result of an attempt.
+type attemptResult struct {
 	Attempt string        `json:"attempt"`
 	At      time.Time     `json:"at"`
 	Result  events.Result `json:"result"`
@@ -87,12 +87,12 @@ func (s *state) result(attempt string) (events.Result, bool) {
 	return events.Result{}, false
 }
 
-// settle records the result of an attempt. The slices are replaced, never
-// changed, so that a copy of the state stays what it was.
+// settle records the result of an attempt. It replaces the slices instead of modifying
+// them, so that copies of the state are unaffected.
 func (s *state) settle(attempt string, r events.Result) {
-	s.Pending = slices.DeleteFunc(slices.Clone(s.Pending), func(p pending) bool { return p.Attempt == attempt })
-	s.Results = append(slices.Clone(s.Results), settled{attempt, time.Now().UTC(), r})
-	if n := len(s.Results) - keepResults; n > 0 {
+	s.Pending = slices.DeleteFunc(slices.Clone(s.Pending), func(p pendingAttempt) bool { return p.Attempt == attempt })
+	s.Results = append(slices.Clone(s.Results), attemptResult{attempt, time.Now().UTC(), r})
+	if n := len(s.Results) - maxResults; n > 0 {
 		s.Results = s.Results[n:]
 	}
 }

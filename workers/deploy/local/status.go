@@ -12,18 +12,18 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// State is what Status tells of an environment.
+// State is the status of an environment, as returned by Status.
 type State struct {
 	Dir         string        `json:"dir"`
 	Environment string        `json:"environment,omitempty"`
 	Supervisor  int           `json:"supervisor,omitempty"` // its process id; 0 when it is not running
 	URL         string        `json:"url,omitempty"`        // of the router; "" before the first deployment
 	Live        *Live         `json:"live,omitempty"`       // nil when nothing is live
-	Beside      *Beside       `json:"beside,omitempty"`     // of an unfinished canary: what stands beside the live release
+	Beside      *Beside       `json:"beside,omitempty"`     // the canary, if one is in progress
 	Groups      []GroupStatus `json:"groups,omitempty"`     // what is running
-	Deploying   []string      `json:"deploying,omitempty"`  // attempts that are going on
-	Restoring   bool          `json:"restoring,omitempty"`  // the live release is just being started again
-	Lacks       []string      `json:"lacks,omitempty"`      // references to secrets without which instances cannot start
+	Deploying   []string      `json:"deploying,omitempty"`  // attempts in progress
+	Restoring   bool          `json:"restoring,omitempty"`  // the live release is being restarted
+	Lacks       []string      `json:"lacks,omitempty"`      // references to missing secrets that instances need to start
 	Requests    Requests      `json:"requests"`             // since the supervisor started
 	Fence       events.Fence  `json:"fence"`                // the highest seen
 }
@@ -37,7 +37,7 @@ type Live struct {
 	Since    time.Time `json:"since"`
 }
 
-// Beside is a release that has a part of the traffic.
+// Beside is a canary: a release that gets part of the traffic alongside the live one.
 type Beside struct {
 	Artifact string    `json:"artifact"`
 	Run      string    `json:"run"`
@@ -46,16 +46,16 @@ type Beside struct {
 	Since    time.Time `json:"since"`
 }
 
-// GroupStatus is the instances of one release.
+// GroupStatus describes the instances of one release.
 type GroupStatus struct {
 	Group     deploy.Group     `json:"group"`
 	Artifact  string           `json:"artifact"`
-	Weight    int              `json:"weight"` // share of the traffic, in relation to the others'
+	Weight    int              `json:"weight"` // share of the traffic, relative to the other groups
 	InFlight  int              `json:"inFlight"`
 	Instances []InstanceStatus `json:"instances"`
 }
 
-// InstanceStatus is one process.
+// InstanceStatus describes one process or container.
 type InstanceStatus struct {
 	Name     string `json:"name"`
 	PID      int    `json:"pid"` // 0 for a container
@@ -63,12 +63,12 @@ type InstanceStatus struct {
 	Running  bool   `json:"running"`
 	Idle     bool   `json:"idle,omitempty"` // it is not healthy, or not yet, and gets no traffic
 	Restarts int    `json:"restarts,omitempty"`
-	Failing  int    `json:"failing,omitempty"` // restarts in a row, none of which it has survived for a minute
-	Log      string `json:"log"`               // file with what it prints
+	Failing  int    `json:"failing,omitempty"` // consecutive restarts after running for less than a minute
+	Log      string `json:"log"`               // the path of its log file
 }
 
-// describe is what of a state on disk is in a State.
-func describe(dir string, st state) State {
+// publicState converts the saved state to a State.
+func publicState(dir string, st state) State {
 	out := State{Dir: dir, Environment: st.Environment, Fence: st.Fence}
 	if st.Port != 0 {
 		out.URL = "http://" + loopback(st.Port)
@@ -87,11 +87,11 @@ func describe(dir string, st state) State {
 
 func (s *supervisor) status() State {
 	s.mu.Lock()
-	out := describe(s.dir, s.state)
+	out := publicState(s.dir, s.state)
 	out.Restoring = s.restoring
 	groups := slices.SortedFunc(maps.Values(s.groups), compareGroups)
 	s.mu.Unlock()
-	out.Requests, out.Lacks = s.router.counts(), s.secrets.lacking()
+	out.Requests, out.Lacks = s.router.counts(), s.secrets.missingReferences()
 	for _, g := range groups {
 		out.Groups = append(out.Groups, g.status())
 	}
@@ -105,9 +105,9 @@ func (g *group) status() GroupStatus {
 	defer g.mu.Unlock()
 	for _, in := range g.instances {
 		p := in.process
-		one := InstanceStatus{Name: p.Name(), PID: p.PID(), Port: portOf(p.Address()), Running: !ended(p), Idle: in.backend == nil,
+		one := InstanceStatus{Name: p.Name(), PID: p.PID(), Port: portOf(p.Address()), Running: !hasExited(p), Idle: in.backend == nil,
 			Restarts: in.restarts, Log: g.s.logPath(p.Name())}
-		if !one.Running || time.Since(p.Started()) < steadyAfter {
+		if !one.Running || time.Since(p.Started()) < stableUptime {
 			one.Failing = in.failing
 		}
 		out.Instances = append(out.Instances, one)
@@ -115,7 +115,7 @@ func (g *group) status() GroupStatus {
 	return out
 }
 
-// logs are the names of the group's log files.
+// logs returns the names of the group's log files.
 func (g *group) logs() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -139,7 +139,7 @@ func (r *router) weight(g deploy.Group) int {
 	return r.weights[g]
 }
 
-// keepLogs is how many log files of ended instances are kept.
+// keepLogs is how many log files of exited instances are kept.
 const keepLogs = 20
 
 func pruneLogs(dir string, inUse []string) {

@@ -23,17 +23,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// exitLocked is the exit code of a supervisor that found another one there.
+// exitLocked is the exit code of a supervisor that found another one running.
 const exitLocked = 3
 
 var errLocked = errors.New("another supervisor already serves this directory")
 
-// idlePatience is how long a supervisor stays when it has nothing to do.
-const idlePatience = 30 * time.Second
+// idleTimeout is how long an idle supervisor keeps running.
+const idleTimeout = 30 * time.Second
 
-// Main is the hidden subcommand that a worker starts, "supervise --dir DIR":
-// args are what follows "supervise". It returns the exit code when the
-// supervisor has ended.
+// Main runs the hidden subcommand "supervise --dir DIR", which workers start. args are
+// the arguments after "supervise". It returns the exit code once the supervisor has
+// stopped.
 func Main(args []string) int {
 	flags := flag.NewFlagSet("supervise", flag.ContinueOnError)
 	dir := flags.String("dir", "", "directory of the environment")
@@ -55,22 +55,21 @@ func Main(args []string) int {
 	}
 }
 
-// Supervise owns the environment in dir until ctx ends: it starts what was
-// live, routes requests to it, and carries out the deployments that arrive
-// over its control socket. When ctx ends it stops everything; the next
-// supervisor of dir starts it again. It ends by itself after Down, when
-// nothing has been live or asked for a while, and when dir is removed. There
-// is one supervisor for a directory: a second one gets an error at once.
+// Supervise owns the environment in dir until ctx is done. It starts the live release,
+// routes requests to it, and runs the deployments that arrive on its control socket.
+// When ctx is done it stops everything; the next supervisor of dir restarts it. It also
+// returns after Down, after a period with no live release and no requests, and when dir
+// is removed. A directory has only one supervisor; a second one fails immediately.
 func Supervise(ctx context.Context, dir string) error {
 	return SuperviseOn(ctx, dir, loopbackHost, func(dir string, log *slog.Logger) (host.Instances, error) {
 		return newProcesses(dir, log), nil
 	})
 }
 
-// SuperviseOn is Supervise for instances that are no processes of this machine.
-// The router listens on an address of this machine; an empty one means all.
+// SuperviseOn is like Supervise, for instances that are not local processes. The router
+// listens on the local address listen, or on all addresses if it is empty.
 func SuperviseOn(ctx context.Context, dir, listen string, on func(dir string, log *slog.Logger) (host.Instances, error)) error {
-	dir, err := realDir(dir)
+	dir, err := ensureDir(dir)
 	if err != nil {
 		return fmt.Errorf("supervise: %w", err)
 	}
@@ -100,13 +99,13 @@ func SuperviseOn(ctx context.Context, dir, listen string, on func(dir string, lo
 	return newSupervisor(dir, st, log, instances, listen).serve(ctx, l, lock)
 }
 
-// serve works until there is a reason to end.
+// serve serves the control API until the supervisor has to stop.
 func (s *supervisor) serve(ctx context.Context, l net.Listener, lock *os.File) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	api := &http.Server{Handler: s.handler(end), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
-	s.restore() // first, or it would take a new deployment for one that the former supervisor lost
+	s.restore() // must come first, or a new deployment could be mistaken for one that the previous supervisor lost
 	go func() { served <- api.Serve(l) }()
 	s.log.Info("serving")
 	every := time.NewTicker(time.Second)
@@ -119,7 +118,7 @@ func (s *supervisor) serve(ctx context.Context, l net.Listener, lock *os.File) e
 		case err = <-served:
 			waiting = false
 		case <-every.C:
-			waiting = present(lock) && !s.idle(idlePatience)
+			waiting = lockFileExists(lock) && !s.idle(idleTimeout)
 		}
 	}
 	err = errors.Join(err, s.close(false))
@@ -152,9 +151,9 @@ func Talk(dir string, in io.Reader, out io.Writer) error {
 	return err
 }
 
-// present reports whether the lock file is still where it was: somebody who
-// removes the directory does not want what runs there.
-func present(lock *os.File) bool {
+// lockFileExists reports whether the lock file is still in place. A user who removes
+// the directory wants the environment stopped.
+func lockFileExists(lock *os.File) bool {
 	held, err := lock.Stat()
 	if err != nil {
 		return false
@@ -163,31 +162,31 @@ func present(lock *os.File) bool {
 	return err == nil && os.SameFile(held, there)
 }
 
-// realDir makes dir, and gives its one absolute name.
-func realDir(dir string) (string, error) {
+// ensureDir creates dir if necessary and returns its canonical path.
+func ensureDir(dir string) (string, error) {
 	if dir == "" {
 		return "", errors.New("no directory given (--dir)")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	return existing(dir)
+	return canonicalDir(dir)
 }
 
-// address is where a supervisor listens, as it says in its directory.
+// address is the content of addressFile: where a supervisor listens.
 type address struct {
 	PID    int    `json:"pid"`
 	Socket string `json:"socket"`
 }
 
-// listenControl opens the control socket and says in dir where it is. The
-// caller holds the lock.
+// listenControl opens the control socket and records its path in dir. The caller holds
+// the lock.
 func listenControl(dir string) (net.Listener, error) {
 	path, err := socketPath(dir)
 	if err != nil {
 		return nil, err
 	}
-	os.Remove(path) // of one that died
+	os.Remove(path) // left by a supervisor that died
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
@@ -199,12 +198,12 @@ func listenControl(dir string) (net.Listener, error) {
 	return l, nil
 }
 
-// socketMax is the longest path that a socket can have everywhere (104 bytes
-// on macOS, 108 on Linux, with a zero at the end).
+// socketMax is the longest portable socket path. The limit is 104 bytes on macOS and
+// 108 on Linux, including the terminating NUL.
 const socketMax = 103
 
-// socketPath is in dir, or, where that is too long, in a directory that only
-// this user can use.
+// socketPath returns a socket path in dir or, if that is too long, in a directory that
+// only this user can access.
 func socketPath(dir string) (string, error) {
 	if path := filepath.Join(dir, "control.sock"); len(path) <= socketMax {
 		return path, nil
@@ -216,13 +215,13 @@ func socketPath(dir string) (string, error) {
 	return filepath.Join(private, shortName(dir)+".sock"), nil
 }
 
-// shortName stands for a directory where its own name is too long.
+// shortName returns a short hash of a directory's path.
 func shortName(dir string) string {
 	sum := sha256.Sum256([]byte(dir))
 	return hex.EncodeToString(sum[:8])
 }
 
-// privateDir is a directory in another one that only this user can use.
+// privateDir returns a subdirectory of in that only this user can access.
 func privateDir(in string) (string, error) {
 	private := filepath.Join(in, "penstock-"+strconv.Itoa(os.Getuid()))
 	if err := os.Mkdir(private, 0o700); err != nil && !errors.Is(err, os.ErrExist) {

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 )
 
-// brokenListener notes that it was asked for a connection, and fails.
+// brokenListener records that Accept was called, and fails.
 type brokenListener struct {
 	net.Listener
 	asked atomic.Bool
@@ -23,14 +23,14 @@ func (l *brokenListener) Accept() (net.Conn, error) {
 
 func (l *brokenListener) Close() error { return nil }
 
-// A deployment that came sooner would be ended as lost, or would pass the live
-// release before that is back.
-func TestASupervisorTakesNoDeploymentBeforeItRestores(t *testing.T) {
+// A deployment accepted earlier would be settled as lost, or would run before the live
+// release is restored.
+func TestSupervisorRestoresBeforeAcceptingDeployments(t *testing.T) {
 	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	instances := newProcesses(dir, log)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSupervisor(dir, state{}, log, instances, loopbackHost)
-		<-s.turn // holds the restoring back, as a busy machine does
+		<-s.turn // delays the restore, as a busy machine would
 		l := &brokenListener{}
 		ended := make(chan error)
 		go func() { ended <- s.serve(t.Context(), l, nil) }()

@@ -21,10 +21,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/host"
 )
 
-// defaultTimeout bounds a deployment for which the task gives no limit.
+// defaultTimeout limits a deployment whose task has no timeout.
 const defaultTimeout = 30 * time.Minute
 
-// Why a supervisor ends a deployment by itself.
+// The causes with which a supervisor cancels a deployment.
 var (
 	errSuperseded = errors.New("a newer grant of the environment has arrived")
 	errShutdown   = errors.New("the environment's supervisor is shutting down")
@@ -32,38 +32,37 @@ var (
 
 var errStaleFence = errors.New("the environment has seen a newer grant than this one")
 
-// supervisor is what owns an environment: the router, the instances, and the
-// deployments, which are carried out here, one at a time, whatever becomes of
-// the worker that asked for them.
+// supervisor owns an environment's router, instances and deployments. Deployments run
+// here one at a time, regardless of what happens to the worker that requested them.
 type supervisor struct {
-	dir      string
-	log      *slog.Logger
-	router   *router
-	printers printers
-	host     host.Instances
-	adopted  map[string][]host.Instance // by attempt: what runs since the supervisor before; only while it restores
-	secrets  secrets
-	turn     chan struct{} // holds a token; who has taken it works on the environment
+	dir     string
+	log     *slog.Logger
+	router  *router
+	outputs outputSet
+	host    host.Instances
+	adopted map[string][]host.Instance // instances that outlived the previous supervisor, by attempt; used only while restoring
+	secrets secretCache
+	turn    chan struct{} // holds one token, which is needed to change the environment
 
-	ctx    context.Context // ends when the supervisor shuts down
+	ctx    context.Context // canceled when the supervisor shuts down
 	cancel context.CancelCauseFunc
-	work   sync.WaitGroup // deployments and the restoring
+	work   sync.WaitGroup // deployments and the initial restore
 
-	mu          sync.Mutex // guards what follows
-	state       state      // as it is on disk
+	mu          sync.Mutex // guards the fields below
+	state       state      // mirrors the file on disk
 	deployments map[string]*deployment
 	groups      map[deploy.Group]*group
 	live        *group
-	beside      *group // of a canary that is not complete
+	canary      *group // nil unless a canary is in progress
 	lastGroup   int
-	closed      bool // nothing is accepted any more
+	closed      bool // no more deployments are accepted
 	restoring   bool
-	used        time.Time // when somebody last asked for something
+	lastUsed    time.Time // the time of the last request
 }
 
 func newSupervisor(dir string, st state, log *slog.Logger, on host.Instances, listen string) *supervisor {
 	s := &supervisor{dir: dir, log: log, router: newRouter(log, listen), host: on, turn: make(chan struct{}, 1),
-		state: st, deployments: map[string]*deployment{}, groups: map[deploy.Group]*group{}, used: time.Now()}
+		state: st, deployments: map[string]*deployment{}, groups: map[deploy.Group]*group{}, lastUsed: time.Now()}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.turn <- struct{}{}
 	return s
@@ -80,17 +79,17 @@ func (s *supervisor) update(change func(*state)) error {
 	return nil
 }
 
-// restore brings back what was live when the supervisor before this one
-// ended, and settles the deployments that it was working on.
+// restore restarts what was live when the previous supervisor exited, and settles the
+// deployments that it left unfinished.
 func (s *supervisor) restore() {
 	<-s.turn
 	s.mu.Lock()
 	s.restoring = true
-	lost := s.state.Pending // those that come from now on wait for their turn
+	lost := s.state.Pending // later deployments wait for their turn
 	s.mu.Unlock()
 	s.work.Go(func() {
 		defer func() { s.turn <- struct{}{} }()
-		err := s.restart()
+		err := s.restartReleases()
 		if err != nil {
 			s.log.Error("the live release cannot be restored", "error", err)
 		}
@@ -98,23 +97,23 @@ func (s *supervisor) restore() {
 		defer s.mu.Unlock()
 		s.restoring = false
 		if s.ctx.Err() != nil {
-			return // shut down in the middle: the next supervisor restores, and settles
+			return // interrupted by shutdown; the next supervisor restores and settles
 		}
 		for _, p := range lost {
-			s.settleLocked(p.Attempt, driver.WithServed(s.afterCrash(p, err), p.Served))
+			s.settleLocked(p.Attempt, driver.WithServed(s.resultAfterCrash(p, err), p.Served))
 		}
 	})
 }
 
-func (s *supervisor) restores() bool {
+func (s *supervisor) isRestoring() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.restoring
 }
 
-// restart starts the live release, and the one beside it. One that does not become
-// healthy gets its traffic all the same, and is started again until it does.
-func (s *supervisor) restart() error {
+// restartReleases starts the live release and the canary. A live release that does not
+// become healthy gets its traffic anyway, and is restarted until it does.
+func (s *supervisor) restartReleases() error {
 	s.mu.Lock()
 	live, beside, port, chosen := s.state.Live, s.state.Beside, s.state.Port, s.state.Chosen
 	s.mu.Unlock()
@@ -127,38 +126,38 @@ func (s *supervisor) restart() error {
 	}
 	var err error
 	s.adopted, err = s.host.Adopt(s.ctx, keep, func(name string) (io.WriteCloser, error) {
-		out, err := continueOutput(s.logPath(name))
+		out, err := appendOutput(s.logPath(name))
 		if err != nil {
 			return nil, err
 		}
-		s.printers.add(out)
+		s.outputs.add(out)
 		at := s.host.Secrets()
-		return seal(at, name, readSecrets(at, name), out), nil
+		return redactOutput(at, name, readSecrets(at, name), out), nil
 	})
 	if err == nil {
 		s.sweepSecrets()
 	}
 	for _, r := range keep {
 		for _, in := range s.adopted[r.Attempt] {
-			s.printers.of(s.logPath(in.Name()), r.Artifact)
+			s.outputs.setArtifact(s.logPath(in.Name()), r.Artifact)
 		}
 	}
 	if err != nil || len(keep) == 0 {
 		return err
 	}
-	door, err := s.router.open(port)
+	routerPort, err := s.router.open(port)
 	if err != nil && chosen {
-		if door, err = s.router.open(0); err == nil {
-			s.log.Warn("another process uses the router's port; chose a different port", "port", port, "now", door)
+		if routerPort, err = s.router.open(0); err == nil {
+			s.log.Warn("another process uses the router's port; chose a different port", "port", port, "now", routerPort)
 			s.mu.Lock()
-			err = s.update(func(st *state) { st.Port = door })
+			err = s.update(func(st *state) { st.Port = routerPort })
 			s.mu.Unlock()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	t := &target{s: s, to: logReporter{s.log}, door: door}
+	t := &target{s: s, to: logReporter{s.log}, routerPort: routerPort}
 	var id deploy.Group
 	if live != nil {
 		if id, err = t.start(s.ctx, live.Release, s.adopted[live.Release.Attempt]...); err != nil {
@@ -168,15 +167,15 @@ func (s *supervisor) restart() error {
 		err = errors.Join(health, t.Weights(s.ctx, map[deploy.Group]int{id: 100}), t.Commit(s.ctx, id))
 	}
 	if beside != nil {
-		err = errors.Join(err, t.restoreBeside(s.ctx, *beside, id))
+		err = errors.Join(err, t.restoreCanary(s.ctx, *beside, id))
 	}
 	return err
 }
 
-// afterCrash is the result of a deployment that was going on when the
-// supervisor ended. The releases there are either still the old ones, so
-// nothing of the deployment is left, or its own, so it succeeded.
-func (s *supervisor) afterCrash(p pending, restored error) events.Result {
+// resultAfterCrash returns the result of a deployment that was running when the
+// supervisor died. Either the saved releases are still the old ones, so nothing of the
+// deployment remains, or they are its own, so it succeeded.
+func (s *supervisor) resultAfterCrash(p pendingAttempt, restored error) events.Result {
 	live, beside := s.state.Live, s.state.Beside
 	done := func(artifact, previous string, instances int, since time.Time) events.Result {
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": artifact, "previous": previous,
@@ -199,20 +198,20 @@ func (s *supervisor) afterCrash(p pending, restored error) events.Result {
 	case p.Unsplits && beside == nil && live != nil:
 		return done(live.Release.Artifact, "", live.Release.Settings.Instances, time.Now())
 	}
-	return undone(workers.Fail("supervisor_lost", "the environment's supervisor stopped during the deployment; the previous release is live again", true))
+	return markUndone(workers.Fail("supervisor_lost", "the environment's supervisor stopped during the deployment; the previous release is live again", true))
 }
 
-func undone(r events.Result) events.Result {
+func markUndone(r events.Result) events.Result {
 	r.Facts = map[string]any{deploy.FactUndone: true}
 	return r
 }
 
-// submit takes a deployment on. An attempt that is known already is not taken
-// again. refused is the result of one that was not taken.
+// submit accepts a deployment, unless its attempt is already known. refused is the
+// result of a rejected deployment.
 func (s *supervisor) submit(r deploy.Request) (refused *events.Result, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used = time.Now()
+	s.lastUsed = time.Now()
 	if s.knownLocked(r.Attempt) {
 		return nil, nil
 	}
@@ -220,31 +219,32 @@ func (s *supervisor) submit(r deploy.Request) (refused *events.Result, err error
 		return nil, errShutdown
 	}
 	if r.Fence.Before(s.state.Fence) {
-		return new(undone(workers.Fail("stale_fence", fmt.Sprintf("environment %q: grant %d.%d is older than its latest grant %d.%d; nothing was changed",
+		return new(markUndone(workers.Fail("stale_fence", fmt.Sprintf("environment %q: grant %d.%d is older than its latest grant %d.%d; nothing was changed",
 			r.Environment, r.Fence.Grant, r.Fence.Version, s.state.Fence.Grant, s.state.Fence.Version), false))), nil
 	}
 	for _, d := range s.deployments {
 		if d.finished() == nil && !d.request.Fence.Before(r.Fence) {
-			return new(undone(workers.Fail("busy", fmt.Sprintf("environment %q: attempt %s is already working on it under the same grant", r.Environment, d.request.Attempt), true))), nil
+			return new(markUndone(workers.Fail("busy", fmt.Sprintf("environment %q: attempt %s is already working on it under the same grant", r.Environment, d.request.Attempt), true))), nil
 		}
 	}
 	if err := s.update(func(st *state) {
 		st.Environment, st.Fence = r.Environment, r.Fence
-		st.Pending = append(slices.Clone(st.Pending), pending{Attempt: r.Attempt, Accepted: time.Now().UTC(), Removes: r.Removes(),
+		st.Pending = append(slices.Clone(st.Pending), pendingAttempt{Attempt: r.Attempt, Accepted: time.Now().UTC(), Removes: r.Removes(),
 			Unsplits: st.Beside != nil && events.ArtifactDigest(r.Undo) == events.ArtifactDigest(st.Beside.Release.Artifact)})
 	}); err != nil {
 		return nil, err
 	}
 	for _, d := range s.deployments {
-		d.cancel(errSuperseded) // all older; a finished one does not notice
+		d.cancel(errSuperseded) // all are older; finished ones are unaffected
 	}
 	d := newDeployment(s.ctx, r)
 	s.deployments[r.Attempt] = d
-	s.work.Go(func() { s.carryOut(d) })
+	s.work.Go(func() { s.runDeployment(d) })
 	return nil, nil
 }
 
-// knownLocked makes sure that a known attempt can be followed.
+// knownLocked reports whether an attempt is known, and if so ensures that it is in
+// s.deployments, so that it can be followed.
 func (s *supervisor) knownLocked(attempt string) bool {
 	if s.deployments[attempt] != nil {
 		return true
@@ -255,23 +255,23 @@ func (s *supervisor) knownLocked(attempt string) bool {
 		s.deployments[attempt] = d
 		return true
 	}
-	if slices.ContainsFunc(s.state.Pending, func(p pending) bool { return p.Attempt == attempt }) {
+	if slices.ContainsFunc(s.state.Pending, func(p pendingAttempt) bool { return p.Attempt == attempt }) {
 		s.deployments[attempt] = newDeployment(s.ctx, deploy.Request{Attempt: attempt, Fence: s.state.Fence}) // restore will finish it
 		return true
 	}
 	return false
 }
 
-// settle makes sure that an attempt has a result in the end: one that never
-// arrived is recorded as not started, and is refused when it comes late.
+// settle ensures that an attempt eventually has a result. One that never arrived is
+// recorded as not started, and is rejected if it arrives later.
 func (s *supervisor) settle(attempt string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used = time.Now()
+	s.lastUsed = time.Now()
 	if s.knownLocked(attempt) {
 		return nil
 	}
-	r := undone(workers.Fail("not_started", "the attempt never reached the environment and will be refused if it arrives late", true))
+	r := markUndone(workers.Fail("not_started", "the attempt never reached the environment and will be refused if it arrives late", true))
 	if err := s.update(func(st *state) { st.settle(attempt, r) }); err != nil {
 		return err
 	}
@@ -279,8 +279,8 @@ func (s *supervisor) settle(attempt string) error {
 	return nil
 }
 
-// stop cancels an attempt. An attempt that never arrived is settled.
-func (s *supervisor) stop(attempt string, fence events.Fence, cause error) error {
+// cancelAttempt cancels an attempt. An attempt that never arrived is settled.
+func (s *supervisor) cancelAttempt(attempt string, fence events.Fence, cause error) error {
 	if err := s.settle(attempt); err != nil {
 		return err
 	}
@@ -296,15 +296,15 @@ func (s *supervisor) stop(attempt string, fence events.Fence, cause error) error
 func (s *supervisor) deployment(attempt string) *deployment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used = time.Now()
+	s.lastUsed = time.Now()
 	if s.knownLocked(attempt) {
 		return s.deployments[attempt]
 	}
 	return nil
 }
 
-// carryOut does a deployment when its turn has come.
-func (s *supervisor) carryOut(d *deployment) {
+// runDeployment waits for the deployment's turn and runs it.
+func (s *supervisor) runDeployment(d *deployment) {
 	limit := time.Duration(d.request.Timeout)
 	if limit <= 0 {
 		limit = defaultTimeout
@@ -319,15 +319,15 @@ func (s *supervisor) carryOut(d *deployment) {
 	began := time.Now()
 	var result events.Result
 	if ctx.Err() != nil {
-		result = undone(workers.Interrupted(ctx))
+		result = markUndone(workers.Interrupted(ctx))
 	} else {
 		result = s.rollout(ctx, d)
 	}
 	if result.Outcome == events.Succeeded {
 		result.Outputs["url"], result.Outputs["durationMs"] = s.url(), time.Since(began).Milliseconds()
 	}
-	s.reached(d.request, &result)
-	result = s.secrets.blank(explain(result, context.Cause(ctx)))
+	s.addRequestCounts(d.request, &result)
+	result = s.secrets.redact(translateCancellation(result, context.Cause(ctx)))
 	s.log.Info("deployment ended", "attempt", d.request.Attempt, "outcome", result.Outcome, "artifact", d.request.Artifact)
 	if d.request.Action != "" && result.Outcome == events.Succeeded {
 		s.vacate(d.request.Action == deploy.ActionRemove)
@@ -335,12 +335,12 @@ func (s *supervisor) carryOut(d *deployment) {
 	s.mu.Lock()
 	s.settleLocked(d.request.Attempt, result)
 	s.mu.Unlock()
-	s.clean()
+	s.pruneFiles()
 }
 
-// reached says how many users have met the new version.
-func (s *supervisor) reached(r deploy.Request, result *events.Result) {
-	requests, failed := s.router.figures.total(cmp.Or(r.Undo, r.Artifact))
+// addRequestCounts adds to the result how many requests the new version served.
+func (s *supervisor) addRequestCounts(r deploy.Request, result *events.Result) {
+	requests, failed := s.router.metrics.total(cmp.Or(r.Undo, r.Artifact))
 	switch {
 	case result.Outcome == events.Succeeded:
 		result.Outputs["requests"], result.Outputs["errors"] = requests, failed
@@ -349,13 +349,13 @@ func (s *supervisor) reached(r deploy.Request, result *events.Result) {
 	}
 }
 
-// vacate closes the ports of an environment in which nothing is live, and
-// removes its files.
+// vacate closes the ports of an environment in which nothing is live. If files is set,
+// it also removes the artifacts and logs.
 func (s *supervisor) vacate(files bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	for _, port := range s.router.ports() {
-		s.router.shut(ctx, port)
+		s.router.closePort(ctx, port)
 	}
 	if files {
 		for _, name := range []string{artifactsDir, logsDir} {
@@ -367,15 +367,15 @@ func (s *supervisor) vacate(files bool) {
 	}
 }
 
-// rollout takes the release to the environment by its strategy.
+// rollout deploys the release with the requested strategy.
 func (s *supervisor) rollout(ctx context.Context, d *deployment) events.Result {
-	release, conf, err := plan(d.request)
+	release, conf, err := parseRequest(d.request)
 	if err != nil {
-		return undone(workers.Fail("invalid_target", err.Error(), false))
+		return markUndone(workers.Fail("invalid_target", err.Error(), false))
 	}
 	strategy := deploy.Strategies()[d.request.Strategy]
 	if strategy == nil {
-		return undone(workers.Fail("invalid_input", fmt.Sprintf("strategy %q is not known to this supervisor", d.request.Strategy), false))
+		return markUndone(workers.Fail("invalid_input", fmt.Sprintf("strategy %q is not known to this supervisor", d.request.Strategy), false))
 	}
 	if d.request.Step > 0 {
 		strategy = deploy.Canary(d.request.Weight)
@@ -387,8 +387,9 @@ func (s *supervisor) rollout(ctx context.Context, d *deployment) events.Result {
 	return deploy.Run(ctx, strategy, to, release, d)
 }
 
-// explain gives the result of a deployment that the supervisor itself ended its own code.
-func explain(r events.Result, cause error) events.Result {
+// translateCancellation turns a cancellation by the supervisor itself into a failure
+// with a specific code.
+func translateCancellation(r events.Result, cause error) events.Result {
 	if r.Outcome != events.Cancelled {
 		return r
 	}
@@ -401,9 +402,9 @@ func explain(r events.Result, cause error) events.Result {
 	return r
 }
 
-// settleLocked records the result of an attempt and gives it to those who
-// wait for it. When it cannot be saved it is in memory, and on disk with the
-// next change; after a crash in between the live release tells the same.
+// settleLocked records the result of an attempt and delivers it to its followers. If
+// saving fails, the result stays in memory and is saved with the next change. After a
+// crash in between, the live release implies the same result.
 func (s *supervisor) settleLocked(attempt string, r events.Result) {
 	if err := s.update(func(st *state) { st.settle(attempt, r) }); err != nil {
 		s.log.Error("cannot save the result of an attempt", "attempt", attempt, "error", err)
@@ -412,11 +413,11 @@ func (s *supervisor) settleLocked(attempt string, r events.Result) {
 	if d := s.deployments[attempt]; d != nil {
 		d.finish(r)
 	}
-	s.used = time.Now()
+	s.lastUsed = time.Now()
 }
 
-// clean removes files that nobody needs any more.
-func (s *supervisor) clean() {
+// pruneFiles removes artifacts and logs that are no longer needed.
+func (s *supervisor) pruneFiles() {
 	s.mu.Lock()
 	var inUse []string
 	if l := s.state.Live; l != nil {
@@ -442,11 +443,11 @@ func (s *supervisor) clean() {
 	pruneLogs(s.dir, logs)
 }
 
-// url is where the environment is reached. The caller may hold mu.
+// url returns the environment's URL. The caller may hold mu.
 func (s *supervisor) url() string { return "http://" + loopback(s.state.Port) }
 
-// close ends everything that runs. When forget is set the environment has no
-// live release afterwards; otherwise the next supervisor starts it again.
+// close stops everything. If forget is set, the environment has no live release
+// afterward; otherwise the next supervisor restarts it.
 func (s *supervisor) close(forget bool) error {
 	s.mu.Lock()
 	s.closed = true
@@ -460,13 +461,13 @@ func (s *supervisor) close(forget bool) error {
 	}
 	groups := slices.Collect(maps.Values(s.groups))
 	clear(s.groups)
-	s.live, s.beside = nil, nil
+	s.live, s.canary = nil, nil
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, port := range s.router.ports() {
-		wg.Go(func() { s.router.shut(ctx, port) })
+		wg.Go(func() { s.router.closePort(ctx, port) })
 	}
 	wg.Wait()
 	for _, g := range groups {
@@ -474,14 +475,14 @@ func (s *supervisor) close(forget bool) error {
 	}
 	wg.Wait()
 	os.RemoveAll(filepath.Join(s.dir, workDir))
-	os.Remove(s.host.Secrets().Dir) // unless an instance goes on
+	os.Remove(s.host.Secrets().Dir) // fails if an instance is still running
 	return err
 }
 
-// idle reports whether nothing is left to do here: nothing live, nothing going
-// on, and nobody has asked for a while.
-func (s *supervisor) idle(patience time.Duration) bool {
+// idle reports whether nothing is live or in progress, and no request has arrived
+// within timeout.
+func (s *supervisor) idle(timeout time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.state.Live == nil && s.state.Beside == nil && len(s.state.Pending) == 0 && len(s.groups) == 0 && time.Since(s.used) > patience
+	return s.state.Live == nil && s.state.Beside == nil && len(s.state.Pending) == 0 && len(s.groups) == 0 && time.Since(s.lastUsed) > timeout
 }

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// The local target needs process groups and file locks as Unix has them.
+// The local target needs Unix process groups and file locks.
 func flock(string) (*os.File, error) {
 	return nil, errors.New("the local target needs Linux or another Unix")
 }
@@ -18,5 +18,5 @@ func signalGroup(int, bool)              {}
 func ownedByUs(os.FileInfo) bool         { return false }
 func isTextBusy(error) bool              { return false }
 func instanceAttr() *syscall.SysProcAttr { return nil }
-func sweep(string) int                   { return 0 }
-func gone(int) bool                      { return true }
+func killOrphans(string) int             { return 0 }
+func processExited(int) bool             { return true }

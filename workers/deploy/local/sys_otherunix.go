@@ -12,14 +12,14 @@ import (
 	"syscall"
 )
 
-// instanceAttr puts an instance into a process group of its own. When the
-// supervisor dies it stays, until the next one sweeps.
+// instanceAttr puts an instance in its own process group. If the supervisor dies, the
+// instance runs until the next supervisor kills it.
 func instanceAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// sweep kills what a supervisor of dir that died has left behind: the process
-// groups of programs that lie in its artifacts. Nothing of this supervisor
-// may be running yet. It returns how many groups it killed.
-func sweep(dir string) (killed int) {
+// killOrphans kills what a dead supervisor of dir left behind: the process groups of
+// programs in its artifacts directory. This supervisor must not have started any yet.
+// It returns how many groups it killed.
+func killOrphans(dir string) (killed int) {
 	out, err := exec.Command("ps", "-axo", "pgid=,command=").Output()
 	if err != nil {
 		return 0
@@ -35,5 +35,5 @@ func sweep(dir string) (killed int) {
 	return killed
 }
 
-// gone reports whether a process has ended.
-func gone(pid int) bool { return syscall.Kill(pid, 0) == syscall.ESRCH }
+// processExited reports whether a process has exited.
+func processExited(pid int) bool { return syscall.Kill(pid, 0) == syscall.ESRCH }

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// flock takes the lock on path, which ends with the process. errLocked says
-// that another process holds it.
+// flock locks path until the file is closed or the process exits. It returns errLocked
+// if another process holds the lock.
 func flock(path string) (*os.File, error) {
 	f, err := files.Lock(path, true)
 	if errors.Is(err, files.ErrLocked) {
@@ -21,8 +21,8 @@ func flock(path string) (*os.File, error) {
 	return f, err
 }
 
-// detach makes cmd a process of its own session, which outlives this one and
-// gets no Ctrl-C from its terminal.
+// detach runs cmd in its own session, so that it outlives this process and does not get
+// Ctrl-C from its terminal.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} }
 
 // signalGroup sends a signal to the whole process group of pid.
@@ -31,7 +31,7 @@ func signalGroup(pid int, hard bool) {
 	if hard {
 		sig = syscall.SIGKILL
 	}
-	_ = syscall.Kill(-pid, sig) // it may have ended
+	_ = syscall.Kill(-pid, sig) // it may have exited
 }
 
 // ownedByUs reports whether the file belongs to the user of this process.

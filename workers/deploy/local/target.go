@@ -15,12 +15,13 @@ import (
 
 // config is the "local" part of an environment's target.
 type config struct {
-	Port int `json:"port"` // of the router; 0 takes a free one at the first deployment and keeps it
+	Port int `json:"port"` // of the router; 0 picks a free port at the first deployment and keeps it
 	deploy.Settings
 }
 
-// plan reads what r asks for, and reports everything that is wrong.
-func plan(r deploy.Request) (deploy.Release, config, error) {
+// parseRequest returns the release and the configuration that r asks for, or all
+// validation errors.
+func parseRequest(r deploy.Request) (deploy.Release, config, error) {
 	var c config
 	if err := deploy.Decode(r.Target, &c); err != nil {
 		return deploy.Release{}, c, fmt.Errorf("environment %q: target.local: %w", r.Environment, err)
@@ -35,13 +36,13 @@ func plan(r deploy.Request) (deploy.Release, config, error) {
 	return deploy.Release{Artifact: r.Artifact, Run: r.Run, Attempt: r.Attempt, Settings: set, Environ: r.Environ(), Secrets: r.Secrets, Options: r.Options}, c, nil
 }
 
-// target is the environment of a supervisor, for one rollout.
+// target implements deploy.Splitter on a supervisor's environment, for one rollout.
 type target struct {
-	s       *supervisor
-	to      deploy.Reporter
-	attempt string // of this rollout
-	port    int    // asked for; 0 is the one that there is
-	door    int    // that the router has for this rollout
+	s          *supervisor
+	to         deploy.Reporter
+	attempt    string // of this rollout
+	port       int    // the configured port; 0 keeps the current one
+	routerPort int    // the port that the router listens on for this rollout
 }
 
 var _ deploy.Splitter = (*target)(nil)
@@ -53,7 +54,7 @@ func (t *target) Current(context.Context) (deploy.Running, bool, error) {
 	if t.s.live == nil {
 		return deploy.Running{}, false, nil
 	}
-	return deploy.Running{Group: t.s.live.id, Release: t.s.live.sized()}, true, nil
+	return deploy.Running{Group: t.s.live.id, Release: t.s.live.currentRelease()}, true, nil
 }
 
 // Prepare implements deploy.Target.
@@ -65,17 +66,17 @@ func (t *target) Prepare(ctx context.Context, r deploy.Release) error {
 	if port == 0 {
 		port = t.s.port()
 	}
-	door, err := t.s.router.open(port)
+	routerPort, err := t.s.router.open(port)
 	if err != nil {
-		return &deploy.Failure{Code: "port_unavailable", Message: err.Error() + neighbour(t.s.dir, port), Retryable: true}
+		return &deploy.Failure{Code: "port_unavailable", Message: err.Error() + portOwnerHint(t.s.dir, port), Retryable: true}
 	}
-	t.door = door
+	t.routerPort = routerPort
 	return nil
 }
 
-// neighbour says which other environment on this host has a port, as an
-// environment's former name does.
-func neighbour(dir string, port int) string {
+// portOwnerHint names the other environment on this host that uses a port, if any. That
+// happens when an environment is renamed.
+func portOwnerHint(dir string, port int) string {
 	for _, other := range Dirs(filepath.Dir(dir)) {
 		if st, err := loadState(other); err == nil && other != dir && st.Port == port && st.Live != nil {
 			return fmt.Sprintf("; environment %s uses it. To free it: penstock environments remove %s", st.Environment, st.Environment)
@@ -86,8 +87,8 @@ func neighbour(dir string, port int) string {
 
 // Forgo implements deploy.Target.
 func (t *target) Forgo(ctx context.Context, _ deploy.Release) error {
-	if t.door != 0 && t.door != t.s.port() {
-		return t.s.router.shut(ctx, t.door)
+	if t.routerPort != 0 && t.routerPort != t.s.port() {
+		return t.s.router.closePort(ctx, t.routerPort)
 	}
 	return nil
 }
@@ -106,7 +107,7 @@ func (t *target) start(ctx context.Context, r deploy.Release, running ...host.In
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	if !t.s.runsLocked(r.Artifact) {
-		t.s.router.figures.forget(r.Artifact) // what an earlier deployment of it has done
+		t.s.router.metrics.forget(r.Artifact) // drop the metrics of its earlier deployment
 	}
 	t.s.groups[id] = g
 	return id, nil
@@ -118,7 +119,7 @@ func (t *target) Healthy(ctx context.Context, id deploy.Group) error {
 	if err != nil {
 		return err
 	}
-	return g.healthy(ctx, t.to)
+	return g.waitHealthy(ctx, t.to)
 }
 
 // Weights implements deploy.Target.
@@ -135,7 +136,7 @@ func (t *target) Weights(_ context.Context, shares map[deploy.Group]int) error {
 		}
 	}
 	if newest != nil {
-		t.s.route(newest)
+		t.s.updateRoutingRules(newest)
 	}
 	t.s.router.setWeights(maps.Clone(shares))
 	return nil
@@ -165,14 +166,14 @@ func (t *target) Verify(ctx context.Context, id deploy.Group) error {
 	if err != nil {
 		return err
 	}
-	if g.release.Settings.Health != deploy.HealthTCP { // which may speak another protocol than HTTP's
+	if g.release.Settings.Health != deploy.HealthTCP { // a TCP service may not speak HTTP
 		for range g.release.Settings.Instances {
-			if err := t.s.router.check(ctx, t.door, g.release.Settings.Health, g.release.Artifact); err != nil {
+			if err := t.s.router.check(ctx, t.routerPort, g.release.Settings.Health, g.release.Artifact); err != nil {
 				return &deploy.Failure{Code: "verify_failed", Message: "it was healthy, but did not respond through the router: " + err.Error(), Retryable: true}
 			}
 		}
 	}
-	return g.watch(ctx, t.to)
+	return g.bake(ctx, t.to)
 }
 
 // Commit implements deploy.Target.
@@ -185,15 +186,15 @@ func (t *target) Commit(_ context.Context, id deploy.Group) error {
 		return err
 	}
 	before := t.s.port()
-	if err := t.s.commit(g, t.attempt, t.door, t.port == 0); err != nil {
+	if err := t.s.commit(g, t.attempt, t.routerPort, t.port == 0); err != nil {
 		return err
 	}
-	g.keep()
+	g.supervise()
 	if now := t.s.port(); before != 0 && before != now {
-		go func() { // connections to the old port may end what they began
+		go func() { // let requests on the old port finish
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(g.release.Settings.Drain))
 			defer cancel()
-			t.s.router.shut(ctx, before)
+			t.s.router.closePort(ctx, before)
 		}()
 	}
 	return nil
@@ -257,14 +258,14 @@ func (s *supervisor) commitNothing() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.update(func(st *state) { st.Live = nil }); err != nil {
-		return notSaved(err)
+		return saveFailure(err)
 	}
 	s.live = nil
 	return nil
 }
 
-// commit makes g the live release. A release that was live before, and was
-// only started again, keeps its record.
+// commit makes g the live release. A live release that was only restarted keeps its
+// record.
 func (s *supervisor) commit(g *group, attempt string, port int, chosen bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -275,23 +276,23 @@ func (s *supervisor) commit(g *group, attempt string, port int, chosen bool) err
 			if st.Live != nil {
 				previous = st.Live.Release.Artifact
 			}
-			st.Live = &liveRelease{Release: g.sized(), By: attempt, Previous: previous, Since: time.Now().UTC()}
+			st.Live = &liveRelease{Release: g.currentRelease(), By: attempt, Previous: previous, Since: time.Now().UTC()}
 			st.Beside = nil
 			if st.Port != port {
 				st.Port, st.Chosen = port, chosen
 			}
 		})
 		if err != nil {
-			return notSaved(err)
+			return saveFailure(err)
 		}
 	}
 	s.live = g
-	if s.beside == g {
-		s.beside = nil
+	if s.canary == g {
+		s.canary = nil
 	}
 	return nil
 }
 
-func notSaved(err error) error {
+func saveFailure(err error) error {
 	return &deploy.Failure{Code: "state_not_saved", Message: err.Error(), Retryable: true}
 }

@@ -9,31 +9,31 @@ import (
 )
 
 const (
-	slotTime = 5 * time.Second
-	slots    = 180 // a quarter of an hour
+	slotDuration = 5 * time.Second
+	slots        = 180 // 15 minutes
 
-	// Times fall into buckets, each a fifth longer than the one before.
+	// Latency buckets, each 20% wider than the previous one.
 	bucketFirst  = 100 * time.Microsecond
 	bucketFactor = 1.2
 	buckets      = 80 // the last one begins at three minutes
 
-	keepVersions = 20
+	maxVersions = 20
 )
 
-// figures counts requests by version, over all time and lately.
-type figures struct {
+// requestMetrics counts requests by version, in total and in recent time slots.
+type requestMetrics struct {
 	mu       sync.Mutex
-	versions map[string]*version // by artifact
+	versions map[string]*versionMetrics // by artifact
 }
 
-type version struct {
+type versionMetrics struct {
 	requests, errors int64
 	last             time.Time
 	slots            [slots]slot
 }
 
 type slot struct {
-	number           int64 // since 1970
+	number           int64 // slots since the Unix epoch
 	requests, errors int64
 	times            [buckets]uint32
 }
@@ -45,16 +45,16 @@ func bucketOf(took time.Duration) int {
 	return min(buckets-1, int(math.Ceil(math.Log(float64(took)/float64(bucketFirst))/math.Log(bucketFactor))))
 }
 
-// count takes one answer.
-func (f *figures) count(artifact string, took time.Duration, failed bool) {
+// record counts one response.
+func (f *requestMetrics) record(artifact string, took time.Duration, failed bool) {
 	now := time.Now()
-	number := now.UnixNano() / int64(slotTime)
+	number := now.UnixNano() / int64(slotDuration)
 	bucket := bucketOf(took)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	v := f.versions[artifact]
 	if v == nil {
-		v = f.begin(artifact)
+		v = f.addVersion(artifact)
 	}
 	s := &v.slots[number%slots]
 	if s.number != number {
@@ -70,12 +70,13 @@ func (f *figures) count(artifact string, took time.Duration, failed bool) {
 	}
 }
 
-// begin makes room for a version; the one that was silent longest goes.
-func (f *figures) begin(artifact string) *version {
+// addVersion starts tracking a version. At the limit, it evicts the least recently used
+// one.
+func (f *requestMetrics) addVersion(artifact string) *versionMetrics {
 	if f.versions == nil {
-		f.versions = map[string]*version{}
+		f.versions = map[string]*versionMetrics{}
 	}
-	if len(f.versions) >= keepVersions {
+	if len(f.versions) >= maxVersions {
 		oldest := ""
 		for name, v := range f.versions {
 			if oldest == "" || v.last.Before(f.versions[oldest].last) {
@@ -84,18 +85,18 @@ func (f *figures) begin(artifact string) *version {
 		}
 		delete(f.versions, oldest)
 	}
-	f.versions[artifact] = &version{}
+	f.versions[artifact] = &versionMetrics{}
 	return f.versions[artifact]
 }
 
-func (f *figures) forget(artifact string) {
+func (f *requestMetrics) forget(artifact string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.versions, artifact)
 }
 
-// total gives how many requests a version has answered, and with how many errors.
-func (f *figures) total(artifact string) (requests, errors int64) {
+// total returns a version's total numbers of requests and errors.
+func (f *requestMetrics) total(artifact string) (requests, errors int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v := f.versions[artifact]; v != nil {
@@ -104,11 +105,11 @@ func (f *figures) total(artifact string) (requests, errors int64) {
 	return 0, 0
 }
 
-// lately compares an artifact with all others within a window.
-func (f *figures) lately(artifact string, window time.Duration) deploy.Seen {
-	n := min(slots-1, max(1, int64((window+slotTime-1)/slotTime)))
+// recent compares an artifact with all others within a window.
+func (f *requestMetrics) recent(artifact string, window time.Duration) deploy.Seen {
+	n := min(slots-1, max(1, int64((window+slotDuration-1)/slotDuration)))
 	now := time.Now().UnixNano()
-	from := now/int64(slotTime) - n // n that are over, and the present one
+	from := now/int64(slotDuration) - n // n complete slots plus the current one
 	var is, others slot
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -123,7 +124,7 @@ func (f *figures) lately(artifact string, window time.Duration) deploy.Seen {
 			}
 		}
 	}
-	return deploy.Seen{Window: deploy.Span(now - from*int64(slotTime)), New: is.traffic(), Old: others.traffic()}
+	return deploy.Seen{Window: deploy.Span(now - from*int64(slotDuration)), New: is.traffic(), Old: others.traffic()}
 }
 
 func (s *slot) add(o *slot) {
@@ -135,11 +136,11 @@ func (s *slot) add(o *slot) {
 }
 
 func (s *slot) traffic() deploy.Traffic {
-	return deploy.Traffic{Requests: s.requests, Errors: s.errors, P50: s.within(0.5), P95: s.within(0.95), P99: s.within(0.99)}
+	return deploy.Traffic{Requests: s.requests, Errors: s.errors, P50: s.quantile(0.5), P95: s.quantile(0.95), P99: s.quantile(0.99)}
 }
 
-// within is the time in which a share of the requests was answered.
-func (s *slot) within(share float64) deploy.Span {
+// quantile returns the latency within which a share of the requests got a response.
+func (s *slot) quantile(share float64) deploy.Span {
 	want, seen := int64(math.Ceil(share*float64(s.requests))), int64(0)
 	for i, n := range s.times {
 		if seen += int64(n); seen >= want && seen > 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// trafficPath and matchesPath are what an analysis asks a supervisor.
+// trafficPath and matchesPath build the supervisor API paths that an analysis queries.
 
 func trafficPath(r deploy.Request, window time.Duration) string {
 	return "/v1/traffic?" + url.Values{"artifact": {r.Artifact}, "window": {window.String()}}.Encode()
@@ -20,10 +20,10 @@ func matchesPath(r deploy.Request, pattern string, window time.Duration) string 
 	return "/v1/matches?" + url.Values{"artifact": {r.Artifact}, "window": {window.String()}, "pattern": {pattern}}.Encode()
 }
 
-// get asks the supervisor of an environment that is on this host. It starts none,
-// and makes no folder where a worker elsewhere has deployed.
+// get queries the supervisor of an environment on this host. It does not start one, and
+// creates no directory for an environment that is deployed on another host.
 func (d *Driver) get(ctx context.Context, r deploy.Request, path string, v any) error {
-	dir, err := existing(d.Dir(r.Environment))
+	dir, err := canonicalDir(d.Dir(r.Environment))
 	if err != nil || ownerOf(dir) != d.owner() {
 		return fmt.Errorf("environment %q does not run on this host", r.Environment)
 	}
