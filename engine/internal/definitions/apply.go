@@ -15,26 +15,26 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// Change is what Apply puts in force.
+// Change is the input to Apply.
 type Change struct {
 	Source   string // where the files come from, as in workflows.Origin
 	Files    []parse.File
-	Problems []workflows.Problem // with files that could not be read at all
-	// Prune says that Files are all there is in the source: what came from it
-	// earlier and is not in them any more is removed.
+	Problems []workflows.Problem // problems with files that could not be read at all
+	// Prune means that Files is the full contents of the source, so documents that
+	// came from it earlier and are now missing are removed.
 	Prune  bool
 	DryRun bool
-	// Person is who applies the files; nil where the source itself brings them,
-	// which the server watches.
+	// Person is the user who applies the files, or nil if they come from a source that
+	// the server watches.
 	Person *Person
-	// NoWeaker refuses all of a change that weakens something.
+	// NoWeaker rejects the whole change if any part of it weakens a safeguard.
 	NoWeaker bool
-	// Warn, where it is set, is asked about each workflow that is new or changed.
+	// Warn, if set, returns warnings for each new or changed workflow.
 	Warn func(*workflows.Catalog, *workflows.Workflow) []workflows.Problem
 }
 
-// Hold says which sources are watched. What came from one of them is replaced
-// and removed by that source only.
+// Hold sets the watched sources. Only a watched source itself can replace or
+// remove the documents that came from it.
 func (s *Store) Hold(sources ...string) {
 	s.apply.Lock()
 	defer s.apply.Unlock()
@@ -42,18 +42,19 @@ func (s *Store) Hold(sources ...string) {
 	for _, name := range sources {
 		held[name] = true
 	}
-	s.set(func(n *inForce) { n.held = held })
+	s.set(func(n *activeState) { n.watched = held })
 }
 
 // Holds reports whether a source is watched.
-func (s *Store) Holds(source string) bool { return s.now().held[source] }
+func (s *Store) Holds(source string) bool { return s.active().watched[source] }
 
-// key names a document.
+// key identifies a document.
 type key struct{ kind, name string }
 
 func keyFor(d parse.Document) key { return key{d.Kind, d.Name} }
 
-// index finds documents by their names, and where none has it by a former one.
+// index maps names to documents. A former name is included unless another document
+// now uses it.
 type index map[key]*parse.Document
 
 func indexOf(docs []parse.Document) index {
@@ -73,20 +74,21 @@ func indexOf(docs []parse.Document) index {
 	return m
 }
 
-// Apply lays files over what is in force. The result tells what changed and
-// all problems; good documents are in force when it returns without error. A
-// document that is replaced or removed so that another one could not stay
-// in force is not replaced or removed, which is a problem as well.
+// Apply merges files into the active definitions. The result lists the changes and
+// all problems. If Apply returns no error, the valid documents are active. A
+// replacement or removal that would invalidate another active document is skipped
+// and reported as a problem.
 func (s *Store) Apply(ctx context.Context, c Change) (*events.Applied, error) {
-	return overNewest(ctx, s, func() (*events.Applied, error) { return s.lay(ctx, c) })
+	return retryOnConflict(ctx, s, func() (*events.Applied, error) { return s.applyOnce(ctx, c) })
 }
 
-// mostLays is how often a change is laid over what other engines put in force
-// just then.
-const mostLays = 10
+// maxApplyAttempts limits how often a change is attempted when it conflicts with
+// concurrent changes by other engines.
+const maxApplyAttempts = 10
 
-// overNewest changes what is in force, and again where another engine was faster.
-func overNewest[T any](ctx context.Context, s *Store, change func() (*T, error)) (*T, error) {
+// retryOnConflict refreshes the store and calls change, and retries if another
+// engine wrote first.
+func retryOnConflict[T any](ctx context.Context, s *Store, change func() (*T, error)) (*T, error) {
 	s.apply.Lock()
 	defer s.apply.Unlock()
 	for tries := 1; ; tries++ {
@@ -94,16 +96,16 @@ func overNewest[T any](ctx context.Context, s *Store, change func() (*T, error))
 			return nil, err
 		}
 		out, err := change()
-		if !errors.Is(err, errChanged) || tries == mostLays {
+		if !errors.Is(err, errChanged) || tries == maxApplyAttempts {
 			return out, err
 		}
 	}
 }
 
-// lay lays a change over what stands.
-func (s *Store) lay(ctx context.Context, c Change) (*events.Applied, error) {
-	now := s.now()
-	standing, before, by := now.docs, now.catalog(), bringer{c.Person, c.Source, now.owner.Source}
+// applyOnce makes one attempt to apply c to the active definitions.
+func (s *Store) applyOnce(ctx context.Context, c Change) (*events.Applied, error) {
+	now := s.active()
+	standing, before, by := now.docs, now.catalog(), applier{c.Person, c.Source, now.owner.Source}
 	files := slices.Clone(c.Files)
 	for i := range files {
 		files[i].Source = c.Source
@@ -111,9 +113,9 @@ func (s *Store) lay(ctx context.Context, c Change) (*events.Applied, error) {
 	read, problems := s.cache.Lay(standing, files, func(d parse.Document, f parse.File) bool {
 		return d.Origin.Source != f.Source && s.keeps(d)
 	})
-	p := &plan{cache: &s.cache, standing: standing, before: before, read: read, problems: problems, good: keepOrigins(standing, read.Documents), gone: map[key]bool{}, lent: map[key]bool{}}
-	problems = slices.Concat(c.Problems, problems, p.prune(c), p.forbid(by), p.keepKnown())
-	set, more := p.settle(c.Source)
+	p := &plan{cache: &s.cache, active: standing, before: before, read: read, problems: problems, good: keepOrigins(standing, read.Documents), removed: map[key]bool{}, keptByOrigin: map[key]bool{}}
+	problems = slices.Concat(c.Problems, problems, p.prune(c), p.rejectUnauthorized(by), p.rejectIdentityChanges())
+	set, more := p.resolve(c.Source)
 	problems = s.newProblems(standing, files, append(problems, more...), c.Source)
 	if c.Warn != nil {
 		for _, name := range slices.Sorted(maps.Keys(set.Catalog().Workflows)) {
@@ -138,14 +140,15 @@ func (s *Store) lay(ctx context.Context, c Change) (*events.Applied, error) {
 	if c.DryRun || c.NoWeaker && weakens(out) {
 		return out, nil
 	}
-	return out, s.enforce(ctx, set)
+	return out, s.activate(ctx, set)
 }
 
 func weakens(a *events.Applied) bool {
 	return slices.ContainsFunc(a.Meaning, func(m events.Meaning) bool { return m.Weaker })
 }
 
-// refuseWeaker refuses all of a change that weakens something, and says what.
+// refuseWeaker marks the whole change as refused if it weakens a safeguard, and
+// returns a problem for each weakening.
 func refuseWeaker(a *events.Applied) (problems []workflows.Problem) {
 	if !weakens(a) {
 		return nil
@@ -165,9 +168,9 @@ func refuseWeaker(a *events.Applied) (problems []workflows.Problem) {
 	return problems
 }
 
-// newProblems leaves out what was wrong before already and is in none of the
-// files: it says nothing about the change. A source that is watched goes on
-// telling of what it has made bad elsewhere.
+// newProblems drops problems that already existed and are not in files, because
+// they are unrelated to the change. A watched source keeps reporting the errors
+// that it caused elsewhere.
 func (s *Store) newProblems(standing []parse.Document, files []parse.File, problems []workflows.Problem, source string) []workflows.Problem {
 	given := map[string]bool{}
 	for _, f := range files {
@@ -181,14 +184,15 @@ func (s *Store) newProblems(standing []parse.Document, files []parse.File, probl
 		return problems
 	}
 	_, old := s.cache.Load(standing, standing)
-	return slices.DeleteFunc(problems, func(p workflows.Problem) bool { return others(p) && toldBefore(old, p) })
+	return slices.DeleteFunc(problems, func(p workflows.Problem) bool { return others(p) && containsProblem(old, p) })
 }
 
-func toldBefore(old []workflows.Problem, p workflows.Problem) bool {
+func containsProblem(old []workflows.Problem, p workflows.Problem) bool {
 	return slices.ContainsFunc(old, func(o workflows.Problem) bool { return o.Pos == p.Pos && o.Code == p.Code && o.Message == p.Message })
 }
 
-// meaning says what a change means. The change counts whether or not that can be said.
+// meaning describes the effects of a change. A panic while describing it does not
+// prevent the change.
 func (s *Store) meaning(before, after *workflows.Catalog) (out []events.Meaning) {
 	if before.Digest == after.Digest {
 		return nil
@@ -205,10 +209,10 @@ func (s *Store) meaning(before, after *workflows.Catalog) (out []events.Meaning)
 	return out
 }
 
-// enforce makes a set current, where it is not what is.
-func (s *Store) enforce(ctx context.Context, set *parse.Set) error {
+// activate stores set and makes it active, unless it already is.
+func (s *Store) activate(ctx context.Context, set *parse.Set) error {
 	cat := set.Catalog()
-	switch now := s.now(); {
+	switch now := s.active(); {
 	case cat.Digest != now.catalog().Digest:
 		if err := s.put(ctx, set.Documents, cat.Digest); err != nil {
 			return err
@@ -238,8 +242,8 @@ func sameOrigin(a, b workflows.Origin) bool {
 	return a.Digest == b.Digest && a.Pos == b.Pos && a.Source == b.Source && a.Commit == b.Commit && a.Author == b.Author
 }
 
-// keepOrigins lets a document that has not changed keep its commit and author:
-// those of the change that made it what it is.
+// keepOrigins preserves the commit and author of unchanged documents, so that they
+// identify the last change to each document.
 func keepOrigins(standing, docs []parse.Document) []parse.Document {
 	docs, before := slices.Clone(docs), indexOf(standing)
 	for i, d := range docs {
@@ -251,22 +255,22 @@ func keepOrigins(standing, docs []parse.Document) []parse.Document {
 	return docs
 }
 
-// plan is a change on its way to what will be in force.
+// plan holds the state used to compute the next active definitions from a change.
 type plan struct {
-	cache    *parse.Cache
-	standing []parse.Document
-	before   *workflows.Catalog
-	read     *parse.Set // the files over what stands
-	problems []workflows.Problem
-	good     []parse.Document // of it, with their origins
-	gone     map[key]bool     // what is to be removed
-	lent     map[key]bool     // what is in force as it was given, and stays with who brought it
-	excused  []parse.Document // what is bad without the rest of the change
+	cache        *parse.Cache
+	active       []parse.Document
+	before       *workflows.Catalog
+	read         *parse.Set // the files merged into the active documents
+	problems     []workflows.Problem
+	good         []parse.Document // the valid documents of read, with their origins
+	removed      map[key]bool     // documents to remove
+	keptByOrigin map[key]bool     // submitted unchanged without permission; they keep their origin
+	excused      []parse.Document // documents that are invalid regardless of the rest of the change
 }
 
-// prune finds what came from the source and is not there any more. While
-// anything in the source cannot be read, or there is nothing in it at all,
-// nothing is removed: it may be what cannot be seen.
+// prune marks for removal the documents that came from the source and are no
+// longer in it. If the source is empty or partly unreadable, nothing is removed,
+// because the documents may still be in the unreadable part.
 func (p *plan) prune(c Change) []workflows.Problem {
 	if !c.Prune {
 		return nil
@@ -280,16 +284,16 @@ func (p *plan) prune(c Change) []workflows.Problem {
 		}
 		whole = whole && d.Kind != "" && d.Name != ""
 	}
-	for _, d := range p.standing {
+	for _, d := range p.active {
 		if d.Origin.Source == c.Source && !given[keyFor(d)] {
-			p.gone[keyFor(d)] = true
+			p.removed[keyFor(d)] = true
 		}
 	}
-	if whole || len(p.gone) == 0 {
+	if whole || len(p.removed) == 0 {
 		return nil
 	}
-	left := len(p.gone)
-	clear(p.gone)
+	left := len(p.removed)
+	clear(p.removed)
 	if len(c.Files) == 0 && len(c.Problems) == 0 {
 		return []workflows.Problem{{Code: "source-empty", Message: fmt.Sprintf("there are no definitions in %s any more; the %d that came from it stay in force", c.Source, left),
 			Hint: "an empty source removes nothing: leave one document in it, or take the source away from the server"}}
@@ -298,28 +302,29 @@ func (p *plan) prune(c Change) []workflows.Problem {
 		"%d that came from %s and are not found there stay in force until all of it can be read", left, c.Source)}}
 }
 
-// candidates are the documents that would be in force: the good ones, what
-// stood before where its successor is bad, and nothing that is gone.
+// candidates returns the documents that would be active: the valid ones and the
+// previous versions of invalid ones, minus those marked for removal.
 func (p *plan) candidates() []parse.Document {
 	docs, good := slices.Clone(p.good), indexOf(p.good)
-	for _, old := range p.standing {
+	for _, old := range p.active {
 		if good[keyFor(old)] == nil {
 			docs = append(docs, old)
 		}
 	}
-	return slices.DeleteFunc(docs, func(d parse.Document) bool { return p.gone[keyFor(d)] })
+	return slices.DeleteFunc(docs, func(d parse.Document) bool { return p.removed[keyFor(d)] })
 }
 
-// settle gives what will be in force. Nothing that was good is lost by it: what
-// would make another document bad is taken back. Roles never are: who loses a
-// right loses it at once, also where an approval then lacks people.
-func (p *plan) settle(source string) (*parse.Set, []workflows.Problem) {
+// resolve returns the set to activate. It reverts any change that would invalidate
+// another document, so no valid document is lost. Changes to Roles are never
+// reverted: a revocation takes effect immediately, even if it leaves an approval
+// with too few approvers.
+func (p *plan) resolve(source string) (*parse.Set, []workflows.Problem) {
 	var told []workflows.Problem
 	for {
 		docs := p.candidates()
 		set, problems := p.read, p.problems
-		if !same(docs, p.read.Documents) {
-			set, problems = p.cache.Load(docs, p.standing)
+		if !sameDocuments(docs, p.read.Documents) {
+			set, problems = p.cache.Load(docs, p.active)
 		}
 		lost := p.lost(docs, set)
 		if len(lost) == 0 {
@@ -330,28 +335,28 @@ func (p *plan) settle(source string) (*parse.Set, []workflows.Problem) {
 			back = p.culprits(lost)
 		}
 		if len(back) == 0 {
-			return set, told // nothing of ours can help: this version refuses what stood
+			return set, told // reverting cannot help: this version rejects an active document
 		}
 		for _, d := range back {
 			told = append(told, p.problem(d, source, lost, problems))
-			p.takeBack(d)
+			p.revert(d)
 		}
 	}
 }
 
-// mostTries is how many changes are tried one by one to find the one that
-// makes others bad.
-const mostTries = 30
+// maxCulprits is how many changes are reverted one at a time to find the one that
+// invalidates other documents.
+const maxCulprits = 30
 
-// culprits gives what makes documents bad where their needs do not say so: a
-// change without which fewer are, or else all changes.
+// culprits returns the changes to revert when declared dependencies do not explain
+// the lost documents: one change whose reversal loses fewer, or else all changes.
 func (p *plan) culprits(lost []parse.Document) []parse.Document {
-	all := p.differs()
-	for _, d := range all[:min(len(all), mostTries)] {
-		try := &plan{cache: p.cache, standing: p.standing, before: p.before, read: p.read, good: slices.Clone(p.good), gone: maps.Clone(p.gone)}
-		try.takeBack(d)
+	all := p.revertible()
+	for _, d := range all[:min(len(all), maxCulprits)] {
+		try := &plan{cache: p.cache, active: p.active, before: p.before, read: p.read, good: slices.Clone(p.good), removed: maps.Clone(p.removed)}
+		try.revert(d)
 		docs := try.candidates()
-		set, _ := p.cache.Load(docs, p.standing)
+		set, _ := p.cache.Load(docs, p.active)
 		if len(try.lost(docs, set)) < len(lost) {
 			return []parse.Document{d}
 		}
@@ -359,25 +364,27 @@ func (p *plan) culprits(lost []parse.Document) []parse.Document {
 	return all
 }
 
-// takeBack leaves a document as it stands.
-func (p *plan) takeBack(d parse.Document) {
+// revert cancels the change to d, or its removal.
+func (p *plan) revert(d parse.Document) {
 	k := keyFor(d)
-	if p.gone[k] {
-		delete(p.gone, k)
+	if p.removed[k] {
+		delete(p.removed, k)
 		return
 	}
-	p.leave(d)
+	p.exclude(d)
 }
 
-// leave leaves what a document would be out of what will be in force.
-func (p *plan) leave(d parse.Document) {
+// exclude drops the new version of d from the plan.
+func (p *plan) exclude(d parse.Document) {
 	p.good = slices.DeleteFunc(p.good, func(g parse.Document) bool { return keyFor(g) == keyFor(d) })
 }
 
-func same(a, b []parse.Document) bool { return slices.EqualFunc(entries(a), entries(b), sameEntry) }
+func sameDocuments(a, b []parse.Document) bool {
+	return slices.EqualFunc(entries(a), entries(b), sameEntry)
+}
 
-// lost gives the documents that were good by themselves and are not in a set, or
-// are bad in it.
+// lost returns the documents that were valid on their own but are missing from set
+// or broken in it.
 func (p *plan) lost(docs []parse.Document, set *parse.Set) []parse.Document {
 	there, good := indexOf(set.Documents), indexOf(p.good)
 	lost := slices.DeleteFunc(slices.Clone(docs), func(d parse.Document) bool {
@@ -395,12 +402,12 @@ func (p *plan) lost(docs []parse.Document, set *parse.Set) []parse.Document {
 	return lost
 }
 
-// broken gives the documents in force that are bad already, or are so for the
-// new roles alone.
+// broken returns the active documents that are already invalid, or become invalid
+// only because of the new Roles.
 func (p *plan) broken() []parse.Document {
 	if p.excused == nil {
-		docs := slices.DeleteFunc(slices.Clone(p.standing), func(d parse.Document) bool {
-			return d.Kind == workflows.KindRoles && p.gone[keyFor(d)]
+		docs := slices.DeleteFunc(slices.Clone(p.active), func(d parse.Document) bool {
+			return d.Kind == workflows.KindRoles && p.removed[keyFor(d)]
 		})
 		good := indexOf(p.good)
 		for i, d := range docs {
@@ -408,16 +415,16 @@ func (p *plan) broken() []parse.Document {
 				docs[i] = *other
 			}
 		}
-		before, _ := p.cache.Load(p.standing, p.standing)
-		set, _ := p.cache.Load(docs, p.standing)
+		before, _ := p.cache.Load(p.active, p.active)
+		set, _ := p.cache.Load(docs, p.active)
 		p.excused = slices.Concat([]parse.Document{}, before.Broken, set.Broken)
 	}
 	return p.excused
 }
 
-// needed gives what was changed or is to be removed and lost documents need.
+// needed returns the changed or removed documents that lost documents depend on.
 func (p *plan) needed(lost []parse.Document) (back []parse.Document) {
-	good, other := indexOf(p.good), indexOf(p.differs())
+	good, other := indexOf(p.good), indexOf(p.revertible())
 	for _, d := range lost {
 		cat := p.before
 		if good[keyFor(d)] != nil {
@@ -434,23 +441,23 @@ func (p *plan) needed(lost []parse.Document) (back []parse.Document) {
 	return back
 }
 
-// differs gives what will not be as it is now, and may be taken back.
-func (p *plan) differs() (docs []parse.Document) {
-	before := indexOf(p.standing)
+// revertible returns the new, changed and removed documents, except for Roles.
+func (p *plan) revertible() (docs []parse.Document) {
+	before := indexOf(p.active)
 	for _, d := range p.good {
 		if old := before[keyFor(d)]; d.Kind != workflows.KindRoles && (old == nil || old.Digest != d.Digest) {
 			docs = append(docs, d)
 		}
 	}
-	for _, d := range p.standing {
-		if p.gone[keyFor(d)] && d.Kind != workflows.KindRoles {
+	for _, d := range p.active {
+		if p.removed[keyFor(d)] && d.Kind != workflows.KindRoles {
 			docs = append(docs, d)
 		}
 	}
 	return docs
 }
 
-// problem says why a document is left as it stands.
+// problem explains why the change to d was reverted.
 func (p *plan) problem(d parse.Document, source string, lost []parse.Document, problems []workflows.Problem) workflows.Problem {
 	by, why := lost[0], ""
 	for _, other := range problems {
@@ -462,7 +469,7 @@ func (p *plan) problem(d parse.Document, source string, lost []parse.Document, p
 	out := workflows.Problem{Pos: d.Origin.Pos, Path: "metadata.name"}
 	other := fmt.Sprintf("%s %s (%s)", by.Kind, by.Name, by.Origin.Pos)
 	switch {
-	case p.gone[keyFor(d)]:
+	case p.removed[keyFor(d)]:
 		out.Code, out.Hint = "still-needed", "take out what needs it as well, or put it back"
 		out.Message = fmt.Sprintf("%s %s is not in %s any more and stays in force, because %s cannot be without it%s", d.Kind, d.Name, source, other, why)
 	case keyFor(d) == keyFor(by):
@@ -475,12 +482,12 @@ func (p *plan) problem(d parse.Document, source string, lost []parse.Document, p
 	return out
 }
 
-// changes says what becomes of each document. What is refused is told instead
-// of what stays in its place.
+// changes returns the outcome for each document. A refused document is listed
+// instead of the version that stays active.
 func (p *plan) changes(after []parse.Document) []events.Definition {
-	before, there, refused := indexOf(p.standing), indexOf(after), map[key]parse.Document{}
+	before, there, refused := indexOf(p.active), indexOf(after), map[key]parse.Document{}
 	for _, d := range p.read.Given {
-		if now := there[keyFor(d)]; d.Kind != "" && d.Name != "" && !p.lent[keyFor(d)] && (now == nil || now.Digest != d.Digest || now.Origin.Source != d.Origin.Source) {
+		if now := there[keyFor(d)]; d.Kind != "" && d.Name != "" && !p.keptByOrigin[keyFor(d)] && (now == nil || now.Digest != d.Digest || now.Origin.Source != d.Origin.Source) {
 			refused[keyFor(d)] = d
 		}
 	}
@@ -497,12 +504,12 @@ func (p *plan) changes(after []parse.Document) []events.Definition {
 		}
 		out = append(out, view(d, change))
 	}
-	for _, d := range p.standing {
-		first := keyFor(d) // by which an environment may be called again
+	for _, d := range p.active {
+		first := keyFor(d) // an environment may have been renamed back to its original name
 		if d.Kind == workflows.KindEnvironment {
 			first.name = p.before.Known(d.Name)
 		}
-		if there[keyFor(d)] == nil && there[first] == nil && p.gone[keyFor(d)] {
+		if there[keyFor(d)] == nil && there[first] == nil && p.removed[keyFor(d)] {
 			out = append(out, view(d, "removed"))
 		}
 	}
@@ -514,7 +521,7 @@ func (p *plan) changes(after []parse.Document) []events.Definition {
 	return out
 }
 
-// definition gives a definition of a catalog; nil when it has none of the name.
+// definition returns the definition for k in c, or nil if there is none.
 func definition(c *workflows.Catalog, k key) any {
 	switch k.kind {
 	case workflows.KindWorkflow:

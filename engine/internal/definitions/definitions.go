@@ -1,16 +1,16 @@
-// Package definitions keeps what is in force and what ever was: documents by
-// the digest of their source, catalogs by the digest of their list, and which
-// catalog is current. A run keeps the catalog that it was started with; old
-// documents are therefore never deleted here. The list of an old catalog is kept
-// as what differs from another one (pack.go).
+// Package definitions stores the active definitions and all earlier ones:
+// documents by the digest of their source, catalogs by the digest of their
+// document list, and a pointer to the current catalog. A run keeps the catalog
+// that it started with, so old documents are never deleted here. The list of an
+// old catalog is stored as a delta against another list (pack.go).
 //
-// A document is compiled once, and shared by all catalogs that hold it. One that
-// is in force stays there whatever later checks find wrong with it.
+// A document is compiled once and shared by all catalogs that contain it. An
+// active document stays active even if later checks find errors in it.
 //
-// Applying files lays them over what stands (apply.go). A bad document never
-// replaces or stops a good one: it is told, and what stood before stays. Every
-// document knows its source; a source that is watched holds what came from it,
-// and only a source itself takes away what came from it.
+// Applying files merges them into the active definitions (apply.go). An invalid
+// document never replaces or disables a valid one: it is reported, and the
+// previous version stays active. Every document records its source. A watched
+// source owns its documents, and only a source itself can remove them.
 package definitions
 
 import (
@@ -37,55 +37,55 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// keepCompiled is how many bytes the catalogs that are not in force may take in
-// memory, besides what they share with the one in force.
+// keepCompiled is the memory budget in bytes for inactive catalogs, excluding what
+// they share with the active one.
 const keepCompiled = 64 << 20
 
 const (
 	currentKey = "current"
-	// installationKey holds what tells this installation from others.
+	// installationKey holds the installation's unique ID.
 	installationKey = "installation"
-	originsKey      = "origins" // where the current documents came from; a catalog's list tells where they came from first
+	originsKey      = "origins" // latest origins of the current documents; a catalog's list has their first origins
 )
 
-// Store is the definitions of an installation.
+// Store holds the definitions of an installation.
 type Store struct {
 	kv  jetstream.KeyValue
 	log *slog.Logger
 
-	apply    sync.Mutex // one Apply or Refresh at a time; it guards what follows, up to before
-	revision uint64     // of what is current in the bucket
+	apply    sync.Mutex // serializes Apply and Refresh; guards revision and before
+	revision uint64     // revision of currentKey in the bucket
 	before   func(c *workflows.Catalog, owner string)
-	inForce  atomic.Pointer[inForce]
+	state    atomic.Pointer[activeState]
 
 	installation string
 
 	cache parse.Cache
 	mu    sync.Mutex
-	old   []*pinned // catalogs that runs were started with, the one used last at the end; guarded by mu
+	old   []*pinned // catalogs that runs started with, most recently used last; guarded by mu
 }
 
-// inForce is what counts at a moment. It never changes: another one takes its place.
-type inForce struct {
-	set   *parse.Set
-	docs  []parse.Document // with those that this version cannot read
-	owner ownership
-	held  map[string]bool // sources that hold what came from them
+// activeState is an immutable snapshot of the active definitions and their owner.
+type activeState struct {
+	set     *parse.Set
+	docs    []parse.Document // includes documents that this version cannot parse
+	owner   ownership
+	watched map[string]bool // watched sources, which own their documents
 }
 
-func (n *inForce) catalog() *workflows.Catalog { return n.set.Catalog() }
+func (n *activeState) catalog() *workflows.Catalog { return n.set.Catalog() }
 
-// now gives what is in force.
-func (s *Store) now() *inForce { return s.inForce.Load() }
+// active returns the current snapshot.
+func (s *Store) active() *activeState { return s.state.Load() }
 
-// set puts something else in force. The caller holds apply.
-func (s *Store) set(change func(*inForce)) {
-	next := *s.now()
+// set replaces the snapshot with a modified copy. The caller must hold s.apply.
+func (s *Store) set(change func(*activeState)) {
+	next := *s.active()
 	change(&next)
-	s.inForce.Store(&next)
+	s.state.Store(&next)
 }
 
-// pinned is a catalog that is not in force.
+// pinned is a cached inactive catalog.
 type pinned struct {
 	digest  string
 	catalog *workflows.Catalog
@@ -100,17 +100,17 @@ type entry struct {
 	Origin workflows.Origin `json:"origin"`
 }
 
-// Open reads what is current. Where this version of Penstock refuses a document
-// that an older one took, the others are in force; what is current stays as it
-// is, so that the older version still finds it. A new installation gets an owner
-// where it is to be owned.
+// Open loads the current definitions. If this version of Penstock rejects a
+// document that an older version accepted, the other documents are active and the
+// stored catalog is left unchanged, so the older version still finds it. If owned
+// is true, a new installation gets an owner.
 func Open(ctx context.Context, kv jetstream.KeyValue, log *slog.Logger, owned bool) (*Store, error) {
 	s := &Store{kv: kv, log: log}
 	if err := s.identify(ctx); err != nil {
 		return nil, err
 	}
 	empty, _ := parse.Files(nil)
-	s.inForce.Store(&inForce{set: empty, docs: empty.Documents})
+	s.state.Store(&activeState{set: empty, docs: empty.Documents})
 	if _, err := s.refresh(ctx); err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func Open(ctx context.Context, kv jetstream.KeyValue, log *slog.Logger, owned bo
 		return s, nil
 	}
 	var err error
-	if owned && s.now().owner.revision == 0 {
+	if owned && s.active().owner.revision == 0 {
 		err = s.putOwner(ctx, ownership{Source: ByHand})
 	}
 	if err == nil {
@@ -130,7 +130,7 @@ func Open(ctx context.Context, kv jetstream.KeyValue, log *slog.Logger, owned bo
 	return s, err
 }
 
-// identify reads what identifies the installation, which the first engine chooses.
+// identify loads the installation ID, which the first engine generates.
 func (s *Store) identify(ctx context.Context) error {
 	_, err := s.kv.Create(ctx, installationKey, []byte(strings.ToLower(rand.Text())))
 	if err != nil && !errors.Is(err, jetstream.ErrKeyExists) {
@@ -144,12 +144,12 @@ func (s *Store) identify(ctx context.Context) error {
 	return nil
 }
 
-// Installation identifies the installation: it stands beside the definitions,
-// and comes with them into a backup.
+// Installation returns the installation ID. It is stored with the definitions, so
+// backups include it.
 func (s *Store) Installation() string { return s.installation }
 
-// Before has f called at once, and then before other definitions are in force or
-// the installation has another owner.
+// Before calls f immediately, and again before each change to the active
+// definitions or the installation's owner.
 func (s *Store) Before(f func(c *workflows.Catalog, owner string)) {
 	s.apply.Lock()
 	defer s.apply.Unlock()
@@ -163,8 +163,8 @@ func (s *Store) announce(c *workflows.Catalog, owner string) {
 	}
 }
 
-// Refresh takes over what another engine has put in force; changed says that
-// it, or the owner of the installation, was something else.
+// Refresh loads changes made by other engines and reports whether the definitions
+// or the installation's owner changed.
 func (s *Store) Refresh(ctx context.Context) (changed bool, err error) {
 	s.apply.Lock()
 	defer s.apply.Unlock()
@@ -204,7 +204,7 @@ func (s *Store) refreshCurrent(ctx context.Context) (changed bool, err error) {
 	now := set.Catalog()
 	if now.Digest != string(e.Value()) {
 		s.log.Error("some definitions are no longer in force because this version refuses them", "stored", string(e.Value()), "inForce", now.Digest)
-		if err := s.store(ctx, set.Documents, now.Digest); err != nil { // runs that start now find theirs later
+		if err := s.store(ctx, set.Documents, now.Digest); err != nil { // so that runs started now can load their catalog later
 			return false, err
 		}
 	}
@@ -212,27 +212,27 @@ func (s *Store) refreshCurrent(ctx context.Context) (changed bool, err error) {
 	return s.replace(set, docs), nil
 }
 
-// Follow takes over what other engines put in force, until ctx ends, and calls
-// changed after each change.
+// Follow loads changes made by other engines until ctx is done, and calls changed
+// after each one.
 func (s *Store) Follow(ctx context.Context, changed func(context.Context)) {
 	for again := true; again; again = repeat.Pause(ctx, time.Second) {
 		s.follow(ctx, changed)
 	}
 }
 
-// followEvery is how often it is looked whether a change was not heard.
-const followEvery = 10 * time.Second
+// followInterval is how often the store polls for changes that the watch missed.
+const followInterval = 10 * time.Second
 
 func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 	w, err := s.kv.Watch(ctx, currentKey, jetstream.UpdatesOnly())
 	if err != nil {
-		if !errors.Is(err, context.Canceled) { // else the engine stops
+		if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
 			s.log.Warn("cannot watch other engines for changes of definitions; retrying", "error", err)
 		}
 		return
 	}
-	defer w.Stop() // its consumer ends by itself when this fails
-	tick := time.NewTicker(followEvery)
+	defer w.Stop() // if this fails, the consumer expires on its own
+	tick := time.NewTicker(followInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -253,9 +253,9 @@ func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 	}
 }
 
-// compile loads stored documents. They were good when they were stored, so they
-// count whatever this version finds wrong with them; one that cannot be read at
-// all is left out. One that is not what was stored is an error.
+// compile loads stored documents. They were valid when stored, so they are kept
+// even if this version finds errors in them, unless they cannot be parsed at all.
+// A digest mismatch is an error.
 func (s *Store) compile(docs []parse.Document) (*parse.Set, error) {
 	set, problems := s.cache.Load(docs, docs)
 	for _, p := range problems {
@@ -272,22 +272,22 @@ func (s *Store) compile(docs []parse.Document) (*parse.Set, error) {
 	return set, nil
 }
 
-// replace puts a set in force, and the documents that it is of; changed says that
-// its catalog is another one. The caller holds apply.
+// replace makes set and its documents active in memory and reports whether the
+// catalog changed. The caller must hold s.apply.
 func (s *Store) replace(set *parse.Set, docs []parse.Document) (changed bool) {
-	before := s.now()
+	before := s.active()
 	s.announce(set.Catalog(), before.owner.Source)
-	s.set(func(n *inForce) { n.set, n.docs = set, docs })
+	s.set(func(n *activeState) { n.set, n.docs = set, docs })
 	if changed = set.Catalog().Digest != before.catalog().Digest; changed {
-		s.remember(&pinned{before.catalog().Digest, before.catalog(), before.set})
+		s.cacheCatalog(&pinned{before.catalog().Digest, before.catalog(), before.set})
 	}
 	return changed
 }
 
-// Current gives the definitions in force.
-func (s *Store) Current() *workflows.Catalog { return s.now().catalog() }
+// Current returns the active definitions.
+func (s *Store) Current() *workflows.Catalog { return s.active().catalog() }
 
-// ByDigest gives a catalog that is or was in force.
+// ByDigest returns the active or earlier catalog with the given digest.
 func (s *Store) ByDigest(digest string) (*workflows.Catalog, error) {
 	if cat := s.compiled(digest); cat != nil {
 		return cat, nil
@@ -301,16 +301,16 @@ func (s *Store) ByDigest(digest string) (*workflows.Catalog, error) {
 		return nil, fmt.Errorf("definitions %s: %w", digest, err)
 	}
 	cat := set.Catalog()
-	if cat.Digest != digest { // some are refused now; the others are what they were
+	if cat.Digest != digest { // this version rejects some documents; the rest are unchanged
 		c := *cat
 		c.Digest = digest
 		cat = &c
 	}
-	s.remember(&pinned{digest, cat, set})
+	s.cacheCatalog(&pinned{digest, cat, set})
 	return cat, nil
 }
 
-// compiled gives a catalog that is in memory.
+// compiled returns a catalog if it is in memory, and nil otherwise.
 func (s *Store) compiled(digest string) *workflows.Catalog {
 	if now := s.Current(); now.Digest == digest {
 		return now
@@ -326,14 +326,14 @@ func (s *Store) compiled(digest string) *workflows.Catalog {
 	return nil
 }
 
-// remember keeps a catalog, and forgets those that were not used for the longest
-// time where all take too much memory.
-func (s *Store) remember(p *pinned) {
+// cacheCatalog caches a catalog and evicts the least recently used ones that
+// exceed the memory budget.
+func (s *Store) cacheCatalog(p *pinned) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.old = append(slices.DeleteFunc(s.old, func(o *pinned) bool { return o.digest == p.digest }), p)
 	left, counted := keepCompiled, map[any]bool{}
-	s.now().set.Sizes(counted)
+	s.active().set.Sizes(counted)
 	for i := len(s.old) - 1; i >= 0; i-- {
 		if left -= s.old[i].set.Sizes(counted); left < 0 && i < len(s.old)-1 {
 			s.old = slices.Delete(s.old, 0, i+1)
@@ -345,10 +345,11 @@ func (s *Store) remember(p *pinned) {
 // keyOf makes a key-value key of a digest: "sha256:ab…" → "doc.ab…".
 func keyOf(kind, digest string) string { return kind + "." + strings.TrimPrefix(digest, "sha256:") }
 
-// Beside stores a workflow that is not put in force, with the environments,
-// roles and task kinds in force, and gives the digest by which a run can start with it.
+// Beside stores a workflow without activating it, in a catalog with the active
+// environments, roles and task kinds. It returns the catalog's digest, with which
+// a run can start.
 func (s *Store) Beside(ctx context.Context, name string, workflow []byte) (digest string, err error) {
-	docs := slices.DeleteFunc(slices.Clone(s.now().docs), func(d parse.Document) bool {
+	docs := slices.DeleteFunc(slices.Clone(s.active().docs), func(d parse.Document) bool {
 		return !slices.Contains([]string{workflows.KindEnvironment, workflows.KindTaskKind, workflows.KindRoles}, d.Kind)
 	})
 	set, problems := parse.Over(docs, []parse.File{{Name: name, Content: workflow}})
@@ -384,7 +385,7 @@ func (s *Store) documents(ctx context.Context, list []entry) ([]parse.Document, 
 	return docs, nil
 }
 
-// put stores documents and the list of them, and makes it current.
+// put stores documents and their list, and makes that catalog current.
 func (s *Store) put(ctx context.Context, docs []parse.Document, digest string) error {
 	if err := s.store(ctx, docs, digest); err != nil {
 		return err
@@ -403,13 +404,13 @@ func (s *Store) put(ctx context.Context, docs []parse.Document, digest string) e
 	return nil
 }
 
-// errChanged says that another engine has put something in force meanwhile.
+// errChanged means that another engine made a concurrent change.
 var errChanged = errors.New("the definitions in force have changed")
 
-// store stores documents and the list of them. The order keeps a crash from
-// leaving a list whose documents are not there.
+// store writes documents and then their list, so that a crash cannot leave a list
+// with missing documents.
 func (s *Store) store(ctx context.Context, docs []parse.Document, digest string) error {
-	there := indexOf(s.now().docs) // all of them are stored
+	there := indexOf(s.active().docs) // active documents are already stored
 	for _, d := range docs {
 		if old := there[keyFor(d)]; old != nil && old.Digest == d.Digest {
 			continue
@@ -436,17 +437,17 @@ func entries(docs []parse.Document) []entry {
 	return list
 }
 
-// putOrigins stores where documents came from. They may be those of a catalog
-// that was in force before, when they came from somewhere else.
+// putOrigins stores the origins of documents separately, because the same catalog
+// may have been active before with different origins.
 func (s *Store) putOrigins(ctx context.Context, docs []parse.Document) error {
-	if err := s.save(ctx, originsKey, entries(docs)); err != nil {
+	if err := s.saveJSON(ctx, originsKey, entries(docs)); err != nil {
 		return fmt.Errorf("store where definitions came from: %w", err)
 	}
 	return nil
 }
 
-// save stores a value as JSON.
-func (s *Store) save(ctx context.Context, key string, value any) error {
+// saveJSON stores a value as JSON.
+func (s *Store) saveJSON(ctx context.Context, key string, value any) error {
 	p, err := json.Marshal(value)
 	if err == nil {
 		_, err = s.kv.Put(ctx, key, p)
@@ -454,9 +455,9 @@ func (s *Store) save(ctx context.Context, key string, value any) error {
 	return err
 }
 
-// saved reads such a value and gives its revision. Where nothing is stored, that
-// is 0 and the value stays as it is.
-func (s *Store) saved(ctx context.Context, key string, value any) (revision uint64, err error) {
+// loadJSON decodes a stored JSON value and returns its revision. If the key does
+// not exist, it returns 0 and leaves value unchanged.
+func (s *Store) loadJSON(ctx context.Context, key string, value any) (revision uint64, err error) {
 	e, err := s.kv.Get(ctx, key)
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return 0, nil
@@ -467,10 +468,10 @@ func (s *Store) saved(ctx context.Context, key string, value any) (revision uint
 	return e.Revision(), json.Unmarshal(e.Value(), value)
 }
 
-// overlayOrigins says of documents where they came from last.
+// overlayOrigins updates docs with their latest origins.
 func (s *Store) overlayOrigins(ctx context.Context, docs []parse.Document) error {
 	var list []entry
-	if _, err := s.saved(ctx, originsKey, &list); err != nil {
+	if _, err := s.loadJSON(ctx, originsKey, &list); err != nil {
 		return fmt.Errorf("read where definitions came from: %w", err)
 	}
 	last := map[key]entry{}
@@ -485,9 +486,9 @@ func (s *Store) overlayOrigins(ctx context.Context, docs []parse.Document) error
 	return nil
 }
 
-// List tells what is in force.
+// List returns a summary of the active definitions.
 func (s *Store) List() events.Definitions {
-	now := s.now()
+	now := s.active()
 	out := events.Definitions{Catalog: now.catalog().Digest, Definitions: []events.Definition{}}
 	for _, d := range now.docs {
 		out.Definitions = append(out.Definitions, view(d, ""))
@@ -495,9 +496,9 @@ func (s *Store) List() events.Definitions {
 	return out
 }
 
-// Texts gives the documents in force as they were written.
+// Texts returns the source text of the active documents.
 func (s *Store) Texts() (texts [][]byte) {
-	for _, d := range s.now().docs {
+	for _, d := range s.active().docs {
 		texts = append(texts, d.Source)
 	}
 	return texts
@@ -508,14 +509,15 @@ func view(d parse.Document, change string) events.Definition {
 		Source: d.Origin.Source, Commit: d.Origin.Commit, Author: d.Origin.Author}
 }
 
-// Memory is what was told of a source, so that a restart does not tell it again.
+// Memory records what was reported about a source, so that a restart does not
+// report it again.
 type Memory struct {
-	Told        string `json:"told,omitempty"`        // stands for the problems that were told; empty: it was good
-	Commit      string `json:"commit,omitempty"`      // the newest that was read
-	Unreachable bool   `json:"unreachable,omitempty"` // it was told that it cannot be read
+	Told        string `json:"told,omitempty"`        // digest of the reported problems; empty if there were none
+	Commit      string `json:"commit,omitempty"`      // the last commit read
+	Unreachable bool   `json:"unreachable,omitempty"` // the source was reported as unreadable
 
-	Print string `json:"print,omitempty"` // stands for what a folder held when it came into force
-	At    int64  `json:"at,omitempty"`    // when that was, in milliseconds
+	Print string `json:"print,omitempty"` // fingerprint of a folder's contents when they were applied
+	At    int64  `json:"at,omitempty"`    // when they were applied, in Unix milliseconds
 }
 
 func memoryKey(source string) string {
@@ -523,10 +525,11 @@ func memoryKey(source string) string {
 	return "source." + hex.EncodeToString(sum[:])
 }
 
-// Recall gives what was remembered of a source; the zero value for a new one.
+// Recall returns the stored Memory of a source, or the zero value for a new
+// source.
 func (s *Store) Recall(ctx context.Context, source string) (m Memory, err error) {
-	_, err = s.saved(ctx, memoryKey(source), &m)
-	if _, other := errors.AsType[*json.UnmarshalTypeError](err); other { // by another version; it is told again
+	_, err = s.loadJSON(ctx, memoryKey(source), &m)
+	if _, other := errors.AsType[*json.UnmarshalTypeError](err); other { // written by another version; report again
 		return Memory{}, nil
 	}
 	if err != nil {
@@ -535,16 +538,16 @@ func (s *Store) Recall(ctx context.Context, source string) (m Memory, err error)
 	return m, nil
 }
 
-// Remember stores what was told of a source.
+// Remember stores the Memory of a source.
 func (s *Store) Remember(ctx context.Context, source string, m Memory) error {
-	return s.save(ctx, memoryKey(source), m)
+	return s.saveJSON(ctx, memoryKey(source), m)
 }
 
-// Read gives documents as they were written: the one with a digest, or those
-// of a catalog behind so many, as long as they have no more than so many bytes
-// together, but one at least.
+// Read returns the source text of the document with q.Digest, or one page of a
+// catalog's documents starting at offset q.After. A page holds up to most bytes,
+// but always at least one document if any remain.
 func (s *Store) Read(ctx context.Context, q events.ReadDefinitions, most int) (events.DefinitionPage, error) {
-	now := s.now()
+	now := s.active()
 	docs, catalog := now.docs, now.catalog().Digest
 	if q.Digest != "" {
 		return s.readOne(ctx, q.Digest, docs)
@@ -568,8 +571,8 @@ func (s *Store) Read(ctx context.Context, q events.ReadDefinitions, most int) (e
 	return page, nil
 }
 
-// readOne reads a document that is or was in force. Where it came from is
-// known of those in force.
+// readOne reads an active or earlier document. Only an active document is returned
+// with its origin.
 func (s *Store) readOne(ctx context.Context, digest string, docs []parse.Document) (events.DefinitionPage, error) {
 	for _, d := range docs {
 		if d.Digest == digest {
@@ -587,7 +590,7 @@ func textOf(d parse.Document) events.DefinitionText {
 	return events.DefinitionText{Definition: view(d, ""), Line: d.Origin.Pos.Line, Text: string(d.Source)}
 }
 
-// Since says when a document was stored that has, or had, this digest.
+// Since returns when the document with the given digest was stored.
 func (s *Store) Since(ctx context.Context, digest string) (time.Time, error) {
 	e, err := s.kv.Get(ctx, keyOf("doc", digest))
 	if err != nil {
@@ -596,7 +599,8 @@ func (s *Store) Since(ctx context.Context, digest string) (time.Time, error) {
 	return e.Created(), nil
 }
 
-// Listed gives what a catalog had, with where each document had come from.
+// Listed returns the documents of a catalog with their origins, but without their
+// text.
 func (s *Store) Listed(ctx context.Context, catalog string) ([]events.DefinitionText, error) {
 	list, err := s.list(ctx, catalog)
 	if err != nil {
@@ -609,8 +613,8 @@ func (s *Store) Listed(ctx context.Context, catalog string) ([]events.Definition
 	return out, nil
 }
 
-// Meaning says what it means that the documents after stand where those before
-// stood; both by their kind, name and digest.
+// Meaning describes the effects of replacing the documents before with the
+// documents after. Both are identified by kind, name and digest.
 func (s *Store) Meaning(ctx context.Context, before, after []events.Definition) ([]events.Meaning, error) {
 	was, err := s.Once(ctx, before)
 	if err != nil {
@@ -623,8 +627,8 @@ func (s *Store) Meaning(ctx context.Context, before, after []events.Definition) 
 	return s.meaning(was, is), nil
 }
 
-// Once gives some documents that once were in force, by their kind, name and
-// digest, as if there had been no others.
+// Once returns a catalog of only the listed documents, which were active at some
+// time and are identified by kind, name and digest.
 func (s *Store) Once(ctx context.Context, list []events.Definition) (*workflows.Catalog, error) {
 	stored := make([]entry, len(list))
 	for i, d := range list {

@@ -22,7 +22,7 @@ func open(t *testing.T, kv jetstream.KeyValue) *definitions.Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Owner() == definitions.ByHand { // sources bring everything where there is no owner
+	if s.Owner() == definitions.ByHand { // without an owner, sources may apply anything
 		setOwner(t, s, "")
 	}
 	return s
@@ -40,8 +40,8 @@ func workflow(name, kind string) parse.File {
 		"}\nspec:\n  initial: a\n  states:\n    a: {task: " + kind + ", with: {text: hello, channel: c}, next: z, onFail: z}\n    z: {final: succeeded}\n")}
 }
 
-// addStored puts one more document into the current catalog, as an older
-// version would have that took it, and gives the catalog's digest.
+// addStored adds a document to the current catalog, as an older version that
+// accepted it would have, and returns the catalog's digest.
 func addStored(t *testing.T, kv jetstream.KeyValue, kind, name, source, digest string) string {
 	t.Helper()
 	current, err := kv.Get(t.Context(), "current")
@@ -61,7 +61,7 @@ func addStored(t *testing.T, kv jetstream.KeyValue, kind, name, source, digest s
 	return "sha256:01d0"
 }
 
-func TestADocumentThatCannotBeReadTakesNoOtherWithIt(t *testing.T) {
+func TestOpen_SkipsOnlyUnparsableDocument(t *testing.T) {
 	kv := natstest.Bucket(t)
 	apply(t, open(t, kv), workflow("release", "notify"))
 	old := addStored(t, kv, "Workflow", "late", "kind: [", "0ld")
@@ -73,7 +73,7 @@ func TestADocumentThatCannotBeReadTakesNoOtherWithIt(t *testing.T) {
 	if cat, err := s.ByDigest(old); err != nil || cat.Digest != old || cat.Workflows["release"] == nil {
 		t.Errorf("a run that was started before finds %v, %v", cat, err)
 	}
-	// a run that is started now finds its definitions after the next start too
+	// A run started now can still load its definitions after a restart.
 	later := open(t, kv)
 	apply(t, later, workflow("another", "notify"))
 	for _, s := range []*definitions.Store{later, open(t, kv)} {
@@ -83,7 +83,7 @@ func TestADocumentThatCannotBeReadTakesNoOtherWithIt(t *testing.T) {
 	}
 }
 
-func TestADocumentThatIsNotWhatWasStoredIsFound(t *testing.T) {
+func TestOpen_DetectsDigestMismatch(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	apply(t, s, workflow("release", "notify"))
@@ -105,7 +105,7 @@ func apply(t *testing.T, s *definitions.Store, files ...parse.File) *events.Appl
 	return applied
 }
 
-func TestAppliedDefinitionsAreInForceAndSurviveARestart(t *testing.T) {
+func TestApply_SurvivesRestart(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	empty := s.Current().Digest
@@ -128,7 +128,7 @@ func TestAppliedDefinitionsAreInForceAndSurviveARestart(t *testing.T) {
 	}
 }
 
-func TestABadDocumentIsToldAndTheOneThatStoodStays(t *testing.T) {
+func TestApply_InvalidDocumentKeepsPreviousVersion(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	apply(t, s, workflow("one", "notify"))
 	stood := s.Current().Workflows["one"].Origin.Digest
@@ -144,7 +144,7 @@ func TestABadDocumentIsToldAndTheOneThatStoodStays(t *testing.T) {
 	}
 }
 
-func TestADryRunTellsAndChangesNothing(t *testing.T) {
+func TestApply_DryRun(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	before := s.Current().Digest
 	applied, err := s.Apply(t.Context(), definitions.Change{Files: []parse.File{workflow("one", "notify")}, DryRun: true})
@@ -156,7 +156,7 @@ func TestADryRunTellsAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestApplyingTheSameAgainChangesNothing(t *testing.T) {
+func TestApply_Idempotent(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	apply(t, s, workflow("one", "notify"))
 	before := s.Current().Digest
@@ -165,7 +165,7 @@ func TestApplyingTheSameAgainChangesNothing(t *testing.T) {
 	}
 }
 
-func TestDefinitionsAreReadAsTheyWereWritten(t *testing.T) {
+func TestRead_ReturnsSourceText(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	apply(t, s, workflow("one", "notify"))
 	first := s.Current().Workflows["one"].Origin.Digest
@@ -174,13 +174,13 @@ func TestDefinitionsAreReadAsTheyWereWritten(t *testing.T) {
 	catalog := s.Current().Digest
 	var read []events.DefinitionText
 	for q := (events.ReadDefinitions{}); ; {
-		page, err := s.Read(t.Context(), q, 1) // a byte: one document to a page
+		page, err := s.Read(t.Context(), q, 1) // one byte, so one document per page
 		if err != nil || len(page.Documents) != 1 {
 			t.Fatalf("%+v, %v", page, err)
 		}
 		read = append(read, page.Documents...)
 		if len(read) == 1 {
-			apply(t, s, workflow("three", "notify")) // does not get between the pages
+			apply(t, s, workflow("three", "notify")) // must not affect later pages
 		}
 		if page.Next == 0 {
 			break
@@ -204,7 +204,7 @@ func TestDefinitionsAreReadAsTheyWereWritten(t *testing.T) {
 	}
 }
 
-func TestWarningsAreOfWhatIsGivenAndOfWhatItMakesDoubtful(t *testing.T) {
+func TestApply_WarnsAboutSubmittedAndAffectedDocuments(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	loose := document("loose.yaml", "kind: Workflow\nmetadata: {name: loose}\nspec:\n  initial: a\n  states:\n"+
 		"    a: {approval: {quorum: [{role: lead, count: 2}], exclude: [starter], expires: 1h}, next: z}\n    z: {final: succeeded}\n")
@@ -240,7 +240,7 @@ func TestWarningsAreOfWhatIsGivenAndOfWhatItMakesDoubtful(t *testing.T) {
 	}
 }
 
-func TestAllEnginesKnowTheOwner(t *testing.T) {
+func TestOwner_SharedByAllEngines(t *testing.T) {
 	kv := natstest.Bucket(t)
 	one, two := open(t, kv), open(t, kv)
 	if one.Owner() != "" {
@@ -254,8 +254,7 @@ func TestAllEnginesKnowTheOwner(t *testing.T) {
 	}
 }
 
-// overtaken is the bucket of an engine that another one overtakes when it has
-// just read a key.
+// overtaken is a bucket that lets another engine write right after a key is read.
 type overtaken struct {
 	jetstream.KeyValue
 	at string
@@ -271,7 +270,7 @@ func (o *overtaken) Get(ctx context.Context, key string) (jetstream.KeyValueEntr
 	return e, err
 }
 
-func TestTheSlowerOfTwoFirstEnginesLeavesTheOwnerInPlace(t *testing.T) {
+func TestOpen_ConcurrentFirstStartKeepsOwner(t *testing.T) {
 	for _, key := range []string{"installation", "current", "owner"} {
 		t.Run(key, func(t *testing.T) { overtakenAt(t, key) })
 	}
@@ -304,7 +303,7 @@ func overtakenAt(t *testing.T, key string) {
 	}
 }
 
-func TestAnEngineThatStopsAsItBeginsToFollowWarnsOfNothing(t *testing.T) {
+func TestFollow_NoWarningWhenCanceledAtStart(t *testing.T) {
 	var log strings.Builder
 	s, err := definitions.Open(t.Context(), natstest.Bucket(t), slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})), true)
 	if err != nil {

@@ -17,32 +17,33 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// ownerKey holds who owns the installation. It stands beside the definitions,
-// and comes with them into a backup.
+// ownerKey holds the installation's owner. It is stored with the definitions, so
+// backups include it.
 const ownerKey = "owner"
 
-// ownership is what is stored of the owner.
+// ownership is the stored owner record.
 type ownership struct {
 	Source string  `json:"source,omitempty"`
-	Left   []entry `json:"left,omitempty"` // Roles that stopped counting when owners were named
+	Left   []entry `json:"left,omitempty"` // Roles that were deactivated when an owner was set
 
-	revision uint64 // in the bucket; 0 where nothing is stored
+	revision uint64 // bucket revision; 0 if nothing is stored
 }
 
-// Owner gives the source that may bring every definition; "" where the
-// installation has none.
-func (s *Store) Owner() string { return s.now().owner.Source }
+// Owner returns the source that may apply any definition, or "" if the
+// installation has no owner.
+func (s *Store) Owner() string { return s.active().owner.Source }
 
-// SetOwner stores who owns the installation, for all engines; "" is nobody.
-// Others follow when they refresh. What is in force stays as it is. may is asked
-// when the store knows the newest owner and definitions: another engine may have
-// set both a moment ago. The owner before is given, nil where may says no.
+// SetOwner stores the installation's owner; "" means none. Other engines see it
+// when they refresh. The active definitions do not change. may is called after the
+// store has loaded the latest owner and definitions, because another engine may
+// have just set both. SetOwner returns the previous owner, or nil if may returns
+// false.
 func (s *Store) SetOwner(ctx context.Context, source string, may func() bool) (before *string, err error) {
-	return overNewest(ctx, s, func() (*string, error) {
+	return retryOnConflict(ctx, s, func() (*string, error) {
 		if !may() {
 			return nil, nil
 		}
-		was := s.now().owner
+		was := s.active().owner
 		return &was.Source, s.putOwner(ctx, ownership{Source: source, Left: was.Left})
 	})
 }
@@ -53,63 +54,62 @@ func (s *Store) putOwner(ctx context.Context, o ownership) error {
 	if err != nil {
 		return err
 	}
-	o.revision, err = s.kv.Update(ctx, ownerKey, p, s.now().owner.revision)
+	o.revision, err = s.kv.Update(ctx, ownerKey, p, s.active().owner.revision)
 	if errors.Is(err, jetstream.ErrKeyRevisionMismatch) {
 		return errChanged
 	}
 	if err != nil {
 		return fmt.Errorf("store the owner of the installation: %w", err)
 	}
-	s.own(o)
+	s.adoptOwner(o)
 	return nil
 }
 
-// own takes over who owns the installation; changed says that it was somebody else.
-func (s *Store) own(o ownership) (changed bool) {
+// adoptOwner sets the owner in memory and reports whether it changed.
+func (s *Store) adoptOwner(o ownership) (changed bool) {
 	if changed = s.Owner() != o.Source; changed {
 		s.announce(s.Current(), o.Source)
 	}
-	s.set(func(n *inForce) { n.owner = o })
+	s.set(func(n *activeState) { n.owner = o })
 	return changed
 }
 
-// refreshOwner reads who owns the installation; changed says that it was
-// somebody else.
+// refreshOwner loads the installation's owner and reports whether it changed.
 func (s *Store) refreshOwner(ctx context.Context) (changed bool, err error) {
 	var o ownership
-	if o.revision, err = s.saved(ctx, ownerKey, &o); err != nil {
+	if o.revision, err = s.loadJSON(ctx, ownerKey, &o); err != nil {
 		return false, fmt.Errorf("read the owner of the installation: %w", err)
 	}
-	return s.own(o), nil
+	return s.adoptOwner(o), nil
 }
 
-// Naming names the owner of an installation.
+// Naming is a request to set the owner of an installation.
 type Naming struct {
-	Source string // "" takes the owner away
-	// Roles gives the roles that somebody holds who has applied Roles.
+	Source string // "" removes the owner
+	// Roles returns the roles of a user who applied a Roles document.
 	Roles  func(c *workflows.Catalog, name string) []string
 	DryRun bool
 }
 
-// Named is what came of naming an owner.
+// Named is the result of NameOwner.
 type Named struct {
-	*events.Applied          // what it did to the definitions
-	Changes         []string // all that changes by it, for people
+	*events.Applied          // the effect on the definitions
+	Changes         []string // human-readable descriptions of all effects
 }
 
-// NameOwner names the owner. Roles stop counting that came from another source.
-// For those applied by hand it is asked, where there was no owner, whether who
-// applied them may do everything. When the owner is taken away, what stopped
-// counting is back, unless there is another document of the name.
+// NameOwner sets the owner and deactivates Roles from other sources. If there was
+// no owner, manually applied Roles stay active only if their author has all
+// permissions. Removing the owner restores the deactivated Roles, unless another
+// document now has the same name.
 func (s *Store) NameOwner(ctx context.Context, n Naming) (*Named, error) {
-	return overNewest(ctx, s, func() (*Named, error) { return s.nameOwner(ctx, n) })
+	return retryOnConflict(ctx, s, func() (*Named, error) { return s.nameOwner(ctx, n) })
 }
 
 func (s *Store) nameOwner(ctx context.Context, n Naming) (*Named, error) {
-	was := s.now()
+	was := s.active()
 	read := *was.set
 	read.Given = nil
-	p := &plan{cache: &s.cache, standing: was.docs, before: was.catalog(), read: &read, good: slices.Clone(read.Documents), gone: map[key]bool{}}
+	p := &plan{cache: &s.cache, active: was.docs, before: was.catalog(), read: &read, good: slices.Clone(read.Documents), removed: map[key]bool{}}
 	now := ownership{Source: n.Source}
 	var docs []parse.Document
 	if n.Source == "" {
@@ -123,31 +123,31 @@ func (s *Store) nameOwner(ctx context.Context, n Naming) (*Named, error) {
 	} else {
 		docs = s.unowned(n)
 		for _, d := range docs {
-			p.gone[keyFor(d)] = true
+			p.removed[keyFor(d)] = true
 		}
 		now.Left = append(slices.Clone(was.owner.Left), entries(docs)...)
 	}
-	set, _ := p.settle(n.Source) // nothing but Roles changes, and that is never taken back
+	set, _ := p.resolve(n.Source) // only Roles change, and those changes are never reverted
 	after := set.Catalog()
-	out := &Named{&events.Applied{Definitions: p.changes(set.Documents), Meaning: s.meaning(p.before, after)}, s.told(n.Source, docs, p.before, after)}
-	out.Changes = append(out.Changes, s.spoilt(set.Documents)...)
+	out := &Named{&events.Applied{Definitions: p.changes(set.Documents), Meaning: s.meaning(p.before, after)}, s.describeOwnerChange(n.Source, docs, p.before, after)}
+	out.Changes = append(out.Changes, s.introducedErrors(set.Documents)...)
 	if n.DryRun {
 		return out, nil
 	}
-	if err := s.enforce(ctx, set); err != nil {
+	if err := s.activate(ctx, set); err != nil {
 		return nil, err
 	}
 	return out, s.putOwner(ctx, now)
 }
 
-// unowned gives the Roles in force that do not count under an owner. Who has
-// applied some is judged by those only that count, or they would speak for
-// themselves.
+// unowned returns the active Roles that the new owner deactivates. An author is
+// authorized only by Roles that stay active, so that a document cannot authorize
+// itself.
 func (s *Store) unowned(n Naming) []parse.Document {
 	c := *s.Current()
 	c.Roles = nil
 	var left []parse.Document
-	for _, d := range s.now().docs {
+	for _, d := range s.active().docs {
 		switch {
 		case d.Kind != workflows.KindRoles:
 		case d.Origin.Source == n.Source && !byHand(d), byHand(d) && s.Owner() != "":
@@ -169,14 +169,14 @@ func (s *Store) unowned(n Naming) []parse.Document {
 	return left
 }
 
-// byHand reports whether somebody applied a document, under whatever name: a
-// folder names no author, and a repository the commit as well.
+// byHand reports whether a user applied d, under any source name. A document from
+// a folder has no author, and one from a repository also has a commit.
 func byHand(d parse.Document) bool {
 	return d.Origin.Source == "" || d.Origin.Source == ByHand || strings.HasPrefix(d.Origin.Source, ByHand+":") || d.Origin.Author != "" && d.Origin.Commit == ""
 }
 
-// rolesOf gives the Roles that a document is, none where this version cannot
-// read it.
+// rolesOf returns the Roles that d defines, or nil if this version cannot parse
+// it.
 func rolesOf(c *workflows.Catalog, d parse.Document) []*workflows.Roles {
 	r, _ := definition(c, keyFor(d)).(*workflows.Roles)
 	if r == nil {
@@ -185,9 +185,10 @@ func rolesOf(c *workflows.Catalog, d parse.Document) []*workflows.Roles {
 	return []*workflows.Roles{r}
 }
 
-// told says what changes when the owner is named: who loses or regains a role,
-// which permissions reach less or more far, and what sources may no longer bring.
-func (s *Store) told(source string, docs []parse.Document, before, after *workflows.Catalog) (lines []string) {
+// describeOwnerChange describes the effects of changing the owner: who loses or
+// regains a role, which permissions narrow or widen, and what sources may no
+// longer apply.
+func (s *Store) describeOwnerChange(source string, docs []parse.Document, before, after *workflows.Catalog) (lines []string) {
 	was, is := before, after
 	people, roles, reach := "%s is no longer %s: Roles %s stops counting", "Roles %s stops counting", "%s no longer gives %s everywhere"
 	if source == "" {
@@ -219,16 +220,16 @@ func (s *Store) told(source string, docs []parse.Document, before, after *workfl
 			lines = append(lines, fmt.Sprintf(reach, lineOf(after, p), strings.Join(p.Beyond(), " and ")))
 		}
 	}
-	return append(lines, s.cannotBring(source, after)...)
+	return append(lines, s.describeLostAccess(source, after)...)
 }
 
-// cannotBring names what is in force from sources that are watched and may not
-// bring it once the owner is named.
-func (s *Store) cannotBring(owner string, c *workflows.Catalog) (lines []string) {
+// describeLostAccess lists the active documents that their watched sources may no
+// longer apply under the new owner.
+func (s *Store) describeLostAccess(owner string, c *workflows.Catalog) (lines []string) {
 	found := map[string][]string{}
-	for _, d := range s.now().docs {
-		b := bringer{source: d.Origin.Source, owner: owner}
-		if def := definition(c, keyFor(d)); def != nil && s.now().held[b.source] && !b.everything() && !b.may(c, workflows.DocumentOf(def)) {
+	for _, d := range s.active().docs {
+		b := applier{source: d.Origin.Source, owner: owner}
+		if def := definition(c, keyFor(d)); def != nil && s.active().watched[b.source] && !b.unrestricted() && !b.may(c, workflows.DocumentOf(def)) {
 			found[b.source] = append(found[b.source], d.Kind+"/"+d.Name)
 		}
 	}
@@ -239,23 +240,23 @@ func (s *Store) cannotBring(owner string, c *workflows.Catalog) (lines []string)
 	return lines
 }
 
-// spoilt says what is wrong with documents that would be in force, and is not
-// with those that are: an approval may lack people.
-func (s *Store) spoilt(docs []parse.Document) (lines []string) {
+// introducedErrors returns the errors in docs that the active documents do not
+// have, such as an approval with too few approvers.
+func (s *Store) introducedErrors(docs []parse.Document) (lines []string) {
 	_, problems := s.cache.Load(docs, docs)
-	_, old := s.cache.Load(s.now().docs, s.now().docs)
+	_, old := s.cache.Load(s.active().docs, s.active().docs)
 	for _, p := range problems {
-		if !p.Warning && !toldBefore(old, p) {
+		if !p.Warning && !containsProblem(old, p) {
 			lines = append(lines, p.Error())
 		}
 	}
 	return lines
 }
 
-// Wide says which permissions reach further than they look, as long as the
+// Wide describes the permissions that are broader than they appear while the
 // installation has no owner.
 func (s *Store) Wide() (lines []string) {
-	now := s.now()
+	now := s.active()
 	if now.owner.Source != "" {
 		return nil
 	}

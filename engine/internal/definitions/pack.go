@@ -16,31 +16,31 @@ import (
 )
 
 const (
-	// packAfter is how old a catalog's list is before it is packed. Until then an
-	// engine of an earlier version, which is about to be replaced, can read it.
-	packAfter = 24 * time.Hour
-	packFirst = time.Hour // after the start, for the same reason
-	packEvery = 24 * time.Hour
-	// packWorth is how many times smaller a packed list has to be.
-	packWorth = 4
+	// packAfter is the minimum age of a catalog's list before it is packed. Until
+	// then, an older engine that is about to be upgraded can still read it.
+	packAfter    = 24 * time.Hour
+	packDelay    = time.Hour // delay after startup, for the same reason
+	packInterval = 24 * time.Hour
+	// minPackRatio is how many times smaller a packed list must be.
+	minPackRatio = 4
 )
 
-// packed is the list of a catalog as it differs from that of another one. A
-// change of one document would otherwise store the list of all of them for ever:
-// runs and records name their catalog.
+// packed is a catalog's list stored as a delta against another list. Without it,
+// each change to one document would store the full list forever, because runs and
+// records refer to their catalog.
 type packed struct {
 	Base string `json:"base"` // digest of the other catalog
 	List []part `json:"list"`
 }
 
-// part is a part of a list: one entry, or those of the base in [From, To).
+// part is a segment of a list: one entry, or the base's entries in [From, To).
 type part struct {
 	Entry *entry `json:"entry,omitempty"`
 	From  int    `json:"from,omitempty"`
 	To    int    `json:"to,omitempty"`
 }
 
-// pack gives a list as it differs from a base.
+// pack encodes list as a delta against base.
 func pack(digest string, base, list []entry) packed {
 	at := make(map[key]int, len(base))
 	for i, it := range base {
@@ -66,7 +66,7 @@ func sameEntry(a, b entry) bool {
 	return a.Kind == b.Kind && a.Name == b.Name && a.Digest == b.Digest && sameOrigin(a.Origin, b.Origin)
 }
 
-// unpack gives the list again.
+// unpack reconstructs the full list.
 func (p packed) unpack(base []entry) (list []entry, err error) {
 	for _, x := range p.List {
 		switch {
@@ -104,21 +104,21 @@ func (s *Store) list(ctx context.Context, digest string) (list []entry, err erro
 	return p.unpack(base)
 }
 
-// KeepPacked packs the lists of old catalogs from time to time, until ctx ends.
+// KeepPacked periodically packs the lists of old catalogs until ctx is done.
 func (s *Store) KeepPacked(ctx context.Context) {
-	for again := repeat.Pause(ctx, packFirst); again; again = repeat.Pause(ctx, packEvery) {
+	for again := repeat.Pause(ctx, packDelay); again; again = repeat.Pause(ctx, packInterval) {
 		if err := s.Pack(ctx, time.Now().Add(-packAfter)); err != nil && ctx.Err() == nil {
 			s.log.Warn("could not compact the lists of old definitions; retrying", "error", err)
 		}
 	}
 }
 
-// Pack packs the lists of catalogs that were stored before a time and are not in
-// force. The first one stays whole, and so does each that differs much from the
-// whole one before it. A list is removed when its packed form is stored and gives
-// the same, so several engines may do this at a time.
+// Pack packs the lists of inactive catalogs stored before the given time. The
+// first list stays unpacked, as does any that differs too much from the previous
+// unpacked one. A list is removed only after its packed form is verified and
+// stored, so several engines can run Pack concurrently.
 func (s *Store) Pack(ctx context.Context, before time.Time) error {
-	found, err := s.kv.ListKeysFiltered(ctx, "catalog.*") // those that are not packed, oldest first
+	found, err := s.kv.ListKeysFiltered(ctx, "catalog.*") // unpacked lists, oldest first
 	if err != nil {
 		return err
 	}
@@ -154,18 +154,18 @@ func (s *Store) Pack(ctx context.Context, before time.Time) error {
 			return err
 		}
 		again, err := p.unpack(base)
-		if base == nil || len(small) > len(stored.Value())/packWorth || err != nil || !slices.EqualFunc(list, again, sameEntry) {
+		if base == nil || len(small) > len(stored.Value())/minPackRatio || err != nil || !slices.EqualFunc(list, again, sameEntry) {
 			base, baseDigest = list, digest
 			continue
 		}
 		_, err = s.kv.Create(ctx, keyOf("packed", digest), small)
-		if errors.Is(err, jetstream.ErrKeyExists) { // of an engine that was stopped here, or from when it was in force before
+		if errors.Is(err, jetstream.ErrKeyExists) { // left by an interrupted engine, or from when the catalog was last active
 			there, err := s.kv.Get(ctx, keyOf("packed", digest))
 			if err != nil {
 				return err
 			}
 			if !bytes.Equal(there.Value(), small) {
-				continue // what is packed never changes, so that no list can come to need itself
+				continue // packed lists are immutable, so that they cannot form a cycle
 			}
 		} else if err != nil {
 			return fmt.Errorf("pack definitions %s: %w", digest, err)

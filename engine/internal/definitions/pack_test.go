@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-// stored is what a bucket takes up.
+// stored returns the size of a bucket.
 func stored(t *testing.T, kv jetstream.KeyValue) uint64 {
 	t.Helper()
 	status, err := kv.Status(t.Context())
@@ -21,7 +21,7 @@ func stored(t *testing.T, kv jetstream.KeyValue) uint64 {
 	return status.Bytes()
 }
 
-func TestListsOfOldDefinitionsArePackedAndReadBack(t *testing.T) {
+func TestPack_RoundTrip(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	for i := range 40 {
@@ -56,7 +56,7 @@ func TestListsOfOldDefinitionsArePackedAndReadBack(t *testing.T) {
 		t.Fatalf("there are %d catalogs", len(want))
 	}
 	before := stored(t, kv)
-	for n := range 4 { // what is packed is in force again, and may be packed again
+	for n := range 4 { // a packed catalog becomes active again and may be repacked
 		if err := s.Pack(t.Context(), time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}

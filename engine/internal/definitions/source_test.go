@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// from applies files as all there is in a source.
+// from applies files as the full contents of a source.
 func from(t *testing.T, s *definitions.Store, source string, files ...parse.File) *events.Applied {
 	t.Helper()
 	applied, err := s.Apply(t.Context(), definitions.Change{Source: source, Files: files, Prune: true})
@@ -23,7 +23,7 @@ func from(t *testing.T, s *definitions.Store, source string, files ...parse.File
 	return applied
 }
 
-// became gives what a change made of each definition that it touched.
+// became returns the outcome for each definition that a change affected.
 func became(a *events.Applied) string {
 	var lines []string
 	for _, d := range a.Definitions {
@@ -55,7 +55,7 @@ func document(name, text string) parse.File {
 	return parse.File{Name: name, Content: []byte("apiVersion: penstock/v1\n" + text)}
 }
 
-func TestASourceTakesAwayWhatCameFromItAndNothingElse(t *testing.T) {
+func TestPrune_RemovesOnlyOwnDocuments(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	from(t, s, "folder:/a", workflow("one", "notify"), workflow("two", "notify"))
@@ -72,7 +72,7 @@ func TestASourceTakesAwayWhatCameFromItAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestNothingIsRemovedWhileTheSourceCannotBeReadInWhole(t *testing.T) {
+func TestPrune_SkippedWhileSourceIsPartlyUnreadable(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	from(t, s, "folder:/a", workflow("one", "notify"), workflow("two", "notify"))
 	half := parse.File{Name: "one.yaml", Content: workflow("one", "notify").Content[:70]}
@@ -89,7 +89,7 @@ func TestNothingIsRemovedWhileTheSourceCannotBeReadInWhole(t *testing.T) {
 	}
 }
 
-func TestWhatAnotherDefinitionNeedsIsNotRemoved(t *testing.T) {
+func TestPrune_KeepsDependencies(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	kind := document("kind.yaml", "kind: TaskKind\nmetadata: {name: noop}\nspec: {runs: once, inputs: {text: string, channel: string}}\n")
 	from(t, s, "folder:/a", kind, workflow("one", "noop"))
@@ -105,7 +105,7 @@ func TestWhatAnotherDefinitionNeedsIsNotRemoved(t *testing.T) {
 	want(t, "once nothing needs it", became(from(t, s, "folder:/a", workflow("three", "notify"))), "noop removed")
 }
 
-func TestAChangeThatWouldMakeAnotherDefinitionBadIsRefused(t *testing.T) {
+func TestApply_RejectsChangeThatBreaksOthers(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	kind := func(inputs string) parse.File {
 		return document("kind.yaml", "kind: TaskKind\nmetadata: {name: noop}\nspec: {runs: once, inputs: {"+inputs+"}}\n")
@@ -122,7 +122,7 @@ func TestAChangeThatWouldMakeAnotherDefinitionBadIsRefused(t *testing.T) {
 	}
 }
 
-func TestATemplateChangesTheWorkflowsOfOthersUnlessItBreaksThem(t *testing.T) {
+func TestApply_TemplateUpdatesWorkflowsUnlessItBreaksThem(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	template := func(name, states string) parse.File {
 		return document(name, "kind: WorkflowTemplate\nmetadata: {name: base}\nspec: {initial: a, states: {"+states+"}}\n")
@@ -147,7 +147,7 @@ func TestATemplateChangesTheWorkflowsOfOthersUnlessItBreaksThem(t *testing.T) {
 	}
 }
 
-func TestWhoLosesARoleLosesItAtOnce(t *testing.T) {
+func TestApply_RevokesRolesImmediately(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	s.Hold("folder:/a", "folder:/b")
@@ -185,8 +185,8 @@ spec:
 	want(t, "the roles removed", became(from(t, s, "folder:/a", workflow("one", "notify"))), "acme removed")
 }
 
-// An upgrade whose checks are stricter takes nothing out of force.
-func TestADocumentThatTodaysChecksRefuseStaysInForce(t *testing.T) {
+// An upgrade with stricter checks deactivates nothing.
+func TestStricterChecksKeepDocumentActive(t *testing.T) {
 	kv := natstest.Bucket(t)
 	source := "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: prod}\nspec: {target: {a: {}, b: {}}, breakGlass: {roles: [nobody]}}\n"
 	if set, _ := parse.Files([]parse.File{{Name: "x.yaml", Content: []byte(source)}}); len(set.Documents) > 0 {
@@ -210,7 +210,7 @@ func TestADocumentThatTodaysChecksRefuseStaysInForce(t *testing.T) {
 	}
 }
 
-func TestOfTwoSourcesWithTheSameDocumentTheFirstWins(t *testing.T) {
+func TestApply_FirstSourceWins(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	s.Hold("folder:/a", "folder:/b")
 	from(t, s, "folder:/a", workflow("one", "notify"))
@@ -227,7 +227,7 @@ func TestOfTwoSourcesWithTheSameDocumentTheFirstWins(t *testing.T) {
 	want(t, "when the first gives it up", inForce(s), "one of folder:/b, other of folder:/a, two of folder:/b")
 }
 
-func TestASourceThatIsNotWatchedGivesWayAndTheNewOriginIsKept(t *testing.T) {
+func TestApply_ReplacesUnwatchedSourceAndKeepsNewOrigin(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	from(t, s, "apply:release", workflow("one", "notify"))
@@ -249,7 +249,7 @@ func TestASourceThatIsNotWatchedGivesWayAndTheNewOriginIsKept(t *testing.T) {
 	}
 }
 
-func TestWhatWasToldOfASourceIsRemembered(t *testing.T) {
+func TestRemember_RoundTrip(t *testing.T) {
 	kv := natstest.Bucket(t)
 	m := definitions.Memory{Told: "x", Commit: "c1", Unreachable: true}
 	if err := open(t, kv).Remember(t.Context(), "folder:/a b", m); err != nil {

@@ -9,26 +9,27 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// ByHand is the source of what is applied under no name. It owns an installation
-// that has no source: then only those bring Roles who may do everything.
+// ByHand is the source of definitions applied without a source name. It owns an
+// installation that has no source, in which case only users with all permissions
+// can apply Roles.
 const ByHand = "apply"
 
-// Person is who applies definitions.
+// Person is a user who applies definitions.
 type Person struct {
 	Name  string
-	Roles func(*workflows.Catalog) []string // that they hold
+	Roles func(*workflows.Catalog) []string // returns the user's roles
 }
 
-// bringer is whoever brings definitions: a person, or else a source that the
-// server watches. It is judged by the Roles in force, never by those it brings.
-type bringer struct {
+// applier is the user or watched source that applies definitions. It is authorized
+// by the active Roles, never by the Roles that it applies.
+type applier struct {
 	person *Person
 	source string
-	owner  string // of the installation
+	owner  string // the installation's owner
 }
 
-// may reports whether the bringer may bring a document, or take it away.
-func (b bringer) may(c *workflows.Catalog, r workflows.Resource) bool {
+// may reports whether the applier may apply or remove a document.
+func (b applier) may(c *workflows.Catalog, r workflows.Resource) bool {
 	switch {
 	case b.person != nil && b.owner == "":
 		return c.PermitsWidely(b.person.Roles(c), workflows.ActApply, r)
@@ -38,13 +39,15 @@ func (b bringer) may(c *workflows.Catalog, r workflows.Resource) bool {
 	return b.owner == "" || b.source == b.owner || c.SourceBrings(b.source, r)
 }
 
-// everything reports whether the bringer is a source that may bring everything.
-func (b bringer) everything() bool {
+// unrestricted reports whether the applier is a source that may apply any
+// document.
+func (b applier) unrestricted() bool {
 	return b.person == nil && (b.owner == "" || b.source == b.owner)
 }
 
-// judgedAs gives the definition that a document is. One that a catalog lacks, since
-// this version cannot read it, is judged as Roles: by who may do everything.
+// judgedAs returns the definition used to authorize d. A document that is not in
+// the catalog, because this version cannot parse it, is treated as Roles and so
+// requires all permissions.
 func judgedAs(c *workflows.Catalog, d parse.Document) any {
 	if def := definition(c, keyFor(d)); def != nil {
 		return def
@@ -52,28 +55,28 @@ func judgedAs(c *workflows.Catalog, d parse.Document) any {
 	return &workflows.Roles{}
 }
 
-// keeps reports whether a document in force stays with the source that brought
-// it: one that is watched, and may bring it.
+// keeps reports whether an active document is reserved for its source, which must
+// be watched and allowed to apply it.
 func (s *Store) keeps(d parse.Document) bool {
-	now := s.now()
-	b := bringer{source: d.Origin.Source, owner: now.owner.Source}
-	return now.held[b.source] && (b.everything() || b.may(now.catalog(), workflows.DocumentOf(judgedAs(now.catalog(), d))))
+	now := s.active()
+	b := applier{source: d.Origin.Source, owner: now.owner.Source}
+	return now.watched[b.source] && (b.unrestricted() || b.may(now.catalog(), workflows.DocumentOf(judgedAs(now.catalog(), d))))
 }
 
-// forbid leaves as they stand the documents that the bringer may not bring or
-// take away, and tells so. What is in force already as it is takes nothing, and
-// stays with whoever brought it. Roles of a source that may not bring them go.
-func (p *plan) forbid(b bringer) (told []workflows.Problem) {
-	if b.everything() {
+// rejectUnauthorized reverts and reports the changes and removals that the applier
+// may not make. A document identical to the active one needs no permission and
+// keeps its origin. Roles from a source that may not apply them are removed.
+func (p *plan) rejectUnauthorized(b applier) (told []workflows.Problem) {
+	if b.unrestricted() {
 		return nil
 	}
 	stops := func(d parse.Document) bool {
 		return b.person == nil && d.Kind == workflows.KindRoles && d.Origin.Source == b.source
 	}
-	before := indexOf(p.standing)
+	before := indexOf(p.active)
 	for again := true; again; {
 		again = false
-		c := p.judging()
+		c := p.authorizationCatalog()
 		for _, d := range slices.Clone(p.good) {
 			old := before[keyFor(d)]
 			same := old != nil && old.Digest == d.Digest
@@ -84,41 +87,41 @@ func (p *plan) forbid(b bringer) (told []workflows.Problem) {
 			if b.may(c, r) {
 				continue
 			}
-			p.leave(d)
+			p.exclude(d)
 			if same && !stops(*old) {
-				p.lent[keyFor(d)] = true
+				p.keptByOrigin[keyFor(d)] = true
 				continue
 			}
 			told, again = append(told, b.refusal(c, d, "bring")), true
 		}
 	}
-	for _, d := range p.standing {
+	for _, d := range p.active {
 		switch {
 		case stops(d):
-			p.gone[keyFor(d)] = true
-		case p.gone[keyFor(d)] && !b.may(p.before, workflows.RemovalOf(judgedAs(p.before, d))):
+			p.removed[keyFor(d)] = true
+		case p.removed[keyFor(d)] && !b.may(p.before, workflows.RemovalOf(judgedAs(p.before, d))):
 			told = append(told, b.refusal(p.before, d, "remove"))
-			delete(p.gone, keyFor(d))
+			delete(p.removed, keyFor(d))
 		}
 	}
 	return told
 }
 
-// judging gives the catalog by which it is judged who may bring what: the Roles
-// in force, and what the other documents would be.
-func (p *plan) judging() *workflows.Catalog {
+// authorizationCatalog returns the catalog used to authorize the change: the
+// active Roles combined with the planned versions of all other documents.
+func (p *plan) authorizationCatalog() *workflows.Catalog {
 	docs, set := p.candidates(), p.read
-	if !same(docs, set.Documents) {
-		set, _ = p.cache.Load(docs, p.standing)
+	if !sameDocuments(docs, set.Documents) {
+		set, _ = p.cache.Load(docs, p.active)
 	}
 	c := *set.Catalog()
 	c.Roles = p.before.Roles
 	return &c
 }
 
-// refusal says why a document may not be brought or removed, by which line, and
-// which one would allow it.
-func (b bringer) refusal(c *workflows.Catalog, d parse.Document, do string) workflows.Problem {
+// refusal explains why d may not be applied or removed, which permissions limit
+// the applier, and which permission would allow it.
+func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) workflows.Problem {
 	out := workflows.Problem{Pos: d.Origin.Pos, Path: "metadata.name", Code: "may-not-" + do}
 	who, lines := b.source, c.SourceLines(b.source)
 	line := "sources: [" + quoted(b.source) + "]"
@@ -130,7 +133,7 @@ func (b bringer) refusal(c *workflows.Catalog, d parse.Document, do string) work
 	why := ""
 	switch {
 	case d.Kind == workflows.KindRoles:
-		why = "only " + bringersOfRoles(c, b.owner) + " may bring Roles"
+		why = "only " + whoMayApplyRoles(c, b.owner) + " may bring Roles"
 		out.Hint = "an administrator can apply it"
 		if b.owner != ByHand {
 			out.Hint = "move it to " + b.owner
@@ -138,9 +141,9 @@ func (b bringer) refusal(c *workflows.Catalog, d parse.Document, do string) work
 	case len(lines) == 0:
 		why = "no permission names it, so it may bring only Workflows, WorkflowTemplates and Scenarios"
 	default:
-		why = reach(c, lines)
+		why = describeLimits(c, lines)
 	}
-	if do == "bring" && b.may(c, workflows.RemovalOf(judgedAs(c, d))) { // not its name is the reason
+	if do == "bring" && b.may(c, workflows.RemovalOf(judgedAs(c, d))) { // the name is allowed, so the contents are the cause
 		if w := c.Workflows[d.Name]; d.Kind == workflows.KindWorkflow && w != nil && len(c.Unclaimed(w)) > 0 {
 			pools := strings.Join(c.Unclaimed(w), ", ")
 			why = "it uses pool " + pools + ", and no permission says what that pool accepts"
@@ -186,8 +189,8 @@ func environmentUse(c *workflows.Catalog, w *workflows.Workflow) string {
 	return strings.Join(uses, " and ")
 }
 
-// reach says where lines stand and what they are limited to.
-func reach(c *workflows.Catalog, lines []*workflows.Permission) string {
+// describeLimits describes the location and scope of each permission.
+func describeLimits(c *workflows.Catalog, lines []*workflows.Permission) string {
 	var words []string
 	for _, p := range lines {
 		words = append(words, fmt.Sprintf("%s allows %s only", lineOf(c, p), p.Limits()))
@@ -195,14 +198,14 @@ func reach(c *workflows.Catalog, lines []*workflows.Permission) string {
 	return strings.Join(words, ", and ")
 }
 
-// lineOf is "people.yaml:14".
+// lineOf returns the location of a permission, such as "people.yaml:14".
 func lineOf(c *workflows.Catalog, p *workflows.Permission) string {
 	at := c.LineAt(p)
 	return fmt.Sprintf("%s:%d", at.File, at.Line)
 }
 
-// bringersOfRoles names those who may bring Roles.
-func bringersOfRoles(c *workflows.Catalog, owner string) string {
+// whoMayApplyRoles describes who may apply Roles.
+func whoMayApplyRoles(c *workflows.Catalog, owner string) string {
 	who := "administrators and roles with all permissions"
 	var at []string
 	for _, doc := range c.Roles {
@@ -221,7 +224,7 @@ func bringersOfRoles(c *workflows.Catalog, owner string) string {
 	return owner + ", which owns this installation, " + who
 }
 
-// quoted writes texts as a list in YAML has them.
+// quoted formats strings as the quoted, comma-separated items of a YAML list.
 func quoted(texts ...string) string {
 	var words []string
 	for _, text := range texts {
@@ -230,9 +233,10 @@ func quoted(texts ...string) string {
 	return strings.Join(words, ", ")
 }
 
-// keepKnown leaves environments as they stand that would lose the name by which
-// records, runs and workers know them, and with it their lock and history.
-func (p *plan) keepKnown() (told []workflows.Problem) {
+// rejectIdentityChanges rejects changes that would drop the name by which records,
+// runs and workers identify an environment, and with it the environment's lock and
+// history.
+func (p *plan) rejectIdentityChanges() (told []workflows.Problem) {
 	for _, d := range slices.Clone(p.good) {
 		e := p.read.Catalog().Environments[d.Name]
 		if d.Kind != workflows.KindEnvironment || e == nil {
@@ -249,7 +253,7 @@ func (p *plan) keepKnown() (told []workflows.Problem) {
 			}
 			told = append(told, workflows.Problem{Pos: e.Origin.Place("metadata.formerly"), Path: "metadata.formerly", Code: "loses-record", Hint: hint,
 				Message: fmt.Sprintf("Environment %s would lose its lock and its history, which are kept under its first name, %s", d.Name, old.Known())})
-			p.leave(d)
+			p.exclude(d)
 			break
 		}
 	}

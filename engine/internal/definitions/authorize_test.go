@@ -18,7 +18,7 @@ const (
 	other    = "git+https://git.acme.example/other.git"
 )
 
-// acme is what the platform's folder holds.
+// acme is the contents of the platform's folder.
 var acme = []parse.File{document("acme.yaml", `kind: Roles
 metadata: {name: acme}
 spec:
@@ -49,8 +49,8 @@ func channel(name string) parse.File {
 	return document(name+".yaml", "kind: Channel\nmetadata: {name: "+name+"}\nspec: {}\n")
 }
 
-// owned is an installation that belongs to the platform's folder, and watches
-// the repositories, too.
+// owned returns an installation that is owned by the platform's folder and also
+// watches the repositories.
 func owned(t *testing.T) *definitions.Store {
 	t.Helper()
 	s := open(t, natstest.Bucket(t))
@@ -62,7 +62,7 @@ func owned(t *testing.T) *definitions.Store {
 	return s
 }
 
-// by is a person, of whom admin is an administrator.
+// by returns a user. The user "admin" is an administrator.
 func by(name string) *definitions.Person {
 	return &definitions.Person{Name: name, Roles: func(c *workflows.Catalog) []string { return rolesOf(c, name) }}
 }
@@ -74,7 +74,7 @@ func rolesOf(c *workflows.Catalog, name string) []string {
 	return c.RolesOf(name)
 }
 
-// hand applies files by hand.
+// hand applies files manually as the named user.
 func hand(t *testing.T, s *definitions.Store, name string, files ...parse.File) *events.Applied {
 	t.Helper()
 	for i := range files {
@@ -87,13 +87,13 @@ func hand(t *testing.T, s *definitions.Store, name string, files ...parse.File) 
 	return a
 }
 
-func TestNobodyBringsWhatTheyMayNot(t *testing.T) {
+func TestApply_RequiresPermission(t *testing.T) {
 	s := owned(t)
 	steal := "{roles: {lead: {users: [mate]}}}"
 	for _, row := range []struct {
 		who  string // a source, or a person
 		file parse.File
-		why  string // in the refusal; empty: it is in force
+		why  string // expected in the error; empty if the document is accepted
 	}{
 		{shop, release("shop-one", "shop-staging"), ""},
 		{shop, release("shop-two", "payroll"), shop + " may not bring Workflow shop-two: acme.yaml:11 allows definitions Channel/shop-*, Environment/shop-*, Workflow/shop-* and environments shop-* only, and it can enter payroll"},
@@ -102,7 +102,7 @@ func TestNobodyBringsWhatTheyMayNot(t *testing.T) {
 		{shop, environment("shop-test", "{tier: test}"), ""},
 		{shop, environment("shop-mine", "{team: payroll}"), "selects environments by one of its labels"},
 		{shop, roles("mine", steal), "only " + platform + ", which owns this installation, administrators and roles with all permissions (acme.yaml:7) may bring Roles"},
-		{other, release("tidy", "payroll"), ""}, // no line speaks of this source
+		{other, release("tidy", "payroll"), ""}, // no permission names this source
 		{other, channel("chat"), "no permission names it, so it may bring only Workflows, WorkflowTemplates and Scenarios"},
 		{other, roles("mine", steal), "move it to " + platform},
 		{"cleo", release("shop-three", "shop-staging"), "cleo may not bring Workflow shop-three"},
@@ -132,7 +132,7 @@ func TestNobodyBringsWhatTheyMayNot(t *testing.T) {
 	}
 }
 
-func TestAPoolOfWhichNoLineSpeaksIsForWhoeverBringsEverything(t *testing.T) {
+func TestApply_UnclaimedPoolRequiresFullAccess(t *testing.T) {
 	s := owned(t)
 	pooled := func(name string) parse.File {
 		f := release(name, "shop-staging")
@@ -167,8 +167,8 @@ func TestAPoolOfWhichNoLineSpeaksIsForWhoeverBringsEverything(t *testing.T) {
 	want(t, "without an owner", became(from(t, s, shop, free)), "loose created")
 }
 
-// What a refused environment would let in, no workflow beside it gets.
-func TestAWorkflowIsJudgedByWhatIsInForceWithIt(t *testing.T) {
+// A rejected environment grants nothing to a workflow in the same change.
+func TestApply_AuthorizesAgainstResultingCatalog(t *testing.T) {
 	s := owned(t)
 	from(t, s, platform, append(slices.Clone(acme), roles("more", "{permissions: [{sources: ['"+other+"'], definitions: ['*/*'], labels: {tier: test}}]}"))...)
 	a := from(t, s, other, environment("trial", "{tier: test}"), release("sneaky", "trial"))
@@ -177,7 +177,7 @@ func TestAWorkflowIsJudgedByWhatIsInForceWithIt(t *testing.T) {
 	want(t, "once the owner has that environment", became(from(t, s, other, release("sneaky", "trial"))), "sneaky created")
 }
 
-func TestChangingAndRemovingTakeWhatBringingTakes(t *testing.T) {
+func TestApply_ChangeAndRemovalRequirePermission(t *testing.T) {
 	s := owned(t)
 	hand(t, s, "admin", channel("chat"), channel("news"))
 	a := hand(t, s, "ana", channel("chat"), channel("news"))
@@ -198,7 +198,7 @@ func TestChangingAndRemovingTakeWhatBringingTakes(t *testing.T) {
 	want(t, "who may bring channels removes one", remove("ben"), "chat removed")
 }
 
-func TestRolesOfOthersStopCountingWhenTheOwnerIsNamed(t *testing.T) {
+func TestNameOwner_DeactivatesRolesFromOtherSources(t *testing.T) {
 	kv := natstest.Bucket(t)
 	s := open(t, kv)
 	s.Hold(platform, shop)
@@ -249,7 +249,7 @@ func TestRolesOfOthersStopCountingWhenTheOwnerIsNamed(t *testing.T) {
 	want(t, "without an owner", inForce(s), before)
 }
 
-func TestWhatASourceMayNotBringGivesWayToTheFirstWhoMay(t *testing.T) {
+func TestApply_AuthorizedSourceReplacesUnauthorizedOne(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	s.Hold(platform, other)
 	from(t, s, platform, acme...)
@@ -268,7 +268,7 @@ func TestWhatASourceMayNotBringGivesWayToTheFirstWhoMay(t *testing.T) {
 	}
 }
 
-func TestAChangeThatWeakensIsRefusedWhole(t *testing.T) {
+func TestApply_NoWeakerRejectsWholeChange(t *testing.T) {
 	s := owned(t)
 	before := s.Current().Digest
 	change := definitions.Change{Source: "apply:x", Person: by("admin"), NoWeaker: true, Files: []parse.File{roles("more", "{roles: {lead: {users: [mate]}}}"), channel("chat")}}
@@ -285,9 +285,9 @@ func TestAChangeThatWeakensIsRefusedWhole(t *testing.T) {
 	}
 }
 
-// Who sends an event can start what others have a trigger for, so a line with
-// limits names the types.
-func TestWhoBringsAWorkflowThatSendsEventsNeedsTheirTypes(t *testing.T) {
+// An event can trigger other users' workflows, so a limited permission must name
+// the event types.
+func TestApply_EmittedEventsRequirePermission(t *testing.T) {
 	s := owned(t)
 	telling := func(name string) parse.File {
 		return parse.File{Name: name + ".yaml", Content: []byte("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: " + name + "}\n" +

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestAnEnvironmentKeepsTheNameByWhichItIsKnown(t *testing.T) {
+func TestApply_EnvironmentKeepsOriginalName(t *testing.T) {
 	s := open(t, natstest.Bucket(t))
 	apply := func(metadata, want string) {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestAnEnvironmentKeepsTheNameByWhichItIsKnown(t *testing.T) {
 	}
 }
 
-func TestASourceRenamesAnEnvironmentThatOthersName(t *testing.T) {
+func TestApply_RenamesReferencedEnvironment(t *testing.T) {
 	s := owned(t)
 	want(t, "a workflow of another source", became(from(t, s, other, release("tidy", "payroll"))), "tidy created")
 	named := func(metadata string) []parse.File {
