@@ -11,21 +11,21 @@ import (
 	"github.com/penstock-cd/penstock/events/gitclient"
 )
 
-// Address says where definitions are in a Git repository.
+// Address locates definitions in a Git repository.
 type Address struct {
-	Repository string // a URL, as git takes it; it may hold a password
+	Repository string // a URL that git accepts; may contain a password
 	Scheme     string // file, https, http or ssh
-	Branch     string // or a full ref; empty: the repository's own choice
-	Path       string // of a folder or file in it; empty: everything
+	Branch     string // a branch or full ref; empty means the default branch
+	Path       string // a folder or file in the repository; empty means the whole tree
 }
 
-// prefix tells an address from the path of a folder.
+// prefix distinguishes a repository address from a folder path.
 const prefix = "git+"
 
 const forms = "write git+https://host/repository#branch:path, git+ssh://user@host/repository#branch:path or git+file:///path/to/repository#branch:path"
 
-// ParseAddress reads an address, git+URL#branch:path. Branch and path may be missing.
-// A space in the path stands as it is or as %20.
+// ParseAddress parses an address of the form git+URL#branch:path. The branch and
+// path are optional. A space in the path may be literal or written as %20.
 func ParseAddress(text string) (Address, error) {
 	a, err := readURL(strings.TrimPrefix(text, prefix))
 	if err != nil {
@@ -34,7 +34,7 @@ func ParseAddress(text string) (Address, error) {
 	return a, nil
 }
 
-// noAddress is the error of a URL that is written without what makes it an address.
+// noAddress returns the error for a URL that lacks the git+ prefix.
 func noAddress(text string) error {
 	return fmt.Errorf("%s: a URL is no folder, and a repository begins with %s; %s", gitclient.Redact(text), prefix, forms)
 }
@@ -43,7 +43,7 @@ func readURL(text string) (a Address, err error) {
 	text, where, _ := strings.Cut(text, "#")
 	a.Repository = text
 	a.Branch, a.Path, _ = strings.Cut(where, ":")
-	if plain, err := url.PathUnescape(a.Path); err == nil { // else a % stands for itself
+	if plain, err := url.PathUnescape(a.Path); err == nil { // otherwise % is literal
 		a.Path = plain
 	}
 	if strings.ContainsFunc(text+a.Branch, func(r rune) bool { return r <= ' ' || r == 0x7f }) || strings.ContainsFunc(a.Path, unicode.IsControl) {
@@ -58,7 +58,7 @@ func readURL(text string) (a Address, err error) {
 	return a, a.checkWhere()
 }
 
-// checkWhere accepts what may be the name of a branch and a path in a tree.
+// checkWhere validates the branch name and the path, and cleans the path.
 func (a *Address) checkWhere() error {
 	if !gitclient.IsName(a.Branch) {
 		return fmt.Errorf("%q is not the name of a branch", a.Branch)
@@ -81,7 +81,7 @@ func (a *Address) checkWhere() error {
 	return nil
 }
 
-// ref is what is asked of the repository.
+// ref returns the ref to request from the repository.
 func (a Address) ref() string {
 	switch {
 	case a.Branch == "":
@@ -92,7 +92,7 @@ func (a Address) ref() string {
 	return "refs/heads/" + a.Branch
 }
 
-// String is the address without what is secret in it.
+// String returns the address with secrets redacted.
 func (a Address) String() string {
 	text := prefix + gitclient.Redact(a.Repository)
 	if a.Branch == "" && a.Path == "" {

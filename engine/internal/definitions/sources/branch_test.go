@@ -45,7 +45,7 @@ func (r *repo) git(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// commit writes a file ("" removes it) and gives the commit that has it.
+// commit writes a file ("" removes it), commits it and returns the commit.
 func (r *repo) commit(name, text string) string {
 	r.Helper()
 	if text == "" {
@@ -61,7 +61,7 @@ func (r *repo) commit(name, text string) string {
 	return r.git("rev-parse", "HEAD")
 }
 
-func (s *stand) definition(name string) events.Definition {
+func (s *testEngine) definition(name string) events.Definition {
 	s.Helper()
 	for _, d := range s.definitions() {
 		if d.Name == name {
@@ -72,14 +72,14 @@ func (s *stand) definition(name string) events.Definition {
 	return events.Definition{}
 }
 
-func TestWhatStandsInABranchIsInForceWithItsCommitAndAuthor(t *testing.T) {
+func TestBranch_AppliedWithCommitAndAuthor(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	one := r.commit("defs/one.yaml", workflow("one", ""))
 	r.commit("defs/two.yaml", workflow("two", ""))
 	source := "git+file://" + r.dir + "#main:defs"
 	s := start(t, engine.Options{Workflows: []string{source}, WorkflowsPoll: time.Second})
-	s.told(events.DefinitionApplied)
+	s.waitForEvent(events.DefinitionApplied)
 	if d := s.definition("one"); d.Source != source || d.Commit != one || d.Author != "ana@acme.example" || d.File != "defs/one.yaml" {
 		t.Errorf("it came from %+v", d)
 	}
@@ -91,40 +91,40 @@ func TestWhatStandsInABranchIsInForceWithItsCommitAndAuthor(t *testing.T) {
 	}
 
 	bad := r.commit("defs/one.yaml", strings.Replace(workflow("one", ""), "initial: z", "initial: nowhere", 1))
-	h := s.told(events.DefinitionRefused)
+	h := s.waitForEvent(events.DefinitionRefused)
 	if h.By != source || h.Commit != bad || h.Author != "ana@acme.example" || len(h.Reasons) == 0 || !strings.HasPrefix(h.Reasons[0], "defs/one.yaml:") {
 		t.Errorf("a bad commit is told as %+v", h)
 	}
 	if d := s.definition("one"); d.Commit != one {
 		t.Errorf("the bad commit has replaced the good definition: %+v", d)
 	}
-	s.restart() // what came from Git stands in the store; nothing is told again
+	s.restart() // definitions from Git are stored, so nothing is reported again
 	if src := s.sources()[0]; src.Source != source || src.Error != "" {
 		t.Errorf("the source is %+v", src)
 	}
 	good := r.commit("defs/one.yaml", workflow("one", "better"))
-	if h := s.told(events.DefinitionRecovered); h.Commit != good || h.By != source {
+	if h := s.waitForEvent(events.DefinitionRecovered); h.Commit != good || h.By != source {
 		t.Errorf("a good commit is told as %+v", h)
 	}
-	s.want("what changed", shown(s.told(events.DefinitionApplied)), "Workflow/one")
+	s.want("what changed", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
 	if d := s.definition("one"); d.Commit != good {
 		t.Errorf("after a good commit: %+v", d)
 	}
-	if n := s.tellings(events.DefinitionRefused); n != 1 {
+	if n := s.countEvents(events.DefinitionRefused); n != 1 {
 		t.Errorf("the bad commit was told %d times", n)
 	}
 
 	last := r.commit("defs/two.yaml", "")
-	h = s.told(events.DefinitionRemoved)
+	h = s.waitForEvent(events.DefinitionRemoved)
 	if shown(h) != "Workflow/two" || h.Commit != last {
 		t.Errorf("a file that is gone is told as %+v", h)
 	}
 	r.git("reset", "-q", "--hard", good)
-	s.want("after a force push", shown(s.told(events.DefinitionApplied)), "Workflow/two")
+	s.want("after a force push", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
 
 	r.git("checkout", "-q", "-b", "other")
 	r.git("branch", "-D", "main")
-	if h := s.told(events.DefinitionUnreachable); !strings.Contains(h.Reason, "has no branch main") || h.Commit != good {
+	if h := s.waitForEvent(events.DefinitionUnreachable); !strings.Contains(h.Reason, "has no branch main") || h.Commit != good {
 		t.Errorf("a branch that is gone is told as %+v", h)
 	}
 	s.want("without the branch", s.names(), "one two")
@@ -132,13 +132,13 @@ func TestWhatStandsInABranchIsInForceWithItsCommitAndAuthor(t *testing.T) {
 		t.Errorf("the source is %+v", src)
 	}
 	r.git("branch", "main")
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 	if src := s.sources()[0]; src.Error != "" || src.Problems != 0 {
 		t.Errorf("the source is %+v", src)
 	}
 }
 
-func TestARepositoryThatDoesNotAnswerKeepsWhatIsInForce(t *testing.T) {
+func TestBranch_UnreachableKeepsActiveDefinitions(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
@@ -150,34 +150,34 @@ func TestARepositoryThatDoesNotAnswerKeepsWhatIsInForce(t *testing.T) {
 	}
 	s.restart()
 	s.want("in force", s.names(), "one")
-	s.told(events.DefinitionUnreachable)
+	s.waitForEvent(events.DefinitionUnreachable)
 	if err := os.Rename(away, r.dir); err != nil {
 		t.Fatal(err)
 	}
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 }
 
-func TestARepositoryMayComeLater(t *testing.T) {
+func TestBranch_RepositoryAppearsAfterStart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "later")
 	s := start(t, engine.Options{Workflows: []string{"git+file://" + dir + "#main"}, WorkflowsPoll: time.Second})
-	s.told(events.DefinitionUnreachable)
+	s.waitForEvent(events.DefinitionUnreachable)
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
 	if err := os.Rename(r.dir, dir); err != nil {
 		t.Fatal(err)
 	}
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 	s.want("in force", s.names(), "one")
 }
 
-func TestAWebhookMakesTheServerLookAtOnce(t *testing.T) {
+func TestBranch_WebhookTriggersImmediateCheck(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
 	const secret = "0123456789abcdef"
 	s := start(t, engine.Options{Workflows: []string{"git+file://" + r.dir}, WorkflowsPoll: time.Hour, WebhookSecret: secret, HTTP: "127.0.0.1:0"})
-	s.told(events.DefinitionApplied)
+	s.waitForEvent(events.DefinitionApplied)
 	r.commit("two.yaml", workflow("two", ""))
 	push := func(secret string) int {
 		const body = `{"ref":"refs/heads/main"}`
@@ -202,10 +202,10 @@ func TestAWebhookMakesTheServerLookAtOnce(t *testing.T) {
 	if status := push(secret); status != http.StatusAccepted {
 		t.Errorf("a good signature: %d", status)
 	}
-	s.want("after a good one", shown(s.told(events.DefinitionApplied)), "Workflow/two")
+	s.want("after a good one", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
 }
 
-func TestOfTwoSourcesTheFirstWinsUntilItGivesUp(t *testing.T) {
+func TestFirstSourceWinsUntilItRemovesDocument(t *testing.T) {
 	t.Parallel()
 	r, dir := newRepo(t), t.TempDir()
 	write(t, dir, "one.yaml", workflow("one", "of the folder"))
@@ -213,7 +213,7 @@ func TestOfTwoSourcesTheFirstWinsUntilItGivesUp(t *testing.T) {
 	r.commit("one.yaml", workflow("one", "of the repository"))
 	r.commit("two.yaml", workflow("two", ""))
 	s := start(t, engine.Options{Workflows: []string{dir, "git+file://" + r.dir}, WorkflowsPoll: time.Second})
-	if h := s.told(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, "\n"), "Workflow one is already defined at "+filepath.ToSlash(dir)+"/one.yaml:1:1 of folder:"+dir) {
+	if h := s.waitForEvent(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, "\n"), "Workflow one is already defined at "+filepath.ToSlash(dir)+"/one.yaml:1:1 of folder:"+dir) {
 		t.Errorf("the second is told %v", h.Reasons)
 	}
 	s.want("the first has it", s.definition("one").Source, "folder:"+dir)
@@ -221,6 +221,6 @@ func TestOfTwoSourcesTheFirstWinsUntilItGivesUp(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "one.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 	s.want("then the second has it", s.definition("one").Source, "git+file://"+r.dir)
 }

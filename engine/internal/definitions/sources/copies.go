@@ -9,35 +9,36 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// older reports whether what a folder holds is a copy that does not count: an
-// engine has found it when it began to watch, and it has not changed since what
-// is in force came from another copy.
-func (s *Sources) older(src *source, now *held, first bool) bool {
-	if first && !s.o.Alone && src.memory.Print != "" && now.print != src.memory.Print && !now.changed.After(time.UnixMilli(src.memory.At)) {
-		src.old = now.print
+// isStaleCopy reports whether this engine's copy of a folder should be ignored:
+// the engine found it when it started watching, and it has not changed since the
+// active definitions were applied from another copy.
+func (s *Sources) isStaleCopy(src *source, now *snapshot, first bool) bool {
+	if first && !s.o.Alone && src.memory.Print != "" && now.fingerprint != src.memory.Print && !now.changed.After(time.UnixMilli(src.memory.At)) {
+		src.stalePrint = now.fingerprint
 		s.o.Log.Warn("this engine's copy of a folder of definitions is older than the definitions in force; ignoring it until it changes", "source", src.name)
 	}
-	if src.old != "" && now.print == src.old {
+	if src.stalePrint != "" && now.fingerprint == src.stalePrint {
 		return true
 	}
-	src.old = ""
+	src.stalePrint = ""
 	return false
 }
 
-// compareEvery is how often engines compare their folders with what is in force.
-// What differs twice is told: a change takes a moment to reach all hosts.
-const compareEvery = 15 * time.Second
+// compareInterval is how often engines compare their folders with the active
+// definitions. A difference is reported only when seen twice in a row, because a
+// change takes time to reach all hosts.
+const compareInterval = 15 * time.Second
 
-// Compare tells of folders whose copies here are not what is in force from them,
-// whichever engine watches them, until ctx ends.
+// Compare reports folders whose local copies differ from the active definitions,
+// regardless of which engine watches them. It runs until ctx is done.
 func (s *Sources) Compare(ctx context.Context) {
 	folders, inARow := map[string]*folder{}, map[string]int{}
 	for _, src := range s.list {
-		if f, ok := src.place.(*folder); ok {
+		if f, ok := src.backend.(*folder); ok {
 			folders[src.name] = newFolder(f.path)
 		}
 	}
-	for len(folders) > 0 && repeat.Pause(ctx, compareEvery) {
+	for len(folders) > 0 && repeat.Pause(ctx, compareInterval) {
 		var told []string
 		for _, name := range slices.Sorted(maps.Keys(folders)) {
 			if inARow[name]++; !s.differs(ctx, name, folders[name]) {
@@ -47,7 +48,7 @@ func (s *Sources) Compare(ctx context.Context) {
 				told = append(told, name)
 			}
 		}
-		s.tell(told)
+		s.reportDiffering(told)
 	}
 }
 
@@ -57,10 +58,10 @@ func (s *Sources) differs(ctx context.Context, name string, f *folder) bool {
 		return true
 	}
 	m, err := s.o.Store.Recall(ctx, name)
-	return err == nil && m.Print != "" && m.Print != printOf(f.path, files, problems)
+	return err == nil && m.Print != "" && m.Print != fingerprintOf(f.path, files, problems)
 }
 
-func (s *Sources) tell(differ []string) {
+func (s *Sources) reportDiffering(differ []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range differ {
@@ -76,7 +77,8 @@ func (s *Sources) tell(differ []string) {
 	s.differ = differ
 }
 
-// Differ gives the folders whose copies here are not what is in force from them.
+// Differ returns the folders whose local copies differ from the active
+// definitions.
 func (s *Sources) Differ() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

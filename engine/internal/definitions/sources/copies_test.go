@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/definitions"
 )
 
-func TestACopyThatIsOlderThanWhatIsInForceDoesNotCountUntilItChanges(t *testing.T) {
+func TestStaleCopyIsIgnoredUntilItChanges(t *testing.T) {
 	dir := t.TempDir()
 	at := filepath.Join(dir, "a.yaml")
 	save := func(text string) {
@@ -27,7 +27,7 @@ func TestACopyThatIsOlderThanWhatIsInForceDoesNotCountUntilItChanges(t *testing.
 	for name, tc := range map[string]struct {
 		alone bool
 		print string
-		at    int64 // when what is in force came, after the folder was written
+		at    int64 // when the active definitions were applied, relative to the folder's write
 		old   bool
 	}{
 		"nothing came from it before":        {old: false},
@@ -37,42 +37,42 @@ func TestACopyThatIsOlderThanWhatIsInForceDoesNotCountUntilItChanges(t *testing.
 	} {
 		f := newFolder(dir)
 		s := &Sources{o: Options{Alone: tc.alone, Log: slog.New(slog.DiscardHandler)}}
-		src := &source{place: f, memory: definitions.Memory{Print: tc.print, At: time.Now().UnixMilli() + tc.at}}
-		found, err := f.look(t.Context(), true)
+		src := &source{backend: f, memory: definitions.Memory{Print: tc.print, At: time.Now().UnixMilli() + tc.at}}
+		found, err := f.check(t.Context(), true)
 		if err != nil || found == nil {
 			t.Fatalf("%v, %v", found, err)
 		}
-		if got := s.older(src, found, true); got != tc.old {
+		if got := s.isStaleCopy(src, found, true); got != tc.old {
 			t.Errorf("%s: older is %v", name, got)
 		}
-		if again := *found; s.older(src, &again, false) != tc.old {
+		if again := *found; s.isStaleCopy(src, &again, false) != tc.old {
 			t.Errorf("%s: the next look decides otherwise", name)
 		}
-		if changed := (&held{print: "new"}); s.older(src, changed, false) {
+		if changed := (&snapshot{fingerprint: "new"}); s.isStaleCopy(src, changed, false) {
 			t.Errorf("%s: a change does not count", name)
 		}
 	}
 }
 
-func TestTheSameFilesAreTheSameWhereverTheFolderIs(t *testing.T) {
+func TestFingerprintIgnoresFolderLocation(t *testing.T) {
 	prints := map[string]bool{}
 	for range 2 {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "a.yaml"), []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		found, err := newFolder(dir).look(t.Context(), true)
+		found, err := newFolder(dir).check(t.Context(), true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		prints[found.print] = true
+		prints[found.fingerprint] = true
 	}
 	if len(prints) != 1 {
 		t.Error("two copies of a folder are told apart")
 	}
 }
 
-func TestACopyThatIsNotInForceIsTold(t *testing.T) {
+func TestDifferingCopyIsReported(t *testing.T) {
 	server, err := server.NewServer(&server.Options{JetStream: true, StoreDir: t.TempDir(), DontListen: true, NoSigs: true})
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestACopyThatIsNotInForceIsTold(t *testing.T) {
 	s := &Sources{o: Options{Store: store, Log: log}}
 	for _, step := range []struct {
 		text   string
-		counts bool // it is put in force from here
+		counts bool // this copy is applied
 		differ int
 	}{{"here", true, 0}, {"another", false, 1}, {"here", false, 0}} {
 		if err := os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(step.text), 0o600); err != nil {
@@ -109,11 +109,11 @@ func TestACopyThatIsNotInForceIsTold(t *testing.T) {
 		}
 		f := newFolder(dir)
 		if step.counts {
-			found, err := f.look(t.Context(), true)
+			found, err := f.check(t.Context(), true)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := store.Remember(t.Context(), "folder:x", definitions.Memory{Print: found.print}); err != nil {
+			if err := store.Remember(t.Context(), "folder:x", definitions.Memory{Print: found.fingerprint}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -121,7 +121,7 @@ func TestACopyThatIsNotInForceIsTold(t *testing.T) {
 		if s.differs(t.Context(), "folder:x", f) {
 			list = append(list, "folder:x")
 		}
-		if s.tell(list); len(s.Differ()) != step.differ {
+		if s.reportDiffering(list); len(s.Differ()) != step.differ {
 			t.Errorf("with %q it tells of %q", step.text, s.Differ())
 		}
 	}

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// folderEvery is how often folders are looked at. What has changed counts
-	// when two looks find the same, so that a file is not read half-written.
-	folderEvery = 500 * time.Millisecond
-	// removeAfter is how long a folder must have been the same before what is
-	// missing is removed: files may be copied into it one by one, and a program
-	// that writes one anew may empty it first.
+	// folderPollInterval is how often folders are polled. A change is accepted only
+	// when two polls agree, so that a half-written file is not applied.
+	folderPollInterval = 500 * time.Millisecond
+	// removeAfter is how long a folder must stay unchanged before missing documents
+	// are removed. Files may be copied in one at a time, and a program that rewrites a
+	// file may truncate it first.
 	removeAfter = 3 * time.Second
 )
 
@@ -29,21 +29,21 @@ const (
 type folder struct {
 	*parse.Folder
 	path     string
-	files    []parse.File // what the last look found
+	files    []parse.File // found by the last poll
 	problems []workflows.Problem
-	seen     string // stands for it
+	seen     string // fingerprint of files and problems
 	since    time.Time
-	given    string // what was given last
-	removed  bool   // and whether as all there is
+	given    string // fingerprint of the last snapshot returned
+	removed  bool   // whether that snapshot had Prune set
 }
 
 func newFolder(path string) *folder { return &folder{Folder: parse.NewFolder(path), path: path} }
 
-func (f *folder) every() time.Duration { return folderEvery }
+func (f *folder) pollInterval() time.Duration { return folderPollInterval }
 
-func (f *folder) near() bool { return true }
+func (f *folder) isLocal() bool { return true }
 
-func (f *folder) look(_ context.Context, first bool) (*held, error) {
+func (f *folder) check(_ context.Context, first bool) (*snapshot, error) {
 	files, problems, err := f.Read()
 	if err != nil {
 		f.seen = ""
@@ -53,7 +53,7 @@ func (f *folder) look(_ context.Context, first bool) (*held, error) {
 		return nil, err
 	}
 	if f.seen == "" || !parse.Same(files, f.files) || !slices.Equal(problems, f.problems) {
-		print := printOf(f.path, files, problems)
+		print := fingerprintOf(f.path, files, problems)
 		f.files, f.problems = files, problems
 		if print != f.seen {
 			f.seen, f.since = print, time.Now()
@@ -68,13 +68,14 @@ func (f *folder) look(_ context.Context, first bool) (*held, error) {
 	}
 	f.given, f.removed = f.seen, whole
 	change := definitions.Change{Files: f.files, Problems: f.problems, Prune: whole}
-	return &held{Delivery: service.Delivery{Change: change}, print: f.seen, changed: f.Changed()}, nil
+	return &snapshot{Delivery: service.Delivery{Change: change}, fingerprint: f.seen, changed: f.Changed()}, nil
 }
 
 var errNoFolder = errors.New("there is no such folder; penstock init writes one")
 
-// printOf stands for the names and contents of files, wherever the folder is.
-func printOf(path string, files []parse.File, problems []workflows.Problem) string {
+// fingerprintOf hashes the names and contents of files, independent of the
+// folder's location.
+func fingerprintOf(path string, files []parse.File, problems []workflows.Problem) string {
 	path = filepath.ToSlash(filepath.Clean(path))
 	parts := make([]string, 0, 2*len(files)+len(problems))
 	for _, file := range files {

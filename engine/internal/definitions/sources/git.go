@@ -13,21 +13,21 @@ import (
 	"github.com/penstock-cd/penstock/events/gitclient"
 )
 
-// Limits of what is taken from a repository.
+// Limits on what is read from a repository.
 const (
-	mostFiles = 10_000   // that may hold definitions
-	mostBytes = 64 << 20 // of them together
-	mostSaid  = 32 << 20 // that a command of git may print besides
+	maxFiles  = 10_000   // files that may contain definitions
+	maxBytes  = 64 << 20 // total size of those files
+	maxOutput = 32 << 20 // output of any other git command
 )
 
-// git runs a command of git and gives what it printed.
+// git runs a git command and returns its output.
 func (r *Repository) git(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
 	var out bytes.Buffer
-	err := r.gitTo(ctx, &limited{w: &out, left: mostSaid}, stdin, args...)
+	err := r.gitTo(ctx, &limitedWriter{w: &out, left: maxOutput}, stdin, args...)
 	return out.Bytes(), err
 }
 
-// gitTo runs a command of git whose output a writer takes.
+// gitTo runs a git command and writes its output to out.
 func (r *Repository) gitTo(ctx context.Context, out io.Writer, stdin io.Reader, args ...string) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -35,14 +35,14 @@ func (r *Repository) gitTo(ctx context.Context, out io.Writer, stdin io.Reader, 
 	err := r.client.Run(ctx, gitclient.Command{Args: append([]string{"--git-dir=" + r.dir}, args...), Dir: filepath.Dir(r.dir),
 		Env: []string{"GIT_LITERAL_PATHSPECS=1"}, Stdin: stdin, Stdout: out})
 	if w, ok := out.(interface{ end() error }); ok && w.end() != nil {
-		return w.end() // which made git end as well
+		return w.end() // the writer's error is what stopped git
 	}
 	return err
 }
 
-// watchSize stops a command that makes the copy of the repository too large.
+// watchSize cancels a command if the local clone grows too large.
 func (r *Repository) watchSize(ctx context.Context, stop context.CancelCauseFunc) {
-	dir, most := r.dir, r.most // the next command may have another folder
+	dir, most := r.dir, r.maxSize // the next command may use a different directory
 	go func() {
 		tick := time.NewTicker(200 * time.Millisecond)
 		defer tick.Stop()
@@ -60,14 +60,14 @@ func (r *Repository) watchSize(ctx context.Context, stop context.CancelCauseFunc
 	}()
 }
 
-// largeError says that a repository is too large to be fetched.
+// largeError means that a repository is too large to fetch.
 type largeError struct{ most int64 }
 
 func (e *largeError) Error() string {
 	return fmt.Sprintf("what has to be fetched is larger than %d MiB; keep definitions in a repository of their own", e.most>>20)
 }
 
-// size is how many bytes are below a folder, as far as it can be seen.
+// size returns the total size in bytes of the readable files under dir.
 func size(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
@@ -81,23 +81,23 @@ func size(dir string) (sum int64) {
 	return sum
 }
 
-// errTooMuch says that a command printed more than anybody should have to read.
+// errTooMuch means that a limit on files or output was exceeded.
 var errTooMuch = errors.New("there is too much to read: more than 10,000 files or 64 MiB of definitions")
 
-// limited is a writer with an end.
-type limited struct {
+// limitedWriter fails with errTooMuch once its byte limit is exceeded.
+type limitedWriter struct {
 	w    io.Writer
 	left int
 }
 
-func (l *limited) Write(p []byte) (int, error) {
+func (l *limitedWriter) Write(p []byte) (int, error) {
 	if l.left -= len(p); l.left < 0 {
 		return 0, errTooMuch
 	}
 	return l.w.Write(p)
 }
 
-func (l *limited) end() error {
+func (l *limitedWriter) end() error {
 	if l.left < 0 {
 		return errTooMuch
 	}

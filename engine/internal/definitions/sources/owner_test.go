@@ -10,14 +10,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func (s *stand) owner(what, want string) {
+func (s *testEngine) owner(what, want string) {
 	s.Helper()
 	s.want(what, ask[events.ServerInfo](s, events.VerbServer, nil).Owner, want)
 }
 
 const leads = "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: leads}\nspec: {roles: {lead: {users: [mate]}}}\n"
 
-func TestAnInstallationBelongsToItsFirstSourceAndMovesWithItsFolder(t *testing.T) {
+func TestFirstSourceOwnsInstallationAndFollowsMovedFolder(t *testing.T) {
 	t.Parallel()
 	platform, team := t.TempDir(), t.TempDir()
 	write(t, platform, "one.yaml", workflow("one", ""))
@@ -25,7 +25,7 @@ func TestAnInstallationBelongsToItsFirstSourceAndMovesWithItsFolder(t *testing.T
 	write(t, team, "leads.yaml", leads)
 	s := start(t, engine.Options{Workflows: []string{platform, team}})
 	s.owner("new", "folder:"+platform)
-	if h := s.told(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not bring Roles leads") {
+	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not bring Roles leads") {
 		t.Errorf("the other source is told %+v", h)
 	}
 	s.want("in force", s.names(), "one two")
@@ -45,7 +45,7 @@ func TestAnInstallationBelongsToItsFirstSourceAndMovesWithItsFolder(t *testing.T
 	s.run()
 	s.owner("moved", "folder:"+moved)
 	var told []string
-	for end := time.Now().Add(patience); len(told) < 2 && time.Now().Before(end); { // notes are stored a moment later
+	for end := time.Now().Add(waitTimeout); len(told) < 2 && time.Now().Before(end); { // audit notes are stored asynchronously
 		told = nil
 		for _, e := range ask[events.AuditPage](s, events.VerbAuditLog, events.ReadAudit{}).Entries {
 			if e.Verb == events.VerbOwner {
@@ -73,7 +73,7 @@ func TestOnlyAFolderTakesOverAnInstallationThatIsInUse(t *testing.T) {
 	s.want("what was applied", s.names(), "leads one two")
 }
 
-func TestSourcesLookAgainWhenTheOwnerIsAnother(t *testing.T) {
+func TestSourcesReapplyWhenOwnerChanges(t *testing.T) {
 	t.Parallel()
 	platform, team := t.TempDir(), t.TempDir()
 	write(t, platform, "one.yaml", workflow("one", ""))
@@ -81,11 +81,11 @@ func TestSourcesLookAgainWhenTheOwnerIsAnother(t *testing.T) {
 	s := start(t, engine.Options{Workflows: []string{platform, team}})
 	s.want("at first", s.names(), "one")
 	ask[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{Source: team})
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 	s.want("under the team's folder", s.names(), "leads one")
 	ask[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{Source: platform})
 	s.want("under the platform's folder", s.names(), "one")
-	if h := s.told(events.DefinitionRefused); h.By != "folder:"+team {
+	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team {
 		t.Errorf("told %+v", h)
 	}
 	ask[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{None: true})

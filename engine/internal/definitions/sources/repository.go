@@ -16,75 +16,73 @@ import (
 )
 
 const (
-	askTime   = time.Minute     // to ask for the branch
-	fetchTime = 5 * time.Minute // for everything else
-	mostCopy  = 1 << 30         // bytes of the copy of a repository
-	mostPacks = 60              // of a copy; then it is made anew
+	headTimeout  = time.Minute     // for resolving the branch
+	fetchTimeout = 5 * time.Minute // for everything else
+	maxCloneSize = 1 << 30         // size of a local clone in bytes
+	maxPacks     = 60              // pack files in a clone before it is recreated
 )
 
-// ways are how a repository is fetched, the best one first. A server that
-// cannot give commits without files, or no part of the history, gives more.
-var ways = [][]string{{"--depth=300", "--filter=blob:none"}, {"--depth=300"}, {}}
+// fetchModes lists the options for fetching, most efficient first. Later modes
+// download more, for servers that do not support partial or shallow clones.
+var fetchModes = [][]string{{"--depth=300", "--filter=blob:none"}, {"--depth=300"}, {}}
 
-// deeper is for files that did not change in the newest commits.
+// deeper fetches more history, for files that recent commits did not change.
 const deeper = "--depth=5000"
 
-// fetched is the ref of the copy that holds the branch.
+// fetched is the local ref that holds the branch.
 const fetched = "refs/penstock/head"
 
-// Repository is a branch of a Git repository that is looked at again and again.
-// Each of its files is given with the commit and the author that it is from. One
-// goroutine at a time uses it.
+// Repository polls a branch of a Git repository and returns each file with its
+// commit and author. It is not safe for concurrent use.
 //
-// It drives the git command line client, which brings every protocol and
-// credential store with it, and keeps a bare copy of what it fetched: nothing
-// is checked out and nothing of the repository runs. Files are read from git's
-// objects, so that a symbolic link is a text and leads nowhere; one that is
-// named like a file of definitions is a problem. git never asks a person,
-// takes nothing in a name for an option, uses the one protocol that the
-// address names, and has bounds of size and time.
+// It uses the git CLI, which supports every protocol and credential store, and
+// keeps a bare clone: nothing is checked out, and no code from the repository
+// runs. Files are read from Git objects, so symbolic links are never followed; a
+// link named like a definition file is reported as a problem. git never prompts,
+// never treats a name as an option, uses only the protocol in the address, and
+// runs with size and time limits.
 //
-// Only what is needed is fetched, as far as the server can give it: the newest
-// commits without their files, then the files. The commit of a file is the
-// last one that made it what it is, its author that commit's author, by
-// address and in lower case. Where the history that was fetched does not reach
-// back so far, it is the commit that was read, and there is no author.
+// If the server supports it, only what is needed is fetched: recent commits
+// without blobs, then the required blobs. A file's commit is the last one that
+// gave it its current contents, and its author is the lowercase email address of
+// that commit's author. If the fetched history is too short, the file gets the
+// commit that was read and no author.
 type Repository struct {
-	address Address
-	poll    time.Duration
-	commit  string // that was given last
-	base    string // where copies are
-	dir     string // the copy
-	most    int64
-	client  *gitclient.Client
-	way     int // into ways
-	failed  int // how often in a row
+	address   Address
+	poll      time.Duration
+	commit    string // the last commit returned
+	base      string // base path of the clone
+	dir       string // the clone
+	maxSize   int64
+	client    *gitclient.Client
+	fetchMode int // index into fetchModes
+	failed    int // consecutive failures
 
-	known map[file]origin   // where files have their contents from
+	known map[file]origin   // the commit and author of each file
 	blobs map[string][]byte // contents of the last snapshot, by object
-	bad   map[string]error  // commits that need not be fetched again
+	bad   map[string]error  // commits that failed and are not fetched again
 }
 
-// file is a path with an object that was there.
+// file is a path and the ID of its Git object.
 type file struct{ path, object string }
 
-// origin is where a file has its content from.
+// origin is the commit and author that gave a file its contents.
 type origin struct{ commit, author string }
 
-// openRepository gives the repository at an address, with its copy below the directory
-// cache. Nothing is fetched yet.
+// openRepository returns a Repository for an address, with its clone under the
+// cache directory. It does not fetch anything.
 func openRepository(a Address, cache string, poll time.Duration) *Repository {
 	sum := sha256.Sum256([]byte(a.Repository + "\x00" + a.ref()))
 	base := filepath.Join(cache, hex.EncodeToString(sum[:8]))
-	return &Repository{address: a, poll: poll, base: base, dir: base, most: mostCopy, known: map[file]origin{}}
+	return &Repository{address: a, poll: poll, base: base, dir: base, maxSize: maxCloneSize, known: map[file]origin{}}
 }
 
-func (r *Repository) every() time.Duration { return r.poll }
-func (r *Repository) near() bool           { return false }
+func (r *Repository) pollInterval() time.Duration { return r.poll }
+func (r *Repository) isLocal() bool               { return false }
 
-// look gives what stands at the branch. A commit is all there is: what is not in
-// it is gone.
-func (r *Repository) look(ctx context.Context, _ bool) (*held, error) {
+// check returns the contents of the branch if it has moved. A commit is a complete
+// snapshot, so documents missing from it are removed.
+func (r *Repository) check(ctx context.Context, _ bool) (*snapshot, error) {
 	head, err := r.head(ctx)
 	if err != nil || head == r.commit {
 		return nil, err
@@ -102,7 +100,7 @@ func (r *Repository) look(ctx context.Context, _ bool) (*held, error) {
 	}
 	err = fmt.Errorf("commit %s: %w", head[:min(12, len(head))], err)
 	_, said := errors.AsType[*gitclient.Error](err)
-	if r.failed++; !said || r.failed > 1 { // the copy may be what is wrong
+	if r.failed++; !said || r.failed > 1 { // the clone may be corrupt
 		os.RemoveAll(r.dir)
 	}
 	if _, large := errors.AsType[*largeError](err); large {
@@ -111,12 +109,12 @@ func (r *Repository) look(ctx context.Context, _ bool) (*held, error) {
 	return nil, err
 }
 
-// head asks which commit the branch is at.
+// head queries the remote for the commit that the branch points to.
 func (r *Repository) head(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, askTime, errors.New("the repository does not answer within a minute"))
+	ctx, cancel := context.WithTimeoutCause(ctx, headTimeout, errors.New("the repository does not answer within a minute"))
 	defer cancel()
 	r.dir = r.base
-	r.client = gitclient.New(ctx, r.address.Repository, r.address.Scheme) // the one protocol that was asked for, whatever a server or a configuration says
+	r.client = gitclient.New(ctx, r.address.Repository, r.address.Scheme) // allow only this protocol, regardless of the server or configuration
 	if err := r.init(ctx, "sha1"); err != nil {
 		return "", err
 	}
@@ -125,7 +123,7 @@ func (r *Repository) head(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(string(out)) { // it also lists refs that end like this one
+	for line := range strings.Lines(string(out)) { // ls-remote also lists refs with the same suffix
 		if object, name, ok := strings.Cut(strings.TrimSpace(line), "\t"); ok && name == ref && isObject(object) {
 			return object, nil
 		}
@@ -140,7 +138,7 @@ func isObject(s string) bool {
 	return (len(s) == 40 || len(s) == 64) && strings.Trim(s, "0123456789abcdef") == ""
 }
 
-// init makes an empty copy where there is none.
+// init creates an empty bare repository if there is none.
 func (r *Repository) init(ctx context.Context, format string) error {
 	if _, err := os.Stat(filepath.Join(r.dir, "HEAD")); err == nil {
 		return nil
@@ -155,15 +153,15 @@ func (r *Repository) init(ctx context.Context, format string) error {
 	return err
 }
 
-// read fetches the branch and gives what stands there.
-func (r *Repository) read(ctx context.Context, head string) (*held, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, fetchTime, fmt.Errorf("it could not be fetched within %v", fetchTime))
+// read fetches the branch and returns its contents.
+func (r *Repository) read(ctx context.Context, head string) (*snapshot, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("it could not be fetched within %v", fetchTimeout))
 	defer cancel()
 	format := "sha1"
 	if len(head) == 64 {
 		format, r.dir = "sha256", r.base+".sha256"
 	}
-	if packs, _ := fs.Glob(os.DirFS(r.dir), "objects/pack/*.pack"); len(packs) > mostPacks {
+	if packs, _ := fs.Glob(os.DirFS(r.dir), "objects/pack/*.pack"); len(packs) > maxPacks {
 		if err := os.RemoveAll(r.dir); err != nil {
 			return nil, err
 		}
@@ -190,20 +188,20 @@ func (r *Repository) read(ctx context.Context, head string) (*held, error) {
 	return found, err
 }
 
-// fetch fetches the branch and gives the commit that it is at.
+// fetch fetches the branch and returns its head commit.
 func (r *Repository) fetch(ctx context.Context, format string) (string, error) {
 	for {
 		if err := r.init(ctx, format); err != nil {
 			return "", err
 		}
-		err := r.fetchWith(ctx, ways[r.way]...)
+		err := r.fetchWith(ctx, fetchModes[r.fetchMode]...)
 		if err == nil {
 			break
 		}
-		if r.way == len(ways)-1 || !gitclient.Says(err, "shallow", "filter", "promisor", "dumb http") {
+		if r.fetchMode == len(fetchModes)-1 || !gitclient.Says(err, "shallow", "filter", "promisor", "dumb http") {
 			return "", err
 		}
-		if err := r.lessExact(); err != nil {
+		if err := r.nextFetchMode(); err != nil {
 			return "", err
 		}
 	}
@@ -214,25 +212,25 @@ func (r *Repository) fetch(ctx context.Context, format string) (string, error) {
 func (r *Repository) fetchWith(ctx context.Context, args ...string) error {
 	args = append([]string{"fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--force"}, args...)
 	_, err := r.git(ctx, nil, append(args, "--", "origin", "+"+r.address.ref()+":"+fetched)...)
-	if err == nil && size(r.dir) > r.most { // it was faster than who watches
-		return &largeError{r.most}
+	if err == nil && size(r.dir) > r.maxSize { // the fetch finished before watchSize noticed
+		return &largeError{r.maxSize}
 	}
 	return err
 }
 
-// lessExact starts again in the next of ways.
-func (r *Repository) lessExact() error {
-	r.way++
+// nextFetchMode deletes the clone and falls back to the next fetch mode.
+func (r *Repository) nextFetchMode() error {
+	r.fetchMode++
 	return os.RemoveAll(r.dir)
 }
 
-// author gives the author of a commit.
+// author returns the author of a commit.
 func (r *Repository) author(ctx context.Context, commit string) (string, error) {
 	out, err := r.git(ctx, nil, "log", "-1", "--format=%ae", "--end-of-options", commit, "--")
 	return mailOf(string(out)), err
 }
 
-// mailOf is an address by which an author is known.
+// mailOf normalizes an author's email address.
 func mailOf(s string) string {
 	return strings.ToValidUTF8(strings.ToLower(strings.TrimSpace(s)), "?")
 }

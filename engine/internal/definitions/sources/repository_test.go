@@ -81,17 +81,17 @@ func open(t *testing.T, address string) *Repository {
 	return openRepository(a, filepath.Join(t.TempDir(), "cache"), 0)
 }
 
-func look(t *testing.T, r *Repository) *held {
+func look(t *testing.T, r *Repository) *snapshot {
 	t.Helper()
-	snap, err := r.look(t.Context(), false)
+	snap, err := r.check(t.Context(), false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return snap
 }
 
-// shown is what was found in one line for each file.
-func shown(s *held) string {
+// shown formats a snapshot with one line per file.
+func shown(s *snapshot) string {
 	var lines []string
 	for _, f := range s.Files {
 		lines = append(lines, fmt.Sprintf("%s %q %s %s", f.Name, f.Content, f.Commit, f.Author))
@@ -99,7 +99,7 @@ func shown(s *held) string {
 	return strings.Join(lines, "\n")
 }
 
-func TestEachFileHasTheCommitThatMadeItWhatItIs(t *testing.T) {
+func TestRepository_FileHasLastModifyingCommit(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	one := r.commit(map[string]string{"defs/a.yaml": "1", "defs/b.yml": "1", "defs/sub/c.yaml": "1", "defs/no.txt": "", "defs/.hidden/x.yaml": "", "defs/._a.yaml": "", "else.yaml": ""})
@@ -110,7 +110,7 @@ func TestEachFileHasTheCommitThatMadeItWhatItIs(t *testing.T) {
 	r.git("checkout", "-q", "main")
 	r.git("merge", "-q", "--no-ff", "-m", "merge", "topic")
 	head := r.commit(map[string]string{"README": "x"})
-	for _, allow := range []string{"false", "true"} { // a server that can give commits without files, and one that cannot
+	for _, allow := range []string{"false", "true"} { // with and without partial clone support
 		r.git("config", "uploadpack.allowFilter", allow)
 		repository := open(t, "git+file://"+r.dir+"#main:defs")
 		snap := look(t, repository)
@@ -124,7 +124,7 @@ func TestEachFileHasTheCommitThatMadeItWhatItIs(t *testing.T) {
 	}
 }
 
-func TestOneFileTheWholeTreeAndTheRepositorysOwnBranch(t *testing.T) {
+func TestRepository_SingleFileWholeTreeAndDefaultBranch(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.commit(map[string]string{"defs/a.yaml": "1", "b.yaml": "2"})
@@ -139,7 +139,7 @@ func TestOneFileTheWholeTreeAndTheRepositorysOwnBranch(t *testing.T) {
 	}
 }
 
-func TestAForcePushIsFollowedAndWhatIsGoneIsSaid(t *testing.T) {
+func TestRepository_FollowsForcePushAndReportsDeletion(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	first := r.commit(map[string]string{"defs/a.yaml": "1"})
@@ -154,23 +154,23 @@ func TestAForcePushIsFollowedAndWhatIsGoneIsSaid(t *testing.T) {
 		t.Errorf("after a force push: %+v, want %s", snap, want)
 	}
 	r.commit(map[string]string{"defs/a.yaml": "-"})
-	if _, err := repository.look(t.Context(), false); err == nil || !strings.Contains(err.Error(), "there is no defs in it") {
+	if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "there is no defs in it") {
 		t.Errorf("without the folder: %v", err)
 	}
 	r.git("checkout", "-q", "-b", "elsewhere")
 	r.git("branch", "-D", "main")
-	if _, err := repository.look(t.Context(), false); err == nil || !strings.Contains(err.Error(), "the repository has no branch main") {
+	if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "the repository has no branch main") {
 		t.Errorf("without the branch: %v", err)
 	}
 	if err := os.Rename(r.dir, r.dir+"x"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := repository.look(t.Context(), false); err == nil || !strings.Contains(err.Error(), r.dir) {
+	if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), r.dir) {
 		t.Errorf("without the repository: %v", err)
 	}
 }
 
-func TestLinksAndLargeFilesAreProblems(t *testing.T) {
+func TestRepository_ReportsSymlinksAndLargeFiles(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	secret := filepath.Join(t.TempDir(), "secret.yaml")
@@ -193,18 +193,18 @@ func TestLinksAndLargeFilesAreProblems(t *testing.T) {
 		t.Errorf("%d files, told:\n%s", len(snap.Files), got)
 	}
 	for _, path := range []string{"folder", "link.yaml"} {
-		if _, err := open(t, "git+file://"+r.dir+"#main:"+path).look(t.Context(), false); err == nil || !strings.Contains(err.Error(), "is a symbolic link") {
+		if _, err := open(t, "git+file://"+r.dir+"#main:"+path).check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "is a symbolic link") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
 }
 
-func TestTheHistoryMayBeLongerThanWhatIsFetched(t *testing.T) {
+func TestRepository_HistoryDeeperThanFetch(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.git("config", "uploadpack.allowFilter", "true")
 	one := r.commit(map[string]string{"defs/a.yaml": "1"})
-	var in strings.Builder // much faster than as many commits by hand
+	var in strings.Builder // much faster than creating each commit separately
 	for i := range 400 {
 		fmt.Fprintf(&in, "commit refs/heads/main\ncommitter Li <li@acme.example> %d +0000\ndata 1\nx\n", 1795435300+i)
 		if i == 0 {
@@ -222,7 +222,7 @@ func TestTheHistoryMayBeLongerThanWhatIsFetched(t *testing.T) {
 	if got := shown(look(t, open(t, "git+file://"+r.dir+"#main:defs"))); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	// a server that gives files with every commit is not asked for so many
+	// without partial clone support, the history is not deepened
 	r.git("config", "uploadpack.allowFilter", "false")
 	a, err := ParseAddress("git+file://" + r.dir + "#main:defs")
 	if err != nil {
@@ -233,7 +233,7 @@ func TestTheHistoryMayBeLongerThanWhatIsFetched(t *testing.T) {
 	}
 }
 
-func TestOverHTTPFromAServerThatIsCleverAndFromOneThatIsNot(t *testing.T) {
+func TestRepository_SmartAndDumbHTTP(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	one := r.commit(map[string]string{"defs/a.yaml": "1"})
@@ -258,13 +258,13 @@ func TestOverHTTPFromAServerThatIsCleverAndFromOneThatIsNot(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 		srv.Close()
-		if _, err := repository.look(t.Context(), false); err == nil || strings.Contains(err.Error(), "hunter2") {
+		if _, err := repository.check(t.Context(), false); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s, without a server: %v", name, err)
 		}
 	}
 }
 
-func TestTheOtherKindOfObjectNames(t *testing.T) {
+func TestRepository_SHA256(t *testing.T) {
 	r := newRepo(t, "--object-format=sha256")
 	one := r.commit(map[string]string{"a.yaml": "1"})
 	if got, want := shown(look(t, open(t, "git+file://"+r.dir))), `a.yaml "1" `+one+" ana@acme.example"; got != want {
@@ -272,7 +272,7 @@ func TestTheOtherKindOfObjectNames(t *testing.T) {
 	}
 }
 
-func TestACopyThatIsBrokenIsMadeAnew(t *testing.T) {
+func TestRepository_RecreatesCorruptClone(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.commit(map[string]string{"a.yaml": "1"})
@@ -296,7 +296,7 @@ func TestACopyThatIsBrokenIsMadeAnew(t *testing.T) {
 	}
 	repository := openRepository(a, cache, 0)
 	for range 3 {
-		if snap, err := repository.look(t.Context(), false); err == nil {
+		if snap, err := repository.check(t.Context(), false); err == nil {
 			if shown(snap) == "" {
 				t.Error("nothing was read")
 			}
@@ -306,7 +306,7 @@ func TestACopyThatIsBrokenIsMadeAnew(t *testing.T) {
 	t.Error("it stays broken")
 }
 
-func TestAddressesThatMustNotBe(t *testing.T) {
+func TestParseAddress_Invalid(t *testing.T) {
 	for _, text := range []string{
 		"git+https://", "git+https:///x", "git+ext::sh -c id", "git+ext://x/y", "git+git://host/x", "git+http://host/x", "git+ssh://-oProxyCommand=x/y",
 		"git+ssh://-x@host/y", "git+file://host/x", "git+https://host/x y", "git+https://host/x#-u", "git+https://host/x#a..b", "git+https://host/x#a@{1}",
@@ -319,7 +319,7 @@ func TestAddressesThatMustNotBe(t *testing.T) {
 	}
 }
 
-func TestAnAddressShowsNoSecret(t *testing.T) {
+func TestAddress_RedactsSecrets(t *testing.T) {
 	for text, want := range map[string]string{
 		"git+https://host/x":                         "git+https://host/x",
 		"git+https://host/x#main:defs/":              "git+https://host/x#main:defs",
@@ -343,31 +343,31 @@ func TestAnAddressShowsNoSecret(t *testing.T) {
 	}
 }
 
-func TestALookEndsWithItsContext(t *testing.T) {
+func TestRepository_CheckStopsOnCancel(t *testing.T) {
 	r := newRepo(t)
 	r.commit(map[string]string{"a.yaml": "1"})
 	ctx, cancel := context.WithCancel(t.Context())
 	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { cancel(); <-r.Context().Done() }))
 	defer srv.Close()
-	if _, err := open(t, "git+"+srv.URL+"/x").look(ctx, false); err == nil {
+	if _, err := open(t, "git+"+srv.URL+"/x").check(ctx, false); err == nil {
 		t.Error("it found something")
 	}
 }
 
-func TestARepositoryThatIsTooLargeIsRefusedAndNotFetchedAgainAndAgain(t *testing.T) {
+func TestRepository_TooLargeIsRejectedAndNotRefetched(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	noise := make([]byte, 3<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise) // does not compress
 	r.commit(map[string]string{"a.yaml": "1", "large": string(noise)})
 	repository := open(t, "git+file://"+r.dir)
-	repository.most = 2 << 20
+	repository.maxSize = 2 << 20
 	for range 2 {
-		if _, err := repository.look(t.Context(), false); err == nil || !strings.Contains(err.Error(), "larger than 2 MiB") {
+		if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "larger than 2 MiB") {
 			t.Fatalf("%v", err)
 		}
 	}
-	repository.most = 1 << 30
+	repository.maxSize = 1 << 30
 	r.commit(map[string]string{"a.yaml": "2", "large": "-"})
 	r.git("checkout", "-q", "--orphan", "fresh")
 	r.git("branch", "-D", "main")

@@ -22,11 +22,11 @@ import (
 
 const link = "120000" // the mode of a symbolic link
 
-// entry is something in a tree.
+// entry is an entry in a Git tree.
 type entry struct{ mode, kind, object, path string }
 
-// tree lists the files of definitions that stand at a commit.
-func (r *Repository) tree(ctx context.Context, commit string) (*held, []file, error) {
+// tree lists the definition files in a commit.
+func (r *Repository) tree(ctx context.Context, commit string) (*snapshot, []file, error) {
 	top, err := r.top(ctx, commit)
 	if err != nil {
 		return nil, nil, err
@@ -37,7 +37,7 @@ func (r *Repository) tree(ctx context.Context, commit string) (*held, []file, er
 			return nil, nil, err
 		}
 	}
-	now := &held{Delivery: service.Delivery{Commit: commit, Change: definitions.Change{Prune: true}}}
+	now := &snapshot{Delivery: service.Delivery{Commit: commit, Change: definitions.Change{Prune: true}}}
 	var want []file
 	for _, e := range found {
 		below := strings.TrimPrefix(strings.TrimPrefix(e.path, top.path), "/")
@@ -52,13 +52,13 @@ func (r *Repository) tree(ctx context.Context, commit string) (*held, []file, er
 		now.Files = append(now.Files, parse.File{Name: e.path})
 		want = append(want, file{e.path, e.object})
 	}
-	if len(want) > mostFiles {
+	if len(want) > maxFiles {
 		return nil, nil, errTooMuch
 	}
 	return now, want, nil
 }
 
-// top is what the address names at a commit.
+// top returns the entry for the address's path in a commit.
 func (r *Repository) top(ctx context.Context, commit string) (entry, error) {
 	if r.address.Path == "" {
 		return entry{kind: "tree", object: commit}, nil
@@ -76,7 +76,7 @@ func (r *Repository) top(ctx context.Context, commit string) (entry, error) {
 	return found[0], nil
 }
 
-// list lists a tree. more are options, or a path in it.
+// list lists a tree. more is either "-r" or a path in the tree.
 func (r *Repository) list(ctx context.Context, tree, at string, more ...string) ([]entry, error) {
 	args := []string{"ls-tree", "-z", "--full-tree"}
 	if len(more) > 0 && more[0] == "-r" {
@@ -96,8 +96,9 @@ func (r *Repository) list(ctx context.Context, tree, at string, more ...string) 
 	return found, nil
 }
 
-// contents reads files that are not known from the last time.
-func (r *Repository) contents(ctx context.Context, now *held, want []file) error {
+// contents fills in file contents, reading only the blobs that the previous
+// snapshot did not have.
+func (r *Repository) contents(ctx context.Context, now *snapshot, want []file) error {
 	var missing []string
 	blobs := map[string][]byte{}
 	for _, f := range want {
@@ -113,7 +114,7 @@ func (r *Repository) contents(ctx context.Context, now *held, want []file) error
 	if err != nil {
 		return err
 	}
-	kept, left := 0, mostBytes
+	kept, left := 0, maxBytes
 	for i, f := range want {
 		if n := sizes[f.object]; n > parse.MaxFile {
 			now.Problems = append(now.Problems, workflows.Problem{Pos: workflows.Pos{File: f.path}, Code: "too-large",
@@ -133,16 +134,17 @@ func (r *Repository) contents(ctx context.Context, now *held, want []file) error
 	return nil
 }
 
-// objects reads objects, except for those that are too large, and gives the
-// size of each.
+// objects reads the objects that are not too large and returns the sizes of all of
+// them.
 func (r *Repository) objects(ctx context.Context, names []string, into map[string][]byte) (map[string]int, error) {
 	sizes := map[string]int{}
 	if len(names) == 0 {
 		return sizes, nil
 	}
 	list := strings.Join(names, "\n") + "\n"
-	if r.way == 0 {
-		// As git does by itself, but all at once. Where it fails, git tries one by one.
+	if r.fetchMode == 0 {
+		// Fetch in one batch what git would fetch lazily. If the server rejects that, git
+		// fetches the objects one at a time.
 		_, err := r.git(ctx, strings.NewReader(list), "-c", "fetch.negotiationAlgorithm=noop", "fetch", "--quiet", "--no-tags",
 			"--no-write-fetch-head", "--filter=blob:none", "--stdin", "origin")
 		if err != nil && !gitclient.Says(err, "not our ref", "unadvertised object", "not allow") {
@@ -174,7 +176,7 @@ func (r *Repository) objects(ctx context.Context, names []string, into map[strin
 func (r *Repository) cat(ctx context.Context, names []string, into map[string][]byte) error {
 	var out bytes.Buffer
 	list := strings.NewReader(strings.Join(names, "\n") + "\n")
-	if err := r.gitTo(ctx, &limited{w: &out, left: mostBytes + len(names)*100}, list, "cat-file", "--batch=%(objectname) %(objectsize)"); err != nil {
+	if err := r.gitTo(ctx, &limitedWriter{w: &out, left: maxBytes + len(names)*100}, list, "cat-file", "--batch=%(objectname) %(objectsize)"); err != nil {
 		return err
 	}
 	in := bufio.NewReader(&out)
@@ -185,7 +187,7 @@ func (r *Repository) cat(ctx context.Context, names []string, into map[string][]
 		if err != nil || !ok || bad != nil || n < 0 || n > parse.MaxFile {
 			return errors.New("git does not give the files that it has")
 		}
-		content := make([]byte, n+1) // with the line's end behind it
+		content := make([]byte, n+1) // includes the trailing newline
 		if _, err := io.ReadFull(in, content); err != nil {
 			return err
 		}
@@ -194,7 +196,7 @@ func (r *Repository) cat(ctx context.Context, names []string, into map[string][]
 	return nil
 }
 
-// origins finds out where files have their contents from.
+// origins finds the commit and author of each file.
 func (r *Repository) origins(ctx context.Context, commit string, want []file) error {
 	known, open := map[file]origin{}, map[file]bool{}
 	for _, f := range want {
@@ -206,7 +208,7 @@ func (r *Repository) origins(ctx context.Context, commit string, want []file) er
 	}
 	r.known = known
 	err := r.search(ctx, commit, open)
-	if err == nil && len(open) > 0 && r.way == 0 && len(r.ends()) > 0 && r.fetchWith(ctx, append([]string{deeper}, ways[0][1:]...)...) == nil {
+	if err == nil && len(open) > 0 && r.fetchMode == 0 && len(r.shallowCommits()) > 0 && r.fetchWith(ctx, append([]string{deeper}, fetchModes[0][1:]...)...) == nil {
 		err = r.search(ctx, commit, open)
 	}
 	for f := range open {
@@ -215,9 +217,9 @@ func (r *Repository) origins(ctx context.Context, commit string, want []file) er
 	return err
 }
 
-// ends are the commits at which the history that was fetched begins: what they
-// changed cannot be told.
-func (r *Repository) ends() map[string]bool {
+// shallowCommits returns the boundary commits of the fetched history. Their
+// changes are unknown because their parents were not fetched.
+func (r *Repository) shallowCommits() map[string]bool {
 	p, err := os.ReadFile(filepath.Join(r.dir, "shallow"))
 	if err != nil {
 		return nil
@@ -229,16 +231,16 @@ func (r *Repository) ends() map[string]bool {
 	return ends
 }
 
-// errFound ends a command whose answer is known.
+// errFound stops a command early when no more output is needed.
 var errFound = errors.New("found")
 
-// search looks for open files in the history of a commit, newest first: the
-// first commit that made a file what it is. What is found is open no more.
+// search walks the history from commit, newest first, to find the commit that gave
+// each file in open its contents. It deletes the files that it finds from open.
 func (r *Repository) search(ctx context.Context, commit string, open map[file]bool) error {
 	if len(open) == 0 {
 		return nil
 	}
-	h := &history{open: open, known: r.known, ends: r.ends()}
+	h := &history{open: open, known: r.known, ends: r.shallowCommits()}
 	args := []string{"log", "--format=@%H %ae", "--raw", "--no-abbrev", "--no-renames", "-c", "--end-of-options", commit, "--"}
 	if r.address.Path != "" {
 		args = append(args, r.address.Path)
@@ -250,7 +252,7 @@ func (r *Repository) search(ctx context.Context, commit string, open map[file]bo
 	return err
 }
 
-// history reads what git log prints.
+// history parses the output of git log.
 type history struct {
 	rest []byte
 	at   origin
@@ -262,11 +264,11 @@ type history struct {
 	ends  map[string]bool
 }
 
-// mostHistory is how much of the history is read, in bytes.
-const mostHistory = 256 << 20
+// maxHistory is the maximum number of bytes of git log output to read.
+const maxHistory = 256 << 20
 
 func (h *history) Write(p []byte) (int, error) {
-	if h.read += len(p); h.read > mostHistory {
+	if h.read += len(p); h.read > maxHistory {
 		return 0, errFound
 	}
 	h.rest = append(h.rest, p...)
@@ -283,14 +285,14 @@ func (h *history) Write(p []byte) (int, error) {
 }
 
 func (h *history) end() error {
-	if len(h.open) == 0 || h.read > mostHistory { // then the rest is not known
+	if len(h.open) == 0 || h.read > maxHistory { // past the limit, the remaining origins stay unknown
 		return errFound
 	}
 	return nil
 }
 
-// line takes "@COMMIT ADDRESS", ":… OBJECT STATUS\tPATH" of a commit, or
-// "::… OBJECT STATUS\tPATH" of a merge.
+// line parses "@COMMIT ADDRESS", ":… OBJECT STATUS\tPATH" for a commit, or "::…
+// OBJECT STATUS\tPATH" for a merge.
 func (h *history) line(text string) {
 	if commit, author, ok := strings.Cut(strings.TrimPrefix(text, "@"), " "); ok && strings.HasPrefix(text, "@") {
 		h.at, h.skip = origin{commit, mailOf(author)}, h.ends[commit]

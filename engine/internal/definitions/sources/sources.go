@@ -1,15 +1,14 @@
-// Package sources brings definitions into force from where they are kept:
-// folders, and branches of Git repositories.
+// Package sources applies definitions from folders and Git branches.
 //
-// A source owns what came from it. What is put there comes into force, what is
-// taken away from there is removed, and nobody else replaces or removes it
-// (package definitions). What cannot be read changes nothing: a bad document
-// keeps the one before it in force, a source that does not answer keeps all of
-// them, and both are told once. A source that is empty removes nothing.
+// A source owns its documents. Those added to it become active, those deleted from
+// it are removed, and nothing else can replace or remove them (see package
+// definitions). Unreadable input changes nothing: an invalid document leaves its
+// previous version active, an unreachable source leaves all of its documents
+// active, and each is reported once. An empty source removes nothing.
 //
-// Several engines may have copies of a folder, of which one engine at a time
-// watches its own. The copy that it finds when it begins is no change: it counts
-// when it has changed since the definitions in force came from another copy.
+// Several engines may have copies of a folder, but only one at a time watches its
+// copy. The copy that an engine finds when it starts watching is applied only if
+// it has changed since the active definitions were applied from another copy.
 package sources
 
 import (
@@ -31,11 +30,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Options say where definitions come from.
+// Options configures the sources of definitions.
 type Options struct {
 	Places  []string // paths of folders, and addresses of Git repositories
 	Poll    time.Duration
-	Cache   string // a directory for copies of repositories
+	Cache   string // directory for repository clones
 	Alone   bool   // no other engine can have copies of the folders
 	Service *service.Service
 	Store   *definitions.Store
@@ -48,46 +47,47 @@ type Sources struct {
 	list []*source
 
 	mu     sync.Mutex
-	differ []string // folders whose copies here are not what is in force
+	differ []string // folders whose local copies differ from the active definitions
 }
 
-// source is one of them. One goroutine at a time uses it, except for status.
+// source is a watched folder or branch. Only status is safe for concurrent use.
 type source struct {
-	name  string
-	place place
-	poke  chan struct{}
+	name    string
+	backend backend
+	poke    chan struct{}
 
-	last   held               // what was found there last
-	old    string             // stands for a copy that does not count until it changes
-	memory definitions.Memory // what was told of it, over restarts
-	at     string             // the catalog that last was laid over, where it had problems
-	owner  string             // of the installation, when it was put in force last
-	log    string             // the error that was logged last
+	last         snapshot           // the latest snapshot
+	stalePrint   string             // fingerprint of a stale copy that is ignored until it changes
+	memory       definitions.Memory // what was reported; persists across restarts
+	retryCatalog string             // digest of the catalog when last had problems; retry when it changes
+	owner        string             // the installation's owner at the last apply
+	log          string             // the error that was logged last
 
 	mu     sync.Mutex
 	status events.DefinitionSource
 }
 
-// held is what a place held at a moment.
-type held struct {
+// snapshot is the contents of a source at one point in time.
+type snapshot struct {
 	service.Delivery
 
-	print   string    // of a folder: stands for all that it held
-	changed time.Time // of a folder: when that was put there
+	fingerprint string    // folders only: hash of the contents
+	changed     time.Time // folders only: when the contents last changed
 }
 
-// place is a folder or a branch.
-type place interface {
-	// look gives what is there now, nil where that is what it was before, or is
-	// not sure yet. The first look is always sure.
-	look(ctx context.Context, first bool) (*held, error)
-	// every is how long to wait between looks.
-	every() time.Duration
-	// near says that it is on this host: a start waits for it and fails without it.
-	near() bool
+// backend is a folder or a Git branch.
+type backend interface {
+	// check returns the current contents, or nil if they are unchanged or not yet
+	// stable. The first check does not wait for them to be stable.
+	check(ctx context.Context, first bool) (*snapshot, error)
+	// pollInterval is the time between checks.
+	pollInterval() time.Duration
+	// isLocal reports whether the source is on this host. Startup waits for a local
+	// source and fails if it is unreadable.
+	isLocal() bool
 }
 
-// New reads where definitions come from; it looks nowhere yet.
+// New parses the configured sources. It does not read them.
 func New(o Options) (*Sources, error) {
 	s := &Sources{o: o}
 	for _, text := range o.Places {
@@ -112,7 +112,7 @@ func (s *Sources) newSource(text string) (*source, error) {
 		if err != nil {
 			return nil, fmt.Errorf("definitions in %w", err)
 		}
-		src.name, src.place = address.String(), openRepository(address, s.o.Cache, s.o.Poll)
+		src.name, src.backend = address.String(), openRepository(address, s.o.Cache, s.o.Poll)
 	} else if strings.Contains(text, "://") {
 		return nil, fmt.Errorf("definitions in %w", noAddress(text))
 	} else {
@@ -120,29 +120,28 @@ func (s *Sources) newSource(text string) (*source, error) {
 		if err != nil {
 			return nil, fmt.Errorf("definitions in %s: %w", text, err)
 		}
-		src.name, src.place = "folder:"+dir, newFolder(text)
+		src.name, src.backend = "folder:"+dir, newFolder(text)
 	}
 	src.status.Source = src.name
 	return src, nil
 }
 
-// Poke makes the sources that are Git repositories be looked at at once, and
-// gives how many these are.
+// Poke triggers an immediate check of all Git sources and returns their number.
 func (s *Sources) Poke() (n int) {
 	for _, src := range s.list {
-		if src.place.near() {
+		if src.backend.isLocal() {
 			continue
 		}
 		n++
 		select {
 		case src.poke <- struct{}{}:
-		default: // it is about to be looked at
+		default: // a check is already pending
 		}
 	}
 	return n
 }
 
-// Names gives the names of the sources, as they stand in origins.
+// Names returns the names of the sources as they appear in origins.
 func (s *Sources) Names() []string {
 	names := make([]string, len(s.list))
 	for i, src := range s.list {
@@ -151,7 +150,7 @@ func (s *Sources) Names() []string {
 	return names
 }
 
-// Status tells of every source how it is.
+// Status returns the status of each source.
 func (s *Sources) Status() []events.DefinitionSource {
 	var all []events.DefinitionSource
 	for _, src := range s.list {
@@ -162,15 +161,15 @@ func (s *Sources) Status() []events.DefinitionSource {
 	return all
 }
 
-// firstLook is how long a start waits for a repository of which nothing is in
-// force yet.
-const firstLook = 10 * time.Second
+// firstFetchTimeout is how long startup waits for a repository that has no active
+// definitions yet.
+const firstFetchTimeout = 10 * time.Second
 
-// Start looks at every source once. A folder that cannot be read is an error.
-// A repository that does not answer is none, and of one from which something
-// is in force nobody waits for the answer.
+// Start checks every source once. An unreadable folder is an error, but an
+// unreachable repository is not. Start does not wait for a repository that already
+// has active definitions.
 func (s *Sources) Start(ctx context.Context) error {
-	if err := s.own(ctx); err != nil {
+	if err := s.claimOwnership(ctx); err != nil {
 		return err
 	}
 	for _, src := range s.list {
@@ -179,15 +178,15 @@ func (s *Sources) Start(ctx context.Context) error {
 			return err
 		}
 		src.memory = memory
-		if src.place.near() {
-			if err := s.visit(ctx, src, true); err != nil {
+		if src.backend.isLocal() {
+			if err := s.syncSource(ctx, src, true); err != nil {
 				return fmt.Errorf("definitions in %s: %w", strings.TrimPrefix(src.name, "folder:"), err)
 			}
 			continue
 		}
 		if !s.hasSome(src.name) {
-			first, cancel := context.WithTimeout(ctx, firstLook)
-			s.visit(first, src, true) // what is wrong is told
+			first, cancel := context.WithTimeout(ctx, firstFetchTimeout)
+			s.syncSource(first, src, true) // syncSource reports its own errors
 			cancel()
 		}
 		src.poke <- struct{}{}
@@ -195,11 +194,12 @@ func (s *Sources) Start(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// own finds out whether the installation belongs to one of the sources from now
-// on: to the first one where it is new, and to a folder that is watched alone
-// where it had no source, or a folder that is not watched any more. Other
-// engines may watch others, so there only an administrator says that it moved.
-func (s *Sources) own(ctx context.Context) error {
+// claimOwnership makes the first source the owner of a new installation. It also
+// makes a folder the owner if it is the only source and the previous owner was no
+// source or a folder that is no longer watched. That requires Options.Alone: other
+// engines may watch other folders, so with several engines only an administrator
+// can move ownership.
+func (s *Sources) claimOwnership(ctx context.Context) error {
 	if !s.mayOwn() {
 		return nil
 	}
@@ -212,15 +212,15 @@ func (s *Sources) mayOwn() bool {
 		return false
 	}
 	isNew := owner == definitions.ByHand && len(s.o.Store.List().Definitions) == 0
-	return isNew || s.o.Alone && len(s.list) == 1 && s.list[0].place.near() && (owner == definitions.ByHand || strings.HasPrefix(owner, "folder:"))
+	return isNew || s.o.Alone && len(s.list) == 1 && s.list[0].backend.isLocal() && (owner == definitions.ByHand || strings.HasPrefix(owner, "folder:"))
 }
 
-// hasSome reports whether something of a source is in force.
+// hasSome reports whether a source has any active definitions.
 func (s *Sources) hasSome(source string) bool {
 	return slices.ContainsFunc(s.o.Store.List().Definitions, func(d events.Definition) bool { return d.Source == source })
 }
 
-// Run looks again and again until ctx ends.
+// Run polls the sources until ctx is done.
 func (s *Sources) Run(ctx context.Context) {
 	var work sync.WaitGroup
 	for _, src := range s.list {
@@ -232,37 +232,37 @@ func (s *Sources) Run(ctx context.Context) {
 func (s *Sources) follow(ctx context.Context, src *source) {
 	for {
 		select {
-		case <-time.After(src.place.every()):
+		case <-time.After(src.backend.pollInterval()):
 		case <-src.poke:
 		case <-ctx.Done():
 			return
 		}
-		s.visit(ctx, src, false)
+		s.syncSource(ctx, src, false)
 	}
 }
 
-// visit looks at a source and puts in force what is there. What was refused is
-// tried again when something else has come into force: it may be good now.
-func (s *Sources) visit(ctx context.Context, src *source, first bool) error {
-	now, err := src.place.look(ctx, first)
+// syncSource checks a source and applies its contents. Rejected documents are
+// retried when the active definitions change, because they may now be valid.
+func (s *Sources) syncSource(ctx context.Context, src *source, first bool) error {
+	now, err := src.backend.check(ctx, first)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		if first && src.place.near() {
-			src.log = err.Error() // whoever waits for the start tells it
+		if first && src.backend.isLocal() {
+			src.log = err.Error() // the caller of Start reports it
 		}
 		s.unreachable(ctx, src, err)
 		return err
 	}
-	if now != nil && s.older(src, now, first) {
+	if now != nil && s.isStaleCopy(src, now, first) {
 		now = nil
 	}
 	if now != nil {
 		src.last = *now
 	}
 	src.set(func(st *events.DefinitionSource) { st.Error, st.Since = "", nil })
-	again := src.at != "" && src.at != s.o.Store.Current().Digest || src.owner != s.o.Store.Owner() && len(src.last.Files) > 0
+	again := src.retryCatalog != "" && src.retryCatalog != s.o.Store.Current().Digest || src.owner != s.o.Store.Owner() && len(src.last.Files) > 0
 	if now == nil && !again {
 		m := src.memory
 		m.Unreachable = false
@@ -270,8 +270,8 @@ func (s *Sources) visit(ctx context.Context, src *source, first bool) error {
 		return nil
 	}
 	if err := s.deliver(ctx, src); err != nil {
-		src.at = "not stored" // the next visit tries again
-		if ctx.Err() == nil { // else another engine watches from now on
+		src.retryCatalog = "not stored" // the next sync retries
+		if ctx.Err() == nil {           // otherwise another engine takes over watching
 			s.o.Log.Error("could not apply definitions", "source", src.name, "error", err)
 		}
 		return err
@@ -279,21 +279,21 @@ func (s *Sources) visit(ctx context.Context, src *source, first bool) error {
 	return nil
 }
 
-// deliver puts in force what a source holds, and tells what came of it.
+// deliver applies the latest snapshot of a source and reports the result.
 func (s *Sources) deliver(ctx context.Context, src *source) error {
 	l, told := src.last, ""
 	l.By, l.Source = src.name, src.name
-	l.Tell = func(problems []string) bool { return tellOf(l.Commit, problems) != src.memory.Told }
+	l.Tell = func(problems []string) bool { return problemsDigest(l.Commit, problems) != src.memory.Told }
 	src.owner = s.o.Store.Owner()
 	applied, err := s.o.Service.Apply(ctx, l.Delivery)
 	if err != nil {
 		return err
 	}
 	problems := service.Serious(applied)
-	src.at = ""
+	src.retryCatalog = ""
 	if len(problems) > 0 {
-		told = tellOf(l.Commit, problems)
-		src.at = s.o.Store.Current().Digest
+		told = problemsDigest(l.Commit, problems)
+		src.retryCatalog = s.o.Store.Current().Digest
 	}
 	changed := 0
 	for _, d := range applied.Definitions {
@@ -314,7 +314,7 @@ func (s *Sources) deliver(ctx context.Context, src *source) error {
 			st.Problem = problems[0]
 		}
 	})
-	m := definitions.Memory{Told: told, Commit: l.Commit, Print: l.print, At: src.memory.At}
+	m := definitions.Memory{Told: told, Commit: l.Commit, Print: l.fingerprint, At: src.memory.At}
 	if m.Print != src.memory.Print {
 		m.At = time.Now().UnixMilli()
 	}
@@ -322,8 +322,8 @@ func (s *Sources) deliver(ctx context.Context, src *source) error {
 	return nil
 }
 
-// unreachable notes that a source cannot be read. It is told once, until it
-// can be read again; each new reason is logged.
+// unreachable records that a source cannot be read. It emits one event per outage
+// and logs each new error.
 func (s *Sources) unreachable(ctx context.Context, src *source, err error) {
 	if text := err.Error(); text != src.log {
 		src.log = text
@@ -339,7 +339,7 @@ func (s *Sources) unreachable(ctx context.Context, src *source, err error) {
 	s.remember(ctx, src, m)
 }
 
-// remember stores what was told, and tells when a source is good again.
+// remember stores what was reported and emits an event when a source recovers.
 func (s *Sources) remember(ctx context.Context, src *source, m definitions.Memory) {
 	before := src.memory
 	if m == before {
@@ -352,7 +352,7 @@ func (s *Sources) remember(ctx context.Context, src *source, m definitions.Memor
 		src.log = ""
 	}
 	src.memory = m
-	// Also when the end has come meanwhile: else it would be told once more.
+	// Store even if ctx is canceled, or the same state would be reported again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if err := s.o.Store.Remember(ctx, src.name, m); err != nil {
@@ -366,13 +366,13 @@ func (src *source) set(change func(*events.DefinitionSource)) {
 	change(&src.status)
 }
 
-// tellOf stands for problems of a commit, or of what is in a folder.
-func tellOf(commit string, problems []string) string {
+// problemsDigest hashes the problems of a commit or folder.
+func problemsDigest(commit string, problems []string) string {
 	return digestOf(append([]string{commit}, problems...))
 }
 
 func digestOf(parts []string) string {
-	p, _ := json.Marshal(parts) // texts always encode
+	p, _ := json.Marshal(parts) // encoding strings never fails
 	sum := sha256.Sum256(p)
 	return hex.EncodeToString(sum[:])
 }

@@ -18,20 +18,20 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// stand is a real engine that an administrator asks.
-type stand struct {
+// testEngine is a real engine that tests query as an administrator.
+type testEngine struct {
 	*testing.T
 	o     engine.Options
 	admin *nats.Conn
-	seen  map[string]uint64 // by type, the cursor of the events that were waited for
+	seen  map[string]uint64 // cursor of the last awaited event, by type
 	info  events.ServerInfo
 	stop  func()
 }
 
-// patience is how long anything may take on a busy machine.
-const patience = time.Minute
+// waitTimeout is generous enough for a busy machine.
+const waitTimeout = time.Minute
 
-func start(t *testing.T, o engine.Options) *stand {
+func start(t *testing.T, o engine.Options) *testEngine {
 	t.Helper()
 	if o.Dir == "" {
 		o.Dir = t.TempDir()
@@ -40,13 +40,13 @@ func start(t *testing.T, o engine.Options) *stand {
 		o.HTTP = "none"
 	}
 	o.Listen, o.Sync, o.Owned = "127.0.0.1:0", "lazy", true
-	s := &stand{T: t, o: o, seen: map[string]uint64{}}
+	s := &testEngine{T: t, o: o, seen: map[string]uint64{}}
 	t.Cleanup(func() { s.stop() })
 	s.run()
 	return s
 }
 
-func (s *stand) run() {
+func (s *testEngine) run() {
 	s.Helper()
 	e, err := engine.New(s.o)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *stand) run() {
 	case err := <-ended:
 		once = true
 		s.Fatal(err)
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		s.Fatal("the engine does not get ready")
 	}
 	s.info = e.Info()
@@ -85,21 +85,21 @@ func (s *stand) run() {
 	s.Cleanup(s.admin.Close)
 }
 
-// restart stops the engine and starts it again on what it stored.
-func (s *stand) restart() {
+// restart restarts the engine with its stored data.
+func (s *testEngine) restart() {
 	s.Helper()
 	s.stop()
 	s.admin.Close()
 	s.run()
 }
 
-func ask[T any](s *stand, verb string, request any) (out T) {
+func ask[T any](s *testEngine, verb string, request any) (out T) {
 	s.Helper()
 	p, err := json.Marshal(request)
 	if err != nil {
 		s.Fatal(err)
 	}
-	m, err := s.admin.Request(events.AdminSubject("admin", verb), p, patience)
+	m, err := s.admin.Request(events.AdminSubject("admin", verb), p, waitTimeout)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -113,11 +113,10 @@ func ask[T any](s *stand, verb string, request any) (out T) {
 	return out
 }
 
-// told waits for an event of a type that came after those of its type that
-// were waited for before.
-func (s *stand) told(typ string) *events.Happening {
+// waitForEvent waits for the next event of a type that has not been awaited yet.
+func (s *testEngine) waitForEvent(typ string) *events.Happening {
 	s.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); {
 		page := ask[events.EventPage](s, events.VerbEvents, events.ReadEvents{After: s.seen[typ], Types: []string{typ}, Limit: 1, Wait: 5000})
 		s.seen[typ] = page.Next
 		if len(page.Events) == 0 {
@@ -133,8 +132,8 @@ func (s *stand) told(typ string) *events.Happening {
 	return nil
 }
 
-// tellings counts the events of a type from the beginning.
-func (s *stand) tellings(typ string) int {
+// countEvents counts all events of a type.
+func (s *testEngine) countEvents(typ string) int {
 	s.Helper()
 	n, after := 0, uint64(0)
 	for {
@@ -147,12 +146,12 @@ func (s *stand) tellings(typ string) int {
 	}
 }
 
-func (s *stand) definitions() []events.Definition {
+func (s *testEngine) definitions() []events.Definition {
 	s.Helper()
 	return ask[events.Definitions](s, events.VerbDefinitions, nil).Definitions
 }
 
-func (s *stand) names() string {
+func (s *testEngine) names() string {
 	s.Helper()
 	var names []string
 	for _, d := range s.definitions() {
@@ -162,14 +161,14 @@ func (s *stand) names() string {
 	return strings.Join(names, " ")
 }
 
-func (s *stand) want(what, got, want string) {
+func (s *testEngine) want(what, got, want string) {
 	s.Helper()
 	if got != want {
 		s.Errorf("%s: got %q, want %q", what, got, want)
 	}
 }
 
-// workflow is one that does nothing; text makes it another.
+// workflow returns a no-op workflow. Changing text changes its digest.
 func workflow(name, text string) string {
 	return fmt.Sprintf("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: %s, description: %q}\nspec:\n  initial: z\n  states:\n    z: {final: succeeded}\n", name, text)
 }
@@ -181,7 +180,7 @@ func write(t *testing.T, dir, name, text string) {
 	}
 }
 
-func TestAFolderOwnsWhatCameFromIt(t *testing.T) {
+func TestFolder_OwnsItsDefinitions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write(t, dir, "one.yaml", workflow("one", ""))
@@ -191,30 +190,30 @@ func TestAFolderOwnsWhatCameFromIt(t *testing.T) {
 	if d := s.definitions()[0]; d.Source != "folder:"+dir || d.File != filepath.ToSlash(dir)+"/one.yaml" {
 		t.Errorf("it came from %+v", d)
 	}
-	s.told(events.DefinitionApplied)
+	s.waitForEvent(events.DefinitionApplied)
 	ask[events.Applied](s, events.VerbApply, events.Apply{ID: "1", Source: "by hand", Files: []events.SourceFile{{Name: "x.yaml", Content: workflow("three", "")}}})
-	s.told(events.DefinitionApplied)
+	s.waitForEvent(events.DefinitionApplied)
 
 	write(t, dir, "one.yaml", workflow("one", "changed"))
-	s.want("what was changed", shown(s.told(events.DefinitionApplied)), "Workflow/one")
+	s.want("what was changed", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
 	if err := os.Remove(filepath.Join(dir, "two.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	s.want("what was removed", shown(s.told(events.DefinitionRemoved)), "Workflow/two")
+	s.want("what was removed", shown(s.waitForEvent(events.DefinitionRemoved)), "Workflow/two")
 	s.want("afterwards", s.names(), "one three")
 
-	// what is taken away while nobody looks is found missing at the next start
+	// Files deleted while the engine is down are detected at the next start.
 	s.stop()
 	write(t, dir, "four.yaml", workflow("four", ""))
 	if err := os.Remove(filepath.Join(dir, "one.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	s.restart()
-	s.want("what was removed meanwhile", shown(s.told(events.DefinitionRemoved)), "Workflow/one")
+	s.want("what was removed meanwhile", shown(s.waitForEvent(events.DefinitionRemoved)), "Workflow/one")
 	s.want("after a restart", s.names(), "four three")
 }
 
-// shown names the definitions of an event, without their digests.
+// shown lists the definitions in an event, without their digests.
 func shown(h *events.Happening) string {
 	var names []string
 	for _, d := range h.Definitions {
@@ -224,7 +223,7 @@ func shown(h *events.Happening) string {
 	return strings.Join(names, " ")
 }
 
-func TestABadFileOfAFolderIsToldOnceAndSoIsThatItIsGoodAgain(t *testing.T) {
+func TestFolder_ReportsErrorAndRecoveryOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	good := workflow("one", "")
@@ -232,7 +231,7 @@ func TestABadFileOfAFolderIsToldOnceAndSoIsThatItIsGoodAgain(t *testing.T) {
 	write(t, dir, "two.yaml", workflow("two", ""))
 	s := start(t, engine.Options{Workflows: []string{dir}})
 	write(t, dir, "one.yaml", good[:len(good)-30])
-	if h := s.told(events.DefinitionRefused); h.By != "folder:"+dir || len(h.Reasons) == 0 {
+	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+dir || len(h.Reasons) == 0 {
 		t.Errorf("told %+v", h)
 	}
 	s.want("while one is half written", s.names(), "one two")
@@ -241,25 +240,25 @@ func TestABadFileOfAFolderIsToldOnceAndSoIsThatItIsGoodAgain(t *testing.T) {
 		t.Errorf("the source is %+v", src)
 	}
 	write(t, dir, "one.yaml", good)
-	s.told(events.DefinitionRecovered)
-	if n := s.tellings(events.DefinitionRefused); n != 1 {
+	s.waitForEvent(events.DefinitionRecovered)
+	if n := s.countEvents(events.DefinitionRefused); n != 1 {
 		t.Errorf("it was told %d times", n)
 	}
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	s.told(events.DefinitionUnreachable)
+	s.waitForEvent(events.DefinitionUnreachable)
 	if src := s.sources()[0]; src.Error == "" || src.Since == nil {
 		t.Errorf("the source is %+v", src)
 	}
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
-	s.told(events.DefinitionRecovered)
+	s.waitForEvent(events.DefinitionRecovered)
 	s.want("in the end", s.names(), "one two")
 }
 
-func (s *stand) sources() []events.DefinitionSource {
+func (s *testEngine) sources() []events.DefinitionSource {
 	s.Helper()
 	return ask[events.ServerInfo](s, events.VerbServer, nil).Sources
 }
