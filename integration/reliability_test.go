@@ -98,7 +98,7 @@ var promises = map[string]map[string]string{
 		"integration":                      "TestDamagedFilesStopWhatTheyTouchAndNothingElse TestATailThatIsLostWithLazySyncStopsWhatItTouches",
 	},
 	"I20": {
-		"engine/internal/index":     "TestARunTakesLittleMemory",
+		"engine/internal/index":     "TestMemoryPerRun",
 		"engine/internal/partition": "TestADeadlineTakesLittleMemory TestARunWithALongRecordKeepsNoOtherFromGoingOn TestACommandThatIsTooLargeIsRefusedAndItsRunGoesOn TestACommandThatTheCoreCannotTakeIsAnsweredAndStopsNobody",
 		"engine/internal/service":   "TestALongRecordComesInPages",
 	},

@@ -1,13 +1,13 @@
-// Package index is what people ask for and no decision needs: an index
-// of the runs, the environments, who waits, and which runs listen for events.
-// It is told of every record: by the owner, as it stores it, where there is one
-// engine, and by what follows the log where there are several. A record that is
-// no newer than what it knows changes nothing. It holds nothing that the record
-// does not.
+// Package index is a read model for user queries; no decision depends on it. It
+// indexes runs, environments, runs that wait for people, and runs that listen for
+// events. It observes every record: from the partition owner as it is stored if
+// there is one engine, or from the log follower if there are several. A record
+// that is not newer than the indexed state changes nothing. Everything in the
+// index is derived from records.
 //
-// A run takes about 50 bytes, whether it goes on, waits or has ended: what
-// finds it, what a list is filtered and ordered by, and no more. What else is
-// shown of it is read from its last record.
+// Each run takes about 50 bytes, whether it is running, waiting or finished: only
+// the fields needed to find, filter and sort it. Other details are read from its
+// last record.
 package index
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Index holds a line for each run and the state of each environment.
+// Index holds a summary of each run and the state of each environment.
 type Index struct {
 	mu        sync.RWMutex
 	runs      *runs
@@ -34,35 +34,36 @@ type Index struct {
 	marks     map[string]marks // by digest
 	marked    atomic.Int64     // how many digests have marks
 	listeners *listeners
-	schedules map[string]bool // identities of all that ever were
+	schedules map[string]bool // IDs of all schedules ever observed
 	last      map[int]uint64  // sequence of the last record by partition
 	watch     map[chan struct{}]bool
-	flagged   atomic.Uint64 // grows with each record of a flag
+	flagged   atomic.Uint64 // incremented for each flag record
 }
 
-// environment is one after its v-th record.
+// environment is the state of an environment after its v-th record.
 type environment struct {
 	v     int64
 	state *env.Environment
 }
 
-// Page is a part of a list of runs.
+// Page is one page of a list of runs.
 type Page struct {
 	Lines []Line
 	Next  string // the cursor of the next page, if there is one
 }
 
-// New makes an empty index.
+// New returns an empty index.
 func New() *Index {
 	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
 }
 
-// Observe takes an aggregate after a record; it is an partition.Observer.
+// Observe indexes the state of an aggregate after a record. It is a
+// partition.Observer.
 func (x *Index) Observe(e partition.Entry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	vp := events.Partition(e.Aggregate, e.ID)
-	x.last[vp] = max(x.last[vp], e.Seq)
+	partitionID := events.Partition(e.Aggregate, e.ID)
+	x.last[partitionID] = max(x.last[partitionID], e.Seq)
 	switch e.Aggregate {
 	case record.Run:
 		if x.runs.observe(e) {
@@ -88,23 +89,23 @@ func (x *Index) Observe(e partition.Entry) {
 	}
 }
 
-// Children gives the runs that a run has started, as far as they were seen.
+// Children returns the observed child runs of a run.
 func (x *Index) Children(id string) []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.runs.of(id)
+	return x.runs.childrenOf(id)
 }
 
-// Schedules gives the identities of all schedules that ever were, in order.
+// Schedules returns the sorted IDs of all schedules ever observed.
 func (x *Index) Schedules() []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return slices.Sorted(maps.Keys(x.schedules))
 }
 
-// sorted locks the index for reading, with the runs in order: at a start they
-// come by their last record, not by their first.
-func (x *Index) sorted() {
+// rlockSorted sorts the runs if needed and returns with the read lock held. At
+// startup, runs arrive in the order of their last record, not their first.
+func (x *Index) rlockSorted() {
 	for {
 		x.mu.RLock()
 		if !x.runs.unsorted {
@@ -119,14 +120,15 @@ func (x *Index) sorted() {
 	}
 }
 
-// Last gives the sequence of the last record of each partition.
+// Last returns the sequence number of the last record of each partition.
 func (x *Index) Last() map[int]uint64 {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return maps.Clone(x.last)
 }
 
-// Changed gives a channel that gets a value after changes, and its end.
+// Changed returns a channel that is signaled after changes, and a function that
+// unsubscribes.
 func (x *Index) Changed() (<-chan struct{}, func()) {
 	ch := make(chan struct{}, 1)
 	x.mu.Lock()
@@ -139,8 +141,8 @@ func (x *Index) Changed() (<-chan struct{}, func()) {
 	}
 }
 
-// Resolve finds the run whose id is or begins with prefix. It gives "" with
-// the number of runs that fit when that is not one.
+// Resolve finds the run whose ID equals or starts with prefix. Unless exactly one
+// run matches, it returns "" and the number of matches.
 func (x *Index) Resolve(prefix string) (id string, fits int) {
 	if prefix == "" {
 		return "", 0
@@ -153,20 +155,20 @@ func (x *Index) Resolve(prefix string) (id string, fits int) {
 	return id, 1
 }
 
-// Environment gives the state of an environment, nil when nothing has used it.
+// Environment returns the state of an environment, or nil if it was never used.
 func (x *Index) Environment(name string) *env.Environment {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return x.envs[name].state
 }
 
-// Listening gives the runs that listen for an event, a CloudEvent in JSON, in
-// order; not nil when there are none.
+// Listening returns the sorted IDs of the runs that listen for event, a CloudEvent
+// in JSON. The result is never nil.
 func (x *Index) Listening(event []byte) []string {
-	return x.listeners.to(event)
+	return x.listeners.matching(event)
 }
 
-// Run gives the line of a run.
+// Run returns the summary of a run.
 func (x *Index) Run(id string) (Line, bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -185,12 +187,12 @@ func (x *Index) Has(id string) bool {
 	return ok
 }
 
-// Flagged changes when the state of a flag does. Who asks need not wait for
-// whoever reads or writes the index.
+// Flagged returns a counter that changes whenever the state of a flag does. It
+// takes no lock.
 func (x *Index) Flagged() uint64 { return x.flagged.Load() }
 
-// Environments gives the names by which all environments are known that are
-// defined or were used, sorted.
+// Environments returns the sorted original names of all environments that are
+// defined or were used.
 func (x *Index) Environments(cat *workflows.Catalog) []string {
 	return slices.DeleteFunc(x.Places(cat), func(name string) bool {
 		_, _, flag := workflows.CutFlagPlace(name)
@@ -198,8 +200,8 @@ func (x *Index) Environments(cat *workflows.Catalog) []string {
 	})
 }
 
-// Places gives the environments and the places of flags in them, sorted: all
-// that has a lock.
+// Places returns the sorted names of everything that has a lock: environments, and
+// flags in environments.
 func (x *Index) Places(cat *workflows.Catalog) []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -211,28 +213,28 @@ func (x *Index) Places(cat *workflows.Catalog) []string {
 	return slices.Compact(names)
 }
 
-// Counts gives the number of runs and of those that wait for people.
+// Counts returns the total number of runs and the number that wait for people.
 func (x *Index) Counts() (all, waiting int) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return int(x.runs.n), x.runs.waiting
 }
 
-// maxUntold is how many runs Untold names.
+// maxUntold is the maximum number of runs that Untold returns.
 const maxUntold = 10
 
-// Untold names the newest runs of which a message was not delivered, of those
-// that were started since then.
+// Untold returns the newest runs started since the given time that have an
+// undelivered notification.
 func (x *Index) Untold(since time.Time) []string {
-	x.sorted()
+	x.rlockSorted()
 	defer x.mu.RUnlock()
-	return x.runs.untoldSince(since, maxUntold)
+	return x.runs.undeliveredSince(since, maxUntold)
 }
 
-// OldestWaiting is when the oldest run was started that waits for people; zero
-// when none does.
+// OldestWaiting returns the start time of the oldest run that waits for people, or
+// the zero time if there is none.
 func (x *Index) OldestWaiting() time.Time {
-	x.sorted()
+	x.rlockSorted()
 	defer x.mu.RUnlock()
 	if x.runs.waiting == 0 {
 		return time.Time{}
@@ -245,17 +247,17 @@ func (x *Index) OldestWaiting() time.Time {
 	return time.Time{}
 }
 
-// List gives a page of the runs of workflows that may be seen, newest first.
-// The cursor is the id of the last run of the page before.
+// List returns a page of runs, newest first, of the workflows that may allows. The
+// cursor is the ID of the last run on the previous page.
 func (x *Index) List(q events.ListRuns, may func(workflow string) bool) Page {
-	x.sorted()
+	x.rlockSorted()
 	defer x.mu.RUnlock()
 	return x.runs.list(q, may, func(p phase) bool {
 		return (q.Status == "" || p.status == q.Status || p.outcome == q.Status) && (!q.Mine || p.status == run.StatusWaiting)
 	})
 }
 
-// All goes through the runs with a status, the newest first.
+// All iterates over the runs with the given status, newest first.
 func (x *Index) All(status string) iter.Seq[Line] {
 	return func(yield func(Line) bool) {
 		for q := (events.ListRuns{Status: status, Limit: 1000}); ; {
@@ -272,15 +274,16 @@ func (x *Index) All(status string) iter.Seq[Line] {
 	}
 }
 
-// Reviews gives a page of the runs with broken glass that waits for a review,
-// newest first.
+// Reviews returns a page of the runs with an emergency override that awaits
+// review, newest first.
 func (x *Index) Reviews(q events.ListReviews) Page {
-	x.sorted()
+	x.rlockSorted()
 	defer x.mu.RUnlock()
 	return x.runs.list(events.ListRuns{Limit: q.Limit, Cursor: q.Cursor}, func(string) bool { return true }, func(p phase) bool { return p.review != "" })
 }
 
-// LateReviews is the number of runs with broken glass that nobody has reviewed in time.
+// LateReviews returns the number of runs with an emergency override whose review
+// is overdue.
 func (x *Index) LateReviews() int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

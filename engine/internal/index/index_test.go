@@ -18,12 +18,12 @@ func observe(x *index.Index, id, workflow, phase string, started int64, v int64)
 	x.Observe(partition.Entry{Aggregate: record.Run, ID: id, V: v, Seq: uint64(started), Summary: s.Summary()})
 }
 
-func TestRunsAreListedNewestFirstInPagesWithoutGapOrRepeat(t *testing.T) {
+func TestList_PaginatesNewestFirst(t *testing.T) {
 	x := index.New()
-	for _, i := range []int{3, 1, 7, 5, 2, 6, 4} { // read from the record in any order
+	for _, i := range []int{3, 1, 7, 5, 2, 6, 4} { // records are read in any order
 		observe(x, fmt.Sprintf("run%d", i), "w", "running", int64(i), 1)
 	}
-	observe(x, "run7", "w", "done", 7, 2) // a later record changes the line, not its place
+	observe(x, "run7", "w", "done", 7, 2) // a later record changes the summary but not its position
 	var got []string
 	q := events.ListRuns{Limit: 3}
 	for {
@@ -43,16 +43,15 @@ func TestRunsAreListedNewestFirstInPagesWithoutGapOrRepeat(t *testing.T) {
 	}
 }
 
-// TestAnIndexOfManyRunsIsMadeInAnyOrder takes for ever when each run that is
-// older than the others moves them all.
-func TestAnIndexOfManyRunsIsMadeInAnyOrder(t *testing.T) {
+// This test would be very slow if inserting an older run shifted all the others.
+func TestObserve_ManyRunsOutOfOrder(t *testing.T) {
 	const n = 60_000
 	x := index.New()
 	for i := range n {
-		at := (i*7919)%n + 1 // each once, in no order
+		at := (i*7919)%n + 1 // each once, shuffled
 		observe(x, fmt.Sprintf("run%06d", at), "w", "running", int64(at), 1)
 	}
-	for i := range 2 * 50 { // and goes on as ever
+	for i := range 2 * 50 { // later inserts still work
 		observe(x, fmt.Sprintf("run%06d", n+1+(i^1)), "w", "running", int64(n+1+(i^1)), 1)
 		q := events.ListRuns{Limit: -1}
 		if page := x.List(q, everything); len(page.Lines) != 50 {
@@ -78,7 +77,7 @@ func TestAnIndexOfManyRunsIsMadeInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestAListIsFilteredByWorkflowStatusAndOutcome(t *testing.T) {
+func TestList_FiltersByWorkflowStatusAndOutcome(t *testing.T) {
 	x := index.New()
 	observe(x, "a", "w1", "done", 1, 1)
 	observe(x, "b", "w1", "running", 2, 1)
@@ -98,7 +97,7 @@ func TestAListIsFilteredByWorkflowStatusAndOutcome(t *testing.T) {
 	}
 }
 
-func TestARunIsFoundByAPrefixThatFitsOnlyOne(t *testing.T) {
+func TestResolve_UniquePrefix(t *testing.T) {
 	x := index.New()
 	observe(x, "abc1", "w", "running", 1, 1)
 	observe(x, "abc2", "w", "running", 2, 1)
@@ -115,7 +114,7 @@ func TestARunIsFoundByAPrefixThatFitsOnlyOne(t *testing.T) {
 
 func everything(string) bool { return true }
 
-func TestRunsThatMayNotBeSeenAreNotListed(t *testing.T) {
+func TestList_OmitsUnauthorizedRuns(t *testing.T) {
 	x := index.New()
 	observe(x, "a", "w1", "done", 1, 1)
 	observe(x, "b", "w2", "done", 2, 1)
@@ -125,7 +124,7 @@ func TestRunsThatMayNotBeSeenAreNotListed(t *testing.T) {
 	}
 }
 
-func TestChildrenAndSchedulesAreKnown(t *testing.T) {
+func TestChildrenAndSchedules(t *testing.T) {
 	x := index.New()
 	for _, id := range []string{"c2", "c1"} {
 		x.Observe(partition.Entry{Aggregate: record.Run, ID: id, V: 1, Summary: record.Summary{Parent: "r1"}})

@@ -9,12 +9,12 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// listeners knows which runs listen for which types of events. It is derived from
-// the records of runs: at a start it is built anew.
+// listeners tracks which runs listen for which event types. It is derived from run
+// records and rebuilt at startup.
 type listeners struct {
 	mu        sync.Mutex
 	patterns  map[string][]string        // by run
-	listening map[string]map[string]bool // runs by pattern; definitions have few of these
+	listening map[string]map[string]bool // runs by pattern; definitions have few patterns
 }
 
 func newListeners() *listeners {
@@ -44,9 +44,9 @@ func (l *listeners) set(run string, patterns []string) {
 	}
 }
 
-// to gives the runs that listen for an event, a CloudEvent in JSON, in order; not
-// nil when there are none.
-func (l *listeners) to(event []byte) []string {
+// matching returns the sorted IDs of the runs that listen for event, a CloudEvent
+// in JSON. The result is never nil.
+func (l *listeners) matching(event []byte) []string {
 	var head struct {
 		Type string `json:"type"`
 	}

@@ -12,58 +12,57 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Line is what the index knows of a run. What else there is to show of it
-// stands in its last record.
+// Line is the indexed summary of a run. Other details are in its last record.
 type Line struct {
 	ID        string
 	Workflow  string
 	Status    string
-	Outcome   string // of one that is done
+	Outcome   string // set when the run is done
 	StartedAt time.Time
 	Records   int64
-	Archived  bool // only the audit log has it; the index does not
+	Archived  bool // the run is only in the audit log, not in the index
 }
 
-// row is a run in 32 bytes, without pointers: the garbage collector does not
-// look at it.
+// row stores a run in 32 bytes. It has no pointers, so the garbage collector does
+// not scan it.
 type row struct {
-	started   uint32 // the low part of milliseconds, which have 48 bits
+	started   uint32 // low 32 bits of the 48-bit start time in milliseconds
 	startedHi uint16
-	phase     uint16 // number of its status and outcome
+	phase     uint16 // index into runs.phases
 	records   uint32
-	workflow  uint32 // number of its name
-	sibling   uint32 // row+1 of the child of the same parent that was seen before
+	workflow  uint32 // index into runs.workflows
+	sibling   uint32 // row+1 of the previously observed child of the same parent
 	id        compact.ID
 }
 
 func (r *row) at() int64 { return int64(r.startedHi)<<32 | int64(r.started) }
 
-// phase is a status and, of a run that is done, its outcome; whether a channel
-// has not got a message of the run, and whether broken glass waits for a review.
+// phase holds a run's status, its outcome if it is done, whether it has an
+// undelivered notification, and whether an emergency override awaits review.
 type phase struct {
 	status, outcome string
-	untold          bool
+	undelivered     bool
 	review          string
 }
 
-// runs are all runs, in rows that never move.
+// runs stores all runs in rows that never move.
 type runs struct {
-	ids       compact.IDs
-	chunks    [][]row
-	n         uint32
-	byID      *compact.Table
-	order     []uint32 // rows by start, oldest first, unless unsorted
-	unsorted  bool
-	waiting   int
-	untold    int
-	late      int // with broken glass that nobody has reviewed in time
-	workflows numbers[string]
-	phases    numbers[phase]
-	children  map[compact.ID]uint32 // row+1 of the newest child, by parent
+	ids         compact.IDs
+	chunks      [][]row
+	n           uint32
+	byID        *compact.Table
+	order       []uint32 // rows by start, oldest first, unless unsorted
+	unsorted    bool
+	waiting     int
+	undelivered int
+	late        int // runs with an overdue review of an emergency override
+	workflows   interner[string]
+	phases      interner[phase]
+	children    map[compact.ID]uint32 // row+1 of the newest child, by parent
 }
 
-// rowsOfChunk keeps a small installation small.
-const rowsOfChunk = 1024
+// rowsPerChunk is low so that a small installation uses little memory.
+const rowsPerChunk = 1024
 
 func newRuns() *runs {
 	x := &runs{children: map[compact.ID]uint32{}}
@@ -71,15 +70,15 @@ func newRuns() *runs {
 	return x
 }
 
-func (x *runs) row(i uint32) *row { return &x.chunks[i/rowsOfChunk][i%rowsOfChunk] }
+func (x *runs) row(i uint32) *row { return &x.chunks[i/rowsPerChunk][i%rowsPerChunk] }
 
-// numbers gives a number to each of a few values.
-type numbers[T comparable] struct {
+// interner assigns an index to each value in a small set.
+type interner[T comparable] struct {
 	of     map[T]int
 	values []T
 }
 
-func (n *numbers[T]) number(v T) int {
+func (n *interner[T]) number(v T) int {
 	i, ok := n.of[v]
 	if !ok {
 		if n.of == nil {
@@ -91,7 +90,7 @@ func (n *numbers[T]) number(v T) int {
 	return i
 }
 
-// observe takes a run as it is after a record; false when it is an older one.
+// observe updates a run from a record. It returns false if the record is stale.
 func (x *runs) observe(e partition.Entry) bool {
 	id := x.ids.Of(e.ID)
 	i, known := x.byID.Get(id)
@@ -108,41 +107,41 @@ func (x *runs) observe(e partition.Entry) bool {
 	return true
 }
 
-// count keeps the number of runs that wait for people, of those with a message
-// that was not delivered, and of those whose review is late.
+// count adjusts the counts of runs that wait for people, have an undelivered
+// notification, or have an overdue review.
 func (x *runs) count(r *row, by int) {
 	p := x.phases.values[r.phase]
 	if p.status == run.StatusWaiting {
 		x.waiting += by
 	}
-	if p.untold {
-		x.untold += by
+	if p.undelivered {
+		x.undelivered += by
 	}
 	if p.review == record.ReviewLate {
 		x.late += by
 	}
 }
 
-// untoldSince names the newest runs, up to a number, that were started since
-// then and have a message that was not delivered.
-func (x *runs) untoldSince(since time.Time, most int) []string {
+// undeliveredSince returns up to most of the newest runs started since the given
+// time that have an undelivered notification.
+func (x *runs) undeliveredSince(since time.Time, most int) []string {
 	var ids []string
-	for i := len(x.order) - 1; i >= 0 && x.untold > len(ids) && len(ids) < most; i-- {
+	for i := len(x.order) - 1; i >= 0 && x.undelivered > len(ids) && len(ids) < most; i-- {
 		r := x.row(x.order[i])
 		if r.at() < since.UnixMilli() {
 			break
 		}
-		if x.phases.values[r.phase].untold {
+		if x.phases.values[r.phase].undelivered {
 			ids = append(ids, x.ids.Text(r.id))
 		}
 	}
 	return ids
 }
 
-// add makes the row of a run that was not known.
+// add creates the row for a new run.
 func (x *runs) add(id compact.ID, e partition.Entry) uint32 {
-	if x.n%rowsOfChunk == 0 {
-		x.chunks = append(x.chunks, make([]row, rowsOfChunk))
+	if x.n%rowsPerChunk == 0 {
+		x.chunks = append(x.chunks, make([]row, rowsPerChunk))
 	}
 	i := x.n
 	x.n++
@@ -158,12 +157,13 @@ func (x *runs) add(id compact.ID, e partition.Entry) uint32 {
 	return i
 }
 
-// near is how far from the end a run is put in its place at once.
-const near = 1024
+// insertWindow is the maximum distance from the end of order at which a run is
+// inserted directly. Older runs are appended and sorted later.
+const insertWindow = 1024
 
 // insert keeps order sorted by start; new runs nearly always go to the end.
 func (x *runs) insert(i uint32) {
-	from := max(0, len(x.order)-near)
+	from := max(0, len(x.order)-insertWindow)
 	if x.unsorted || from > 0 && x.compare(i, x.order[from]) < 0 {
 		x.unsorted, x.order = true, append(x.order, i)
 		return
@@ -172,7 +172,7 @@ func (x *runs) insert(i uint32) {
 	x.order = slices.Insert(x.order, from+at, i)
 }
 
-// compare orders rows by start, and by id where that is the same.
+// compare orders rows by start time, then by ID.
 func (x *runs) compare(a, b uint32) int {
 	if a == b {
 		return 0
@@ -181,7 +181,7 @@ func (x *runs) compare(a, b uint32) int {
 	return cmp.Or(cmp.Compare(r.at(), s.at()), x.ids.Compare(r.id, s.id))
 }
 
-// sort puts order in order.
+// sort sorts x.order by start time.
 func (x *runs) sort() {
 	type line struct {
 		at  int64
@@ -217,7 +217,8 @@ func (x *runs) line(i uint32) Line {
 		StartedAt: time.UnixMilli(r.at()).UTC(), Records: int64(r.records)}
 }
 
-// resolve gives how many runs begin with prefix, and one of them.
+// resolve returns one run whose ID starts with prefix, and the number of such
+// runs.
 func (x *runs) resolve(prefix string) (id string, fits int) {
 	if _, ok := x.find(prefix); ok {
 		return prefix, 1
@@ -229,7 +230,7 @@ func (x *runs) resolve(prefix string) (id string, fits int) {
 		}
 	}
 	for odd := range x.ids.Odd(prefix) {
-		if _, ok := x.byID.Get(odd); ok { // and not only a parent that is not known
+		if _, ok := x.byID.Get(odd); ok { // skip IDs that are known only as a parent
 			id = x.ids.Text(odd)
 			fits++
 		}
@@ -237,7 +238,7 @@ func (x *runs) resolve(prefix string) (id string, fits int) {
 	return id, fits
 }
 
-// list gives a page of those whose phase is wanted; order is sorted.
+// list returns a page of the runs whose phase is wanted. x.order must be sorted.
 func (x *runs) list(q events.ListRuns, may func(workflow string) bool, wanted func(phase) bool) Page {
 	limit := min(cmp.Or(max(q.Limit, 0), 50), 1000)
 	var page Page
@@ -245,7 +246,7 @@ func (x *runs) list(q events.ListRuns, may func(workflow string) bool, wanted fu
 	for i, name := range x.workflows.values {
 		allowed[i] = (q.Workflow == "" || q.Workflow == name) && may(name)
 	}
-	for i := x.before(q.Cursor) - 1; i >= 0; i-- {
+	for i := x.cursorPosition(q.Cursor) - 1; i >= 0; i-- {
 		r := x.row(x.order[i])
 		if !q.Since.IsZero() && r.at() < q.Since.UnixMilli() {
 			break
@@ -262,8 +263,9 @@ func (x *runs) list(q events.ListRuns, may func(workflow string) bool, wanted fu
 	return page
 }
 
-// before is the place in order behind which a page does not reach.
-func (x *runs) before(cursor string) int {
+// cursorPosition returns the exclusive upper bound in x.order of the page after
+// cursor.
+func (x *runs) cursorPosition(cursor string) int {
 	if cursor == "" {
 		return len(x.order)
 	}
@@ -275,8 +277,8 @@ func (x *runs) before(cursor string) int {
 	return i
 }
 
-// of gives the runs that a run has started.
-func (x *runs) of(parent string) []string {
+// childrenOf returns the runs that parent started.
+func (x *runs) childrenOf(parent string) []string {
 	id, ok := x.ids.Find(parent)
 	if !ok {
 		return nil

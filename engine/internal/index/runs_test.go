@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// plain is an index as one would write it first.
+// plain is a naive reference implementation of the index.
 type plain map[string]partition.Entry
 
 func (p plain) line(id string) index.Line {
@@ -28,7 +28,7 @@ func (p plain) line(id string) index.Line {
 		StartedAt: time.UnixMilli(e.Summary.Started).UTC(), Records: e.V}
 }
 
-// list gives all runs that fit, newest first.
+// list returns all matching runs, newest first.
 func (p plain) list(q events.ListRuns) []index.Line {
 	var all []index.Line
 	for id, e := range p {
@@ -83,8 +83,8 @@ func anyRun(t *rapid.T) string {
 	return fmt.Sprintf("run%d", n)
 }
 
-// TestTheIndexAgreesWithAPlainOne tells both of runs in any order.
-func TestTheIndexAgreesWithAPlainOne(t *testing.T) {
+// TestIndexMatchesReference feeds runs to both implementations in any order.
+func TestIndexMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x, want := index.New(), plain{}
 		for range rapid.IntRange(1, 100).Draw(t, "records") {
@@ -115,7 +115,7 @@ func TestTheIndexAgreesWithAPlainOne(t *testing.T) {
 	})
 }
 
-// checkOne compares what is known of a run that is there or not.
+// checkOne compares the results for one run, which may not exist.
 func checkOne(t *rapid.T, x *index.Index, want plain, id string) {
 	line, ok := x.Run(id)
 	if _, there := want[id]; ok != there || ok && line != want.line(id) {
@@ -140,7 +140,7 @@ func checkOne(t *rapid.T, x *index.Index, want plain, id string) {
 	}
 }
 
-// summary is that of a run that waits for an approval, or has ended.
+// summary returns the summary of a run that waits for approval or has finished.
 func summary(i int, status string) record.Summary {
 	s := record.Summary{Workflow: "release", Status: status, Started: 1_700_000_000_000 + int64(i)}
 	if status == run.StatusDone {
@@ -149,13 +149,13 @@ func summary(i int, status string) record.Summary {
 	return s
 }
 
-func TestARunTakesLittleMemory(t *testing.T) {
+func TestMemoryPerRun(t *testing.T) {
 	const n, most = 100_000, 64
 	for _, status := range []string{run.StatusWaiting, run.StatusDone} {
 		before := heap()
 		x := index.New()
 		for i := range n {
-			at := (i * 7919) % n // in no order
+			at := (i * 7919) % n // shuffled
 			x.Observe(partition.Entry{Aggregate: record.Run, ID: record.Derive(at), V: 3, Summary: summary(at, status)})
 		}
 		x.List(events.ListRuns{}, everything)
@@ -168,7 +168,7 @@ func TestARunTakesLittleMemory(t *testing.T) {
 
 func heap() int64 {
 	runtime.GC()
-	runtime.GC() // what a finalizer has held
+	runtime.GC() // collect objects that finalizers kept alive
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
