@@ -1,13 +1,12 @@
-// Package changes tells what runs have changed in environments, when, and what
-// stood behind it: who started them and how, who approved with which roles, what
-// tests found, which rules held. All of it is read from the records of the runs,
-// one after the other, so that any number of runs takes no more memory than those
-// that go on at a time.
+// Package changes reports what runs changed in environments and when, with the
+// evidence for each change: who started the run and how, who approved with which
+// roles, test results, and which rules passed. It reads run records sequentially,
+// so memory use depends on the number of concurrent runs, not on the total.
 //
-// A change is what a run does in an environment between getting its lock and
-// giving it back, and begins when a worker does. A run that begins again makes
-// another one. Work that must not run twice and names no environment is a change
-// as well: nobody knows of what.
+// A change is what a run does in an environment between acquiring and releasing
+// its lock, and it starts when a worker does. A retried run makes a new change. A
+// task that must not run twice and names no environment is also a change, with an
+// unknown target.
 package changes
 
 import (
@@ -22,17 +21,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Run is what the records of a run say of its changes, as far as they were read.
+// Run holds the changes of a run according to the records read so far.
 type Run struct {
 	ID      string
-	V       int64  // of the last record that was read
-	Last    uint64 // its place in the log
-	Whole   bool   // all records up to there were read
-	Over    bool   // it has ended, and nothing more is to be done for it
+	V       int64  // version of the last record read
+	Last    uint64 // log sequence number of that record
+	Whole   bool   // all records up to V were read
+	Over    bool   // the run has finished and has no pending work
 	Parent  string
 	Started time.Time // by the clock of its records
-	Begun   bool      // of a run that is not whole: a worker has begun something
-	Broken  bool      // the glass of an environment was broken
+	Begun   bool      // a worker started a task; set only if Whole is false
+	Broken  bool      // an emergency override was used
 	Changes []*Change
 
 	workflow, definition, catalog string
@@ -41,56 +40,57 @@ type Run struct {
 	began                         time.Time
 	again                         *events.Again
 
-	tasks   map[string]*events.Task // the latest one of each path
+	tasks   map[string]*events.Task // the latest task for each path
 	entered map[string]entry        // by environment
-	said    []word
-	tests   []tested
-	gates   []judged
+	votes   []vote
+	tests   []testResult
+	gates   []gateResult
 }
 
-// Change is one change. It goes on until the run gives the environment back.
+// Change is one change. It lasts until the run releases the environment.
 type Change struct {
-	Seq uint64 // of the record with which it began, in the log
+	Seq uint64 // log sequence number of the record that started it
 	at  time.Time
 
 	environment string
 	grant       int64
 	again       *events.Again
 	entry       entry
-	state       *run.State // when it began
+	state       *run.State // the run's state when the change started
 	view        events.Change
 	undone      bool
 }
 
-// entry is what was decided when a run got an environment's lock.
+// entry holds the decisions made when a run acquired an environment's lock.
 type entry struct {
-	catalog string            // definitions in force
-	rules   []record.Decision // without what they have read
-	there   *record.Deployment
+	catalog  string            // digest of the active definitions
+	rules    []record.Decision // without their inputs
+	previous *record.Deployment
 }
 
-// word is what a person said on an approval.
-type word struct {
+// vote is a user's decision on an approval.
+type vote struct {
 	events.DecisionView
 	environments []string
 	void         bool // the approval was not given
 }
 
-// tested is what a test has found, at a path.
-type tested struct {
+// testResult is the result of the test task at a path.
+type testResult struct {
 	at    time.Time
 	state string
 	events.Tests
 }
 
-// judged is a line of a gate that was evaluated.
-type judged struct {
+// gateResult is the result of evaluating one gate rule.
+type gateResult struct {
 	at time.Time
 	record.Decision
 }
 
-// Add takes the next record of the run, as it is stored. seq is its place in the
-// log, and at when it was stored there: to the millisecond, as the audit log has it.
+// Add processes the next stored record of the run. seq is its log sequence number,
+// and at is when it was stored, which is truncated to milliseconds to match the
+// audit log.
 func (r *Run) Add(seq uint64, at time.Time, data []byte) error {
 	at = at.Truncate(time.Millisecond)
 	h, err := record.DecodeHead(data)
@@ -112,11 +112,11 @@ func (r *Run) Add(seq uint64, at time.Time, data []byte) error {
 	for _, d := range rec.Decisions {
 		if strings.Contains(d.Rule, ".gate[") && strings.HasSuffix(d.Rule, ".require") {
 			d.Inputs = nil
-			r.gates = append(r.gates, judged{at, d})
+			r.gates = append(r.gates, gateResult{at, d})
 		}
 	}
 	for i := range rec.Events {
-		if err := r.happened(seq, at, rec, &rec.Events[i]); err != nil {
+		if err := r.applyEvent(seq, at, rec, &rec.Events[i]); err != nil {
 			return err
 		}
 	}
@@ -128,8 +128,8 @@ func (r *Run) Add(seq uint64, at time.Time, data []byte) error {
 	return nil
 }
 
-// decode reads a record. Its state, which is most of it and stands at its end, is
-// left as it is: it is needed of a few records only, and there are very many.
+// decode parses a record but leaves its state undecoded. The state is the last and
+// largest field, and only a few of the many records need it.
 func decode(data []byte) (*record.Record, error) {
 	if i := bytes.Index(data, []byte(`,"state":{`)); i >= 0 {
 		if rec, err := record.Decode(slices.Concat(data[:i], []byte("}"))); err == nil {
@@ -137,7 +137,7 @@ func decode(data []byte) (*record.Record, error) {
 			return rec, nil
 		}
 	}
-	return record.Decode(data) // something else is called so as well
+	return record.Decode(data) // another field is also named "state"
 }
 
 func (r *Run) start(at time.Time, rec *record.Record) error {
@@ -153,8 +153,8 @@ func (r *Run) start(at time.Time, rec *record.Record) error {
 	return nil
 }
 
-// happened takes an event of a record.
-func (r *Run) happened(seq uint64, at time.Time, rec *record.Record, e *record.Emitted) error {
+// applyEvent processes one event of a record.
+func (r *Run) applyEvent(seq uint64, at time.Time, rec *record.Record, e *record.Emitted) error {
 	h := &e.Data
 	switch e.Type {
 	case events.TaskStarted:
@@ -166,23 +166,23 @@ func (r *Run) happened(seq uint64, at time.Time, rec *record.Record, e *record.E
 	case events.RunRetried:
 		r.outcome, r.again = "", &events.Again{By: h.By, At: at, From: h.To, Reason: h.Reason}
 	case events.ApprovalDecided:
-		r.decided(at, rec, h)
+		r.addVote(at, rec, h)
 	case events.ApprovalStale:
-		r.stale(h)
+		r.markStale(h)
 	case events.ApprovalClosed:
-		r.closed(h)
+		r.closeApproval(h)
 	case events.EnvironmentGranted:
 		if r.Whole {
 			r.entered[h.Environment] = entryOf(rec, h.Environment)
 		}
 	case events.DeploymentStep:
-		return r.releases(seq, at, rec, h)
+		return r.releaseStarted(seq, at, rec, h)
 	case events.EnvironmentDeployed:
 		if c := r.latest(h.Environment); c != nil {
 			c.view.Artifact, c.view.URL, c.undone = h.Artifact, h.URL, false
 		}
 	case events.EffectUndone:
-		r.takenBack(h)
+		r.markUndone(h)
 	case events.EnvironmentReleased:
 		if c := r.latest(h.Environment); c != nil && c.view.EndedAt == nil {
 			c.view.EndedAt = &at
@@ -191,11 +191,11 @@ func (r *Run) happened(seq uint64, at time.Time, rec *record.Record, e *record.E
 	return nil
 }
 
-// entryOf is what was decided in the record with which a run got a lock.
+// entryOf returns the decisions in the record in which a run acquired a lock.
 func entryOf(rec *record.Record, environment string) entry {
 	e := entry{catalog: rec.Catalog}
 	if rec.In.Granted != nil {
-		e.there = rec.In.Granted.Deployed
+		e.previous = rec.In.Granted.Deployed
 	}
 	if _, in, ok := workflows.CutFlagPlace(environment); ok {
 		environment = in
@@ -209,13 +209,14 @@ func entryOf(rec *record.Record, environment string) entry {
 	return e
 }
 
-// taskStarted begins a change, where the task belongs to one and none goes on.
+// taskStarted adds a task that can change something to the current change,
+// starting a new change if needed.
 func (r *Run) taskStarted(seq uint64, at time.Time, rec *record.Record, h *events.Happening) error {
 	t := r.tasks[h.State]
 	if !r.Whole {
 		r.Begun = true
 	}
-	if t == nil || !changes(t) {
+	if t == nil || !canChange(t) {
 		return nil
 	}
 	c := r.changeOf(t)
@@ -227,13 +228,13 @@ func (r *Run) taskStarted(seq uint64, at time.Time, rec *record.Record, h *event
 		c = &Change{Seq: seq, at: at, environment: environmentOf(t), grant: t.Fence.Grant, again: r.again, entry: r.entered[environmentOf(t)], state: st}
 		r.Changes = append(r.Changes, c)
 	}
-	c.begins(t, h.Worker)
+	c.addWork(t, h.Worker)
 	return nil
 }
 
-// releases begins a change where a run begins to give users a flag, which no worker
-// does.
-func (r *Run) releases(seq uint64, at time.Time, rec *record.Record, h *events.Happening) error {
+// releaseStarted starts a change when a run starts releasing a flag, which
+// involves no worker.
+func (r *Run) releaseStarted(seq uint64, at time.Time, rec *record.Record, h *events.Happening) error {
 	if _, _, ok := workflows.CutFlagPlace(h.Environment); !ok {
 		return nil
 	}
@@ -253,8 +254,8 @@ func (r *Run) releases(seq uint64, at time.Time, rec *record.Record, h *events.H
 	return nil
 }
 
-// released notes what came of the release of a flag at a path.
-func (r *Run) released(at time.Time, h *events.Happening) {
+// releaseFinished records the outcome of the flag release at a path.
+func (r *Run) releaseFinished(at time.Time, h *events.Happening) {
 	for _, c := range slices.Backward(r.Changes) {
 		if c.view.Kind == events.ChangeRelease && c.view.Work[0].State == h.State {
 			c.view.Work[0].Outcome, c.view.Result, c.view.EndedAt = h.Outcome, h.Outcome, &at
@@ -263,9 +264,9 @@ func (r *Run) released(at time.Time, h *events.Happening) {
 	}
 }
 
-// changes reports whether a task can change something: one that works in an
-// environment, or that must not run twice.
-func changes(t *events.Task) bool {
+// canChange reports whether a task can change something: it works in an
+// environment or must not run twice.
+func canChange(t *events.Task) bool {
 	return t.Mode != events.ModeStatus && (t.Environment != nil || t.Runs == events.RunsOnce)
 }
 
@@ -276,7 +277,8 @@ func environmentOf(t *events.Task) string {
 	return t.Environment.Name
 }
 
-// changeOf is the change that a task belongs to; nil where it begins one.
+// changeOf returns the change that a task belongs to, or nil if it starts a new
+// one.
 func (r *Run) changeOf(t *events.Task) *Change {
 	c := r.latest(environmentOf(t))
 	if c == nil || c.grant != t.Fence.Grant || c.again != r.again {
@@ -285,7 +287,7 @@ func (r *Run) changeOf(t *events.Task) *Change {
 	return c
 }
 
-// latest is the latest change of an environment.
+// latest returns the latest change to an environment, or nil.
 func (r *Run) latest(environment string) *Change {
 	for _, c := range slices.Backward(r.Changes) {
 		if c.environment == environment {
@@ -295,8 +297,8 @@ func (r *Run) latest(environment string) *Change {
 	return nil
 }
 
-// takenBack notes that what a task had done was undone.
-func (r *Run) takenBack(h *events.Happening) {
+// markUndone records that a task's effect was rolled back.
+func (r *Run) markUndone(h *events.Happening) {
 	for _, c := range slices.Backward(r.Changes) {
 		if c.environment == h.Environment && slices.ContainsFunc(c.view.Work, func(w events.Work) bool { return w.State == h.State }) {
 			c.undone = true
@@ -305,8 +307,8 @@ func (r *Run) takenBack(h *events.Happening) {
 	}
 }
 
-// begins notes that a worker begins a task of the change.
-func (c *Change) begins(t *events.Task, worker string) {
+// addWork records that a worker started a task of the change.
+func (c *Change) addWork(t *events.Task, worker string) {
 	c.view.EndedAt = nil
 	if kind := kindOf(t); c.view.Kind == "" || kind == events.ChangeDeploy {
 		c.view.Kind = kind
@@ -323,7 +325,7 @@ func (c *Change) begins(t *events.Task, worker string) {
 	c.view.Work = append(c.view.Work, events.Work{State: t.State, Kind: t.Kind, Pool: t.Pool, Worker: worker})
 }
 
-// kindOf says what a task does to its environment.
+// kindOf returns the kind of change that a task makes.
 func kindOf(t *events.Task) string {
 	switch {
 	case strings.HasPrefix(t.State, "undo."):
@@ -338,28 +340,28 @@ func kindOf(t *events.Task) string {
 	return events.ChangeDeploy
 }
 
-// taskFinished notes what came of a task.
+// taskFinished records the outcome of a task.
 func (r *Run) taskFinished(at time.Time, rec *record.Record, h *events.Happening) {
 	out := h.Outputs
-	if a := rec.In.Attempt; out == nil && a != nil && a.Result != nil && h.Outcome == events.Succeeded { // left out where the record was too large
+	if a := rec.In.Attempt; out == nil && a != nil && a.Result != nil && h.Outcome == events.Succeeded { // events omit outputs if the record was too large
 		out = a.Result.Outputs
 	}
 	if out != nil {
 		passed, one := out["passed"].(float64)
 		failed, both := out["failed"].(float64)
 		if skipped, _ := out["skipped"].(float64); one && both {
-			r.tests = append(r.tests, tested{at, h.State, events.Tests{Passed: int64(passed), Failed: int64(failed), Skipped: int64(skipped)}})
+			r.tests = append(r.tests, testResult{at, h.State, events.Tests{Passed: int64(passed), Failed: int64(failed), Skipped: int64(skipped)}})
 		}
 	}
 	t := r.tasks[h.State]
 	if t == nil {
-		r.released(at, h)
+		r.releaseFinished(at, h)
 	}
-	if t == nil || !changes(t) {
+	if t == nil || !canChange(t) {
 		return
 	}
 	c := r.changeOf(t)
-	if c == nil { // nobody had begun it
+	if c == nil { // no worker started the task
 		return
 	}
 	for i := range c.view.Work {
@@ -370,29 +372,29 @@ func (r *Run) taskFinished(at time.Time, rec *record.Record, h *events.Happening
 	c.view.Result, c.view.EndedAt = h.Outcome, &at
 }
 
-func (r *Run) decided(at time.Time, rec *record.Record, h *events.Happening) {
+func (r *Run) addVote(at time.Time, rec *record.Record, h *events.Happening) {
 	d := events.DecisionView{By: h.By, Roles: h.Roles, Decision: h.Decision, At: at, Comment: h.Comment, State: h.State, To: h.To, From: h.At}
 	if rec.In.Decide != nil {
 		d.Via = rec.In.Decide.Via
 	}
-	r.said = append(r.said, word{DecisionView: d, environments: h.Environments})
+	r.votes = append(r.votes, vote{DecisionView: d, environments: h.Environments})
 }
 
-// stale notes that what a person said was about something else than there is now.
-func (r *Run) stale(h *events.Happening) {
-	for i := len(r.said) - 1; i >= 0; i-- {
-		if s := &r.said[i]; s.By == h.By && s.Decision == h.Decision && s.State == h.State {
+// markStale marks a vote as stale because its subject has changed.
+func (r *Run) markStale(h *events.Happening) {
+	for i := len(r.votes) - 1; i >= 0; i-- {
+		if s := &r.votes[i]; s.By == h.By && s.Decision == h.Decision && s.State == h.State {
 			s.Stale = true
 			return
 		}
 	}
 }
 
-// closed notes that an approval has come to its end. What was said for one that
-// was not given counts for nothing.
-func (r *Run) closed(h *events.Happening) {
-	for i := range r.said {
-		if s := &r.said[i]; s.State == h.State && h.Outcome != events.Succeeded {
+// closeApproval handles the end of an approval. If the approval was not granted,
+// its votes are void.
+func (r *Run) closeApproval(h *events.Happening) {
+	for i := range r.votes {
+		if s := &r.votes[i]; s.State == h.State && h.Outcome != events.Succeeded {
 			s.void = true
 		}
 	}

@@ -12,13 +12,13 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Catalogs gives definitions by digest.
+// Catalogs looks up definitions by digest.
 type Catalogs interface {
 	ByDigest(digest string) (*workflows.Catalog, error)
 }
 
-// View tells the i-th change of the run. parents are the run that has started it,
-// and so on: what was approved and tested there counts for it.
+// View returns the i-th change of the run. parents are the run's ancestors, whose
+// approvals and tests also count for the change.
 func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	c := r.Changes[i]
 	v, st := c.view, c.state
@@ -35,11 +35,11 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 		source = s
 	}
 	flag, in, ok := workflows.CutFlagPlace(c.environment)
-	if ok { // which is built from nothing
+	if ok { // a flag has no source commit
 		v.Flag, v.Environment, source = flag, in, record.Source{}
 	}
 	v.Repository, v.Commit = source.Repository, source.Commit
-	if d := c.entry.there; d != nil && !ok {
+	if d := c.entry.previous; d != nil && !ok {
 		v.Previous = d.Artifact
 		v.Rollback = c.again != nil && d.Run != r.ID && d.At > r.Started.UnixMilli()
 	}
@@ -49,8 +49,8 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	v.Glass = st.GlassOf(c.environment, c.at.UnixMilli())
 	all := slices.Concat(parents, []*Run{r})
 	for _, from := range all {
-		from.people(c, &v)
-		from.found(c.at, &v)
+		from.addVotes(c, &v)
+		from.addTestResults(c.at, &v)
 		v.Rules = append(v.Rules, from.gatesBefore(c.at, defs)...)
 	}
 	v.Rules = append(v.Rules, rulesOf(c.entry.rules, c.entry.catalog, defs)...)
@@ -88,16 +88,16 @@ func utc(t *time.Time) *time.Time {
 	return new(t.UTC())
 }
 
-// people adds what people have said that concerns a change.
-func (r *Run) people(c *Change, v *events.Change) {
-	for i, s := range r.said {
+// addVotes adds the approvals and objections that apply to a change.
+func (r *Run) addVotes(c *Change, v *events.Change) {
+	for i, s := range r.votes {
 		if v.EndedAt != nil && s.At.After(*v.EndedAt) || len(s.environments) > 0 && !slices.Contains(s.environments, c.environment) {
 			continue
 		}
 		if s.Decision == events.Reject || s.Decision == events.RequestChanges {
 			v.Objections = append(v.Objections, s.DecisionView)
 		}
-		later := slices.ContainsFunc(r.said[i+1:], func(l word) bool {
+		later := slices.ContainsFunc(r.votes[i+1:], func(l vote) bool {
 			return l.By == s.By && l.State == s.State && l.Decision != events.Escalate && (v.EndedAt == nil || !l.At.After(*v.EndedAt))
 		})
 		if (s.Decision == events.Approve || s.Decision == events.Defer) && !later && !s.void && !s.Stale {
@@ -106,8 +106,8 @@ func (r *Run) people(c *Change, v *events.Change) {
 	}
 }
 
-// found adds up what the latest test of each path had found before a time.
-func (r *Run) found(before time.Time, v *events.Change) {
+// addTestResults sums the latest test result of each path up to the given time.
+func (r *Run) addTestResults(before time.Time, v *events.Change) {
 	latest := map[string]events.Tests{}
 	for _, t := range r.tests {
 		if !t.at.After(before) {
@@ -122,7 +122,7 @@ func (r *Run) found(before time.Time, v *events.Change) {
 	}
 }
 
-// gatesBefore gives what each line of the run's gates gave last before a time.
+// gatesBefore returns the latest result of each gate rule up to the given time.
 func (r *Run) gatesBefore(before time.Time, defs Catalogs) []events.RuleView {
 	var lines []record.Decision
 	for _, g := range r.gates {
@@ -133,15 +133,15 @@ func (r *Run) gatesBefore(before time.Time, defs Catalogs) []events.RuleView {
 	return rulesOf(lines, r.catalog, defs)
 }
 
-// rulesOf tells how rules stood, by their names and the definitions that they
-// stand in. Of one that was evaluated again the last time counts.
+// rulesOf returns rule results with their names and definitions. If a rule was
+// evaluated more than once, the last result is used.
 func rulesOf(list []record.Decision, catalog string, defs Catalogs) (rules []events.RuleView) {
 	cat, err := defs.ByDigest(catalog)
-	if err != nil { // the record still says what there was
+	if err != nil { // the record still has the results
 		cat = &workflows.Catalog{}
 	}
 	for _, d := range list {
-		name, digest := named(cat, d)
+		name, digest := ruleName(cat, d)
 		rule := events.RuleView{Of: d.Of, Name: name, Definition: digest, Held: d.Value == true}
 		if i := slices.IndexFunc(rules, func(o events.RuleView) bool { return o.Of == rule.Of && o.Name == rule.Name }); i >= 0 {
 			rules[i] = rule
@@ -152,9 +152,9 @@ func rulesOf(list []record.Decision, catalog string, defs Catalogs) (rules []eve
 	return rules
 }
 
-// named gives the name of a rule, and the digest of the definition that has it.
-// One without a name is called by its expression.
-func named(cat *workflows.Catalog, d record.Decision) (name, digest string) {
+// ruleName returns the name of a rule and the digest of its definition. An unnamed
+// rule is identified by its expression.
+func ruleName(cat *workflows.Catalog, d record.Decision) (name, digest string) {
 	kind, of, _ := strings.Cut(d.Of, "/")
 	var rules []*workflows.Rule
 	switch kind {
@@ -168,7 +168,7 @@ func named(cat *workflows.Catalog, d record.Decision) (name, digest string) {
 		}
 	case workflows.KindWorkflow:
 		if w := cat.Workflows[of]; w != nil {
-			return line(w, d), w.Origin.Digest
+			return gateRuleName(w, d), w.Origin.Digest
 		}
 	}
 	for _, r := range rules {
@@ -179,8 +179,8 @@ func named(cat *workflows.Catalog, d record.Decision) (name, digest string) {
 	return strings.TrimSpace(d.Source), digest
 }
 
-// line is the name of a line of a gate, behind its state.
-func line(w *workflows.Workflow, d record.Decision) string {
+// gateRuleName returns the name of a gate rule, prefixed with its state.
+func gateRuleName(w *workflows.Workflow, d record.Decision) string {
 	state, _, _ := strings.Cut(strings.TrimPrefix(d.Rule, "spec.states."), ".gate[")
 	if st := w.Spec.States[state]; st != nil {
 		for _, g := range st.Gate {
