@@ -1,13 +1,12 @@
-// Package compact keeps what must be known of very many things in little
+// Package compact stores and indexes large numbers of identifiers in little
 // memory.
 //
-// An identifier that record.Derive has made, 16 characters of which each is
-// one of 32, is kept as the 10 bytes that it is worth. Others are kept once, as
-// they are, and known by a number: they cost more, and there should be few. A
-// Table finds rows by their identifiers at 5 to 8 bytes for each, and those
-// whose identifiers begin in the same way.
+// An identifier from record.Derive has 16 base-32 characters and is packed into 10
+// bytes. Other identifiers are interned and referred to by number; they cost more,
+// so there should be few. A Table looks up rows by identifier or by prefix and
+// uses 5 to 8 bytes per row.
 //
-// Nothing here is safe for use by several goroutines at once.
+// Nothing in this package is safe for concurrent use.
 package compact
 
 import (
@@ -18,8 +17,8 @@ import (
 	"strings"
 )
 
-// ID is an identifier. It means nothing without the IDs that it is of.
-type ID [11]byte // what it is: packed or odd; its 80 bits, or its number
+// ID is a compact identifier. It is meaningful only with the IDs that issued it.
+type ID [11]byte // a tag (packed or odd), then the 80 bits or the interned number
 
 const (
 	packed = iota
@@ -28,10 +27,10 @@ const (
 
 const (
 	length   = 16
-	alphabet = "0123456789abcdefghjkmnpqrstvwxyz" // in ascending order, so that packed identifiers compare as texts do
+	alphabet = "0123456789abcdefghjkmnpqrstvwxyz" // ascending, so that packed identifiers sort like their strings
 )
 
-// digits are the values of the characters of the alphabet, and 255.
+// digits maps each character of the alphabet to its value, and all others to 255.
 var digits = func() (d [256]byte) {
 	for i := range d {
 		d[i] = 255
@@ -42,13 +41,14 @@ var digits = func() (d [256]byte) {
 	return d
 }()
 
-// IDs knows the identifiers that cannot be packed. The zero value is ready.
+// IDs interns the identifiers that cannot be packed. The zero value is ready to
+// use.
 type IDs struct {
 	odd     []string
 	numbers map[string]uint32
 }
 
-// Of gives the ID of an identifier, which is remembered where that is needed.
+// Of returns the ID of an identifier, interning it if needed.
 func (x *IDs) Of(text string) ID {
 	id, ok := x.Find(text)
 	if ok {
@@ -63,7 +63,8 @@ func (x *IDs) Of(text string) ID {
 	return numbered(n)
 }
 
-// Find gives the ID of an identifier; false when it is not known.
+// Find returns the ID of an identifier, or false if it is neither packable nor
+// interned.
 func (x *IDs) Find(text string) (ID, bool) {
 	if id, ok := Pack(text); ok {
 		return id, true
@@ -72,7 +73,7 @@ func (x *IDs) Find(text string) (ID, bool) {
 	return numbered(n), ok
 }
 
-// Text gives the identifier again.
+// Text returns the original identifier.
 func (x *IDs) Text(id ID) string {
 	if id[0] == odd {
 		return x.odd[id.number()]
@@ -80,7 +81,7 @@ func (x *IDs) Text(id ID) string {
 	return unpack(id)
 }
 
-// Compare orders IDs as their texts.
+// Compare orders IDs by their strings.
 func (x *IDs) Compare(a, b ID) int {
 	if a[0] == packed && b[0] == packed {
 		return bytes.Compare(a[:], b[:])
@@ -88,7 +89,7 @@ func (x *IDs) Compare(a, b ID) int {
 	return strings.Compare(x.Text(a), x.Text(b))
 }
 
-// Odd gives the IDs of what cannot be packed and begins with prefix.
+// Odd iterates over the interned IDs that start with prefix.
 func (x *IDs) Odd(prefix string) iter.Seq[ID] {
 	return func(yield func(ID) bool) {
 		for n, text := range x.odd {
@@ -99,8 +100,8 @@ func (x *IDs) Odd(prefix string) iter.Seq[ID] {
 	}
 }
 
-// Span gives the first and the last packed identifier that begin with prefix;
-// false when none can.
+// Span returns the first and last packed IDs that start with prefix, or false if
+// no packed ID can.
 func Span(prefix string) (first, last ID, ok bool) {
 	if len(prefix) > length {
 		return first, last, false
@@ -111,8 +112,8 @@ func Span(prefix string) (first, last ID, ok bool) {
 	return first, last, ok
 }
 
-// Pack gives the ID of an identifier that record.Derive may have made; false
-// for any other.
+// Pack packs an identifier in the format of record.Derive. It returns false for
+// any other.
 func Pack(text string) (id ID, ok bool) {
 	if len(text) != length {
 		return id, false
@@ -154,31 +155,31 @@ func numbered(n uint32) ID {
 
 func (id ID) number() uint32 { return binary.BigEndian.Uint32(id[1:]) }
 
-// rank is where an identifier stands among all that there might be: in the
-// order of packed ones, which are hashes and spread evenly.
+// rank maps an ID to a position in the uint64 range. It preserves the order of
+// packed IDs, which are hashes and so are evenly distributed.
 func (id ID) rank() uint64 {
 	if id[0] == odd {
-		return uint64(id.number()+1) * 0x9e3779b97f4a7c15 // spreads, too
+		return uint64(id.number()+1) * 0x9e3779b97f4a7c15 // distributes interned numbers evenly too
 	}
 	return binary.BigEndian.Uint64(id[1:])
 }
 
-// Table finds rows by their identifiers. A row stands where the rank of its
-// identifier is among the slots, or in the next free slot behind it, so that
-// identifiers that begin alike stand together.
+// Table looks up rows by identifier. It is a hash table with linear probing, in
+// which the rank of an ID selects the slot, so IDs with a common prefix are
+// adjacent.
 type Table struct {
 	of    func(row uint32) ID
 	slots []uint32 // row+1, 0 for none
 	n     int
 }
 
-// NewTable makes an empty table; of gives the identifier of a row.
+// NewTable returns an empty table. of returns the ID of a row.
 func NewTable(of func(row uint32) ID) *Table { return &Table{of: of} }
 
-// Len is the number of rows.
+// Len returns the number of rows.
 func (t *Table) Len() int { return t.n }
 
-// home is the slot in which an identifier stands if it is free.
+// home returns the preferred slot of an ID.
 func (t *Table) home(id ID) int {
 	at, _ := bits.Mul64(id.rank(), uint64(len(t.slots)))
 	return int(at)
@@ -191,7 +192,7 @@ func (t *Table) next(i int) int {
 	return i
 }
 
-// Get gives the row of an identifier.
+// Get returns the row with the given ID.
 func (t *Table) Get(id ID) (row uint32, ok bool) {
 	i, ok := t.find(id)
 	if !ok {
@@ -200,7 +201,7 @@ func (t *Table) Get(id ID) (row uint32, ok bool) {
 	return t.slots[i] - 1, true
 }
 
-// find gives the slot of an identifier.
+// find returns the slot of an ID.
 func (t *Table) find(id ID) (slot int, ok bool) {
 	if t.n == 0 {
 		return 0, false
@@ -214,7 +215,7 @@ func (t *Table) find(id ID) (slot int, ok bool) {
 	return i, false
 }
 
-// Add puts a row in, whose identifier must not be there yet.
+// Add inserts a row. Its ID must not be in the table yet.
 func (t *Table) Add(row uint32) {
 	if 4*(t.n+1) > 3*len(t.slots) {
 		t.resize(max(16, len(t.slots)+len(t.slots)/2))
@@ -231,14 +232,14 @@ func (t *Table) put(row uint32) {
 	t.slots[i] = row + 1
 }
 
-// Delete takes the row of an identifier out, while it still has it.
+// Delete removes the row with the given ID. Call it before the row's ID changes.
 func (t *Table) Delete(id ID) {
 	hole, ok := t.find(id)
 	if !ok {
 		return
 	}
 	t.n--
-	// What was put behind it for want of a free slot moves up.
+	// Shift back the entries that collisions displaced past the hole.
 	for i := t.next(hole); t.slots[i] != 0; i = t.next(i) {
 		home := t.home(t.of(t.slots[i] - 1))
 		if t.distance(home, i) >= t.distance(hole, i) {
@@ -252,7 +253,7 @@ func (t *Table) Delete(id ID) {
 	}
 }
 
-// distance is how far it is from a slot on to another one.
+// distance returns the number of slots from one slot to another, wrapping around.
 func (t *Table) distance(from, to int) int {
 	if to < from {
 		to += len(t.slots)
@@ -270,8 +271,8 @@ func (t *Table) resize(n int) {
 	}
 }
 
-// Between gives the rows of the packed identifiers from first to last, in no
-// order.
+// Between iterates, in no particular order, over the rows with packed IDs from
+// first to last inclusive.
 func (t *Table) Between(first, last ID) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		if t.n == 0 {

@@ -13,16 +13,16 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// identifier draws one that is packed, or looks nearly like one that is.
+// identifier generates identifiers that are packable or nearly so.
 func identifier() *rapid.Generator[string] {
 	return rapid.OneOf(
 		rapid.Custom(func(t *rapid.T) string { return record.Derive(rapid.IntRange(0, 500).Draw(t, "n")) }),
-		rapid.StringOfN(rapid.RuneFrom([]rune("0az")), 16, 16, -1), // many that begin alike
+		rapid.StringOfN(rapid.RuneFrom([]rune("0az")), 16, 16, -1), // many with a common prefix
 		rapid.StringOfN(rapid.RuneFrom([]rune("0azilou/é")), 0, 17, -1),
 	)
 }
 
-func TestIdentifiersAreKeptAsTheyAre(t *testing.T) {
+func TestIDs_RoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var x compact.IDs
 		texts := rapid.SliceOfN(identifier(), 1, 20).Draw(t, "texts")
@@ -40,8 +40,8 @@ func TestIdentifiersAreKeptAsTheyAre(t *testing.T) {
 	})
 }
 
-// TestATableFindsWhatAMapFinds puts rows in and takes them out at random.
-func TestATableFindsWhatAMapFinds(t *testing.T) {
+// TestTableMatchesMap adds and deletes rows at random.
+func TestTableMatchesMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var x compact.IDs
 		rows := []compact.ID{}
