@@ -1,11 +1,11 @@
-// Package flags answers what somebody gets of a feature flag, from memory: by the
-// definitions in force, and by what runs and people have done with the flag in the
-// environment, which the index has.
+// Package flags evaluates feature flags in memory, from the active definitions and
+// from the flag's state in each environment. Runs and users change that state, and
+// the index holds it.
 //
-// A flag that somebody has switched off gives everybody its default. Else the
-// first targeting rule that holds decides, and then the bucket of the user: the
-// share of a flag is that of its buckets, from the first one on, so that nobody
-// loses the flag while its share grows.
+// A flag that is turned off serves its default to all users. Otherwise the first
+// matching targeting rule decides, and then the user's bucket. A rollout
+// percentage covers the buckets from 0 upward, so no user loses the feature as the
+// percentage grows.
 package flags
 
 import (
@@ -25,43 +25,44 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Buckets is how many there are. They are numbered from 0.
+// Buckets is the number of buckets. They are numbered from 0.
 const Buckets = 10_000
 
-// Bucket is the bucket of a user in a flag. It stays the same for ever: with
-// another one users would get and lose features.
+// Bucket returns a user's bucket for a flag. The algorithm must never change, or
+// users would gain and lose features.
 func Bucket(flag, user string) int {
 	sum := sha256.Sum256([]byte(flag + "\x00" + user))
 	return int(binary.BigEndian.Uint64(sum[:]) % Buckets)
 }
 
-// Reasons of an answer, by the names of OpenFeature.
+// Evaluation reasons, as named by OpenFeature.
 const (
-	// Static: everybody gets it. So does who asks for a flag that was switched off:
-	// for DISABLED some SDKs take the value in the code of the program instead.
+	// Static means that all users get the value. It is also used for a flag that is
+	// turned off, because on DISABLED some SDKs use the default in the application's
+	// code instead.
 	Static   = "STATIC"
-	Targeted = "TARGETING_MATCH" // a rule holds
-	Split    = "SPLIT"           // by the share
+	Targeted = "TARGETING_MATCH" // a targeting rule matched
+	Split    = "SPLIT"           // decided by the rollout percentage
 )
 
-// What keeps a flag from being evaluated, likewise.
+// Evaluation error codes, as named by OpenFeature.
 const (
 	NotFound   = "FLAG_NOT_FOUND"
 	KeyMissing = "TARGETING_KEY_MISSING"
 	General    = "GENERAL"
 )
 
-// Answer is what somebody gets of a flag, or why nobody can say.
+// Answer is the result of evaluating a flag: a variant or an error code.
 type Answer struct {
 	*Flag
 	Variant *Variant
 	Reason  string
-	Rule    int // of the targeting, from 1: the one that holds
-	Bucket  int // of the user, where it counts; else -1
+	Rule    int // 1-based index of the matching targeting rule
+	Bucket  int // the user's bucket, or -1 if it was not used
 	Error   string
 }
 
-// Problem says in words why there is no value; empty where there is one.
+// Problem describes the evaluation error, or returns "" if there is none.
 func (a Answer) Problem() string {
 	switch a.Error {
 	case NotFound:
@@ -74,24 +75,24 @@ func (a Answer) Problem() string {
 	return ""
 }
 
-// Source is where the flags come from.
+// Source provides flag definitions and state.
 type Source struct {
 	Definitions func() *workflows.Catalog
-	Place       func(name string) *env.Environment // its state; nil where it has none
-	Changed     func() uint64                      // grows when a state changes
+	Place       func(name string) *env.Environment // returns the state, or nil if there is none
+	Changed     func() uint64                      // increases when any state changes
 }
 
-// Flags are those of an installation.
+// Flags holds the feature flags of an installation.
 type Flags struct {
 	from Source
-	in   sync.Map // Set by the name by which an environment is known
+	in   sync.Map // *Set by the environment's original name
 }
 
-// New makes them.
+// New returns Flags that read from the given source.
 func New(from Source) *Flags { return &Flags{from: from} }
 
-// In gives the flags of an environment, by any of its names, as they are now; nil
-// where there is none.
+// In returns the current flags of an environment, given its current or a former
+// name. It returns nil if there is no such environment.
 func (f *Flags) In(environment string) *Set {
 	at, cat := f.from.Changed(), f.from.Definitions()
 	e := cat.Environments[environment]
@@ -112,8 +113,8 @@ func (f *Flags) In(environment string) *Set {
 	return s
 }
 
-// Place gives what users get of a flag in an environment: what the state of its
-// place says, or its definition, where no run has released it there.
+// Place returns the state of a flag in an environment. If no run has released the
+// flag there, the rollout percentage comes from its definition.
 func Place(cat *workflows.Catalog, state func(name string) *env.Environment, flag, environment string) env.Flag {
 	place := cat.Known(workflows.FlagPlace(flag, environment))
 	var at env.Flag
@@ -121,16 +122,16 @@ func Place(cat *workflows.Catalog, state func(name string) *env.Environment, fla
 		at = *s.Flag
 	}
 	if at.Run == "" {
-		at.Share = (*env.Environment)(nil).Users(cat, place) // those of the file
+		at.Share = (*env.Environment)(nil).Users(cat, place) // the percentage in the definition
 	}
 	return at
 }
 
-// Set is the flags of an environment at a moment.
+// Set is a snapshot of an environment's flags.
 type Set struct {
-	All  []*Flag   // by name
-	Tag  string    // changes with what anybody gets
-	Made time.Time // when this was found
+	All  []*Flag   // sorted by name
+	Tag  string    // changes when a flag's definition or state does
+	Made time.Time // when the snapshot was built
 
 	at          uint64
 	cat         *workflows.Catalog
@@ -146,8 +147,8 @@ func (s *Set) tag() string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// Fits reports whether a name of the environment, present or former, fits one of some
-// patterns, or there are none.
+// Fits reports whether patterns is empty or matches a current or former name of
+// the environment.
 func (s *Set) Fits(patterns []string) bool {
 	names := append([]string{s.environment.Metadata.Name}, s.environment.Metadata.Formerly...)
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool {
@@ -171,14 +172,14 @@ func newFlag(def *workflows.Flag, at env.Flag) *Flag {
 	return f
 }
 
-// User is for whom flags are evaluated.
+// User is the subject of a flag evaluation.
 type User struct {
-	Key     string // targetingKey, by which the buckets go; may be empty
+	Key     string // the targetingKey, which selects the bucket; may be empty
 	Context map[string]any
 	Now     time.Time
 }
 
-// Evaluate answers what a user gets of a flag.
+// Evaluate evaluates the named flag for a user.
 func (s *Set) Evaluate(ctx context.Context, flag string, u User) Answer {
 	f := s.byName[flag]
 	if f == nil {
@@ -187,10 +188,10 @@ func (s *Set) Evaluate(ctx context.Context, flag string, u User) Answer {
 	return f.Evaluate(ctx, u)
 }
 
-// Evaluate answers what a user gets of the flag.
+// Evaluate evaluates the flag for a user.
 func (f *Flag) Evaluate(ctx context.Context, u User) Answer {
 	a := f.evaluate(ctx, u)
-	if a.Variant == nil && a.Error == "" { // a version that checked less has taken the definition
+	if a.Variant == nil && a.Error == "" { // a version with fewer checks accepted the definition
 		a.Reason, a.Error = "", General
 	}
 	return a
@@ -206,7 +207,7 @@ func (f *Flag) evaluate(ctx context.Context, u User) Answer {
 			a.Variant, a.Reason, a.Rule = f.variants[rule.Variant], Targeted, i+1
 			return a
 		}
-		a.Reason = Split // others may get something else
+		a.Reason = Split // other users may get a different variant
 	}
 	switch {
 	case f.Share >= 100:
@@ -229,14 +230,14 @@ type Variant struct {
 	Value json.RawMessage
 }
 
-// variantsOf encodes values once for all who get them. Where one number has a
-// fraction, all are written with one: SDKs of some languages refuse 1 where a
-// program asks for a number such as 0.5.
+// variantsOf encodes each value once for all evaluations. If any number has a
+// fraction, all are written with one, because some SDKs reject 1 when the
+// application requests a float such as 0.5.
 func variantsOf(values map[string]any) map[string]*Variant {
 	out := make(map[string]*Variant, len(values))
 	fractions := false
 	for name, value := range values {
-		p, _ := json.Marshal(value) // a definition holds nothing that does not encode
+		p, _ := json.Marshal(value) // values from a definition always encode
 		out[name] = &Variant{name, p}
 		_, float := value.(float64)
 		fractions = fractions || float

@@ -49,7 +49,7 @@ spec:
   default: full
 `
 
-// installation is definitions with the states of places.
+// installation holds definitions and flag states.
 type installation struct {
 	cat     *workflows.Catalog
 	places  map[string]env.Flag
@@ -96,7 +96,7 @@ func got(a flags.Answer) string {
 	return fmt.Sprintf("%s %s %s", a.Variant.Name, a.Variant.Value, a.Reason)
 }
 
-func TestWhoGetsWhatOfAFlag(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	in := install(t, definitions)
 	all := in.flags()
 	for _, c := range []struct {
@@ -106,17 +106,17 @@ func TestWhoGetsWhatOfAFlag(t *testing.T) {
 		user      flags.User
 		in, wants string
 	}{
-		{"", env.Flag{}, "new-checkout", user(""), "staging", "on true SPLIT"}, // by the file
+		{"", env.Flag{}, "new-checkout", user(""), "staging", "on true SPLIT"}, // from the definition
 		{"", env.Flag{}, "new-checkout", user(""), "live", flags.KeyMissing},
 		{"", env.Flag{}, "new-checkout", user("", "plan", "beta"), "live", "on true TARGETING_MATCH"},
 		{"", env.Flag{}, "new-checkout", user("", "age", int64(93)), "live", "on true TARGETING_MATCH"},
-		{"new-checkout@production", env.Flag{Run: "r", Share: 0}, "new-checkout", user("ana"), "live", "off false SPLIT"}, // a run counts before the file
+		{"new-checkout@production", env.Flag{Run: "r", Share: 0}, "new-checkout", user("ana"), "live", "off false SPLIT"}, // a run overrides the definition
 		{"new-checkout@production", env.Flag{Run: "r", Share: 100}, "new-checkout", user(""), "production", "on true SPLIT"},
 		{"new-checkout@production", env.Flag{Run: "r", Share: 100, Off: &env.Off{By: "ana"}}, "new-checkout", user("", "plan", "beta"), "live", "off false STATIC"},
 		{"new-checkout@production", env.Flag{Off: &env.Off{By: "ana"}}, "new-checkout", user(""), "live", "off false STATIC"},
 		{"", env.Flag{}, "theme", user("ana"), "live", "old \"plain\" STATIC"},
 		{"theme@production", env.Flag{Run: "r", Share: 100}, "theme", user(""), "live", `new "blue" STATIC`},
-		{"", env.Flag{}, "rate", user(""), "live", "full 1.0 STATIC"}, // a number with a fraction, as the other one
+		{"", env.Flag{}, "rate", user(""), "live", "full 1.0 STATIC"}, // written with a fraction, like the other variant
 		{"", env.Flag{}, "nothing", user(""), "live", flags.NotFound},
 	} {
 		if c.place != "" {
@@ -131,8 +131,8 @@ func TestWhoGetsWhatOfAFlag(t *testing.T) {
 	}
 }
 
-// TestBucketsStayWhatTheyAre: with others, users would lose a feature and others get it.
-func TestBucketsStayWhatTheyAre(t *testing.T) {
+// If buckets changed, some users would lose a feature and others would gain it.
+func TestBucket_IsStable(t *testing.T) {
 	for _, c := range []struct {
 		flag, user string
 		want       int
@@ -143,7 +143,7 @@ func TestBucketsStayWhatTheyAre(t *testing.T) {
 	}
 }
 
-func TestNobodyLosesAFlagWhileItsShareGrows(t *testing.T) {
+func TestEvaluate_GrowingRolloutKeepsUsers(t *testing.T) {
 	in := install(t, definitions)
 	all := in.flags()
 	const users = 5000
@@ -169,7 +169,7 @@ func TestNobodyLosesAFlagWhileItsShareGrows(t *testing.T) {
 			t.Errorf("%d of %d users have the flag at %d %%", n, users, share)
 		}
 	}
-	if both < users/5 || both > users*3/10 { // a quarter, since flags choose their users by themselves
+	if both < users/5 || both > users*3/10 { // a quarter, because flags select users independently
 		t.Errorf("%d of %d users have both flags at 50 %%", both, users)
 	}
 }
