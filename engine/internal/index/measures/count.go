@@ -12,13 +12,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// few is below how many values a median or a rate says nothing.
-const few = 5
+// minSamples is the number of values below which a median or rate is not
+// meaningful.
+const minSamples = 5
 
-// Place is an environment as people know it.
+// Place describes an environment as it is shown to users.
 type Place struct {
 	Name       string
-	Service    string // its name, where it has no label
+	Service    string // the environment's name if it has no service label
 	Stage      string
 	Production bool
 	labelled   bool
@@ -60,23 +61,23 @@ func PlaceOf(name string, labels map[string]string) Place {
 	return p
 }
 
-// Query says what to count.
+// Query selects what to count.
 type Query struct {
 	From, To             time.Time
 	Zone                 *time.Location
 	ByWeek               bool
-	Places               map[string]Place // by the name that runs have for an environment
-	Environment, Service string           // only these, where they are set; the former as runs have it
+	Places               map[string]Place // keyed by the environment name that runs use
+	Environment, Service string           // optional filters; Environment is the name that runs use
 	Reads                func(workflow string) bool
 }
 
-// Count makes the figures of a period.
+// Count computes the metrics for a period.
 func Count(runs []Run, q Query) events.Measures {
-	q.begin(runs)
+	q.adjustStart(runs)
 	out := events.Measures{From: q.From.UTC(), To: q.To.UTC(), Zone: q.Zone.String(), Services: []events.Measure{}, Environments: []events.Measure{},
 		Time: []events.TimeSpent{}, Waits: []events.Wait{}}
-	asked := q.asked()
-	total := q.total(asked)
+	asked := q.selectedEnvironments()
+	total := q.totalEnvironments(asked)
 	in := map[string][]*judged{}
 	for _, d := range judge(runs) {
 		switch at := time.UnixMilli(d.at()); {
@@ -101,19 +102,19 @@ func Count(runs []Run, q Query) events.Measures {
 		services[q.Places[id].Service] = append(services[q.Places[id].Service], id)
 	}
 	for _, name := range slices.Sorted(maps.Keys(services)) {
-		m := q.measure(together(in, services[name]))
+		m := q.measure(mergeDeployments(in, services[name]))
 		m.Service = name
 		out.Services = append(out.Services, m)
 	}
-	all := together(in, total)
+	all := mergeDeployments(in, total)
 	out.Total = q.measure(all)
-	q.timeOf(runs, all, &out)
+	q.addTimeBreakdown(runs, all, &out)
 	return out
 }
 
-// begin sets the beginning of the period: not before the first run, and with a week
-// where it is counted by week.
-func (q *Query) begin(runs []Run) {
+// adjustStart moves the start of the period up to the first run, and then back to
+// Monday if counting by week.
+func (q *Query) adjustStart(runs []Run) {
 	if len(runs) > 0 {
 		first := slices.MinFunc(runs, func(a, b Run) int { return cmp.Compare(a.Started, b.Started) }).Started
 		if t := time.UnixMilli(first); t.After(q.From) && t.Before(q.To) {
@@ -125,8 +126,9 @@ func (q *Query) begin(runs []Run) {
 	}
 }
 
-// asked are the environments that are asked for, production first.
-func (q *Query) asked() []string {
+// selectedEnvironments returns the environments that match the query, production
+// first.
+func (q *Query) selectedEnvironments() []string {
 	var list []string
 	for id, p := range q.Places {
 		if (q.Environment == "" || id == q.Environment) && (q.Service == "" || p.Service == q.Service) {
@@ -146,9 +148,9 @@ func (q *Query) asked() []string {
 	return list
 }
 
-// total are those that are counted together: the one that is asked for, else
-// production. Where nothing is said to be production, everything is.
-func (q *Query) total(asked []string) []string {
+// totalEnvironments returns the environments included in the total: the requested
+// one, or else those in production. If none is in production, all are included.
+func (q *Query) totalEnvironments(asked []string) []string {
 	production := slices.DeleteFunc(slices.Clone(asked), func(id string) bool { return !q.Places[id].Production })
 	if q.Environment != "" || len(production) == 0 {
 		return asked
@@ -156,9 +158,10 @@ func (q *Query) total(asked []string) []string {
 	return production
 }
 
-// together joins the deployments of some environments. What one run brought to
-// several of them is one deployment: complete with the last, failed with any.
-func together(in map[string][]*judged, places []string) (list []*judged) {
+// mergeDeployments combines the deployments of several environments. A version
+// that one run deployed to several of them counts as one deployment, which
+// completes with the last and fails if any fails.
+func mergeDeployments(in map[string][]*judged, places []string) (list []*judged) {
 	if len(places) == 1 {
 		return in[places[0]]
 	}
@@ -181,15 +184,15 @@ func together(in map[string][]*judged, places []string) (list []*judged) {
 				j.Live, j.Served = d.Live, d.Served
 			}
 			j.leads, j.untimed = mergeLeadTimes(j.leads, d.leads), max(j.untimed, d.untimed)
-			j.Failed, j.work, j.recovery = j.Failed || d.Failed, j.work || d.work, max(j.recovery, d.recovery)
+			j.Failed, j.rework, j.recovery = j.Failed || d.Failed, j.rework || d.rework, max(j.recovery, d.recovery)
 		}
 	}
 	return list
 }
 
-// measure makes the figures of some deployments, for the period and each week.
+// measure computes the metrics of deployments for the period and for each week.
 func (q *Query) measure(list []*judged) events.Measure {
-	m := figures(list, q.To.Sub(q.From))
+	m := computeMetrics(list, q.To.Sub(q.From))
 	if !q.ByWeek {
 		return m
 	}
@@ -199,27 +202,28 @@ func (q *Query) measure(list []*judged) events.Measure {
 		byWeek[w] = append(byWeek[w], d)
 	}
 	for at := q.From; at.Before(q.To); at = at.AddDate(0, 0, 7) {
-		w := figures(byWeek[week(at)], 0)
+		w := computeMetrics(byWeek[week(at)], 0)
 		w.Week, w.Begins = week(at), new(at.UTC())
 		m.Weeks = append(m.Weeks, w)
 	}
 	return m
 }
 
-// week is the name of an ISO week.
+// week returns the name of the ISO week that contains t.
 func week(t time.Time) string {
 	year, n := t.ISOWeek()
 	return fmt.Sprintf("%d-W%02d", year, n)
 }
 
-// monday is when the week of a time begins.
+// monday returns the start of the week that contains t.
 func monday(t time.Time, zone *time.Location) time.Time {
 	t = t.In(zone)
 	return time.Date(t.Year(), t.Month(), t.Day()-(int(t.Weekday())+6)%7, 0, 0, 0, 0, zone)
 }
 
-// figures are those of some deployments within a time; 0 is a week.
-func figures(list []*judged, period time.Duration) (m events.Measure) {
+// computeMetrics computes the metrics of deployments in a period. A period of 0
+// means one week.
+func computeMetrics(list []*judged, period time.Duration) (m events.Measure) {
 	var leads, recoveries []int64
 	for _, d := range list {
 		if d.Served == 0 {
@@ -240,18 +244,18 @@ func figures(list []*judged, period time.Duration) (m events.Measure) {
 		if d.recovery >= 0 {
 			recoveries = append(recoveries, d.recovery)
 		}
-		if d.work {
+		if d.rework {
 			m.Rework++
 		}
 	}
 	const oneWeek = 7 * 24 * time.Hour
 	m.PerWeek = rate(float64(m.Deployments), float64(max(period, oneWeek))/float64(oneWeek))
 	m.FailRate, m.ReworkRate = rate(float64(m.Failed), float64(m.Deployments)), rate(float64(m.Rework), float64(m.Deployments))
-	m.LeadTime, m.Recovery, m.Few = span(leads), span(recoveries), m.Deployments < few
+	m.LeadTime, m.Recovery, m.Few = span(leads), span(recoveries), m.Deployments < minSamples
 	return m
 }
 
-// rate is a part of a whole, to three places.
+// rate returns part/whole rounded to three decimal places, or 0 if whole is 0.
 func rate(part, whole float64) float64 {
 	if whole == 0 {
 		return 0
@@ -259,7 +263,7 @@ func rate(part, whole float64) float64 {
 	return math.Round(part/whole*1000) / 1000
 }
 
-// span sums up times in milliseconds.
+// span returns the median and p90 of durations given in milliseconds.
 func span(ms []int64) events.Span {
 	n := len(ms)
 	if n == 0 {
@@ -268,7 +272,7 @@ func span(ms []int64) events.Span {
 	slices.Sort(ms)
 	median := (ms[(n-1)/2] + ms[n/2]) / 2
 	slow := ms[(9*n+9)/10-1]
-	return events.Span{Of: n, Median: seconds(median), Slow: seconds(slow), Few: n < few}
+	return events.Span{Of: n, Median: seconds(median), Slow: seconds(slow), Few: n < minSamples}
 }
 
 func seconds(ms int64) int64 { return (ms + 500) / 1000 }

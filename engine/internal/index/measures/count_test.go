@@ -19,9 +19,9 @@ func ms(after time.Duration) int64 { return start.Add(after).UnixMilli() }
 
 const hour = time.Hour
 
-// brings is a run that builds an artifact and has it live in production an hour
-// after its start; the commit is 30 minutes older than the run.
-func brings(artifact string, at time.Duration, change ...func(*Run)) Run {
+// deployRun returns a run that builds an artifact and has it live in production an
+// hour after starting. The commit is 30 minutes older than the run.
+func deployRun(artifact string, at time.Duration, change ...func(*Run)) Run {
 	r := Run{ID: fmt.Sprintf("%s@%v", artifact, at), Workflow: "release", Started: ms(at - hour),
 		Builds:      []Build{{Repository: "shop.git", Commit: "of " + artifact, Artifact: artifact, At: ms(at - 90*time.Minute)}},
 		Deployments: []Deployment{{Environment: "production", Artifact: artifact, Began: ms(at - time.Minute), Served: ms(at), Live: ms(at)}}}
@@ -31,23 +31,23 @@ func brings(artifact string, at time.Duration, change ...func(*Run)) Run {
 	return r
 }
 
-// again is a run that deploys what was built before.
-func again(artifact string, at time.Duration, change ...func(*Run)) Run {
-	return brings(artifact, at, append([]func(*Run){func(r *Run) { r.Builds = nil }}, change...)...)
+// redeployRun returns a run that deploys an artifact built earlier.
+func redeployRun(artifact string, at time.Duration, change ...func(*Run)) Run {
+	return deployRun(artifact, at, append([]func(*Run){func(r *Run) { r.Builds = nil }}, change...)...)
 }
 
 func hotfix(r *Run) { r.Hotfix = true }
 func glass(r *Run)  { r.Deployments[0].Glass = true }
 
-// takenBack is a canary that its run took back after some time.
-func takenBack(after time.Duration) func(*Run) {
+// rolledBack makes the deployment a canary that its run rolled back after a delay.
+func rolledBack(after time.Duration) func(*Run) {
 	return func(r *Run) {
 		d := &r.Deployments[0]
 		d.Live, d.Failed, d.Restored = 0, true, d.Served+after.Milliseconds()
 	}
 }
 
-// unknown is a deployment of which nobody knows what it left.
+// unknown gives the deployment an unknown result.
 func unknown(r *Run) {
 	d := &r.Deployments[0]
 	d.Live, d.Failed = 0, true
@@ -59,13 +59,13 @@ func in(environment string) func(*Run) {
 	return func(r *Run) { r.Deployments[0].Environment = environment }
 }
 
-// query is for two weeks, with two environments.
+// query covers two weeks and two environments.
 func query() Query {
 	return Query{From: start, To: start.AddDate(0, 0, 14), Zone: time.UTC, Reads: func(w string) bool { return w != "secret" }, Places: map[string]Place{
 		"staging": PlaceOf("staging", nil), "production": PlaceOf("production", map[string]string{"service": "shop"})}}
 }
 
-// counted are figures in short.
+// counted is a summary of the metrics.
 type counted struct {
 	Deployments, Failed, Rework int
 	Recovery                    []time.Duration // number and median
@@ -79,55 +79,55 @@ func short(m events.Measure) counted {
 	return c
 }
 
-func TestWhatIsADeploymentAndWhatHasFailed(t *testing.T) {
+func TestCount_DeploymentsAndFailures(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		runs []Run
 		want counted
 	}{
 		"nothing was deployed": {nil, counted{}},
-		"two that went well":   {[]Run{brings("v1", 2*hour), brings("v2", 4*hour)}, counted{Deployments: 2}},
+		"two that went well":   {[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour)}, counted{Deployments: 2}},
 		"a new run of the live artifact is a deployment, and no failure": {
-			[]Run{brings("v1", 2*hour), again("v1", 4*hour)}, counted{Deployments: 2}},
+			[]Run{deployRun("v1", 2*hour), redeployRun("v1", 4*hour)}, counted{Deployments: 2}},
 		"an attempt that changed nothing is none": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, noTraffic)}, counted{Deployments: 1}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, noTraffic)}, counted{Deployments: 1}},
 		"a canary that was taken back has failed": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, takenBack(10*time.Minute))},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(10*time.Minute))},
 			counted{Deployments: 2, Failed: 1, Recovery: []time.Duration{1, 10 * time.Minute}}},
 		"what comes after one that was taken back was planned": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, takenBack(hour)), brings("v3", 8*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 8*hour)},
 			counted{Deployments: 3, Failed: 1, Recovery: []time.Duration{1, hour}}},
 		"a rollback shows that the one before has failed": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour), again("v1", 5*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour)},
 			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"a late rollback is rework, and no failed deployment": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour), again("v1", 29*hour)}, counted{Deployments: 3, Rework: 1}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 29*hour)}, counted{Deployments: 3, Rework: 1}},
 		"forward again is no rollback": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour), again("v1", 5*hour), again("v2", 6*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour), redeployRun("v2", 6*hour)},
 			counted{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"back over two of a burst is one failure": {
-			[]Run{brings("v1", 2*hour), brings("v2", 3*hour), brings("v3", 4*hour), again("v1", 5*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 3*hour), deployRun("v3", 4*hour), redeployRun("v1", 5*hour)},
 			counted{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"two steps back are two failures": {
-			[]Run{brings("v1", 2*hour), brings("v2", 3*hour), brings("v3", 4*hour), again("v2", 5*hour), again("v1", 7*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 3*hour), deployRun("v3", 4*hour), redeployRun("v2", 5*hour), redeployRun("v1", 7*hour)},
 			counted{Deployments: 5, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 90 * time.Minute}}},
-		"a hotfix": {[]Run{brings("v1", 2*hour), brings("v2", 5*hour, hotfix)},
+		"a hotfix": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, hotfix)},
 			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
-		"broken glass": {[]Run{brings("v1", 2*hour), brings("v2", 5*hour, glass)},
+		"broken glass": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, glass)},
 			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
-		"a first deployment repairs nothing": {[]Run{brings("v1", 2*hour, hotfix, glass)}, counted{Deployments: 1}},
+		"a first deployment repairs nothing": {[]Run{deployRun("v1", 2*hour, hotfix, glass)}, counted{Deployments: 1}},
 		"a hotfix after one that was taken back leaves the good one alone": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, takenBack(hour)), brings("v3", 6*hour, hotfix)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 6*hour, hotfix)},
 			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"nobody knew what was there until the next one": {
-			[]Run{brings("v1", 2*hour), brings("v2", 4*hour, unknown), brings("v3", 60*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, unknown), deployRun("v3", 60*hour)},
 			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 56 * hour}}},
 		"a canary that is taken back repairs nothing": {
-			[]Run{brings("v2", 4*hour, unknown), brings("v3", 5*hour, takenBack(30*time.Minute)), brings("v4", 6*hour)},
+			[]Run{deployRun("v2", 4*hour, unknown), deployRun("v3", 5*hour, rolledBack(30*time.Minute)), deployRun("v4", 6*hour)},
 			counted{Deployments: 3, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 75 * time.Minute}}},
-		"still broken": {[]Run{brings("v1", 2*hour, unknown)}, counted{Deployments: 1, Failed: 1}},
+		"still broken": {[]Run{deployRun("v1", 2*hour, unknown)}, counted{Deployments: 1, Failed: 1}},
 		"another repository in the same environment is another line": {
-			[]Run{brings("v1", 2*hour), brings("other", 3*hour, func(r *Run) { r.Builds[0].Repository = "mail.git" }), again("v1", 4*hour)},
+			[]Run{deployRun("v1", 2*hour), deployRun("other", 3*hour, func(r *Run) { r.Builds[0].Repository = "mail.git" }), redeployRun("v1", 4*hour)},
 			counted{Deployments: 3}},
 	} {
 		slices.Reverse(c.runs) // their order does not matter
@@ -137,29 +137,29 @@ func TestWhatIsADeploymentAndWhatHasFailed(t *testing.T) {
 	}
 }
 
-func TestLeadTimeBeginsWithTheCommit(t *testing.T) {
+func TestLeadTime_StartsAtCommit(t *testing.T) {
 	t.Parallel()
 	unsaid := func(r *Run) { r.Builds[0].At = 0 }
-	promoted := again("v1", 10*hour, in("production"))
+	promoted := redeployRun("v1", 10*hour, in("production"))
 	for name, c := range map[string]struct {
 		runs  []Run
 		want  events.Span
 		start int
 	}{
-		"known":                   {[]Run{brings("v1", 5*hour)}, events.Span{Of: 1, Median: 5400, Slow: 5400, Few: true}, 0},
-		"not known, of the build": {[]Run{brings("v1", 5*hour, unsaid)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
+		"known":                   {[]Run{deployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 5400, Slow: 5400, Few: true}, 0},
+		"not known, of the build": {[]Run{deployRun("v1", 5*hour, unsaid)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
 		"not known, of an artifact that nobody built here": {
-			[]Run{again("v1", 5*hour)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
+			[]Run{redeployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
 		"promoted by another run": {
-			[]Run{brings("v1", 5*hour, in("staging")), promoted}, events.Span{Of: 1, Median: 6.5 * 3600, Slow: 6.5 * 3600, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour, in("staging")), promoted}, events.Span{Of: 1, Median: 6.5 * 3600, Slow: 6.5 * 3600, Few: true}, 0},
 		"promoted, and built at a time that nobody knows": {
-			[]Run{brings("v1", 5*hour, unsaid, in("staging")), promoted}, events.Span{Of: 1, Median: 6 * 3600, Slow: 6 * 3600, Few: true}, 1},
+			[]Run{deployRun("v1", 5*hour, unsaid, in("staging")), promoted}, events.Span{Of: 1, Median: 6 * 3600, Slow: 6 * 3600, Few: true}, 1},
 		"a rollback brings nothing new": {
-			[]Run{brings("v1", 5*hour), brings("v2", 6*hour), again("v1", 7*hour)}, events.Span{Of: 2, Median: 5400, Slow: 5400, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour), deployRun("v2", 6*hour), redeployRun("v1", 7*hour)}, events.Span{Of: 2, Median: 5400, Slow: 5400, Few: true}, 0},
 		"a commit of tomorrow": {
-			[]Run{brings("v1", 5*hour, func(r *Run) { r.Builds[0].At = ms(30 * hour) })}, events.Span{Of: 1, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour, func(r *Run) { r.Builds[0].At = ms(30 * hour) })}, events.Span{Of: 1, Few: true}, 0},
 		"taken back, and live at the second try": {
-			[]Run{brings("v1", 5*hour, takenBack(hour)), again("v1", 8*hour)}, events.Span{Of: 1, Median: 4.5 * 3600, Slow: 4.5 * 3600, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour, rolledBack(hour)), redeployRun("v1", 8*hour)}, events.Span{Of: 1, Median: 4.5 * 3600, Slow: 4.5 * 3600, Few: true}, 0},
 	} {
 		if got := Count(c.runs, query()).Total; got.LeadTime != c.want || got.FromStart != c.start {
 			t.Errorf("%s: %+v, of these %d from the start of a run; want %+v, %d", name, got.LeadTime, got.FromStart, c.want, c.start)
@@ -167,14 +167,14 @@ func TestLeadTimeBeginsWithTheCommit(t *testing.T) {
 	}
 }
 
-func TestOneRunInSeveralRegionsIsOneDeploymentOfTheService(t *testing.T) {
+func TestCount_MultiRegionRunIsOneServiceDeployment(t *testing.T) {
 	t.Parallel()
 	q := query()
 	q.Places = map[string]Place{}
 	for _, name := range []string{"edge-1", "edge-2"} {
 		q.Places[name] = PlaceOf(name, map[string]string{"tier": "prod", "service": "edge"})
 	}
-	r := brings("v1", 2*hour, in("edge-1"))
+	r := deployRun("v1", 2*hour, in("edge-1"))
 	second := r.Deployments[0]
 	second.Environment, second.Served, second.Live = "edge-2", ms(4*hour), ms(4*hour)
 	r.Deployments = append(r.Deployments, second)
@@ -189,7 +189,7 @@ func TestOneRunInSeveralRegionsIsOneDeploymentOfTheService(t *testing.T) {
 	}
 }
 
-func TestWithoutLabelsTheNameOfAnEnvironmentTells(t *testing.T) {
+func TestPlaceOf_FallsBackToName(t *testing.T) {
 	t.Parallel()
 	for name, labels := range map[string]map[string]string{
 		"production": nil, "shop-prod": nil, "eu.live": nil, "shop-production": nil, "prod-eu": nil, "test-runner-prod": nil, "pre-prod": {"stage": "live"},
@@ -207,7 +207,7 @@ func TestWithoutLabelsTheNameOfAnEnvironmentTells(t *testing.T) {
 	}
 	q := query()
 	q.Places = map[string]Place{"here": PlaceOf("here", nil), "there": PlaceOf("there", nil)}
-	out := Count([]Run{brings("v1", 2*hour, in("here")), brings("v2", 2*hour, in("there"))}, q)
+	out := Count([]Run{deployRun("v1", 2*hour, in("here")), deployRun("v2", 2*hour, in("there"))}, q)
 	if out.Total.Deployments != 2 || len(out.Services) != 2 {
 		t.Errorf("where nothing is production: %+v", out)
 	}
@@ -216,7 +216,7 @@ func TestWithoutLabelsTheNameOfAnEnvironmentTells(t *testing.T) {
 func TestFiltersAndPermissions(t *testing.T) {
 	t.Parallel()
 	hidden := func(r *Run) { r.Workflow = "secret" }
-	runs := []Run{brings("v1", 2*hour, in("staging")), brings("v1", 3*hour), brings("v2", 4*hour, hidden, hotfix)}
+	runs := []Run{deployRun("v1", 2*hour, in("staging")), deployRun("v1", 3*hour), deployRun("v2", 4*hour, hidden, hotfix)}
 	for _, c := range []struct {
 		environment, service         string
 		environments, total, unshown int
@@ -228,17 +228,17 @@ func TestFiltersAndPermissions(t *testing.T) {
 			t.Errorf("%+v: %+v", c, out)
 		}
 	}
-	if out := Count(runs, query()); out.Total.Failed != 1 { // as the history of the environment tells everybody
+	if out := Count(runs, query()); out.Total.Failed != 1 { // the environment's history shows this to all users
 		t.Errorf("what somebody may not read has repaired v1: %+v", out.Total)
 	}
 }
 
-func TestWeeksBeginOnMondayInTheZoneThatIsAsked(t *testing.T) {
+func TestCount_WeeksStartOnMondayInRequestedZone(t *testing.T) {
 	t.Parallel()
 	q := query()
 	q.ByWeek, q.From = true, start.Add(50*hour)
-	sunday := brings("v1", 7*24*hour-30*time.Minute) // 23:30 in UTC
-	runs := []Run{again("old", -40*24*hour), sunday}
+	sunday := deployRun("v1", 7*24*hour-30*time.Minute) // 23:30 in UTC
+	runs := []Run{redeployRun("old", -40*24*hour), sunday}
 	weeks := func(zone string) (list []string) {
 		var err error
 		if q.Zone, err = time.LoadLocation(zone); err != nil {
@@ -259,7 +259,7 @@ func TestWeeksBeginOnMondayInTheZoneThatIsAsked(t *testing.T) {
 	if diff := cmp.Diff([]string{"2026-W45 Mon 02 00:00 0", "2026-W46 Mon 09 00:00 1", "2026-W47 Mon 16 00:00 0"}, weeks("Europe/Stockholm")); diff != "" {
 		t.Error(diff)
 	}
-	// Clocks are put back in October, and the year has 53 weeks.
+	// Daylight saving time ends in October, and the year has 53 weeks.
 	q.From, q.To = time.Date(2026, 10, 20, 0, 0, 0, 0, time.UTC), time.Date(2027, 1, 5, 0, 0, 0, 0, time.UTC)
 	got := weeks("Europe/Stockholm")
 	if len(got) != 12 || got[1] != "2026-W44 Mon 26 00:00 0" || got[10] != "2026-W53 Mon 28 00:00 0" || got[11] != "2027-W01 Mon 04 00:00 0" {
@@ -267,11 +267,11 @@ func TestWeeksBeginOnMondayInTheZoneThatIsAsked(t *testing.T) {
 	}
 }
 
-func TestThePeriodBeginsNotBeforeTheFirstRun(t *testing.T) {
+func TestCount_PeriodStartsAtFirstRun(t *testing.T) {
 	t.Parallel()
 	q := query()
 	q.From = start.AddDate(0, 0, -80)
-	runs := []Run{brings("v1", 1*hour), brings("v2", 30*hour), brings("v3", 100*hour), brings("v4", 200*hour)}
+	runs := []Run{deployRun("v1", 1*hour), deployRun("v2", 30*hour), deployRun("v3", 100*hour), deployRun("v4", 200*hour)}
 	if out := Count(runs, q); !out.From.Equal(start) || out.Total.PerWeek != 2 {
 		t.Errorf("from %v, %v a week", out.From, out.Total.PerWeek)
 	}
@@ -280,7 +280,7 @@ func TestThePeriodBeginsNotBeforeTheFirstRun(t *testing.T) {
 	}
 }
 
-func TestMediansOfFewValuesSaySo(t *testing.T) {
+func TestCount_FlagsSmallSamples(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		values []int64
@@ -298,7 +298,7 @@ func TestMediansOfFewValuesSaySo(t *testing.T) {
 	}
 }
 
-func TestWhereTheTimeOfChangesGoes(t *testing.T) {
+func TestCount_TimeBreakdown(t *testing.T) {
 	t.Parallel()
 	spends := func(approval, window time.Duration) func(*Run) {
 		return func(r *Run) {
@@ -310,8 +310,8 @@ func TestWhereTheTimeOfChangesGoes(t *testing.T) {
 		}
 	}
 	train := Run{ID: "train", Workflow: "train", Started: ms(0), Spent: []Spent{{"ready", "", "approval", 8000}}}
-	runs := []Run{brings("v1", 2*hour, spends(hour, 0)), brings("v2", 4*hour, spends(3*hour, hour), func(r *Run) { r.Parent = "train" }), train,
-		brings("v3", 5*hour, spends(50*hour, 0), noTraffic), brings("v4", 6*hour, spends(50*hour, 0), in("staging"))}
+	runs := []Run{deployRun("v1", 2*hour, spends(hour, 0)), deployRun("v2", 4*hour, spends(3*hour, hour), func(r *Run) { r.Parent = "train" }), train,
+		deployRun("v3", 5*hour, spends(50*hour, 0), noTraffic), deployRun("v4", 6*hour, spends(50*hour, 0), in("staging"))}
 	out := Count(runs, query())
 	one := func(s int64) events.Span { return events.Span{Of: 1, Median: s, Slow: s, Few: true} }
 	two := func(median, slow int64) events.Span { return events.Span{Of: 2, Median: median, Slow: slow, Few: true} }
@@ -341,7 +341,7 @@ func TestWhereTheTimeOfChangesGoes(t *testing.T) {
 func BenchmarkAYear(b *testing.B) {
 	var runs []Run
 	for i := range 10_000 {
-		runs = append(runs, brings(fmt.Sprint("v", i), time.Duration(i)*52*time.Minute, func(r *Run) {
+		runs = append(runs, deployRun(fmt.Sprint("v", i), time.Duration(i)*52*time.Minute, func(r *Run) {
 			for s := range 8 {
 				r.Spent = append(r.Spent, Spent{fmt.Sprint("state ", s), "production", "task", int64(i)})
 			}

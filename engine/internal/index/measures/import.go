@@ -31,17 +31,18 @@ type grant struct {
 }
 
 func (r *importer) add(rec *record.Record, st *run.State) {
-	r.begun(rec.T, st)
+	r.trackEffects(rec.T, st)
 	for i := range rec.Events {
-		r.happened(rec.T, st, rec.Events[i].Type, &rec.Events[i].Data)
+		r.applyEvent(rec.T, st, rec.Events[i].Type, &rec.Events[i].Data)
 	}
-	r.doubt(rec, st)
+	r.trackUnknown(rec, st)
 }
 
-// begun notes deployments that a worker has begun, and those that have got traffic.
-func (r *importer) begun(at int64, st *run.State) {
+// trackEffects records the deployments that a worker has started and those that
+// have received traffic.
+func (r *importer) trackEffects(at int64, st *run.State) {
 	for _, e := range st.Effects {
-		if _, _, flag := workflows.CutFlagPlace(e.Env); !e.Deploys || flag { // what users get of a version is no deployment
+		if _, _, flag := workflows.CutFlagPlace(e.Env); !e.Deploys || flag { // a flag release is not a deployment
 			continue
 		}
 		id := effect{e.Path, e.Visit}
@@ -60,8 +61,8 @@ func (r *importer) begun(at int64, st *run.State) {
 	}
 }
 
-// happened takes an event about a deployment.
-func (r *importer) happened(at int64, st *run.State, kind string, h *events.Happening) {
+// applyEvent processes an event about a deployment.
+func (r *importer) applyEvent(at int64, st *run.State, kind string, h *events.Happening) {
 	if kind != events.EnvironmentDeployed && kind != events.EffectUndone {
 		return
 	}
@@ -80,7 +81,7 @@ func (r *importer) happened(at int64, st *run.State, kind string, h *events.Happ
 	d.Served, d.Live = cmp.Or(d.Served, at), at
 }
 
-// latest is the latest deployment at a path.
+// latest returns the index of the latest deployment at a path.
 func (r *importer) latest(path, environment string) (index int, found bool) {
 	visit := -1
 	for id, i := range r.known {
@@ -91,9 +92,9 @@ func (r *importer) latest(path, environment string) (index int, found bool) {
 	return index, found
 }
 
-// doubt notes of which deployments nobody knows what they have left, and that a
-// person has looked and let others in again.
-func (r *importer) doubt(rec *record.Record, st *run.State) {
+// trackUnknown records the deployments whose result is unknown, and when a user
+// unlocked their environment.
+func (r *importer) trackUnknown(rec *record.Record, st *run.State) {
 	for _, e := range st.Effects {
 		i, known := r.known[effect{e.Path, e.Visit}]
 		if !known || r.deployments[i].Live > 0 || st.Kept[e.Env] == "" {

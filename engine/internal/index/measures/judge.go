@@ -8,17 +8,17 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// Soon is within what time somebody who repairs a deployment shows that it failed.
+// Soon is the period after a deployment in which a repair marks it as failed.
 const Soon = 24 * time.Hour
 
-// judged is a deployment, and what became of it.
+// judged is a deployment with its outcome.
 type judged struct {
 	Deployment
 	run     *Run
 	names   string // of all of its artifacts
 	version string // their names and digests
-	nth     int    // time that its run brought this version there, from 0
-	work    bool   // it was not planned: something had to be repaired
+	nth     int    // how many times its run had already deployed this version there
+	rework  bool   // unplanned work to repair something
 	restart bool   // an earlier release restarted the environment by retrying the run
 
 	leads    []leadTime // of the commits that it added
@@ -26,20 +26,21 @@ type judged struct {
 	recovery int64      // milliseconds until the failed deployment was rolled back or repaired; -1 for none
 }
 
-// at is when it counts.
+// at returns the time at which the deployment is counted.
 func (d *judged) at() int64 { return cmp.Or(d.Live, d.Served, d.Began) }
 
-// broken reports whether it has failed and nothing was done about it yet.
+// broken reports whether the deployment failed and has not been restored.
 func (d *judged) broken() bool { return d.Failed && d.Restored == 0 }
 
-// judge finds out what became of each deployment. Whoever may not read a run sees
-// its deployments in the history of the environment, so all of them count here.
+// judge determines the outcome of each deployment. It considers all runs, because
+// users who cannot read a run still see its deployments in the environment's
+// history.
 func judge(runs []Run) []*judged {
 	src := sourcesOf(runs)
 	all := deploymentsOf(runs, src)
 	byID := map[string]*judged{}
 	environments := map[string][]*judged{}
-	lines := map[[2]string][]*judged{} // what follows each other: by environment and repository
+	lines := map[[2]string][]*judged{} // consecutive deployments by environment and repository
 	for _, d := range all {
 		if d.ID != "" {
 			byID[d.ID] = d
@@ -59,7 +60,7 @@ func judge(runs []Run) []*judged {
 		blameRollbacks(deployments, byID)
 	}
 	for _, line := range lines {
-		follow(line)
+		judgeSequence(line)
 	}
 	return slices.DeleteFunc(all, func(d *judged) bool { return d.restart })
 }
@@ -145,10 +146,11 @@ func (d *judged) newest(firstLive map[string]int64) (at int64) {
 	return at
 }
 
-// follow judges deployments by what came after them.
-func follow(line []*judged) {
-	first := map[string]int64{}   // when a version came for the first time
-	there := map[string]*judged{} // by names: the latest one that stayed
+// judgeSequence determines the outcome of consecutive deployments from those that
+// followed them.
+func judgeSequence(line []*judged) {
+	first := map[string]int64{}   // when each version was first deployed
+	there := map[string]*judged{} // the latest deployment that did not fail, by artifact names
 	var last *judged
 	for _, d := range line {
 		since, known := first[d.version]
@@ -161,17 +163,17 @@ func follow(line []*judged) {
 			back = d.Order == record.OrderOlder
 		}
 		repair := !d.Rollback && (back || d.Glass || d.run.Hotfix)
-		d.work = d.Rollback
+		d.rework = d.Rollback
 		if last != nil {
 			if repair && d.Live > 0 && !last.Failed && d.at()-last.at() <= Soon.Milliseconds() {
 				last.Failed = true
 			}
-			d.work = d.work || repair || last.broken()
+			d.rework = d.rework || repair || last.broken()
 			if last.broken() && d.Live > 0 {
 				last.Restored = d.Live
 			}
 		}
-		if last == nil || d.Live > 0 || !last.broken() { // else what is broken still is
+		if last == nil || d.Live > 0 || !last.broken() { // otherwise the earlier failure is still unresolved
 			last = d
 		}
 		if !d.Failed {

@@ -12,7 +12,7 @@ type leadTime struct {
 	fromStart bool // measured from the start of a run, because the commit time is unknown
 }
 
-// sources knows what artifacts were built from.
+// sources maps artifacts to the commits that they were built from.
 type sources struct {
 	builds    map[string][]startedBuild // by digest, oldest first
 	graphs    map[string]commitGraph    // by repository

@@ -1,8 +1,8 @@
-// Package measures counts how deployments went and where the time of changes went.
+// Package measures computes DORA metrics and where changes spend their time.
 //
-// Read makes of the records of a run the little that counts: a Run. Count makes
-// figures of any number of these. Neither knows a clock or a store, so that
-// constructed histories test every rule. docs/measures.md has the rules.
+// Read reduces the records of a run to a Run, and Count computes metrics from any
+// number of Runs. Neither uses a clock or a store, so every rule can be tested
+// with a synthetic history. The rules are in docs/measures.md.
 package measures
 
 import (
@@ -14,11 +14,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Run is what counts of a run. Times are milliseconds since 1970 UTC. It is stored:
-// fields are added, never renamed.
+// Run holds the data of a run that metrics need. Times are Unix milliseconds. It
+// is stored, so fields may be added but never renamed.
 type Run struct {
 	ID          string       `json:"id"`
-	V           int64        `json:"v"` // the record up to which this was read
+	V           int64        `json:"v"` // version of the last record read
 	Workflow    string       `json:"wf"`
 	Parent      string       `json:"up,omitempty"`
 	Started     int64        `json:"t0"`
@@ -33,7 +33,7 @@ type Build struct {
 	Repository string `json:"r,omitempty"`
 	Commit     string `json:"c"`
 	Artifact   string `json:"a,omitempty"`
-	At         int64  `json:"t,omitempty"` // when it was committed; 0 where nobody knows
+	At         int64  `json:"t,omitempty"` // commit time; 0 if unknown
 	Depth      int    `json:"n,omitempty"` // see events.CommitAncestry.Depth
 	Graph      string `json:"g,omitempty"` // its newest commits; see encodeGraph
 }
@@ -45,12 +45,12 @@ type Deployment struct {
 	Artifact    string `json:"a,omitempty"`
 	Repository  string `json:"r,omitempty"`
 	Commit      string `json:"c,omitempty"`
-	Began       int64  `json:"b,omitempty"`     // when a worker began
-	Served      int64  `json:"s,omitempty"`     // when it got traffic, or may have got it; 0: it changed nothing
-	Live        int64  `json:"l,omitempty"`     // when it was complete; 0: it never was
-	Failed      bool   `json:"f,omitempty"`     // its run took it back, or nobody knew what was there
-	Restored    int64  `json:"z,omitempty"`     // when it was taken back, or a person had looked
-	Glass       bool   `json:"glass,omitempty"` // it went past the rules of the environment
+	Began       int64  `json:"b,omitempty"`     // when a worker started
+	Served      int64  `json:"s,omitempty"`     // when it received traffic, or may have; 0 if it changed nothing
+	Live        int64  `json:"l,omitempty"`     // when it completed; 0 if it never did
+	Failed      bool   `json:"f,omitempty"`     // its run rolled it back, or its result was unknown
+	Restored    int64  `json:"z,omitempty"`     // when it was rolled back or a user unlocked the environment
+	Glass       bool   `json:"glass,omitempty"` // an emergency override bypassed the environment's rules
 
 	// The remaining fields are empty for deployments of earlier releases.
 
@@ -87,17 +87,17 @@ func (d *Deployment) setArtifacts(list []Artifact) {
 type Spent struct {
 	State       string `json:"s"`
 	Environment string `json:"e,omitempty"`
-	What        string `json:"w"` // as run.State.Spends says it
+	What        string `json:"w"` // as returned by run.State.Spends
 	Ms          int64  `json:"ms"`
 }
 
-// Label and value by which a workflow says that it is for urgent fixes.
+// The label and value that mark a workflow as a hotfix workflow.
 const (
 	changeLabel  = "change"
 	changeHotfix = "hotfix"
 )
 
-// Read makes a Run of all records of one, as they are stored, oldest first.
+// Read builds a Run from all stored records of a run, oldest first.
 func Read(stored [][]byte) (Run, error) {
 	r := reader{importer: importer{known: map[effect]int{}, unsure: map[int]int64{}}, reports: reports{grants: map[grant]bool{}, seen: map[string]bool{}}}
 	for _, p := range stored {
@@ -109,7 +109,7 @@ func Read(stored [][]byte) (Run, error) {
 	return r.Run, nil
 }
 
-// reader reads one record after the other.
+// reader builds a Run one record at a time.
 type reader struct {
 	Run
 	last     *run.State
@@ -132,17 +132,18 @@ func (r *reader) add(stored []byte) error {
 			r.Parent = st.Parent.Run
 		}
 	} else {
-		r.spend(rec.T - r.last.Now)
+		r.addElapsed(rec.T - r.last.Now)
 	}
-	r.built(rec, st)
+	r.addBuild(rec, st)
 	r.reports.add(rec, st)
 	r.importer.add(rec, st)
 	r.last, r.V = st, rec.V
 	return nil
 }
 
-// spend adds the time since the last record to what the run was at then.
-func (r *reader) spend(ms int64) {
+// addElapsed attributes the time since the last record to the state that the run
+// was in.
+func (r *reader) addElapsed(ms int64) {
 	what, environment := r.last.Spends()
 	if what == "" || ms <= 0 {
 		return
@@ -158,8 +159,8 @@ func (r *reader) spend(ms int64) {
 	r.Spent = append(r.Spent, at)
 }
 
-// built notes a commit that a worker says it has built.
-func (r *reader) built(rec *record.Record, st *run.State) {
+// addBuild records a commit that a worker reports having built.
+func (r *reader) addBuild(rec *record.Record, st *run.State) {
 	if rec.In.Attempt == nil || rec.In.Attempt.Result == nil || rec.In.Attempt.Result.Outcome != events.Succeeded {
 		return
 	}
@@ -181,7 +182,7 @@ func (r *reader) built(rec *record.Record, st *run.State) {
 	}
 }
 
-// sourceOf is what an artifact was built from, as far as its run knows.
+// sourceOf returns the source of an artifact, as far as its run knows it.
 func sourceOf(st *run.State, artifact string) record.Source {
 	if s, ok := st.Built[events.ArtifactDigest(artifact)]; ok {
 		return s

@@ -36,7 +36,7 @@ metadata: {name: production}
 spec: {target: {local: {}}}
 `
 
-// core decides what a run does, a minute after the input before.
+// core drives a run's state machine, with one minute between inputs.
 type core struct {
 	*testing.T
 	d      run.Definitions
@@ -126,13 +126,13 @@ func (c *core) read() Run {
 
 func minute(n int) int64 { return ms(time.Duration(n) * time.Minute) }
 
-// shop is the deployment that begins in every test.
+// shop returns the deployment that every test starts.
 func shop(d Deployment) []Deployment {
 	d.Environment, d.Artifact, d.Repository, d.Commit, d.Began = "production", "sha256:1", "shop.git", "c1", minute(4)
 	return []Deployment{d}
 }
 
-func TestOfRecordsCountsWhatWasDeployedAndWhatTheTimeWentInto(t *testing.T) {
+func TestRead_DeploymentsAndTimeSpent(t *testing.T) {
 	t.Parallel()
 	c := newCore(t) // minute 0
 	c.build()       // 1 and 2
@@ -150,7 +150,7 @@ func TestOfRecordsCountsWhatWasDeployedAndWhatTheTimeWentInto(t *testing.T) {
 	}
 }
 
-func TestOfRecordsCountsWhatBecameOfADeployment(t *testing.T) {
+func TestRead_DeploymentOutcomes(t *testing.T) {
 	t.Parallel()
 	failed := events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "unhealthy", Message: "it broke"}, Facts: map[string]any{"undone": true}}
 	lost := events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "lost", Message: "nobody knows"}}
@@ -206,7 +206,7 @@ func TestRead_FailedAfterServingTraffic(t *testing.T) {
 	}
 }
 
-func TestRecordsThatCannotBeReadAreAnError(t *testing.T) {
+func TestRead_InvalidRecord(t *testing.T) {
 	t.Parallel()
 	c := newCore(t)
 	for _, p := range []string{"", "{}", `{"f":99}`, string(c.stored[0][:200])} {

@@ -8,33 +8,33 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// mostTime is how many states and waits an answer has.
-const mostTime = 200
+// maxTimeRows limits the number of states, and of waits, in a response.
+const maxTimeRows = 200
 
-// spentAt is a state of a workflow, as far as it is about one environment.
-type spentAt struct{ workflow, state, environment string }
+// stateKey identifies a workflow state for one environment.
+type stateKey struct{ workflow, state, environment string }
 
-// shares are what runs spent at one, each run once.
-type shares struct {
+// stateTimes holds the time spent in one state, with one value per run.
+type stateTimes struct {
 	people, queue, tasks []int64
-	places               int // sum of the places that it had on the way
+	positions            int // sum of the state's positions within the runs
 }
 
-// onTheWay is where it comes on the way of a run.
-func (s *shares) onTheWay() float64 { return float64(s.places) / float64(len(s.tasks)) }
+// meanPosition returns the average position of the state within a run.
+func (s *stateTimes) meanPosition() float64 { return float64(s.positions) / float64(len(s.tasks)) }
 
-// timeOf adds where the time went of the runs that made some deployments, and of the
-// runs that had started these.
-func (q *Query) timeOf(runs []Run, list []*judged, out *events.Measures) {
+// addTimeBreakdown adds to out the time spent by the runs that made the
+// deployments, and by their ancestors.
+func (q *Query) addTimeBreakdown(runs []Run, list []*judged, out *events.Measures) {
 	changes := changesOf(runs, list)
-	at, waits := map[spentAt]*shares{}, map[events.Wait][]int64{}
+	at, waits := map[stateKey]*stateTimes{}, map[events.Wait][]int64{}
 	var before []int64
 	for i := range changes {
 		r := &changes[i]
 		if !q.Reads(r.Workflow) {
 			continue
 		}
-		q.spent(r, at, waits)
+		q.addRunTimes(r, at, waits)
 		for _, b := range r.Builds {
 			if b.At > 0 {
 				before = append(before, max(0, r.Started-b.At))
@@ -43,8 +43,8 @@ func (q *Query) timeOf(runs []Run, list []*judged, out *events.Measures) {
 		}
 	}
 	out.Before = span(before)
-	for _, k := range slices.SortedFunc(maps.Keys(at), func(a, b spentAt) int {
-		return cmp.Or(cmp.Compare(a.workflow, b.workflow), cmp.Compare(at[a].onTheWay(), at[b].onTheWay()), cmp.Compare(a.state, b.state), cmp.Compare(a.environment, b.environment))
+	for _, k := range slices.SortedFunc(maps.Keys(at), func(a, b stateKey) int {
+		return cmp.Or(cmp.Compare(a.workflow, b.workflow), cmp.Compare(at[a].meanPosition(), at[b].meanPosition()), cmp.Compare(a.state, b.state), cmp.Compare(a.environment, b.environment))
 	}) {
 		s := at[k]
 		out.Time = append(out.Time, events.TimeSpent{Workflow: k.workflow, State: k.state, Environment: q.name(k.environment),
@@ -57,10 +57,10 @@ func (q *Query) timeOf(runs []Run, list []*judged, out *events.Measures) {
 	slices.SortFunc(out.Waits, func(a, b events.Wait) int {
 		return cmp.Or(-cmp.Compare(a.Median*int64(a.Of), b.Median*int64(b.Of)), cmp.Compare(a.What, b.What), cmp.Compare(a.Environment, b.Environment))
 	})
-	out.Time, out.Waits = out.Time[:min(mostTime, len(out.Time))], out.Waits[:min(mostTime, len(out.Waits))]
+	out.Time, out.Waits = out.Time[:min(maxTimeRows, len(out.Time))], out.Waits[:min(maxTimeRows, len(out.Waits))]
 }
 
-// changesOf are the runs of deployments that came to be live, with their parents.
+// changesOf returns the runs whose deployments went live, and their ancestors.
 func changesOf(runs []Run, list []*judged) (changes []Run) {
 	byID, taken := map[string]*Run{}, map[string]bool{}
 	for i := range runs {
@@ -75,18 +75,18 @@ func changesOf(runs []Run, list []*judged) (changes []Run) {
 	return changes
 }
 
-// spent adds what one run has spent.
-func (q *Query) spent(r *Run, at map[spentAt]*shares, waits map[events.Wait][]int64) {
+// addRunTimes adds the time that one run spent in each state and wait.
+func (q *Query) addRunTimes(r *Run, at map[stateKey]*stateTimes, waits map[events.Wait][]int64) {
 	type share struct{ people, queue, tasks int64 }
-	own, waited := map[spentAt]*share{}, map[events.Wait]int64{}
+	own, waited := map[stateKey]*share{}, map[events.Wait]int64{}
 	for i, s := range r.Spent {
-		k := spentAt{r.Workflow, s.State, s.Environment}
+		k := stateKey{r.Workflow, s.State, s.Environment}
 		if own[k] == nil {
 			own[k] = &share{}
 			if at[k] == nil {
-				at[k] = &shares{}
+				at[k] = &stateTimes{}
 			}
-			at[k].places += i
+			at[k].positions += i
 		}
 		w := events.Wait{Environment: q.name(s.Environment), What: s.What, Kind: kindOf(s.What)}
 		switch w.Kind {
@@ -108,7 +108,7 @@ func (q *Query) spent(r *Run, at map[spentAt]*shares, waits map[events.Wait][]in
 	}
 }
 
-// kindOf says whom or what a run waits for; "" is its own work.
+// kindOf returns the kind of wait, or "" if the run is executing a task.
 func kindOf(what string) string {
 	switch what {
 	case "task":
@@ -119,5 +119,5 @@ func kindOf(what string) string {
 	return events.WaitQueue
 }
 
-// name is how people call an environment.
+// name returns the display name of an environment.
 func (q *Query) name(id string) string { return cmp.Or(q.Places[id].Name, id) }

@@ -16,7 +16,7 @@ func withID(id string) func(*Run) { return func(r *Run) { r.Deployments[0].ID = 
 
 // rollback is a rollback run that was requested for the deployment with an ID.
 func rollback(artifact string, at time.Duration, reverts string, change ...func(*Run)) Run {
-	r := again(artifact, at, change...)
+	r := redeployRun(artifact, at, change...)
 	d := &r.Deployments[0]
 	d.ID, d.Rollback, d.Reverts = "back to "+artifact, true, reverts
 	return r
@@ -28,9 +28,9 @@ func named(name string, others ...Artifact) func(*Run) {
 
 func TestCount_RollbacksAndRestarts(t *testing.T) {
 	t.Parallel()
-	v1, v2 := brings("v1", 2*hour, withID("1")), brings("v2", 4*hour, withID("2"))
-	retried := brings("v1", 2*hour)
-	retried.Deployments = append(retried.Deployments, again("v1", 3*hour).Deployments[0], again("v1", 4*hour).Deployments[0])
+	v1, v2 := deployRun("v1", 2*hour, withID("1")), deployRun("v2", 4*hour, withID("2"))
+	retried := deployRun("v1", 2*hour)
+	retried.Deployments = append(retried.Deployments, redeployRun("v1", 3*hour).Deployments[0], redeployRun("v1", 4*hour).Deployments[0])
 	oneHour := []time.Duration{1, hour}
 	for name, c := range map[string]struct {
 		runs  []Run
@@ -41,18 +41,18 @@ func TestCount_RollbacksAndRestarts(t *testing.T) {
 		"after more than a day":          {[]Run{v1, v2, rollback("v1", 54*hour, "2")}, counted{3, 1, 1, []time.Duration{1, 50 * hour}}, 2},
 		"of a restart or imported entry": {[]Run{v1, v2, rollback("v1", 5*hour, "other")}, counted{3, 1, 1, oneHour}, 2},
 		"to a version before the period": {[]Run{v2, rollback("v1", 5*hour, "2")}, counted{2, 1, 1, oneHour}, 1},
-		"of the settings only":           {[]Run{v1, again("v1", 4*hour, withID("2")), rollback("v1", 5*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
+		"of the settings only":           {[]Run{v1, redeployRun("v1", 4*hour, withID("2")), rollback("v1", 5*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
 		"that changed nothing":           {[]Run{v1, v2, rollback("v1", 5*hour, "2", noTraffic)}, counted{Deployments: 2}, 2},
 		"and forward again": {
 			[]Run{v1, v2, rollback("v1", 5*hour, "2"), rollback("v2", 6*hour, "back to v1")}, counted{4, 1, 2, oneHour}, 2},
 		"of a canary without traffic": {
-			[]Run{v1, brings("v2", 4*hour, withID("2"), noTraffic), rollback("v1", 5*hour, "2", glass, hotfix)}, counted{2, 0, 1, nil}, 1},
+			[]Run{v1, deployRun("v2", 4*hour, withID("2"), noTraffic), rollback("v1", 5*hour, "2", glass, hotfix)}, counted{2, 0, 1, nil}, 1},
 		"of a canary with traffic": {
-			[]Run{v1, brings("v2", 4*hour, withID("2"), takenBack(hour)), rollback("v1", 6*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
-		"of one name": {[]Run{brings("v1", 2*hour, named("web")), brings("v2", 4*hour, named("web")), brings("w1", 270*time.Minute, named("worker")),
+			[]Run{v1, deployRun("v2", 4*hour, withID("2"), rolledBack(hour)), rollback("v1", 6*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
+		"of one name": {[]Run{deployRun("v1", 2*hour, named("web")), deployRun("v2", 4*hour, named("web")), deployRun("w1", 270*time.Minute, named("worker")),
 			rollback("v1", 5*hour, "other", named("web"))}, counted{4, 1, 1, oneHour}, 3},
 		"several artifacts count once": {
-			[]Run{brings("v1", 2*hour, named("web", Artifact{"worker", "w1", "shop.git", "of v1"}))}, counted{Deployments: 1}, 1},
+			[]Run{deployRun("v1", 2*hour, named("web", Artifact{"worker", "w1", "shop.git", "of v1"}))}, counted{Deployments: 1}, 1},
 		"restarts by an earlier release": {[]Run{retried}, counted{Deployments: 1}, 1},
 	} {
 		got := Count(c.runs, query()).Total
@@ -85,24 +85,24 @@ func builtAt(n, reported int) func(*Run) {
 
 func TestLeadTime_OnceForEachAddedCommit(t *testing.T) {
 	t.Parallel()
-	first := brings("v3", 4*hour, builtAt(3, 3)) // its ancestors do not count
+	first := deployRun("v3", 4*hour, builtAt(3, 3)) // its ancestors do not count
 	for name, c := range map[string]struct {
 		runs    []Run
 		hours   []int64
 		untimed int
 	}{
-		"batch":                  {[]Run{first, brings("v6", 10*hour, builtAt(6, 3))}, []int64{1, 4, 5, 6}, 0},
-		"overlapping reports":    {[]Run{first, brings("v6", 10*hour, builtAt(6, 6))}, []int64{1, 4, 5, 6}, 0},
-		"larger than the report": {[]Run{first, brings("v9", 10*hour, builtAt(9, 2))}, []int64{1, 1, 2}, 4},
-		"promotion of several builds": {[]Run{first, brings("v5", 6*hour, builtAt(5, 2), in("staging")), brings("v6", 7*hour, builtAt(6, 1), in("staging")),
-			again("v6", 10*hour)}, []int64{1, 4, 5, 6}, 0},
+		"batch":                  {[]Run{first, deployRun("v6", 10*hour, builtAt(6, 3))}, []int64{1, 4, 5, 6}, 0},
+		"overlapping reports":    {[]Run{first, deployRun("v6", 10*hour, builtAt(6, 6))}, []int64{1, 4, 5, 6}, 0},
+		"larger than the report": {[]Run{first, deployRun("v9", 10*hour, builtAt(9, 2))}, []int64{1, 1, 2}, 4},
+		"promotion of several builds": {[]Run{first, deployRun("v5", 6*hour, builtAt(5, 2), in("staging")), deployRun("v6", 7*hour, builtAt(6, 1), in("staging")),
+			redeployRun("v6", 10*hour)}, []int64{1, 4, 5, 6}, 0},
 		"after a failed canary": {
-			[]Run{first, brings("v4", 5*hour, builtAt(4, 1), takenBack(hour)), brings("v5", 10*hour, builtAt(5, 2))}, []int64{1, 5, 6}, 0},
+			[]Run{first, deployRun("v4", 5*hour, builtAt(4, 1), rolledBack(hour)), deployRun("v5", 10*hour, builtAt(5, 2))}, []int64{1, 5, 6}, 0},
 		"after a rollback": {
-			[]Run{first, brings("v4", 6*hour, builtAt(4, 1)), rollback("v3", 7*hour, ""), brings("v5", 10*hour, builtAt(5, 2))}, []int64{1, 2, 5}, 0},
-		"two commits with one digest": {[]Run{first, brings("v3", 6*hour, builtAt(4, 1))}, []int64{1, 2}, 0},
+			[]Run{first, deployRun("v4", 6*hour, builtAt(4, 1)), rollback("v3", 7*hour, ""), deployRun("v5", 10*hour, builtAt(5, 2))}, []int64{1, 2, 5}, 0},
+		"two commits with one digest": {[]Run{first, deployRun("v3", 6*hour, builtAt(4, 1))}, []int64{1, 2}, 0},
 		"one digest, promoted between its builds": {
-			[]Run{brings("v3", 4*hour, builtAt(3, 3), in("staging")), again("v3", 5*hour), brings("v3", 9*hour, builtAt(4, 1), in("staging"))}, []int64{2}, 0},
+			[]Run{deployRun("v3", 4*hour, builtAt(3, 3), in("staging")), redeployRun("v3", 5*hour), deployRun("v3", 9*hour, builtAt(4, 1), in("staging"))}, []int64{2}, 0},
 	} {
 		for range 2 {
 			slices.Reverse(c.runs)
