@@ -1,5 +1,5 @@
-// Package connect holds the connections to services of others, forges and chats,
-// and keeps what these show of runs up to date (see Mirror).
+// Package connect stores connections to external services, such as Git providers
+// and chat, and keeps the run status shown there up to date (see Mirror).
 package connect
 
 import (
@@ -24,14 +24,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Connection is a service that Penstock speaks to, and how both prove who they are.
+// Connection is an external service and the credentials for both directions.
 type Connection struct {
 	Name         string    `json:"name"`
 	Kind         string    `json:"kind"`                   // one of Kinds
-	URL          string    `json:"url,omitempty"`          // of a server of one's own, such as https://git.acme.example
-	Repositories []string  `json:"repositories,omitempty"` // of a forge: those whose webhooks were made
-	NoComments   bool      `json:"noComments,omitempty"`   // of a forge: it gets no comments on merge requests
-	By           string    `json:"by"`                     // who made it
+	URL          string    `json:"url,omitempty"`          // URL of a self-hosted server, such as https://git.acme.example
+	Repositories []string  `json:"repositories,omitempty"` // Git providers only: repositories with an installed webhook
+	NoComments   bool      `json:"noComments,omitempty"`   // Git providers only: do not comment on merge requests
+	By           string    `json:"by"`                     // who created it
 	At           time.Time `json:"at"`
 
 	// Secrets by name, one of the constants below. The value may be env:NAME or
@@ -41,9 +41,9 @@ type Connection struct {
 
 // Secrets of a connection.
 const (
-	SecretWebhook = "webhook" // signs what the service sends
-	SecretToken   = "token"   // is for its API
-	SecretApp     = "app"     // is for a socket to it, in place of webhooks
+	SecretWebhook = "webhook" // verifies requests from the service
+	SecretToken   = "token"   // authenticates to its API
+	SecretApp     = "app"     // opens a socket to it, instead of webhooks
 )
 
 // Kinds of connections.
@@ -52,15 +52,15 @@ const (
 	GitLab    = forgeapi.GitLab
 	Gitea     = forgeapi.Gitea
 	Bitbucket = forgeapi.Bitbucket
-	Standard  = "webhook" // whoever signs as Standard Webhooks says
+	Standard  = "webhook" // any sender that signs with Standard Webhooks
 	Slack     = "slack"
-	CDEvents  = "cdevents" // takes events as CDEvents at its URL
+	CDEvents  = "cdevents" // receives CDEvents at its URL
 )
 
-// Kinds are all of them.
+// Kinds returns all connection kinds.
 func Kinds() []string { return []string{GitHub, GitLab, Gitea, Bitbucket, Standard, Slack, CDEvents} }
 
-// Secret reads a secret; it is empty where the connection has none.
+// Secret resolves a secret. It returns "" if the connection does not have it.
 func (c *Connection) Secret(name string) (string, error) {
 	value := c.Secrets[name]
 	scheme, rest, _ := strings.Cut(value, ":")
@@ -83,21 +83,22 @@ func (c *Connection) Secret(name string) (string, error) {
 	return strings.TrimSpace(value), nil
 }
 
-// nameForm is that of names, which stand in addresses and are publishers of events.
-var nameForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
+// namePattern matches valid connection names, which appear in URLs and as event
+// publishers.
+var namePattern = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
 
-// ErrUnknown says that there is no connection of a name.
+// ErrUnknown means that no connection has the given name.
 var ErrUnknown = errors.New("no such connection")
 
-// Sealed keeps values encrypted; *secrets.Store does.
+// Sealed stores encrypted values. *secrets.Store implements it.
 type Sealed interface {
 	PutNamed(ctx context.Context, name string, value []byte) error
 	GetNamed(ctx context.Context, name string) ([]byte, error) // nil if there is none
 	RemoveNamed(ctx context.Context, name string) error
 }
 
-// Store has the connections of an installation. Settings lie beside the
-// definitions and come into backups; secrets do not.
+// Store holds the connections of an installation. Settings are stored with the
+// definitions and included in backups; secrets are not.
 type Store struct {
 	kv     jetstream.KeyValue
 	sealed Sealed
@@ -109,13 +110,13 @@ type Store struct {
 
 const keyPrefix = "connection."
 
-// Open reads what there is.
+// Open loads the stored connections.
 func Open(ctx context.Context, kv jetstream.KeyValue, sealed Sealed) (*Store, error) {
 	s := &Store{kv: kv, sealed: sealed, all: map[string]Connection{}, changed: make(chan struct{})}
 	return s, Entries(ctx, kv, keyPrefix+"*", func(e jetstream.KeyValueEntry) error { return s.read(ctx, e) })
 }
 
-// Entries calls fn for the entries that a bucket has now.
+// Entries calls fn for each current entry of a bucket that matches keys.
 func Entries(ctx context.Context, kv jetstream.KeyValue, keys string, fn func(jetstream.KeyValueEntry) error) error {
 	w, err := kv.Watch(ctx, keys, jetstream.IgnoreDeletes())
 	if err != nil {
@@ -125,7 +126,7 @@ func Entries(ctx context.Context, kv jetstream.KeyValue, keys string, fn func(je
 	for {
 		select {
 		case e := <-w.Updates():
-			if e == nil { // these were all
+			if e == nil { // end of the existing entries
 				return nil
 			}
 			if err := fn(e); err != nil {
@@ -137,9 +138,9 @@ func Entries(ctx context.Context, kv jetstream.KeyValue, keys string, fn func(je
 	}
 }
 
-// Follow learns what other engines change, until ctx ends.
+// Follow loads changes made by other engines until ctx is done.
 func (s *Store) Follow(ctx context.Context, log *slog.Logger) {
-	repeat.Every(ctx, firstPause, s.follow, func(err error) { log.Warn("cannot read connections; retrying", "error", err) })
+	repeat.Every(ctx, initialRetryDelay, s.follow, func(err error) { log.Warn("cannot read connections; retrying", "error", err) })
 }
 
 func (s *Store) follow(ctx context.Context) error {
@@ -186,7 +187,7 @@ func (s *Store) read(ctx context.Context, e jetstream.KeyValueEntry) error {
 	return nil
 }
 
-// set notes a connection; nil removes it.
+// set updates a connection in memory; nil removes it.
 func (s *Store) set(name string, c *Connection) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,21 +206,22 @@ func (c Connection) same(o Connection) bool {
 	return c.Kind == o.Kind && c.URL == o.URL && c.NoComments == o.NoComments && c.At.Equal(o.At) && slices.Equal(c.Repositories, o.Repositories) && maps.Equal(c.Secrets, o.Secrets)
 }
 
-// Changed is closed when a connection is made, changed or removed.
+// Changed returns a channel that is closed when a connection is created, changed
+// or removed.
 func (s *Store) Changed() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.changed
 }
 
-// All gives the connections by name.
+// All returns the connections, sorted by name.
 func (s *Store) All() []Connection {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.SortedFunc(maps.Values(s.all), func(a, b Connection) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Get gives one connection.
+// Get returns the named connection.
 func (s *Store) Get(name string) (Connection, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,7 +232,8 @@ func (s *Store) Get(name string) (Connection, error) {
 	return c, nil
 }
 
-// Missing says why nothing reaches a chat; it is empty where a connection leads there.
+// Missing explains why messages cannot reach a chat. It returns "" if the chat has
+// a connection.
 func (s *Store) Missing(chat *workflows.Chat) string {
 	name := chat.Through()
 	c, err := s.Get(name)
@@ -254,9 +257,9 @@ func (s *Store) Missing(chat *workflows.Chat) string {
 	return fmt.Sprintf("there is no connection %s: penstock connect slack --name %s", name, name)
 }
 
-// Put makes a connection, or replaces it.
+// Put creates or replaces a connection.
 func (s *Store) Put(ctx context.Context, c Connection) error {
-	if !nameForm.MatchString(c.Name) {
+	if !namePattern.MatchString(c.Name) {
 		return fmt.Errorf("a connection cannot be called %q: up to 63 small letters, digits and hyphens, a letter first", c.Name)
 	}
 	if !slices.Contains(Kinds(), c.Kind) {
@@ -276,7 +279,7 @@ func (s *Store) Put(ctx context.Context, c Connection) error {
 	if _, err := s.kv.Put(ctx, keyPrefix+c.Name, p); err != nil {
 		return fmt.Errorf("store connection %s: %w", c.Name, err)
 	}
-	c.Secrets = maps.Clone(c.Secrets) // others read what is kept
+	c.Secrets = maps.Clone(c.Secrets) // other goroutines read the stored copy
 	s.set(c.Name, &c)
 	return nil
 }

@@ -14,20 +14,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Memory is what a mirror remembers: up to where events are shown, and of each run
-// what its Update has returned.
+// Memory is the persistent state of a mirror: its event cursor and, for each run,
+// the result of the last Update.
 type Memory struct {
 	kv   jetstream.KeyValue
 	name string
 }
 
-// NewMemory gives the memory of a mirror, which its name tells from others.
+// NewMemory returns the Memory of the mirror with the given unique name.
 func NewMemory(kv jetstream.KeyValue, mirror string) Memory {
 	return Memory{kv, events.Token(mirror)}
 }
 
-// remembered is an entry of a run.
-type remembered struct {
+// runEntry is the stored form of Shown.
+type runEntry struct {
 	Memory []byte    `json:"memory,omitempty"`
 	Again  time.Time `json:"again,omitzero"`
 }
@@ -35,8 +35,8 @@ type remembered struct {
 func (m Memory) cursor() string       { return m.name + ".cursor" }
 func (m Memory) run(id string) string { return m.name + ".run." + id }
 
-// Load gives the cursor, 0 at the first start, and the runs that are to be looked
-// at again, with the time.
+// Load returns the cursor, which is 0 at the first start, and the time of each
+// run's next scheduled update.
 func (m Memory) Load(ctx context.Context) (cursor uint64, again map[string]time.Time, err error) {
 	again = map[string]time.Time{}
 	err = Entries(ctx, m.kv, m.name+".>", func(e jetstream.KeyValueEntry) error {
@@ -47,7 +47,7 @@ func (m Memory) Load(ctx context.Context) (cursor uint64, again map[string]time.
 		if !isRun {
 			return nil
 		}
-		var r remembered
+		var r runEntry
 		err := json.Unmarshal(e.Value(), &r)
 		if !r.Again.IsZero() {
 			again[run] = r.Again
@@ -63,7 +63,7 @@ func (m Memory) Save(ctx context.Context, cursor uint64) error {
 	return err
 }
 
-// SaveStatus stores how the mirror does.
+// SaveStatus stores the mirror's status.
 func (m Memory) SaveStatus(ctx context.Context, s Status) error {
 	p, err := json.Marshal(s)
 	if err == nil {
@@ -72,7 +72,7 @@ func (m Memory) SaveStatus(ctx context.Context, s Status) error {
 	return err
 }
 
-// Status gives what was stored last of how the mirror does.
+// Status returns the mirror's last stored status.
 func (m Memory) Status(ctx context.Context) (s Status, err error) {
 	e, err := m.kv.Get(ctx, m.name+".status")
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
@@ -84,10 +84,11 @@ func (m Memory) Status(ctx context.Context) (s Status, err error) {
 	return s, err
 }
 
-// Forget has the mirror begin with what happens next, as at its first start.
+// Forget deletes the cursor, so the mirror starts with the next event, as it does
+// at its first start.
 func (m Memory) Forget(ctx context.Context) error { return m.kv.Delete(ctx, m.cursor()) }
 
-// Get gives what is remembered of a run.
+// Get returns the stored state of a run.
 func (m Memory) Get(ctx context.Context, run string) (Shown, error) {
 	e, err := m.kv.Get(ctx, m.run(run))
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
@@ -96,17 +97,17 @@ func (m Memory) Get(ctx context.Context, run string) (Shown, error) {
 	if err != nil {
 		return Shown{}, err
 	}
-	var r remembered
+	var r runEntry
 	err = json.Unmarshal(e.Value(), &r)
 	return Shown(r), err
 }
 
-// Put remembers what was shown of a run, if that is something else than before.
+// Put stores the state of a run if it has changed.
 func (m Memory) Put(ctx context.Context, run string, before, now Shown) error {
 	if bytes.Equal(before.Memory, now.Memory) && before.Again.Equal(now.Again) {
 		return nil
 	}
-	p, err := json.Marshal(remembered(now))
+	p, err := json.Marshal(runEntry(now))
 	if err == nil {
 		_, err = m.kv.Put(ctx, m.run(run), p)
 	}

@@ -15,39 +15,40 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Mirror is something outside that shows runs: the statuses of a forge, the
-// messages of a chat.
+// Mirror publishes run status to an external system, such as a Git provider's
+// commit statuses or chat messages.
 type Mirror interface {
-	// Shows reports whether an event may change what is shown. It is called for
-	// every event and must be quick.
+	// Shows reports whether an event may change the published status. It is called for
+	// every event and must be fast.
 	Shows(e *events.Event) bool
-	// Update shows a run as it is now. It is called once for several events, and
-	// again with the same ones after a failure or a crash, which must do no harm.
-	// The error may be a *Busy or a *Refused; a Memory beside it is kept.
+	// Update publishes the current state of a run. It is called once per batch of
+	// events, and again with the same events after a failure or crash, so it must be
+	// idempotent. The error may be a *Busy or a *Refused. A Memory returned with an
+	// error is still stored.
 	Update(ctx context.Context, c Change) (Shown, error)
 }
 
-// Change is a run of which something has happened.
+// Change is the input to Mirror.Update.
 type Change struct {
-	Run    *events.RunView // as run.get gives it
-	News   []events.Event  // what has happened since the last Update, as far as the mirror shows it
-	Before []byte          // the Memory that the last Update of this run has returned
+	Run    *events.RunView // as returned by run.get
+	News   []events.Event  // events since the last Update that Shows accepted
+	Before []byte          // the Memory returned by the last Update of this run
 }
 
-// Shown is what a Mirror has shown of a run.
+// Shown is the result of Mirror.Update.
 type Shown struct {
-	Memory []byte    // for the next call, such as the id of a message
-	Again  time.Time // when to call Update though nothing happens; zero for never
+	Memory []byte    // state for the next call, such as a message ID
+	Again  time.Time // when to call Update even without new events; zero means never
 }
 
-// Busy and Refused are errors of services.
+// Busy and Refused classify errors from external services.
 type (
-	Busy    = forgeapi.Busy    // it takes nothing at the moment, whatever the run
-	Refused = forgeapi.Refused // the run is shown again when it changes
+	Busy    = forgeapi.Busy    // the service is temporarily unavailable for all runs
+	Refused = forgeapi.Refused // not retried until the run changes
 )
 
-// Ask sends a request to the engine, which answers it like one of an
-// administrator. A refusal is a *bus.Refusal.
+// Ask sends a request to the engine with administrator permissions. A rejection is
+// a *bus.Refusal.
 type Ask func(ctx context.Context, verb string, request, result any) error
 
 // Options configure Run.
@@ -57,33 +58,33 @@ type Options struct {
 	Ask    Ask
 	Log    *slog.Logger
 	Settle time.Duration // how long to wait for more events of a run; 300 ms when 0
-	Pause  time.Duration // after a failure, doubled for each further one; 2 s when 0
+	Pause  time.Duration // delay after a failure, doubled for each further one; 2 s when 0
 }
 
-// Status says how a mirror does.
+// Status is the health of a mirror.
 type Status struct {
-	Error string    `json:"error,omitempty"` // of the last update, if it has failed
-	Since time.Time `json:"since,omitzero"`  // when that began
-	Owes  bool      `json:"owes,omitempty"`  // it is repeated until it succeeds
+	Error string    `json:"error,omitempty"` // set if the last update failed
+	Since time.Time `json:"since,omitzero"`  // when the failures started
+	Owes  bool      `json:"owes,omitempty"`  // the update is being retried
 }
 
 const (
-	firstPause   = 2 * time.Second
-	longestPause = 3 * time.Minute
-	patience     = 3 * 24 * time.Hour // how long a failing update is repeated
-	atOnce       = 8                  // updates at the same time
-	saveEvery    = 2 * time.Second
-	updateIn     = time.Minute
+	initialRetryDelay = 2 * time.Second
+	maxRetryDelay     = 3 * time.Minute
+	retryTimeout      = 3 * 24 * time.Hour // how long a failing update is retried
+	maxConcurrent     = 8                  // concurrent updates
+	saveInterval      = 2 * time.Second
+	updateTimeout     = time.Minute
 )
 
-// Run keeps a mirror up to date until ctx ends. What happens while it does not
-// run is shown when it runs again.
+// Run keeps a mirror up to date until ctx is done. Events that occur while it is
+// stopped are published when it runs again.
 func Run(ctx context.Context, o Options) {
-	o.Settle, o.Pause = cmp.Or(o.Settle, 300*time.Millisecond), cmp.Or(o.Pause, firstPause)
+	o.Settle, o.Pause = cmp.Or(o.Settle, 300*time.Millisecond), cmp.Or(o.Pause, initialRetryDelay)
 	f := &follower{Options: o, runs: map[string]*pending{}, done: make(chan result)}
-	for err := f.begin(ctx); err != nil && ctx.Err() == nil; err = f.begin(ctx) {
+	for err := f.loadState(ctx); err != nil && ctx.Err() == nil; err = f.loadState(ctx) {
 		o.Log.Warn("cannot read what was shown of runs; retrying", "error", err)
-		repeat.Pause(ctx, firstPause)
+		repeat.Pause(ctx, initialRetryDelay)
 	}
 	pages := make(chan events.EventPage)
 	go f.read(ctx, f.at, pages)
@@ -91,34 +92,34 @@ func Run(ctx context.Context, o Options) {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	for ; f.working > 0; f.working-- {
-		f.ended(last, <-f.done)
+		f.handleResult(last, <-f.done)
 	}
 	f.save(last)
 }
 
 type follower struct {
 	Options
-	at      uint64 // cursor of the last event that was read
-	saved   uint64
-	savedAt time.Time
-	runs    map[string]*pending
-	working int
-	done    chan result
-	until   time.Time // the service takes nothing before
-	pauses  int       // how often it was busy in a row
-	status  Status
-	told    Status // as it is stored
+	at          uint64 // cursor of the last event that was read
+	saved       uint64
+	savedAt     time.Time
+	runs        map[string]*pending
+	working     int
+	done        chan result
+	until       time.Time // no updates are sent before this time
+	busyCount   int       // consecutive Busy errors
+	status      Status
+	savedStatus Status // the stored status
 }
 
-// pending is a run that is to be shown.
+// pending is a run that needs an update.
 type pending struct {
-	from    uint64 // cursor before the first event that is not shown yet; noEvent for none
-	due     time.Time
-	working bool
-	events  []events.Event
-	told    int // how many of them the update knows
-	tries   int
-	since   time.Time // the first failure
+	from     uint64 // cursor before the first unpublished event, or noEvent
+	due      time.Time
+	working  bool
+	events   []events.Event
+	inFlight int // how many of events the current update includes
+	tries    int
+	since    time.Time // time of the first failure
 }
 
 const noEvent = ^uint64(0)
@@ -129,17 +130,17 @@ type result struct {
 	err   error
 }
 
-// begin finds out where the last Run has ended.
-func (f *follower) begin(ctx context.Context) error {
+// loadState loads the state that the previous Run left.
+func (f *follower) loadState(ctx context.Context) error {
 	cursor, again, err := f.Memory.Load(ctx)
 	if err != nil {
 		return err
 	}
-	if f.told, err = f.Memory.Status(ctx); err != nil {
+	if f.savedStatus, err = f.Memory.Status(ctx); err != nil {
 		return err
 	}
-	f.status = f.told               // what failed before has not succeeded yet
-	if f.at = cursor; cursor == 0 { // the past is nobody's news
+	f.status = f.savedStatus        // an earlier failure is still unresolved
+	if f.at = cursor; cursor == 0 { // skip past events at the first start
 		var end events.EventPage
 		if err := f.Ask(ctx, events.VerbEvents, events.ReadEvents{End: true}, &end); err != nil {
 			return err
@@ -152,7 +153,7 @@ func (f *follower) begin(ctx context.Context) error {
 	return nil
 }
 
-// read gives the events behind a cursor until ctx ends.
+// read sends the events after a cursor to pages until ctx is done.
 func (f *follower) read(ctx context.Context, after uint64, pages chan<- events.EventPage) {
 	for ctx.Err() == nil {
 		var page events.EventPage
@@ -161,7 +162,7 @@ func (f *follower) read(ctx context.Context, after uint64, pages chan<- events.E
 			if ctx.Err() == nil {
 				f.Log.Warn("cannot read events; retrying", "error", err)
 			}
-			repeat.Pause(ctx, firstPause)
+			repeat.Pause(ctx, initialRetryDelay)
 			continue
 		}
 		after = max(page.Next, after)
@@ -174,37 +175,37 @@ func (f *follower) read(ctx context.Context, after uint64, pages chan<- events.E
 
 func (f *follower) follow(ctx context.Context, pages <-chan events.EventPage) {
 	for {
-		wake := time.NewTimer(f.start(ctx))
+		wake := time.NewTimer(f.startDue(ctx))
 		select {
 		case page := <-pages:
-			f.take(page)
+			f.enqueuePage(page)
 		case r := <-f.done:
 			f.working--
-			f.ended(ctx, r)
+			f.handleResult(ctx, r)
 		case <-wake.C:
 		case <-ctx.Done():
 			wake.Stop()
 			return
 		}
 		wake.Stop()
-		if time.Since(f.savedAt) >= saveEvery {
+		if time.Since(f.savedAt) >= saveInterval {
 			f.save(ctx)
 		}
 	}
 }
 
-// take notes which runs events are about.
-func (f *follower) take(page events.EventPage) {
+// enqueuePage queues updates for the runs that a page of events affects.
+func (f *follower) enqueuePage(page events.EventPage) {
 	for i := range page.Events {
 		e := &page.Events[i]
 		if run := e.Subject; run != "" && f.Mirror.Shows(e) {
-			f.note(run, page.Cursors[i]-1, *e)
+			f.enqueue(run, page.Cursors[i]-1, *e)
 		}
 	}
 	f.at = max(f.at, page.Next)
 }
 
-func (f *follower) note(run string, from uint64, e events.Event) {
+func (f *follower) enqueue(run string, from uint64, e events.Event) {
 	p := f.runs[run]
 	if p == nil {
 		p = &pending{from: noEvent}
@@ -217,11 +218,12 @@ func (f *follower) note(run string, from uint64, e events.Event) {
 	}
 }
 
-// start begins what is due, and says when the next is.
-func (f *follower) start(ctx context.Context) time.Duration {
+// startDue starts the updates that are due and returns the time until the next
+// one.
+func (f *follower) startDue(ctx context.Context) time.Duration {
 	now, next := time.Now(), time.Hour
-	if f.saved != f.mark() || f.status != f.told {
-		next = max(time.Until(f.savedAt.Add(saveEvery)), 0)
+	if f.saved != f.checkpoint() || f.status != f.savedStatus {
+		next = max(time.Until(f.savedAt.Add(saveInterval)), 0)
 	}
 	for run, p := range f.runs {
 		if p.working {
@@ -235,13 +237,13 @@ func (f *follower) start(ctx context.Context) time.Duration {
 			next = min(next, wait)
 			continue
 		}
-		// After it was busy, one run finds out whether it still is.
-		if f.working == atOnce || f.pauses > 0 && f.working > 0 {
-			continue // the end of another one wakes
+		// After a Busy error, probe the service with one run at a time.
+		if f.working == maxConcurrent || f.busyCount > 0 && f.working > 0 {
+			continue // the loop wakes when another update finishes
 		}
-		p.working, p.told = true, len(p.events)
+		p.working, p.inFlight = true, len(p.events)
 		f.working++
-		news := p.events[:p.told:p.told]
+		news := p.events[:p.inFlight:p.inFlight]
 		go func() {
 			shown, err := f.update(ctx, run, news)
 			f.done <- result{run, shown, err}
@@ -250,9 +252,9 @@ func (f *follower) start(ctx context.Context) time.Duration {
 	return next
 }
 
-// update shows one run.
+// update publishes one run.
 func (f *follower) update(ctx context.Context, run string, news []events.Event) (shown Shown, err error) {
-	ctx, cancel := context.WithTimeout(ctx, updateIn)
+	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {
@@ -273,42 +275,42 @@ func (f *follower) update(ctx context.Context, run string, news []events.Event) 
 	if shown, err = f.Mirror.Update(ctx, Change{&view, news, before.Memory}); err != nil && shown.Memory == nil {
 		return shown, err
 	}
-	store, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // it is shown, whatever ends now
+	store, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // already published, so store even if ctx is canceled
 	defer cancel()
 	return shown, cmp.Or(err, f.Memory.Put(store, run, before, shown))
 }
 
-// ended notes what has become of an update.
-func (f *follower) ended(ctx context.Context, r result) {
+// handleResult records the result of an update and schedules the next one.
+func (f *follower) handleResult(ctx context.Context, r result) {
 	p := f.runs[r.run]
 	p.working = false
 	busy, isBusy := errors.AsType[*Busy](r.err)
 	refused, isRefused := errors.AsType[*Refused](r.err)
 	switch {
-	case errors.Is(r.err, context.Canceled): // Run ends
+	case errors.Is(r.err, context.Canceled): // Run is stopping
 		return
 	case isBusy:
-		f.pauses++
-		f.until = time.Now().Add(max(busy.After, f.pause(f.pauses)))
-		f.failed(r, true)
+		f.busyCount++
+		f.until = time.Now().Add(max(busy.After, f.backoff(f.busyCount)))
+		f.recordFailure(r, true)
 		return
 	case r.err != nil && !isRefused:
 		if p.tries++; p.tries == 1 {
 			p.since = time.Now()
 		}
-		f.failed(r, time.Since(p.since) < patience)
-		if time.Since(p.since) < patience {
-			p.due = time.Now().Add(f.pause(p.tries))
+		f.recordFailure(r, time.Since(p.since) < retryTimeout)
+		if time.Since(p.since) < retryTimeout {
+			p.due = time.Now().Add(f.backoff(p.tries))
 			return
 		}
 	case isRefused:
-		f.failed(result{run: r.run, err: refused.Err}, false)
+		f.recordFailure(result{run: r.run, err: refused.Err}, false)
 	default:
 		f.status = Status{}
 	}
-	f.pauses = 0
-	switch p.events = p.events[p.told:]; {
-	case len(p.events) > 0: // it was about what happened before them
+	f.busyCount = 0
+	switch p.events = p.events[p.inFlight:]; {
+	case len(p.events) > 0: // more events arrived during the update
 		p.tries, p.due = 0, time.Now().Add(f.Settle)
 	case !r.shown.Again.IsZero():
 		*p = pending{from: noEvent, due: r.shown.Again}
@@ -317,7 +319,7 @@ func (f *follower) ended(ctx context.Context, r result) {
 	}
 }
 
-func (f *follower) failed(r result, again bool) {
+func (f *follower) recordFailure(r result, again bool) {
 	f.status.Owes = again
 	if f.status.Error == "" {
 		f.status.Since = time.Now()
@@ -328,14 +330,14 @@ func (f *follower) failed(r result, again bool) {
 	}
 }
 
-// pause is how long to wait after some failures.
-func (f *follower) pause(failures int) time.Duration {
-	d := min(f.Pause<<min(failures-1, 20), longestPause)
+// backoff returns the delay after the given number of failures.
+func (f *follower) backoff(failures int) time.Duration {
+	d := min(f.Pause<<min(failures-1, 20), maxRetryDelay)
 	return d + time.Duration(rand.Int64N(int64(d)/4))
 }
 
-// mark is the cursor up to which everything is shown.
-func (f *follower) mark() uint64 {
+// checkpoint returns the cursor up to which all events are published.
+func (f *follower) checkpoint() uint64 {
 	mark := f.at
 	for _, p := range f.runs {
 		mark = min(mark, p.from)
@@ -345,16 +347,16 @@ func (f *follower) mark() uint64 {
 
 func (f *follower) save(ctx context.Context) {
 	f.savedAt = time.Now()
-	if mark := f.mark(); mark != f.saved {
+	if mark := f.checkpoint(); mark != f.saved {
 		if err := f.Memory.Save(ctx, mark); err != nil {
-			if !errors.Is(err, context.Canceled) { // else the engine stops
+			if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
 				f.Log.Warn("cannot store up to where runs are shown; retrying", "error", err)
 			}
 			return
 		}
 		f.saved = mark
 	}
-	if f.status != f.told && f.Memory.SaveStatus(ctx, f.status) == nil {
-		f.told = f.status
+	if f.status != f.savedStatus && f.Memory.SaveStatus(ctx, f.status) == nil {
+		f.savedStatus = f.status
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// installation has events, each with its place as cursor.
+// installation is a fake event log in which an event's position is its cursor.
 type installation struct {
 	mu     sync.Mutex
 	events []events.Event
@@ -60,7 +60,7 @@ func (in *installation) ask(ctx context.Context, verb string, request, result an
 	return nil
 }
 
-// board is a mirror that notes what it was told. fail may refuse an update.
+// board is a Mirror that records its updates. fail can make an update fail.
 type board struct {
 	fail  func(n int, c connect.Change) error
 	again func(c connect.Change) time.Time
@@ -94,7 +94,7 @@ func (b *board) Update(_ context.Context, c connect.Change) (connect.Shown, erro
 	return s, nil
 }
 
-// run runs a mirror until it was told n times.
+// run runs a mirror until it has received n updates.
 func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int, meanwhile func()) (told []string) {
 	t.Helper()
 	b.told = make(chan string, 100)
@@ -136,7 +136,7 @@ func started(t *testing.T, kv jetstream.KeyValue) {
 	}
 }
 
-func TestRunsAreShownOnceForSeveralEvents(t *testing.T) {
+func TestRun_BatchesEvents(t *testing.T) {
 	kv, in := natstest.Bucket(t), newInstallation()
 	in.happen("old")
 	told := run(t, kv, in, &board{}, 2, func() {
@@ -146,13 +146,13 @@ func TestRunsAreShownOnceForSeveralEvents(t *testing.T) {
 	if slices.Sort(told); !slices.Equal(told, []string{"a: 2 5 +", "b: 4 +"}) {
 		t.Errorf("told %q", told)
 	}
-	in.happen("a", "quiet") // while nobody runs
+	in.happen("a", "quiet") // while the mirror is stopped
 	if told := run(t, kv, in, &board{}, 1, nil); !slices.Equal(told, []string{"a: 6 ++"}) {
 		t.Errorf("after a start, told %q", told)
 	}
 }
 
-func TestWhatFailsIsShownLater(t *testing.T) {
+func TestRun_RetriesFailures(t *testing.T) {
 	kv, in := natstest.Bucket(t), newInstallation()
 	in.happen("old")
 	away := errors.New("away")
@@ -183,7 +183,7 @@ func TestWhatFailsIsShownLater(t *testing.T) {
 	}
 }
 
-func TestWhatIsRefusedKeepsNobodyWaiting(t *testing.T) {
+func TestRun_RefusedUpdateDoesNotBlockOthers(t *testing.T) {
 	kv, in := natstest.Bucket(t), newInstallation()
 	in.happen("old")
 	b := &board{fail: func(_ int, c connect.Change) error {
@@ -215,7 +215,7 @@ func TestWhatIsRefusedKeepsNobodyWaiting(t *testing.T) {
 	}
 }
 
-func TestARunIsShownAgainWhenItsTimeHasCome(t *testing.T) {
+func TestRun_ScheduledUpdate(t *testing.T) {
 	kv, in := natstest.Bucket(t), newInstallation()
 	in.happen("old")
 	at := time.Now().Add(300 * time.Millisecond)
@@ -229,7 +229,7 @@ func TestARunIsShownAgainWhenItsTimeHasCome(t *testing.T) {
 	}
 }
 
-// vault keeps secrets as they are.
+// vault stores secrets unencrypted.
 type vault map[string][]byte
 
 func (v vault) PutNamed(_ context.Context, name string, value []byte) error {
@@ -239,7 +239,7 @@ func (v vault) PutNamed(_ context.Context, name string, value []byte) error {
 func (v vault) GetNamed(_ context.Context, name string) ([]byte, error) { return v[name], nil }
 func (v vault) RemoveNamed(_ context.Context, name string) error        { delete(v, name); return nil }
 
-func TestConnectionsAreKnownToEveryEngine(t *testing.T) {
+func TestStore_SharedByAllEngines(t *testing.T) {
 	kv, v := natstest.Bucket(t), vault{}
 	one, err := connect.Open(t.Context(), kv, v)
 	if err != nil {

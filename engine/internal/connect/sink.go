@@ -19,22 +19,22 @@ import (
 	"github.com/penstock-cd/penstock/events/cdevents"
 )
 
-// Sink is a Mirror that posts what happens to runs to an address, as CDEvents in
-// structured CloudEvents. Where the connection has a secret, each is signed as
-// Standard Webhooks says.
+// Sink is a Mirror that posts run events to a URL as CDEvents in structured
+// CloudEvents. If the connection has a secret, each is signed according to
+// Standard Webhooks.
 type Sink struct {
 	Connection Connection
-	Site       string // the address of this server, for links
-	Skip       string // a workflow whose runs only carry a message
+	Site       string // the URL of this server, for links
+	Skip       string // a workflow to ignore, whose runs only deliver a message
 }
 
-// told are the types of events that have a meaning in CDEvents.
-var told = []string{events.RunStarted, events.RunFinished, events.TaskStarted, events.TaskFinished, events.EnvironmentDeployed, events.EffectUndone}
+// sinkEventTypes lists the event types that map to CDEvents.
+var sinkEventTypes = []string{events.RunStarted, events.RunFinished, events.TaskStarted, events.TaskFinished, events.EnvironmentDeployed, events.EffectUndone}
 
 // Shows implements Mirror.
-func (s *Sink) Shows(e *events.Event) bool { return slices.Contains(told, e.Type) }
+func (s *Sink) Shows(e *events.Event) bool { return slices.Contains(sinkEventTypes, e.Type) }
 
-// Update implements Mirror. Receivers know a repeat by its source and id.
+// Update implements Mirror. Receivers detect duplicates by source and ID.
 func (s *Sink) Update(ctx context.Context, c Change) (shown Shown, err error) {
 	if s.Skip != "" && c.Run.Workflow == s.Skip {
 		return shown, nil
@@ -73,12 +73,12 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 		return &Busy{Err: err}
 	}
 	defer res.Body.Close()
-	io.Copy(io.Discard, io.LimitReader(res.Body, 64<<10)) // so that the connection can be used again
+	io.Copy(io.Discard, io.LimitReader(res.Body, 64<<10)) // drain so that the connection can be reused
 	return Judge(res, req.URL.Host)
 }
 
-// Judge says what an answer means for what was sent. An address or a token may be
-// mended, so only what is said of the content itself is final.
+// Judge converts an HTTP response to nil, a *Refused or a *Busy. A wrong URL or
+// token can be fixed, so only a rejection of the content itself is permanent.
 func Judge(res *http.Response, who string) error {
 	err := fmt.Errorf("%s answered %s", who, res.Status)
 	switch {
@@ -91,7 +91,7 @@ func Judge(res *http.Response, who string) error {
 	return &Busy{After: time.Duration(min(seconds, 600)) * time.Second, Err: err}
 }
 
-// Check says what is wrong with the secret.
+// Check returns an error if the secret is unusable.
 func (s *Sink) Check() error {
 	secret, err := s.Connection.Secret(SecretWebhook)
 	if err != nil || secret == "" {
@@ -113,9 +113,9 @@ func sign(h http.Header, id string, body []byte, secret string, at time.Time) er
 	return nil
 }
 
-// StandardMAC is what signs a message by Standard Webhooks: the signature covers its
-// id and time, too. A secret that begins with whsec_ stands for the bytes that follow
-// in base64; an error says that they are none.
+// StandardMAC returns the Standard Webhooks signature of a message, which also
+// covers its ID and timestamp. If the secret starts with whsec_, the key is the
+// base64-decoded remainder, and invalid base64 is an error.
 func StandardMAC(id, stamp string, body []byte, secret string) (_ []byte, err error) {
 	key := []byte(secret)
 	if text, ok := strings.CutPrefix(secret, "whsec_"); ok {

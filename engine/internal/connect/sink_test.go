@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestASinkGetsSignedCDEventsInTheirOrder(t *testing.T) {
+func TestSink_PostsSignedCDEventsInOrder(t *testing.T) {
 	var types []string
 	status := http.StatusAccepted
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
