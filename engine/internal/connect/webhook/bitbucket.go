@@ -11,25 +11,25 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// readerOfBitbucket knows the events of Bitbucket Cloud, and those of Bitbucket Data
-// Center, which have other names and forms.
-func readerOfBitbucket(event string) read {
+// bitbucketParser returns the parser for an event of Bitbucket Cloud or Bitbucket
+// Data Center, which use different names and payloads.
+func bitbucketParser(event string) parseFunc {
 	switch {
 	case event == "repo:push":
-		return cloudPushed
+		return parseCloudPush
 	case event == "repo:refs_changed":
-		return centerPushed
+		return parseDataCenterPush
 	case strings.HasPrefix(event, "repo:commit_status_"):
-		return cloudRan
+		return parseCloudStatus
 	case cloudChanges[event] != "":
-		return cloudChanged
+		return parseCloudPullRequest
 	case centerChanges[event] != "":
-		return centerChanged
+		return parseDataCenterPullRequest
 	}
 	return nil
 }
 
-// cloudEvent is what every event of Bitbucket Cloud has.
+// cloudEvent returns the fields common to all Bitbucket Cloud events.
 func cloudEvent(p forgeapi.Payload) Event {
 	page := p.Text("repository.links.html.href")
 	e := Event{Page: page, Custom: Custom{Repository: p.Text("repository.full_name"), User: cmp.Or(p.Text("actor.nickname"), p.Text("actor.display_name"))}}
@@ -39,14 +39,14 @@ func cloudEvent(p forgeapi.Payload) Event {
 	return e
 }
 
-func cloudPushed(p forgeapi.Payload, _ string) (all []Event) {
+func parseCloudPush(p forgeapi.Payload, _ string) (all []Event) {
 	for _, change := range p.List("push.changes") {
-		all = append(all, cloudMoved(cloudEvent(p), change)...)
+		all = append(all, cloudRefEvents(cloudEvent(p), change)...)
 	}
 	return all
 }
 
-func cloudMoved(e Event, change forgeapi.Payload) []Event {
+func cloudRefEvents(e Event, change forgeapi.Payload) []Event {
 	was, is := change.In("old"), change.In("new")
 	before, after, ref := strings.Repeat("0", 40), strings.Repeat("0", 40), is
 	if was != nil {
@@ -69,39 +69,39 @@ func cloudMoved(e Event, change forgeapi.Payload) []Event {
 			e.Author = from.Address
 		}
 	}
-	if !none(before) {
+	if !isZeroCommit(before) {
 		e.missing = missing{from: before, to: after}
 	}
-	return moved(e, before, after)
+	return refEvents(e, before, after)
 }
 
-// cloudChanges are the types of events of pull requests.
+// cloudChanges maps Bitbucket Cloud pull request events to event types.
 var cloudChanges = map[string]string{"pullrequest:created": ChangeCreated, "pullrequest:updated": ChangeUpdated, "pullrequest:fulfilled": ChangeMerged,
 	"pullrequest:rejected": ChangeAbandoned, "pullrequest:approved": ChangeReviewed, "pullrequest:unapproved": ChangeReviewed,
 	"pullrequest:changes_request_created": ChangeReviewed, "pullrequest:comment_created": CommentCreated}
 
-func cloudChanged(p forgeapi.Payload, event string) []Event {
+func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 	e, c := cloudEvent(p), p.In("pullrequest")
 	if c == nil {
 		return nil
 	}
-	e.Type, e.Number, e.Title, e.Link, e.At = cloudChanges[event], c.Int("id"), c.Text("title"), c.Text("links.html.href"), when(c.Text("updated_on"))
+	e.Type, e.Number, e.Title, e.Link, e.At = cloudChanges[event], c.Int("id"), c.Text("title"), c.Text("links.html.href"), parseTime(c.Text("updated_on"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = c.Text("destination.branch.name"), c.Text("source.branch.name"), c.Text("source.commit.hash")
 	e.Fork = new(c.Text("source.repository.full_name") != e.Repository)
 	e.missing.change = e.Number
 	switch what := strings.TrimPrefix(event, "pullrequest:"); what {
 	case "comment_created":
-		e.Text, e.Link, e.At = p.Text("comment.content.raw"), cmp.Or(p.Text("comment.links.html.href"), e.Link), when(p.Text("comment.created_on"))
+		e.Text, e.Link, e.At = p.Text("comment.content.raw"), cmp.Or(p.Text("comment.links.html.href"), e.Link), parseTime(p.Text("comment.created_on"))
 		e.missing.change = 0
 	case "fulfilled":
 		e.Commit = c.Text("merge_commit.hash")
 	case "changes_request_created":
 		e.Verdict = verdicts["changes_requested"]
-	case "approved", "unapproved": // a request that is rejected is closed, and no review
+	case "approved", "unapproved": // "rejected" closes a pull request and is not a review
 		e.Verdict = verdicts[what]
 	}
-	e.missing.ref = e.Commit // only its beginning is sent
+	e.missing.ref = e.Commit // the hash is abbreviated
 	return []Event{e}
 }
 
@@ -110,12 +110,12 @@ var (
 	cloudOutcomes = map[string]string{"SUCCESSFUL": "success", "FAILED": "failure", "STOPPED": "cancel"}
 )
 
-// ownStatus begins the keys of what Penstock reports to forges.
+// ownStatus is the key prefix of the statuses that Penstock reports.
 const ownStatus = "penstock"
 
-// cloudRan is of a build status, which every CI system has here, and Penstock too:
-// its own start nothing.
-func cloudRan(p forgeapi.Payload, _ string) []Event {
+// parseCloudStatus parses a build status, which is how all CI systems report to
+// Bitbucket. Penstock's own statuses are ignored so that they trigger nothing.
+func parseCloudStatus(p forgeapi.Payload, _ string) []Event {
 	s := p.In("commit_status")
 	key, state := s.Text("key"), s.Text("state")
 	if cloudRuns[state] == "" || strings.HasPrefix(key, ownStatus) {
@@ -125,13 +125,13 @@ func cloudRan(p forgeapi.Payload, _ string) []Event {
 	e.Commit, e.Branch = path.Base(s.Text("links.commit.href")), s.Text("refname")
 	e.Type, e.ID = cloudRuns[state], fmt.Sprintf("status/%s/%s/%s", e.Commit, key, state)
 	e.run = &ciRun{Name: cmp.Or(s.Text("name"), key), URI: s.Text("url"), Outcome: cloudOutcomes[state]}
-	e.Subject, e.Title, e.Link, e.At = key, s.Text("name"), s.Text("url"), when(s.Text("updated_on"))
+	e.Subject, e.Title, e.Link, e.At = key, s.Text("name"), s.Text("url"), parseTime(s.Text("updated_on"))
 	return []Event{e}
 }
 
-// centerEvent is what every event of Bitbucket Data Center has.
+// centerEvent returns the fields common to all Bitbucket Data Center events.
 func centerEvent(p, repository forgeapi.Payload) Event {
-	e := Event{At: when(p.Text("date")), Custom: Custom{Repository: centerName(repository), User: p.Text("actor.name")}, Page: centerPage(repository)}
+	e := Event{At: parseTime(p.Text("date")), Custom: Custom{Repository: centerName(repository), User: p.Text("actor.name")}, Page: centerPage(repository)}
 	for _, l := range repository.List("links.clone") {
 		if strings.HasPrefix(l.Text("name"), "http") {
 			e.URL = l.Text("href")
@@ -144,7 +144,7 @@ func centerName(repository forgeapi.Payload) string {
 	return repository.Text("project.key") + "/" + repository.Text("slug")
 }
 
-// centerPage is the page of a repository or a pull request.
+// centerPage returns the web URL of a repository or pull request.
 func centerPage(of forgeapi.Payload) string {
 	for _, l := range of.List("links.self") {
 		return l.Text("href")
@@ -152,30 +152,30 @@ func centerPage(of forgeapi.Payload) string {
 	return ""
 }
 
-func centerPushed(p forgeapi.Payload, _ string) (all []Event) {
+func parseDataCenterPush(p forgeapi.Payload, _ string) (all []Event) {
 	for _, c := range p.List("changes") {
 		e, before, after := centerEvent(p, p.In("repository")), c.Text("fromHash"), c.Text("toHash")
-		if !e.ref(c.Text("ref.id")) {
+		if !e.setRef(c.Text("ref.id")) {
 			continue
 		}
 		e.Commit = after
 		if p.Text("toCommit.id") == after {
 			e.Title, e.Author = p.Text("toCommit.message"), p.Text("toCommit.author.emailAddress")
 		}
-		if !none(before) {
+		if !isZeroCommit(before) {
 			e.missing = missing{from: before, to: after}
 		}
-		all = append(all, moved(e, before, after)...)
+		all = append(all, refEvents(e, before, after)...)
 	}
 	return all
 }
 
-// centerChanges are the types of events of pull requests.
+// centerChanges maps Bitbucket Data Center pull request events to event types.
 var centerChanges = map[string]string{"pr:opened": ChangeCreated, "pr:from_ref_updated": ChangeUpdated, "pr:modified": ChangeUpdated, "pr:merged": ChangeMerged,
 	"pr:declined": ChangeAbandoned, "pr:deleted": ChangeAbandoned, "pr:comment:added": CommentCreated,
 	"pr:reviewer:approved": ChangeReviewed, "pr:reviewer:unapproved": ChangeReviewed, "pr:reviewer:needs_work": ChangeReviewed}
 
-func centerChanged(p forgeapi.Payload, event string) []Event {
+func parseDataCenterPullRequest(p forgeapi.Payload, event string) []Event {
 	c := p.In("pullRequest")
 	if c == nil {
 		return nil
@@ -190,7 +190,7 @@ func centerChanged(p forgeapi.Payload, event string) []Event {
 	case "comment:added":
 		e.Text, e.missing = p.Text("comment.text"), missing{}
 	case "merged":
-		e.Commit = cmp.Or(c.Text("properties.mergeCommit.id"), e.Commit) // the last one after a fast-forward
+		e.Commit = cmp.Or(c.Text("properties.mergeCommit.id"), e.Commit) // a fast-forward has no merge commit
 	case "reviewer:needs_work":
 		e.Verdict = verdicts["changes_requested"]
 	default:

@@ -13,19 +13,19 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// CheckQuery marks the address of a webhook that only tests whether the server can
-// be reached: what it sends becomes no event.
+// CheckQuery marks the URL of a webhook that only tests whether the server is
+// reachable. Its deliveries produce no events.
 const CheckQuery = "check"
 
-// ErrUnchecked says that a forge cannot test its webhooks.
+// ErrUnchecked means that the provider cannot test its webhooks.
 var ErrUnchecked = errors.New("this forge does not tell whether it reaches the server")
 
-// Check finds out whether a forge reaches the server through a webhook that
-// Install has just made. received waits until something has arrived. An error says
-// what the forge has to say.
+// Check tests whether the provider can reach the server through a webhook that
+// Install just created. received waits for a delivery to arrive. An error includes
+// what the provider reported.
 func (s *Site) Check(ctx context.Context, repository string, h Hook, secret string, received func(context.Context) bool) error {
 	switch s.kind {
-	case connect.Gitea: // which tells nothing of it
+	case connect.Gitea: // Gitea does not report the result
 		if err := s.api.Do(ctx, http.MethodPost, s.hooks(repository)+"/"+h.ID+"/tests", nil, nil); err != nil {
 			return err
 		}
@@ -36,15 +36,15 @@ func (s *Site) Check(ctx context.Context, repository string, h Hook, secret stri
 	case connect.GitHub:
 		return s.ping(ctx, s.hooks(repository)+"/"+h.ID)
 	case connect.GitLab:
-		return s.test(ctx, repository, h, secret)
+		return s.testGitLab(ctx, repository, h, secret)
 	}
 	return ErrUnchecked
 }
 
-// pollEvery is how often GitHub is asked what has become of a ping.
-var pollEvery = 500 * time.Millisecond
+// pollInterval is how often GitHub is polled for the result of a ping.
+var pollInterval = 500 * time.Millisecond
 
-// ping has GitHub send its test, and waits for what came of it.
+// ping asks GitHub to send a ping and waits for the result.
 func (s *Site) ping(ctx context.Context, hook string) error {
 	before, err := s.lastPing(ctx, hook)
 	if err != nil {
@@ -64,7 +64,7 @@ func (s *Site) ping(ctx context.Context, hook string) error {
 			}
 			return nil
 		}
-		if !repeat.Pause(ctx, pollEvery) {
+		if !repeat.Pause(ctx, pollInterval) {
 			return ErrUnchecked
 		}
 	}
@@ -82,11 +82,11 @@ func (s *Site) lastPing(ctx context.Context, hook string) (last delivery, err er
 	return last, err
 }
 
-// test has GitLab test a webhook that is there for the test alone: GitLab tests with
-// what looks like a real push, which would start runs.
-func (s *Site) test(ctx context.Context, repository string, h Hook, secret string) error {
-	trial := s.wanted(h.Address+"?"+CheckQuery, secret)
-	trial["push_events_branch_filter"] = "penstock-check" // should it be left over, it sends nothing
+// testGitLab asks GitLab to test a temporary webhook, because GitLab's test looks
+// like a real push and would otherwise start runs.
+func (s *Site) testGitLab(ctx context.Context, repository string, h Hook, secret string) error {
+	trial := s.hookRequest(h.Address+"?"+CheckQuery, secret)
+	trial["push_events_branch_filter"] = "penstock-check" // so it sends nothing if it is left behind
 	for _, event := range []string{"tag_push_events", "merge_requests_events", "note_events", "releases_events", "pipeline_events"} {
 		trial[event] = false
 	}
@@ -98,7 +98,7 @@ func (s *Site) test(ctx context.Context, repository string, h Hook, secret strin
 	defer func() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		_ = s.remove(last, repository, id) // Install removes what is left
+		_ = s.remove(last, repository, id) // Install removes leftovers
 	}()
 	return s.api.Do(ctx, http.MethodPost, s.hooks(repository)+"/"+id+"/test/push_events", nil, nil)
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Incomplete reports whether there is anything to ask the forge for.
+// Incomplete reports whether any event has fields to fetch from the provider.
 func (d *Delivery) Incomplete() bool {
 	return slices.ContainsFunc(d.Events, func(e Event) bool { return e.missing != missing{} })
 }
 
-// Complete asks the forge for what it has not sent. What it does not tell stays
-// missing, and the error says why.
+// Complete fetches the fields that the provider did not send. Fields that cannot
+// be fetched stay empty, and the error explains why.
 func (s *Site) Complete(ctx context.Context, d *Delivery) error {
 	var errs []error
 	for i := range d.Events {
@@ -34,7 +34,7 @@ func (s *Site) Complete(ctx context.Context, d *Delivery) error {
 	return errors.Join(errs...)
 }
 
-// findCommit finds the commit of a tag, or the whole hash of one.
+// findCommit resolves a tag or an abbreviated hash to a full commit hash.
 func (s *Site) findCommit(ctx context.Context, e *Event) error {
 	if e.missing.ref == "" {
 		return nil
@@ -51,7 +51,7 @@ func (s *Site) findCommit(ctx context.Context, e *Event) error {
 	if err := s.api.Do(ctx, http.MethodGet, path, nil, &c); err != nil {
 		return err
 	}
-	e.Commit = cmp.Or(c.Text("sha"), c.Text("hash"), c.Text("commit.sha"), e.Commit) // the second of Bitbucket, the third of a tag of Gitea
+	e.Commit = cmp.Or(c.Text("sha"), c.Text("hash"), c.Text("commit.sha"), e.Commit) // "hash" is for Bitbucket, "commit.sha" for a Gitea tag
 	e.Author = cmp.Or(e.Author, c.Text("commit.author.email"))
 	if from, err := mail.ParseAddress(c.Text("author.raw")); err == nil { // Bitbucket
 		e.Author = cmp.Or(e.Author, from.Address)
@@ -59,7 +59,8 @@ func (s *Site) findCommit(ctx context.Context, e *Event) error {
 	return nil
 }
 
-// findHead finds what a comment is about, of which GitHub and Gitea tell nothing.
+// findHead fetches the commit and branches of the pull request that a comment is
+// on, which GitHub and Gitea omit.
 func (s *Site) findHead(ctx context.Context, e *Event) error {
 	if e.missing.head == 0 {
 		return nil
@@ -73,8 +74,8 @@ func (s *Site) findHead(ctx context.Context, e *Event) error {
 	return nil
 }
 
-// errMore says that a forge does not give all files.
-var errMore = errors.New("more files have changed than the forge lists")
+// errTruncated means that the provider did not list all files.
+var errTruncated = errors.New("more files have changed than the forge lists")
 
 // findPaths finds the files that have changed.
 func (s *Site) findPaths(ctx context.Context, e *Event) (err error) {
@@ -93,12 +94,12 @@ func (s *Site) findPaths(ctx context.Context, e *Event) (err error) {
 	return err
 }
 
-// filePaths are where the forges have the path of a changed file, and the one that it
-// had before it was renamed.
+// filePaths lists the fields in which providers put a changed file's path and its
+// path before a rename.
 var filePaths = []string{"filename", "previous_filename", "new_path", "old_path", // GitHub, Gitea, GitLab
 	"new.path", "old.path", "path.toString", "srcPath.toString"} // Bitbucket Cloud and Data Center
 
-// pathsOf gives the paths of changed files.
+// pathsOf returns the paths of changed files.
 func pathsOf(files []forgeapi.Payload) (all []string) {
 	for _, f := range files {
 		for _, at := range filePaths {
@@ -110,26 +111,26 @@ func pathsOf(files []forgeapi.Payload) (all []string) {
 	return all
 }
 
-// filesOf gives the files of a pull or merge request.
+// filesOf returns the files changed by a pull or merge request.
 func (s *Site) filesOf(ctx context.Context, repository string, m *missing) ([]string, error) {
-	path, most := "/pulls/%d/files", mostFiles
+	path, most := "/pulls/%d/files", maxFiles
 	switch {
 	case s.kind == connect.GitLab:
 		path, most = "/merge_requests/%d/diffs", 1000
-	case s.center:
+	case s.dataCenter:
 		path = "/pull-requests/%d/changes"
 	case s.kind == connect.Bitbucket:
 		path = "/pullrequests/%d/diffstat"
 	}
-	files, err := list(ctx, s.api, s.repository(repository)+fmt.Sprintf(path, m.change))
+	files, err := listAll(ctx, s.api, s.repository(repository)+fmt.Sprintf(path, m.change))
 	if err == nil && (len(files) >= most || len(files) < m.files) {
-		err = errMore
+		err = errTruncated
 	}
 	return pathsOf(files), err
 }
 
-// filesBetween gives the files in which two commits differ. GitHub and Gitea compare
-// with the last commit that both have in common, so they are asked both ways.
+// filesBetween returns the files that differ between two commits. GitHub and Gitea
+// compare with the merge base, so they are queried in both directions.
 func (s *Site) filesBetween(ctx context.Context, repository, from, to string) ([]string, error) {
 	at := s.repository(repository)
 	from, to = url.PathEscape(from), url.PathEscape(to)
@@ -138,14 +139,14 @@ func (s *Site) filesBetween(ctx context.Context, repository, from, to string) ([
 		var c forgeapi.Payload
 		err := s.api.Do(ctx, http.MethodGet, at+"/repository/compare?straight=true&from="+from+"&to="+to, nil, &c)
 		if err == nil && c.Is("compare_timeout") {
-			err = errMore
+			err = errTruncated
 		}
 		return pathsOf(c.List("diffs")), err
-	case s.center:
-		files, err := list(ctx, s.api, at+"/changes?since="+from+"&until="+to)
+	case s.dataCenter:
+		files, err := listAll(ctx, s.api, at+"/changes?since="+from+"&until="+to)
 		return pathsOf(files), err
 	case s.kind == connect.Bitbucket:
-		files, err := list(ctx, s.api, at+"/diffstat/"+to+".."+from+"?topic=false")
+		files, err := listAll(ctx, s.api, at+"/diffstat/"+to+".."+from+"?topic=false")
 		return pathsOf(files), err
 	}
 	there, err := s.filesSince(ctx, at, from, to)
@@ -156,11 +157,10 @@ func (s *Site) filesBetween(ctx context.Context, repository, from, to string) ([
 	return append(there, back...), err
 }
 
-// mostCompared is how many files GitHub lists in a comparison.
-const mostCompared = 300
+// maxComparedFiles is how many files GitHub lists in a comparison.
+const maxComparedFiles = 300
 
-// filesSince gives the files that have changed since the last commit that two have
-// in common.
+// filesSince returns the files changed since the merge base of two commits.
 func (s *Site) filesSince(ctx context.Context, at, from, to string) ([]string, error) {
 	var c forgeapi.Payload
 	if err := s.api.Do(ctx, http.MethodGet, at+"/compare/"+from+"..."+to, nil, &c); err != nil {
@@ -168,8 +168,8 @@ func (s *Site) filesSince(ctx context.Context, at, from, to string) ([]string, e
 	}
 	if s.kind == connect.GitHub {
 		files := c.List("files")
-		if len(files) >= mostCompared {
-			return nil, errMore
+		if len(files) >= maxComparedFiles {
+			return nil, errTruncated
 		}
 		return pathsOf(files), nil
 	}
@@ -177,12 +177,12 @@ func (s *Site) filesSince(ctx context.Context, at, from, to string) ([]string, e
 	commits := c.List("commits")
 	for _, commit := range commits {
 		if commit["files"] == nil {
-			return nil, errMore
+			return nil, errTruncated
 		}
 		all = append(all, commit.List("files")...)
 	}
 	if len(commits) < int(c.Int("total_commits")) {
-		return nil, errMore
+		return nil, errTruncated
 	}
 	return pathsOf(all), nil
 }

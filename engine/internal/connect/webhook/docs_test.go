@@ -27,7 +27,8 @@ func manual(t *testing.T) string {
 	return string(text)
 }
 
-// TestThePageNamesEveryTypeAndField looks for what triggers can read.
+// TestThePageNamesEveryTypeAndField checks that the manual covers everything that
+// triggers can read.
 func TestThePageNamesEveryTypeAndField(t *testing.T) {
 	text := manual(t)
 	for _, typ := range []string{BranchPushed, BranchCreated, BranchDeleted, TagCreated, TagDeleted, ReleaseCreated, CommentCreated, ChangeCreated, ChangeUpdated,
@@ -45,7 +46,7 @@ func TestThePageNamesEveryTypeAndField(t *testing.T) {
 	}
 }
 
-// sent are the events of all recorded requests.
+// sent returns the events of all recorded requests.
 func sent(t *testing.T) (all []*events.Event) {
 	t.Helper()
 	for _, forge := range []string{connect.GitHub, connect.GitLab, connect.Gitea, connect.Bitbucket} {
@@ -69,8 +70,8 @@ func sent(t *testing.T) (all []*events.Event) {
 	return all
 }
 
-// TestTheTriggersOfThePageStartRuns tries them with the events of forges, as if these
-// were about the repository of the example.
+// TestTheTriggersOfThePageStartRuns evaluates the manual's triggers against
+// recorded events, as if those came from the example's repository.
 func TestTheTriggersOfThePageStartRuns(t *testing.T) {
 	all, tried := sent(t), 0
 	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(manual(t), -1) {

@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Types of events. Those of dev.cdevents are of the specification CDEvents 0.5,
-// the others are custom ones as it wants them.
+// Event types. Those under dev.cdevents are defined by CDEvents 0.5; the others
+// follow its convention for custom types.
 const (
 	BranchPushed    = "dev.cdeventsx.penstock-branch.pushed.0.1.0"
 	BranchCreated   = "dev.cdevents.branch.created.0.3.0"
@@ -34,36 +34,36 @@ const (
 
 const cdeventsVersion = "0.5.1"
 
-// Custom is what triggers read under customData, with the same names for every
-// forge. A field that a forge does not tell is missing, so that a condition on it
-// fails instead of passing.
+// Custom holds the fields that triggers read under customData, with the same names
+// for every provider. A field that a provider does not supply is omitted, so a
+// condition on it fails instead of passing.
 type Custom struct {
 	Forge      string   `json:"forge"`
 	Repository string   `json:"repository"`       // "acme/checkout"
-	URL        string   `json:"url,omitempty"`    // to clone it
-	Branch     string   `json:"branch,omitempty"` // that was pushed to, or that a change is for
+	URL        string   `json:"url,omitempty"`    // clone URL
+	Branch     string   `json:"branch,omitempty"` // the pushed branch, or the target of a change
 	Tag        string   `json:"tag,omitempty"`
 	Commit     string   `json:"commit,omitempty"`
-	SHA        string   `json:"sha,omitempty"`    // the same as Commit, as triggers have read it before there were connections
+	SHA        string   `json:"sha,omitempty"`    // alias of Commit for triggers that predate connections
 	Author     string   `json:"author,omitempty"` // e-mail address of the commit's author
-	User       string   `json:"user,omitempty"`   // login of who did it
+	User       string   `json:"user,omitempty"`   // login of the user who caused the event
 	Title      string   `json:"title,omitempty"`
-	Link       string   `json:"link,omitempty"`  // to a page about it
-	Paths      []string `json:"paths,omitzero"`  // changed files; nil where not all are known
+	Link       string   `json:"link,omitempty"`  // web URL of the subject
+	Paths      []string `json:"paths,omitzero"`  // changed files; nil unless all are known
 	Number     int64    `json:"number,omitzero"` // of the change or issue
-	From       string   `json:"from,omitempty"`  // branch that a change comes from
-	Fork       *bool    `json:"fork,omitempty"`  // whether that is in another repository
+	From       string   `json:"from,omitempty"`  // source branch of a change
+	Fork       *bool    `json:"fork,omitempty"`  // whether the source branch is in another repository
 	Text       string   `json:"text,omitempty"`  // of a comment
 	Verdict    string   `json:"verdict,omitempty"`
 	Prerelease *bool    `json:"prerelease,omitempty"`
 }
 
-// Event is something that has happened at a forge.
+// Event is a provider-independent event from a Git provider.
 type Event struct {
 	Type    string
-	ID      string // where the delivery's does not recognise a repetition
-	Subject string // what it is about, within the repository
-	Page    string // of the repository
+	ID      string // set if the delivery ID cannot detect duplicates
+	Subject string // the subject within the repository
+	Page    string // web URL of the repository
 	At      time.Time
 	Custom
 
@@ -71,30 +71,31 @@ type Event struct {
 	missing missing
 }
 
-// missing is what a forge did not send, and can be asked for.
+// missing describes the fields that the provider did not send and that can be
+// fetched.
 type missing struct {
-	ref      string // whose commit is wanted: a tag, or the beginning of a hash
-	from, to string // commits between which files have changed
-	head     int64  // the change whose newest commit and branches are wanted
-	change   int64  // the change whose files are wanted
-	files    int    // how many these are, where that is known
+	ref      string // a tag or abbreviated hash to resolve to a commit
+	from, to string // commits to compare for changed files
+	head     int64  // the change whose head commit and branches are needed
+	change   int64  // the change whose files are needed
+	files    int    // the number of those files, if known
 }
 
-// ciRun is what CDEvents says of a run of a CI system.
+// ciRun is the CDEvents subject content of a CI pipeline run.
 type ciRun struct {
 	Name    string `json:"pipelineName"`
 	URI     string `json:"uri"`
 	Outcome string `json:"outcome,omitempty"`
 }
 
-// Limits of what is copied into an event, so that it stays below events.MaxEventSize.
+// Size limits that keep an event below events.MaxEventSize.
 const (
 	maxTitle = 500
 	maxText  = 16 << 10
 	maxPaths = 160 << 10
 )
 
-// Messages gives the events of a delivery as they are published.
+// Messages returns the events of a delivery in their published form.
 func (d *Delivery) Messages(publisher string, now time.Time) ([]*events.Event, error) {
 	list := make([]*events.Event, len(d.Events))
 	for i := range d.Events {
@@ -110,7 +111,7 @@ func (d *Delivery) Messages(publisher string, now time.Time) ([]*events.Event, e
 	return list, nil
 }
 
-// message is the event as a CDEvent in a CloudEvent.
+// message returns the event as a CDEvent in a CloudEvent.
 func (e *Event) message(publisher, id string, now time.Time) (*events.Event, error) {
 	source := publisher + "/" + (&url.URL{Path: e.Repository}).EscapedPath()
 	if e.At.IsZero() {
@@ -155,9 +156,9 @@ func clip(text string, most int) string {
 	return strings.ToValidUTF8(text[:min(len(text), most)], "")
 }
 
-// ref sets the branch or tag that a full name of Git means; false for others,
-// such as notes.
-func (e *Event) ref(name string) bool {
+// setRef sets the branch or tag from a full ref name. It returns false for other
+// refs, such as notes.
+func (e *Event) setRef(name string) bool {
 	var branch, tag bool
 	if e.Branch, branch = strings.CutPrefix(name, "refs/heads/"); branch {
 		e.Subject = e.Branch
@@ -172,25 +173,25 @@ func (e *Event) ref(name string) bool {
 	return false
 }
 
-// none reports whether a commit is the one of forty zeros that stands for none.
-func none(commit string) bool { return strings.Trim(commit, "0") == "" }
+// isZeroCommit reports whether commit is the all-zero hash that means no commit.
+func isZeroCommit(commit string) bool { return strings.Trim(commit, "0") == "" }
 
-// moved gives the events of a ref that has gone from one commit to another; e has
-// all but the types.
-func moved(e Event, before, after string) []Event {
-	if before == after { // the test of a webhook
+// refEvents returns the events for a ref that moved from one commit to another. e
+// supplies all fields except the type.
+func refEvents(e Event, before, after string) []Event {
+	if before == after { // a webhook test
 		return nil
 	}
 	pushed := e
 	pushed.Type, e.Paths, e.missing = BranchPushed, nil, missing{}
 	switch {
-	case none(after) && e.Tag != "":
+	case isZeroCommit(after) && e.Tag != "":
 		e.Type, e.Commit = TagDeleted, ""
-	case none(after):
+	case isZeroCommit(after):
 		e.Type, e.Commit = BranchDeleted, ""
 	case e.Tag != "":
 		e.Type = TagCreated
-	case none(before):
+	case isZeroCommit(before):
 		e.Type = BranchCreated
 		return []Event{pushed, e}
 	default:
@@ -199,11 +200,11 @@ func moved(e Event, before, after string) []Event {
 	return []Event{e}
 }
 
-// layouts are how forges write times.
-var layouts = []string{time.RFC3339, "2006-01-02 15:04:05 MST", "2006-01-02T15:04:05-0700", "2006-01-02 15:04:05 -0700"}
+// timeLayouts lists the time formats that providers use.
+var timeLayouts = []string{time.RFC3339, "2006-01-02 15:04:05 MST", "2006-01-02T15:04:05-0700", "2006-01-02 15:04:05 -0700"}
 
-func when(text string) time.Time {
-	for _, layout := range layouts {
+func parseTime(text string) time.Time {
+	for _, layout := range timeLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
 			return t
 		}
@@ -213,7 +214,7 @@ func when(text string) time.Time {
 
 // preferTime replaces the event's time with a more exact one, if the provider sent it.
 func (e *Event) preferTime(text string) {
-	if at := when(text); !at.IsZero() {
+	if at := parseTime(text); !at.IsZero() {
 		e.At = at
 	}
 }

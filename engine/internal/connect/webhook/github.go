@@ -9,19 +9,19 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Gitea, Forgejo and Gogs follow what GitHub sends, and add a little.
+// Gitea, Forgejo and Gogs send GitHub's payloads with a few additions.
 var (
-	gitHubEvents = map[string]read{"push": hubPushed, "pull_request": hubChanged, "pull_request_review": hubReviewed, "release": hubReleased,
-		"issue_comment": hubCommented, "workflow_run": hubRan}
-	giteaEvents = map[string]read{"push": giteaPushed, "delete": giteaDeleted, "pull_request": hubChanged, "pull_request_approved": hubReviewed,
-		"pull_request_rejected": hubReviewed, "release": hubReleased, "issue_comment": hubCommented, "workflow_run": hubRan}
+	gitHubEvents = map[string]parseFunc{"push": parseGitHubPush, "pull_request": parseGitHubPullRequest, "pull_request_review": parseGitHubReview, "release": parseGitHubRelease,
+		"issue_comment": parseGitHubComment, "workflow_run": parseGitHubWorkflowRun}
+	giteaEvents = map[string]parseFunc{"push": parseGiteaPush, "delete": parseGiteaDelete, "pull_request": parseGitHubPullRequest, "pull_request_approved": parseGitHubReview,
+		"pull_request_rejected": parseGitHubReview, "release": parseGitHubRelease, "issue_comment": parseGitHubComment, "workflow_run": parseGitHubWorkflowRun}
 )
 
-// mostFiles is how many files of a commit GitHub lists.
-const mostFiles = 3000
+// maxFiles is how many files of a commit GitHub lists.
+const maxFiles = 3000
 
-// withFiles adds the files of a commit to paths, which become nil where they are
-// not all. GitLab lists them in the same way.
+// withFiles appends the files of a commit to paths, or returns nil if the list is
+// incomplete. GitLab uses the same format.
 func withFiles(paths []string, commit forgeapi.Payload) []string {
 	var own []string
 	listed := false
@@ -33,59 +33,60 @@ func withFiles(paths []string, commit forgeapi.Payload) []string {
 			own = append(own, path)
 		}
 	}
-	if paths == nil || !listed || len(own) >= mostFiles {
+	if paths == nil || !listed || len(own) >= maxFiles {
 		return nil
 	}
 	return append(paths, own...)
 }
 
-// hubEvent is what every event has.
+// hubEvent returns the fields common to all GitHub events.
 func hubEvent(p forgeapi.Payload) Event {
 	return Event{Page: p.Text("repository.html_url"),
 		Custom: Custom{Repository: p.Text("repository.full_name"), URL: p.Text("repository.clone_url"), User: p.Text("sender.login")}}
 }
 
-func hubPushed(p forgeapi.Payload, _ string) []Event {
+func parseGitHubPush(p forgeapi.Payload, _ string) []Event {
 	e, before, after, commits := hubEvent(p), p.Text("before"), p.Text("after"), p.List("commits")
-	if !e.ref(p.Text("ref")) {
+	if !e.setRef(p.Text("ref")) {
 		return nil
 	}
-	e.Commit, e.Link, e.Paths = after, cmp.Or(p.Text("compare"), p.Text("compare_url")), []string{} // the second is Gitea's
+	e.Commit, e.Link, e.Paths = after, cmp.Or(p.Text("compare"), p.Text("compare_url")), []string{} // Gitea uses compare_url
 	// Only GitHub sends the time of a push. A commit's own time is no substitute: an old
 	// commit can be pushed later.
 	if seconds := p.Int("repository.pushed_at"); seconds > 0 {
 		e.At = time.Unix(seconds, 0)
 	}
-	// Of a tag with a message, after is not the commit.
+	// For an annotated tag, after is the tag object, not the commit.
 	if head := p.In("head_commit"); head != nil {
 		e.Commit, e.Title, e.Author = cmp.Or(head.Text("id"), e.Commit), head.Text("message"), head.Text("author.email")
 	}
 	for _, c := range commits {
 		e.Paths = withFiles(e.Paths, c)
 	}
-	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // a forced push also takes commits away
+	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // a force push also removes commits
 		e.Paths = nil
 	}
-	if e.Paths == nil && !none(before) {
+	if e.Paths == nil && !isZeroCommit(before) {
 		e.missing = missing{from: before, to: after}
 	}
-	return moved(e, before, after)
+	return refEvents(e, before, after)
 }
 
-// giteaPushed is hubPushed, but for a new branch, of which Gitea lists commits that
-// were there before.
-func giteaPushed(p forgeapi.Payload, event string) []Event {
-	list, standard := hubPushed(p, event), p.Text("repository.default_branch")
+// parseGiteaPush is like parseGitHubPush, except for a new branch, for which Gitea
+// also lists commits that already existed.
+func parseGiteaPush(p forgeapi.Payload, event string) []Event {
+	list, standard := parseGitHubPush(p, event), p.Text("repository.default_branch")
 	for i := range list {
-		if none(p.Text("before")) && list[i].Type == BranchPushed && standard != list[i].Branch {
+		if isZeroCommit(p.Text("before")) && list[i].Type == BranchPushed && standard != list[i].Branch {
 			list[i].Paths, list[i].missing = nil, missing{from: standard, to: p.Text("after")}
 		}
 	}
 	return list
 }
 
-// giteaDeleted is of a branch: of tags a push tells the same.
-func giteaDeleted(p forgeapi.Payload, _ string) []Event {
+// parseGiteaDelete handles only branches, because a push event already reports a
+// deleted tag.
+func parseGiteaDelete(p forgeapi.Payload, _ string) []Event {
 	if p.Text("ref_type") != "branch" {
 		return nil
 	}
@@ -94,10 +95,10 @@ func giteaDeleted(p forgeapi.Payload, _ string) []Event {
 	return []Event{e}
 }
 
-// hubChange is what every event about a pull request has.
+// hubChange returns the fields common to all pull request events.
 func hubChange(p forgeapi.Payload) Event {
 	e, c := hubEvent(p), p.In("pull_request")
-	e.Number, e.Title, e.Link, e.At = cmp.Or(p.Int("number"), c.Int("number")), c.Text("title"), c.Text("html_url"), when(c.Text("updated_at"))
+	e.Number, e.Title, e.Link, e.At = cmp.Or(p.Int("number"), c.Int("number")), c.Text("title"), c.Text("html_url"), parseTime(c.Text("updated_at"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = c.Text("base.ref"), c.Text("head.ref"), c.Text("head.sha")
 	e.Fork = new(c.Text("head.repo.full_name") != e.Repository)
@@ -105,7 +106,7 @@ func hubChange(p forgeapi.Payload) Event {
 	return e
 }
 
-func hubChanged(p forgeapi.Payload, _ string) []Event {
+func parseGitHubPullRequest(p forgeapi.Payload, _ string) []Event {
 	e, c := hubChange(p), p.In("pull_request")
 	e.Type = map[string]string{"opened": ChangeCreated, "synchronize": ChangeUpdated, "synchronized": ChangeUpdated, "edited": ChangeUpdated,
 		"reopened": ChangeUpdated, "closed": ChangeAbandoned}[p.Text("action")]
@@ -119,12 +120,13 @@ func hubChanged(p forgeapi.Payload, _ string) []Event {
 	return []Event{e}
 }
 
-// verdicts are the words for what reviewers say, by those of forges.
+// verdicts maps the review states of providers to Penstock's verdicts.
 var verdicts = map[string]string{"approved": "approved", "changes_requested": "changesRequested", "commented": "commented",
 	"rejected": "changesRequested", "unapproved": "withdrawn"}
 
-// hubReviewed finds what was said in the review, and of Gitea in the name of the event.
-func hubReviewed(p forgeapi.Payload, event string) []Event {
+// parseGitHubReview reads the verdict from the review or, for Gitea, from the
+// event name.
+func parseGitHubReview(p forgeapi.Payload, event string) []Event {
 	verdict := cmp.Or(verdicts[strings.TrimPrefix(event, "pull_request_")], verdicts[p.Text("review.state")])
 	if action := p.Text("action"); p.In("pull_request") == nil || action != "submitted" && action != "reviewed" || verdict == "" {
 		return nil
@@ -135,25 +137,25 @@ func hubReviewed(p forgeapi.Payload, event string) []Event {
 	return []Event{e}
 }
 
-func hubReleased(p forgeapi.Payload, _ string) []Event {
+func parseGitHubRelease(p forgeapi.Payload, _ string) []Event {
 	r := p.In("release")
 	if p.Text("action") != "published" || r.Is("draft") {
 		return nil
 	}
 	e, tag := hubEvent(p), r.Text("tag_name")
 	e.Type, e.Subject, e.Tag, e.Title = ReleaseCreated, tag, tag, cmp.Or(r.Text("name"), tag)
-	e.Link, e.At, e.Prerelease = r.Text("html_url"), when(r.Text("published_at")), new(r.Is("prerelease"))
+	e.Link, e.At, e.Prerelease = r.Text("html_url"), parseTime(r.Text("published_at")), new(r.Is("prerelease"))
 	e.missing = missing{ref: tag}
 	return []Event{e}
 }
 
-func hubCommented(p forgeapi.Payload, _ string) []Event {
+func parseGitHubComment(p forgeapi.Payload, _ string) []Event {
 	if p.Text("action") != "created" {
 		return nil
 	}
 	e, c := hubEvent(p), p.In("comment")
 	e.Type, e.Number, e.Title = CommentCreated, p.Int("issue.number"), p.Text("issue.title")
-	e.Text, e.Link, e.At = c.Text("body"), c.Text("html_url"), when(c.Text("created_at"))
+	e.Text, e.Link, e.At = c.Text("body"), c.Text("html_url"), parseTime(c.Text("created_at"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	if p.At("issue.pull_request") != nil {
 		e.missing = missing{head: e.Number}
@@ -161,12 +163,12 @@ func hubCommented(p forgeapi.Payload, _ string) []Event {
 	return []Event{e}
 }
 
-// outcomes are those of CDEvents for the words of forges. Of the others, such as
-// skipped, nothing is told: nothing has run to its end.
+// outcomes maps the conclusions of providers to CDEvents outcomes. Others, such as
+// skipped, produce no event because nothing ran to completion.
 var outcomes = map[string]string{"success": "success", "neutral": "success", "failure": "failure", "cancelled": "cancel", "stale": "cancel",
 	"timed_out": "error", "startup_failure": "error"}
 
-func hubRan(p forgeapi.Payload, _ string) []Event {
+func parseGitHubWorkflowRun(p forgeapi.Payload, _ string) []Event {
 	r, e := p.In("workflow_run"), hubEvent(p)
 	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "workflow"), URI: r.Text("html_url")}
 	e.Type = map[string]string{"requested": RunQueued, "in_progress": RunStarted, "completed": RunFinished}[p.Text("action")]
@@ -177,7 +179,7 @@ func hubRan(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	e.Subject, e.Branch, e.Commit = strconv.FormatInt(r.Int("id"), 10), r.Text("head_branch"), r.Text("head_sha")
-	e.Title, e.Link, e.At = cmp.Or(r.Text("display_title"), r.Text("head_commit.message")), r.Text("html_url"), when(r.Text("updated_at"))
+	e.Title, e.Link, e.At = cmp.Or(r.Text("display_title"), r.Text("head_commit.message")), r.Text("html_url"), parseTime(r.Text("updated_at"))
 	e.Author = r.Text("head_commit.author.email")
 	e.Fork = new(r.In("head_repository") != nil && r.Text("head_repository.full_name") != e.Repository)
 	return []Event{e}

@@ -8,17 +8,17 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-var gitLabEvents = map[string]read{"Push Hook": labPushed, "Tag Push Hook": labPushed, "Merge Request Hook": labChanged, "Note Hook": labCommented,
-	"Release Hook": labReleased, "Pipeline Hook": labRan}
+var gitLabEvents = map[string]parseFunc{"Push Hook": parseGitLabPush, "Tag Push Hook": parseGitLabPush, "Merge Request Hook": parseGitLabMergeRequest, "Note Hook": parseGitLabComment,
+	"Release Hook": parseGitLabRelease, "Pipeline Hook": parseGitLabPipeline}
 
 func labEvent(p forgeapi.Payload) Event {
 	return Event{Page: p.Text("project.web_url"), Custom: Custom{Repository: p.Text("project.path_with_namespace"), URL: p.Text("project.git_http_url"),
-		User: cmp.Or(p.Text("user_username"), p.Text("user.username"))}} // the first is that of a push
+		User: cmp.Or(p.Text("user_username"), p.Text("user.username"))}} // a push uses user_username
 }
 
-func labPushed(p forgeapi.Payload, _ string) []Event {
+func parseGitLabPush(p forgeapi.Payload, _ string) []Event {
 	e, before, after, commits := labEvent(p), p.Text("before"), p.Text("after"), p.List("commits")
-	if !e.ref(p.Text("ref")) {
+	if !e.setRef(p.Text("ref")) {
 		return nil
 	}
 	e.Commit, e.Paths = cmp.Or(p.Text("checkout_sha"), after), []string{}
@@ -28,20 +28,20 @@ func labPushed(p forgeapi.Payload, _ string) []Event {
 			e.Title, e.Author = c.Text("message"), c.Text("author.email")
 		}
 	}
-	// Without a commit something was taken away: the branch went back.
-	if int(p.Int("total_commits_count")) > len(commits) || !none(before) && len(commits) == 0 {
+	// A push without commits means that the branch was reset to an earlier commit.
+	if int(p.Int("total_commits_count")) > len(commits) || !isZeroCommit(before) && len(commits) == 0 {
 		e.Paths = nil
 	}
-	if e.Paths == nil && !none(before) {
+	if e.Paths == nil && !isZeroCommit(before) {
 		e.missing = missing{from: before, to: after}
 	}
-	return moved(e, before, after)
+	return refEvents(e, before, after)
 }
 
-// labChange is what every event about a merge request has.
+// labChange returns the fields common to all merge request events.
 func labChange(p, c forgeapi.Payload) Event {
 	e := labEvent(p)
-	e.Number, e.Title, e.Link, e.At = c.Int("iid"), c.Text("title"), c.Text("url"), when(c.Text("updated_at"))
+	e.Number, e.Title, e.Link, e.At = c.Int("iid"), c.Text("title"), c.Text("url"), parseTime(c.Text("updated_at"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Fork = c.Text("target_branch"), c.Text("source_branch"), new(fromFork(c))
 	e.Commit, e.Author = c.Text("last_commit.id"), c.Text("last_commit.author.email")
@@ -53,7 +53,7 @@ func fromFork(c forgeapi.Payload) bool {
 	return c.Int("source_project_id") != c.Int("target_project_id")
 }
 
-func labChanged(p forgeapi.Payload, _ string) []Event {
+func parseGitLabMergeRequest(p forgeapi.Payload, _ string) []Event {
 	c := p.In("object_attributes")
 	e := labChange(p, c)
 	switch c.Text("action") {
@@ -72,7 +72,7 @@ func labChanged(p forgeapi.Payload, _ string) []Event {
 	case "unapproved", "unapproval":
 		e.Type, e.Verdict = ChangeReviewed, "withdrawn"
 	case "merge":
-		e.Type, e.Commit = ChangeMerged, cmp.Or(c.Text("merge_commit_sha"), c.Text("squash_commit_sha"), e.Commit) // the last one after a fast-forward
+		e.Type, e.Commit = ChangeMerged, cmp.Or(c.Text("merge_commit_sha"), c.Text("squash_commit_sha"), e.Commit) // a fast-forward has no merge commit
 		e.preferTime(c.Text("merged_at"))
 	case "close":
 		e.Type = ChangeAbandoned
@@ -82,7 +82,7 @@ func labChanged(p forgeapi.Payload, _ string) []Event {
 	return []Event{e}
 }
 
-func labCommented(p forgeapi.Payload, _ string) []Event {
+func parseGitLabComment(p forgeapi.Payload, _ string) []Event {
 	c := p.In("object_attributes")
 	if action := c.Text("action"); c.Is("system") || action != "" && action != "create" {
 		return nil
@@ -98,16 +98,16 @@ func labCommented(p forgeapi.Payload, _ string) []Event {
 	default:
 		return nil // a snippet
 	}
-	e.Type, e.Text, e.Link, e.At, e.missing = CommentCreated, c.Text("note"), c.Text("url"), when(c.Text("created_at")), missing{}
+	e.Type, e.Text, e.Link, e.At, e.missing = CommentCreated, c.Text("note"), c.Text("url"), parseTime(c.Text("created_at")), missing{}
 	return []Event{e}
 }
 
-func labReleased(p forgeapi.Payload, _ string) []Event {
+func parseGitLabRelease(p forgeapi.Payload, _ string) []Event {
 	if p.Text("action") != "create" {
 		return nil
 	}
 	e, tag := labEvent(p), p.Text("tag")
-	e.Type, e.Subject, e.Tag, e.Title, e.Link, e.At = ReleaseCreated, tag, tag, cmp.Or(p.Text("name"), tag), p.Text("url"), when(p.Text("released_at"))
+	e.Type, e.Subject, e.Tag, e.Title, e.Link, e.At = ReleaseCreated, tag, tag, cmp.Or(p.Text("name"), tag), p.Text("url"), parseTime(p.Text("released_at"))
 	e.Commit, e.Author = p.Text("commit.id"), p.Text("commit.author.email")
 	return []Event{e}
 }
@@ -117,10 +117,11 @@ var (
 	labOutcomes = map[string]string{"success": "success", "failed": "failure", "canceled": "cancel"}
 )
 
-// labRan is of a pipeline. What others report about a commit, Penstock among them,
-// becomes a pipeline of the source "external", or changes the one that there is:
-// it ends again, and a second event would start what has reported it once more.
-func labRan(p forgeapi.Payload, _ string) []Event {
+// parseGitLabPipeline parses a pipeline event. A commit status from an external
+// system, including Penstock, creates a pipeline with the source "external" or
+// updates the existing one. That pipeline then finishes again, and a second event
+// would retrigger the run that reported the status.
+func parseGitLabPipeline(p forgeapi.Payload, _ string) []Event {
 	r := p.In("object_attributes")
 	id, status := r.Int("id"), r.Text("status")
 	if labRuns[status] == "" || r.Text("source") == "external" {
@@ -129,7 +130,7 @@ func labRan(p forgeapi.Payload, _ string) []Event {
 	e := labEvent(p)
 	e.Type, e.ID = labRuns[status], fmt.Sprintf("pipeline/%d/%s", id, status)
 	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "pipeline"), URI: cmp.Or(r.Text("url"), fmt.Sprintf("%s/-/pipelines/%d", e.Page, id)), Outcome: labOutcomes[status]}
-	e.Subject, e.Commit, e.Link, e.At = strconv.FormatInt(id, 10), r.Text("sha"), e.run.URI, when(cmp.Or(r.Text("finished_at"), r.Text("created_at")))
+	e.Subject, e.Commit, e.Link, e.At = strconv.FormatInt(id, 10), r.Text("sha"), e.run.URI, parseTime(cmp.Or(r.Text("finished_at"), r.Text("created_at")))
 	if e.Branch = r.Text("ref"); r.Is("tag") {
 		e.Branch, e.Tag = "", e.Branch
 	}

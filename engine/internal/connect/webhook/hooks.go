@@ -17,20 +17,20 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Hook is a webhook at a forge.
+// Hook is a webhook at a Git provider.
 type Hook struct {
 	ID       string
-	Address  string // to which it sends
-	Disabled string // why the forge sends nothing, by its own decision
+	Address  string // the URL that it delivers to
+	Disabled string // why the provider disabled it; empty if it is enabled
 }
 
-// hookOf reads a webhook as forges give it.
+// hookOf parses a webhook from a provider's API response.
 func hookOf(p forgeapi.Payload) Hook {
-	h := Hook{ID: p.Text("uuid"), Address: cmp.Or(p.Text("config.url"), p.Text("url"))} // the first each of Bitbucket Cloud, and of GitHub and Gitea
+	h := Hook{ID: p.Text("uuid"), Address: cmp.Or(p.Text("config.url"), p.Text("url"))} // "uuid" is for Bitbucket Cloud, "config.url" for GitHub and Gitea
 	if h.ID == "" {
 		h.ID = strconv.FormatInt(p.Int("id"), 10)
 	}
-	switch p.Text("alert_status") { // of GitLab
+	switch p.Text("alert_status") { // GitLab only
 	case "", "executable":
 	case "temporarily_disabled":
 		h.Disabled = "GitLab sends nothing until " + p.Text("disabled_until") + ", because deliveries have failed; what happens until then is not sent"
@@ -40,17 +40,17 @@ func hookOf(p forgeapi.Payload) Hook {
 	return h
 }
 
-// hooks is the path of a repository's webhooks.
+// hooks returns the API path of a repository's webhooks.
 func (s *Site) hooks(repository string) string {
-	if s.center {
+	if s.dataCenter {
 		return s.repository(repository) + "/webhooks"
 	}
 	return s.repository(repository) + "/hooks"
 }
 
-// Hooks gives the webhooks of a repository that send to one of some addresses.
+// Hooks returns the webhooks of a repository that deliver to any of the addresses.
 func (s *Site) Hooks(ctx context.Context, repository string, addresses ...string) (all []Hook, err error) {
-	found, err := list(ctx, s.api, s.hooks(repository))
+	found, err := listAll(ctx, s.api, s.hooks(repository))
 	for _, one := range found {
 		if h := hookOf(one); slices.ContainsFunc(addresses, func(a string) bool { return sameAddress(h.Address, a) }) {
 			all = append(all, h)
@@ -59,8 +59,8 @@ func (s *Site) Hooks(ctx context.Context, repository string, addresses ...string
 	return all, err
 }
 
-// Hook gives the webhook that Install has made for one of some addresses. An error
-// says what keeps it from sending.
+// Hook returns the webhook that Install created for any of the addresses. An error
+// explains why it cannot deliver.
 func (s *Site) Hook(ctx context.Context, repository string, addresses ...string) (h Hook, err error) {
 	all, err := s.Hooks(ctx, repository, addresses...)
 	all = slices.DeleteFunc(all, func(h Hook) bool { return strings.Contains(h.Address, "?") })
@@ -75,14 +75,14 @@ func (s *Site) Hook(ctx context.Context, repository string, addresses ...string)
 	return all[0], nil
 }
 
-// sameAddress compares without the query, which marks a hook for checks.
+// sameAddress compares URLs, ignoring the query of a, which marks a test webhook.
 func sameAddress(a, b string) bool {
 	a, _, _ = strings.Cut(a, "?")
 	return strings.EqualFold(strings.TrimSuffix(a, "/"), strings.TrimSuffix(b, "/"))
 }
 
-// Install makes the webhook of a repository, or sets it right, and removes others
-// that send to the same address.
+// Install creates or updates the webhook of a repository and removes others that
+// deliver to the same address.
 func (s *Site) Install(ctx context.Context, repository, address, secret string) (Hook, error) {
 	old, err := s.Hooks(ctx, repository, address)
 	if err != nil {
@@ -106,7 +106,7 @@ func (s *Site) Install(ctx context.Context, repository, address, secret string) 
 		}
 	}
 	var made forgeapi.Payload
-	if err := s.api.Do(ctx, method, path, s.wanted(address, secret), &made); err != nil {
+	if err := s.api.Do(ctx, method, path, s.hookRequest(address, secret), &made); err != nil {
 		return Hook{}, err
 	}
 	return hookOf(made), nil
@@ -125,19 +125,19 @@ func (s *Site) remove(ctx context.Context, repository, id string) error {
 	return s.api.Do(ctx, http.MethodDelete, s.hooks(repository)+"/"+url.PathEscape(id), nil, nil)
 }
 
-// names are those of events, for an API that wants a list.
-func names[V any](events map[string]V, others ...string) []string {
+// eventNames returns others and the keys of events as a list.
+func eventNames[V any](events map[string]V, others ...string) []string {
 	return slices.AppendSeq(others, maps.Keys(events))
 }
 
 type object map[string]any
 
-// wanted is the webhook that Penstock needs, as the API takes it.
-func (s *Site) wanted(address, secret string) object {
+// hookRequest returns the API request body for the webhook that Penstock needs.
+func (s *Site) hookRequest(address, secret string) object {
 	config := object{"url": address, "content_type": "json", "secret": secret}
 	switch {
 	case s.kind == connect.GitHub:
-		return object{"name": "web", "active": true, "events": names(gitHubEvents), "config": config}
+		return object{"name": "web", "active": true, "events": eventNames(gitHubEvents), "config": config}
 	case s.kind == connect.Gitea:
 		return object{"type": "gitea", "active": true, "events": []string{"push", "delete", "pull_request", "release", "issue_comment", "workflow_run"}, "config": config}
 	case s.kind == connect.GitLab:
@@ -149,16 +149,17 @@ func (s *Site) wanted(address, secret string) object {
 			o["token"] = secret
 		}
 		return o
-	case s.center:
-		return object{"name": "Penstock", "url": address, "active": true, "events": names(centerChanges, "repo:refs_changed"), "configuration": object{"secret": secret}}
+	case s.dataCenter:
+		return object{"name": "Penstock", "url": address, "active": true, "events": eventNames(centerChanges, "repo:refs_changed"), "configuration": object{"secret": secret}}
 	}
-	return object{"description": "Penstock", "url": address, "active": true, "events": names(cloudChanges, "repo:push", "repo:commit_status_created", "repo:commit_status_updated"), "secret": secret}
+	return object{"description": "Penstock", "url": address, "active": true, "events": eventNames(cloudChanges, "repo:push", "repo:commit_status_created", "repo:commit_status_updated"), "secret": secret}
 }
 
-// Entry is something to enter where a forge has its webhooks made by hand.
+// Entry is a field in a provider's form for creating a webhook manually.
 type Entry struct{ Field, Value string }
 
-// Form says what to enter to make a webhook by hand, beside its address and secret.
+// Form returns the fields, other than the URL and secret, for creating a webhook
+// manually.
 func Form(kind string) []Entry {
 	switch kind {
 	case connect.GitHub:
@@ -174,38 +175,39 @@ func Form(kind string) []Entry {
 	return nil
 }
 
-// Page is where people make webhooks of a repository by hand; "" where that is not
-// known.
+// Page returns the URL of the page for creating a repository's webhook manually,
+// or "" if it is unknown.
 func Page(c connect.Connection, repository string) string {
 	public := map[string]string{connect.GitHub: "https://github.com", connect.GitLab: "https://gitlab.com", connect.Bitbucket: "https://bitbucket.org"}
 	root := cmp.Or(c.URL, public[c.Kind])
 	if root == "" || !strings.Contains(repository, "/") {
 		return ""
 	}
-	if NewSite(c, nil).center {
+	if NewSite(c, nil).dataCenter {
 		project, slug, _ := strings.Cut(repository, "/")
 		return root + "/plugins/servlet/webhooks/projects/" + url.PathEscape(project) + "/repos/" + url.PathEscape(slug)
 	}
 	pages := map[string]string{connect.GitHub: "/settings/hooks/new", connect.GitLab: "/-/hooks", connect.Gitea: "/settings/hooks", connect.Bitbucket: "/admin/webhooks"}
-	return root + "/" + escaped(repository) + pages[c.Kind]
+	return root + "/" + escapePath(repository) + pages[c.Kind]
 }
 
-// rights are what a token needs to make webhooks.
-var rights = map[string]string{
+// tokenPermissions lists what a token needs to create webhooks, by provider.
+var tokenPermissions = map[string]string{
 	connect.GitHub:    "the permission Webhooks (read and write) for the repository, or the scope admin:repo_hook",
 	connect.GitLab:    "the scope api and the role Maintainer in the project",
 	connect.Gitea:     "the scope write:repository and the right to administer the repository",
 	connect.Bitbucket: "the right to administer the repository and its webhooks",
 }
 
-// Rights says which rights a token needs, where an error may mean that it lacks them:
-// forges also hide what it may not see.
+// Rights describes the permissions that a token needs, if err may mean that it
+// lacks them. That includes 404, because providers hide what a token cannot
+// access.
 func Rights(kind string, err error) string {
 	refusal, ok := errors.AsType[*forge.Error](err)
 	if !ok || refusal.Status != http.StatusUnauthorized && refusal.Status != http.StatusForbidden && refusal.Status != http.StatusNotFound {
 		return ""
 	}
-	needs := "the token needs " + rights[kind]
+	needs := "the token needs " + tokenPermissions[kind]
 	switch refusal.Status {
 	case http.StatusUnauthorized:
 		return ". The token is wrong or has ended; " + needs

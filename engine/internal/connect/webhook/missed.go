@@ -17,10 +17,10 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// delivery is a request that a forge has sent, or tried to.
+// delivery is one attempt by a provider to deliver a webhook.
 type delivery struct {
 	ID     int64     `json:"id"`
-	GUID   string    `json:"guid"` // the same for repetitions
+	GUID   string    `json:"guid"` // the same for redeliveries
 	At     time.Time `json:"delivered_at"`
 	Event  string    `json:"event"`
 	Status string    `json:"status"`
@@ -29,23 +29,23 @@ type delivery struct {
 
 func (d *delivery) failed() bool { return d.Code < 200 || d.Code > 299 }
 
-// pauses are how long after the first failure, and after each further one, a
-// delivery is sent again. After the last one it is given up.
-var pauses = []time.Duration{0, 10 * time.Minute, time.Hour, 6 * time.Hour}
+// retryDelays lists the delay before redelivery after each failure. After the last
+// one, the event is abandoned.
+var retryDelays = []time.Duration{0, 10 * time.Minute, time.Hour, 6 * time.Hour}
 
-// kept is how old a delivery can be that GitHub sends again.
-const kept = 3 * 24 * time.Hour
+// maxDeliveryAge is the age limit for redelivery on GitHub.
+const maxDeliveryAge = 3 * 24 * time.Hour
 
 // maxGitLabRedeliveries is how many redeliveries one Look requests from GitLab, which
 // allows five a minute. GitHub has only its general rate limit.
 const maxGitLabRedeliveries = 4
 
-// Missed has what one webhook could not deliver sent again. It remembers what it
-// has seen, so that a look costs no more than what is new.
+// Missed requests redelivery of a webhook's failed deliveries. It remembers what
+// it has seen, so each Look reads only new deliveries.
 type Missed struct {
 	site *Site
-	hook string // its path
-	seen int64  // the newest delivery that was looked at
+	hook string // the webhook's API path
+	seen int64  // ID of the newest delivery seen
 	open map[string]*failure
 }
 
@@ -56,7 +56,8 @@ type failure struct {
 	tries int
 }
 
-// NewMissed looks after a webhook of a repository; nil where the forge keeps no list.
+// NewMissed returns a Missed for a repository's webhook, or nil if the provider
+// does not list deliveries.
 func (s *Site) NewMissed(repository string, h Hook) *Missed {
 	if s.kind != connect.GitHub && s.kind != connect.GitLab {
 		return nil
@@ -64,33 +65,33 @@ func (s *Site) NewMissed(repository string, h Hook) *Missed {
 	return &Missed{site: s, hook: s.hooks(repository) + "/" + h.ID, open: map[string]*failure{}}
 }
 
-// Of reports whether this is the webhook that m looks after.
+// Of reports whether m tracks the webhook h.
 func (m *Missed) Of(h Hook) bool { return strings.HasSuffix(m.hook, "/"+h.ID) }
 
 // Look requests the redeliveries that are due, oldest event first. It returns how many
 // it requested, and how many events it gave up. After an error, such as a rate limit,
 // the next Look continues with the same event.
 func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err error) {
-	news, err := m.news(ctx, now)
+	news, err := m.newDeliveries(ctx, now)
 	if err != nil {
 		return 0, 0, err
 	}
 	for i := len(news) - 1; i >= 0; i-- { // the oldest first
-		m.take(news[i])
+		m.recordDelivery(news[i])
 	}
 	oldestFirst := func(a, b *failure) int {
 		return cmp.Or(a.first.At.Compare(b.first.At), cmp.Compare(a.first.ID, b.first.ID))
 	}
 	for _, f := range slices.SortedFunc(maps.Values(m.open), oldestFirst) {
-		if f.tries > len(pauses) || now.Sub(f.last.At) > kept {
+		if f.tries > len(retryDelays) || now.Sub(f.last.At) > maxDeliveryAge {
 			delete(m.open, f.first.GUID)
 			lost++
 			continue
 		}
-		if now.Sub(f.last.At) < pauses[f.tries-1] || m.site.kind == connect.GitLab && sent == maxGitLabRedeliveries {
+		if now.Sub(f.last.At) < retryDelays[f.tries-1] || m.site.kind == connect.GitLab && sent == maxGitLabRedeliveries {
 			continue
 		}
-		if err := m.again(ctx, f.last.ID); err != nil {
+		if err := m.redeliver(ctx, f.last.ID); err != nil {
 			return sent, lost, err
 		}
 		sent++
@@ -99,7 +100,7 @@ func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err e
 	return sent, lost, nil
 }
 
-func (m *Missed) take(d delivery) {
+func (m *Missed) recordDelivery(d delivery) {
 	m.seen = max(m.seen, d.ID)
 	switch f := m.open[d.GUID]; {
 	case d.Event == "ping":
@@ -112,19 +113,19 @@ func (m *Missed) take(d delivery) {
 	}
 }
 
-// mostNews is how many deliveries are looked at in one go. GitLab gives each with its
-// whole body.
-var mostNews = map[string]int{connect.GitHub: 2000, connect.GitLab: 200}
+// maxDeliveries is how many deliveries one Look reads. GitLab returns each with
+// its full body.
+var maxDeliveries = map[string]int{connect.GitHub: 2000, connect.GitLab: 200}
 
-// news gives the deliveries that were not seen yet, newest first.
-func (m *Missed) news(ctx context.Context, now time.Time) (news []delivery, err error) {
+// newDeliveries returns the deliveries not seen yet, newest first.
+func (m *Missed) newDeliveries(ctx context.Context, now time.Time) (news []delivery, err error) {
 	path, read := m.hook+"/deliveries", readDelivery
 	if m.site.kind == connect.GitLab {
 		path, read = m.hook+"/events", readLabDelivery
 	}
 	err = m.site.api.Pages(ctx, path, func(item json.RawMessage) (bool, error) {
 		d, err := read(item, now)
-		if err != nil || d.ID <= m.seen || now.Sub(d.At) > kept || len(news) == mostNews[m.site.kind] {
+		if err != nil || d.ID <= m.seen || now.Sub(d.At) > maxDeliveryAge || len(news) == maxDeliveries[m.site.kind] {
 			return false, err
 		}
 		news = append(news, d)
@@ -137,8 +138,8 @@ func readDelivery(item json.RawMessage, _ time.Time) (d delivery, err error) {
 	return d, json.Unmarshal(item, &d)
 }
 
-// readLabDelivery reads one of GitLab, which says no time, and as the status a number
-// or "internal error".
+// readLabDelivery parses a GitLab delivery, which has no timestamp and whose
+// status is a number or "internal error".
 func readLabDelivery(item json.RawMessage, now time.Time) (delivery, error) {
 	var l forgeapi.Payload
 	err := json.Unmarshal(item, &l)
@@ -153,14 +154,14 @@ func readLabDelivery(item json.RawMessage, now time.Time) (delivery, error) {
 	return d, err
 }
 
-func (m *Missed) again(ctx context.Context, id int64) error {
+func (m *Missed) redeliver(ctx context.Context, id int64) error {
 	path := fmt.Sprintf("%s/deliveries/%d/attempts", m.hook, id)
 	if m.site.kind == connect.GitLab {
 		path = fmt.Sprintf("%s/events/%d/resend", m.hook, id)
 	}
 	err := m.site.api.Do(ctx, http.MethodPost, path, nil, nil)
 	if _, refused := errors.AsType[*connect.Refused](err); refused {
-		return nil // it is too old, for example, and counts as one more failure
+		return nil // for example, it is too old; treat it as another failure
 	}
 	return err
 }

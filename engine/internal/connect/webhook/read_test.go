@@ -20,7 +20,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// request is a recorded request: headers, an empty line, the body.
+// request parses a recorded request: headers, an empty line and the body.
 func request(t *testing.T, recorded []byte) (http.Header, []byte) {
 	t.Helper()
 	r := bufio.NewReader(bytes.NewReader(recorded))
@@ -37,8 +37,9 @@ func request(t *testing.T, recorded []byte) (http.Header, []byte) {
 
 var now = time.Date(2026, 11, 23, 17, 0, 0, 0, time.UTC)
 
-// told is an event for people, with what would be asked the forge for.
-func told(t *testing.T, e *events.Event, open missing) string {
+// formatEvent formats an event and the fields that would be fetched from the
+// provider.
+func formatEvent(t *testing.T, e *events.Event, open missing) string {
 	t.Helper()
 	if err := e.Validate(); err != nil {
 		t.Errorf("%s: %v", e.ID, err)
@@ -56,7 +57,7 @@ func told(t *testing.T, e *events.Event, open missing) string {
 	return text
 }
 
-func TestRequestsOfForgesBecomeEventsOfOneForm(t *testing.T) {
+func TestRead_NormalizesProviderRequests(t *testing.T) {
 	var got strings.Builder
 	for _, forge := range []string{connect.GitHub, connect.GitLab, connect.Gitea, connect.Bitbucket} {
 		ar, err := txtar.ParseFile("testdata/" + forge + ".txtar")
@@ -77,7 +78,7 @@ func TestRequestsOfForgesBecomeEventsOfOneForm(t *testing.T) {
 				t.Errorf("%s: %s: %v; the ids are %s and %s", forge, f.Name, err, d.ID, again.ID)
 			}
 			for i, e := range list {
-				got.WriteString(told(t, e, d.Events[i].missing))
+				got.WriteString(formatEvent(t, e, d.Events[i].missing))
 			}
 		}
 	}
@@ -96,7 +97,7 @@ func TestRequestsOfForgesBecomeEventsOfOneForm(t *testing.T) {
 	}
 }
 
-func TestAReplayOfGiteaIsTheSameEvent(t *testing.T) {
+func TestRead_GiteaReplayIsSameEvent(t *testing.T) {
 	body := []byte(`{"ref":"refs/tags/v1","before":"0","after":"1","repository":{"full_name":"a/b","updated_at":"2026-11-23T15:14:30Z"}}`)
 	read := func(delivery string, body []byte) string {
 		d, err := Read(connect.Gitea, http.Header{"X-Gitea-Event": {"push"}, "X-Gitea-Delivery": {delivery}}, body)
@@ -110,7 +111,7 @@ func TestAReplayOfGiteaIsTheSameEvent(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoEventOfTheForgeIsAnError(t *testing.T) {
+func TestRead_InvalidRequest(t *testing.T) {
 	for forge, header := range map[string]http.Header{connect.GitHub: {"X-Gitea-Event": {"push"}}, connect.GitLab: {"X-Gitlab-Event": {"Push Hook"}},
 		connect.Bitbucket: {"X-Event-Key": {"repo:push"}}, connect.Gitea: {"X-Gitea-Event": {"push"}, "Content-Type": {"application/x-www-form-urlencoded"}}} {
 		if d, err := Read(forge, header, []byte(`{"ref":`)); err == nil {
@@ -123,7 +124,7 @@ func TestWhatIsNoEventOfTheForgeIsAnError(t *testing.T) {
 	}
 }
 
-func TestLargeContentsAreCutAndNeverPartOfPaths(t *testing.T) {
+func TestLargeContentIsTruncatedAndPathsAreNeverPartial(t *testing.T) {
 	e := Event{Type: CommentCreated, Subject: "7", Custom: Custom{Repository: "a/b", Text: strings.Repeat("ö", maxText), Title: strings.Repeat("t", 9999) + "\nmore"}}
 	for i := range 20_000 {
 		e.Paths = append(e.Paths, fmt.Sprintf("service-%d/file.go", i))
@@ -138,7 +139,7 @@ func TestLargeContentsAreCutAndNeverPartOfPaths(t *testing.T) {
 	}
 }
 
-func TestOthersSendCloudEventsOrAnyJSON(t *testing.T) {
+func TestReadStandard_CloudEventsAndPlainJSON(t *testing.T) {
 	header := http.Header{"Webhook-Id": {"m1"}, "Webhook-Timestamp": {"1795446000"}}
 	for body, want := range map[string]string{
 		`{"type":"invoice.paid","n":1}`: "billing.invoice.paid m1 billing",
@@ -163,7 +164,7 @@ func TestOthersSendCloudEventsOrAnyJSON(t *testing.T) {
 	}
 }
 
-func TestEveryForgeHasMergesPushesTagsCommentsAndRuns(t *testing.T) {
+func TestRead_AllProvidersCoverCoreEvents(t *testing.T) {
 	golden, err := os.ReadFile("testdata/events.golden")
 	if err != nil {
 		t.Fatal(err)

@@ -13,12 +13,12 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/connect"
 )
 
-// hexHeaders are where Git servers put the HMAC-SHA256 of the body, in
-// hexadecimal digits and with or without "sha256=" before them.
+// hexHeaders lists the headers in which Git servers put the hex-encoded
+// HMAC-SHA256 of the body, with or without a "sha256=" prefix.
 var hexHeaders = []string{"X-Hub-Signature-256", "X-Gitea-Signature", "X-Gogs-Signature", "X-Hub-Signature"}
 
-// Signed reports whether a request has any signature, right or wrong. Only then
-// is its body worth reading.
+// Signed reports whether a request has a signature, valid or not. The body of an
+// unsigned request is not worth reading.
 func Signed(header http.Header) bool {
 	if header.Get("X-Gitlab-Token") != "" || header.Get("Webhook-Signature") != "" {
 		return true
@@ -31,16 +31,17 @@ func Signed(header http.Header) bool {
 	return false
 }
 
-// Unsigned is what is wrong with a request without any signature.
+// Unsigned is the message for a request without a signature.
 const Unsigned = "the request is not signed: give the webhook its secret, with which it sends X-Hub-Signature-256, X-Gitlab-Token or Webhook-Signature"
 
-// Wrong says what is wrong with the signature of a body; "" for a good one.
+// Wrong explains why the signature of a body is invalid, or returns "" if it is
+// valid.
 func Wrong(header http.Header, body []byte, secret string) string {
 	if secret == "" {
 		return "the server has no secret for this webhook"
 	}
 	if header.Get("Webhook-Signature") != "" {
-		return wrongStandard(header, body, secret)
+		return verifyStandard(header, body, secret)
 	}
 	if token := header.Get("X-Gitlab-Token"); token != "" {
 		if hmac.Equal([]byte(token), []byte(secret)) {
@@ -62,14 +63,15 @@ func Wrong(header http.Header, body []byte, secret string) string {
 	return Unsigned
 }
 
-// oldest is how old a message with a time of its own may be.
-const oldest = 5 * time.Minute
+// maxClockSkew is how far a message's timestamp may be from the current time.
+const maxClockSkew = 5 * time.Minute
 
-// wrongStandard is Wrong for Standard Webhooks, which GitLab and others send.
-func wrongStandard(header http.Header, body []byte, secret string) string {
+// verifyStandard implements Wrong for Standard Webhooks, which GitLab and others
+// send.
+func verifyStandard(header http.Header, body []byte, secret string) string {
 	id, stamp := header.Get("Webhook-Id"), header.Get("Webhook-Timestamp")
 	seconds, err := strconv.ParseInt(stamp, 10, 64)
-	if err != nil || time.Since(time.Unix(seconds, 0)).Abs() > oldest {
+	if err != nil || time.Since(time.Unix(seconds, 0)).Abs() > maxClockSkew {
 		return "Webhook-Timestamp is not a time of the last five minutes; is a clock wrong?"
 	}
 	want, err := connect.StandardMAC(id, stamp, body, secret)

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-func TestSignaturesAsForgesDocumentThem(t *testing.T) {
+func TestProviderSignatures(t *testing.T) {
 	header := http.Header{"X-Hub-Signature-256": {"sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"}}
-	if why := Wrong(header, []byte("Hello, World!"), "It's a Secret to Everybody"); why != "" { // the example of GitHub
+	if why := Wrong(header, []byte("Hello, World!"), "It's a Secret to Everybody"); why != "" { // GitHub's documented example
 		t.Error(why)
 	}
 	if Wrong(header, []byte("Hello, World?"), "It's a Secret to Everybody") == "" || Wrong(header, []byte("Hello, World!"), "") == "" || Wrong(http.Header{"X-Gitlab-Token": {""}}, nil, "") == "" {
@@ -19,7 +19,7 @@ func TestSignaturesAsForgesDocumentThem(t *testing.T) {
 	}
 }
 
-func TestAStandardWebhookIsSignedWithItsTime(t *testing.T) {
+func TestStandardSignatureCoversTimestamp(t *testing.T) {
 	key, body := []byte("12345678901234567890123456789012"), []byte(`{"n":1}`)
 	secret := "whsec_" + base64.StdEncoding.EncodeToString(key)
 	header := func(at time.Time) http.Header {

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/connect/forge"
 )
 
-// api is a forge that answers what a test says, by method and path.
+// api is a fake provider with canned responses by method and path.
 type api struct {
 	answers map[string]string // lists are JSON arrays
 	asked   []string
@@ -52,7 +52,7 @@ func site(kind, url string, answers map[string]string) (*Site, *api) {
 	return NewSite(connect.Connection{Kind: kind, URL: url}, a), a
 }
 
-func TestWhatForgesDoNotSendIsAskedFor(t *testing.T) {
+func TestComplete_FetchesMissingFields(t *testing.T) {
 	event := func(m missing) Event {
 		return Event{Custom: Custom{Repository: "acme/shop", Commit: "709d"}, missing: m}
 	}
@@ -109,7 +109,7 @@ func TestWhatForgesDoNotSendIsAskedFor(t *testing.T) {
 	}
 }
 
-func TestAWebhookIsMadeOnceAndSetRight(t *testing.T) {
+func TestInstall_CreatesOnceThenUpdates(t *testing.T) {
 	const address = "https://penstock.acme.example/v1/webhooks/github"
 	s, a := site(connect.GitHub, "", map[string]string{
 		"GET repos/acme/shop/hooks":  `[{"id":5,"config":{"url":"https://other.example"}}]`,
@@ -127,7 +127,7 @@ func TestAWebhookIsMadeOnceAndSetRight(t *testing.T) {
 	}
 }
 
-func TestAWebhookThatGitLabHasDisabledIsMadeAnew(t *testing.T) {
+func TestInstall_RecreatesDisabledGitLabHook(t *testing.T) {
 	const address = "https://penstock.acme.example/v1/webhooks/gitlab"
 	at := "projects/acme%2Fshop/hooks"
 	s, a := site(connect.GitLab, "", map[string]string{
@@ -142,7 +142,7 @@ func TestAWebhookThatGitLabHasDisabledIsMadeAnew(t *testing.T) {
 	}
 }
 
-func TestRightsAreNamedWhereAForgeHidesThings(t *testing.T) {
+func TestRights_NamesRequiredPermissions(t *testing.T) {
 	s, _ := site(connect.GitHub, "", nil)
 	_, err := s.Install(t.Context(), "acme/shop", "https://penstock.acme.example", "secret")
 	if text := Rights(connect.GitHub, err); !strings.Contains(text, "admin:repo_hook") || Rights(connect.GitHub, errors.New("away")) != "" {
@@ -150,8 +150,8 @@ func TestRightsAreNamedWhereAForgeHidesThings(t *testing.T) {
 	}
 }
 
-func TestTheServerIsTestedThroughTheForge(t *testing.T) {
-	pollEvery = time.Millisecond
+func TestCheck_TestsReachability(t *testing.T) {
+	pollInterval = time.Millisecond
 	hook := "repos/acme/shop/hooks/6"
 	s, a := site(connect.GitHub, "", map[string]string{"POST " + hook + "/pings": "", "GET " + hook + "/deliveries?per_page=30": `[{"id":1,"event":"ping","status_code":200}]`})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -179,7 +179,7 @@ func TestTheServerIsTestedThroughTheForge(t *testing.T) {
 	}
 }
 
-// pinging has another list after a ping.
+// pinging returns a different delivery list after a ping.
 type pinging struct {
 	*api
 	hook, after string
@@ -192,7 +192,7 @@ func (p *pinging) Do(ctx context.Context, method, path string, in, out any) erro
 	return p.api.Do(ctx, method, path, in, out)
 }
 
-func TestFailedDeliveriesAreSentAgainAndGivenUp(t *testing.T) {
+func TestMissed_RetriesThenGivesUp(t *testing.T) {
 	hook := "repos/acme/shop/hooks/6"
 	s, a := site(connect.GitHub, "", map[string]string{"POST " + hook + "/deliveries/3/attempts": "", "POST " + hook + "/deliveries/9/attempts": ""})
 	begin := time.Date(2026, 12, 24, 8, 0, 0, 0, time.UTC)
@@ -239,7 +239,7 @@ func TestFailedDeliveriesAreSentAgainAndGivenUp(t *testing.T) {
 	}
 }
 
-func TestGitLabIsAskedForWhatItCouldNotDeliver(t *testing.T) {
+func TestMissed_GitLab(t *testing.T) {
 	hook := "projects/acme%2Fshop/hooks/6"
 	s, a := site(connect.GitLab, "", map[string]string{"POST " + hook + "/events/3/resend": `{"response_status":200}`,
 		"GET " + hook + "/events": `[{"id":3,"response_status":"internal error","request_headers":{"Idempotency-Key":"x"}},{"id":2,"response_status":"200","request_headers":{"Idempotency-Key":"y"}}]`})

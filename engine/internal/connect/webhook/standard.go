@@ -12,13 +12,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// ErrTooLarge says that a body is larger than an event can be.
+// ErrTooLarge means that a body exceeds the maximum event size.
 var ErrTooLarge = fmt.Errorf("the body has more than %d KiB, the most that an event has: let the sender put an address in place of large content", events.MaxEventSize>>10)
 
-// ReadStandard reads what others send as Standard Webhooks says. A CloudEvent is
-// taken as it is, but for a source that does not begin with the publisher's name:
-// that is put before it. Of other JSON an event is made, whose type is the
-// publisher's name and the body's own type.
+// ReadStandard parses a Standard Webhooks request. A CloudEvent is accepted
+// unchanged, except that the publisher's name is prepended to a source that does
+// not start with it. Other JSON is wrapped in an event whose type is the
+// publisher's name followed by the body's own type.
 func ReadStandard(publisher string, header http.Header, body []byte) (*events.Event, error) {
 	if len(body) > events.MaxEventSize {
 		return nil, ErrTooLarge
@@ -51,8 +51,8 @@ func ReadStandard(publisher string, header http.Header, body []byte) (*events.Ev
 		e.Time = time.Unix(seconds, 0).UTC()
 	}
 	// The header has the time of this attempt, and the body the time of the event.
-	if text, _ := envelope.Time.(string); !when(text).IsZero() {
-		e.Time = when(text).UTC()
+	if text, _ := envelope.Time.(string); !parseTime(text).IsZero() {
+		e.Time = parseTime(text).UTC()
 	}
 	return e, e.Validate()
 }

@@ -1,9 +1,9 @@
-// Package webhook turns what forges and other services send into events of one
-// form, whatever the forge (see Event), has webhooks made at forges, and has what
-// they could not deliver sent again.
+// Package webhook converts webhooks from Git providers and other services into
+// provider-independent events (see Event). It also installs webhooks at providers
+// and requests redelivery of failed deliveries.
 //
-// Reading a request needs nothing but the request. What it leaves open, such as
-// the changed files of a pull request, Complete asks the forge for.
+// Parsing a request makes no API calls. Complete fetches what the request omits,
+// such as the changed files of a pull request.
 package webhook
 
 import (
@@ -23,32 +23,32 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Delivery is what one request of a forge tells.
+// Delivery holds the events of one webhook request.
 type Delivery struct {
-	ID     string // the same when the request is repeated
+	ID     string // the same for redeliveries
 	Events []Event
 }
 
-// Read reads a request whose signature is good. One that means nothing to
-// Penstock, such as the test of a new webhook, has no events.
+// Read parses a request whose signature has been verified. An irrelevant request,
+// such as the test of a new webhook, has no events.
 func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	from, ok := senders[kind]
 	if !ok {
 		return Delivery{}, fmt.Errorf("connections of the kind %s take no events of a forge", kind)
 	}
-	body, err := unwrapped(header, body)
+	body, err := jsonBody(header, body)
 	if err != nil {
 		return Delivery{}, err
 	}
-	event := first(header, from.events)
+	event := firstHeader(header, from.events)
 	if event == "" {
 		return Delivery{}, fmt.Errorf("the header %s is missing: this is the address for webhooks of %s", from.events[0], from.name)
 	}
 	identity := []string{event}
 	if kind == connect.GitLab {
-		identity = append(identity, header.Get("X-Gitlab-Event-UUID")) // before 17.4 it has no id
+		identity = append(identity, header.Get("X-Gitlab-Event-UUID")) // GitLab sends no delivery ID before 17.4
 	}
-	d := Delivery{ID: cmp.Or(first(header, from.ids), digest(append(identity, string(body))...))}
+	d := Delivery{ID: cmp.Or(firstHeader(header, from.ids), digest(append(identity, string(body))...))}
 	read := from.reader(event)
 	if read == nil {
 		return d, nil
@@ -65,24 +65,25 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	return d, nil
 }
 
-// read gives what a request tells, whose event means something to Penstock.
-type read func(p forgeapi.Payload, event string) []Event
+// parseFunc converts the payload of a supported webhook to events.
+type parseFunc func(p forgeapi.Payload, event string) []Event
 
-// senders say how forges send. When somebody has a delivery replayed in Gitea it gets
-// another id, and its body, which has times, stays the same.
+// senders describes each provider's webhook format. Gitea has no ID header here,
+// because a replayed delivery gets a new ID while its body, which includes
+// timestamps, stays the same.
 var senders = map[string]struct {
 	name        string
-	events, ids []string // headers that say what a request is about, and which one it is
-	reader      func(event string) read
+	events, ids []string // headers with the event name and the delivery ID
+	reader      func(event string) parseFunc
 }{
-	connect.GitHub:    {"GitHub", []string{"X-GitHub-Event"}, []string{"X-GitHub-Delivery"}, func(event string) read { return gitHubEvents[event] }},
-	connect.Gitea:     {"Gitea, Forgejo and Gogs", []string{"X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event"}, nil, func(event string) read { return giteaEvents[event] }},
-	connect.GitLab:    {"GitLab", []string{"X-Gitlab-Event"}, []string{"Idempotency-Key", "Webhook-Id"}, func(event string) read { return gitLabEvents[event] }},
-	connect.Bitbucket: {"Bitbucket", []string{"X-Event-Key"}, []string{"X-Request-UUID"}, readerOfBitbucket},
+	connect.GitHub:    {"GitHub", []string{"X-GitHub-Event"}, []string{"X-GitHub-Delivery"}, func(event string) parseFunc { return gitHubEvents[event] }},
+	connect.Gitea:     {"Gitea, Forgejo and Gogs", []string{"X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event"}, nil, func(event string) parseFunc { return giteaEvents[event] }},
+	connect.GitLab:    {"GitLab", []string{"X-Gitlab-Event"}, []string{"Idempotency-Key", "Webhook-Id"}, func(event string) parseFunc { return gitLabEvents[event] }},
+	connect.Bitbucket: {"Bitbucket", []string{"X-Event-Key"}, []string{"X-Request-UUID"}, bitbucketParser},
 }
 
-// first gives the first of some headers that a request has.
-func first(header http.Header, names []string) string {
+// firstHeader returns the value of the first of the named headers that is set.
+func firstHeader(header http.Header, names []string) string {
 	for _, name := range names {
 		if value := header.Get(name); value != "" {
 			return value
@@ -91,14 +92,15 @@ func first(header http.Header, names []string) string {
 	return ""
 }
 
-// ownComment begins the comments of Penstock itself, which start nothing. See the
-// mirror of package forge.
+// ownComment is the prefix of Penstock's own comments, which trigger nothing. See
+// the mirror in package forge.
 const ownComment = "[//]: # (penstock "
 
-// unwrapped is the JSON of a body, which GitHub and Gitea can also send as a form.
-func unwrapped(header http.Header, body []byte) ([]byte, error) {
+// jsonBody returns the JSON in a body, which GitHub and Gitea can also send as a
+// form field.
+func jsonBody(header http.Header, body []byte) ([]byte, error) {
 	media, _, _ := mime.ParseMediaType(header.Get("Content-Type"))
-	if media != "application/x-www-form-urlencoded" || bytes.HasPrefix(body, []byte("{")) { // curl says so of everything
+	if media != "application/x-www-form-urlencoded" || bytes.HasPrefix(body, []byte("{")) { // curl sends this content type by default
 		return body, nil
 	}
 	form, err := url.ParseQuery(string(body))
@@ -108,7 +110,8 @@ func unwrapped(header http.Header, body []byte) ([]byte, error) {
 	return []byte(form.Get("payload")), nil
 }
 
-// digest identifies a request by what it says, where a repeat has another id.
+// digest identifies a request by its contents, for providers without a stable
+// delivery ID.
 func digest(parts ...string) string {
 	h := sha256.New()
 	for _, p := range parts {
@@ -117,10 +120,11 @@ func digest(parts ...string) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// Names of what is remembered of a connection beside its mirror, see connect.Memory.
-func Received(connection string) string { return connection + "/received" } // Since is when the service was heard last
+// Received, Refused and MissedBy name the statuses stored for a connection in
+// addition to its mirror's. See connect.Memory.
+func Received(connection string) string { return connection + "/received" } // Since is the time of the last delivery
 func Refused(connection string) string  { return connection + "/refused" }
 func MissedBy(connection string) string { return connection + "/missed" }
 
-// Grain is how exactly it is remembered when a service was heard.
+// Grain is the precision of the stored time of the last delivery.
 const Grain = time.Minute
