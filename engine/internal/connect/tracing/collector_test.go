@@ -26,12 +26,12 @@ func tracer(env map[string]string) (*Tracer, error) {
 	return New(func(name string) string { return env[name] }, "v1", slog.New(slog.DiscardHandler))
 }
 
-func TestSettingsAreThoseOfTheStandard(t *testing.T) {
+func TestNew_StandardEnvironmentVariables(t *testing.T) {
 	type env = map[string]string
 	const to = "OTEL_EXPORTER_OTLP_ENDPOINT"
 	for _, c := range []struct {
 		env  env
-		want string // the address, "" for no traces, or a part of the error
+		want string // the URL, "" for no tracing, or part of the error
 	}{
 		{env{}, ""},
 		{env{to: "http://c:4318"}, "http://c:4318/v1/traces"},
@@ -59,7 +59,7 @@ func TestSettingsAreThoseOfTheStandard(t *testing.T) {
 	}
 }
 
-func TestAShareOfTheRunsIsShownWhole(t *testing.T) {
+func TestSamplingSelectsWholeRuns(t *testing.T) {
 	tr, err := tracer(map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c", "OTEL_TRACES_SAMPLER": "parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG": "0.25"})
 	if err != nil {
 		t.Fatal(err)
@@ -77,18 +77,18 @@ func TestAShareOfTheRunsIsShownWhole(t *testing.T) {
 
 var began = time.Now()
 
-// told is a run as the engine tells of it.
-type told struct {
+// fakeRun serves the events of a run as the engine would.
+type fakeRun struct {
 	list []events.Event
 }
 
-func (r *told) add(typ string, at time.Duration, h events.Happening) {
+func (r *fakeRun) add(typ string, at time.Duration, h events.Happening) {
 	h.Record = int64(len(r.list) + 1)
 	data, _ := json.Marshal(h)
 	r.list = append(r.list, events.Event{ID: fmt.Sprint(len(r.list)), Type: typ, Time: began.Add(at), Data: data})
 }
 
-func (r *told) ask(_ context.Context, _ string, request, result any) error {
+func (r *fakeRun) ask(_ context.Context, _ string, request, result any) error {
 	page := result.(*events.EventPage)
 	after := int(request.(events.ReadEvents).After)
 	page.Events = r.list[after:min(after+2, len(r.list))]
@@ -96,8 +96,8 @@ func (r *told) ask(_ context.Context, _ string, request, result any) error {
 	return nil
 }
 
-// A collector that is away, or limits its clients, gets everything later, once.
-func TestWhatACollectorDoesNotTakeIsSentLater(t *testing.T) {
+// A collector that is down or rate limiting receives every span later, once.
+func TestMirror_RetriesUnavailableCollector(t *testing.T) {
 	var status int
 	var got []string
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -128,7 +128,7 @@ func TestWhatACollectorDoesNotTakeIsSentLater(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &told{}
+	r := &fakeRun{}
 	m := &Mirror{Tracer: tr, Ask: r.ask}
 	change := connect.Change{Run: &events.RunView{ID: "r", Workflow: "w", Parent: "parent"}}
 	update := func() error {
@@ -149,7 +149,7 @@ func TestWhatACollectorDoesNotTakeIsSentLater(t *testing.T) {
 			t.Errorf("after %d: %v", status, err)
 		}
 	}
-	m.since = time.Now().Add(-2 * giveUp)
+	m.since = time.Now().Add(-2 * maxOutage)
 	if err := update(); !errors.As(err, new(*connect.Refused)) {
 		t.Errorf("after days without a collector: %v", err)
 	}

@@ -33,14 +33,14 @@ type Tracer struct {
 	headers  map[string]string
 	gzip     bool
 	client   *http.Client
-	ratio    float64 // share of the runs that are shown
+	ratio    float64 // fraction of runs that are sampled
 	resource *resource.Resource
 	version  string
 	log      *slog.Logger
 }
 
-// New reads the standard environment variables. It gives nil where they do not
-// say where traces go to, or that none are wanted.
+// New configures a Tracer from the standard OpenTelemetry environment variables.
+// It returns nil if no endpoint is set or tracing is disabled.
 func New(getenv func(string) string, version string, log *slog.Logger) (*Tracer, error) {
 	get := func(name string) string {
 		return cmp.Or(getenv("OTEL_EXPORTER_OTLP_TRACES_"+name), getenv("OTEL_EXPORTER_OTLP_"+name))
@@ -56,19 +56,19 @@ func New(getenv func(string) string, version string, log *slog.Logger) (*Tracer,
 		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q: use http/protobuf, for which collectors listen on port 4318", p)
 	}
 	var err error
-	if t.url, err = endpoint(getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), getenv("OTEL_EXPORTER_OTLP_ENDPOINT")); err != nil {
+	if t.url, err = endpointURL(getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), getenv("OTEL_EXPORTER_OTLP_ENDPOINT")); err != nil {
 		return nil, err
 	}
-	if t.headers, err = pairs("OTEL_EXPORTER_OTLP_HEADERS", get("HEADERS")); err != nil {
+	if t.headers, err = parsePairs("OTEL_EXPORTER_OTLP_HEADERS", get("HEADERS")); err != nil {
 		return nil, err
 	}
-	if t.client, err = client(get); err != nil {
+	if t.client, err = newHTTPClient(get); err != nil {
 		return nil, err
 	}
-	if t.ratio, err = ratio(getenv("OTEL_TRACES_SAMPLER"), getenv("OTEL_TRACES_SAMPLER_ARG")); err != nil {
+	if t.ratio, err = samplingRatio(getenv("OTEL_TRACES_SAMPLER"), getenv("OTEL_TRACES_SAMPLER_ARG")); err != nil {
 		return nil, err
 	}
-	attributes, err := pairs("OTEL_RESOURCE_ATTRIBUTES", getenv("OTEL_RESOURCE_ATTRIBUTES"))
+	attributes, err := parsePairs("OTEL_RESOURCE_ATTRIBUTES", getenv("OTEL_RESOURCE_ATTRIBUTES"))
 	if err != nil {
 		return nil, err
 	}
@@ -76,13 +76,14 @@ func New(getenv func(string) string, version string, log *slog.Logger) (*Tracer,
 	attributes["service.version"] = cmp.Or(attributes["service.version"], version)
 	t.resource = &resource.Resource{}
 	for name, value := range attributes {
-		t.resource.Attributes = append(t.resource.Attributes, text(name, value))
+		t.resource.Attributes = append(t.resource.Attributes, stringAttr(name, value))
 	}
 	return t, nil
 }
 
-// endpoint is where traces go: an address for them alone is used as it is.
-func endpoint(traces, all string) (string, error) {
+// endpointURL returns the URL for traces. A trace-specific endpoint is used
+// unchanged.
+func endpointURL(traces, all string) (string, error) {
 	u, err := url.Parse(cmp.Or(traces, all))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 		return "", fmt.Errorf("OTEL_EXPORTER_OTLP_ENDPOINT must be an address such as http://collector:4318")
@@ -93,9 +94,9 @@ func endpoint(traces, all string) (string, error) {
 	return u.String(), nil
 }
 
-// pairs reads "name=value,name=value", where values are percent-encoded. What is
-// wrong is not repeated: it may be a secret.
-func pairs(variable, list string) (map[string]string, error) {
+// parsePairs parses "name=value,name=value" with percent-encoded values. Errors
+// omit the input because it may contain a secret.
+func parsePairs(variable, list string) (map[string]string, error) {
 	all := map[string]string{}
 	for pair := range strings.SplitSeq(list, ",") {
 		if strings.TrimSpace(pair) == "" {
@@ -111,9 +112,9 @@ func pairs(variable, list string) (map[string]string, error) {
 	return all, nil
 }
 
-// ratio is the share of runs that a sampler takes. A run has no parent, so the
-// samplers that go by it do as for a beginning.
-func ratio(sampler, arg string) (float64, error) {
+// samplingRatio returns the fraction of runs that a sampler selects. A run has no
+// parent span, so parent-based samplers use their root sampler.
+func samplingRatio(sampler, arg string) (float64, error) {
 	switch strings.TrimPrefix(sampler, "parentbased_") {
 	case "", "always_on":
 		return 1, nil
@@ -129,7 +130,7 @@ func ratio(sampler, arg string) (float64, error) {
 	return 0, fmt.Errorf("OTEL_TRACES_SAMPLER is %q: use always_on, always_off or traceidratio", sampler)
 }
 
-func client(get func(string) string) (*http.Client, error) {
+func newHTTPClient(get func(string) string) (*http.Client, error) {
 	timeout, err := strconv.Atoi(cmp.Or(get("TIMEOUT"), "10000"))
 	if err != nil || timeout <= 0 {
 		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_TIMEOUT is %q: use milliseconds", get("TIMEOUT"))
@@ -154,11 +155,11 @@ func client(get func(string) string) (*http.Client, error) {
 		transport.TLSClientConfig.Certificates = []tls.Certificate{own}
 	}
 	return &http.Client{Transport: transport, Timeout: time.Duration(timeout) * time.Millisecond,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, nil // the headers are for this address
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, nil // do not send the headers to another address
 }
 
-// send sends spans. The error is a *connect.Busy where they can be sent later, and
-// a *connect.Refused where the collector cannot read them.
+// send exports spans. It returns a *connect.Busy if they can be retried later, and
+// a *connect.Refused if the collector cannot parse them.
 func (t *Tracer) send(ctx context.Context, spans []*trace.Span) error {
 	body, err := proto.Marshal(&collector.ExportTraceServiceRequest{ResourceSpans: []*trace.ResourceSpans{{Resource: t.resource,
 		ScopeSpans: []*trace.ScopeSpans{{Scope: &common.InstrumentationScope{Name: "penstock", Version: t.version}, Spans: spans}}}}})
@@ -202,10 +203,10 @@ func (t *Tracer) send(ctx context.Context, spans []*trace.Span) error {
 	return nil
 }
 
-func text(name, value string) *common.KeyValue {
+func stringAttr(name, value string) *common.KeyValue {
 	return &common.KeyValue{Key: name, Value: &common.AnyValue{Value: &common.AnyValue_StringValue{StringValue: strings.ToValidUTF8(value, "\uFFFD")}}}
 }
 
-func number(name string, value int64) *common.KeyValue {
+func intAttr(name string, value int64) *common.KeyValue {
 	return &common.KeyValue{Key: name, Value: &common.AnyValue{Value: &common.AnyValue_IntValue{IntValue: value}}}
 }

@@ -17,27 +17,28 @@ import (
 type Mirror struct {
 	*Tracer
 	Ask connect.Ask
-	// Caused gives the traceparent of the event that has started a run, if it had one.
+	// Caused returns the traceparent of the event that started a run, if it had one.
 	Caused func(ctx context.Context, run *events.RunView) string
-	URL    string // of the pages for people; empty without any
+	URL    string // base URL of the console; empty if there is none
 
 	mu    sync.Mutex
-	since time.Time // when the collector began to take nothing; zero while it does
+	since time.Time // when the collector became unavailable; zero while it is available
 }
 
-// giveUp is how long spans are kept for a collector that takes none.
-const giveUp = 24 * time.Hour
+// maxOutage is how long spans are kept while the collector is unavailable.
+const maxOutage = 24 * time.Hour
 
-// most is how many spans are sent at once.
-const most = 512
+// maxBatchSize is the maximum number of spans per request.
+const maxBatchSize = 512
 
-// Shows is of connect.Mirror. Spans are complete when a state is entered, or the
-// run has ended. Where traces were turned off for some time, that is past.
+// Shows implements connect.Mirror. Spans are complete when a state is entered or
+// the run ends. Old events, such as those from a period with tracing off, are
+// skipped.
 func (m *Mirror) Shows(e *events.Event) bool {
-	return (e.Type == events.StateEntered || e.Type == events.RunFinished) && time.Since(e.Time) < giveUp && m.sampled(e.Subject)
+	return (e.Type == events.StateEntered || e.Type == events.RunFinished) && time.Since(e.Time) < maxOutage && m.sampled(e.Subject)
 }
 
-// Update is of connect.Mirror: it sends the spans that are complete.
+// Update implements connect.Mirror. It sends the spans that are complete.
 func (m *Mirror) Update(ctx context.Context, c connect.Change) (s connect.Shown, err error) {
 	t := &trail{run: c.Run.ID, workflow: c.Run.Workflow}
 	if m.URL != "" {
@@ -48,14 +49,14 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (s connect.Shown,
 			return s, &connect.Refused{Err: fmt.Errorf("what was noted of the run's trace: %w", err)}
 		}
 	} else {
-		t.Links = m.cause(ctx, c.Run)
+		t.Links = m.causeLinks(ctx, c.Run)
 	}
-	if err := m.follow(ctx, t); err != nil {
+	if err := m.readEvents(ctx, t); err != nil {
 		return s, err
 	}
-	again := t.idle(time.Now().UnixMilli())
-	for part := range slices.Chunk(t.spans, most) {
-		if err := m.patient(m.send(ctx, part)); err != nil {
+	again := t.endLegIfIdle(time.Now().UnixMilli())
+	for part := range slices.Chunk(t.spans, maxBatchSize) {
+		if err := m.limitRetries(m.send(ctx, part)); err != nil {
 			return s, err
 		}
 	}
@@ -66,8 +67,8 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (s connect.Shown,
 	return s, err
 }
 
-// follow takes the events of a run that the trail does not know.
-func (m *Mirror) follow(ctx context.Context, t *trail) error {
+// readEvents applies the run's events that the trail has not seen yet.
+func (m *Mirror) readEvents(ctx context.Context, t *trail) error {
 	for {
 		var page events.EventPage
 		if err := m.Ask(ctx, events.VerbEvents, events.ReadEvents{Run: t.run, Whole: true, After: t.Read, Limit: 500}, &page); err != nil {
@@ -78,7 +79,7 @@ func (m *Mirror) follow(ctx context.Context, t *trail) error {
 			if err != nil {
 				return &connect.Refused{Err: fmt.Errorf("event %s: %w", page.Events[i].ID, err)}
 			}
-			t.take(page.Events[i].Type, page.Events[i].Time.UnixMilli(), h)
+			t.applyEvent(page.Events[i].Type, page.Events[i].Time.UnixMilli(), h)
 		}
 		if page.Next <= t.Read {
 			return nil
@@ -87,27 +88,28 @@ func (m *Mirror) follow(ctx context.Context, t *trail) error {
 	}
 }
 
-// cause is what a run goes back to: another run, or an event with a trace.
-func (m *Mirror) cause(ctx context.Context, run *events.RunView) []place {
+// causeLinks returns a link to what started a run: another run, or an event with a
+// trace.
+func (m *Mirror) causeLinks(ctx context.Context, run *events.RunView) []spanRef {
 	if run.Parent != "" {
-		return []place{rootOf(run.Parent, 0, "")}
+		return []spanRef{rootOf(run.Parent, 0, "")}
 	}
 	if run.Cause == nil {
 		return nil
 	}
 	if rest, ok := strings.CutPrefix(run.Cause.Source, "/penstock/workflow/"); ok {
-		return []place{rootOf(rest[strings.LastIndex(rest, "/")+1:], 0, "")}
+		return []spanRef{rootOf(rest[strings.LastIndex(rest, "/")+1:], 0, "")}
 	}
-	var from place
+	var from spanRef
 	if text := m.Caused(ctx, run); text == "" || from.UnmarshalText([]byte(text)) != nil {
 		return nil
 	}
-	return []place{from}
+	return []spanRef{from}
 }
 
-// patient gives spans up that the collector has not taken for too long: they
-// would fill the memory.
-func (m *Mirror) patient(err error) error {
+// limitRetries makes an error permanent once the collector has been unavailable
+// for too long, because pending spans would otherwise fill memory.
+func (m *Mirror) limitRetries(err error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch busy, ok := err.(*connect.Busy); {
@@ -115,8 +117,8 @@ func (m *Mirror) patient(err error) error {
 		m.since = time.Time{}
 	case m.since.IsZero():
 		m.since = time.Now()
-	case time.Since(m.since) > giveUp:
-		return &connect.Refused{Err: fmt.Errorf("given up after %v: %w", giveUp, busy.Err)}
+	case time.Since(m.since) > maxOutage:
+		return &connect.Refused{Err: fmt.Errorf("given up after %v: %w", maxOutage, busy.Err)}
 	}
 	return err
 }

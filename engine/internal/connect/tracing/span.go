@@ -10,14 +10,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// noted are types of events that stand in the span of their state.
-var noted = map[string]bool{events.RunHeld: true, events.RunPaused: true, events.RunResumed: true, events.RunRetried: true, events.RunHeard: true, events.RunEmitted: true,
+// spanEventTypes lists the event types that are recorded as events on the span of
+// their state.
+var spanEventTypes = map[string]bool{events.RunHeld: true, events.RunPaused: true, events.RunResumed: true, events.RunRetried: true, events.RunHeard: true, events.RunEmitted: true,
 	events.TaskRetrying: true, events.GateEvaluated: true, events.ApprovalDecided: true, events.ApprovalStale: true, events.ApprovalEscalated: true,
 	events.EnvironmentDeployed: true, events.GlassBroken: true, events.DeploymentStep: true, events.DeploymentJudged: true, events.EffectUndone: true}
 
-// words are what may be told of an event elsewhere: no names of people, nothing
-// that they wrote, no inputs and no outputs.
-func words(h *events.Happening) map[string]string {
+// eventAttributes returns the attributes of an event that are safe to export: no
+// user names, user-written text, inputs or outputs.
+func eventAttributes(h *events.Happening) map[string]string {
 	all := map[string]string{"penstock.task": h.State, "penstock.environment": h.Environment, "penstock.outcome": h.Outcome, "penstock.decision": h.Decision}
 	if h.Error != nil {
 		all["error.type"] = h.Error.Code
@@ -30,16 +31,16 @@ func words(h *events.Happening) map[string]string {
 	return all
 }
 
-func (t *trail) about() []*common.KeyValue {
-	all := []*common.KeyValue{text("cicd.pipeline.name", t.workflow), text("cicd.pipeline.run.id", t.run)}
+func (t *trail) runAttributes() []*common.KeyValue {
+	all := []*common.KeyValue{stringAttr("cicd.pipeline.name", t.workflow), stringAttr("cicd.pipeline.run.id", t.run)}
 	if t.url != "" {
-		all = append(all, text("cicd.pipeline.run.url.full", t.url))
+		all = append(all, stringAttr("cicd.pipeline.run.url.full", t.url))
 	}
 	return all
 }
 
-// add adds a span below another one, or one without any above it.
-func (t *trail) add(within place, id [8]byte, name string, from, to int64, about ...*common.KeyValue) *trace.Span {
+// add adds a child span of within, or a root span if within has no span ID.
+func (t *trail) add(within spanRef, id [8]byte, name string, from, to int64, about ...*common.KeyValue) *trace.Span {
 	s := &trace.Span{TraceId: within.trace[:], SpanId: id[:], Name: name, Kind: trace.Span_SPAN_KIND_INTERNAL,
 		StartTimeUnixNano: nanos(from), EndTimeUnixNano: nanos(max(from, to)), Attributes: about, Flags: 1}
 	if within.span != [8]byte{} {
@@ -50,17 +51,17 @@ func (t *trail) add(within place, id [8]byte, name string, from, to int64, about
 	return s
 }
 
-// results are the words of the semantic conventions for CI/CD.
+// results maps outcomes to the values in the CI/CD semantic conventions.
 var results = map[string]string{events.Succeeded: "success", events.Failed: "failure", events.TimedOut: "timeout", events.Expired: "timeout",
 	events.Inconclusive: "error", events.Cancelled: "cancellation", events.Superseded: "cancellation", events.Rejected: "failure"}
 
-// judge says how the work of a span ended. Of an error it gives the first line:
-// others may have output.
-func judge(s *trace.Span, outcome string, err *events.TaskError) {
+// setOutcome records the outcome on a span. It uses only the first line of an
+// error, because later lines may contain output.
+func setOutcome(s *trace.Span, outcome string, err *events.TaskError) {
 	if outcome == "" {
 		return
 	}
-	s.Attributes = append(s.Attributes, text("penstock.outcome", outcome))
+	s.Attributes = append(s.Attributes, stringAttr("penstock.outcome", outcome))
 	if !slices.Contains([]string{events.Failed, events.TimedOut, events.Inconclusive}, outcome) {
 		return
 	}
@@ -68,18 +69,18 @@ func judge(s *trace.Span, outcome string, err *events.TaskError) {
 	if err != nil {
 		line, _, _ := strings.Cut(err.Message, "\n")
 		s.Status.Message = strings.ToValidUTF8(line[:min(len(line), 250)], "")
-		s.Attributes = append(s.Attributes, text("error.type", err.Code))
+		s.Attributes = append(s.Attributes, stringAttr("error.type", err.Code))
 	}
 }
 
 func attributes(words map[string]string) (all []*common.KeyValue) {
 	for name, value := range words {
-		all = append(all, text(name, value))
+		all = append(all, stringAttr(name, value))
 	}
 	return all
 }
 
-func links(to ...place) (all []*trace.Span_Link) {
+func links(to ...spanRef) (all []*trace.Span_Link) {
 	for _, p := range to {
 		all = append(all, &trace.Span_Link{TraceId: p.trace[:], SpanId: p.span[:]})
 	}

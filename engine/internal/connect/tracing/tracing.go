@@ -1,18 +1,18 @@
-// Package tracing shows runs as traces of OpenTelemetry.
+// Package tracing exports runs as OpenTelemetry traces.
 //
-// The engine makes all spans, from the events of a run, so workers need no
-// settings, and the attempt of a worker that was lost is there too. Workers get
-// the context of their attempt in the member traceparent of the task, and pass it
-// on to the programs that they start.
+// The engine builds all spans from run events, so workers need no configuration,
+// and attempts by lost workers appear too. A worker receives the context of its
+// attempt in the task's traceparent field and passes it to the programs that it
+// starts.
 //
-// Ids are not stored: they are derived from what they stand for. So whoever
-// publishes a task and whoever sends its span later agree, and what is sent again
-// after a failure is the same span.
+// IDs are derived, not stored. The code that publishes a task and the code that
+// later exports its span therefore agree on the ID, and a span that is resent
+// after a failure keeps its ID.
 //
-// A viewer can show minutes or days, but not minutes within days. So the work of a
-// run is one trace for as long as it goes on. After a wait of more than an hour,
-// for people or for a window, the run goes on in another trace: its next leg. The
-// wait is a trace of its own, and links lead from one to the next.
+// Trace viewers cannot show minutes of work within a trace that lasts days. A run
+// is therefore one trace only while it keeps working. After a wait of more than an
+// hour, for people or for a deployment window, it continues in a new trace, called
+// its next leg. The wait gets its own trace, and links connect them.
 package tracing
 
 import (
@@ -27,17 +27,18 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// long is the longest wait, in milliseconds, that is shown within a trace.
-const long = 60 * 60 * 1000
+// maxInlineWait is the longest wait, in milliseconds, that is shown within a
+// trace.
+const maxInlineWait = 60 * 60 * 1000
 
-// place is where a span is: in which trace, and its own id there.
-type place struct {
+// spanRef identifies a span by its trace ID and span ID.
+type spanRef struct {
 	trace [16]byte
 	span  [8]byte
 }
 
-// traceparent is the place as W3C Trace Context writes it.
-func (p place) traceparent(sampled bool) string {
+// traceparent formats p as a W3C Trace Context header value.
+func (p spanRef) traceparent(sampled bool) string {
 	flags := 0
 	if sampled {
 		flags = 1
@@ -45,11 +46,11 @@ func (p place) traceparent(sampled bool) string {
 	return fmt.Sprintf("00-%x-%x-%02x", p.trace, p.span, flags)
 }
 
-// MarshalText is of encoding.TextMarshaler.
-func (p place) MarshalText() ([]byte, error) { return []byte(p.traceparent(true)), nil }
+// MarshalText implements encoding.TextMarshaler.
+func (p spanRef) MarshalText() ([]byte, error) { return []byte(p.traceparent(true)), nil }
 
-// UnmarshalText reads a traceparent, also one of a later version of its format.
-func (p *place) UnmarshalText(text []byte) error {
+// UnmarshalText parses a traceparent, including later versions of the format.
+func (p *spanRef) UnmarshalText(text []byte) error {
 	parts := strings.Split(string(text), "-")
 	if len(parts) < 4 || len(parts[0]) != 2 || parts[0] == "ff" || len(parts[1]) != 32 || len(parts[2]) != 16 {
 		return fmt.Errorf("%.60q is not a traceparent", text)
@@ -65,12 +66,12 @@ func (p *place) UnmarshalText(text []byte) error {
 }
 
 func derive(parts ...any) [sha256.Size]byte {
-	text, _ := json.Marshal(parts) // tells where one ends
+	text, _ := json.Marshal(parts) // JSON keeps the parts unambiguous
 	return sha256.Sum256(text)
 }
 
-// traceOf is the trace of a leg of a run. Ends is how often the run had come to
-// its end before: a person may begin it again.
+// traceOf returns the trace ID of a leg of a run. ends is how many times the run
+// finished before, since a user can retry it.
 func traceOf(run string, ends int, leg string) (id [16]byte) {
 	sum := derive("trace", run, ends, leg)
 	copy(id[:], sum[:])
@@ -83,17 +84,17 @@ func spanOf(parts ...any) (id [8]byte) {
 	return id
 }
 
-// rootOf is the span of a whole leg.
-func rootOf(run string, ends int, leg string) place {
+// rootOf returns the root span of a leg.
+func rootOf(run string, ends int, leg string) spanRef {
 	trace := traceOf(run, ends, leg)
-	return place{trace, spanOf("root", hex.EncodeToString(trace[:]))}
+	return spanRef{trace, spanOf("root", hex.EncodeToString(trace[:]))}
 }
 
-// attemptOf is the span of a task's attempt. The number of the record that has
-// published it tells it from others of the same path.
+// attemptOf returns the span ID of a task attempt. The number of the record that
+// published it distinguishes attempts at the same path.
 func attemptOf(run, path string, record int64) [8]byte { return spanOf("attempt", run, path, record) }
 
-// sampled reports whether a run is shown: whole, or not at all.
+// sampled reports whether a run is traced. A run is traced in full or not at all.
 func (t *Tracer) sampled(run string) bool {
 	if t.ratio >= 1 {
 		return true
@@ -102,13 +103,13 @@ func (t *Tracer) sampled(run string) bool {
 	return float64(binary.BigEndian.Uint64(id[8:])>>1) < t.ratio*math.MaxInt64
 }
 
-// legOf names the leg that begins with a visit of a state.
+// legOf names the leg that starts with a visit to a state.
 func legOf(state string, visit int) string { return fmt.Sprintf("%s#%d", state, visit) }
 
-// lateOf names the leg that begins in the middle of a visit, after a long wait.
-func lateOf(state string, visit int) string { return legOf(state, visit) + "+" }
+// midVisitLegOf names the leg that starts during a visit, after a long wait.
+func midVisitLegOf(state string, visit int) string { return legOf(state, visit) + "+" }
 
-// progress is what counts of the state of a run.
+// progress is the part of a run's state that determines its trace.
 type progress struct {
 	Phase string `json:"phase"`
 	Ends  int    `json:"ends"`
@@ -119,24 +120,25 @@ type progress struct {
 	} `json:"path"`
 }
 
-// trace is the one in which the run works at a time. A trail comes to the same.
+// trace returns the ID of the run's trace at the given time. It must match what a
+// trail computes.
 func (p *progress) trace(run string, now int64) [16]byte {
 	leg, ends := "", p.Ends
-	if p.Phase == "finally" { // it has come to this end, and is not through
+	if p.Phase == "finally" { // Ends already counts this end, but the run is still finishing
 		ends--
 	}
 	for i, v := range p.Path {
-		if i > 0 && v.In-p.Path[i-1].In > long {
+		if i > 0 && v.In-p.Path[i-1].In > maxInlineWait {
 			leg = legOf(v.State, v.Visit)
 		}
-		if i == len(p.Path)-1 && now-v.In > long {
-			leg = lateOf(v.State, v.Visit)
+		if i == len(p.Path)-1 && now-v.In > maxInlineWait {
+			leg = midVisitLegOf(v.State, v.Visit)
 		}
 	}
 	return traceOf(run, ends, leg)
 }
 
-// Of gives the trace in which a run was when a record was made.
+// Of returns the ID of the trace that a run was in when a record was written.
 func Of(r *record.Record) string {
 	trace := traceAt(r)
 	return hex.EncodeToString(trace[:])
@@ -144,12 +146,12 @@ func Of(r *record.Record) string {
 
 func traceAt(r *record.Record) [16]byte {
 	var p progress
-	_ = json.Unmarshal(r.State, &p) // without a state it is the first leg
+	_ = json.Unmarshal(r.State, &p) // without a state, use the first leg
 	return p.trace(r.ID, r.T)
 }
 
-// Tasks gives the trace context of each task that a record publishes, empty for
-// one that has no span.
+// Tasks returns the trace context of each task that a record publishes, or "" for
+// a task without a span.
 func (t *Tracer) Tasks(r *record.Record) []string {
 	all := make([]string, len(r.Tasks))
 	if len(all) == 0 {
@@ -157,13 +159,13 @@ func (t *Tracer) Tasks(r *record.Record) []string {
 	}
 	trace, sampled := traceAt(r), t.sampled(r.ID)
 	for i, task := range r.Tasks {
-		if task.Kind != messages {
-			all[i] = place{trace, attemptOf(r.ID, task.State, task.Fence.Version)}.traceparent(sampled)
+		if task.Kind != notifyKind {
+			all[i] = spanRef{trace, attemptOf(r.ID, task.State, task.Fence.Version)}.traceparent(sampled)
 		}
 	}
 	return all
 }
 
-// messages is the kind of tasks that tell people, whenever it is. They are no
-// part of the work of a run.
-const messages = "notify"
+// notifyKind is the kind of notification tasks. They can run at any time and are
+// not part of a run's work.
+const notifyKind = "notify"

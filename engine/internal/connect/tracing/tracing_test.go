@@ -52,8 +52,8 @@ spec:
   finally: [{task: make}]
 `
 
-// play has the core decide a run in virtual time. Every record is what the relay
-// publishes tasks by, and what the mirror reads events from.
+// play drives a run's state machine in virtual time. Each record supplies both the
+// tasks that the relay publishes and the events that the mirror reads.
 type play struct {
 	t         *testing.T
 	d         run.Definitions
@@ -94,7 +94,7 @@ func (p *play) do(later time.Duration, in record.Input) {
 		p.published = append(p.published, text+" "+out.Tasks[i].State)
 	}
 	for _, e := range out.Events {
-		p.trail.take(e.Type, p.s.Now, &e.Data)
+		p.trail.applyEvent(e.Type, p.s.Now, &e.Data)
 		p.content = cmp.Or(e.Data.Content, p.content)
 	}
 	memory, err := json.Marshal(p.trail) // as between two updates
@@ -108,7 +108,7 @@ func (p *play) do(later time.Duration, in record.Input) {
 	}
 }
 
-// work has a worker take the task that waits, and end it.
+// work simulates a worker that takes the waiting task and finishes it.
 func (p *play) work(waits, takes time.Duration, r events.Result) {
 	p.t.Helper()
 	for _, t := range p.s.Tasks {
@@ -126,8 +126,8 @@ func (p *play) approve(later time.Duration) {
 	p.do(later, record.Input{Kind: record.InDecide, By: "marta", Decide: &events.Decide{Run: "r1", Decision: "approved", Content: p.content, NotAfter: time.UnixMilli(p.now).Add(1000 * time.Hour)}})
 }
 
-// drawn shows the traces that were made, each by its spans.
-func (p *play) drawn() string {
+// formatTraces renders the spans of each trace.
+func (p *play) formatTraces() string {
 	names, below := map[string]string{}, map[string][]*trace.Span{}
 	for _, s := range p.trail.spans {
 		id := hex.EncodeToString(s.TraceId) + hex.EncodeToString(s.SpanId)
@@ -167,8 +167,8 @@ func (p *play) drawn() string {
 	return b.String()
 }
 
-// agrees sees to it that workers were given the ids that the spans have.
-func (p *play) agrees() {
+// checkWorkerIDs checks that workers received the IDs of the exported spans.
+func (p *play) checkWorkerIDs() {
 	p.t.Helper()
 	for _, text := range p.published {
 		if !slices.ContainsFunc(p.trail.spans, func(s *trace.Span) bool {
@@ -181,7 +181,7 @@ func (p *play) agrees() {
 
 var good = events.Result{Outcome: events.Succeeded}
 
-func TestAQuickRunIsOneTrace(t *testing.T) {
+func TestShortRunIsOneTrace(t *testing.T) {
 	p := begin(t)
 	p.work(5*time.Second, time.Minute, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "clone_failed", Message: "away\nsecret output", Retryable: true}})
 	p.do(time.Minute, record.Input{Kind: record.InTimer})
@@ -191,7 +191,7 @@ func TestAQuickRunIsOneTrace(t *testing.T) {
 	p.work(0, time.Minute, good)
 	p.work(0, time.Minute, good)
 	p.work(0, 2*time.Second, good)
-	p.agrees()
+	p.checkWorkerIDs()
 	want := `RUN shop 15m9s
   build 3m5s
     wait for a worker 5s
@@ -206,7 +206,7 @@ func TestAQuickRunIsOneTrace(t *testing.T) {
   done 2s
     task make 2s
 `
-	if got := p.drawn(); got != want {
+	if got := p.formatTraces(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	if text := fmt.Sprint(p.trail.spans); strings.Contains(text, "secret output") || strings.Contains(text, "marta") {
@@ -214,13 +214,13 @@ func TestAQuickRunIsOneTrace(t *testing.T) {
 	}
 }
 
-func TestWorkAfterALongWaitIsATraceOfItsOwn(t *testing.T) {
+func TestLongWaitStartsNewTrace(t *testing.T) {
 	p := begin(t)
 	p.work(0, time.Minute, good)
-	if again := p.trail.idle(p.now); again != p.now+long+1 {
+	if again := p.trail.endLegIfIdle(p.now); again != p.now+maxInlineWait+1 {
 		t.Errorf("the end of the first trace is looked for at %d", again)
 	}
-	p.trail.idle(p.now + long + 1)
+	p.trail.endLegIfIdle(p.now + maxInlineWait + 1)
 	if n := len(p.trail.spans); p.trail.spans[n-1].Name != "RUN shop" {
 		t.Errorf("the first trace is not complete while the run waits: %v", p.trail.spans)
 	}
@@ -229,7 +229,7 @@ func TestWorkAfterALongWaitIsATraceOfItsOwn(t *testing.T) {
 	p.work(0, time.Minute, good)
 	p.work(0, time.Minute, good)
 	p.work(0, time.Second, good)
-	p.agrees()
+	p.checkWorkerIDs()
 	want := `RUN shop 1m0s
   build 1m0s
     task make 1m0s
@@ -244,16 +244,16 @@ RUN shop 1m1s after RUN shop
   done 1s
     task make 1s
 `
-	if got := p.drawn(); got != want {
+	if got := p.formatTraces(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
 
-// A deployment publishes a task for each of its steps, and tells only of the last
-// one that it has ended.
-func TestEachStepOfADeploymentHasItsSpan(t *testing.T) {
+// A deployment publishes a task for each step but reports only the end of the last
+// one.
+func TestEachDeploymentStepHasSpan(t *testing.T) {
 	tr := &trail{run: "r"}
-	step := func(typ string, at int64, h events.Happening) { tr.take(typ, at, &h) }
+	step := func(typ string, at int64, h events.Happening) { tr.applyEvent(typ, at, &h) }
 	step(events.RunStarted, 0, events.Happening{})
 	step(events.StateEntered, 0, events.Happening{State: "d", Visit: 1, Kind: "deploy", Record: 1})
 	step(events.TaskStarted, 100, events.Happening{State: "d", Kind: "deploy", Worker: "w"})
@@ -268,7 +268,7 @@ func TestEachStepOfADeploymentHasItsSpan(t *testing.T) {
 	}
 }
 
-func TestARunThatIsBegunAgainIsAnotherTrace(t *testing.T) {
+func TestRetriedRunStartsNewTrace(t *testing.T) {
 	p := begin(t)
 	failed := events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "exit_1", Message: "no"}}
 	p.work(0, time.Minute, failed)
@@ -276,7 +276,7 @@ func TestARunThatIsBegunAgainIsAnotherTrace(t *testing.T) {
 	p.do(10*time.Minute, record.Input{Kind: record.InRetry, By: "marta", Retry: &events.RetryRun{Run: "r1", From: "build"}})
 	p.work(0, time.Hour, failed)
 	p.work(0, time.Second, good)
-	p.agrees()
+	p.checkWorkerIDs()
 	want := `RUN shop 1m1s failed
   build 1m0s failed
     task make 1m0s failed
@@ -288,7 +288,7 @@ RUN shop 1h0m1s failed after RUN shop
   broken 1s failed
     task make 1s
 `
-	if got := p.drawn(); got != want {
+	if got := p.formatTraces(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

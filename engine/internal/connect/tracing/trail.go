@@ -8,37 +8,37 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// trail follows the events of a run and makes its spans. As JSON it is what the
-// mirror remembers of a run that goes on. Times are milliseconds since 1970.
+// trail builds the spans of a run from its events. The mirror stores it as JSON
+// while the run is active. Times are Unix milliseconds.
 type trail struct {
-	Read     uint64            `json:"read,omitempty"` // cursor behind the events that it has taken
-	Ends     int               `json:"ends,omitempty"`
-	Leg      string            `json:"leg,omitempty"`
-	From     int64             `json:"from,omitempty"`  // when the leg began; 0 when its root is complete
-	Used     bool              `json:"used,omitempty"`  // there are spans below its root
-	Busy     int64             `json:"busy,omitempty"`  // when something of it ended last
-	Links    []place           `json:"links,omitempty"` // of the leg's root
-	Next     []place           `json:"next,omitempty"`  // of the next one's
-	In       int64             `json:"in,omitempty"`    // when the last state was entered
-	At       *visit            `json:"at,omitempty"`    // that state
-	Open     map[string]opened `json:"open,omitempty"`  // attempts by path, and waits
+	Read     uint64              `json:"read,omitempty"` // cursor after the last event applied
+	Ends     int                 `json:"ends,omitempty"`
+	Leg      string              `json:"leg,omitempty"`
+	From     int64               `json:"from,omitempty"`  // when the leg started; 0 once its root span has ended
+	Used     bool                `json:"used,omitempty"`  // the leg's root has child spans
+	Busy     int64               `json:"busy,omitempty"`  // when work in the leg last ended
+	Links    []spanRef           `json:"links,omitempty"` // links for the leg's root
+	Next     []spanRef           `json:"next,omitempty"`  // links for the next leg's root
+	In       int64               `json:"in,omitempty"`    // when the last state was entered
+	At       *visit              `json:"at,omitempty"`    // that state
+	Open     map[string]openSpan `json:"open,omitempty"`  // attempts by path, and waits
 	run, url string
 	workflow string
 	spans    []*trace.Span
 }
 
-// visit is the last state that the run has entered.
+// visit is the run's most recent visit to a state.
 type visit struct {
 	State  string `json:"s"`
 	Visit  int    `json:"n"`
-	From   int64  `json:"t"`           // of the span: later than the entry after a long wait
+	From   int64  `json:"t"`           // start of the span; after a long wait, later than the state's entry
 	Worked bool   `json:"w,omitempty"` // tasks were published
 	Left   bool   `json:"l,omitempty"`
 	Notes  []note `json:"e,omitempty"`
 	Waits  []note `json:"q,omitempty"`
 }
 
-// note is something that happened at a time, or since another one.
+// note is a span event at T, or a wait from Since to T.
 type note struct {
 	Since int64             `json:"f,omitempty"`
 	T     int64             `json:"t"`
@@ -46,33 +46,34 @@ type note struct {
 	Words map[string]string `json:"w,omitempty"`
 }
 
-const mostNotes = 128 // of a span, as in the SDKs
+const maxNotes = 128 // per span, as in the SDKs
 
-// opened is an attempt or a wait that has begun.
-type opened struct {
-	From    int64  `json:"t"`
-	Started int64  `json:"b,omitempty"` // when a worker had it
-	Record  int64  `json:"r,omitempty"` // that has published it
-	Attempt int    `json:"a,omitempty"`
-	Child   string `json:"c,omitempty"` // the run that it is
-	Within  place  `json:"x,omitzero"`  // the span above it
+// openSpan is an attempt or wait that has started but not ended.
+type openSpan struct {
+	From    int64   `json:"t"`
+	Started int64   `json:"b,omitempty"` // when a worker started it
+	Record  int64   `json:"r,omitempty"` // the record that published it
+	Attempt int     `json:"a,omitempty"`
+	Child   string  `json:"c,omitempty"` // the child run, if the task is one
+	Within  spanRef `json:"x,omitzero"`  // the parent span
 }
 
-func (t *trail) root() place { return rootOf(t.run, t.Ends, t.Leg) }
+func (t *trail) root() spanRef { return rootOf(t.run, t.Ends, t.Leg) }
 
-// within is the span of the present visit, or of the leg between two.
-func (t *trail) within() place {
+// currentSpan returns the span of the current visit, or the leg's root between
+// visits.
+func (t *trail) currentSpan() spanRef {
 	p := t.root()
-	if t.in() {
+	if t.inVisit() {
 		p.span = spanOf("visit", t.run, t.Ends, t.Leg, t.At.State, t.At.Visit)
 	}
 	return p
 }
 
-func (t *trail) in() bool { return t.At != nil && !t.At.Left }
+func (t *trail) inVisit() bool { return t.At != nil && !t.At.Left }
 
-// take follows one event.
-func (t *trail) take(typ string, now int64, h *events.Happening) {
+// applyEvent processes one event.
+func (t *trail) applyEvent(typ string, now int64, h *events.Happening) {
 	switch typ {
 	case events.RunStarted:
 		t.From = now
@@ -83,77 +84,77 @@ func (t *trail) take(typ string, now int64, h *events.Happening) {
 	case events.RunFinished:
 		t.finish(h, now)
 	case events.TaskQueued:
-		t.queue(h, now)
+		t.queueAttempt(h, now)
 	case events.TaskStarted:
 		if o, ok := t.Open[h.State]; ok {
 			o.Started = now
 			t.Open[h.State] = o
 		}
 	case events.ChildStarted:
-		t.queue(h, now)
+		t.queueAttempt(h, now)
 	case events.TaskRetrying, events.TaskFinished:
-		t.attempted(typ, h, now)
+		t.endAttempt(typ, h, now)
 	default:
 		t.wait(typ, h, now)
 	}
-	if t.in() && noted[typ] && h.Kind != messages && len(t.At.Notes) < mostNotes {
-		t.At.Notes = append(t.At.Notes, note{T: now, Name: events.ShortType(typ), Words: words(h)})
+	if t.inVisit() && spanEventTypes[typ] && h.Kind != notifyKind && len(t.At.Notes) < maxNotes {
+		t.At.Notes = append(t.At.Notes, note{T: now, Name: events.ShortType(typ), Words: eventAttributes(h)})
 	}
 }
 
 func (t *trail) enter(h *events.Happening, now int64) {
 	switch {
-	case t.In > 0 && now-t.In > long:
-		t.turn(legOf(h.State, h.Visit), now)
-	case t.In == 0 && now-t.From > long: // for a concurrency key
-		t.rest("wait to begin", spanOf("begin", t.run), t.From, now)
+	case t.In > 0 && now-t.In > maxInlineWait:
+		t.startLeg(legOf(h.State, h.Visit), now)
+	case t.In == 0 && now-t.From > maxInlineWait: // waited for a concurrency key
+		t.addLongWait("wait to begin", spanOf("begin", t.run), t.From, now)
 		t.From, t.Links, t.Next = now, append(t.Links, t.Next...), nil
-	case t.From == 0: // somebody has begun it again
-		t.turn(t.Leg, now)
+	case t.From == 0: // a user retried the run
+		t.startLeg(t.Leg, now)
 	}
 	t.In, t.At = now, &visit{State: h.State, Visit: h.Visit, From: now}
 	if h.Kind != "" {
 		first := *h
 		first.Attempt = 1
-		t.queue(&first, now)
+		t.queueAttempt(&first, now)
 	}
 }
 
 func (t *trail) leave(h *events.Happening, now int64) {
-	if t.in() {
-		t.stay(h, now)
+	if t.inVisit() {
+		t.endVisitSpan(h, now)
 		t.At.Left, t.At.Notes, t.At.Waits = true, nil, nil
 	}
 }
 
-// stay ends the span of a visit, or of its part up to a long wait.
-func (t *trail) stay(h *events.Happening, now int64) {
-	at, own := t.At, t.within()
+// endVisitSpan ends the span of a visit, or of its part up to a long wait.
+func (t *trail) endVisitSpan(h *events.Happening, now int64) {
+	at, own := t.At, t.currentSpan()
 	var s *trace.Span
-	if !at.Worked && now-at.From > long {
-		s, own = t.rest(at.State, own.span, at.From, now)
+	if !at.Worked && now-at.From > maxInlineWait {
+		s, own = t.addLongWait(at.State, own.span, at.From, now)
 	} else {
 		s = t.add(t.root(), own.span, at.State, at.From, now)
 		t.Busy = max(t.Busy, now)
 	}
-	s.Attributes = append(s.Attributes, text("penstock.state", at.State), number("penstock.visit", int64(at.Visit)))
+	s.Attributes = append(s.Attributes, stringAttr("penstock.state", at.State), intAttr("penstock.visit", int64(at.Visit)))
 	for _, n := range at.Notes {
 		s.Events = append(s.Events, &trace.Span_Event{TimeUnixNano: nanos(n.T), Name: n.Name, Attributes: attributes(n.Words)})
 	}
 	for i, w := range at.Waits {
-		if w.Since > at.From || w.T < now { // else the state is the wait
+		if w.Since > at.From || w.T < now { // otherwise the state's span already covers the wait
 			t.add(own, spanOf("wait", t.run, own, i), w.Name, w.Since, w.T, attributes(w.Words)...)
 		}
 	}
 	if h != nil {
-		judge(s, h.Outcome, h.Error)
+		setOutcome(s, h.Outcome, h.Error)
 	}
 }
 
-// rest makes the span of a long wait: a trace of its own.
-func (t *trail) rest(name string, id [8]byte, from, to int64) (*trace.Span, place) {
-	own := place{traceOf(t.run, t.Ends, "wait "+hex.EncodeToString(id[:])), id}
-	s := t.add(place{trace: own.trace}, id, name, from, to, t.about()...)
+// addLongWait adds the span of a long wait as a separate trace.
+func (t *trail) addLongWait(name string, id [8]byte, from, to int64) (*trace.Span, spanRef) {
+	own := spanRef{traceOf(t.run, t.Ends, "wait "+hex.EncodeToString(id[:])), id}
+	s := t.add(spanRef{trace: own.trace}, id, name, from, to, t.runAttributes()...)
 	if t.Next = append(t.Next, own); t.Used {
 		s.Links = links(t.root())
 	} else {
@@ -162,52 +163,53 @@ func (t *trail) rest(name string, id [8]byte, from, to int64) (*trace.Span, plac
 	return s, own
 }
 
-// turn begins another leg.
-func (t *trail) turn(leg string, now int64) {
-	t.complete(nil)
+// startLeg ends the current leg and starts another.
+func (t *trail) startLeg(leg string, now int64) {
+	t.endLeg(nil)
 	t.Links, t.Next = append(t.Links, t.Next...), nil
 	t.Leg, t.From, t.Busy, t.Used = leg, now, now, false
 }
 
-// complete ends the root of a leg, unless it has ended; h says how the run ended.
-func (t *trail) complete(h *events.Happening) {
+// endLeg ends the leg's root span if it is still open. h is the run's outcome, or
+// nil if the run continues.
+func (t *trail) endLeg(h *events.Happening) {
 	if t.From == 0 {
 		return
 	}
-	if !t.Used && h == nil { // one wait after another
+	if !t.Used && h == nil { // consecutive waits with no work between them
 		t.From = 0
 		return
 	}
 	root := t.root()
-	s := t.add(place{trace: root.trace}, root.span, "RUN "+t.workflow, t.From, max(t.Busy, t.From), t.about()...)
+	s := t.add(spanRef{trace: root.trace}, root.span, "RUN "+t.workflow, t.From, max(t.Busy, t.From), t.runAttributes()...)
 	s.Kind, s.Links = trace.Span_SPAN_KIND_SERVER, links(t.Links...)
 	if h != nil {
-		s.Attributes = append(s.Attributes, text("cicd.pipeline.result", results[h.Outcome]))
-		judge(s, h.Outcome, h.Error)
+		s.Attributes = append(s.Attributes, stringAttr("cicd.pipeline.result", results[h.Outcome]))
+		setOutcome(s, h.Outcome, h.Error)
 	}
-	t.From, t.Links, t.Next = 0, nil, append([]place{root}, t.Next...)
+	t.From, t.Links, t.Next = 0, nil, append([]spanRef{root}, t.Next...)
 }
 
 func (t *trail) finish(h *events.Happening, now int64) {
 	t.leave(h, now)
-	if t.From == 0 { // it has waited for so long that the root is complete
-		t.turn(t.Leg+" end", now)
+	if t.From == 0 { // a long wait already ended the root span
+		t.startLeg(t.Leg+" end", now)
 	}
 	t.Busy = now
-	t.complete(h)
+	t.endLeg(h)
 	t.Ends++
 	t.Open = nil
 }
 
-// idle completes the leg of a run that has been waiting for long, and says when to
-// look whether it has; 0 for not at all.
-func (t *trail) idle(now int64) int64 {
-	if t.From == 0 || !t.in() || t.At.Worked {
+// endLegIfIdle ends the leg of a run that has been waiting too long. It returns
+// when to check again, or 0 if no check is needed.
+func (t *trail) endLegIfIdle(now int64) int64 {
+	if t.From == 0 || !t.inVisit() || t.At.Worked {
 		return 0
 	}
-	if now-t.At.From <= long {
-		return t.At.From + long + 1
+	if now-t.At.From <= maxInlineWait {
+		return t.At.From + maxInlineWait + 1
 	}
-	t.complete(nil)
+	t.endLeg(nil)
 	return 0
 }

@@ -6,40 +6,40 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// queue notes an attempt, from when on a worker could have it.
-func (t *trail) queue(h *events.Happening, now int64) {
-	if h.Kind == messages {
+// queueAttempt records that an attempt became available to workers.
+func (t *trail) queueAttempt(h *events.Happening, now int64) {
+	if h.Kind == notifyKind {
 		return
 	}
-	if at := t.At; at != nil && now-t.In > long && t.Leg != lateOf(at.State, at.Visit) {
-		if t.in() {
-			t.stay(nil, now)
+	if at := t.At; at != nil && now-t.In > maxInlineWait && t.Leg != midVisitLegOf(at.State, at.Visit) {
+		if t.inVisit() {
+			t.endVisitSpan(nil, now)
 			*at = visit{State: at.State, Visit: at.Visit, From: now}
 		}
-		t.turn(lateOf(at.State, at.Visit), now)
+		t.startLeg(midVisitLegOf(at.State, at.Visit), now)
 	}
 	if t.At != nil {
 		t.At.Worked = true
 	}
-	if _, ok := t.Open[h.State]; ok { // a step of a deployment, whose end nothing tells
-		t.attempted(events.TaskFinished, &events.Happening{State: h.State, Kind: h.Kind, Outcome: events.Succeeded}, now)
+	if _, ok := t.Open[h.State]; ok { // a deployment step, which has no event for its end
+		t.endAttempt(events.TaskFinished, &events.Happening{State: h.State, Kind: h.Kind, Outcome: events.Succeeded}, now)
 	}
-	o := opened{From: now, Attempt: h.Attempt, Record: h.Record, Within: t.within()}
+	o := openSpan{From: now, Attempt: h.Attempt, Record: h.Record, Within: t.currentSpan()}
 	if h.Child != "" {
 		o.Child, o.Started = h.Child, now
 	}
 	t.open(h.State, o)
 }
 
-func (t *trail) open(name string, o opened) {
+func (t *trail) open(name string, o openSpan) {
 	if t.Open == nil {
-		t.Open = map[string]opened{}
+		t.Open = map[string]openSpan{}
 	}
 	t.Open[name] = o
 }
 
-// attempted ends an attempt, and the wait for a worker before it.
-func (t *trail) attempted(typ string, h *events.Happening, now int64) {
+// endAttempt adds the spans of an attempt and of the preceding wait for a worker.
+func (t *trail) endAttempt(typ string, h *events.Happening, now int64) {
 	o, ok := t.Open[h.State]
 	if !ok {
 		return
@@ -55,8 +55,8 @@ func (t *trail) attempted(typ string, h *events.Happening, now int64) {
 	} else if began == 0 {
 		began = o.From
 	}
-	if began-o.From >= worthASpan {
-		t.add(o.Within, spanOf("queue", t.run, h.State, o.Record), "wait for a worker", o.From, began, text("penstock.task", h.State))
+	if began-o.From >= minWaitSpan {
+		t.add(o.Within, spanOf("queue", t.run, h.State, o.Record), "wait for a worker", o.From, began, stringAttr("penstock.task", h.State))
 	}
 	if !taken {
 		return
@@ -67,23 +67,23 @@ func (t *trail) attempted(typ string, h *events.Happening, now int64) {
 	}
 	t.Busy = max(t.Busy, now)
 	s := t.add(o.Within, attemptOf(t.run, h.State, o.Record), "task "+h.Kind, began, now,
-		text("cicd.pipeline.task.name", h.State), text("cicd.pipeline.task.run.result", results[outcome]), number("penstock.attempt", int64(max(o.Attempt, 1))))
+		stringAttr("cicd.pipeline.task.name", h.State), stringAttr("cicd.pipeline.task.run.result", results[outcome]), intAttr("penstock.attempt", int64(max(o.Attempt, 1))))
 	if slices.Contains([]string{"build", "test", "deploy"}, h.Kind) {
-		s.Attributes = append(s.Attributes, text("cicd.pipeline.task.type", h.Kind))
+		s.Attributes = append(s.Attributes, stringAttr("cicd.pipeline.task.type", h.Kind))
 	}
 	if h.Worker != "" {
-		s.Attributes = append(s.Attributes, text("cicd.worker.name", h.Worker))
+		s.Attributes = append(s.Attributes, stringAttr("cicd.worker.name", h.Worker))
 	}
 	if o.Child != "" {
 		s.Links = links(rootOf(o.Child, 0, ""))
 	}
-	judge(s, outcome, h.Error)
+	setOutcome(s, outcome, h.Error)
 }
 
-// worthASpan is the shortest wait, in milliseconds, that is one.
-const worthASpan = 1000
+// minWaitSpan is the shortest wait, in milliseconds, that gets a span.
+const minWaitSpan = 1000
 
-// waits are the types of events that begin and end waits, and what these are called.
+// waits maps the event types that start and end waits to span names.
 var waits = map[string]struct {
 	name string
 	ends bool
@@ -104,19 +104,19 @@ func (t *trail) wait(typ string, h *events.Happening, now int64) {
 	o, begun := t.Open[name]
 	if !w.ends {
 		if !begun {
-			t.open(name, opened{From: now})
+			t.open(name, openSpan{From: now})
 		}
 		return
 	}
 	delete(t.Open, name)
 	switch id := spanOf("wait", t.run, name, o.From); {
-	case !begun || now-o.From < worthASpan:
-	case t.in():
-		if len(t.At.Waits) < mostNotes {
-			t.At.Waits = append(t.At.Waits, note{o.From, now, w.name, words(h)})
+	case !begun || now-o.From < minWaitSpan:
+	case t.inVisit():
+		if len(t.At.Waits) < maxNotes {
+			t.At.Waits = append(t.At.Waits, note{o.From, now, w.name, eventAttributes(h)})
 		}
-	case now-o.From > long:
-		t.rest(w.name, id, o.From, now)
+	case now-o.From > maxInlineWait:
+		t.addLongWait(w.name, id, o.From, now)
 	default:
 		t.add(t.root(), id, w.name, o.From, now)
 	}
