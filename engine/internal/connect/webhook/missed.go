@@ -161,7 +161,7 @@ func (m *Missed) redeliver(ctx context.Context, id int64) error {
 	}
 	err := m.site.api.Do(ctx, http.MethodPost, path, nil, nil)
 	if _, refused := errors.AsType[*connect.Refused](err); refused {
-		return nil // for example, it is too old; treat it as another failure
+		return nil // for example, it is too old; continue with the other events
 	}
 	return err
 }
