@@ -19,7 +19,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/testing/sim":      "TestWhateverBefallsItTheInstallationKeepsItsPromises",
 		"engine/internal/testing/fakejs":   "TestWhatOneServerRefusesAndAnotherStoresIsSentOnce",
 		"engine/internal/testing/contract": "TestFormerLeaderRefusesWhatTheNewOneStores",
-		"engine/internal/partition":        "TestARecordThatIsRefusedUnderAFenceThatStandsIsLookedFor",
+		"engine/internal/partition":        "TestRecordRejectedUnderCurrentFenceIsLookedUp",
 		"integration":                      "TestKilledAtRandomMoments TestClusterLosesNothingAndIsTakenOver TestEnginesGoOnForEachOtherWhileRunsAreDriven",
 		"engine/run":                       "TestWhateverHappens TestAMissingOrMovedRecordIsFound",
 	},
@@ -36,7 +36,7 @@ var promises = map[string]map[string]string{
 	},
 	"I6": {
 		"engine/run":                "TestWhateverHappens",
-		"engine/internal/partition": "TestOneRunAtATimeHasAnEnvironmentAlsoOverARestart",
+		"engine/internal/partition": "TestEnvironmentLockSurvivesRestart",
 	},
 	"I7": {
 		"integration":            "TestKilledAtRandomMoments TestFullDiskRefusesWritesAndRecovers",
@@ -58,7 +58,7 @@ var promises = map[string]map[string]string{
 	},
 	"I12": {
 		"engine/internal/testing/sim": "TestWhateverBefallsItTheInstallationKeepsItsPromises",
-		"engine/internal/partition":   "TestADeadlineFiresAlsoAfterARestart TestAStepOfTheWallClockHoldsTimersUntilItAgreesAgain TestNoDeadlineComesWhileTheClockIsHeld TestAfterASuspendTimersWaitAMinute",
+		"engine/internal/partition":   "TestDeadlineFiresAfterRestart TestClock_StepHoldsTimersUntilCorrected TestDeadlines_DoNotFireWhileHeld TestAfterASuspendTimersWaitAMinute",
 		"engine/run":                  "TestWhateverHappens",
 	},
 	"I13": {
@@ -67,7 +67,7 @@ var promises = map[string]map[string]string{
 	},
 	"I14": {
 		"engine/internal/testing/contract": "TestFenceRefusesEverySingleOfAFormerOwner TestFenceRefusesTheWholeBatchOfAFormerOwner",
-		"engine/internal/partition":        "TestAfterATakeoverTheOldOwnerWritesNothingAndTheNewOneGoesOn TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled",
+		"engine/internal/partition":        "TestTakeoverFencesOldOwner TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled",
 		"integration":                      "TestClusterLosesNothingAndIsTakenOver",
 		"engine/internal/cluster":          "TestALapsedLeaseAnswersNothing TestALeaseThatLapsesMeanwhileAnswersOnlyWhatIsRecorded",
 	},
@@ -91,7 +91,7 @@ var promises = map[string]map[string]string{
 	},
 	"I19": {
 		"engine/internal/testing/sim":      "TestALostTailStopsItsPartitionsAndNoOthers",
-		"engine/internal/partition":        "TestALivingOwnerStopsWhatHasLostItsTail TestALostTailStopsItsPartitionAndTheOthersGoOn TestASequenceThatWasUsedAgainStopsThePartition TestARecordThatIsNotWhatItShouldBeStopsItsPartitionAtATake TestAPartitionThatIsStoppedStopsNoOtherAndIsSaid",
+		"engine/internal/partition":        "TestRunningOwnerDetectsLostTail TestLostTailStopsOnlyItsPartition TestReusedSequenceStopsPartition TestTake_InvalidRecordStopsPartition TestStoppedPartitionIsReportedAndOthersContinue",
 		"engine/internal/intake":           "TestStoppedPartitionIsRetriedWithoutBlockingOthers",
 		"engine/internal/audit":            "TestALostTailIsFoundAndWrittenDown TestALossIsKnownUntilItIsConfirmed TestALossThatIsWrittenDownBreaksItsPartitionUntilAnEpoch TestWhatIsChangedUnderARunningEngineStopsItsPartition",
 		"engine/internal/testing/contract": "TestLostTailTearsABatchAndReusesItsSequences",
@@ -99,7 +99,7 @@ var promises = map[string]map[string]string{
 	},
 	"I20": {
 		"engine/internal/index":     "TestMemoryPerRun",
-		"engine/internal/partition": "TestADeadlineTakesLittleMemory TestARunWithALongRecordKeepsNoOtherFromGoingOn TestACommandThatIsTooLargeIsRefusedAndItsRunGoesOn TestACommandThatTheCoreCannotTakeIsAnsweredAndStopsNobody",
+		"engine/internal/partition": "TestADeadlineTakesLittleMemory TestLongHistoryDoesNotBlockOtherRuns TestOversizedCommandIsRejectedAndRunContinues TestCorePanicFailsOnlyThatCommand",
 		"engine/internal/service":   "TestALongRecordComesInPages",
 	},
 	"I21": {
@@ -107,10 +107,10 @@ var promises = map[string]map[string]string{
 		"engine/internal/partition": "TestAChildRunHasTheDefinitionsOfItsParent",
 	},
 	"I22": {
-		"engine/internal/partition": "TestTasksAreSignedAndEventsHaveIDsThatARepeatKeeps TestWhatWasStoredButNotCarriedOutIsCarriedOutAfterARestart",
+		"engine/internal/partition": "TestTasksAreSignedAndEventIDsAreStable TestUnpublishedRecordsArePublishedAfterRestart",
 	},
 	"I23": {
-		"engine/internal/partition": "TestARecordOfANewerFormStopsItsPartitionAndOthersGoOn",
+		"engine/internal/partition": "TestNewerRecordFormatStopsOnlyItsPartition",
 		"engine/record":             "TestAnUnknownFormStopsTheReader",
 		"engine":                    "TestAnOlderEngineStopsAtRecordsOfANewerOneAndPassesNoneOver TestRun_NewerDataDirectory TestNewerExternalStore_Rejected TestRun_WaitsForEnginesOfOlderFormat",
 		"engine/internal/audit":     "TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak",

@@ -11,15 +11,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A start of a run that has no record asks the store for nothing, and one that
-// was started before, by this engine or by the one before it, is known.
-func TestAStartNeedNotAskTheStoreAndARepeatIsKnown(t *testing.T) {
+// Starting a new run does not read from the store. A run that this engine or the
+// previous one already started is recognized as a duplicate.
+func TestStart_SkipsStoreReadAndDetectsDuplicate(t *testing.T) {
 	m := memory.New()
 	begin := func() (*fixture, *sync.Map) {
 		asked, seen := &sync.Map{}, &sync.Map{}
-		j := &meddled{Journal: m.Open(), last: func(subject string) error { asked.Store(subject, true); return nil }}
+		j := &hookedJournal{Journal: m.Open(), last: func(subject string) error { asked.Store(subject, true); return nil }}
 		f := startWith(t, partition.Options{Journal: j, Catalogs: catalogs{compile(t, definitions)}, Instance: "e",
-			Index: others{observe: func(e partition.Entry) { seen.Store(e.Aggregate+e.ID, true) },
+			Index: fakeDeps{observe: func(e partition.Entry) { seen.Store(e.Aggregate+e.ID, true) },
 				absent: func(agg, id string) bool { _, there := seen.Load(agg + id); return !there }}})
 		return f, asked
 	}

@@ -6,27 +6,28 @@ import (
 	"fmt"
 )
 
-// Mark is a record of a partition: its sequence in the stream and its hash.
+// Mark identifies a record of a partition by its stream sequence and hash.
 type Mark struct {
 	Seq  uint64
 	Hash string
 }
 
-// Checkpoint is what is stored for a partition, apart from its records, so
-// that lost records do not take the proof of their loss with them.
+// Checkpoint tracks a partition's progress. It is stored separately from the records,
+// so that losing records does not also lose the evidence.
 type Checkpoint struct {
-	Seq  uint64   `json:"seq"`            // everything of the partition up to here has been carried out
-	Last uint64   `json:"last,omitempty"` // sequence of its newest record that is known as stored
-	Hash string   `json:"hash,omitempty"` // and that record's hash
-	Skip []uint64 `json:"skip,omitempty"` // records that cannot be read, which somebody has confirmed
-	Stop string   `json:"stop,omitempty"` // why the partition has to stay stopped until a new epoch: it was restored
+	Seq  uint64   `json:"seq"`            // all records up to this sequence have been dispatched
+	Last uint64   `json:"last,omitempty"` // sequence of the newest record known to be stored
+	Hash string   `json:"hash,omitempty"` // hash of that record
+	Skip []uint64 `json:"skip,omitempty"` // unreadable records that an administrator has confirmed
+	Stop string   `json:"stop,omitempty"` // why the partition must stay stopped until a new epoch, such as a restore
 }
 
-// newest is the record that the checkpoint knows as stored. Checkpoints of
-// before hashes were kept know a sequence only.
+// newest returns the newest record that the checkpoint knows to be stored. Checkpoints
+// from older versions have a sequence but no hash.
 func (c Checkpoint) newest() Mark { return Mark{max(c.Last, c.Seq), c.Hash} }
 
-// readCheckpoint reads a stored checkpoint; nil is that of a partition without one.
+// readCheckpoint decodes a stored checkpoint. A nil p means that the partition has
+// none.
 func readCheckpoint(p []byte) (c Checkpoint, err error) {
 	switch {
 	case p == nil:
@@ -37,13 +38,13 @@ func readCheckpoint(p []byte) (c Checkpoint, err error) {
 	if err := json.Unmarshal(p, &c); err != nil {
 		return c, fmt.Errorf("its checkpoint cannot be read: %w", err)
 	}
-	if onlyDiffers(c.Stop) {
+	if isReplayMismatch(c.Stop) {
 		c.Stop = ""
 	}
 	return c, nil
 }
 
-// Check compares a record with what the checkpoint knows of its sequence.
+// Check returns an error if the checkpoint has a different hash for m's sequence.
 func (c Checkpoint) Check(m Mark) error {
 	if known := c.newest(); m.Seq == known.Seq && known.Hash != "" && m.Hash != known.Hash {
 		return fmt.Errorf("its checkpoint knows another record at sequence %d: records were lost or changed, and their sequences used again", m.Seq)
@@ -51,8 +52,8 @@ func (c Checkpoint) Check(m Mark) error {
 	return nil
 }
 
-// reaches compares the newest record that there is with the checkpoint.
-func (c Checkpoint) reaches(newest Mark) error {
+// checkTail verifies the newest existing record against the checkpoint.
+func (c Checkpoint) checkTail(newest Mark) error {
 	if c.Stop != "" {
 		return errors.New(c.Stop)
 	}

@@ -20,7 +20,7 @@ func startOf(id string) record.Input {
 	return record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true, Start: &record.Start{Run: id, Workflow: "job"}}
 }
 
-// wantStopped checks that of all partitions only that of a run is stopped.
+// wantStopped checks that only the run's partition is stopped.
 func (n *node) wantStopped(t *testing.T, id, why string) {
 	t.Helper()
 	vp := events.Partition(record.Run, id)
@@ -43,7 +43,7 @@ func (n *node) wantStopped(t *testing.T, id, why string) {
 	}
 }
 
-// handOver gives everything back and lets a new engine take it.
+// handOver releases all partitions and lets a new engine take them.
 func (g *group) handOver(from *node, name string) *node {
 	g.t.Helper()
 	if err := from.Release(g.t.Context(), all()); err != nil {
@@ -52,7 +52,7 @@ func (g *group) handOver(from *node, name string) *node {
 	return g.join(name)
 }
 
-func TestALostTailStopsItsPartitionAndTheOthersGoOn(t *testing.T) {
+func TestLostTailStopsOnlyItsPartition(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")
@@ -68,10 +68,9 @@ func TestALostTailStopsItsPartitionAndTheOthersGoOn(t *testing.T) {
 	}
 }
 
-// The newest record of a quiet partition may have been removed because of its
-// age. The checkpoint still knows that record; the audit log tells that it was
-// the end of a run, and then nothing is lost.
-func TestARecordThatWasRemovedForItsAgeIsNotLost(t *testing.T) {
+// The newest record of a quiet partition may have expired while the checkpoint still
+// names it. If the audit log shows that it ended a run, nothing was lost.
+func TestExpiredRecordIsNotALoss(t *testing.T) {
 	for name, c := range map[string]struct {
 		hash func(string) string
 		good bool
@@ -104,7 +103,7 @@ func TestARecordThatWasRemovedForItsAgeIsNotLost(t *testing.T) {
 			if stopped := b.Stopped(); len(stopped) != 0 {
 				t.Fatalf("stopped: %v", stopped)
 			}
-			g.ended = nil // the checkpoint was replaced: nobody needs to ask again
+			g.ended = nil // the checkpoint was replaced, so the audit log is no longer needed
 			third := g.handOver(b, "c")
 			third.take(t, all()...)
 			if stopped := third.Stopped(); len(stopped) != 0 {
@@ -114,7 +113,7 @@ func TestARecordThatWasRemovedForItsAgeIsNotLost(t *testing.T) {
 	}
 }
 
-func TestASequenceThatWasUsedAgainStopsThePartition(t *testing.T) {
+func TestReusedSequenceStopsPartition(t *testing.T) {
 	for name, later := range map[string]func(g *group, n *node){
 		"by a record of the same run": func(g *group, n *node) { n.Do(g.t.Context(), record.Run, "r2", startOf("r2")) },
 		"by a record of another partition": func(g *group, n *node) {
@@ -131,7 +130,7 @@ func TestASequenceThatWasUsedAgainStopsThePartition(t *testing.T) {
 			a.Do(t.Context(), record.Run, "r2", startOf("r2"))
 			b := g.handOver(a, "b")
 			m.LoseTail(1)
-			restore(t, m, func() { // somebody who knows no checkpoints goes on meanwhile
+			restore(t, m, func() { // an engine without checkpoints continues in the meantime
 				c := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "c", Beat: time.Second, BeatOut: time.Minute})
 				later(g, &node{Owner: c.Owner})
 				c.Close(t.Context())
@@ -163,8 +162,8 @@ func restore(t *testing.T, m *memory.Store, f func()) {
 	}
 }
 
-// meddle stores a changed copy of a run's last record behind it.
-func meddle(t *testing.T, m *memory.Store, id string, change func(fields map[string]any)) {
+// appendModified appends a modified copy of a run's last record.
+func appendModified(t *testing.T, m *memory.Store, id string, change func(fields map[string]any)) {
 	t.Helper()
 	j := m.Open()
 	subject := events.LogSubject(record.Run, id)
@@ -200,7 +199,7 @@ func put(t *testing.T, m *memory.Store, id string, p []byte) {
 	}
 }
 
-func TestARecordThatIsNotWhatItShouldBeStopsItsPartitionAtATake(t *testing.T) {
+func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(fields map[string]any)
@@ -220,8 +219,8 @@ func TestARecordThatIsNotWhatItShouldBeStopsItsPartitionAtATake(t *testing.T) {
 			a := g.join("a")
 			a.take(t, all()...)
 			a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-			meddle(t, m, "r1", c.change)
-			b := g.join("b") // a was killed: its checkpoint may be of before
+			appendModified(t, m, "r1", c.change)
+			b := g.join("b") // a was killed, so its checkpoint may be stale
 			b.take(t, all()...)
 			b.wantStopped(t, "r1", c.why)
 		})
@@ -236,7 +235,7 @@ func TestARecordThatIsNotWhatItShouldBeStopsItsPartitionAtATake(t *testing.T) {
 	})
 }
 
-func TestACheckpointThatCannotBeReadStopsItsPartition(t *testing.T) {
+func TestUnreadableCheckpointStopsPartition(t *testing.T) {
 	m := memory.New()
 	vp := events.Partition(record.Run, "r1")
 	if err := m.Open().Checkpoint(t.Context(), map[int][]byte{vp: []byte("{")}); err != nil {
@@ -247,9 +246,9 @@ func TestACheckpointThatCannotBeReadStopsItsPartition(t *testing.T) {
 	n.wantStopped(t, "r1", "its checkpoint cannot be read")
 }
 
-// What only a living owner can see: the record that it has read is gone, and
-// no checkpoint has told of it yet.
-func TestARecordThatIsOlderThanTheOneThatIsRememberedStopsThePartition(t *testing.T) {
+// Only a running owner can detect this: a record that it read is gone before any
+// checkpoint named it.
+func TestRecordOlderThanCachedStopsPartition(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")
@@ -264,7 +263,7 @@ func TestARecordThatIsOlderThanTheOneThatIsRememberedStopsThePartition(t *testin
 	a.wantStopped(t, "r1", "its last record is not the one that was acknowledged last")
 }
 
-// What was restored from a backup does nothing until somebody has looked.
+// A partition restored from a backup stays stopped until an administrator confirms it.
 func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
@@ -282,7 +281,7 @@ func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 	}
 	b.take(t, all()...)
 	b.wantStopped(t, "r1", "restored from a backup")
-	meanwhile := func(partition.Epoch) error { // it is stopped as long as the epoch has not begun
+	meanwhile := func(partition.Epoch) error { // it stays stopped until the epoch has started
 		if b.Stopped()[vp] == nil {
 			t.Error("it is not said to be stopped any more, and does not go on yet")
 		}
@@ -300,9 +299,9 @@ func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 	}
 }
 
-// Older versions stopped a partition for a decision that came out otherwise when
-// it was made again. It goes on by itself; one that was stopped for a loss stays.
-func TestAPartitionThatWasStoppedForADifferenceGoesOn(t *testing.T) {
+// Older versions stopped a partition when a decision replayed differently. Such a
+// partition resumes automatically; one that was stopped for a loss does not.
+func TestPartitionStoppedForReplayMismatchResumes(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")

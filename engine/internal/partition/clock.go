@@ -10,45 +10,44 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// clock is logical time in milliseconds, for all partitions of an owner. It
-// follows the wall clock while that goes at the pace of the monotonic clock,
-// and never runs backwards.
+// clock provides logical time in milliseconds for all partitions of an owner. It
+// follows the wall clock while that keeps pace with the monotonic clock, and never
+// runs backward.
 //
-// A wall clock that steps by more than maxDrift is not believed: time goes on
-// at the pace of the monotonic clock, and no timer fires, since nobody knows
-// whether its time has come. That ends when the wall clock agrees again, when
-// somebody says that it is right (accept), or, when the machine was suspended
-// for as long as the wall clock has stepped, after a while in which workers
-// can be heard of again.
+// A wall clock that steps by more than maxDrift is not trusted. Time then advances
+// with the monotonic clock and timers are held, because it is unknown whether they are
+// due. The hold ends when the wall clock agrees again or an administrator accepts it
+// (accept). If the step matches the time the machine was suspended, the hold ends
+// after a grace period in which workers can send heartbeats again.
 //
-// The NATS server may have another clock. Where the two differ by more than
-// maxDrift at the start, the server's counts, and no timer fires until the wall
-// clock agrees with it: else one engine with a wrong clock would end what the
+// The NATS server may have a different clock. If the two differ by more than maxDrift
+// at startup, the server's time is used and timers are held until the wall clock
+// agrees with it. Otherwise one engine with a wrong clock would time out work that the
 // others still wait for, and would write records that are ahead of theirs.
 //
-// Logical time is not for calendars, since it stays ahead when a clock was wrong
-// for a moment. They go by onWall.
+// Calendars use wallTime instead, because logical time stays ahead after a clock was
+// briefly wrong.
 type clock struct {
 	wall   func() time.Time
-	mono   func() time.Duration // goes at an even pace, whatever becomes of the wall clock
-	asleep func() time.Duration // how long the machine was suspended since it was started
+	mono   func() time.Duration // monotonic; unaffected by wall clock changes
+	asleep func() time.Duration // total time suspended since boot
 	log    *slog.Logger
-	told   func(why string)
+	notify func(why string)
 
-	mu      sync.Mutex
-	anchor  time.Duration // by mono
-	base    int64         // logical time at the anchor
-	slept   time.Duration // asleep at the anchor
-	ahead   int64         // by how much logical time may be ahead of the wall clock: somebody has accepted that
-	last    int64
-	date    int64         // the time on the wall, as far as it is believed
-	latest  int64         // the latest that it can be
-	server  bool          // time is the NATS server's, since the wall clock has not agreed with it since the start
-	held    string        // why no timer fires; empty when timers do
-	since   time.Duration // when that began, by mono
-	by      time.Duration // by how much the wall clock has stepped
-	suspend bool          // and that is as long as the machine was suspended
-	news    *string       // what is to be told when mu is free
+	mu            sync.Mutex
+	anchor        time.Duration // monotonic reading at which base was set
+	base          int64         // logical time at the anchor
+	slept         time.Duration // asleep at the anchor
+	ahead         int64         // accepted offset of logical time ahead of the wall clock
+	last          int64
+	date          int64         // trusted wall-clock time
+	latest        int64         // upper bound on the wall-clock time
+	server        bool          // using the NATS server's time; the wall clock has disagreed since startup
+	held          string        // why timers are held; empty if they are not
+	since         time.Duration // monotonic time at which the hold began
+	stepSize      time.Duration // size of the wall clock step
+	suspend       bool          // the step matches the time the machine was suspended
+	pendingNotice *string       // passed to notify after mu is released
 }
 
 const (
@@ -56,11 +55,11 @@ const (
 	suspendHold = time.Minute
 )
 
-// newClock makes a clock. told hears why timers are held, and with an empty
-// reason that they go on.
+// newClock returns a clock. The callback receives the reason when timers are held, and
+// an empty string when they resume.
 func newClock(o Options, told func(why string)) *clock {
 	is := o.Clock
-	c := &clock{wall: is.Wall, mono: is.Mono, asleep: is.Asleep, log: o.Log, told: told,
+	c := &clock{wall: is.Wall, mono: is.Mono, asleep: is.Asleep, log: o.Log, notify: told,
 		anchor: is.Mono(), base: is.Wall().UnixMilli(), slept: is.Asleep()}
 	if is.Skew.Abs() > maxDrift {
 		c.base, c.server = c.base+is.Skew.Milliseconds(), true
@@ -74,7 +73,7 @@ func (c *clock) now() int64 {
 	return c.read()
 }
 
-// tick notices a step also while nothing asks for the time.
+// tick detects clock steps even when nothing reads the time.
 func (c *clock) tick() {
 	c.mu.Lock()
 	defer c.unlock()
@@ -83,17 +82,17 @@ func (c *clock) tick() {
 	}
 }
 
-// unlock frees mu and tells what there is to tell.
+// unlock releases mu and delivers any pending notice.
 func (c *clock) unlock() {
-	news := c.news
-	c.news = nil
+	news := c.pendingNotice
+	c.pendingNotice = nil
 	c.mu.Unlock()
 	if news != nil {
-		c.told(*news)
+		c.notify(*news)
 	}
 }
 
-// read gives the time. The caller holds mu.
+// read returns logical time. The caller holds mu.
 func (c *clock) read() int64 {
 	mono, wall := c.mono(), c.wall().UnixMilli()+c.ahead
 	now := c.base + (mono - c.anchor).Milliseconds()
@@ -101,49 +100,50 @@ func (c *clock) read() int64 {
 	switch {
 	case drift > -maxDrift && drift < maxDrift:
 		now = c.follow(mono, wall, "the wall clock agrees again")
-	case c.held == "" || drift-c.by > maxDrift || c.by-drift > maxDrift:
+	case c.held == "" || drift-c.stepSize > maxDrift || c.stepSize-drift > maxDrift:
 		c.hold(mono, drift)
 	case c.suspend && mono-c.since >= suspendHold:
 		now = c.follow(mono, wall, "the machine was suspended, and enough time has passed since")
 	}
 	c.date = now - c.ahead
 	c.latest = c.date
-	if c.held != "" && !c.server { // which of the two is right is not known: the earlier one opens nothing too soon
+	if c.held != "" && !c.server { // either clock may be right; the earlier one never opens a window too soon
 		c.date, c.latest = min(c.date, wall-c.ahead), max(c.date, wall-c.ahead)
 	}
 	c.last = max(c.last, now)
 	return c.last
 }
 
-// onWall is the time on the wall. Unlike logical time it goes back when the
-// clock was ahead and is set right.
-func (c *clock) onWall() int64 {
+// wallTime returns wall-clock time. Unlike logical time, it moves backward when a
+// clock that was ahead is corrected.
+func (c *clock) wallTime() int64 {
 	c.mu.Lock()
 	defer c.unlock()
 	c.read()
 	return c.date
 }
 
-// atLatest is the time for what must not outlive its end, whichever clock is right.
-func (c *clock) atLatest() int64 {
+// expiryTime returns the latest possible wall-clock time, so that nothing outlives its
+// expiry whichever clock is right.
+func (c *clock) expiryTime() int64 {
 	c.mu.Lock()
 	defer c.unlock()
 	c.read()
 	return c.latest
 }
 
-// wall is the pace of what goes by the calendar.
+// wall is the timeSource for calendar deadlines.
 type wall struct{ c *clock }
 
-func (w wall) now() int64  { return w.c.onWall() }
+func (w wall) now() int64  { return w.c.wallTime() }
 func (w wall) holds() bool { return w.c.holds() }
 
-// follow sets logical time by the wall clock.
+// follow syncs logical time to the wall clock and resumes timers.
 func (c *clock) follow(mono time.Duration, wall int64, why string) int64 {
 	c.anchor, c.base, c.server = mono, wall, false
 	if c.held != "" {
 		c.log.Info("timers resumed", "since", why)
-		c.held, c.slept, c.news = "", c.asleep(), new("")
+		c.held, c.slept, c.pendingNotice = "", c.asleep(), new("")
 	}
 	return wall
 }
@@ -151,11 +151,11 @@ func (c *clock) follow(mono time.Duration, wall int64, why string) int64 {
 // hold stops timers.
 func (c *clock) hold(mono, drift time.Duration) {
 	slept := c.asleep() - c.slept
-	c.since, c.by = mono, drift
+	c.since, c.stepSize = mono, drift
 	c.suspend = !c.server && slept > 0 && drift-slept < maxDrift && slept-drift < maxDrift
 	switch {
 	case c.server:
-		c.held = fmt.Sprintf("the clock of this engine is %s that of the NATS server; timers are held until the two agree, or an administrator says that it is right: penstock admin clock accept", apartFrom(drift))
+		c.held = fmt.Sprintf("the clock of this engine is %s that of the NATS server; timers are held until the two agree, or an administrator says that it is right: penstock admin clock accept", describeSkew(drift))
 		c.log.Error("timers are held", "reason", c.held)
 	case c.suspend:
 		c.held = fmt.Sprintf("the machine was suspended for %v; timers go on in %v", slept.Round(time.Second), suspendHold)
@@ -164,18 +164,18 @@ func (c *clock) hold(mono, drift time.Duration) {
 		c.held = fmt.Sprintf("the wall clock has stepped by %v; timers are held until it agrees again, or an administrator says that it is right: penstock admin clock accept", drift.Round(time.Second))
 		c.log.Error("timers are held", "reason", c.held)
 	}
-	c.news = new(c.held)
+	c.pendingNotice = new(c.held)
 }
 
-// apartFrom says by how much one clock differs from another one.
-func apartFrom(d time.Duration) string {
+// describeSkew formats the offset between two clocks.
+func describeSkew(d time.Duration) string {
 	if d < 0 {
 		return fmt.Sprintf("%v behind", (-d).Round(time.Second))
 	}
 	return fmt.Sprintf("%v ahead of", d.Round(time.Second))
 }
 
-// reason says why no timer fires; empty when timers do.
+// reason returns why timers are held, or "" if they are not.
 func (c *clock) reason() string {
 	c.mu.Lock()
 	defer c.unlock()
@@ -185,8 +185,8 @@ func (c *clock) reason() string {
 
 func (c *clock) holds() bool { return c.reason() != "" }
 
-// accept believes the wall clock. Logical time does not run backwards: when
-// the wall clock is behind, it goes on from where it is.
+// accept trusts the wall clock. If the wall clock is behind, logical time continues
+// from its current value instead of running backward.
 func (c *clock) accept() {
 	c.mu.Lock()
 	defer c.unlock()
@@ -196,10 +196,10 @@ func (c *clock) accept() {
 	c.follow(mono, wall+c.ahead, "an administrator has accepted the wall clock")
 }
 
-// ahead is how far the records of a partition are ahead of this engine's
-// clock, because they were written by another clock. Time stands still in the
-// partition until the clock has caught up, or somebody has accepted the clock:
-// then it goes on from where the records are.
+// ahead returns how far the partition's records, written under another clock, are
+// ahead of this engine's clock. Time is frozen in the partition until the clock
+// catches up or an administrator accepts it. It then continues from the time of the
+// records.
 func (p *partition) ahead() time.Duration {
 	return time.Duration(p.floor-p.lead.Load()-p.o.clock.now()) * time.Millisecond
 }
@@ -207,22 +207,22 @@ func (p *partition) ahead() time.Duration {
 // now is logical time in the partition.
 func (p *partition) now() int64 { return max(p.o.clock.now()+p.lead.Load(), p.floor) }
 
-// holds says whether no timer of the partition may fire.
+// holds reports whether the partition's timers are held.
 func (p *partition) holds() bool { return p.o.clock.holds() || p.ahead() > maxDrift }
 
-// accept lets time go on from where the records are.
+// accept resumes time from the partition's newest record.
 func (p *partition) accept() {
 	if by := p.ahead(); by > 0 {
 		p.lead.Add(by.Milliseconds())
 	}
 	p.due.poke()
-	p.dates.poke()
+	p.calendarDue.poke()
 }
 
-// HeldFor says for people why no timer of a run fires, as far as its partition is
-// held here; empty when timers do.
+// HeldFor returns a human-readable reason why a run's timers are held. It returns ""
+// if they are not, or if another engine owns the partition.
 func (o *Owner) HeldFor(run string) string {
-	p, err := o.of(record.Run, run)
+	p, err := o.partitionFor(record.Run, run)
 	if err != nil {
 		return ""
 	}
@@ -235,7 +235,8 @@ func (o *Owner) HeldFor(run string) string {
 	return ""
 }
 
-// ClockHeld says for people why no timers fire; empty when they do.
+// ClockHeld returns a human-readable reason why timers are held, or "" if they are
+// not.
 func (o *Owner) ClockHeld() string {
 	if why := o.clock.reason(); why != "" {
 		return why
@@ -255,17 +256,17 @@ func (o *Owner) ClockHeld() string {
 	return fmt.Sprintf("the records of %d partitions, %d for example, are by up to %v ahead of this engine's clock; their timers are held until it has caught up, or an administrator says that it is right: penstock admin clock accept", n, of, most.Round(time.Second))
 }
 
-// timersHeld tells subscribers that no timers fire, or without a reason nobody
-// that they go on. While a clock was wrong the server may have dropped tasks
-// because of their age.
+// timersHeld notifies subscribers that timers are held. An empty reason means that
+// they resumed, which is not announced. Both request a task recheck, because the
+// server may have expired tasks while a clock was wrong.
 func (o *Owner) timersHeld(why string) {
-	o.doubt()
+	o.requestTaskRecheck()
 	if why != "" {
 		o.alarm(events.ClockStepped, why)
 	}
 }
 
-// AcceptClock lets timers go on: the wall clock is right as it is.
+// AcceptClock declares the wall clock correct and resumes timers.
 func (o *Owner) AcceptClock() {
 	o.clock.accept()
 	for p := range o.held {
@@ -273,8 +274,9 @@ func (o *Owner) AcceptClock() {
 	}
 }
 
-// tellClock tells of partitions that were taken with records ahead of the clock.
-func (t *taking) tellClock() {
+// reportRecordsAhead raises an alarm if a newly taken partition has records ahead of
+// the clock.
+func (t *takeover) reportRecordsAhead() {
 	for _, p := range t.parts {
 		if p.ahead() > maxDrift {
 			why := t.o.ClockHeld()

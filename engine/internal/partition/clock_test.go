@@ -8,29 +8,29 @@ import (
 	"time"
 )
 
-// times are the clocks of a machine, in the hands of a test.
-type times struct {
+// fakeClocks simulates the clocks of a machine.
+type fakeClocks struct {
 	mu           sync.Mutex
 	wall         time.Time
 	mono, asleep time.Duration
 	told         []string
 }
 
-func newTimes() *times { return &times{wall: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)} }
+func newTimes() *fakeClocks { return &fakeClocks{wall: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)} }
 
-// pass lets time pass; step moves the wall clock only; suspend is what a
-// closed lid does.
-func (x *times) pass(d time.Duration)    { x.change(d, d, 0) }
-func (x *times) step(d time.Duration)    { x.change(d, 0, 0) }
-func (x *times) suspend(d time.Duration) { x.change(d, 0, d) }
+// pass advances time, step moves only the wall clock, and suspend simulates a system
+// suspend.
+func (x *fakeClocks) pass(d time.Duration)    { x.change(d, d, 0) }
+func (x *fakeClocks) step(d time.Duration)    { x.change(d, 0, 0) }
+func (x *fakeClocks) suspend(d time.Duration) { x.change(d, 0, d) }
 
-func (x *times) change(wall, mono, asleep time.Duration) {
+func (x *fakeClocks) change(wall, mono, asleep time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.wall, x.mono, x.asleep = x.wall.Add(wall), x.mono+mono, x.asleep+asleep
 }
 
-func (x *times) options() Options {
+func (x *fakeClocks) options() Options {
 	get := func(f func()) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
@@ -43,25 +43,25 @@ func (x *times) options() Options {
 			Asleep: func() (d time.Duration) { get(func() { d = x.asleep }); return }}}
 }
 
-func (x *times) tell(why string) {
+func (x *fakeClocks) tell(why string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.told = append(x.told, why)
 }
 
-// realTime are options with the wall clock of this machine.
-func (x *times) realTime() Options {
+// realTime returns options that use the real wall clock.
+func (x *fakeClocks) realTime() Options {
 	o, begin := x.options(), time.Now()
 	o.Clock.Wall, o.Clock.Mono = time.Now, func() time.Duration { return time.Since(begin) }
 	return o
 }
 
-// after gives logical time since the beginning.
+// after returns the logical time elapsed since begin.
 func after(c *clock, begin int64) time.Duration {
 	return time.Duration(c.now()-begin) * time.Millisecond
 }
 
-func TestTimeFollowsAWallClockThatIsSetALittle(t *testing.T) {
+func TestClock_FollowsSmallAdjustments(t *testing.T) {
 	x := newTimes()
 	c := newClock(x.options(), x.tell)
 	begin := c.now()
@@ -83,7 +83,7 @@ func TestTimeFollowsAWallClockThatIsSetALittle(t *testing.T) {
 	}
 }
 
-func TestAStepOfTheWallClockHoldsTimersUntilItAgreesAgain(t *testing.T) {
+func TestClock_StepHoldsTimersUntilCorrected(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
 		x := newTimes()
 		c := newClock(x.options(), x.tell)
@@ -110,7 +110,7 @@ func TestAStepOfTheWallClockHoldsTimersUntilItAgreesAgain(t *testing.T) {
 	}
 }
 
-func TestAStepThatIsAcceptedIsBelieved(t *testing.T) {
+func TestClock_AcceptedStepIsTrusted(t *testing.T) {
 	x := newTimes()
 	c := newClock(x.options(), x.tell)
 	begin := c.now()
@@ -129,9 +129,9 @@ func TestAStepThatIsAcceptedIsBelieved(t *testing.T) {
 	}
 }
 
-// Of two clocks that differ at the start the NATS server's counts, and timers
-// wait until the other one agrees.
-func TestAClockThatDiffersFromTheServersIsNotBelieved(t *testing.T) {
+// If the clocks differ at startup, the NATS server's is used and timers are held until
+// the local clock agrees.
+func TestClock_SkewFromServerIsNotTrusted(t *testing.T) {
 	for _, by := range []time.Duration{72 * time.Hour, -72 * time.Hour} {
 		x := newTimes()
 		right := x.wall.UnixMilli()
@@ -140,8 +140,8 @@ func TestAClockThatDiffersFromTheServersIsNotBelieved(t *testing.T) {
 		o.Clock.Skew = -by
 		c := newClock(o, x.tell)
 		x.pass(time.Minute)
-		if got := after(c, right); got != time.Minute || c.onWall() != right+60_000 {
-			t.Errorf("%v: time is %v, and %v on the wall", by, got, time.Duration(c.onWall()-right)*time.Millisecond)
+		if got := after(c, right); got != time.Minute || c.wallTime() != right+60_000 {
+			t.Errorf("%v: time is %v, and %v on the wall", by, got, time.Duration(c.wallTime()-right)*time.Millisecond)
 		}
 		if why := c.reason(); !strings.Contains(why, "72h0m0s "+map[bool]string{true: "ahead of", false: "behind"}[by > 0]) || !strings.Contains(why, "NATS server") {
 			t.Errorf("%v: %q", by, why)
@@ -159,23 +159,23 @@ func TestAClockThatDiffersFromTheServersIsNotBelieved(t *testing.T) {
 	}
 }
 
-// Calendars go by the wall clock also when logical time stays ahead of it.
-func TestTheTimeOnTheWallGoesBackWithAClockThatWasAhead(t *testing.T) {
+// Calendars use the wall clock even when logical time stays ahead of it.
+func TestClock_WallTimeMovesBackAfterCorrection(t *testing.T) {
 	x := newTimes()
-	x.step(480 * time.Hour) // before NTP, and nobody knows
+	x.step(480 * time.Hour) // wrong before NTP syncs, and undetected
 	c := newClock(x.options(), x.tell)
 	c.now()
 	x.step(-480 * time.Hour)
-	if got := c.onWall(); got != x.wall.UnixMilli() || c.reason() == "" {
+	if got := c.wallTime(); got != x.wall.UnixMilli() || c.reason() == "" {
 		t.Errorf("after it was set right: %v, %q", time.UnixMilli(got).UTC(), c.reason())
 	}
 	c.accept()
 	x.pass(time.Hour)
-	if got, logical := c.onWall(), c.now(); got != x.wall.UnixMilli() || logical-got != (480*time.Hour).Milliseconds() {
+	if got, logical := c.wallTime(), c.now(); got != x.wall.UnixMilli() || logical-got != (480*time.Hour).Milliseconds() {
 		t.Errorf("after it was accepted: %v on the wall, %v ahead", time.UnixMilli(got).UTC(), time.Duration(logical-got)*time.Millisecond)
 	}
-	x.step(2 * time.Hour) // a clock that jumps ahead opens nothing either
-	if got := c.onWall(); got != x.wall.Add(-2*time.Hour).UnixMilli() {
+	x.step(2 * time.Hour) // a forward jump does not open a window either
+	if got := c.wallTime(); got != x.wall.Add(-2*time.Hour).UnixMilli() {
 		t.Errorf("after a step ahead: %v", time.UnixMilli(got).UTC())
 	}
 }
@@ -199,7 +199,7 @@ func TestAfterASuspendTimersWaitAMinute(t *testing.T) {
 	if got := after(c, begin); got != 9*time.Hour+time.Minute || c.reason() != "" {
 		t.Errorf("after it: %v, %q", got, c.reason())
 	}
-	// what was slept once explains no later step
+	// An earlier suspend does not explain a later step.
 	x.step(8 * time.Hour)
 	c.now()
 	x.pass(time.Hour)
@@ -208,7 +208,7 @@ func TestAfterASuspendTimersWaitAMinute(t *testing.T) {
 	}
 }
 
-func TestAStepBehindAStepIsAnother(t *testing.T) {
+func TestClock_SecondStepIsDetected(t *testing.T) {
 	x := newTimes()
 	c := newClock(x.options(), x.tell)
 	x.suspend(time.Hour)
@@ -221,14 +221,14 @@ func TestAStepBehindAStepIsAnother(t *testing.T) {
 	}
 }
 
-func TestTheMachineTellsHowLongItWasSuspended(t *testing.T) {
+func TestSuspendedReadsSystemClocks(t *testing.T) {
 	if d := suspended(); d < 0 || d > 10*365*24*time.Hour {
 		t.Errorf("%v", d)
 	}
 }
 
-// A deadline that has come while the clock is held waits.
-func TestNoDeadlineComesWhileTheClockIsHeld(t *testing.T) {
+// A due deadline does not fire while timers are held.
+func TestDeadlines_DoNotFireWhileHeld(t *testing.T) {
 	x := newTimes()
 	c := newClock(x.options(), x.tell)
 	d := newDeadlines()

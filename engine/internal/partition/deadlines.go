@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// deadlines knows the next deadline of each aggregate: a heap of slots, which
-// stay where they are. A deadline takes about 40 bytes.
+// deadlines tracks the next deadline of each aggregate, as a heap of indexes into
+// stable slots. A deadline takes about 40 bytes.
 type deadlines struct {
 	mu     sync.Mutex
 	ids    compact.IDs
@@ -20,14 +20,14 @@ type deadlines struct {
 	free   []uint32 // slots without a deadline
 	heap   []uint32 // slots, so that none is due before its parent at (i-1)/2
 	where  *compact.Table
-	alarm  int64         // until when wait sleeps
-	change chan struct{} // there is an earlier one
+	alarm  int64         // when wait will next wake up
+	change chan struct{} // signals an earlier deadline
 }
 
 type due struct {
-	at    int64
-	place uint32 // in heap
-	id    compact.ID
+	at        int64
+	heapIndex uint32 // in heap
+	id        compact.ID
 }
 
 const never = math.MaxInt64
@@ -38,7 +38,8 @@ func newDeadlines() *deadlines {
 	return d
 }
 
-// id is what an aggregate is known by here: nearly all that have deadlines are runs.
+// id returns the compact ID of an aggregate. It is optimized for runs, which have
+// nearly all deadlines.
 func (d *deadlines) id(k key) compact.ID {
 	if id, ok := compact.Pack(k.id); ok && k.agg == record.Run {
 		return id
@@ -68,7 +69,7 @@ func (d *deadlines) set(k key, at int64) {
 		d.remove(slot)
 	case known:
 		d.slots[slot].at = at
-		d.settle(int(d.slots[slot].place))
+		d.fixHeap(int(d.slots[slot].heapIndex))
 	case at != 0:
 		d.add(id, at)
 	}
@@ -85,8 +86,8 @@ func (d *deadlines) earliest() int64 {
 	return d.slots[d.heap[0]].at
 }
 
-// take gives and removes the earliest deadline if it has come by now. Else it
-// gives what is to be waited for: never, when there is none.
+// take removes and returns the earliest deadline if it is due. Otherwise it returns
+// the time to wait for, which is never if there are no deadlines.
 func (d *deadlines) take(now int64) (k key, at int64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,7 +101,7 @@ func (d *deadlines) take(now int64) (k key, at int64, ok bool) {
 	return k, at, true
 }
 
-// poke has wait look again.
+// poke wakes wait so that it checks again.
 func (d *deadlines) poke() {
 	select {
 	case d.change <- struct{}{}:
@@ -108,17 +109,19 @@ func (d *deadlines) poke() {
 	}
 }
 
-// pace is the time by which deadlines come. While it holds none does.
-type pace interface {
+// timeSource is the clock that deadlines are compared with. No deadline fires while
+// holds returns true.
+type timeSource interface {
 	now() int64
 	holds() bool
 }
 
-// heldPoll is how often a deadline that has come is looked at while it is held.
-const heldPoll = time.Second
+// heldPollInterval is how often a due deadline is rechecked while timers are held.
+const heldPollInterval = time.Second
 
-// wait gives the next deadline when it has come; false when ctx ended.
-func (d *deadlines) wait(ctx context.Context, c pace) (key, int64, bool) {
+// wait blocks until the next deadline is due and returns it. It returns false when ctx
+// ends.
+func (d *deadlines) wait(ctx context.Context, c timeSource) (key, int64, bool) {
 	for {
 		now := c.now()
 		until, held := now, c.holds()
@@ -129,11 +132,11 @@ func (d *deadlines) wait(ctx context.Context, c pace) (key, int64, bool) {
 		if ok {
 			return k, at, true
 		}
-		var due <-chan time.Time // without a deadline only another one wakes this up
+		var due <-chan time.Time // nil without a deadline, so only a change wakes the loop
 		if at != never {
 			sleep := time.Duration(min(at-now, time.Minute.Milliseconds())) * time.Millisecond
 			if held {
-				sleep = max(sleep, heldPoll)
+				sleep = max(sleep, heldPollInterval)
 			}
 			due = time.After(sleep)
 		}
@@ -158,25 +161,25 @@ func (d *deadlines) add(id compact.ID, at int64) {
 	d.where.Add(slot)
 	d.heap = append(d.heap, 0)
 	d.put(slot, len(d.heap)-1)
-	d.settle(len(d.heap) - 1)
+	d.fixHeap(len(d.heap) - 1)
 }
 
 func (d *deadlines) remove(slot uint32) {
 	d.where.Delete(d.slots[slot].id)
 	d.free = append(d.free, slot)
-	hole, last := int(d.slots[slot].place), len(d.heap)-1
+	hole, last := int(d.slots[slot].heapIndex), len(d.heap)-1
 	moved := d.heap[last]
 	d.heap = d.heap[:last]
 	if hole < last {
 		d.put(moved, hole)
-		d.settle(hole)
+		d.fixHeap(hole)
 	}
 }
 
-func (d *deadlines) put(slot uint32, i int) { d.heap[i], d.slots[slot].place = slot, uint32(i) }
+func (d *deadlines) put(slot uint32, i int) { d.heap[i], d.slots[slot].heapIndex = slot, uint32(i) }
 
-// settle moves what stands at i to where it belongs.
-func (d *deadlines) settle(i int) {
+// fixHeap restores heap order after the element at i has changed.
+func (d *deadlines) fixHeap(i int) {
 	slot := d.heap[i]
 	at := d.slots[slot].at
 	for i > 0 && at < d.slots[d.heap[(i-1)/2]].at {

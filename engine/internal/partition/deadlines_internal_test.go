@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// earliest is what a plain map of deadlines says.
+// earliest returns the earliest deadline in the reference map.
 func earliest(m map[key]int64) int64 {
 	at := int64(never)
 	for _, t := range m {
@@ -68,9 +68,8 @@ func TestTheEarliestDeadlineComesFirst(t *testing.T) {
 	})
 }
 
-// TestAnEarlierDeadlineIsNotWaitedPast sets one while another one, an hour
-// ahead, is waited for.
-func TestAnEarlierDeadlineIsNotWaitedPast(t *testing.T) {
+// Sets an earlier deadline while wait is sleeping until one an hour ahead.
+func TestDeadlines_EarlierDeadlineWakesWait(t *testing.T) {
 	c := newClock(newTimes().realTime(), func(string) {})
 	d := newDeadlines()
 	late, soon := key{record.Run, record.Derive("late")}, key{record.Run, record.Derive("soon")}
@@ -95,7 +94,7 @@ func TestADeadlineTakesLittleMemory(t *testing.T) {
 	const n, most = 200_000, 60
 	heap := func() int64 {
 		runtime.GC()
-		runtime.GC() // what a finalizer has held
+		runtime.GC() // collect objects that finalizers kept alive
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)

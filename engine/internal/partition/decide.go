@@ -16,24 +16,23 @@ import (
 	"github.com/penstock-cd/penstock/events/wire"
 )
 
-// decide lets the core decide, and has the record stored and carried out. It
-// reports whether there is one that has to be waited for; the job is answered
-// otherwise.
+// decide runs a command through the core and appends the resulting record. It reports
+// whether an append is in flight; if not, the job has received its response.
 func (p *partition) decide(k key, q *queue, j *job) (waits bool) {
 	r, next, answer, err := p.step(k, q, j.in)
-	if poison := new(panicked); errors.As(err, &poison) && j.in.Kind == record.InEvent && j.in.Bad == "" {
-		// it must not keep the events after it from being read
+	if poison := new(panicError); errors.As(err, &poison) && j.in.Kind == record.InEvent && j.in.Bad == "" {
+		// A bad event must not block the events after it.
 		j.in.Event, j.in.Bad = nil, err.Error()
 		r, next, answer, err = p.step(k, q, j.in)
 	}
 	if err != nil {
-		j.reply(refused(err))
+		j.reply(errorAnswer(err))
 		return false
 	}
 	if r == nil {
-		if j.in.Kind == record.InTimer { // the deadline was taken from the heap, and another one may stand
+		if j.in.Kind == record.InTimer { // the deadline was removed from the heap, and a later one may be pending
 			if s, ok := q.state.(summarized); ok {
-				p.follow(k, s.Summary(), q.state)
+				p.watchAndDeliver(k, s.Summary(), q.state)
 			}
 		}
 		j.reply(answer)
@@ -49,20 +48,21 @@ func (p *partition) decide(k key, q *queue, j *job) (waits bool) {
 	return true
 }
 
-// notStored is the answer when a record could not be stored.
-func (p *partition) notStored(err error) events.Answer {
+// handleStoreError returns the response for a record that could not be stored, and
+// drops the partition if it was taken over.
+func (p *partition) handleStoreError(err error) events.Answer {
 	switch {
 	case errors.Is(err, errTaken):
-		p.o.lost(p, err)
+		p.o.dropLost(p, err)
 	case errors.Is(err, journal.ErrFull):
 		err = p.o.full(err)
 	case errors.Is(err, journal.ErrTooLarge):
 		err = fmt.Errorf("the command is too large to be recorded: %w", err)
 	}
-	return refused(err)
+	return errorAnswer(err)
 }
 
-// full says for people why nothing was stored.
+// full returns a human-readable error for a full store.
 func (o *Owner) full(err error) error {
 	if o.o.Full != nil {
 		if why := o.o.Full(); why != nil {
@@ -72,7 +72,7 @@ func (o *Owner) full(err error) error {
 	return &fullError{err}
 }
 
-// fullError says for people that nothing was stored.
+// fullError reports that nothing was stored because the store is full.
 type fullError struct{ why error }
 
 func (e *fullError) Error() string {
@@ -80,23 +80,23 @@ func (e *fullError) Error() string {
 }
 func (e *fullError) Unwrap() error { return journal.ErrFull }
 
-// panicked is a command that the core cannot take.
-type panicked struct{ what string }
+// panicError reports that the core panicked on a command.
+type panicError struct{ what string }
 
-func (e *panicked) Error() string { return e.what }
+func (e *panicError) Error() string { return e.what }
 
-// step asks the core. r is nil when there is nothing to store. A command that
-// the core cannot take must stop nobody else: its panic is an error.
+// step calls the core. r is nil if there is nothing to store. A panic becomes an
+// error, so that one bad command does not affect others.
 func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, next any, answer events.Answer, err error) {
 	defer func() {
 		if x := recover(); x != nil {
 			p.o.o.Log.Error("the core failed on a command", "aggregate", k.agg, "id", k.id, "input", in.Kind, "panic", x, "stack", string(debug.Stack()))
-			r, next, err = nil, nil, &panicked{fmt.Sprintf("the engine cannot take %s for %s %s: %v", in.Kind, k.agg, k.id, x)}
+			r, next, err = nil, nil, &panicError{fmt.Sprintf("the engine cannot take %s for %s %s: %v", in.Kind, k.agg, k.id, x)}
 		}
 	}()
 	o, now := p.o, p.now()
 	r = &record.Record{Aggregate: k.agg, ID: k.id, V: q.v + 1, Prev: q.head, T: now, Engine: o.o.Instance, Core: run.CoreVersion, In: in}
-	if wall := o.clock.onWall(); onCalendar(k.agg) && now-wall > maxDrift.Milliseconds() {
+	if wall := o.clock.wallTime(); onCalendar(k.agg) && now-wall > maxDrift.Milliseconds() {
 		r.In.Clock = wall
 	}
 	var ans record.Answer
@@ -120,10 +120,10 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 			}
 		}
 		if in.Start != nil && prev == nil && o.o.Index != nil {
-			r.In.Start.Running, r.In.Start.Beside = o.running(d, in.Start.Parent)
+			r.In.Start.Running, r.In.Start.Beside = o.deployedSources(d, in.Start.Parent)
 		}
 		if in.Kind == record.InRetry && prev != nil && o.o.Index != nil {
-			r.In.Live = o.live(d)
+			r.In.Live = o.liveDeployments(d)
 		}
 		if o.o.Versions != nil {
 			o.addVersions(d, prev, &r.In)
@@ -132,7 +132,7 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 			r.T = max(now, prev.Now)
 		}
 		if prev != nil && in.Kind == record.InTimer {
-			r.In.Workers = o.serving(prev.NotTaken(r.T))
+			r.In.Workers = o.countWorkers(prev.NotTaken(r.T))
 		}
 		t := run.Step(d, prev, r.V, r.In, r.T)
 		r.Catalog = d.Now.Digest
@@ -163,7 +163,7 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 	return r, next, answer, err
 }
 
-// encode gives the JSON of a state.
+// encode returns the JSON encoding of a state.
 func encode(state any) ([]byte, error) {
 	if a, ok := state.(wire.Appender); ok {
 		return a.AppendJSON(make([]byte, 0, 2048))
@@ -171,10 +171,9 @@ func encode(state any) ([]byte, error) {
 	return json.Marshal(state)
 }
 
-// running gives what runs in the environments that a workflow, and the run that
-// starts it, deploy to, and what was deployed there beside it of other
-// repositories.
-func (o *Owner) running(d run.Definitions, parent *record.Parent) (found map[string]record.Source, beside map[string][]record.Source) {
+// deployedSources returns the source deployed in each environment that a workflow or
+// its parent run deploys to, and the sources deployed there from other repositories.
+func (o *Owner) deployedSources(d run.Definitions, parent *record.Parent) (found map[string]record.Source, beside map[string][]record.Source) {
 	found, beside = map[string]record.Source{}, map[string][]record.Source{}
 	names := run.Enters(d.Workflow, d.Now)
 	if parent != nil {
@@ -191,7 +190,7 @@ func (o *Owner) running(d run.Definitions, parent *record.Parent) (found map[str
 		}
 		for _, s := range o.o.Index.Sources(name) {
 			known := func(k record.Source) bool { return run.SameRepository(k.Repository, s.Repository) }
-			if !known(dep.Source) && !slices.ContainsFunc(beside[name], known) && len(beside[name]) < maxBeside {
+			if !known(dep.Source) && !slices.ContainsFunc(beside[name], known) && len(beside[name]) < maxOtherRepositories {
 				beside[name] = append(beside[name], s)
 			}
 		}
@@ -199,11 +198,12 @@ func (o *Owner) running(d run.Definitions, parent *record.Parent) (found map[str
 	return found, beside
 }
 
-// maxBeside is how many other repositories are told of an environment.
-const maxBeside = 20
+// maxOtherRepositories limits how many other repositories are listed per environment.
+const maxOtherRepositories = 20
 
-// live gives what is deployed in the environments that a workflow deploys to.
-func (o *Owner) live(d run.Definitions) map[string]*record.Deployment {
+// liveDeployments returns the current deployments of the environments that a workflow
+// deploys to.
+func (o *Owner) liveDeployments(d run.Definitions) map[string]*record.Deployment {
 	found := map[string]*record.Deployment{}
 	for _, name := range run.Enters(d.Workflow, d.Now) {
 		if dep := o.o.Index.Deployed(name); dep != nil {
@@ -230,8 +230,9 @@ func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input
 	}
 }
 
-// serving tells how many live workers take the tasks that nobody took in time.
-func (o *Owner) serving(late [][2]string) map[string]int {
+// countWorkers returns the number of live workers for each pool and kind whose tasks
+// were not picked up in time.
+func (o *Owner) countWorkers(late [][2]string) map[string]int {
 	if len(late) == 0 || o.o.Workers == nil {
 		return nil
 	}
@@ -244,13 +245,13 @@ func (o *Owner) serving(late [][2]string) map[string]int {
 	return found
 }
 
-// trace tells, at the level of debugging, how far a record has come. Tests
-// kill the engine at these points.
+// trace logs a record's progress at debug level. Tests kill the engine at these
+// points.
 func (o *Owner) trace(what string, k key, v int64) {
 	o.o.Log.LogAttrs(o.ctx, slog.LevelDebug, what, slog.String("aggregate", k.agg), slog.String("id", k.id), slog.Int64("record", v))
 }
 
-// definitions finds what a run is decided by: prev is nil for a start.
+// definitions returns the definitions that apply to a run. prev is nil for a new run.
 func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, error) {
 	now := o.o.Catalogs.Current()
 	pinned, name := now, ""

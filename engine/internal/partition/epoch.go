@@ -9,14 +9,14 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// Epoch is how a stopped partition goes on, once somebody has confirmed what
-// was lost.
+// Epoch describes how a stopped partition resumes after an administrator has confirmed
+// the loss.
 type Epoch struct {
 	Partition  int
-	Stopped    string       // why it was
-	Known      Checkpoint   // what was known of it
-	Newest     Mark         // the newest record that there is, behind which it goes on
-	Unreadable []Unreadable // aggregates for which nothing more can be done
+	Stopped    string       // why the partition was stopped
+	Known      Checkpoint   // its last checkpoint
+	Newest     Mark         // the newest surviving record, after which it continues
+	Unreadable []Unreadable // aggregates that cannot be recovered
 }
 
 // Unreadable is the last record of an aggregate that cannot be read.
@@ -26,10 +26,9 @@ type Unreadable struct {
 	Why     string
 }
 
-// NewEpoch lets a stopped partition go on from what there is of its record.
-// confirm is told of it before anything goes on, to have it recorded; when it
-// gives an error, the partition stays stopped. So it does when it was not
-// stopped for a loss, but since a newer version of Penstock has written it.
+// NewEpoch resumes a stopped partition from its surviving records. It first calls
+// confirm, so that the caller can record the epoch. The partition stays stopped if
+// confirm fails, or if it was stopped because a newer version of Penstock wrote to it.
 func (o *Owner) NewEpoch(ctx context.Context, vp int, confirm func(Epoch) error) error {
 	p := o.parts[vp].Load()
 	switch begins := o.Stopped()[vp] != nil; {
@@ -38,25 +37,25 @@ func (o *Owner) NewEpoch(ctx context.Context, vp int, confirm func(Epoch) error)
 	case p == nil:
 		return fmt.Errorf("partition %d: %w", vp, ErrNotOwner)
 	}
-	why := p.refusing()
+	why := p.stopReason()
 	if !errors.Is(why, ErrStopped) {
 		return fmt.Errorf("partition %d is not stopped; there is nothing to confirm", vp)
 	}
-	o.resume(vp, why)
-	defer o.resume(vp, nil)
+	o.setResuming(vp, why)
+	defer o.setResuming(vp, nil)
 	if err := o.Release(ctx, []int{vp}); err != nil {
 		o.o.Log.Warn("could not release a stopped partition cleanly", "partition", vp, "error", err)
 	}
-	err := o.begin(ctx, vp, &Epoch{Partition: vp, Stopped: why.Error()}, confirm)
-	if err != nil { // it is stopped again, for what is the case
+	err := o.takeWithEpoch(ctx, vp, &Epoch{Partition: vp, Stopped: why.Error()}, confirm)
+	if err != nil { // taking it again stops it with the current reason
 		return errors.Join(err, o.Take(ctx, []int{vp}))
 	}
 	return nil
 }
 
-// resume notes that a new epoch of a partition begins, or, without a reason for
-// which it is stopped, that it has begun or not. Until then it is stopped.
-func (o *Owner) resume(vp int, why error) {
+// setResuming keeps a partition listed as stopped while its new epoch starts. A nil
+// reason clears the entry once the attempt has finished.
+func (o *Owner) setResuming(vp int, why error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if why == nil {
@@ -69,25 +68,25 @@ func (o *Owner) resume(vp int, why error) {
 	o.resuming[vp] = why
 }
 
-// begin takes a partition as it is.
-func (o *Owner) begin(ctx context.Context, vp int, epoch *Epoch, confirm func(Epoch) error) error {
+// takeWithEpoch takes a partition, accepting its records as they are.
+func (o *Owner) takeWithEpoch(ctx context.Context, vp int, epoch *Epoch, confirm func(Epoch) error) error {
 	t, err := o.claim(ctx, []int{vp})
 	if err != nil {
 		return err
 	}
 	t.epoch, t.confirm = epoch, confirm
 	if err := t.take(ctx); err != nil {
-		t.giveUp()
+		t.abort()
 		return err
 	}
-	t.hold()
+	t.activate()
 	return nil
 }
 
-// begins has the beginning of an epoch recorded.
-func (t *taking) begins() error {
+// confirmEpoch fills in the epoch and passes it to the confirm callback.
+func (t *takeover) confirmEpoch() error {
 	vp := t.epoch.Partition
-	if err := t.bad[vp]; newer(err) {
+	if err := t.bad[vp]; isNewerFormat(err) {
 		return fmt.Errorf("partition %d has lost nothing: %w", vp, err)
 	}
 	delete(t.bad, vp) // its checkpoint is replaced
@@ -95,8 +94,9 @@ func (t *taking) begins() error {
 	return t.confirm(*t.epoch)
 }
 
-// newer reports whether a record is of a newer version of Penstock.
-func newer(err error) bool {
+// isNewerFormat reports whether err means that a newer version of Penstock wrote the
+// record.
+func isNewerFormat(err error) bool {
 	_, unknown := errors.AsType[*record.FormatError](err)
 	return unknown || errors.Is(err, env.ErrUnknown)
 }

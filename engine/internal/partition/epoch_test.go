@@ -16,7 +16,7 @@ func cancelOf() record.Input {
 	return record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}}
 }
 
-func TestAConfirmedLossLetsThePartitionGoOnForGood(t *testing.T) {
+func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")
@@ -54,13 +54,13 @@ func TestAConfirmedLossLetsThePartitionGoOnForGood(t *testing.T) {
 	}
 }
 
-func TestAHoleThatWasConfirmedIsNotFoundAgain(t *testing.T) {
+func TestNewEpoch_ConfirmedGapIsNotReportedAgain(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")
 	a.take(t, all()...)
 	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-	meddle(t, m, "r1", func(f map[string]any) { f["v"] = 9 })
+	appendModified(t, m, "r1", func(f map[string]any) { f["v"] = 9 })
 	b := g.join("b")
 	b.take(t, all()...)
 	b.wantStopped(t, "r1", "version 9 does not follow version 1")
@@ -74,12 +74,12 @@ func TestAHoleThatWasConfirmedIsNotFoundAgain(t *testing.T) {
 	}
 }
 
-func TestARunWhoseRecordIsUnreadableIsClosedAndItsNeighboursGoOn(t *testing.T) {
+func TestNewEpoch_ClosesUnreadableRunAndOthersContinue(t *testing.T) {
 	m := memory.New()
 	g := newGroup(t, m)
 	a := g.join("a")
 	a.take(t, all()...)
-	neighbour := sharing("r1")
+	neighbour := idInSamePartition("r1")
 	a.Do(t.Context(), record.Run, neighbour, startOf(neighbour))
 	put(t, m, "r1", []byte("{"))
 	b := g.join("b")
@@ -105,7 +105,7 @@ func TestARunWhoseRecordIsUnreadableIsClosedAndItsNeighboursGoOn(t *testing.T) {
 	}
 }
 
-func TestWhatANewerVersionHasWrittenIsNoLossToConfirm(t *testing.T) {
+func TestNewEpoch_RejectsNewerFormat(t *testing.T) {
 	for name, change := range map[string]func(map[string]any){
 		"a newer form": func(f map[string]any) { f["f"] = record.FormatVersion + 1 },
 		"an unknown aggregate": func(f map[string]any) {
@@ -119,7 +119,7 @@ func TestWhatANewerVersionHasWrittenIsNoLossToConfirm(t *testing.T) {
 			a := g.join("a")
 			a.take(t, all()...)
 			a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-			meddle(t, m, "r1", change)
+			appendModified(t, m, "r1", change)
 			b := g.join("b")
 			b.take(t, all()...)
 			err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(partition.Epoch) error {

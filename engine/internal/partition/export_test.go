@@ -6,10 +6,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Reassure is what an owner does that has stood still.
-func (o *Owner) Reassure() { o.reassure() }
+// Reassure runs the ownership check that follows a process pause.
+func (o *Owner) Reassure() { o.verifyOwnership() }
 
-// Newest is the newest record of a partition that is known as stored.
+// Newest returns the newest record of a partition known to be stored.
 func (o *Owner) Newest(vp int) Mark { return o.parts[vp].Load().out.last() }
 
 // Start takes all partitions over.

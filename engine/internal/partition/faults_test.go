@@ -19,28 +19,28 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// meddled is a journal whose calls a test may get in the way of.
-type meddled struct {
+// hookedJournal is a journal whose calls a test can intercept.
+type hookedJournal struct {
 	journal.Journal
-	own  func(vps []int) // also before the partition is owned again
+	own  func(vps []int) // also called before ownership is renewed
 	last func(subject string) error
 }
 
-func (w *meddled) Own(ctx context.Context, vps []int, who []byte) error {
+func (w *hookedJournal) Own(ctx context.Context, vps []int, who []byte) error {
 	if w.own != nil {
 		w.own(vps)
 	}
 	return w.Journal.Own(ctx, vps, who)
 }
 
-func (w *meddled) Renew(ctx context.Context, vp int, expect uint64, who []byte) error {
+func (w *hookedJournal) Renew(ctx context.Context, vp int, expect uint64, who []byte) error {
 	if w.own != nil {
 		w.own([]int{vp})
 	}
 	return w.Journal.Renew(ctx, vp, expect, who)
 }
 
-func (w *meddled) Last(ctx context.Context, subject string) (journal.Entry, error) {
+func (w *hookedJournal) Last(ctx context.Context, subject string) (journal.Entry, error) {
 	if w.last != nil {
 		if err := w.last(subject); err != nil {
 			return journal.Entry{}, err
@@ -49,14 +49,14 @@ func (w *meddled) Last(ctx context.Context, subject string) (journal.Entry, erro
 	return w.Journal.Last(ctx, subject)
 }
 
-// unreliable is a store of definitions that sometimes does not answer for old ones.
-type unreliable struct {
+// flakyCatalogs is a definition store whose lookups by digest can fail.
+type flakyCatalogs struct {
 	old, now atomic.Pointer[workflows.Catalog]
 	fails    atomic.Bool
 }
 
-func (c *unreliable) Current() *workflows.Catalog { return c.now.Load() }
-func (c *unreliable) ByDigest(string) (*workflows.Catalog, error) {
+func (c *flakyCatalogs) Current() *workflows.Catalog { return c.now.Load() }
+func (c *flakyCatalogs) ByDigest(string) (*workflows.Catalog, error) {
 	if c.fails.Load() {
 		return nil, errors.New("the store does not answer")
 	}
@@ -80,8 +80,8 @@ func compile(t testing.TB, text string) *workflows.Catalog {
 	return set.Catalog()
 }
 
-func newUnreliable(t *testing.T) *unreliable {
-	c := &unreliable{}
+func newUnreliable(t *testing.T) *flakyCatalogs {
+	c := &flakyCatalogs{}
 	c.old.Store(compile(t, definitions))
 	c.now.Store(c.old.Load())
 	return c
@@ -92,8 +92,8 @@ func startOn(t *testing.T, j journal.Journal, c partition.Catalogs, wall func() 
 	return startWith(t, partition.Options{Journal: j, Catalogs: c, Instance: "e", Beat: time.Second, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}})
 }
 
-// sharing gives a run id in the partition of another one.
-func sharing(id string) string {
+// idInSamePartition returns another run ID in the same partition as id.
+func idInSamePartition(id string) string {
 	for i := 0; ; i++ {
 		if other := fmt.Sprintf("x%d", i); events.Partition(record.Run, other) == events.Partition(record.Run, id) {
 			return other
@@ -112,9 +112,9 @@ func unknownOnce(m *memory.Store, id string, fault memory.Fault) {
 	})
 }
 
-func TestALostAnswerDisturbsNoOtherRunOfThePartition(t *testing.T) {
+func TestLostAckDoesNotAffectOtherRuns(t *testing.T) {
 	m := memory.New()
-	w := &meddled{Journal: m.Open()}
+	w := &hookedJournal{Journal: m.Open()}
 	f := startOn(t, w, catalogs{compile(t, definitions)}, nil)
 	other := make(chan events.Answer, 1)
 	appended := make(chan struct{})
@@ -123,8 +123,8 @@ func TestALostAnswerDisturbsNoOtherRunOfThePartition(t *testing.T) {
 		if !once.CompareAndSwap(false, true) {
 			return
 		}
-		w.Disown(vps) // what Own does first: the other run's record is refused by the fence
-		go func() { other <- f.begin(t, sharing("r1"), "job") }()
+		w.Disown(vps) // Own does this first, so the fence rejects the other run's record
+		go func() { other <- f.begin(t, idInSamePartition("r1"), "job") }()
 		close(appended)
 	}
 	unknownOnce(m, "r1", memory.UnknownStored)
@@ -137,10 +137,10 @@ func TestALostAnswerDisturbsNoOtherRunOfThePartition(t *testing.T) {
 	}
 }
 
-func TestNothingIsDecidedBeforeALostAnswerIsSettled(t *testing.T) {
+func TestLostAckBlocksDecisionsUntilResolved(t *testing.T) {
 	t.Parallel()
 	m := memory.New()
-	w := &meddled{Journal: m.Open()}
+	w := &hookedJournal{Journal: m.Open()}
 	f := startOn(t, w, catalogs{compile(t, definitions)}, nil)
 	f.begin(t, "r1", "job")
 	task := f.task(t, "r1", 1)
@@ -161,9 +161,9 @@ func TestNothingIsDecidedBeforeALostAnswerIsSettled(t *testing.T) {
 	verify(t, m, "r1", 2)
 }
 
-// A record that is refused under a fence that stands may be stored: who refuses
-// it is not who leads. It is looked for, not decided again.
-func TestARecordThatIsRefusedUnderAFenceThatStandsIsLookedFor(t *testing.T) {
+// A record rejected under a current fence may still be stored, because the rejecting
+// server is not the leader. It must be looked up, not decided again.
+func TestRecordRejectedUnderCurrentFenceIsLookedUp(t *testing.T) {
 	m := memory.New()
 	f := startOn(t, m.Open(), catalogs{compile(t, definitions)}, nil)
 	unknownOnce(m, "r1", memory.FencedStored)
@@ -189,13 +189,13 @@ func TestADeadlineIsNotLostWhileDefinitionsCannotBeRead(t *testing.T) {
 	f.untilDone(t, "s1", events.Succeeded)
 }
 
-// Who puts definitions in force wakes the environments that runs wait for. The
-// last record that the former ones decide may be stored just after that.
-func TestARunIsLetInByDefinitionsThatComeWhileItIsKeptOut(t *testing.T) {
+// Applying definitions wakes the environments that runs wait for. The last record
+// decided with the old definitions may be stored just after that.
+func TestDefinitionsAppliedDuringWriteAdmitBlockedRun(t *testing.T) {
 	open := compile(t, definitions)
 	frozen := compile(t, strings.Replace(definitions, "spec: {target: {local: {}}}",
 		"spec: {target: {local: {}}, windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: for ever}]}}", 1))
-	c := &unreliable{}
+	c := &flakyCatalogs{}
 	c.old.Store(frozen)
 	c.now.Store(frozen)
 	m := memory.New()
@@ -210,7 +210,7 @@ func TestARunIsLetInByDefinitionsThatComeWhileItIsKeptOut(t *testing.T) {
 	f.task(t, "t1", 1)
 }
 
-func TestAResultIsNotRefusedWhileDefinitionsCannotBeRead(t *testing.T) {
+func TestResultIsNotRejectedWhileDefinitionsAreUnreadable(t *testing.T) {
 	c := newUnreliable(t)
 	f := startOn(t, memory.New().Open(), c, nil)
 	f.begin(t, "t1", "tenant")
@@ -226,10 +226,10 @@ func TestAResultIsNotRefusedWhileDefinitionsCannotBeRead(t *testing.T) {
 	if a := f.finish(t, task, "A"); a.Status != events.StatusApplied {
 		t.Errorf("repeated: %+v", a)
 	}
-	f.task(t, "t2", 1) // the environment went on
+	f.task(t, "t2", 1) // the environment admitted the next run
 }
 
-func TestAStartTimeoutSaysWhetherAWorkerIsAlive(t *testing.T) {
+func TestStartTimeoutReportsWorkerLiveness(t *testing.T) {
 	t.Parallel()
 	const quick = `
 apiVersion: penstock/v1
@@ -253,7 +253,7 @@ spec: {runs: once}
 		"no worker of kind noop in pool default took":       func(string, string) (int, bool) { return 0, false },
 		"no worker of kind noop in pool default took the t": nil,
 	} {
-		f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, quick)}, Instance: "e", Workers: others{serving: serving}})
+		f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, quick)}, Instance: "e", Workers: fakeDeps{serving: serving}})
 		f.begin(t, "r1", "quick")
 		var st *run.State
 		f.out.until(t, "the run ends", func() bool {
@@ -267,7 +267,7 @@ spec: {runs: once}
 	}
 }
 
-func TestADeadlineThatCouldNotBeStoredHidesNoLaterOne(t *testing.T) {
+func TestFailedDeadlineWriteKeepsLaterDeadline(t *testing.T) {
 	t.Parallel()
 	const slow = `
 apiVersion: penstock/v1
@@ -303,12 +303,12 @@ spec: {runs: once, outputs: {n: int}}
 		}
 		return memory.None
 	})
-	<-hit // the start timeout has come and was not stored
+	<-hit // the start timeout fired but was not stored
 	full.Store(false)
 	f.take(t, task, "A")
 	stop := make(chan struct{})
 	defer close(stop)
-	go func() { // heartbeats go on, so that only the timeout of the run can end it
+	go func() { // keep sending heartbeats, so that only the run's timeout can end it
 		for {
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -355,7 +355,7 @@ func TestTimersOfAPartitionWhoseRecordsAreAheadWaitUntilTheClockIsAccepted(t *te
 	}
 }
 
-func TestAPartitionThatIsStoppedStopsNoOtherAndIsSaid(t *testing.T) {
+func TestStoppedPartitionIsReportedAndOthersContinue(t *testing.T) {
 	m := memory.New()
 	f := startOn(t, m.Open(), catalogs{compile(t, definitions)}, nil)
 	f.begin(t, "r1", "job")
@@ -370,6 +370,6 @@ func TestAPartitionThatIsStoppedStopsNoOtherAndIsSaid(t *testing.T) {
 	}
 }
 
-func TestAnOwnerThatNeverStartedIsClosedWithoutHarm(t *testing.T) {
+func TestCloseBeforeStart(t *testing.T) {
 	partition.New(partition.Options{Journal: memory.New().Open()}).Close(t.Context())
 }

@@ -115,13 +115,13 @@ func startFlows(t *testing.T, m *memory.Store, instance string, wall func() time
 	t.Helper()
 	index := index.New()
 	f := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: instance,
-		Beat: 50 * time.Millisecond, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}, Index: others{observe: index.Observe}})
+		Beat: 50 * time.Millisecond, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}, Index: fakeDeps{observe: index.Observe}})
 	f.index = index
 	return f
 }
 
-// comes has an event recorded, and gives what the record says of it.
-func (f *fixture) comes(t *testing.T, id, typ, data string) *env.Event {
+// sendEvent records an event and returns its stored state.
+func (f *fixture) sendEvent(t *testing.T, id, typ, data string) *env.Event {
 	t.Helper()
 	raw, err := json.Marshal(events.Event{ID: id, Source: "git", Type: typ, Data: []byte(data)})
 	if err != nil {
@@ -142,31 +142,31 @@ func TestAnEventReachesTheRunsThatListenForIt(t *testing.T) {
 	f := startFlows(t, memory.New(), "e", nil)
 	f.begin(t, "r1", "ears")
 	f.begin(t, "r2", "ears")
-	if e := f.comes(t, "e0", "com.acme.other", `{}`); len(e.Reasons) != 1 || strings.Contains(e.Reasons[0], "told") {
+	if e := f.sendEvent(t, "e0", "com.acme.other", `{}`); len(e.Reasons) != 1 || strings.Contains(e.Reasons[0], "told") {
 		t.Errorf("nobody listens for it: %v", e.Reasons)
 	}
-	e := f.comes(t, "e1", "com.acme.ready.v1", `{"version": 4}`)
+	e := f.sendEvent(t, "e1", "com.acme.ready.v1", `{"version": 4}`)
 	if !strings.Contains(strings.Join(e.Reasons, "\n"), "2 runs listen for it and are told: r1, r2") {
 		t.Errorf("its record says %v", e.Reasons)
 	}
 	f.untilDone(t, "r1", events.Succeeded)
 	f.untilDone(t, "r2", events.Succeeded)
-	if e := f.comes(t, "e2", "com.acme.stop", `{}`); strings.Contains(strings.Join(e.Reasons, "\n"), "told") {
+	if e := f.sendEvent(t, "e2", "com.acme.stop", `{}`); strings.Contains(strings.Join(e.Reasons, "\n"), "told") {
 		t.Errorf("runs that have ended are told: %v", e.Reasons)
 	}
 }
 
-func TestARunListensAfterAStart(t *testing.T) {
+func TestRunListensForEventsAfterRestart(t *testing.T) {
 	m := memory.New()
 	f := startFlows(t, m, "e", nil)
 	f.begin(t, "r1", "ears")
 	f.Close(t.Context())
 	g := startFlows(t, m, "f", nil)
-	g.comes(t, "e1", "com.acme.stop", `{}`)
+	g.sendEvent(t, "e1", "com.acme.stop", `{}`)
 	g.untilDone(t, "r1", events.Failed)
 }
 
-func TestAChildRunGoesFromItsStartToItsParent(t *testing.T) {
+func TestChildRunReportsToParent(t *testing.T) {
 	f := startFlows(t, memory.New(), "e", nil)
 	f.begin(t, "r1", "parent")
 	child := f.run(t, "r1").Tasks[0].Child
@@ -190,7 +190,7 @@ func TestACancelOfTheParentEndsTheChild(t *testing.T) {
 }
 
 func TestAChildRunHasTheDefinitionsOfItsParent(t *testing.T) {
-	c := &unreliable{}
+	c := &flakyCatalogs{}
 	c.old.Store(compile(t, flows))
 	c.now.Store(compile(t, strings.ReplaceAll(flows, "work.n }}", "work.n + 7 }}")))
 	f := startOn(t, memory.New().Open(), c, nil)
@@ -207,7 +207,7 @@ func TestAChildRunHasTheDefinitionsOfItsParent(t *testing.T) {
 	}
 }
 
-func TestRunsWithOneKeyGoOneAfterTheOther(t *testing.T) {
+func TestRunsWithSameKeyAreSerialized(t *testing.T) {
 	f := startFlows(t, memory.New(), "e", nil)
 	f.begin(t, "r1", "alone")
 	first := f.task(t, "r1", 1)
@@ -231,7 +231,7 @@ func TestRunsWithOneKeyGoOneAfterTheOther(t *testing.T) {
 	f.untilDone(t, "r2", events.Succeeded)
 }
 
-func TestAScheduleFiresWhenItsTimeHasCome(t *testing.T) {
+func TestScheduleFiresWhenDue(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
 	minute := begin.Truncate(time.Minute).Add(time.Minute)
@@ -255,8 +255,8 @@ func TestAScheduleFiresWhenItsTimeHasCome(t *testing.T) {
 	}
 }
 
-// told gives what the record says of the event that a state has sent.
-func (f *fixture) told(t *testing.T, run, state string) *env.Event {
+// emittedEvent returns the stored state of the event that a workflow state emitted.
+func (f *fixture) emittedEvent(t *testing.T, run, state string) *env.Event {
 	t.Helper()
 	var e *env.Event
 	f.out.until(t, "the event of "+run+" is recorded", func() bool {
@@ -267,9 +267,9 @@ func (f *fixture) told(t *testing.T, run, state string) *env.Event {
 	return e
 }
 
-// An engine dies before the event of a run is recorded, or before its answer
-// is: the next one sends it again, and it starts one run.
-func TestAnEventOfARunComesOnceAlsoWhereAnEngineDies(t *testing.T) {
+// An engine dies before a run's event or the response to it is recorded. The next
+// engine resends the event, and exactly one run starts.
+func TestEmittedEventIsDeliveredOnceAfterCrash(t *testing.T) {
 	for _, recorded := range []bool{false, true} {
 		m, index := memory.New(), index.New()
 		sends := func(f **fixture) func(context.Context, string, string, record.Input) events.Answer {
@@ -282,7 +282,7 @@ func TestAnEventOfARunComesOnceAlsoWhereAnEngineDies(t *testing.T) {
 		}
 		var first, second *fixture
 		ready, reached := make(chan struct{}), make(chan struct{}, 1)
-		first = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "e", Index: others{observe: index.Observe},
+		first = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "e", Index: fakeDeps{observe: index.Observe},
 			Send: func(ctx context.Context, agg, id string, in record.Input) events.Answer {
 				<-ready
 				if recorded && agg == record.Event {
@@ -300,14 +300,14 @@ func TestAnEventOfARunComesOnceAlsoWhereAnEngineDies(t *testing.T) {
 		first.Close(t.Context())
 
 		ready = make(chan struct{})
-		second = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "f", Index: others{observe: index.Observe},
+		second = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "f", Index: fakeDeps{observe: index.Observe},
 			Send: func(ctx context.Context, agg, id string, in record.Input) events.Answer {
 				<-ready
 				return sends(&second)(ctx, agg, id, in)
 			}})
 		close(ready)
-		second.untilDone(t, "r1", events.Succeeded) // it was waiting for the answer before the answer came
-		e := second.told(t, "r1", "tell")
+		second.untilDone(t, "r1", events.Succeeded) // it was already waiting when the reply arrived
+		e := second.emittedEvent(t, "r1", "tell")
 		if len(e.Runs) != 1 || e.Cause.Source != "/penstock/workflow/teller/r1" {
 			t.Fatalf("%+v", e)
 		}
@@ -318,16 +318,16 @@ func TestAnEventOfARunComesOnceAlsoWhereAnEngineDies(t *testing.T) {
 	}
 }
 
-func TestRunsThatStartEachOtherForEverEnd(t *testing.T) {
+func TestRunTriggerLoopTerminates(t *testing.T) {
 	f := startFlows(t, memory.New(), "e", nil)
 	f.begin(t, "r0", "echo")
 	run, n := "r0", 0
-	for e := f.told(t, run, "call"); len(e.Runs) > 0; e = f.told(t, run, "call") {
+	for e := f.emittedEvent(t, run, "call"); len(e.Runs) > 0; e = f.emittedEvent(t, run, "call") {
 		run = e.Runs[0]
 		n++
 		f.untilDone(t, run, events.Succeeded)
 	}
-	if e := f.told(t, run, "call"); n != 20 || !strings.Contains(strings.Join(e.Reasons, ""), "20 runs have started each other") {
+	if e := f.emittedEvent(t, run, "call"); n != 20 || !strings.Contains(strings.Join(e.Reasons, ""), "20 runs have started each other") {
 		t.Errorf("%d runs: %v", n, e.Reasons)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// broad is a workflow of n branches that all work on an environment and report
-// texts, as long as inputs.text where they read it.
-func broad(n int, with string) string {
+// wideWorkflow returns a workflow with n branches that all use one environment and
+// output strings, as long as inputs.text if they read it.
+func wideWorkflow(n int, with string) string {
 	var b strings.Builder
 	b.WriteString(`
 apiVersion: penstock/v1
@@ -48,9 +48,9 @@ spec:
 	return b.String()
 }
 
-// tells starts a run whose tasks tell texts, lets an environment in, and
-// reports the results of all tasks that are published until it has ended.
-func (f *fixture) tells(t *testing.T, text string, bytes int, after func(done int)) *run.State {
+// runWithOutputs starts a run whose tasks output strings, admits it to an environment,
+// and reports a result for each published task until the run ends.
+func (f *fixture) runWithOutputs(t *testing.T, text string, bytes int, after func(done int)) *run.State {
 	t.Helper()
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: "r1", Workflow: "broad", Inputs: record.Values{"text": text}}})
@@ -85,17 +85,17 @@ func (f *fixture) tells(t *testing.T, text string, bytes int, after func(done in
 	return f.run(t, "r1")
 }
 
-// What the results of a run may add up to is bounded by what it keeps, not by
-// how often a record repeats them; past that the result that is too much is
-// refused by name. The run always ends and gives its environment back.
-func TestARunOfLargeResultsEndsAndGivesItsEnvironmentBack(t *testing.T) {
+// The total size of a run's results is limited by what the run keeps, not by how often
+// a record repeats them. A result over the limit is rejected with an error that names
+// it. The run always ends and releases its environment.
+func TestRunWithLargeResultsEndsAndReleasesEnvironment(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		branches int
 		with     string
 		input    int
 		result   int
-		cancel   int // after so many tasks
+		cancel   int // cancel after this many tasks
 		outcome  string
 		why      string
 	}{
@@ -106,8 +106,8 @@ func TestARunOfLargeResultsEndsAndGivesItsEnvironmentBack(t *testing.T) {
 		"an input of the largest size": {branches: 2, with: ", with: {text: '${{ inputs.text }}'}", input: run.MaxInputs - 100, result: 45_000, outcome: events.Succeeded},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, broad(c.branches, c.with))}, Instance: "e1"})
-			s := f.tells(t, strings.Repeat("x", c.input), c.result, func(done int) {
+			f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, wideWorkflow(c.branches, c.with))}, Instance: "e1"})
+			s := f.runWithOutputs(t, strings.Repeat("x", c.input), c.result, func(done int) {
 				if c.cancel > 0 && done == c.cancel {
 					f.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{ID: "c", Run: "r1"}})
 				}
@@ -125,8 +125,8 @@ func TestARunOfLargeResultsEndsAndGivesItsEnvironmentBack(t *testing.T) {
 	}
 }
 
-func TestInputsOverTheLimitAreRefusedByName(t *testing.T) {
-	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, broad(1, ""))}, Instance: "e1"})
+func TestOversizedInputsAreRejectedByName(t *testing.T) {
+	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, wideWorkflow(1, ""))}, Instance: "e1"})
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: "r1", Workflow: "broad", Inputs: record.Values{"text": strings.Repeat("x", 700_000)}}})
 	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, `input "text" has 700`) || !strings.Contains(a.Reason, "262144") {
@@ -134,9 +134,9 @@ func TestInputsOverTheLimitAreRefusedByName(t *testing.T) {
 	}
 }
 
-// Of more members than one record holds those begin that fit, and others when
-// these have ended.
-func TestMembersThatFitIntoNoRecordTogetherBeginOneAfterTheOther(t *testing.T) {
+// If not all members fit in one record, those that fit start first, and the rest start
+// when those have ended.
+func TestMembersTooLargeForOneRecordStartInBatches(t *testing.T) {
 	members := make([]any, 1000)
 	for i := range members {
 		members[i] = fmt.Sprintf("%0150d", i)

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// load reads an aggregate's last record, unless it is there already.
+// load reads an aggregate's last record, unless it is already loaded.
 func (p *partition) load(k key, q *queue) error {
 	if q.loaded {
 		return nil
@@ -26,9 +26,9 @@ func (p *partition) load(k key, q *queue) error {
 		q.loaded = true
 		return nil
 	case errors.Is(err, journal.ErrNotFound):
-		return p.broken(k, fmt.Errorf("there is no record, and version %d was read before", q.v))
+		return p.stopForCorruption(k, fmt.Errorf("there is no record, and version %d was read before", q.v))
 	case err != nil:
-		if why := p.refusing(); why != nil { // the reading was ended
+		if why := p.stopReason(); why != nil { // the read was canceled
 			return why
 		}
 		return fmt.Errorf("it cannot be read now: %w", err)
@@ -38,29 +38,29 @@ func (p *partition) load(k key, q *queue) error {
 	}
 	r, state, err := decode(e.Data)
 	if err == nil {
-		err = fits(r.Aggregate, r.ID, r.V, r.Prev, q.subject)
+		err = validateRecord(r.Aggregate, r.ID, r.V, r.Prev, q.subject)
 	}
 	if err == nil {
-		err = q.follows(r, record.Hash(e.Data))
+		err = q.checkContinuity(r, record.Hash(e.Data))
 	}
 	if err != nil {
-		return p.broken(k, err)
+		return p.stopForCorruption(k, err)
 	}
 	q.loaded, q.state, q.v, q.head, q.size = true, state, r.V, record.Hash(e.Data), len(e.Data)
 	return nil
 }
 
-// broken stops the partition: an aggregate's record is unreadable, or not
-// what it was.
-func (p *partition) broken(k key, err error) error {
+// stopForCorruption stops the partition because an aggregate's record is unreadable or
+// has changed.
+func (p *partition) stopForCorruption(k key, err error) error {
 	p.stop(fmt.Errorf("%s %s: %w", k.agg, k.id, err))
-	return p.refusing()
+	return p.stopReason()
 }
 
-// follows compares the last record with what is remembered of the aggregate.
-// Nobody else writes here, so it is the remembered one, or the one record
-// after it whose outcome was unknown.
-func (q *queue) follows(r *record.Record, hash string) error {
+// checkContinuity compares the last record with the cached version of the aggregate.
+// There is no other writer, so it must be either the cached record or the next one,
+// whose outcome was unknown.
+func (q *queue) checkContinuity(r *record.Record, hash string) error {
 	switch {
 	case r.V < q.v:
 		return fmt.Errorf("the last record has version %d, and %d was read before", r.V, q.v)
@@ -74,9 +74,9 @@ func (q *queue) follows(r *record.Record, hash string) error {
 	return nil
 }
 
-// fits compares a record with the subject on which it lies, and with the rule
-// that each names the one before it.
-func fits(agg, id string, v int64, prev, subject string) error {
+// validateRecord checks that a record matches its subject, and that it has a previous
+// hash exactly when it is not the first version.
+func validateRecord(agg, id string, v int64, prev, subject string) error {
 	if events.LogSubject(agg, id) != subject {
 		return fmt.Errorf("it is the record of %s %s", agg, id)
 	}

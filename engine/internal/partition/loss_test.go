@@ -9,9 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A power cut of the server takes the newest record while its owner lives on:
-// the owner sees it when the server is there again, and stops nothing else.
-func TestALivingOwnerStopsWhatHasLostItsTail(t *testing.T) {
+// A server power failure loses the newest record while its owner keeps running. The
+// owner detects that on reconnect and stops only that partition.
+func TestRunningOwnerDetectsLostTail(t *testing.T) {
 	t.Parallel()
 	for name, since := range map[string]string{"nothing was stored since": "", "the sequence was used again": "r3"} {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestALivingOwnerStopsWhatHasLostItsTail(t *testing.T) {
 	}
 }
 
-// await waits until ok holds; ok is called with the notes locked.
+// await waits until ok returns true. ok is called with the node's lock held.
 func (n *node) await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(2 * time.Millisecond) {

@@ -21,10 +21,10 @@ type Options struct {
 	Key      ed25519.PrivateKey // signs tasks
 	Catalogs Catalogs
 	Instance string // name of this engine, in its records
-	URL      string // what people reach the server by; may be empty
+	URL      string // public URL of the server; may be empty
 	Beat     time.Duration
 	BeatOut  time.Duration
-	Resident int64 // bytes of records whose states are kept in memory while nothing is done with them; 256 MB when 0
+	Resident int64 // memory limit for cached idle states, in record bytes; 256 MB when 0
 	Clock    Clock
 	Log      *slog.Logger
 
@@ -32,30 +32,28 @@ type Options struct {
 	Versions Versions // may be nil
 	Workers  Workers
 	Audit    Audit
-	// Send has a command carried out by whoever owns its partition; Do of
-	// this owner when nil.
+	// Send routes a command to the owner of its partition. It defaults to this owner's Do.
 	Send func(ctx context.Context, agg, id string, in record.Input) events.Answer
-	// Full says why the store takes no more, as far as known.
+	// Full returns the reason the store is full, if known.
 	Full func() error
-	// Lost is told of a partition that another engine has taken over. It must not
-	// block.
+	// Lost is called when another engine has taken over a partition. It must not block.
 	Lost func(vp int, err error)
-	// Happened is told of every event of a record before it is published. It must
-	// not block.
+	// Happened is called for each event of a record before it is published. It must not
+	// block.
 	Happened func(rec *record.Record, ev record.Emitted)
-	// Traces gives the trace context of each task of a record.
+	// Traces returns the trace context of each task of a record.
 	Traces func(rec *record.Record) []string
 }
 
-// Clock are the clocks that an owner goes by. The zero value is this machine's.
+// Clock holds the time sources of an owner. The zero value uses the system clocks.
 type Clock struct {
 	Wall   func() time.Time
-	Mono   func() time.Duration // goes at an even pace; the monotonic reading of Wall when nil
-	Asleep func() time.Duration // how long the machine was suspended since its start; asked of the system when nil
-	Skew   time.Duration        // by how much the clock of the NATS server is ahead of Wall at the start; negative when it is behind
+	Mono   func() time.Duration // monotonic time; defaults to the monotonic reading of Wall
+	Asleep func() time.Duration // total time suspended since boot; read from the system when nil
+	Skew   time.Duration        // how far the NATS server's clock is ahead of Wall at startup; negative if behind
 }
 
-// Catalogs gives definitions: those in force, and any by digest.
+// Catalogs provides the active definitions, and any definitions by digest.
 type Catalogs interface {
 	Current() *workflows.Catalog
 	ByDigest(digest string) (*workflows.Catalog, error)
@@ -63,15 +61,15 @@ type Catalogs interface {
 
 // Index knows all runs and environments, those of other engines included.
 type Index interface {
-	// Observe is told of every state as it is stored, or read when a partition is
-	// taken. It must not block and must not change the state.
+	// Observe is called with each state when it is stored, or read during a takeover. It
+	// must not block or modify the state.
 	Observe(Entry)
-	// Deployed is what runs in an environment; nil for nothing.
+	// Deployed returns the current deployment of an environment, or nil.
 	Deployed(environment string) *record.Deployment
-	// Sources is what was built for an environment before, newest first.
+	// Sources returns the sources previously built for an environment, newest first.
 	Sources(environment string) []record.Source
-	// Absent reports whether it is certain that an aggregate of a partition that is
-	// owned here has no record.
+	// Absent reports whether an aggregate in a locally owned partition is certain to have
+	// no record.
 	Absent(agg, id string) bool
 }
 
@@ -85,22 +83,22 @@ type Versions interface {
 	MarksOn(digest string) []record.Mark
 }
 
-// Workers are those who take tasks.
+// Workers provides access to the workers that run tasks.
 type Workers interface {
-	// Serving is how many live ones take tasks of a kind, if that is known.
+	// Serving returns the number of live workers for a task kind, if known.
 	Serving(pool, kind string) (n int, known bool)
-	// Prepare sees to it that they find the tasks of a kind. It is called before the
-	// first one is published, again after an error.
+	// Prepare ensures that workers can receive tasks of a kind. It is called before the
+	// first such task is published, and retried after an error.
 	Prepare(ctx context.Context, pool, kind string) error
 }
 
 // Audit is the audit log, which has records that the journal may have lost.
 type Audit interface {
-	// Missing says which partitions have lost records, and why they must not go on.
-	// An error keeps all of them from being taken.
+	// Missing returns the partitions that have lost records, with the reason each must
+	// stop. An error prevents all of them from being taken.
 	Missing(ctx context.Context, vps []int) (map[int]error, error)
-	// Ended is asked for the newest records that checkpoints know and the journal
-	// does not have, by partition. It gives the hashes of those with which a run or
-	// event ended: such a record was removed because of its age.
+	// Ended takes, by partition, the newest record that the checkpoint names but the
+	// journal lacks. It returns the hashes of those that ended a run or event, which means
+	// that they expired and were not lost.
 	Ended(ctx context.Context, newest map[int]uint64) (map[int]string, error)
 }

@@ -15,39 +15,39 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// outbox knows what is left to publish of a partition's records, and so how far
-// the partition has been carried out.
+// outbox tracks which of a partition's records still have messages to publish, and
+// therefore how far dispatch has progressed.
 //
-// The position never passes a record that may be stored and is not carried out.
-// For that, every record has an entry before it is appended: the position stays
-// below whatever sequence an entry may turn out to have.
+// The position never passes a record that may be stored but is not yet dispatched. To
+// ensure that, every record gets an entry before it is appended, and the position
+// stays below any sequence that the entry could receive.
 type outbox struct {
-	open atomic.Bool // this engine publishes what the records lead to
+	open atomic.Bool // whether this engine publishes the partition's messages
 
 	mu             sync.Mutex
 	oldest, newest *entry        // by age
-	stored         Mark          // newest record that is known as stored
-	ckpt           Checkpoint    // as it is stored; its numbers only grow
-	replace        bool          // the checkpoint is to be replaced, whatever it says
-	left           bool          // the outcome of a record will never be known here: the position stays
-	limit          uint64        // at or below this
+	stored         Mark          // newest record known to be stored
+	ckpt           Checkpoint    // as last stored; its sequences only increase
+	replace        bool          // overwrite the stored checkpoint unconditionally
+	pinned         bool          // a record was abandoned with an unknown outcome
+	limit          uint64        // highest allowed position while pinned
 	halted         string        // why the partition has to stay stopped
-	empty          chan struct{} // closed when no entry is left, where somebody waits for that
+	empty          chan struct{} // closed when the last entry is removed; nil without a waiter
 }
 
-// entry is a record that may be on its way into the journal, or whose tasks and
-// events are not all published.
+// entry tracks a record that is being appended, or whose tasks and events are not all
+// published.
 type entry struct {
-	p          *partition
-	floor      uint64 // no sequence that it may get is at or below
-	r          *record.Record
-	ahead      atomic.Pointer[made] // what it leads to, made before it was stored
-	left       int                  // messages that are not published yet
-	done       bool
-	prev, next *entry
+	p           *partition
+	floor       uint64 // the record's sequence will be greater than this
+	r           *record.Record
+	prebuilt    atomic.Pointer[prebuiltMessages] // messages built before the record was stored
+	unpublished int                              // messages that are not published yet
+	done        bool
+	prev, next  *entry
 }
 
-// begin notes that a record may be stored.
+// begin adds an outbox entry for a record that is about to be appended.
 func (p *partition) begin() *entry {
 	p.o.pub.inFlight.Add(1)
 	p.out.mu.Lock()
@@ -66,7 +66,7 @@ func (b *outbox) add(p *partition, floor uint64) *entry {
 	return e
 }
 
-// acknowledged has a record carried out, which is stored.
+// acknowledged marks a record as stored and queues its messages for publishing.
 func (e *entry) acknowledged(at Mark, r *record.Record) {
 	b := &e.p.out
 	nothing := len(r.Tasks)+len(r.Events) == 0
@@ -82,30 +82,30 @@ func (e *entry) acknowledged(at Mark, r *record.Record) {
 	if !nothing {
 		e.p.o.pub.ready.put(e)
 	}
-	e.p.o.pub.settled()
+	e.p.o.pub.appendFinished()
 }
 
-// drop ends a record of which nothing was stored.
+// drop removes the entry of a record that was definitely not stored.
 func (e *entry) drop() {
 	b := &e.p.out
 	b.mu.Lock()
 	b.finish(e)
 	b.mu.Unlock()
-	e.p.o.pub.settled()
+	e.p.o.pub.appendFinished()
 }
 
-// leave ends a record of which it will never be known here whether it is stored:
-// whoever takes the partition next finds out. The position does not pass it.
-func (e *entry) leave() {
+// abandon removes the entry of a record whose outcome this owner will never learn. The
+// position stays below it, so that the next owner finds out.
+func (e *entry) abandon() {
 	b := &e.p.out
 	b.mu.Lock()
-	if !b.left {
-		b.left, b.limit = true, e.floor
+	if !b.pinned {
+		b.pinned, b.limit = true, e.floor
 	}
 	b.limit = min(b.limit, e.floor)
 	b.finish(e)
 	b.mu.Unlock()
-	e.p.o.pub.settled()
+	e.p.o.pub.appendFinished()
 }
 
 // published notes that a message of the record is stored.
@@ -113,7 +113,7 @@ func (e *entry) published() {
 	b := &e.p.out
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e.left--; e.left > 0 {
+	if e.unpublished--; e.unpublished > 0 {
 		return
 	}
 	e.p.o.trace("record relayed", key{e.r.Aggregate, e.r.ID}, e.r.V)
@@ -142,10 +142,10 @@ func (b *outbox) finish(e *entry) {
 	}
 }
 
-// position is the sequence up to which everything has been carried out.
+// position returns the sequence up to which all records have been dispatched.
 func (b *outbox) position() uint64 {
 	pos := b.stored.Seq
-	if b.left {
+	if b.pinned {
 		pos = min(pos, b.limit)
 	}
 	for e := b.oldest; e != nil; e = e.next {
@@ -154,22 +154,22 @@ func (b *outbox) position() uint64 {
 	return pos
 }
 
-// last is the newest record that is known as stored.
+// last returns the newest record known to be stored.
 func (b *outbox) last() Mark {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.stored
 }
 
-// halt notes why the partition has to stay stopped: the next checkpoint says so.
+// halt sets the stop reason to be saved in the next checkpoint.
 func (b *outbox) halt(why string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.halted = why
 }
 
-// drained waits until no entry is left, or ctx ends.
-func (b *outbox) drained(ctx context.Context) error {
+// waitDrained waits until no entries remain or ctx ends.
+func (b *outbox) waitDrained(ctx context.Context) error {
 	b.mu.Lock()
 	if b.oldest == nil {
 		b.mu.Unlock()
@@ -188,8 +188,8 @@ func (b *outbox) drained(ctx context.Context) error {
 	}
 }
 
-// moved gives the checkpoint as it should be, and whether it is not.
-func (b *outbox) moved() (Checkpoint, bool) {
+// nextCheckpoint returns the up-to-date checkpoint and whether it needs to be stored.
+func (b *outbox) nextCheckpoint() (Checkpoint, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c := b.ckpt
@@ -201,18 +201,18 @@ func (b *outbox) moved() (Checkpoint, bool) {
 	return c, b.replace || c.Stop != b.ckpt.Stop || c.Seq != b.ckpt.Seq || c.Last != b.ckpt.Last || c.Hash != b.ckpt.Hash
 }
 
-// settle carries out what is left of partitions, until ctx ends, and stores their
-// checkpoints.
-func (o *Owner) settle(ctx context.Context, parts []*partition) (err error) {
+// flushAndCheckpoint waits until the partitions' pending messages are published or ctx
+// ends, and stores their checkpoints.
+func (o *Owner) flushAndCheckpoint(ctx context.Context, parts []*partition) (err error) {
 	for _, p := range parts {
 		if !p.out.open.Load() {
 			continue
 		}
-		if err = p.out.drained(ctx); err != nil {
-			break // what is left is carried out by whoever takes them next
+		if err = p.out.waitDrained(ctx); err != nil {
+			break // the next owner publishes the rest
 		}
 	}
-	if err != nil { // how far they have come is noted all the same
+	if err != nil { // save the progress anyway
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
 		ctx = last
@@ -220,7 +220,7 @@ func (o *Owner) settle(ctx context.Context, parts []*partition) (err error) {
 	return errors.Join(err, o.checkpoint(ctx, slices.Values(parts)))
 }
 
-// checkpoint stores the checkpoints of those partitions that have moved.
+// checkpoint stores the checkpoints that have changed.
 func (o *Owner) checkpoint(ctx context.Context, parts iter.Seq[*partition]) error {
 	o.storing <- struct{}{}
 	defer func() { <-o.storing }()
@@ -230,7 +230,7 @@ func (o *Owner) checkpoint(ctx context.Context, parts iter.Seq[*partition]) erro
 		if !p.out.open.Load() {
 			continue
 		}
-		if c, ok := p.out.moved(); ok {
+		if c, ok := p.out.nextCheckpoint(); ok {
 			data[p.vp], _ = json.Marshal(c) // numbers and a hash always encode
 			moved[p] = c
 		}
@@ -249,8 +249,8 @@ func (o *Owner) checkpoint(ctx context.Context, parts iter.Seq[*partition]) erro
 	return nil
 }
 
-// checkpoints stores every second how far the partitions have come.
-func (o *Owner) checkpoints(ctx context.Context) {
+// checkpointLoop stores changed checkpoints every second.
+func (o *Owner) checkpointLoop(ctx context.Context) {
 	for repeat.Pause(ctx, time.Second) {
 		if err := o.checkpoint(ctx, o.held); err != nil && ctx.Err() == nil {
 			o.o.Log.Warn("could not store checkpoints", "error", err)

@@ -1,38 +1,36 @@
 // Package partition runs aggregates: it is the only writer of the partitions that
 // this engine holds, and publishes what their records lead to.
 //
-// A command goes to the queue of its aggregate. There the state is loaded, the pure
-// core says what the command does to it, the record goes to the journal under the
-// partition's fence, and the command is answered when the record is stored: the
-// stored record is the answer. An aggregate takes one command at a time, and
-// aggregates do not wait for each other.
+// A command goes to the queue of its aggregate. The state is loaded, the pure core
+// computes the transition, and the record is appended to the journal under the
+// partition's fence. The response is sent only once the record is stored. An aggregate
+// handles one command at a time, and aggregates do not block each other.
 //
-// After a record is stored, it is carried out: tasks and events are published
-// (publisher), messages to other aggregates are sent until they are answered,
-// deadlines go into a heap whose firing is an ordinary command. Nothing of that is
-// kept anywhere but in the records: when a partition is taken, all of it is read
-// back from them. How far a partition has been carried out is its checkpoint
-// (outbox). The checkpoint also names the newest record, with its hash: when that
-// record is gone or is another one, records were lost, and the partition must not
-// go on.
+// After a record is stored, its effects are dispatched: tasks and events are published
+// (publisher), messages to other aggregates are retried until they get a response, and
+// deadlines go into a heap and fire as ordinary commands. The records are the only
+// durable copy of these effects, which are read back when a partition is taken. A
+// partition's checkpoint tracks how far dispatch has progressed (outbox). It also
+// names the newest record and its hash. If that record is missing or different,
+// records were lost and the partition must stop.
 //
-// Partitions come and go. Take stores owner records, which keep out a former owner,
-// reads the last record of each aggregate, compares them with the checkpoints, and
-// only then answers commands. Release finishes what waits and gives partitions
-// back. An engine that was taken over without knowing, because it stood still,
-// notices at its first write, or when it notices that it stood still: it drops the
-// partition, reports that (Options.Lost) and lives on. A partition that is taken
-// again begins anew. Package cluster decides who holds which partition; this package
+// Ownership changes over time. Take writes owner records, which fence out the previous
+// owner, reads the last record of each aggregate, compares them with the checkpoints,
+// and only then serves commands. Release finishes queued commands and gives up the
+// partitions. An engine that was taken over while paused finds out on its first write,
+// or when it detects the pause. It drops the partition, reports the loss
+// (Options.Lost) and keeps running. A partition that is taken again starts with fresh
+// state. Package cluster decides which engine holds which partition; this package
 // makes that safe.
 //
-// An append whose outcome is unknown is never answered as refused: the partition
-// is owned anew, unless another engine owns it by then, which keeps out what is
-// still on its way, and the aggregate is read again and compared.
+// An append with an unknown outcome is never reported as rejected. Unless another
+// engine has taken over, ownership is renewed, which fences out writes that are still
+// in flight, and the aggregate is read again and compared.
 //
-// A partition is stopped when a record does not fit what was read before, when the
-// checkpoint is ahead of the records or has another hash, when a version is missing,
-// or when a record has a form that this version does not know. Its commands are
-// answered with the reason; the other partitions go on.
+// A partition is stopped when a record is inconsistent with what was read before, when
+// the checkpoint is ahead of the records or has a different hash, when a version is
+// missing, or when a record has a format that this version does not know. Its commands
+// are rejected with the reason; other partitions continue.
 package partition
 
 import (
@@ -50,9 +48,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Entry is an aggregate after a record. State is *run.State,
-// *env.Environment, *env.Event, *env.Key or *env.Schedule; it is nil in what is
-// read at a start unless Summary says that it is needed.
+// Entry describes an aggregate as of one record. State is *run.State,
+// *env.Environment, *env.Event, *env.Key or *env.Schedule. In entries read at startup,
+// State is nil unless Summary indicates that it is needed.
 type Entry struct {
 	Aggregate, ID string
 	V             int64
@@ -60,24 +58,24 @@ type Entry struct {
 	T             int64  // logical time of the record
 	Seq           uint64
 	Summary       record.Summary
-	Catalog       string // digest of the definitions in force that it was decided with
+	Catalog       string // digest of the definitions that were active for the decision
 	State         any
 }
 
-// Owner owns partitions. Make it with New; it owns none until Take.
+// Owner owns partitions. Create one with New; it owns none until Take is called.
 type Owner struct {
-	o        Options
-	clock    *clock
-	pub      *publisher
-	storing  chan struct{} // full while one stores checkpoints, so that none goes back
-	doubts   chan struct{} // full when messages of waiting tasks may be missing
-	resident *resident
-	parts    [events.Partitions]atomic.Pointer[partition] // those that are held
+	o            Options
+	clock        *clock
+	pub          *publisher
+	storing      chan struct{} // semaphore for checkpoint writes, so that none moves backward
+	recheckTasks chan struct{} // signaled when messages of queued tasks may be missing
+	resident     *resident
+	parts        [events.Partitions]atomic.Pointer[partition] // held partitions
 
-	mu       sync.Mutex                    // guards changes of parts, and
-	resuming map[int]error                 // stopped ones for which a new epoch begins, and why they are stopped
-	changing [events.Partitions]*partition // those that are being taken or given back
-	before   [events.Partitions]*partition // the latest holding of each
+	mu       sync.Mutex                    // guards changes to parts, and the fields below
+	resuming map[int]error                 // stop reasons of partitions that are starting a new epoch
+	changing [events.Partitions]*partition // partitions being taken or released
+	previous [events.Partitions]*partition // most recent instance of each partition
 
 	closed   atomic.Bool
 	watching sync.Once
@@ -85,13 +83,13 @@ type Owner struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	applied  atomic.Uint64
-	waiting  atomic.Int64 // commands under way
+	waiting  atomic.Int64 // commands in flight
 	token    []byte
 }
 
 type key struct{ agg, id string }
 
-// New makes an Owner that does nothing yet.
+// New returns an Owner that holds no partitions yet.
 func New(o Options) *Owner {
 	if o.Clock.Wall == nil {
 		o.Clock.Wall = time.Now
@@ -106,15 +104,14 @@ func New(o Options) *Owner {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	ow := &Owner{o: o, resident: newResident(o), storing: make(chan struct{}, 1), doubts: make(chan struct{}, 1)}
+	ow := &Owner{o: o, resident: newResident(o), storing: make(chan struct{}, 1), recheckTasks: make(chan struct{}, 1)}
 	ow.clock = newClock(o, ow.timersHeld)
 	ow.pub = newPublisher(&ow.o)
 	if ow.o.Send == nil {
 		ow.o.Send = ow.Do
 	}
 	ow.ctx, ow.cancel = context.WithCancel(context.Background())
-	// what stands in our owner records, so that we know them from those of an
-	// engine of the same name
+	// The token identifies our owner records, even if another engine has the same name.
 	ow.token = []byte(o.Instance + " " + rand.Text())
 	return ow
 }
@@ -122,8 +119,8 @@ func New(o Options) *Owner {
 // Applied counts the records that this owner has stored.
 func (o *Owner) Applied() uint64 { return o.applied.Load() }
 
-// Do gives an aggregate a command and answers when its record is stored, or
-// nothing is to be stored. A busy answer means: nothing was decided, repeat.
+// Do sends a command to an aggregate and returns once its record is stored, or there
+// is nothing to store. After a busy response, the caller should retry.
 func (o *Owner) Do(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	reply := make(chan events.Answer, 1)
 	o.Go(agg, id, in, func(a events.Answer) { reply <- a })
@@ -135,15 +132,15 @@ func (o *Owner) Do(ctx context.Context, agg, id string, in record.Input) events.
 	}
 }
 
-// Go is Do without waiting: reply is called once with the answer, perhaps
-// before Go returns. It must not block.
+// Go is the asynchronous form of Do. reply is called once, possibly before Go returns,
+// and must not block.
 func (o *Owner) Go(agg, id string, in record.Input, reply func(events.Answer)) {
-	p, err := o.of(agg, id)
+	p, err := o.partitionFor(agg, id)
 	if err == nil {
 		err = p.submit(key{agg, id}, &job{in: in, reply: reply})
 	}
 	if err != nil {
-		reply(refused(err))
+		reply(errorAnswer(err))
 	}
 }
 
@@ -151,21 +148,21 @@ func busy(reason string) events.Answer {
 	return events.Answer{Status: events.StatusBusy, Reason: reason, RetryAfter: 250}
 }
 
-// State gives an aggregate as it is after its last stored record; nil when
-// there is none. The state must not be changed. The error is ErrNotOwner when
-// the partition is not held, and ErrStopped when it is stopped.
+// State returns the state of an aggregate as of its last stored record, or nil if
+// there is none. The caller must not modify it. The error is ErrNotOwner if the
+// partition is not held, and ErrStopped if it is stopped.
 func (o *Owner) State(ctx context.Context, agg, id string) (state any, v int64, err error) {
 	type loaded struct {
 		state any
 		v     int64
 		err   error
 	}
-	p, err := o.of(agg, id)
+	p, err := o.partitionFor(agg, id)
 	if err != nil {
 		return nil, 0, err
 	}
 	reply := make(chan loaded, 1)
-	err = p.submit(key{agg, id}, &job{look: func(s any, v int64, err error) { reply <- loaded{s, v, err} }})
+	err = p.submit(key{agg, id}, &job{onState: func(s any, v int64, err error) { reply <- loaded{s, v, err} }})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -177,18 +174,18 @@ func (o *Owner) State(ctx context.Context, agg, id string) (state any, v int64, 
 	}
 }
 
-// Heartbeat takes a worker's sign of life and tells it what to do.
+// Heartbeat notes a worker's heartbeat and returns what the worker should do.
 func (o *Owner) Heartbeat(ctx context.Context, hb events.HeartbeatRequest) events.Answer {
-	p, err := o.of(record.Run, hb.Run)
+	p, err := o.partitionFor(record.Run, hb.Run)
 	if err != nil {
-		return refused(err)
+		return errorAnswer(err)
 	}
-	// The sign of life counts at once; what to answer may have to wait for the
-	// run's queue, and a worker is not lost because we are slow.
+	// Count the heartbeat immediately. The response may have to wait for the run's queue,
+	// and a slow engine must not cause a worker to be declared lost.
 	p.beats.seen(hb.Task, hb.Worker, hb.Progress)
 	state, _, err := o.State(ctx, record.Run, hb.Run)
 	if err != nil {
-		return refused(err)
+		return errorAnswer(err)
 	}
 	s, ok := state.(*run.State)
 	if !ok || s == nil {
@@ -199,7 +196,7 @@ func (o *Owner) Heartbeat(ctx context.Context, hb events.HeartbeatRequest) event
 
 // Progress is the last line that a worker sent about a task of a run.
 func (o *Owner) Progress(run, task string) string {
-	p, err := o.of(record.Run, run)
+	p, err := o.partitionFor(record.Run, run)
 	if err != nil {
 		return ""
 	}
@@ -209,32 +206,32 @@ func (o *Owner) Progress(run, task string) string {
 // Now is logical time in milliseconds.
 func (o *Owner) Now() int64 { return o.clock.now() }
 
-// OnWall is the time on the wall in milliseconds, by which calendars go.
-func (o *Owner) OnWall() int64 { return o.clock.onWall() }
+// OnWall returns wall-clock time in milliseconds, which calendars use.
+func (o *Owner) OnWall() int64 { return o.clock.wallTime() }
 
-// AtLatest is the time by which credentials end: while a clock has stepped, the
-// later one.
-func (o *Owner) AtLatest() int64 { return o.clock.atLatest() }
+// AtLatest returns the time used for credential expiry. After a clock step, it is the
+// later of the two candidate times.
+func (o *Owner) AtLatest() int64 { return o.clock.expiryTime() }
 
-// observe tells the index of a state.
+// observe passes a state to the index.
 func (o *Owner) observe(e Entry) {
 	if o.o.Index != nil {
 		o.o.Index.Observe(e)
 	}
 }
 
-// publishIn is how long what is left may take to be published at the end. What
-// cannot be published now, for example because the disk is full, is published
-// after the next start.
-const publishIn = 2 * time.Second
+// finalPublishTimeout limits how long Close waits for pending messages. Those that
+// cannot be published, for example because the disk is full, are published after the
+// next start.
+const finalPublishTimeout = 2 * time.Second
 
-// Close stops taking commands, waits for those under way and for what they lead to
-// to be published, until ctx ends, and stores the last checkpoints.
+// Close stops accepting commands, waits until in-flight commands finish and their
+// messages are published or ctx ends, and stores the final checkpoints.
 func (o *Owner) Close(ctx context.Context) {
 	o.finish(ctx)
-	last, cancel := context.WithTimeout(ctx, publishIn)
+	last, cancel := context.WithTimeout(ctx, finalPublishTimeout)
 	defer cancel()
-	if err := o.settle(last, slices.Collect(o.held)); err != nil {
+	if err := o.flushAndCheckpoint(last, slices.Collect(o.held)); err != nil {
 		o.o.Log.Warn("some tasks and events were not published; they are published after the next start", "error", err)
 	}
 	o.pub.cancel()
@@ -246,7 +243,7 @@ func (o *Owner) Close(ctx context.Context) {
 	}
 }
 
-// finish ends the work on commands.
+// finish stops accepting commands and waits for those in flight.
 func (o *Owner) finish(ctx context.Context) {
 	o.mu.Lock()
 	o.closed.Store(true)

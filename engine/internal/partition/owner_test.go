@@ -72,38 +72,38 @@ func (c catalogs) ByDigest(digest string) (*workflows.Catalog, error) {
 	return c.cat, nil
 }
 
-// others is what an owner asks about everything else. What is not set is not known.
-type others struct {
+// fakeDeps fakes an owner's other dependencies. Unset functions report nothing.
+type fakeDeps struct {
 	observe func(partition.Entry)
 	absent  func(agg, id string) bool
 	serving func(pool, kind string) (int, bool)
 	ended   func(context.Context, map[int]uint64) (map[int]string, error)
 }
 
-func (o others) Observe(e partition.Entry) {
+func (o fakeDeps) Observe(e partition.Entry) {
 	if o.observe != nil {
 		o.observe(e)
 	}
 }
-func (o others) Absent(agg, id string) bool         { return o.absent != nil && o.absent(agg, id) }
-func (o others) Deployed(string) *record.Deployment { return nil }
-func (o others) Sources(string) []record.Source     { return nil }
-func (o others) Serving(pool, kind string) (int, bool) {
+func (o fakeDeps) Absent(agg, id string) bool         { return o.absent != nil && o.absent(agg, id) }
+func (o fakeDeps) Deployed(string) *record.Deployment { return nil }
+func (o fakeDeps) Sources(string) []record.Source     { return nil }
+func (o fakeDeps) Serving(pool, kind string) (int, bool) {
 	if o.serving == nil {
 		return 0, false
 	}
 	return o.serving(pool, kind)
 }
-func (o others) Prepare(context.Context, string, string) error { return nil }
-func (o others) Missing(context.Context, []int) (map[int]error, error) {
+func (o fakeDeps) Prepare(context.Context, string, string) error { return nil }
+func (o fakeDeps) Missing(context.Context, []int) (map[int]error, error) {
 	return nil, nil
 }
-func (o others) Ended(ctx context.Context, newest map[int]uint64) (map[int]string, error) {
+func (o fakeDeps) Ended(ctx context.Context, newest map[int]uint64) (map[int]string, error) {
 	return o.ended(ctx, newest)
 }
 
-// carried collects what an owner publishes.
-type carried struct {
+// recordingPublisher collects what an owner publishes.
+type recordingPublisher struct {
 	mu    sync.Mutex
 	tasks []*events.Task
 	types []string
@@ -111,7 +111,7 @@ type carried struct {
 }
 
 // Publish implements journal.Publisher, for tasks and events.
-func (c *carried) Publish(msgs ...journal.Message) {
+func (c *recordingPublisher) Publish(msgs ...journal.Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range msgs {
@@ -140,13 +140,13 @@ func (c *carried) Publish(msgs ...journal.Message) {
 	}()
 }
 
-func (c *carried) Close(context.Context) error { return nil }
+func (c *recordingPublisher) Close(context.Context) error { return nil }
 
 var _, signing, _ = ed25519.GenerateKey(nil)
 
-// holds looks at what was carried out. The owner must not be asked meanwhile:
-// it may wait to add to it.
-func (c *carried) holds(ok func() bool) func() bool {
+// holds wraps a condition on the published messages in the lock. The condition must
+// not call the owner, which may be waiting to publish.
+func (c *recordingPublisher) holds(ok func() bool) func() bool {
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -154,8 +154,8 @@ func (c *carried) holds(ok func() bool) func() bool {
 	}
 }
 
-// until waits for a condition, looked at after each stored record.
-func (c *carried) until(t *testing.T, what string, ok func() bool) {
+// until waits for a condition, which is checked after each stored record.
+func (c *recordingPublisher) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(20 * time.Second)
 	for {
@@ -174,8 +174,8 @@ func (c *carried) until(t *testing.T, what string, ok func() bool) {
 // fixture is an owner on a journal in memory.
 type fixture struct {
 	*partition.Owner
-	out   *carried
-	index *index.Index // of those who have events
+	out   *recordingPublisher
+	index *index.Index // of the aggregates that have events
 }
 
 func start(t *testing.T, m *memory.Store, instance string) *fixture {
@@ -184,10 +184,10 @@ func start(t *testing.T, m *memory.Store, instance string) *fixture {
 		Beat: time.Second, BeatOut: time.Minute})
 }
 
-// startWith starts an owner whose records are carried out into a list.
+// startWith starts an owner that publishes to a recordingPublisher.
 func startWith(t *testing.T, o partition.Options) *fixture {
 	t.Helper()
-	f := &fixture{out: &carried{seen: make(chan struct{}, 1)}}
+	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
 	o.Tasks, o.Out, o.Key = f.out, f.out, signing
 	f.Owner = partition.New(o)
 	if err := f.Start(t.Context()); err != nil {
@@ -252,7 +252,7 @@ func (f *fixture) untilDone(t *testing.T, id, outcome string) {
 	}
 }
 
-func TestARunGoesFromStartToEndAndARepeatedStartIsTheSame(t *testing.T) {
+func TestRunCompletesAndStartIsIdempotent(t *testing.T) {
 	f := start(t, memory.New(), "e1")
 	if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied || a.Record != 1 {
 		t.Fatalf("start: %+v", a)
@@ -290,7 +290,7 @@ func TestAnUnknownWorkflowIsNotFoundAndStoresNothing(t *testing.T) {
 
 // The record is the ack: whatever becomes of the publish, the answer and the
 // store agree, and nothing is stored twice.
-func TestAnUnknownOutcomeIsFoundOutAndNothingIsDoneTwice(t *testing.T) {
+func TestUnknownOutcomeIsResolvedWithoutDuplicates(t *testing.T) {
 	for name, fault := range map[string]memory.Fault{"stored": memory.UnknownStored, "lost": memory.UnknownLost, "late": memory.UnknownLate} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
@@ -340,7 +340,7 @@ func verify(t *testing.T, m *memory.Store, id string, want int) {
 	}
 }
 
-func TestAFullStoreIsSaidAndNothingIsLostWhenThereIsRoomAgain(t *testing.T) {
+func TestFullStoreIsReportedAndRecoversWithoutLoss(t *testing.T) {
 	m := memory.New()
 	f := start(t, m, "e1")
 	m.Inject(func(subject string, _ []byte) memory.Fault {
@@ -359,7 +359,7 @@ func TestAFullStoreIsSaidAndNothingIsLostWhenThereIsRoomAgain(t *testing.T) {
 	}
 }
 
-func TestAfterATakeoverTheOldOwnerWritesNothingAndTheNewOneGoesOn(t *testing.T) {
+func TestTakeoverFencesOldOwner(t *testing.T) {
 	m := memory.New()
 	lost := make(chan int, events.Partitions)
 	old := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "e1",
@@ -382,7 +382,7 @@ func TestAfterATakeoverTheOldOwnerWritesNothingAndTheNewOneGoesOn(t *testing.T) 
 	verify(t, m, "r1", 3)
 }
 
-func TestADeadlineFiresAlsoAfterARestart(t *testing.T) {
+func TestDeadlineFiresAfterRestart(t *testing.T) {
 	t.Parallel()
 	m := memory.New()
 	f := start(t, m, "e1")
@@ -393,7 +393,7 @@ func TestADeadlineFiresAlsoAfterARestart(t *testing.T) {
 	verify(t, m, "s1", 2)
 }
 
-func TestAWorkerThatIsNotHeardOfLosesItsAttempt(t *testing.T) {
+func TestSilentWorkerLosesItsAttempt(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "e1",
 		Beat: 500 * time.Millisecond, BeatOut: 2 * time.Second})
@@ -415,7 +415,7 @@ func TestAWorkerThatIsNotHeardOfLosesItsAttempt(t *testing.T) {
 	f.untilDone(t, "r1", events.Succeeded)
 }
 
-func TestOneRunAtATimeHasAnEnvironmentAlsoOverARestart(t *testing.T) {
+func TestEnvironmentLockSurvivesRestart(t *testing.T) {
 	m := memory.New()
 	f := start(t, m, "e1")
 	f.begin(t, "t1", "tenant")
@@ -436,7 +436,7 @@ func TestOneRunAtATimeHasAnEnvironmentAlsoOverARestart(t *testing.T) {
 	f.untilDone(t, "t2", events.Succeeded)
 }
 
-func TestManyRunsAtOnceEachTakeTheirOwnSteps(t *testing.T) {
+func TestConcurrentRunsProgressIndependently(t *testing.T) {
 	m := memory.New()
 	f := start(t, m, "e1")
 	var wg sync.WaitGroup
@@ -463,7 +463,7 @@ func TestManyRunsAtOnceEachTakeTheirOwnSteps(t *testing.T) {
 	}
 }
 
-func TestARecordOfANewerFormStopsItsPartitionAndOthersGoOn(t *testing.T) {
+func TestNewerRecordFormatStopsOnlyItsPartition(t *testing.T) {
 	m := memory.New()
 	f := start(t, m, "e1")
 	f.begin(t, "r1", "job")
@@ -484,7 +484,7 @@ func TestARecordOfANewerFormStopsItsPartitionAndOthersGoOn(t *testing.T) {
 	}
 }
 
-// newer stores a record of a form that does not exist yet.
+// newer stores a record in a future format.
 func newer(t *testing.T, m *memory.Store, id string) {
 	t.Helper()
 	j := m.Open()
@@ -513,10 +513,10 @@ func newer(t *testing.T, m *memory.Store, id string) {
 	}
 }
 
-// BenchmarkStart is a command from its coming to its answer: decided, encoded,
-// stored in memory, and published to nobody.
+// BenchmarkStart measures a command from arrival to response: decided, encoded and
+// stored in memory, with its messages discarded.
 func BenchmarkStart(b *testing.B) {
-	o := partition.New(partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(b, definitions)}, Instance: "a", Tasks: nobody{}, Out: nobody{}, Key: signing})
+	o := partition.New(partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(b, definitions)}, Instance: "a", Tasks: discardPublisher{}, Out: discardPublisher{}, Key: signing})
 	if err := o.Start(b.Context()); err != nil {
 		b.Fatal(err)
 	}
@@ -531,14 +531,14 @@ func BenchmarkStart(b *testing.B) {
 	}
 }
 
-// nobody stores nothing and says that it did.
-type nobody struct{}
+// discardPublisher acknowledges messages without storing them.
+type discardPublisher struct{}
 
-func (nobody) Publish(msgs ...journal.Message) {
+func (discardPublisher) Publish(msgs ...journal.Message) {
 	go func() {
 		for _, m := range msgs {
 			m.Done(1, nil)
 		}
 	}()
 }
-func (nobody) Close(context.Context) error { return nil }
+func (discardPublisher) Close(context.Context) error { return nil }

@@ -14,61 +14,61 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// partition is a partition for as long as it is held without a break. What
-// the owner knows of it lies here and nowhere else: when it is given back or
-// lost, all of that goes at once, and when it is taken again it begins anew
-// from the record.
+// partition holds all in-memory state for one continuous period of ownership. It is
+// discarded when the partition is released or lost, and rebuilt from the journal when
+// the partition is taken again.
 type partition struct {
-	o      *Owner
-	vp     int
-	out    outbox
-	due    *deadlines // by logical time
-	dates  *deadlines // of what goes by the calendar: environments and schedules
-	beats  *beats
-	floor  int64         // logical time of the newest record when it was taken
-	lead   atomic.Int64  // by how much it is ahead of the clock, accepted
-	settle chan struct{} // full while one finds out: two would each invalidate what the other has found
+	o           *Owner
+	vp          int
+	out         outbox
+	due         *deadlines // by logical time
+	calendarDue *deadlines // by wall-clock time: environments and schedules
+	beats       *beats
+	floor       int64         // logical time of the newest record when it was taken
+	lead        atomic.Int64  // accepted offset by which it is ahead of the clock
+	resolving   chan struct{} // semaphore: two concurrent resolutions would invalidate each other
 
-	ctx    context.Context // ends when the partition is dropped
-	cancel context.CancelFunc
-	going  context.Context // ends when it begins to be given back: nothing more is begun
-	quiet  context.CancelFunc
+	ctx        context.Context // ends when the partition is dropped
+	cancel     context.CancelFunc
+	activeCtx  context.Context // ends when the release starts; no new work starts after that
+	deactivate context.CancelFunc
 
 	mu      sync.Mutex
-	skip    []uint64 // records that cannot be read, which somebody has confirmed
+	skip    []uint64 // unreadable records that an administrator has confirmed
 	queues  map[key]*queue
-	sending map[string]bool       // ids of messages to other aggregates that are under way
+	sending map[string]bool       // IDs of in-flight messages to other aggregates
 	queued  map[string][]run.Wait // tasks that wait for a worker, by run
-	closing error                 // why it takes no more commands; those that wait are still carried out
-	why     error                 // why it carries out none at all: stopped, or not ours any more
+	closing error                 // why new commands are rejected; queued ones still run
+	stopErr error                 // why all commands are rejected: stopped, or no longer owned
 	working sync.WaitGroup
 	sends   sync.WaitGroup // timers and messages
 	idle    chan struct{}  // closed when it is closed and no queue runs
 }
 
 func (o *Owner) newPartition(vp int) *partition {
-	p := &partition{o: o, vp: vp, due: newDeadlines(), dates: newDeadlines(), beats: newBeats(), queues: map[key]*queue{}, sending: map[string]bool{}, queued: map[string][]run.Wait{}, idle: make(chan struct{}), settle: make(chan struct{}, 1)}
+	p := &partition{o: o, vp: vp, due: newDeadlines(), calendarDue: newDeadlines(), beats: newBeats(), queues: map[key]*queue{}, sending: map[string]bool{}, queued: map[string][]run.Wait{}, idle: make(chan struct{}), resolving: make(chan struct{}, 1)}
 	p.ctx, p.cancel = context.WithCancel(o.ctx)
-	p.going, p.quiet = context.WithCancel(p.ctx)
+	p.activeCtx, p.deactivate = context.WithCancel(p.ctx)
 	return p
 }
 
-// Why a command is not carried out. Nothing was decided and nothing stored.
+// Reasons for rejecting a command. Nothing was decided or stored.
 var (
-	// ErrNotOwner: the partition is another engine's, or nobody's yet.
+	// ErrNotOwner means that the partition belongs to another engine or has no owner yet.
 	ErrNotOwner = errors.New("this engine does not own the partition")
-	// ErrStopped: the partition was stopped, since its record is not what it was.
+	// ErrStopped means that the partition was stopped because its records were lost or
+	// changed.
 	ErrStopped = errors.New("the partition is stopped")
 
-	errClosing = errors.New("the engine is stopping")
-	errTaken   = errors.New("another engine has taken over")
-	errCrowded = errors.New("too many commands wait for it")
-	errStorm   = errors.New("too many commands wait at once")
+	errClosing    = errors.New("the engine is stopping")
+	errTaken      = errors.New("another engine has taken over")
+	errQueueFull  = errors.New("too many commands wait for it")
+	errOverloaded = errors.New("too many commands wait at once")
 
 	errUnreadable = errors.New("its record cannot be read, which an administrator has confirmed; nothing more can be done for it")
 )
 
-// close lets no more commands in; those that wait are carried out.
+// close rejects new commands. Queued commands still run.
 func (p *partition) close(why error) {
 	p.mu.Lock()
 	if p.closing != nil {
@@ -77,31 +77,31 @@ func (p *partition) close(why error) {
 	}
 	p.closing = why
 	p.mu.Unlock()
-	p.quiet()
+	p.deactivate()
 	go func() {
 		p.working.Wait()
 		close(p.idle)
 	}()
 }
 
-// end drops what the partition holds; commands that wait are refused.
+// end shuts the partition down and rejects queued commands.
 func (p *partition) end(why error) {
 	p.mu.Lock()
-	p.why = why
+	p.stopErr = why
 	p.mu.Unlock()
 	p.close(why)
 	p.cancel()
 }
 
-// refusing says why the partition carries out no commands, if it does not.
-func (p *partition) refusing() error {
+// stopReason returns why the partition rejects all commands, or nil.
+func (p *partition) stopReason() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.why
+	return p.stopErr
 }
 
-// of gives the partition of an aggregate, if it is held.
-func (o *Owner) of(agg, id string) (*partition, error) {
+// partitionFor returns the partition of an aggregate, if it is held.
+func (o *Owner) partitionFor(agg, id string) (*partition, error) {
 	vp := events.Partition(agg, id)
 	if p := o.parts[vp].Load(); p != nil {
 		return p, nil
@@ -112,7 +112,7 @@ func (o *Owner) of(agg, id string) (*partition, error) {
 	return nil, fmt.Errorf("partition %d: %w", vp, ErrNotOwner)
 }
 
-// held gives the partitions that are held, stopped ones included.
+// held iterates over the held partitions, including stopped ones.
 func (o *Owner) held(yield func(*partition) bool) {
 	for vp := range o.parts {
 		if p := o.parts[vp].Load(); p != nil && !yield(p) {
@@ -121,8 +121,8 @@ func (o *Owner) held(yield func(*partition) bool) {
 	}
 }
 
-// remove takes a partition out of those that are held; false when it was not
-// among them any more.
+// remove removes p from the held partitions. It returns false if p was already
+// removed.
 func (o *Owner) remove(p *partition, why error) bool {
 	o.mu.Lock()
 	there := o.parts[p.vp].CompareAndSwap(p, nil)
@@ -135,8 +135,8 @@ func (o *Owner) remove(p *partition, why error) bool {
 	return there
 }
 
-// lost drops a partition that another engine has taken over.
-func (o *Owner) lost(p *partition, err error) {
+// dropLost drops a partition that another engine has taken over.
+func (o *Owner) dropLost(p *partition, err error) {
 	if !o.remove(p, fmt.Errorf("partition %d: %w", p.vp, ErrNotOwner)) {
 		return
 	}
@@ -146,15 +146,16 @@ func (o *Owner) lost(p *partition, err error) {
 	}
 }
 
-// stop stops a partition: nothing in it goes on until somebody has looked.
+// stop stops a partition until an administrator intervenes, and reports it.
 func (p *partition) stop(err error) {
 	if p.halt(err) {
-		p.o.tellStopped([]int{p.vp}, err)
+		p.o.reportStopped([]int{p.vp}, err)
 	}
 }
 
-// tellStopped tells of partitions that were stopped for one reason.
-func (o *Owner) tellStopped(vps []int, err error) {
+// reportStopped logs and publishes an alarm for partitions that stopped for the same
+// reason.
+func (o *Owner) reportStopped(vps []int, err error) {
 	if !errors.Is(err, ErrStopped) {
 		err = fmt.Errorf("%w: %w", ErrStopped, err)
 	}
@@ -166,29 +167,30 @@ func (o *Owner) tellStopped(vps []int, err error) {
 	o.alarm(events.PartitionStopped, fmt.Sprintf("%s: %v", events.PartitionNames(vps), err))
 }
 
-// halt stops a partition and tells nobody; false when it was stopped before.
+// halt stops a partition without reporting it. It returns false if the partition was
+// already stopped.
 func (p *partition) halt(err error) bool {
 	if !errors.Is(err, ErrStopped) {
 		err = fmt.Errorf("%w: %w", ErrStopped, err)
 	}
 	p.mu.Lock()
-	again := p.why != nil
+	again := p.stopErr != nil
 	if !again {
-		p.why = fmt.Errorf("partition %d: %w", p.vp, err)
+		p.stopErr = fmt.Errorf("partition %d: %w", p.vp, err)
 	}
 	p.mu.Unlock()
 	if again {
 		return false
 	}
-	p.quiet()
+	p.deactivate()
 	p.o.disown(p)
-	if !newer(err) { // which goes on with the newer version
+	if !isNewerFormat(err) { // not persisted, so that a newer version can continue
 		p.out.halt(err.Error())
 	}
 	return true
 }
 
-// disown gives up the fence of a partition, unless another holding of it has one.
+// disown gives up the fence of a partition, unless it has since been taken again.
 func (o *Owner) disown(p *partition) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -197,14 +199,14 @@ func (o *Owner) disown(p *partition) {
 	}
 }
 
-// Stop stops a partition for a reason that was found outside.
+// Stop stops a partition because of a problem detected outside this package.
 func (o *Owner) Stop(vp int, err error) {
 	if p := o.parts[vp].Load(); p != nil {
 		p.stop(err)
 	}
 }
 
-// Stopped gives the partitions that are stopped, and why.
+// Stopped returns the stopped partitions and their reasons.
 func (o *Owner) Stopped() map[int]error {
 	o.mu.Lock()
 	stopped := maps.Clone(o.resuming)
@@ -213,7 +215,7 @@ func (o *Owner) Stopped() map[int]error {
 		stopped = map[int]error{}
 	}
 	for p := range o.held {
-		if why := p.refusing(); errors.Is(why, ErrStopped) {
+		if why := p.stopReason(); errors.Is(why, ErrStopped) {
 			stopped[p.vp] = why
 		}
 	}
@@ -223,11 +225,12 @@ func (o *Owner) Stopped() map[int]error {
 // Owns reports whether a partition is held, stopped ones included.
 func (o *Owner) Owns(vp int) bool { return o.parts[vp].Load() != nil }
 
-// refused is the answer when the core was not asked, or could not answer.
-// What may pass is answered busy, so that nobody takes it for a decision.
-func refused(err error) events.Answer {
+// errorAnswer builds the response to a command that did not reach the core or that the
+// core could not handle. Transient errors map to busy, so that callers do not mistake
+// them for a decision.
+func errorAnswer(err error) events.Answer {
 	a := events.Answer{Status: events.StatusBusy, Reason: err.Error(), RetryAfter: 250}
-	unknown, poison := new(unknownWorkflow), new(panicked)
+	unknown, poison := new(unknownWorkflow), new(panicError)
 	switch {
 	case errors.Is(err, ErrNotOwner), errors.Is(err, errTaken):
 		a.Code, a.RetryAfter = events.CodeNotOwner, 100

@@ -15,17 +15,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// goes takes a run from its start to its end.
-func (f *fixture) goes(t *testing.T, id string) {
+// startAndComplete runs a run from start to finish.
+func (f *fixture) startAndComplete(t *testing.T, id string) {
 	t.Helper()
 	if a := f.begin(t, id, "job"); a.Status != events.StatusApplied {
 		t.Fatalf("start of %s: %+v", id, a)
 	}
-	f.ends(t, id)
+	f.complete(t, id)
 }
 
-// ends takes a run that waits for a worker to its end.
-func (f *fixture) ends(t *testing.T, id string) {
+// complete finishes a run that is waiting for a worker.
+func (f *fixture) complete(t *testing.T, id string) {
 	t.Helper()
 	task := f.task(t, id, 1)
 	f.take(t, task, "w1")
@@ -35,7 +35,7 @@ func (f *fixture) ends(t *testing.T, id string) {
 	f.untilDone(t, id, events.Succeeded)
 }
 
-// poison are definitions that nothing can be decided by.
+// poison provides definitions that make the core panic.
 type poison struct {
 	partition.Catalogs
 	on atomic.Bool
@@ -48,9 +48,9 @@ func (p *poison) Current() *workflows.Catalog {
 	return p.Catalogs.Current()
 }
 
-// A command that the core cannot take is answered, its run goes on, and so do
-// the others.
-func TestACommandThatTheCoreCannotTakeIsAnsweredAndStopsNobody(t *testing.T) {
+// A command that panics the core gets a response, and all runs continue, including its
+// own.
+func TestCorePanicFailsOnlyThatCommand(t *testing.T) {
 	poisoned := &poison{Catalogs: catalogs{compile(t, definitions)}}
 	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: poisoned, Instance: "e1"})
 	f.begin(t, "r1", "job")
@@ -72,16 +72,15 @@ func TestACommandThatTheCoreCannotTakeIsAnsweredAndStopsNobody(t *testing.T) {
 			t.Errorf("%s without what belongs to it is answered %+v", kind, a)
 		}
 	}
-	f.goes(t, "r3")
-	f.ends(t, "r1")
+	f.startAndComplete(t, "r3")
+	f.complete(t, "r1")
 	if len(f.Stopped()) > 0 {
 		t.Errorf("stopped are %v", f.Stopped())
 	}
 }
 
-// What is too large to be recorded is refused in words, and the run that it was
-// meant for is as it was.
-func TestACommandThatIsTooLargeIsRefusedAndItsRunGoesOn(t *testing.T) {
+// A command too large to record is rejected with a reason, and its run is unchanged.
+func TestOversizedCommandIsRejectedAndRunContinues(t *testing.T) {
 	f := start(t, memory.New(), "e1")
 	large := strings.Repeat("x", journal.MaxRecord)
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
@@ -97,16 +96,15 @@ func TestACommandThatIsTooLargeIsRefusedAndItsRunGoesOn(t *testing.T) {
 	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "too large to be recorded") {
 		t.Errorf("a cancel is answered %s, %s: %.200s", a.Status, a.Code, a.Reason)
 	}
-	f.ends(t, "r1")
+	f.complete(t, "r1")
 }
 
-// A run with a long record, to which more and more is added, does not keep
-// others from going all the way.
-func TestARunWithALongRecordKeepsNoOtherFromGoingOn(t *testing.T) {
+// A run with a long and growing history does not keep other runs from finishing.
+func TestLongHistoryDoesNotBlockOtherRuns(t *testing.T) {
 	t.Parallel()
 	const long = 10_000
-	// What people have asked for is remembered for as long as it may come again:
-	// here that takes no time.
+	// User commands are kept for as long as they may be retried. Here that window passes
+	// instantly.
 	begun, passed := time.Now(), new(atomic.Int64)
 	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "e1",
 		Clock: partition.Clock{Wall: func() time.Time { return begun.Add(time.Duration(passed.Load()) * 20 * time.Second) }}})
@@ -143,9 +141,9 @@ func TestARunWithALongRecordKeepsNoOtherFromGoingOn(t *testing.T) {
 	}()
 	<-grown
 	for i := range 50 {
-		f.goes(t, fmt.Sprint("r", i))
+		f.startAndComplete(t, fmt.Sprint("r", i))
 	}
 	close(leave)
 	<-over
-	f.ends(t, "long")
+	f.complete(t, "long")
 }

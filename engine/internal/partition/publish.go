@@ -15,21 +15,21 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// publisher carries out what records say to the outside: tasks go to the
-// workers' account, signed by the engine, events to the subscribers'.
+// publisher publishes the messages of stored records. Tasks are signed by the engine
+// and go to the workers' account; events go to the subscribers' account.
 //
 // It works from memory, right after a record is stored. Everything is published at
 // least once: a repeated task has the same id and is granted once, a repeated event
 // has the same id and is the same event.
 type publisher struct {
-	o        *Options
-	ready    ready
-	turn     sync.Mutex   // of who publishes, so that nothing overtakes
-	inFlight atomic.Int64 // records that may be on their way into the journal
-	again    repeats
+	o         *Options
+	ready     readyQueue
+	publishMu sync.Mutex   // held while publishing, to preserve order
+	inFlight  atomic.Int64 // appends that may be in flight
+	retryLog  retryLogger
 
 	mu    sync.Mutex
-	kinds map[[2]string]bool // pools and kinds whose workers find their tasks
+	kinds map[[2]string]bool // pool and kind pairs that have been prepared
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -37,42 +37,41 @@ type publisher struct {
 }
 
 func newPublisher(o *Options) *publisher {
-	p := &publisher{o: o, ready: ready{wake: make(chan struct{}, 1)}, kinds: map[[2]string]bool{}}
+	p := &publisher{o: o, ready: readyQueue{wake: make(chan struct{}, 1)}, kinds: map[[2]string]bool{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
-// ready are the records that are to be carried out. It takes all that come:
-// whoever brings one must not wait, and how many there may be is limited where
-// commands come in.
-type ready struct {
+// readyQueue holds stored records that await publishing. It is unbounded because
+// producers must not block; the limit is enforced where commands are accepted.
+type readyQueue struct {
 	mu      sync.Mutex
 	waiting []*entry
 	wake    chan struct{}
 }
 
-func (q *ready) put(entries ...*entry) {
+func (q *readyQueue) put(entries ...*entry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.waiting = append(q.waiting, entries...)
 }
 
-func (q *ready) nudge() {
+func (q *readyQueue) nudge() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
 }
 
-// all reports whether something holds of all that wait.
-func (q *ready) all(holds func(*entry) bool) bool {
+// all reports whether every queued entry satisfies the predicate.
+func (q *readyQueue) all(holds func(*entry) bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return !slices.ContainsFunc(q.waiting, func(e *entry) bool { return !holds(e) })
 }
 
-// take gives all that wait.
-func (q *ready) take() []*entry {
+// take removes and returns all queued entries.
+func (q *readyQueue) take() []*entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	entries := q.waiting
@@ -80,23 +79,23 @@ func (q *ready) take() []*entry {
 	return entries
 }
 
-// maxGroup is how many records are carried out at once.
+// maxGroup is the maximum number of records published in one batch.
 const maxGroup = 512
 
-// settled notes that the outcome of a record is known. When no other is on its
-// way, what waits is carried out at once, by whoever brought the last one:
-// nothing else waits for that goroutine, and another one would have to wake up.
-func (p *publisher) settled() {
-	if p.inFlight.Add(-1) > 0 || !p.ready.all(func(e *entry) bool { return p.prepared(e.r) }) || !p.turn.TryLock() {
+// appendFinished is called when the outcome of an append is known. If no other append
+// is in flight, it publishes in the calling goroutine: nothing else waits for that
+// goroutine, and this avoids waking another.
+func (p *publisher) appendFinished() {
+	if p.inFlight.Add(-1) > 0 || !p.ready.all(func(e *entry) bool { return p.prepared(e.r) }) || !p.publishMu.TryLock() {
 		p.ready.nudge()
 		return
 	}
-	defer p.turn.Unlock()
+	defer p.publishMu.Unlock()
 	p.publishAll()
 }
 
-// run publishes what is ready, as much at once as there is, so that one signature
-// covers a group.
+// run publishes ready records in batches that are as large as possible, so that one
+// signature covers many tasks.
 func (p *publisher) run() {
 	for {
 		select {
@@ -104,12 +103,12 @@ func (p *publisher) run() {
 		case <-p.ctx.Done():
 			return
 		}
-		// The records of a group are stored together: let all of them come
-		// first, since one group of many costs far less than many of a few.
+		// Records are stored in batches. Yield so that the whole batch arrives, because one
+		// large batch costs far less than many small ones.
 		runtime.Gosched()
-		p.turn.Lock()
+		p.publishMu.Lock()
 		p.publishAll()
-		p.turn.Unlock()
+		p.publishMu.Unlock()
 	}
 }
 
@@ -119,25 +118,25 @@ func (p *publisher) publishAll() {
 	}
 }
 
-// made is what a record leads to; the tasks are signed.
-type made struct{ tasks, out []journal.Message }
+// prebuiltMessages holds the signed tasks and the events of a record.
+type prebuiltMessages struct{ tasks, out []journal.Message }
 
-// makeAhead makes what a record leads to while it is on its way into the journal.
-// Where others are on their way too, one signature for all of them costs less.
-func (p *publisher) makeAhead(e *entry, rec *record.Record) {
+// prebuild builds a record's messages while its append is in flight. It does nothing
+// if other appends are in flight, because signing them together is cheaper.
+func (p *publisher) prebuild(e *entry, rec *record.Record) {
 	if len(rec.Tasks) == 0 || p.inFlight.Load() > 1 || !p.prepared(rec) {
 		return
 	}
 	runtime.Gosched() // the record is sent first
 	whole := true
 	none := func() { whole = false }
-	m := &made{p.tasksOf(rec, e.p.vp, none), p.eventsOf(rec, none)}
+	m := &prebuiltMessages{p.tasksOf(rec, e.p.vp, none), p.eventsOf(rec, none)}
 	if p.sign(m.tasks); whole {
-		e.ahead.Store(m)
+		e.prebuilt.Store(m)
 	}
 }
 
-// outgoing are messages, and the record that each belongs to.
+// outgoing holds messages and the outbox entry of each.
 type outgoing struct {
 	msgs []journal.Message
 	of   []*entry
@@ -150,14 +149,13 @@ func (o *outgoing) add(e *entry, msgs ...journal.Message) {
 	}
 }
 
-// publish hands the tasks of a group to the publishers, and then the events,
-// for which nobody waits.
+// publish sends the tasks of a batch first, then the events, which are less urgent.
 func (p *publisher) publish(group []*entry) {
-	group = slices.DeleteFunc(group, func(e *entry) bool { return !e.p.out.open.Load() }) // whoever has the partition now carries it out
+	group = slices.DeleteFunc(group, func(e *entry) bool { return !e.p.out.open.Load() }) // the new owner publishes these
 	var tasks, out outgoing
 	for _, e := range group {
-		e.left = len(e.r.Tasks) + len(e.r.Events)
-		if m := e.ahead.Load(); m != nil {
+		e.unpublished = len(e.r.Tasks) + len(e.r.Events)
+		if m := e.prebuilt.Load(); m != nil {
 			tasks.add(e, m.tasks...)
 		} else {
 			tasks.add(e, p.tasksOf(e.r, e.p.vp, e.published)...)
@@ -174,7 +172,7 @@ func (p *publisher) publish(group []*entry) {
 				p.o.Happened(e.r, ev)
 			}
 		}
-		if m := e.ahead.Load(); m != nil {
+		if m := e.prebuilt.Load(); m != nil {
 			out.add(e, m.out...)
 		} else {
 			out.add(e, p.eventsOf(e.r, e.published)...)
@@ -183,21 +181,21 @@ func (p *publisher) publish(group []*entry) {
 	p.send(p.o.Out, out)
 }
 
-// tasksOf makes the messages of a record's tasks, which are not signed yet. One
-// that cannot be made is told of.
+// tasksOf builds the unsigned messages for a record's tasks. If one cannot be encoded,
+// it logs the error and calls none.
 func (p *publisher) tasksOf(rec *record.Record, vp int, none func()) (msgs []journal.Message) {
 	var traces []string
 	if p.o.Traces != nil {
 		traces = p.o.Traces(rec)
 	}
 	for i, task := range rec.Tasks {
-		p.ensure(task.Pool, task.Kind)
+		p.ensureConsumer(task.Pool, task.Kind)
 		if traces != nil {
 			task = new(*task) // the record stays as it is stored
 			task.Trace = traces[i]
 		}
 		body, err := task.AppendJSON(make([]byte, 0, 512))
-		if err != nil { // unreachable unless a value cannot be encoded, which the record has been
+		if err != nil { // should not happen: the same values were encoded in the record
 			p.o.Log.Error("a task cannot be encoded", "task", task.ID, "error", err)
 			none()
 			continue
@@ -207,10 +205,10 @@ func (p *publisher) tasksOf(rec *record.Record, vp int, none func()) (msgs []jou
 	return msgs
 }
 
-// eventsOf makes the messages of a record's events; see tasksOf.
+// eventsOf builds the messages for a record's events; see tasksOf.
 func (p *publisher) eventsOf(rec *record.Record, none func()) (msgs []journal.Message) {
 	for i, ev := range rec.Events {
-		e, environment, err := rec.Told(i, p.called)
+		e, environment, err := rec.Told(i, p.currentEnvironmentName)
 		var m journal.Message
 		if err == nil {
 			m, err = eventMessage(e, environment, ev.Data.Workflow)
@@ -225,10 +223,12 @@ func (p *publisher) eventsOf(rec *record.Record, none func()) (msgs []journal.Me
 	return msgs
 }
 
-// called gives the present name of an environment.
-func (p *publisher) called(name string) string { return p.o.Catalogs.Current().Called(name) }
+// currentEnvironmentName returns the current name of a possibly renamed environment.
+func (p *publisher) currentEnvironmentName(name string) string {
+	return p.o.Catalogs.Current().Called(name)
+}
 
-// outHeader is that of every event; nobody changes it.
+// outHeader is shared by all event messages and must not be modified.
 var outHeader = map[string][]string{"Content-Type": {events.ContentType}}
 
 func eventMessage(e events.Event, environment, workflow string) (journal.Message, error) {
@@ -253,8 +253,7 @@ func (p *publisher) sign(tasks []journal.Message) {
 	}
 }
 
-// send publishes messages; one that was not stored is published again, with
-// growing pauses, until it is.
+// send publishes messages and retries each with backoff until it is stored.
 func (p *publisher) send(to journal.Publisher, out outgoing) {
 	for i, e := range out.of {
 		m := &out.msgs[i]
@@ -279,7 +278,7 @@ type resend struct {
 	to   journal.Publisher
 	m    journal.Message
 	e    *entry
-	i    int // its place in its group
+	i    int // index in its batch
 	wait time.Duration
 }
 
@@ -291,44 +290,44 @@ func (x *resend) done(_ uint64, err error) {
 	if x.p.ctx.Err() != nil || !x.e.p.out.open.Load() {
 		return
 	}
-	x.p.again.tell(x.p.o, x.m.Subject, err)
-	// In their order, when several of a group come back together.
+	x.p.retryLog.log(x.p.o, x.m.Subject, err)
+	// Offset by index to preserve order when several messages of a batch are retried.
 	time.AfterFunc(x.wait+time.Duration(x.i)*time.Microsecond, func() { x.to.Publish(x.m) })
 	x.wait = min(2*x.wait, 10*time.Second)
 }
 
-// repeats are messages that are published again. While a stream is away they
-// are many, and one line tells of them all.
-type repeats struct {
-	mu   sync.Mutex
-	n    int
-	told time.Time
+// retryLogger rate-limits the log of republished messages, which are numerous while a
+// stream is unavailable.
+type retryLogger struct {
+	mu       sync.Mutex
+	n        int
+	loggedAt time.Time
 }
 
-// tellEvery is how often they are told of.
-const tellEvery = 5 * time.Second
+// retryLogInterval is the minimum time between log lines about retries.
+const retryLogInterval = 5 * time.Second
 
-func (a *repeats) tell(o *Options, subject string, err error) {
+func (a *retryLogger) log(o *Options, subject string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n++
-	if time.Since(a.told) < tellEvery {
+	if time.Since(a.loggedAt) < retryLogInterval {
 		return
 	}
 	o.Log.Warn("publishing messages again", "messages", a.n, "the last of them", subject, "error", err)
-	a.n, a.told = 0, time.Now()
+	a.n, a.loggedAt = 0, time.Now()
 }
 
-// prepared reports whether nothing has to be made before a record's tasks are
-// published.
+// prepared reports whether ensureConsumer has been called for all of a record's tasks.
 func (p *publisher) prepared(rec *record.Record) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !slices.ContainsFunc(rec.Tasks, func(t *events.Task) bool { return !p.kinds[[2]string{t.Pool, t.Kind}] })
 }
 
-// ensure sees to it that the workers of a pool and kind find their tasks.
-func (p *publisher) ensure(pool, kind string) {
+// ensureConsumer creates the consumer for a pool and task kind, and retries in the
+// background on failure.
+func (p *publisher) ensureConsumer(pool, kind string) {
 	k := [2]string{pool, kind}
 	p.mu.Lock()
 	known := p.kinds[k]
@@ -349,9 +348,9 @@ func (p *publisher) ensure(pool, kind string) {
 	})
 }
 
-// Again publishes tasks of a record once more, whose messages are gone or will
-// be soon. A worker asks before it begins with one of them: the first message
-// may have been taken meanwhile.
+// Again republishes tasks of a record whose messages are gone or about to expire. A
+// worker must ask the engine before starting one, because the original message may
+// have been picked up in the meantime.
 func (o *Owner) Again(rec *record.Record, ids []string) {
 	again := &record.Record{ID: rec.ID, T: rec.T, State: rec.State}
 	for _, t := range rec.Tasks {
@@ -375,7 +374,7 @@ func (o *Owner) Again(rec *record.Record, ids []string) {
 	}
 }
 
-// Tell publishes an event that stands in no record. It returns at once.
+// Tell publishes an event that is not part of any record. It does not block.
 func (o *Owner) Tell(source, typ string, at time.Time, h events.Happening) {
 	data, err := json.Marshal(h)
 	var m journal.Message

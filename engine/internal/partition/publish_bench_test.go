@@ -10,13 +10,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// taker takes all messages at once.
-type taker struct {
+// ackPublisher acknowledges all messages immediately.
+type ackPublisher struct {
 	journal.Publisher
 	took *sync.WaitGroup
 }
 
-func (t taker) Publish(msgs ...journal.Message) {
+func (t ackPublisher) Publish(msgs ...journal.Message) {
 	go func() {
 		for _, m := range msgs {
 			m.Done(1, nil)
@@ -25,12 +25,12 @@ func (t taker) Publish(msgs ...journal.Message) {
 	}()
 }
 
-// BenchmarkCarryOut carries out the records of 256 tasks that have ended: the
-// next task of each, signed, and three events.
+// BenchmarkCarryOut publishes the records of 256 finished tasks, each with a signed
+// next task and three events.
 func BenchmarkCarryOut(b *testing.B) {
 	const n = 256
 	var took sync.WaitGroup
-	o := New(Options{Journal: memory.New().Open(), Tasks: taker{took: &took}, Out: taker{took: &took}, Key: private, Catalogs: empty{}})
+	o := New(Options{Journal: memory.New().Open(), Tasks: ackPublisher{took: &took}, Out: ackPublisher{took: &took}, Key: private, Catalogs: empty{}})
 	if err := o.Take(b.Context(), []int{7}); err != nil {
 		b.Fatal(err)
 	}

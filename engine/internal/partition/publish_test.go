@@ -21,7 +21,7 @@ import (
 
 var public, private, _ = ed25519.GenerateKey(nil)
 
-// empty are definitions with nothing in them.
+// empty provides an empty set of definitions.
 type empty struct{}
 
 func (empty) Current() *workflows.Catalog                 { return &workflows.Catalog{} }
@@ -49,7 +49,7 @@ func (r *rig) start() {
 	}
 }
 
-// of is the partition of a run.
+// of returns the partition of a run.
 func (r *rig) of(id string) *partition { return r.parts[events.Partition(record.Run, id)].Load() }
 
 func aRecord(id string, v int64) *record.Record {
@@ -58,7 +58,7 @@ func aRecord(id string, v int64) *record.Record {
 		Tasks:  []*events.Task{{ID: fmt.Sprintf("%s-%d", id, v), Run: id, Kind: "build", Pool: "default"}}}
 }
 
-// store appends a record and has it carried out unless crash is set.
+// store appends a record and dispatches it unless crash is set.
 func (r *rig) store(rec *record.Record, crash bool) uint64 {
 	r.t.Helper()
 	p := r.of(rec.ID)
@@ -83,8 +83,8 @@ func (r *rig) store(rec *record.Record, crash bool) uint64 {
 	return s
 }
 
-// close waits briefly for what is not published yet. A test that depends on what
-// comes of that runs in virtual time.
+// close waits briefly for pending messages. Tests that depend on the result run in
+// virtual time.
 func (r *rig) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
@@ -92,7 +92,7 @@ func (r *rig) close() {
 	r.t.Cleanup(func() { r.o.Journal.Close(context.Background()) })
 }
 
-// eventually waits until ok holds.
+// eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
@@ -102,7 +102,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestTasksAreSignedAndEventsHaveIDsThatARepeatKeeps(t *testing.T) {
+func TestTasksAreSignedAndEventIDsAreStable(t *testing.T) {
 	m := memory.New()
 	r := newRig(t, m)
 	r.start()
@@ -134,18 +134,17 @@ func TestTasksAreSignedAndEventsHaveIDsThatARepeatKeeps(t *testing.T) {
 	r.close()
 }
 
-// What a record leads to is made while the record is on its way, and goes
-// nowhere unless it is stored.
-func TestWhatIsMadeAheadIsPublishedWhenItsRecordIsStoredAndElseNever(t *testing.T) {
+// Messages are built while the append is in flight, and published only if it succeeds.
+func TestPrebuiltMessagesArePublishedOnlyIfStored(t *testing.T) {
 	m := memory.New()
 	r := newRig(t, m)
 	r.start()
-	r.store(aRecord("first", 1), false) // whose pool and kind are known then
+	r.store(aRecord("first", 1), false) // prepares the pool and kind
 	eventually(t, "the first is published", func() bool { tasks := m.Published(events.StreamTasks); return len(tasks) == 1 })
 	for i, stored := range []bool{false, true, false, true} {
 		rec := aRecord(fmt.Sprint("r", i), 1)
 		sent := r.of(rec.ID).begin()
-		r.pub.makeAhead(sent, rec)
+		r.pub.prebuild(sent, rec)
 		if stored {
 			sent.acknowledged(Mark{Seq: uint64(1000 + i)}, rec)
 		} else {
@@ -170,7 +169,7 @@ func TestWhatIsMadeAheadIsPublishedWhenItsRecordIsStoredAndElseNever(t *testing.
 	r.close()
 }
 
-func TestWhatWasStoredButNotCarriedOutIsCarriedOutAfterARestart(t *testing.T) {
+func TestUnpublishedRecordsArePublishedAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
 		r := newRig(t, m)
@@ -212,11 +211,11 @@ func TestWhatWasStoredButNotCarriedOutIsCarriedOutAfterARestart(t *testing.T) {
 	})
 }
 
-// audits says how the run ended whose last record was removed because of its age.
-type audits struct{ hash string }
+// fakeAudit reports the hash of the expired record that ended a run.
+type fakeAudit struct{ hash string }
 
-func (audits) Missing(context.Context, []int) (map[int]error, error) { return nil, nil }
-func (a audits) Ended(_ context.Context, newest map[int]uint64) (map[int]string, error) {
+func (fakeAudit) Missing(context.Context, []int) (map[int]error, error) { return nil, nil }
+func (a fakeAudit) Ended(_ context.Context, newest map[int]uint64) (map[int]string, error) {
 	ended := map[int]string{}
 	for vp := range newest {
 		ended[vp] = a.hash
@@ -224,9 +223,9 @@ func (a audits) Ended(_ context.Context, newest map[int]uint64) (map[int]string,
 	return ended, nil
 }
 
-// A checkpoint is replaced when what is left has been published, also by an owner
-// that takes its first partitions.
-func TestWhatIsLeftIsPublishedBeforeACheckpointIsReplaced(t *testing.T) {
+// A checkpoint is replaced only after pending messages are published, even when an
+// owner takes its first partitions.
+func TestPendingMessagesArePublishedBeforeCheckpointIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
 		m.Inject(func(subject string, _ []byte) memory.Fault {
@@ -241,10 +240,10 @@ func TestWhatIsLeftIsPublishedBeforeACheckpointIsReplaced(t *testing.T) {
 		r.store(aRecord("a", 2), false)
 		r.close()
 		m.Inject(nil)
-		m.LoseTail(1) // as when it is removed
+		m.LoseTail(1) // simulates expiry
 
 		again := newRig(t, m)
-		again.o.Audit = audits{r.heads["a"]}
+		again.o.Audit = fakeAudit{r.heads["a"]}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := again.Start(ctx); err != nil {
@@ -260,7 +259,7 @@ func TestWhatIsLeftIsPublishedBeforeACheckpointIsReplaced(t *testing.T) {
 	})
 }
 
-func TestNothingIsCarriedOutAgainAfterACleanStop(t *testing.T) {
+func TestNothingIsRepublishedAfterCleanStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
 		r := newRig(t, m)
@@ -279,7 +278,7 @@ func TestNothingIsCarriedOutAgainAfterACleanStop(t *testing.T) {
 	})
 }
 
-func TestAMessageThatIsNotTakenIsPublishedAgain(t *testing.T) {
+func TestRejectedMessageIsRepublished(t *testing.T) {
 	m := memory.New()
 	var n atomic.Int64
 	m.Inject(func(subject string, _ []byte) memory.Fault {
@@ -298,7 +297,7 @@ func TestAMessageThatIsNotTakenIsPublishedAgain(t *testing.T) {
 	r.close()
 }
 
-// The events of a record that come again after an outage come in their order.
+// A record's events keep their order when they are republished after an outage.
 func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
@@ -317,7 +316,7 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 		}
 		down.Store(true)
 		r.store(rec, false)
-		time.Sleep(50 * time.Millisecond) // of the time in here, in which nothing is left to do then
+		time.Sleep(50 * time.Millisecond) // virtual time, so all pending work finishes
 		down.Store(false)
 		time.Sleep(time.Minute)
 		out := m.Published(events.StreamOut)
@@ -336,13 +335,13 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 	})
 }
 
-func TestTheCheckpointStaysBelowWhatNobodyKnows(t *testing.T) {
+func TestCheckpointStaysBelowUnknownOutcome(t *testing.T) {
 	m := memory.New()
 	r := newRig(t, m)
 	r.start()
 	first := r.store(aRecord("a", 1), false)
 	vp := events.Partition(record.Run, "a")
-	r.of("a").begin().leave()
+	r.of("a").begin().abandon()
 	second := r.store(aRecord("a", 2), false)
 	if err := r.Release(t.Context(), []int{vp}); err != nil {
 		t.Fatal(err)
@@ -361,21 +360,21 @@ func TestTheCheckpointStaysBelowWhatNobodyKnows(t *testing.T) {
 	r.close()
 }
 
-func TestAnOwnerThatNeverStartedIsClosedWithoutHarm(t *testing.T) {
+func TestCloseBeforeStart(t *testing.T) {
 	newRig(t, memory.New()).close()
 }
 
-// prepares are workers of whom nothing else is asked.
-type prepares func(pool, kind string) error
+// prepareFunc implements Workers with only a Prepare function.
+type prepareFunc func(pool, kind string) error
 
-func (f prepares) Prepare(_ context.Context, pool, kind string) error { return f(pool, kind) }
-func (f prepares) Serving(string, string) (int, bool)                 { return 0, false }
+func (f prepareFunc) Prepare(_ context.Context, pool, kind string) error { return f(pool, kind) }
+func (f prepareFunc) Serving(string, string) (int, bool)                 { return 0, false }
 
-func TestAConsumerThatCouldNotBeMadeIsMadeLater(t *testing.T) {
+func TestFailedConsumerCreationIsRetried(t *testing.T) {
 	var tries atomic.Int64
 	made := make(chan string, 10)
 	r := newRig(t, memory.New())
-	r.o.Workers = prepares(func(pool, kind string) error {
+	r.o.Workers = prepareFunc(func(pool, kind string) error {
 		if tries.Add(1) < 3 {
 			return fmt.Errorf("not now")
 		}
@@ -383,7 +382,7 @@ func TestAConsumerThatCouldNotBeMadeIsMadeLater(t *testing.T) {
 		return nil
 	})
 	r.start()
-	r.pub.ensure("default", "build")
+	r.pub.ensureConsumer("default", "build")
 	select {
 	case got := <-made:
 		if got != "default/build" {

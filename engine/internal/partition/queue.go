@@ -17,34 +17,34 @@ import (
 // maxQueue is how many commands may wait for one aggregate.
 const maxQueue = 1000
 
-// maxWaiting is how many commands may be under way in all partitions together.
+// maxWaiting limits the commands in flight across all partitions.
 const maxWaiting = 32768
 
-// job is a command to an aggregate, or a look at it. reply and look are called
-// once; they must not block.
+// job is a command to an aggregate or a read of its state. reply or onState is called
+// once and must not block.
 type job struct {
-	in    record.Input
-	reply func(events.Answer)
-	look  func(state any, v int64, err error)
+	in      record.Input
+	reply   func(events.Answer)
+	onState func(state any, v int64, err error)
 }
 
-// refuse answers a job that is not done.
+// refuse fails a job without running it.
 func (j *job) refuse(err error) {
-	if j.look != nil {
-		j.look(nil, 0, err)
+	if j.onState != nil {
+		j.onState(nil, 0, err)
 		return
 	}
-	j.reply(refused(err))
+	j.reply(errorAnswer(err))
 }
 
-// queue is the queue of one aggregate. Its jobs and running are guarded by
-// the partition's mu; the rest belongs to whoever runs it: one goroutine at a
-// time, and none while a record is on its way into the journal.
+// queue is the job queue of one aggregate. The partition's mu guards jobs and running.
+// The other fields belong to the goroutine that runs the queue: one at a time, and
+// none while an append is in flight.
 type queue struct {
-	jobs    []*job
-	running bool
-	used    time.Time
-	place   *list.Element // among those that rest; belongs to resident
+	jobs      []*job
+	running   bool
+	used      time.Time
+	cacheElem *list.Element // position in the list of idle queues; owned by resident
 
 	subject string // of its records
 	loaded  bool
@@ -54,8 +54,8 @@ type queue struct {
 	size    int    // of the last record, in bytes
 }
 
-// submit has a job done: at once, in the caller's goroutine, where nothing has
-// to be waited for; the error says why not at all.
+// submit queues a job, and runs it in the caller's goroutine if that would not block.
+// It returns an error if the job is rejected.
 func (p *partition) submit(k key, j *job) error {
 	q, ours, err := p.enqueue(k, j)
 	switch {
@@ -69,13 +69,13 @@ func (p *partition) submit(k key, j *job) error {
 	return nil
 }
 
-// enqueue puts a job into the queue of its aggregate. ours says that the queue did
-// not run, and that the caller has to run it.
+// enqueue adds a job to its aggregate's queue. ours reports that the queue was not
+// running, so the caller must run it.
 func (p *partition) enqueue(k key, j *job) (q *queue, ours bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.why != nil {
-		return nil, false, p.why
+	if p.stopErr != nil {
+		return nil, false, p.stopErr
 	}
 	if p.closing != nil {
 		return nil, false, p.closing
@@ -86,11 +86,11 @@ func (p *partition) enqueue(k key, j *job) (q *queue, ours bool, err error) {
 		p.queues[k] = q
 	}
 	if len(q.jobs) >= maxQueue {
-		return nil, false, errCrowded
+		return nil, false, errQueueFull
 	}
 	if p.o.waiting.Add(1) > maxWaiting {
 		p.o.waiting.Add(-1)
-		return nil, false, errStorm
+		return nil, false, errOverloaded
 	}
 	q.jobs = append(q.jobs, j)
 	if q.running {
@@ -101,7 +101,7 @@ func (p *partition) enqueue(k key, j *job) (q *queue, ours bool, err error) {
 	return q, true, nil
 }
 
-// ready reports whether nothing has to be read before a command is decided.
+// ready reports whether a command can be decided without reading from the store.
 func (p *partition) ready(q *queue) bool {
 	if !q.loaded {
 		return false
@@ -110,8 +110,8 @@ func (p *partition) ready(q *queue) bool {
 	return !ok || s == nil || s.Catalog == p.o.o.Catalogs.Current().Digest
 }
 
-// run works a queue off, up to the first record that has to be waited
-// for. When that is stored, the queue runs again.
+// run processes jobs until the queue is empty or an append is in flight. The queue
+// resumes when that record is stored.
 func (p *partition) run(k key, q *queue) {
 	for {
 		j, why := p.next(k, q)
@@ -120,43 +120,44 @@ func (p *partition) run(k key, q *queue) {
 			return
 		case why != nil:
 			j.refuse(why)
-		case p.one(k, q, j):
+		case p.runJob(k, q, j):
 			return
 		}
 		p.o.waiting.Add(-1)
 	}
 }
 
-// next takes the next job from a queue; nil when the queue has run.
+// next removes and returns the next job, or nil if the queue is empty.
 func (p *partition) next(k key, q *queue) (j *job, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.over(k, q) {
+	if p.parkIfEmptyLocked(k, q) {
 		return nil, nil
 	}
 	j, q.jobs[0] = q.jobs[0], nil
 	q.jobs = q.jobs[1:]
-	return j, p.why
+	return j, p.stopErr
 }
 
-// rest ends the running of a queue unless something waits in its queue.
-func (p *partition) rest(k key, q *queue) bool {
+// parkIfEmpty marks a queue as not running if it has no jobs, and reports whether it
+// did.
+func (p *partition) parkIfEmpty(k key, q *queue) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.over(k, q)
+	return p.parkIfEmptyLocked(k, q)
 }
 
-// over is rest with mu held.
-func (p *partition) over(k key, q *queue) bool {
+// parkIfEmptyLocked is parkIfEmpty with mu held.
+func (p *partition) parkIfEmptyLocked(k key, q *queue) bool {
 	if len(q.jobs) > 0 {
 		return false
 	}
 	q.jobs, q.running, q.used = nil, false, time.Now()
 	if idle(q.state) {
 		delete(p.queues, k)
-		p.o.resident.gone(q)
+		p.o.resident.drop(q)
 	} else {
-		p.o.resident.rests(p, k, q)
+		p.o.resident.markIdle(p, k, q)
 	}
 	p.working.Done()
 	return true
@@ -176,9 +177,9 @@ func idle(state any) bool {
 	return false
 }
 
-// one does one job. It reports whether a record is on its way: then whoever
-// hears of that one carries on.
-func (p *partition) one(k key, q *queue, j *job) (waits bool) {
+// runJob runs one job. It reports whether an append is in flight, in which case the
+// append callback resumes the queue.
+func (p *partition) runJob(k key, q *queue, j *job) (waits bool) {
 	err := p.load(k, q)
 	switch {
 	case err != nil:
@@ -186,23 +187,22 @@ func (p *partition) one(k key, q *queue, j *job) (waits bool) {
 			p.o.o.Log.Error("cannot read an aggregate", "aggregate", k.agg, "id", k.id, "error", err)
 		}
 		j.refuse(err)
-	case j.look != nil:
-		j.look(q.state, q.v, nil)
+	case j.onState != nil:
+		j.onState(q.state, q.v, nil)
 	default:
 		return p.decide(k, q, j)
 	}
 	return false
 }
 
-// jittered is d, give or take a quarter: who waits for the same thing does
-// not come back at the same time.
+// jittered returns d plus or minus 25%, so that callers do not all retry at once.
 func jittered(d time.Duration) time.Duration {
 	return d*3/4 + rand.N(d/2+1)
 }
 
-// apart is jittered by who waits and for how long, without chance: a simulation
-// can be repeated.
-func apart(d time.Duration, who string) time.Duration {
+// deterministicJitter is like jittered, but derives the offset from who and d so that
+// simulations are reproducible.
+func deterministicJitter(d time.Duration, who string) time.Duration {
 	h := fnv.New64a()
 	fmt.Fprint(h, who, d)
 	return d*3/4 + time.Duration(h.Sum64()%uint64(d/2+1))

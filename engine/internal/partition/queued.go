@@ -13,20 +13,19 @@ func (p *partition) noteQueued(run string, waits []run.Wait) {
 	}
 }
 
-// InDoubt gives a signal when messages of waiting tasks may be missing in their
-// stream: partitions were taken or go on, or a clock was wrong. What made one
-// stop, such as a power cut, may have taken tasks too.
-func (o *Owner) InDoubt() <-chan struct{} { return o.doubts }
+// InDoubt returns a channel that is signaled when messages of queued tasks may be
+// missing from their stream: partitions were taken or resumed, or a clock was wrong.
+// Whatever stopped a partition, such as a power failure, may also have lost tasks.
+func (o *Owner) InDoubt() <-chan struct{} { return o.recheckTasks }
 
-func (o *Owner) doubt() {
+func (o *Owner) requestTaskRecheck() {
 	select {
-	case o.doubts <- struct{}{}:
+	case o.recheckTasks <- struct{}{}:
 	default:
 	}
 }
 
-// Queued gives the runs of the partitions held here that have tasks waiting for
-// a worker.
+// Queued returns the runs in held partitions that have tasks waiting for a worker.
 func (o *Owner) Queued() (runs []string) {
 	for p := range o.held {
 		p.mu.Lock()
@@ -38,7 +37,7 @@ func (o *Owner) Queued() (runs []string) {
 	return runs
 }
 
-// Waits gives the tasks that wait for a worker, of the partitions held here.
+// Waits returns the tasks in held partitions that are waiting for a worker.
 func (o *Owner) Waits() (all []run.Wait) {
 	for p := range o.held {
 		p.mu.Lock()

@@ -13,7 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// stored is the record of a state, of today or of before there were summaries.
+// stored returns the record of a state, in the current format or the older one without
+// summaries.
 func stored(t *testing.T, agg, id string, state interface{ Summary() record.Summary }, old bool) journal.Entry {
 	t.Helper()
 	p, err := json.Marshal(state)
@@ -30,7 +31,7 @@ func stored(t *testing.T, agg, id string, state interface{ Summary() record.Summ
 	return journal.Entry{Seq: 9, Data: p}
 }
 
-func TestTheStateOfWhatNothingIsToBeDoneForIsNotRead(t *testing.T) {
+func TestEntryOf_SkipsIdleState(t *testing.T) {
 	idle := &env.Schedule{ID: "w/0", Next: 70}
 	sends := &env.Schedule{ID: "w/1", Next: 70, Outbox: []record.Send{{To: record.Run, ID: "r"}}}
 	for name, c := range map[string]struct {
@@ -49,7 +50,7 @@ func TestTheStateOfWhatNothingIsToBeDoneForIsNotRead(t *testing.T) {
 	}
 }
 
-func TestAnUnknownAggregateIsNotPassedOver(t *testing.T) {
+func TestEntryOf_UnknownAggregateIsNotSkipped(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		if e, err := partition.EntryOf(stored(t, "moon", "m", &env.Schedule{}, old)); err == nil {
 			t.Errorf("read: %+v", e)

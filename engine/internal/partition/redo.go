@@ -10,28 +10,28 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// redo reads the records behind the checkpoints of partitions that are being taken:
-// they are carried out again. On the way it sees whether the records are those that
-// the checkpoints know.
+// redo reads the records after the checkpoints of partitions that are being taken, so
+// that they are dispatched again. It also verifies the records against the
+// checkpoints.
 type redo struct {
-	t      *taking
-	from   uint64          // where the reading begins; 0: nothing is to be read
-	newest map[int]uint64  // last record of each partition that is to be read
-	known  map[uint64]int  // partition by the sequence that its checkpoint knows
-	chains map[string]link // last record that was read, by subject
-	undone []*entry        // what is to be carried out, in order
+	t       *takeover
+	from    uint64          // first sequence to read; 0 if there is nothing to read
+	newest  map[int]uint64  // last record of each partition that is to be read
+	known   map[uint64]int  // partition by the sequence that its checkpoint knows
+	chains  map[string]link // last record that was read, by subject
+	pending []*entry        // entries to dispatch, in order
 }
 
-// link is a record that the next one of its aggregate must name.
+// link is the version and hash that an aggregate's next record must follow.
 type link struct {
 	v    int64
 	hash string
 }
 
-// redo has the partitions that are good carry out what was not carried out before.
-func (t *taking) redo(ctx context.Context) error {
+// redo dispatches the pending records of the healthy partitions.
+func (t *takeover) redo(ctx context.Context) error {
 	r := &redo{t: t, newest: map[int]uint64{}, known: map[uint64]int{}, chains: map[string]link{}}
-	removed := t.removed(ctx)
+	removed := t.expiredTails(ctx)
 	for _, vp := range t.vps {
 		if t.bad[vp] == nil {
 			r.add(vp, t.epoch != nil || removed[vp])
@@ -51,21 +51,21 @@ func (t *taking) redo(ctx context.Context) error {
 			}
 		}
 	}
-	t.o.pub.ready.put(r.undone...)
+	t.o.pub.ready.put(r.pending...)
 	t.o.pub.ready.nudge()
-	return t.o.settle(ctx, replaced)
+	return t.o.flushAndCheckpoint(ctx, replaced)
 }
 
-// add notes from where a partition is to be read: from behind what was carried
-// out, or from the record that the checkpoint knows, to see that it still is that
-// one. With replace what is there counts, whatever the checkpoint knows.
+// add determines where to start reading a partition: after the last dispatched record,
+// or at the record that the checkpoint names, to verify its hash. With replace, the
+// existing records are accepted regardless of the checkpoint.
 func (r *redo) add(vp int, replace bool) {
 	p, c, newest := r.t.parts[vp], r.t.ckpts[vp], r.t.mark(vp)
 	c.Skip = p.skip
 	p.out.stored, p.out.ckpt, p.out.replace = newest, c, replace
 	if replace {
 		p.out.ckpt = Checkpoint{Skip: c.Skip}
-	} else if err := c.reaches(newest); err != nil {
+	} else if err := c.checkTail(newest); err != nil {
 		r.t.bad[vp] = err
 		return
 	}
@@ -83,7 +83,7 @@ func (r *redo) add(vp int, replace bool) {
 	}
 }
 
-// read takes a record that is stored behind one of the checkpoints.
+// read handles a record stored after one of the checkpoints.
 func (r *redo) read(e journal.Entry) error {
 	t := r.t
 	if e.Damaged {
@@ -100,14 +100,14 @@ func (r *redo) read(e journal.Entry) error {
 	if p == nil || t.bad[vp] != nil || e.Seq <= t.ckpts[vp].Seq || e.Seq > r.newest[vp] || slices.Contains(p.skip, e.Seq) {
 		return nil
 	}
-	if err := r.take(p, e); err != nil && !p.out.replace {
+	if err := r.queueRecord(p, e); err != nil && !p.out.replace {
 		t.bad[vp] = fmt.Errorf("%s, sequence %d: %w", e.Subject, e.Seq, err)
 	}
 	return nil
 }
 
-// damaged stops every partition that may have a record there which was not
-// carried out: what the store cannot read, it cannot tell the partition of.
+// damaged stops every partition that could have an undispatched record at seq, because
+// the store cannot tell which partition an unreadable record belongs to.
 func (r *redo) damaged(seq uint64) {
 	t := r.t
 	for vp := range r.newest {
@@ -117,9 +117,9 @@ func (r *redo) damaged(seq uint64) {
 	}
 }
 
-// take notes what a record says that was not carried out, and sees that it names
-// the one before it.
-func (r *redo) take(p *partition, e journal.Entry) error {
+// queueRecord checks that a record follows its predecessor and queues its tasks and
+// events for publishing.
+func (r *redo) queueRecord(p *partition, e journal.Entry) error {
 	rec, err := record.Decode(e.Data)
 	if err != nil {
 		return err
@@ -136,6 +136,6 @@ func (r *redo) take(p *partition, e journal.Entry) error {
 	}
 	x := p.out.add(p, e.Seq-1)
 	x.r = rec
-	r.undone = append(r.undone, x)
+	r.pending = append(r.pending, x)
 	return nil
 }

@@ -12,33 +12,32 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Take takes partitions over: it stores owner records, which keeps out
-// everybody else, reads what is in the partitions, compares it with their
-// checkpoints, and carries on from there. Only then are commands for them
-// answered. Without an error every one of them is held, or was lost on the
-// way again; a partition whose record is not what it was is held and stopped,
-// and the others go on. With an error none of them is held that was not
-// before.
+// Take acquires partitions. It stores owner records, which fence out other engines,
+// reads the partitions, verifies them against their checkpoints, and resumes their
+// work. Only then does it serve their commands. On success, every partition is held
+// unless it has already been lost again. A partition whose records were lost or
+// changed is held but stopped, and the others continue. On error, no additional
+// partition is held.
 //
-// Take and Release may be called at once for different partitions.
+// Take and Release may be called concurrently for different partitions.
 func (o *Owner) Take(ctx context.Context, vps []int) error {
 	t, err := o.claim(ctx, vps)
 	if err != nil || len(t.vps) == 0 {
 		return err
 	}
 	if err := t.take(ctx); err != nil {
-		t.giveUp()
+		t.abort()
 		return err
 	}
-	t.hold()
+	t.activate()
 	return nil
 }
 
-// Release gives partitions back: no more commands are taken, those that wait
-// are carried out, what they lead to is published and noted in the
-// checkpoints. Afterwards, also with an error, none of them is held.
+// Release gives up partitions. It rejects new commands, finishes queued ones,
+// publishes their messages and stores the checkpoints. Afterward none of the
+// partitions is held, even on error.
 func (o *Owner) Release(ctx context.Context, vps []int) error {
-	parts := o.leave(vps)
+	parts := o.beginRelease(vps)
 	for _, p := range parts {
 		p.close(fmt.Errorf("partition %d: %w", p.vp, ErrNotOwner))
 	}
@@ -51,17 +50,17 @@ func (o *Owner) Release(ctx context.Context, vps []int) error {
 		}
 	}
 	if len(parts) > 0 {
-		errs = append(errs, o.settle(ctx, parts))
+		errs = append(errs, o.flushAndCheckpoint(ctx, parts))
 	}
 	for _, p := range parts {
 		o.remove(p, fmt.Errorf("partition %d: %w", p.vp, ErrNotOwner))
-		o.changed(p)
+		o.endTransition(p)
 	}
 	return errors.Join(errs...)
 }
 
-// leave marks those of the partitions that are held as being given back.
-func (o *Owner) leave(vps []int) (parts []*partition) {
+// beginRelease marks the held partitions among vps as being released.
+func (o *Owner) beginRelease(vps []int) (parts []*partition) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, vp := range vps {
@@ -73,15 +72,15 @@ func (o *Owner) leave(vps []int) (parts []*partition) {
 	return parts
 }
 
-// changed ends the taking or giving back of a partition.
-func (o *Owner) changed(p *partition) {
+// endTransition marks a partition as no longer being taken or released.
+func (o *Owner) endTransition(p *partition) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.changing[p.vp], o.before[p.vp] = nil, p
+	o.changing[p.vp], o.previous[p.vp] = nil, p
 }
 
-// taking is a Take under way.
-type taking struct {
+// takeover is the state of a Take in progress.
+type takeover struct {
 	o       *Owner
 	vps     []int
 	parts   map[int]*partition
@@ -89,20 +88,20 @@ type taking struct {
 	newest  map[int]journal.Entry // last record of each
 	bad     map[int]error         // why it has to be stopped
 	outbox  map[int]map[key]any   // states with messages that wait for an answer
-	epoch   *Epoch                // a loss was confirmed: what is there counts
-	confirm func(Epoch) error     // records that
+	epoch   *Epoch                // set if a loss was confirmed; the existing records are accepted
+	confirm func(Epoch) error     // records the epoch
 }
 
-// claim makes sure that nobody else changes who holds the partitions, and
-// that nothing of an earlier holding is under way.
-func (o *Owner) claim(ctx context.Context, vps []int) (*taking, error) {
-	t := &taking{o: o, parts: map[int]*partition{}, ckpts: map[int]Checkpoint{}, newest: map[int]journal.Entry{}, bad: map[int]error{}, outbox: map[int]map[key]any{}}
+// claim reserves the partitions against concurrent Take and Release calls, and waits
+// for commands from earlier ownership to finish.
+func (o *Owner) claim(ctx context.Context, vps []int) (*takeover, error) {
+	t := &takeover{o: o, parts: map[int]*partition{}, ckpts: map[int]Checkpoint{}, newest: map[int]journal.Entry{}, bad: map[int]error{}, outbox: map[int]map[key]any{}}
 	var before []*partition
 	o.mu.Lock()
 	for _, vp := range vps {
 		if o.closed.Load() || o.changing[vp] != nil {
 			o.mu.Unlock()
-			t.giveUp()
+			t.abort()
 			if o.closed.Load() {
 				return nil, errClosing
 			}
@@ -113,26 +112,26 @@ func (o *Owner) claim(ctx context.Context, vps []int) (*taking, error) {
 		}
 		p := o.newPartition(vp)
 		o.changing[vp], t.parts[vp], t.vps = p, p, append(t.vps, vp)
-		if o.before[vp] != nil {
-			before = append(before, o.before[vp])
+		if o.previous[vp] != nil {
+			before = append(before, o.previous[vp])
 		}
 	}
 	o.mu.Unlock()
 	for _, p := range before {
-		// What it has decided and not appended yet must not get in under the
-		// new fence.
+		// Records decided under the earlier ownership must not be appended under the new
+		// fence.
 		select {
 		case <-p.idle:
 		case <-ctx.Done():
-			t.giveUp()
+			t.abort()
 			return nil, fmt.Errorf("partition %d has commands of before under way: %w", p.vp, ctx.Err())
 		}
 	}
 	return t, nil
 }
 
-// giveUp leaves the partitions as they were: not held.
-func (t *taking) giveUp() {
+// abort cancels the takeover and leaves the partitions not held.
+func (t *takeover) abort() {
 	t.o.mu.Lock()
 	defer t.o.mu.Unlock()
 	for vp, p := range t.parts {
@@ -143,8 +142,8 @@ func (t *taking) giveUp() {
 	}
 }
 
-func (t *taking) take(ctx context.Context) error {
-	t.o.watching.Do(t.o.watchAll) // redo may wait for what it has published
+func (t *takeover) take(ctx context.Context) error {
+	t.o.watching.Do(t.o.startBackground) // redo may wait for what it has published
 	if err := t.o.o.Journal.Own(ctx, t.vps, t.o.token); err != nil {
 		return fmt.Errorf("take the partitions over: %w", err)
 	}
@@ -162,9 +161,9 @@ func (t *taking) take(ctx context.Context) error {
 		return fmt.Errorf("read the record: %w", err)
 	}
 	if t.epoch != nil {
-		err = t.begins()
+		err = t.confirmEpoch()
 	} else {
-		err = t.missing(ctx)
+		err = t.checkAuditLog(ctx)
 	}
 	if err != nil {
 		return err
@@ -172,17 +171,17 @@ func (t *taking) take(ctx context.Context) error {
 	return t.redo(ctx)
 }
 
-// watchAll begins what goes on for as long as the owner does.
-func (o *Owner) watchAll() {
+// startBackground starts the goroutines that run for the lifetime of the owner.
+func (o *Owner) startBackground() {
 	o.pub.work.Go(o.pub.run)
-	o.pub.work.Go(func() { o.checkpoints(o.pub.ctx) })
+	o.pub.work.Go(func() { o.checkpointLoop(o.pub.ctx) })
 	o.work.Go(o.watchBeats)
 	o.work.Go(o.watchStore)
 	o.work.Go(o.evict)
 }
 
-// missing stops what has lost records that nothing in it tells of.
-func (t *taking) missing(ctx context.Context) error {
+// checkAuditLog stops partitions whose lost records only the audit log reveals.
+func (t *takeover) checkAuditLog(ctx context.Context) error {
 	if t.o.o.Audit == nil {
 		return nil
 	}
@@ -198,24 +197,24 @@ func (t *taking) missing(ctx context.Context) error {
 		t.bad[vp] = lost[vp]
 		if c := t.ckpts[vp]; c.Stop == "" {
 			c.Stop = lost[vp].Error()
-			stopped[vp], _ = json.Marshal(c) // numbers and texts always encode
+			stopped[vp], _ = json.Marshal(c) // numbers and strings always encode
 		}
 	}
 	if len(stopped) == 0 {
 		return nil
 	}
-	// Who tells of it now may not do so at the next start.
+	// Save the reason, because the audit log may not report the loss at the next start.
 	return t.o.o.Journal.Checkpoint(ctx, stopped)
 }
 
-// fewFilters is up to how many partitions are read one by one; for more all
-// is read, and what is others' passed over.
-const fewFilters = 128
+// maxFilters is the most partitions that are read with individual filters. Above it,
+// all records are read and those of other partitions are skipped.
+const maxFilters = 128
 
-// Filters are those for the records of partitions. There may be others among
-// what they give.
+// Filters returns subject filters for the records of the partitions. They may also
+// match other records.
 func Filters(vps []int) []string {
-	if len(vps) > fewFilters {
+	if len(vps) > maxFilters {
 		return []string{journal.AllRecords}
 	}
 	var filters []string
@@ -225,8 +224,8 @@ func Filters(vps []int) []string {
 	return filters
 }
 
-// read takes over the last record of an aggregate.
-func (t *taking) read(e journal.Entry) error {
+// read handles the last record of an aggregate.
+func (t *takeover) read(e journal.Entry) error {
 	vp := events.LogPartition(e.Subject)
 	p := t.parts[vp]
 	if p == nil {
@@ -244,7 +243,7 @@ func (t *taking) read(e journal.Entry) error {
 	}
 	switch {
 	case err == nil:
-	case t.epoch != nil && !newer(err):
+	case t.epoch != nil && !isNewerFormat(err):
 		t.epoch.Unreadable = append(t.epoch.Unreadable, Unreadable{e.Seq, e.Subject, err.Error()})
 		p.skip = append(p.skip[:len(p.skip):len(p.skip)], e.Seq)
 	default:
@@ -253,13 +252,13 @@ func (t *taking) read(e journal.Entry) error {
 	return nil
 }
 
-// errDamaged is a record that the store has and cannot read.
+// errDamaged means that the store has a record but cannot read it.
 var errDamaged = errors.New("the store cannot read the record: its file is damaged")
 
-// removed tells of which partitions the newest record that the checkpoint knows
-// was removed because of its age: what it belonged to had ended with it.
-// Nothing is lost then, and what is there counts.
-func (t *taking) removed(ctx context.Context) map[int]bool {
+// expiredTails returns the partitions whose newest checkpointed record was deleted
+// because of its age, after it had ended its run or event. Nothing was lost in that
+// case, and the existing records are accepted.
+func (t *takeover) expiredTails(ctx context.Context) map[int]bool {
 	asked := map[int]uint64{}
 	for _, vp := range t.vps {
 		known := t.ckpts[vp].newest()
@@ -284,16 +283,16 @@ func (t *taking) removed(ctx context.Context) map[int]bool {
 }
 
 // mark is the newest record of a partition.
-func (t *taking) mark(vp int) Mark {
+func (t *takeover) mark(vp int) Mark {
 	e, ok := t.newest[vp]
-	if !ok || e.Damaged { // of which the hash is not known
+	if !ok || e.Damaged { // the hash is unknown
 		return Mark{Seq: e.Seq}
 	}
 	return Mark{e.Seq, record.Hash(e.Data)}
 }
 
-// hold makes the partitions held: from now on their commands are answered.
-func (t *taking) hold() {
+// activate marks the partitions as held and starts serving their commands.
+func (t *takeover) activate() {
 	o := t.o
 	stopped := map[string][]int{} // by reason, which is the same for all that were restored
 	for _, vp := range t.vps {
@@ -302,12 +301,12 @@ func (t *taking) hold() {
 		}
 	}
 	for _, vps := range stopped {
-		o.tellStopped(vps, t.bad[vps[0]])
+		o.reportStopped(vps, t.bad[vps[0]])
 	}
 	o.mu.Lock()
 	for vp, p := range t.parts {
 		o.parts[vp].Store(p)
-		o.changing[vp], o.before[vp] = nil, p
+		o.changing[vp], o.previous[vp] = nil, p
 	}
 	closed := o.closed.Load()
 	o.mu.Unlock()
@@ -316,13 +315,13 @@ func (t *taking) hold() {
 		case closed:
 			p.end(errClosing)
 		case t.bad[vp] == nil:
-			p.sendOff(func() { p.timers(p.due, p) })
-			p.sendOff(func() { p.timers(p.dates, wall{t.o.clock}) })
+			p.goIfActive(func() { p.timers(p.due, p) })
+			p.goIfActive(func() { p.timers(p.calendarDue, wall{t.o.clock}) })
 			for k, state := range t.outbox[vp] {
 				p.deliver(k, outboxOf(state))
 			}
 		}
 	}
-	t.tellClock()
-	o.doubt()
+	t.reportRecordsAhead()
+	o.requestTaskRecheck()
 }

@@ -34,7 +34,7 @@ type group struct {
 	t     *testing.T
 	m     *memory.Store
 	nodes []*node
-	ended func(context.Context, map[int]uint64) (map[int]string, error) // of those that join; may be nil
+	ended func(context.Context, map[int]uint64) (map[int]string, error) // passed to engines that join; may be nil
 }
 
 func newGroup(t *testing.T, m *memory.Store) *group { return &group{t: t, m: m} }
@@ -51,7 +51,7 @@ func (g *group) join(name string) *node {
 		Catalogs: catalogs{compile(g.t, definitions)}, Instance: name, Beat: time.Second, BeatOut: time.Minute, Send: g.try,
 		Lost: func(vp int, _ error) { n.note(func() { n.lost[vp]++ }) }}
 	if g.ended != nil {
-		o.Audit = others{ended: g.ended}
+		o.Audit = fakeDeps{ended: g.ended}
 	}
 	n.Owner = partition.New(o)
 	g.nodes = append(g.nodes, n)
@@ -85,7 +85,7 @@ func span(from, to int) (vps []int) {
 	return vps
 }
 
-// try asks every engine once.
+// try sends a command to each engine once.
 func (g *group) try(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	var a events.Answer
 	first := rand.IntN(len(g.nodes))
@@ -98,7 +98,7 @@ func (g *group) try(ctx context.Context, agg, id string, in record.Input) events
 	return a
 }
 
-// do repeats a command until somebody has carried it out.
+// do retries a command until an engine has handled it.
 func (g *group) do(agg, id string, in record.Input) events.Answer {
 	for {
 		a := g.try(g.t.Context(), agg, id, in)
@@ -122,7 +122,7 @@ func (g *group) job(id string) {
 	}
 }
 
-// taskOf gives the id of the first task of a run.
+// taskOf returns the ID of the first task of a run.
 func (g *group) taskOf(id string) string {
 	for g.t.Context().Err() == nil {
 		for _, n := range g.nodes {
@@ -136,7 +136,7 @@ func (g *group) taskOf(id string) string {
 	return ""
 }
 
-// load has runs go from start to end until stopped; wait gives their ids.
+// load keeps completing runs until wait is called, which returns their IDs.
 func (g *group) load(lanes int) (wait func() []string) {
 	stop := make(chan struct{})
 	var mu sync.Mutex
@@ -225,7 +225,7 @@ func TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled(t *testing.T)
 	}
 }
 
-func TestATakeOverWithoutAHandOverLosesAndDoublesNothing(t *testing.T) {
+func TestForcedTakeoverLosesAndDuplicatesNothing(t *testing.T) {
 	g := newGroup(t, memory.New())
 	a, b := g.join("a"), g.join("b")
 	a.take(t, all()...)
@@ -233,8 +233,8 @@ func TestATakeOverWithoutAHandOverLosesAndDoublesNothing(t *testing.T) {
 	from, to := a, b
 	for range 4 {
 		to.take(t, all()...)
-		// whoever was taken over notices when he is asked for anything, and
-		// drops what nobody has asked for before he takes it back
+		// An engine that was taken over notices on its next command, and drops the remaining
+		// partitions before taking them back.
 		target := to.Applied() + 100
 		for to.Applied() < target && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
@@ -264,8 +264,8 @@ func holdings(n *node) (vps []int) {
 	return vps
 }
 
-// Whatever three engines try at once, the record stays whole.
-func TestEnginesThatFightForPartitionsDoNoHarm(t *testing.T) {
+// The journal stays consistent whatever three engines attempt concurrently.
+func TestCompetingEnginesKeepJournalConsistent(t *testing.T) {
 	g := newGroup(t, memory.New())
 	for _, name := range []string{"a", "b", "c"} {
 		g.join(name)
@@ -280,7 +280,7 @@ func TestEnginesThatFightForPartitionsDoNoHarm(t *testing.T) {
 				vp := rnd.IntN(events.Partitions - 16)
 				vps := span(vp, vp+1+rnd.IntN(16))
 				if rnd.IntN(3) == 0 {
-					n.Release(t.Context(), vps) // a checkpoint may be another's by now
+					n.Release(t.Context(), vps) // another engine may own the checkpoint by now
 				} else if err := n.Take(t.Context(), vps); err != nil && !strings.Contains(err.Error(), "already") {
 					t.Error(err)
 				}
@@ -306,7 +306,7 @@ func TestEnginesThatFightForPartitionsDoNoHarm(t *testing.T) {
 	g.published(ids)
 }
 
-func TestAPartitionThatIsNotOwnedIsSaidAndNothingIsDone(t *testing.T) {
+func TestUnownedPartitionRejectsCommands(t *testing.T) {
 	m := memory.New()
 	n := newGroup(t, m).join("a")
 	vp := events.Partition(record.Run, "r1")
@@ -326,7 +326,7 @@ func TestAPartitionThatIsNotOwnedIsSaidAndNothingIsDone(t *testing.T) {
 	}
 }
 
-func TestAnOwnerThatStoodStillFindsOutWhatItLost(t *testing.T) {
+func TestPausedOwnerDetectsLostPartitions(t *testing.T) {
 	g := newGroup(t, memory.New())
 	a, b := g.join("a"), g.join("b")
 	a.take(t, 1, 2, 3)
@@ -343,7 +343,7 @@ func TestAnOwnerThatStoodStillFindsOutWhatItLost(t *testing.T) {
 
 func TestAPartitionIsTakenByOneCallAtATime(t *testing.T) {
 	m := memory.New()
-	w := &meddled{Journal: m.Open()}
+	w := &hookedJournal{Journal: m.Open()}
 	begun, goOn := make(chan struct{}), make(chan struct{})
 	var once atomic.Bool
 	w.own = func([]int) {
@@ -352,7 +352,7 @@ func TestAPartitionIsTakenByOneCallAtATime(t *testing.T) {
 			<-goOn
 		}
 	}
-	f := &fixture{out: &carried{seen: make(chan struct{}, 1)}}
+	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
 	f.Owner = partition.New(partition.Options{Journal: w, Catalogs: catalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signing, Instance: "e"})
 	defer f.Close(context.Background())
 	first := make(chan error)
@@ -379,7 +379,7 @@ func TestAPartitionIsTakenByOneCallAtATime(t *testing.T) {
 	}
 }
 
-func TestATakeThatFailsHoldsNothing(t *testing.T) {
+func TestFailedTakeHoldsNoPartitions(t *testing.T) {
 	m := memory.New()
 	n := newGroup(t, m).join("a")
 	m.Inject(func(string, []byte) memory.Fault { return memory.Unavailable })

@@ -48,10 +48,10 @@ metadata: {name: noop}
 spec: {runs: repeatable, outputs: {n: int}}
 `
 
-// An engine that ends between a change of definitions and telling of it has told
-// nobody: whoever takes its partitions does.
-func TestWhatOtherDefinitionsLetGoOnGoesOnAfterATakeover(t *testing.T) {
-	m, c := memory.New(), &unreliable{}
+// If an engine stops after definitions change but before it wakes the affected
+// aggregates, the next owner wakes them.
+func TestTakeoverWakesRunsUnblockedByNewDefinitions(t *testing.T) {
+	m, c := memory.New(), &flakyCatalogs{}
 	c.old.Store(compile(t, kept))
 	c.now.Store(c.old.Load())
 	f := startOn(t, m.Open(), c, nil)

@@ -13,30 +13,30 @@ import (
 )
 
 var (
-	// errUnsettled says that the holding ended before it could find out.
+	// errUnsettled means that ownership ended before the outcome could be determined.
 	errUnsettled = errors.New("the outcome is unknown")
-	// errStands says that the fence under which a record was refused is the one
-	// that stands.
-	errStands = errors.New("the owner record that was said to be gone stands")
+	// errFenceCurrent means that a record was rejected under a fence that is still
+	// current.
+	errFenceCurrent = errors.New("the owner record that was said to be gone stands")
 )
 
-// findOut settles a record whose outcome is unknown: own the partition anew,
-// so that nothing of before can still get in, and read what is there.
-func (p *partition) findOut(w *write) (uint64, error) {
-	p.settle <- struct{}{}
-	defer func() { <-p.settle }()
+// resolveUnknown determines whether an append with an unknown outcome was stored. It
+// renews ownership to fence out earlier writes, then reads the last record.
+func (p *partition) resolveUnknown(w *write) (uint64, error) {
+	p.resolving <- struct{}{}
+	defer func() { <-p.resolving }()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
-		if why := p.refusing(); why != nil {
+		if why := p.stopReason(); why != nil {
 			return 0, fmt.Errorf("%w: %w", errUnsettled, why)
 		}
-		seq, err := p.look(w)
+		seq, err := p.tryResolve(w)
 		switch {
-		case err == nil, errors.Is(err, errAgain):
+		case err == nil, errors.Is(err, errDecideAgain):
 			return seq, err
 		case errors.Is(err, ErrStopped):
 			return 0, fmt.Errorf("%w: %w", errUnsettled, err)
 		case errors.Is(err, errTaken):
-			p.o.lost(p, err)
+			p.o.dropLost(p, err)
 			return 0, fmt.Errorf("%w: %w", errUnsettled, err)
 		}
 		p.o.o.Log.Warn("it is still unknown whether a record was stored", "subject", w.subject, "error", err)
@@ -46,8 +46,8 @@ func (p *partition) findOut(w *write) (uint64, error) {
 	}
 }
 
-// look makes one try to find out. The caller holds settle.
-func (p *partition) look(w *write) (uint64, error) {
+// tryResolve makes one attempt for resolveUnknown. The caller holds p.resolving.
+func (p *partition) tryResolve(w *write) (uint64, error) {
 	if fence, owned := p.o.o.Journal.Fence(p.vp); !owned || fence == w.fence {
 		if err := p.renew(); err != nil {
 			return 0, err
@@ -58,30 +58,30 @@ func (p *partition) look(w *write) (uint64, error) {
 	case err == nil && record.Hash(e.Data) == w.hash:
 		return e.Seq, nil
 	case errors.Is(err, journal.ErrNotFound) && w.v == 0, err == nil && record.Hash(e.Data) == w.head:
-		return 0, errAgain
+		return 0, errDecideAgain
 	case err != nil && !errors.Is(err, journal.ErrNotFound):
 		return 0, err
 	}
 	p.stop(fmt.Errorf("%s: its last record is not the one that was acknowledged last; the store has lost or changed something", w.subject))
-	return 0, p.refusing()
+	return 0, p.stopReason()
 }
 
-// renew stores a new owner record, unless the one that stands is another
-// engine's: who was taken over does not take back.
+// renew stores a new owner record, unless the current one is another engine's. An
+// engine that was taken over must not take the partition back.
 func (p *partition) renew() error {
-	seq, err := p.standing()
+	seq, err := p.ownerRecordSeq()
 	if err != nil {
 		return err
 	}
 	return p.o.o.Journal.Renew(p.ctx, p.vp, seq, p.o.token)
 }
 
-// standing gives the sequence of the owner record that stands, if it is ours.
-func (p *partition) standing() (uint64, error) {
+// ownerRecordSeq returns the sequence of the current owner record, if it is ours.
+func (p *partition) ownerRecordSeq() (uint64, error) {
 	e, err := p.o.o.Journal.Last(p.ctx, events.OwnSubject(p.vp))
 	if errors.Is(err, journal.ErrNotFound) {
 		p.stop(errors.New("its owner record is gone; the store has lost something"))
-		return 0, p.refusing()
+		return 0, p.stopReason()
 	}
 	if err != nil {
 		return 0, err
@@ -92,25 +92,25 @@ func (p *partition) standing() (uint64, error) {
 	return e.Seq, nil
 }
 
-// fenced settles a record that was refused by the fence, so that nothing of it
-// is stored: the partition may have been owned anew by ourselves meanwhile, may
-// be stopped or given up, or may be another engine's now.
-func (p *partition) fenced() error {
-	p.settle <- struct{}{}
-	defer func() { <-p.settle }()
-	if why := p.refusing(); why != nil {
+// resolveFenced handles a record that the fence rejected and that was therefore not
+// stored. This engine may have renewed its ownership in the meantime, or the partition
+// may be stopped, released or owned by another engine.
+func (p *partition) resolveFenced() error {
+	p.resolving <- struct{}{}
+	defer func() { <-p.resolving }()
+	if why := p.stopReason(); why != nil {
 		return why
 	}
-	seq, err := p.standing()
+	seq, err := p.ownerRecordSeq()
 	if err == nil {
-		// An owner record of ours whose outcome was unknown may have come late.
+		// One of our own owner records, whose outcome was unknown, may have arrived late.
 		if fence, owned := p.o.o.Journal.Fence(p.vp); owned && fence == seq {
-			return errStands
+			return errFenceCurrent
 		}
 		err = p.renew()
 	}
 	if err == nil {
-		return errAgain
+		return errDecideAgain
 	}
 	return err
 }

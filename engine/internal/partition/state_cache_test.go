@@ -14,24 +14,24 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// looked counts how often a last record is read.
-type looked struct {
+// countingJournal counts calls to Last.
+type countingJournal struct {
 	journal.Journal
 	n atomic.Int64
 }
 
-func (l *looked) Last(ctx context.Context, subject string) (journal.Entry, error) {
+func (l *countingJournal) Last(ctx context.Context, subject string) (journal.Entry, error) {
 	l.n.Add(1)
 	return l.Journal.Last(ctx, subject)
 }
 
-// States that are large in sum do not stay in memory; they are read again, and
-// are what they were. What is small stays.
-func TestStatesBeyondTheLimitAreForgottenAndReadAgain(t *testing.T) {
+// States over the size limit are evicted and reload unchanged. Small states stay
+// cached.
+func TestStatesOverLimitAreEvictedAndReloaded(t *testing.T) {
 	const runs = 40
 	for name, limit := range map[string]int64{"small": 0, "large": 4096} {
 		t.Run(name, func(t *testing.T) {
-			log := &looked{Journal: memory.New().Open()}
+			log := &countingJournal{Journal: memory.New().Open()}
 			f := startWith(t, partition.Options{Journal: log, Catalogs: catalogs{compile(t, definitions)}, Instance: "e1", Resident: limit})
 			for i := range runs {
 				if a := f.begin(t, fmt.Sprint("r", i), "job"); a.Status != events.StatusApplied {
@@ -59,7 +59,7 @@ func TestStatesBeyondTheLimitAreForgottenAndReadAgain(t *testing.T) {
 			if log.n.Load() == begun {
 				t.Fatal("no state was read again")
 			}
-			// What was forgotten goes on as if it had not been.
+			// An evicted run continues normally.
 			for i := range runs {
 				in := record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{ID: "c", Run: fmt.Sprint("r", i)}}
 				if a := f.Do(t.Context(), record.Run, in.Cancel.Run, in); a.Status != events.StatusApplied || a.Record != 2 {

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suspended is how long the machine was suspended since it was started: the
-// boot clock goes on meanwhile, the monotonic one does not.
+// suspended returns the total time the machine has been suspended since boot. The boot
+// clock advances during a suspend; the monotonic clock does not.
 func suspended() time.Duration {
 	var boot, mono unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &boot) != nil || unix.ClockGettime(unix.CLOCK_MONOTONIC, &mono) != nil {

@@ -12,14 +12,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAStormOfCallersAfterATakeOverIsAnswered(t *testing.T) {
+func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, memory.New())
 	a, b := g.join("a"), g.join("b")
 	a.take(t, all()...)
 	const callers = 5000
 	var wg sync.WaitGroup
-	wg.Go(func() { // a is gone without a word
+	wg.Go(func() { // a has died without releasing its partitions
 		if err := b.Take(t.Context(), all()); err != nil {
 			t.Error(err)
 		}
@@ -27,7 +27,7 @@ func TestAStormOfCallersAfterATakeOverIsAnswered(t *testing.T) {
 	var first atomic.Int64
 	for i := range callers {
 		wg.Go(func() {
-			id := fmt.Sprintf("storm%d", i%(callers/2)) // each run is asked for twice
+			id := fmt.Sprintf("storm%d", i%(callers/2)) // each run is requested twice
 			if x := g.do(record.Run, id, startOf(id)); x.Status == events.StatusApplied {
 				first.Add(1)
 			} else if x.Status != events.StatusAlready {
@@ -41,9 +41,9 @@ func TestAStormOfCallersAfterATakeOverIsAnswered(t *testing.T) {
 	}
 }
 
-func TestTooManyCommandsForOneRunAreToldToComeAgainAndOthersGoOn(t *testing.T) {
+func TestFullQueueReturnsBusyAndOtherRunsContinue(t *testing.T) {
 	m := memory.New()
-	w := &meddled{Journal: m.Open()}
+	w := &hookedJournal{Journal: m.Open()}
 	goOn := make(chan struct{})
 	w.last = func(subject string) error {
 		if strings.HasSuffix(subject, ".slow") {
@@ -70,7 +70,7 @@ func TestTooManyCommandsForOneRunAreToldToComeAgainAndOthersGoOn(t *testing.T) {
 			}
 		})
 	}
-	<-crowded // one is under way, a thousand wait
+	<-crowded // one is in flight and a thousand are queued
 	if x := f.begin(t, "quick", "job"); x.Status != events.StatusApplied {
 		t.Errorf("another run: %+v", x)
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A fault at the n-th write, for every n until none is met: whatever fails,
-// and in whatever way, the run comes to its end with the same records.
-func TestAFaultAtAnyWriteDoesNoHarm(t *testing.T) {
+// Injects a fault at the nth write, for every n until no write is hit. The run must
+// always finish with the same records.
+func TestSurvivesFaultAtEveryWrite(t *testing.T) {
 	for name, fault := range map[string]memory.Fault{"stored": memory.UnknownStored, "lost": memory.UnknownLost,
 		"late": memory.UnknownLate, "full": memory.Full, "unavailable": memory.Unavailable} {
 		t.Run(name, func(t *testing.T) {
@@ -46,8 +46,8 @@ func TestAFaultAtAnyWriteDoesNoHarm(t *testing.T) {
 	}
 }
 
-// The same with readings.
-func TestAFaultAtAnyReadingDoesNoHarm(t *testing.T) {
+// The same for reads.
+func TestSurvivesFaultAtEveryRead(t *testing.T) {
 	for n := int64(1); ; n++ {
 		var count atomic.Int64
 		m := memory.New()
@@ -66,7 +66,7 @@ func TestAFaultAtAnyReadingDoesNoHarm(t *testing.T) {
 	}
 }
 
-// failing is a journal whose readings may fail.
+// failing is a journal whose reads can fail.
 type failing struct {
 	journal.Journal
 	fails func() error
@@ -93,11 +93,11 @@ func (f *failing) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
 	return f.Journal.LoadCheckpoints(ctx)
 }
 
-// scenario takes a partition, starts a run, gives the partition back, takes it
-// again and ends the run, repeating what was not answered for good.
+// scenario takes a partition, starts a run, releases the partition, takes it again and
+// finishes the run, retrying commands until their response is final.
 func scenario(t *testing.T, m *memory.Store, j journal.Journal, what string) {
 	t.Helper()
-	f := &fixture{out: &carried{seen: make(chan struct{}, 1)}}
+	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
 	f.Owner = partition.New(partition.Options{Journal: j, Catalogs: catalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signing, Instance: "e", Beat: time.Second, BeatOut: time.Minute})
 	defer f.Close(context.Background())
 	vp := events.Partition(record.Run, "r1")

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// beats remembers when the worker of each running attempt was last heard of.
-// It is not recorded: after a start every worker has the whole limit again.
+// beats tracks the last heartbeat of each running attempt. It is not persisted, so
+// after a restart every worker gets the full timeout again.
 type beats struct {
 	mu   sync.Mutex
 	runs map[string]map[string]*beat // by run, by task
@@ -18,12 +18,12 @@ type beat struct {
 	limit             time.Duration
 	seen              time.Time // with its monotonic reading
 	line              string
-	telling           bool // its loss is being recorded
+	reporting         bool // its loss is being recorded
 }
 
 func newBeats() *beats { return &beats{runs: map[string]map[string]*beat{}, task: map[string]*beat{}} }
 
-// expect replaces the attempts of a run from which signs of life are expected.
+// expect replaces the set of a run's attempts that must send heartbeats.
 func (b *beats) expect(run string, held map[string]string, limit time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -49,7 +49,7 @@ func (b *beats) expect(run string, held map[string]string, limit time.Duration) 
 	b.runs[run] = now
 }
 
-// seen takes a sign of life from the worker that holds the attempt.
+// seen notes a heartbeat from the worker that holds the attempt.
 func (b *beats) seen(task, worker, line string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -70,33 +70,33 @@ func (b *beats) progress(task string) string {
 	return ""
 }
 
-// lost gives the attempts that have been silent for longer than their limit,
-// each once until again.
+// lost returns the attempts that have been silent for longer than their limit. Each is
+// returned only once, unless retryLoss is called for it.
 func (b *beats) lost() []beat {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var out []beat
 	for _, x := range b.task {
-		if !x.telling && time.Since(x.seen) > x.limit {
-			x.telling = true
+		if !x.reporting && time.Since(x.seen) > x.limit {
+			x.reporting = true
 			out = append(out, *x)
 		}
 	}
 	return out
 }
 
-// again makes an attempt whose loss could not be recorded count as lost once
-// more, if its worker stays silent.
-func (b *beats) again(lost beat) {
+// retryLoss lets lost return an attempt again after its loss could not be recorded, if
+// the worker stays silent.
+func (b *beats) retryLoss(lost beat) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if x := b.task[lost.task]; x != nil {
-		x.telling = false
+		x.reporting = false
 	}
 }
 
-// forgive gives every worker that much more time.
-func (b *beats) forgive(gap time.Duration) {
+// extendDeadlines extends every heartbeat deadline by gap.
+func (b *beats) extendDeadlines(gap time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, x := range b.task {

@@ -14,35 +14,36 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// stored carries on after a record was stored: deadlines, heartbeats to
-// expect, messages to send.
-func (p *partition) stored(k key, q *queue, seq uint64, r *record.Record) {
-	p.follow(k, *r.Summary, q.state)
+// afterStore updates deadlines, expected heartbeats, outgoing messages and the index
+// after a record is stored.
+func (p *partition) afterStore(k key, q *queue, seq uint64, r *record.Record) {
+	p.watchAndDeliver(k, *r.Summary, q.state)
 	e := Entry{Aggregate: k.agg, ID: k.id, V: q.v, Prev: r.Prev, T: r.T, Seq: seq, Catalog: r.Catalog, Summary: *r.Summary, State: q.state}
 	p.o.observe(e)
-	p.overtaken(k, e)
+	p.wakeIfCatalogChanged(k, e)
 }
 
-// overtaken has an aggregate look again that definitions keep out which are no
-// longer in force. Whoever put others there may not have seen it wait: its
-// record was under way, or another engine's.
-func (p *partition) overtaken(k key, e Entry) {
-	if e.Catalog != p.o.o.Catalogs.Current().Digest && keptOut(e) {
+// wakeIfCatalogChanged wakes an aggregate that is blocked by definitions that are no
+// longer active. The code that applied the new ones may have missed it, because its
+// record was in flight or belonged to another engine.
+func (p *partition) wakeIfCatalogChanged(k key, e Entry) {
+	if e.Catalog != p.o.o.Catalogs.Current().Digest && waitsOnDefinitions(e) {
 		p.wake(k)
 	}
 }
 
-// follow derives from a state what is to be watched and sent.
-func (p *partition) follow(k key, sum record.Summary, state any) {
+// watchAndDeliver tracks the deadline and heartbeats of a state and sends its
+// messages.
+func (p *partition) watchAndDeliver(k key, sum record.Summary, state any) {
 	p.watch(k, sum, state)
 	p.deliver(k, outboxOf(state))
 }
 
-// watch notes the deadline and the heartbeats that an aggregate waits for.
-// state is nil when nothing is to be done for it.
+// watch tracks the deadline and heartbeats that an aggregate waits for. state is nil
+// if the aggregate has no pending work.
 func (p *partition) watch(k key, sum record.Summary, state any) {
 	if onCalendar(k.agg) {
-		p.dates.set(k, sum.Due)
+		p.calendarDue.set(k, sum.Due)
 	} else {
 		p.due.set(k, sum.Due)
 	}
@@ -55,7 +56,7 @@ func (p *partition) watch(k key, sum record.Summary, state any) {
 	}
 }
 
-// outboxOf gives the messages of an aggregate that wait for an answer.
+// outboxOf returns the messages of an aggregate that await a response.
 func outboxOf(state any) []record.Send {
 	switch s := state.(type) {
 	case *run.State:
@@ -66,20 +67,19 @@ func outboxOf(state any) []record.Send {
 	return nil
 }
 
-// maxSending is how many messages of one aggregate are under way at once.
+// maxSending limits the in-flight messages of one aggregate.
 const maxSending = 32
 
-// deliver sends the messages of an outbox that are not under way. Those to
-// one target go one after the other, the next when the answer to the one
-// before it is recorded, so they keep their order; those to different targets
-// do not wait for each other.
+// deliver sends the outbox messages that are not yet in flight. To preserve order, a
+// message is sent only after the response to the previous message to the same target
+// is recorded. Different targets do not block each other.
 func (p *partition) deliver(k key, outbox []record.Send) {
 	if len(outbox) == 0 {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closing != nil || p.why != nil {
+	if p.closing != nil || p.stopErr != nil {
 		return
 	}
 	targets := make([]key, 0, min(len(outbox), maxSending))
@@ -103,48 +103,49 @@ func (p *partition) deliver(k key, outbox []record.Send) {
 	}
 }
 
-// transmit sends a message until it is answered and the answer is recorded.
+// transmit retries a message until it gets a final response and that response is
+// recorded.
 func (p *partition) transmit(from key, m record.Send) {
 	wait := 50 * time.Millisecond
 	for {
-		answer := p.o.o.Send(p.going, m.To, m.ID, m.Input)
+		answer := p.o.o.Send(p.activeCtx, m.To, m.ID, m.Input)
 		if answer.Final() {
 			sent := &record.Sent{ID: m.Input.ID, Status: answer.Status, Reason: answer.Reason}
-			reply := p.o.Do(p.going, from.agg, from.id, record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: sent})
+			reply := p.o.Do(p.activeCtx, from.agg, from.id, record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: sent})
 			if reply.Final() {
 				return
 			}
 		}
-		if !repeat.Pause(p.going, apart(wait, m.Input.ID)) {
+		if !repeat.Pause(p.activeCtx, deterministicJitter(wait, m.Input.ID)) {
 			return
 		}
 		wait = min(2*wait, 5*time.Second)
 	}
 }
 
-// onCalendar reports whether an aggregate goes by the time on the wall.
+// onCalendar reports whether an aggregate type uses wall-clock time.
 func onCalendar(agg string) bool { return agg == record.Environment || agg == record.Schedule }
 
-// timers fires deadlines as commands, at the pace by which they come.
-func (p *partition) timers(due *deadlines, by pace) {
+// timers fires deadlines as commands when the time source reaches them.
+func (p *partition) timers(due *deadlines, by timeSource) {
 	for {
-		k, at, ok := due.wait(p.going, by)
+		k, at, ok := due.wait(p.activeCtx, by)
 		if !ok {
 			return
 		}
 		p.sends.Go(func() {
 			in := record.Input{ID: fmt.Sprintf("timer:%d", at), Kind: record.InTimer, By: "engine"}
 			wait := 100 * time.Millisecond
-			for !p.o.Do(p.going, k.agg, k.id, in).Final() && repeat.Pause(p.going, apart(wait, k.id)) {
+			for !p.o.Do(p.activeCtx, k.agg, k.id, in).Final() && repeat.Pause(p.activeCtx, deterministicJitter(wait, k.id)) {
 				wait = min(2*wait, 10*time.Second)
 			}
 		})
 	}
 }
 
-// Look has aggregates of this engine look whether what is in force now lets
-// them, or those that wait for them, go on. Those that are being taken are
-// among them: they may have been read before.
+// Look wakes this engine's aggregates so that they check whether the active
+// definitions unblock them or their waiters. It includes partitions that are being
+// taken, because those may already have been read.
 func (o *Owner) Look(agg string, ids ...string) {
 	for _, id := range ids {
 		vp := events.Partition(agg, id)
@@ -160,67 +161,67 @@ func (o *Owner) Look(agg string, ids ...string) {
 	}
 }
 
-// wake gives an aggregate a timer now. One that has nothing to do sets its own
-// deadline again.
+// wake fires an aggregate's timer now. An aggregate with nothing to do restores its
+// own deadline.
 func (p *partition) wake(k key) {
 	if onCalendar(k.agg) {
-		p.dates.set(k, p.o.clock.onWall())
+		p.calendarDue.set(k, p.o.clock.wallTime())
 	} else {
 		p.due.set(k, p.now())
 	}
 }
 
-// standstill is after how long a standstill of this process somebody else may
-// hold its partitions.
-const standstill = 3 * time.Second
+// takeoverPauseThreshold is how long this process must be paused before another engine
+// may have taken its partitions.
+const takeoverPauseThreshold = 3 * time.Second
 
-// watchBeats gives up attempts whose workers are not heard of any more.
+// watchBeats marks attempts as lost when their workers stop sending heartbeats.
 func (o *Owner) watchBeats() {
 	const every = time.Second
 	last := time.Now()
 	for repeat.Pause(o.ctx, every) {
-		// While this process stood still nobody's heartbeat could be heard.
+		// No heartbeats could be received while this process was paused.
 		gap := time.Since(last) - every
 		last = time.Now()
 		if gap > time.Second {
 			o.o.Log.Warn("the engine was suspended; extending the deadlines of workers", "for", gap)
 			for p := range o.held {
-				p.beats.forgive(gap)
+				p.beats.extendDeadlines(gap)
 			}
 		}
-		if gap > standstill {
-			o.work.Go(o.reassure)
+		if gap > takeoverPauseThreshold {
+			o.work.Go(o.verifyOwnership)
 		}
 		o.clock.tick()
 		for p := range o.held {
-			p.loseSilent()
+			p.reportLostAttempts()
 		}
 	}
 }
 
-// loseSilent has the loss of silent workers recorded.
-func (p *partition) loseSilent() {
+// reportLostAttempts records the loss of attempts whose heartbeats timed out.
+func (p *partition) reportLostAttempts() {
 	for _, lost := range p.beats.lost() {
-		p.sendOff(func() {
+		p.goIfActive(func() {
 			in := record.Input{ID: "lost:" + lost.task, Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: lost.task, Worker: lost.worker}}
-			if a := p.o.Do(p.going, record.Run, lost.run, in); !a.Final() {
-				p.beats.again(lost)
+			if a := p.o.Do(p.activeCtx, record.Run, lost.run, in); !a.Final() {
+				p.beats.retryLoss(lost)
 			}
 		})
 	}
 }
 
-// sendOff runs f, unless nothing more is begun in the partition.
-func (p *partition) sendOff(f func()) {
+// goIfActive runs f in a goroutine, unless the partition is closing or stopped.
+func (p *partition) goIfActive(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closing == nil && p.why == nil {
+	if p.closing == nil && p.stopErr == nil {
 		p.sends.Go(f)
 	}
 }
 
-// reassure drops the partitions that another engine has taken over.
-func (o *Owner) reassure() {
+// verifyOwnership drops the partitions that another engine has taken over.
+func (o *Owner) verifyOwnership() {
 	var ours [events.Partitions]*partition
 	for p := range o.held {
 		ours[p.vp] = p
@@ -233,7 +234,7 @@ func (o *Owner) reassure() {
 			return nil
 		}
 		if !bytes.Equal(e.Data, o.token) {
-			o.lost(ours[vp], errTaken)
+			o.dropLost(ours[vp], errTaken)
 		}
 		return nil
 	})
