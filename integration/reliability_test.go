@@ -69,7 +69,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/testing/contract": "TestFenceRefusesEverySingleOfAFormerOwner TestFenceRefusesTheWholeBatchOfAFormerOwner",
 		"engine/internal/partition":        "TestTakeoverFencesOldOwner TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled",
 		"integration":                      "TestClusterLosesNothingAndIsTakenOver",
-		"engine/internal/cluster":          "TestALapsedLeaseAnswersNothing TestALeaseThatLapsesMeanwhileAnswersOnlyWhatIsRecorded",
+		"engine/internal/cluster":          "TestExpiredLeaseServesNothing TestLeaseExpiryMidRequestReturnsOnlyRecordedResults",
 	},
 	"I15": {
 		"engine/internal/audit":            "TestEveryRecordIsInTheAuditLogOnce TestWritersThatFailOrAreTwoStoreEverythingOnce TestTheEndOfTheAuditLogThatIsLostIsStoredAgain",
@@ -114,7 +114,7 @@ var promises = map[string]map[string]string{
 		"engine/record":             "TestAnUnknownFormStopsTheReader",
 		"engine":                    "TestAnOlderEngineStopsAtRecordsOfANewerOneAndPassesNoneOver TestRun_NewerDataDirectory TestNewerExternalStore_Rejected TestRun_WaitsForEnginesOfOlderFormat",
 		"engine/internal/audit":     "TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak",
-		"engine/internal/cluster":   "TestSingletonsBelongToThoseThatReadTheNewestFormOfARecord",
+		"engine/internal/cluster":   "TestSingletonsPreferNewestRecordFormat",
 	},
 	"I24": {
 		"integration":                      "TestFullDiskRefusesWritesAndRecovers TestFullStoreRefusesWritesUntilItIsLarger",

@@ -9,18 +9,19 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// notice is what an engine tells or asks all others.
+// notice is a broadcast to all other engines, or a response to one.
 type notice struct {
 	Format int             `json:"f"`
 	From   string          `json:"from"`
 	Body   json.RawMessage `json:"body,omitempty"`
-	Error  string          `json:"error,omitempty"` // of an answer
+	Error  string          `json:"error,omitempty"` // set only in responses
 }
 
 func topicSubject(topic string) string { return "penstock.engines." + topic }
 
-// Listen calls f with what other engines tell under a topic. Where they ask,
-// a result that is not nil answers; nil leaves that to others.
+// Listen calls f for each broadcast from another engine on a topic. If the sender
+// expects a response, a non-nil result or error is sent back; otherwise this engine
+// stays silent.
 func (p *Peers) Listen(topic string, f func(ctx context.Context, body []byte) (any, error)) error {
 	if p.o.Conn == nil {
 		return nil
@@ -30,7 +31,7 @@ func (p *Peers) Listen(topic string, f func(ctx context.Context, body []byte) (a
 		if json.Unmarshal(m.Data, &n) != nil || n.Format < 1 || n.Format > wireVersion || n.From == p.o.Instance || p.ctx.Err() != nil {
 			return
 		}
-		p.work.Go(func() { p.hear(m, n.Body, f) })
+		p.work.Go(func() { p.handleNotice(m, n.Body, f) })
 	})
 	if err != nil {
 		return fmt.Errorf("listen to other engines: %w", err)
@@ -41,8 +42,8 @@ func (p *Peers) Listen(topic string, f func(ctx context.Context, body []byte) (a
 	return nil
 }
 
-func (p *Peers) hear(m *nats.Msg, body []byte, f func(context.Context, []byte) (any, error)) {
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+func (p *Peers) handleNotice(m *nats.Msg, body []byte, f func(context.Context, []byte) (any, error)) {
+	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
 	out, err := f(ctx, body)
 	if m.Reply == "" || out == nil && err == nil {
@@ -55,18 +56,18 @@ func (p *Peers) hear(m *nats.Msg, body []byte, f func(context.Context, []byte) (
 		n.Error = err.Error()
 	}
 	data, err := json.Marshal(n)
-	if err != nil { // unreachable: texts always encode
+	if err != nil { // unreachable: strings always encode
 		return
 	}
 	p.answers.Add(nats.Msg{Subject: m.Reply, Data: data})
 }
 
-// Tell tells all other engines something. Who is not there does not hear it.
+// Tell broadcasts to all other engines. Engines that are down miss the message.
 func (p *Peers) Tell(topic string, body any) {
 	if p.o.Conn == nil {
 		return
 	}
-	data, err := p.notice(body)
+	data, err := p.encodeNotice(body)
 	if err == nil {
 		err = p.o.Conn.Publish(topicSubject(topic), data)
 	}
@@ -75,7 +76,7 @@ func (p *Peers) Tell(topic string, body any) {
 	}
 }
 
-func (p *Peers) notice(body any) ([]byte, error) {
+func (p *Peers) encodeNotice(body any) ([]byte, error) {
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return nil, err
@@ -83,13 +84,13 @@ func (p *Peers) notice(body any) ([]byte, error) {
 	return json.Marshal(notice{Format: wireVersion, From: p.o.Instance, Body: raw})
 }
 
-// Gather asks all other engines and gives the answers of so many of them, or
-// of fewer when those have not come after a while.
+// Gather broadcasts a request and collects the given number of responses. If wait
+// elapses first, it returns those that arrived and an error.
 func (p *Peers) Gather(ctx context.Context, topic string, body any, answers int, wait time.Duration) ([]json.RawMessage, error) {
 	if p.o.Conn == nil || answers <= 0 {
 		return nil, nil
 	}
-	data, err := p.notice(body)
+	data, err := p.encodeNotice(body)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +101,7 @@ func (p *Peers) Gather(ctx context.Context, topic string, body any, answers int,
 	if err != nil {
 		return nil, err
 	}
-	defer sub.Unsubscribe() // the connection forgets it with itself when this fails
+	defer sub.Unsubscribe() // on failure, it ends with the connection
 	if err := p.o.Conn.PublishRequest(topicSubject(topic), inbox, data); err != nil {
 		return nil, err
 	}

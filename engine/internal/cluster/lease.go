@@ -1,35 +1,32 @@
-// Package cluster knows the engines: which of them holds what (Lease), and how to
-// reach the owner of a partition (Peers).
+// Package cluster tracks which engine holds what (Lease) and routes requests to the
+// owner of a partition (Peers).
 //
 // Each of the 256 partitions, and each of a few singletons (the router, the janitor
 // and so on), belongs to one of the engines that are alive.
 //
-// Every engine tells the others once a second that it is alive, and what it
-// holds, in one entry on a registry (a key-value bucket). The bitmap in that entry
-// is the claim; there is none for each partition. An engine counts as gone when
-// its counter has not moved for six seconds of the observer's own time: no
-// clock is compared with another one. Time in which the observer itself heard
-// nothing does not count, so that an outage of the registry, or a process that
-// stood still, does not make everybody gone.
+// Once a second, each engine writes a heartbeat with what it holds to its entry in a
+// registry (a key-value bucket). The bitmap in that entry is the claim; there are no
+// per-partition entries. An engine is considered dead when its counter has not changed
+// for six seconds of the observer's own time, so clocks are never compared. Time
+// during which the observer received nothing does not count, so a registry outage or a
+// paused process does not make every engine look dead.
 //
-// From the engines that are alive everybody computes by rendezvous hashing who
-// should hold what (Decide), so only the share of an engine that comes or goes
-// moves. An engine first lets go of what it should not hold and says so; then
-// the other one claims it on the registry, waits until it has seen its own claim
-// there without an earlier one of somebody else, and takes it. So nothing has
-// two holders as long as everybody is heard. When somebody is not heard, there
-// may be two for a moment. This package decides who tries; who wins is decided
-// by the fence of the partition (package journal), and the one that has lost
-// is told by Lost.
+// Each engine computes the desired assignment from the live engines by rendezvous
+// hashing (Decide), so only the share of an engine that joins or leaves moves. The old
+// holder first releases and announces that. The new one then writes a claim to the
+// registry, waits until it sees that claim with no earlier competing one, and takes
+// over. Nothing has two holders as long as all heartbeats arrive; otherwise there may
+// briefly be two. This package decides which engine tries. The partition's fence
+// (package journal) decides which one wins, and the loser is notified through Lost.
 //
-// An engine whose own entry could not be stored for six seconds counts itself
-// as gone, before others do: Valid is false from that moment, it lets go of
-// everything, and joins again when the registry answers. An engine that ends says
-// that it is leaving, releases everything, and removes its entry.
+// An engine that cannot store its entry for six seconds considers itself dead before
+// the others do. Valid becomes false, and the engine releases everything and rejoins
+// when the registry responds. On shutdown, an engine announces that it is leaving,
+// releases everything, and removes its entry.
 //
-// Engines have names that differ. One that finds its name used by a later
-// process ends with ErrReplaced; a process that was killed and started again
-// under its name need not wait for its own lease.
+// Engine names must be unique. An engine whose name is taken by a later process exits
+// with ErrReplaced. A process that is killed and restarted under the same name does
+// not have to wait for its old lease to expire.
 package cluster
 
 import (
@@ -48,43 +45,40 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Callbacks take and release. They are called by one goroutine at a time, except
-// that both Release and Take end soon after their context does.
+// Callbacks take and release partitions and singletons. They are called by one
+// goroutine at a time. Take and Release must return soon after their context ends.
 type Callbacks interface {
 	// Take makes this engine the owner of partitions, all of them or none.
 	Take(ctx context.Context, vps []int) error
-	// Release lets go of partitions. Whatever it returns, they are not held
-	// afterwards.
+	// Release gives up partitions. They are no longer held afterward, even on error.
 	Release(ctx context.Context, vps []int) error
-	// Start begins the work of a singleton and returns at once; Stop ends it
-	// and returns when it has ended.
+	// Start starts a singleton and returns immediately. Stop stops it and waits until it
+	// has finished.
 	Start(name string)
 	Stop(name string)
 }
 
-// Keeper holds partitions and singletons for an engine: a Lease among others,
-// or Single.
+// Keeper holds partitions and singletons for an engine. It is a Lease in a cluster,
+// and a Single otherwise.
 type Keeper interface {
-	// Run holds until ctx ends, which is as if the process had been killed,
-	// or until Leave has done its work. An error is one with which the engine
-	// cannot go on.
+	// Run runs until Leave completes or ctx ends; the latter behaves as if the process
+	// were killed. An error is fatal to the engine.
 	Run(ctx context.Context) error
-	// Settled is closed when what is to be taken at the start is taken.
+	// Settled is closed when the initial takeover is complete.
 	Settled() <-chan struct{}
 	// Leave releases everything, so that others can take it, until ctx ends.
 	Leave(ctx context.Context)
-	// Valid reports whether others still count on what this engine holds.
+	// Valid reports whether this engine's lease is still valid.
 	Valid() bool
-	// Lost says that another engine has taken a partition. It never waits.
+	// Lost tells the Keeper that another engine has taken a partition. It never blocks.
 	Lost(vp int)
-	// Held is what is held and taken.
+	// Held returns what this engine has finished taking.
 	Held() Set
-	// Told is what others know this engine to hold: also what it is about to take.
+	// Told returns what this engine has announced to the others, including pending claims.
 	Told() Set
-	// Members are the engines that are alive, this one first, others by name.
+	// Members returns the live engines: this one first, then the others by name.
 	Members() []Member
-	// TaskKeys are the public keys of this engine and of all others that were
-	// there lately.
+	// TaskKeys returns the public keys of this engine and of all recently seen engines.
 	TaskKeys() []string
 }
 
@@ -93,75 +87,75 @@ type Options struct {
 	Registry  Registry
 	Callbacks Callbacks
 	Self      Member        // Instance, Version, Core, Record, TaskKey, HTTP and Offers
-	Health    func() Health // what to tell with each heartbeat; may be nil
-	Beat      time.Duration // between two heartbeats; 1 s
-	Expiry    time.Duration // after which an engine counts as gone; six beats
+	Health    func() Health // sent with each heartbeat; may be nil
+	Beat      time.Duration // heartbeat interval; defaults to 1s
+	Expiry    time.Duration // silence after which an engine is dead; defaults to six beats
 	Log       *slog.Logger
 }
 
-// ErrReplaced says that a later process has this engine's name.
+// ErrReplaced means that a later process has taken this engine's name.
 var ErrReplaced = errors.New("another engine was started with this engine's name")
 
-// Lease is a Keeper among others. Its fields below box belong to the
-// goroutine of Run.
+// Lease is the Keeper of an engine in a cluster. The fields from now onward belong to
+// Run's goroutine.
 type Lease struct {
 	o       Options
 	key     string
 	base    time.Time
 	settled chan struct{}
-	over    chan struct{}
+	done    chan struct{}
 	leave   atomic.Bool
 	until   atomic.Int64 // the lease is valid until then, in nanoseconds since base
 
-	mu      sync.Mutex
-	box     []func() // to be done by Run
-	wake    chan struct{}
-	shown   []Member
-	holding Set
-	told    Set
-	keys    []string
+	mu             sync.Mutex
+	mailbox        []func() // functions for Run to call
+	wake           chan struct{}
+	memberSnapshot []Member
+	holding        Set
+	announced      Set
+	keys           []string
 
-	now      time.Time // at the beginning of a turn
-	me       Member
-	held     Set    // taken
-	claims   Set    // to be taken
-	claimed  uint64 // counter of the entry in which they stood first
-	heard    bool   // that entry was seen, and nobody has claimed them before
-	taking   bool   // they are being taken
-	lost     Set    // while they were
-	cooling  map[int]time.Time
-	job      context.CancelFunc // of what Callbacks do now; nil when nothing
-	lapsed   bool               // the lease has run out, and not everything is released yet
-	seen     map[string]*seen   // by key
-	clock    time.Duration      // time in which the registry was heard
-	echo     time.Time          // when our own entry was seen last; zero: not since the lease is valid
-	first    bool               // it was seen once
-	revision uint64             // of our own entry, as far as known
-	putting  bool
-	began    time.Time // the newest put
-	again    bool      // put once more when the put on its way is over
-	stored   time.Time // when a revision that was not seen yet was stored
-	awaited  uint64    // the newest of these; 0: none
-	given    bool      // this watch has given our own entry
-	caught   bool      // a watch has given what there was
-	watching context.CancelFunc
-	taskKeys map[string]taskKey
-	keyPut   time.Time
-	failed   error
-	work     sync.WaitGroup
+	now            time.Time // start of the current loop iteration
+	me             Member
+	held           Set    // taken
+	claims         Set    // to be taken
+	claimed        uint64 // counter of the first entry that carried the claims
+	confirmed      bool   // that entry was seen, with no earlier competing claim
+	taking         bool   // the claims are being taken
+	lost           Set    // lost during the current take
+	cooling        map[int]time.Time
+	job            context.CancelFunc         // cancels the running callback; nil if there is none
+	lapsed         bool                       // the lease has expired, and not everything is released yet
+	seen           map[string]*observedMember // by key
+	clock          time.Duration              // advances only while the registry is responding
+	ownEntrySeenAt time.Time                  // when our entry was last seen; zero before that and after the lease expires
+	joined         bool                       // our entry has been seen at least once
+	revision       uint64                     // last known revision of our entry
+	putting        bool
+	began          time.Time // when the latest put started
+	putPending     bool      // put again once the in-flight put has finished
+	stored         time.Time // when we started waiting to see a stored revision
+	awaited        uint64    // newest revision not yet seen on the watch; 0 if none
+	watchSawOwn    bool      // the current watch has delivered our entry
+	caughtUp       bool      // a watch has delivered all existing entries
+	cancelWatch    context.CancelFunc
+	taskKeys       map[string]taskKey
+	keyPut         time.Time
+	failed         error
+	work           sync.WaitGroup
 }
 
-// seen is another engine, or this one, as the registry has it.
-type seen struct {
+// observedMember is an engine, possibly this one, as last seen in the registry.
+type observedMember struct {
 	m        Member
 	revision uint64
 	at       time.Time     // by the server's clock
 	changed  time.Duration // by Lease.clock
-	foreign  bool          // no engine's entry
+	foreign  bool          // not a valid engine entry
 	removing bool
 }
 
-// New makes a lease; Run joins the others.
+// New returns a Lease. Call Run to join the cluster.
 func New(o Options) *Lease {
 	o.Beat = cmp.Or(o.Beat, beat)
 	o.Expiry = cmp.Or(o.Expiry, expiry/beat*o.Beat)
@@ -171,17 +165,17 @@ func New(o Options) *Lease {
 	if o.Health == nil {
 		o.Health = func() Health { return Health{} }
 	}
-	l := &Lease{o: o, key: engineKey(o.Self.Instance), base: time.Now(), settled: make(chan struct{}), over: make(chan struct{}),
-		wake: make(chan struct{}, 1), cooling: map[int]time.Time{}, seen: map[string]*seen{}, taskKeys: map[string]taskKey{}}
+	l := &Lease{o: o, key: engineKey(o.Self.Instance), base: time.Now(), settled: make(chan struct{}), done: make(chan struct{}),
+		wake: make(chan struct{}, 1), cooling: map[int]time.Time{}, seen: map[string]*observedMember{}, taskKeys: map[string]taskKey{}}
 	l.me = o.Self
-	l.me.Format, l.me.Life, l.me.Since = formatVersion, newLife(), time.Now().UTC()
+	l.me.Format, l.me.Life, l.me.Since = formatVersion, newIncarnationID(), time.Now().UTC()
 	l.me.Offers = Singletons(o.Self.Offers...).Singletons
-	l.show()
+	l.publishSnapshot()
 	return l
 }
 
-// How often an engine tells of itself where nothing else is said, and after
-// which time without a word it counts as gone.
+// Defaults for the heartbeat interval and for the silence after which an engine is
+// considered dead.
 const (
 	beat   = time.Second
 	expiry = 6 * beat
@@ -191,10 +185,10 @@ const enginePrefix = "engine."
 
 func engineKey(instance string) string { return enginePrefix + events.Token(instance) }
 
-// post has f done by Run.
+// post schedules f on Run's goroutine.
 func (l *Lease) post(f func()) {
 	l.mu.Lock()
-	l.box = append(l.box, f)
+	l.mailbox = append(l.mailbox, f)
 	l.mu.Unlock()
 	select {
 	case l.wake <- struct{}{}:
@@ -202,11 +196,11 @@ func (l *Lease) post(f func()) {
 	}
 }
 
-func (l *Lease) mail() []func() {
+func (l *Lease) drainMailbox() []func() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	box := l.box
-	l.box = nil
+	box := l.mailbox
+	l.mailbox = nil
 	return box
 }
 
@@ -228,9 +222,9 @@ func (l *Lease) Lost(vp int) {
 	l.post(func() {
 		gone := Partitions(vp)
 		l.lost = l.lost.Union(gone)
-		l.cool(gone)
+		l.startCooldown(gone)
 		l.held = l.held.Minus(gone)
-		l.put()
+		l.requestPut()
 	})
 }
 
@@ -245,14 +239,14 @@ func (l *Lease) Held() Set {
 func (l *Lease) Told() Set {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.told
+	return l.announced
 }
 
 // Members implements Keeper.
 func (l *Lease) Members() []Member {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.shown)
+	return slices.Clone(l.memberSnapshot)
 }
 
 // Leave implements Keeper.
@@ -260,12 +254,12 @@ func (l *Lease) Leave(ctx context.Context) {
 	l.leave.Store(true)
 	l.post(func() {
 		if l.taking {
-			l.job() // what is not taken yet need not be released
+			l.job() // cancel the take; what is not taken needs no release
 		}
-		l.put()
+		l.requestPut()
 	})
 	select {
-	case <-l.over:
+	case <-l.done:
 	case <-ctx.Done():
 	}
 }
@@ -273,14 +267,14 @@ func (l *Lease) Leave(ctx context.Context) {
 // Run implements Keeper.
 func (l *Lease) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer close(l.over)
+	defer close(l.done)
 	defer l.work.Wait()
 	defer cancel()
 	tick := time.NewTicker(l.o.Beat)
 	defer tick.Stop()
 	entries := l.watch(ctx)
 	for ctx.Err() == nil {
-		l.show()
+		l.publishSnapshot()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -289,60 +283,60 @@ func (l *Lease) Run(ctx context.Context) error {
 				entries = l.watch(ctx)
 				continue
 			}
-			l.turn()
-			l.see(ctx, e)
+			l.beginIteration()
+			l.applyRegistryEntry(ctx, e)
 		case <-l.wake:
-			l.turn()
-			for _, f := range l.mail() {
+			l.beginIteration()
+			for _, f := range l.drainMailbox() {
 				f()
 			}
 		case <-tick.C:
-			l.turn()
+			l.beginIteration()
 			l.beat(ctx)
 		}
-		l.send(ctx)
+		l.flushPut(ctx)
 		if l.failed != nil {
 			return l.failed
 		}
-		if l.act(ctx) {
+		if l.reconcile(ctx) {
 			l.remove(ctx)
-			l.show()
+			l.publishSnapshot()
 			return nil
 		}
 	}
 	return nil
 }
 
-// turn begins a turn of Run. What is done in it counts as done now, even if
-// the process stands still in the middle of it.
-func (l *Lease) turn() {
+// beginIteration fixes the current time for one iteration of Run, even if the process
+// pauses during it, and detects an expired lease.
+func (l *Lease) beginIteration() {
 	l.now = time.Now()
-	if l.lapsed || l.echo.IsZero() || int64(l.now.Sub(l.base)) < l.until.Load() {
+	if l.lapsed || l.ownEntrySeenAt.IsZero() || int64(l.now.Sub(l.base)) < l.until.Load() {
 		return
 	}
 	l.o.Log.Error("this engine's lease expired because NATS did not answer or the process was suspended; releasing all partitions",
 		"partitions", l.held.Partitions.Len(), "singletons", l.held.Singletons)
 	l.lapsed = true
-	l.echo = time.Time{} // nothing is taken before we have seen how things stand
+	l.ownEntrySeenAt = time.Time{} // take nothing until our view is current again
 	if l.job != nil {
 		l.job()
 	}
 }
 
-// beat is what is to be done with each heartbeat.
+// beat does the periodic work of each heartbeat.
 func (l *Lease) beat(ctx context.Context) {
-	l.put()
-	if l.deaf() {
-		l.watching() // the channel is closed, and the watch begins anew
+	l.requestPut()
+	if l.watchStalled() {
+		l.cancelWatch() // closes the channel, so Run restarts the watch
 	}
-	l.clear(ctx)
-	if l.caught && l.now.Sub(l.keyPut) > keyRefresh {
+	l.removeDeadEntries(ctx)
+	if l.caughtUp && l.now.Sub(l.keyPut) > keyRefresh {
 		l.putTaskKey(ctx)
 	}
 }
 
-// show publishes what others may read.
-func (l *Lease) show() {
+// publishSnapshot updates the copy of the state that other goroutines read.
+func (l *Lease) publishSnapshot() {
 	var others []Member
 	for key, s := range l.seen {
 		if key != l.key && l.alive(s) {
@@ -355,10 +349,10 @@ func (l *Lease) show() {
 	keys := l.publicKeys(others)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.shown, l.holding, l.told, l.keys = append([]Member{me}, others...), l.held, told, keys
+	l.memberSnapshot, l.holding, l.announced, l.keys = append([]Member{me}, others...), l.held, told, keys
 }
 
-// encode is the entry as it is to be told now.
+// encode increments the counter and returns this engine's current entry.
 func (l *Lease) encode() ([]byte, error) {
 	l.me.Counter++
 	l.me.Leaving = l.leave.Load()
@@ -367,20 +361,20 @@ func (l *Lease) encode() ([]byte, error) {
 	return json.Marshal(l.me)
 }
 
-// put asks for the entry to be stored as it is now.
-func (l *Lease) put() { l.again = true }
+// requestPut schedules a write of this engine's entry.
+func (l *Lease) requestPut() { l.putPending = true }
 
-// send stores the entry where put asked for it, one store at a time.
-func (l *Lease) send(ctx context.Context) {
-	if !l.again || l.putting || !l.caught {
+// flushPut writes the entry if a write was requested and none is in flight.
+func (l *Lease) flushPut(ctx context.Context) {
+	if !l.putPending || l.putting || !l.caughtUp {
 		return
 	}
 	value, err := l.encode()
-	if err != nil { // unreachable: texts and numbers always encode
+	if err != nil { // unreachable: strings and numbers always encode
 		l.failed = err
 		return
 	}
-	l.again, l.putting = false, true
+	l.putPending, l.putting = false, true
 	last, began := l.revision, l.now
 	l.began = began
 	l.work.Go(func() {
@@ -394,10 +388,10 @@ func (l *Lease) send(ctx context.Context) {
 func (l *Lease) putDone(revision uint64, began time.Time, err error) {
 	l.putting = false
 	if err != nil {
-		if !errors.Is(err, ErrConflict) { // else an earlier put of ours was stored after all, or the watch gives ErrReplaced
+		if !errors.Is(err, ErrConflict) { // on a conflict, an earlier put of ours succeeded, or the watch leads to ErrReplaced
 			l.o.Log.Warn("could not renew this engine's lease; retrying", "error", err)
 		}
-		l.await(1) // the watch tells what stands there
+		l.await(1) // the watch will deliver the current entry
 		return
 	}
 	l.renewed(began)
@@ -407,14 +401,14 @@ func (l *Lease) putDone(revision uint64, began time.Time, err error) {
 	}
 }
 
-// renewed notes that an entry was stored by a put that began then.
+// renewed extends the lease after a successful put that started at began.
 func (l *Lease) renewed(began time.Time) {
 	if !l.lapsed {
 		l.until.Store(max(l.until.Load(), int64(began.Add(l.o.Expiry).Sub(l.base))))
 	}
 }
 
-// await notes that an own entry of a revision, at least, is to be seen soon.
+// await notes that the watch should soon deliver our entry at this revision or later.
 func (l *Lease) await(revision uint64) {
 	if l.awaited == 0 {
 		l.stored = time.Now()
@@ -422,13 +416,13 @@ func (l *Lease) await(revision uint64) {
 	l.awaited = revision
 }
 
-// deaf reports whether what was stored ought to have been seen by now: the
-// server has lost the watch, as it does when it is started again.
-func (l *Lease) deaf() bool {
+// watchStalled reports whether a stored entry is overdue on the watch. That means that
+// the server has lost the watch, as it does when it restarts.
+func (l *Lease) watchStalled() bool {
 	return l.awaited > 0 && time.Since(l.stored) > 2*l.o.Beat
 }
 
-// remove takes the entry of an engine that has left off the registry.
+// remove deletes this engine's entry after it has left.
 func (l *Lease) remove(ctx context.Context) {
 	one, cancel := context.WithTimeout(ctx, l.o.Expiry/2)
 	defer cancel()
@@ -437,11 +431,11 @@ func (l *Lease) remove(ctx context.Context) {
 	}
 }
 
-// watch gives the entries of the registry, again and again until ctx ends. The
-// channel is closed when the watch has to begin anew.
+// watch streams registry entries until ctx ends. The channel is closed when the watch
+// must be restarted.
 func (l *Lease) watch(ctx context.Context) <-chan Entry {
-	ctx, l.watching = context.WithCancel(ctx)
-	l.awaited, l.given = 0, false
+	ctx, l.cancelWatch = context.WithCancel(ctx)
+	l.awaited, l.watchSawOwn = 0, false
 	out := make(chan Entry)
 	l.work.Go(func() {
 		defer close(out)

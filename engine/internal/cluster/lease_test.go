@@ -17,32 +17,32 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// world is engines on one registry, in the time of synctest.
-type world struct {
+// testCluster is a set of engines that share a registry, in synctest time.
+type testCluster struct {
 	*testing.T
 	server   *fakejs.Server
 	conn     *fakejs.Client
 	bucket   jetstream.KeyValue
 	registry cluster.Registry
 	mu       sync.Mutex
-	holder   map[int]string // by partition, as the hands have it
+	holder   map[int]string // by partition, according to the callbacks
 	runs     map[string]string
 	twice    []string
-	fails    error // of taking
+	fails    error // returned by Take
 }
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T) *testCluster {
 	server := fakejs.New(fakejs.Options{})
 	conn := server.Client("engines")
 	bucket, err := conn.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: events.BucketLive})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &world{T: t, server: server, conn: conn, bucket: bucket, registry: cluster.InBucket(bucket), holder: map[int]string{}, runs: map[string]string{}}
+	return &testCluster{T: t, server: server, conn: conn, bucket: bucket, registry: cluster.InBucket(bucket), holder: map[int]string{}, runs: map[string]string{}}
 }
 
-// keys are those of the registry that have values.
-func (w *world) keys() []string {
+// keys returns the registry keys that have values.
+func (w *testCluster) keys() []string {
 	w.Helper()
 	keys, err := w.bucket.Keys(w.Context())
 	if err != nil {
@@ -51,23 +51,23 @@ func (w *world) keys() []string {
 	return keys
 }
 
-// engine is one of them.
+// engine is a member of a testCluster.
 type engine struct {
-	*world
+	*testCluster
 	*cluster.Lease
 	name  string
 	kill  context.CancelFunc
 	ended chan error
-	takes time.Duration // how long taking takes
+	takes time.Duration // duration of Take
 	stops time.Duration // how long a singleton takes to stop
 }
 
 var offers = []string{"janitor", "router"}
 
-func (w *world) start(name string) *engine { return w.startWith(name, 0) }
+func (w *testCluster) start(name string) *engine { return w.startWith(name, 0) }
 
-func (w *world) startWith(name string, takes time.Duration) *engine {
-	e := &engine{world: w, name: name, ended: make(chan error, 1), takes: takes}
+func (w *testCluster) startWith(name string, takes time.Duration) *engine {
+	e := &engine{testCluster: w, name: name, ended: make(chan error, 1), takes: takes}
 	e.Lease = cluster.New(cluster.Options{Registry: w.registry, Callbacks: e, Self: cluster.Member{Instance: name, TaskKey: "key of " + name, Offers: offers}})
 	var ctx context.Context
 	ctx, e.kill = context.WithCancel(w.Context())
@@ -127,8 +127,7 @@ func (e *engine) Stop(name string) {
 	}
 }
 
-// die ends an engine as a kill does: what it holds stays as it is until its
-// lease runs out, from when nobody counts on it.
+// die simulates a kill. The engine's holdings remain until its lease expires.
 func (e *engine) die() {
 	e.kill()
 	<-e.ended
@@ -146,8 +145,8 @@ func (e *engine) die() {
 	}
 }
 
-// share counts what an engine holds, by its hands.
-func (w *world) share(name string) (n int) {
+// share counts what an engine holds according to its callbacks.
+func (w *testCluster) share(name string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, h := range w.holder {
@@ -158,8 +157,8 @@ func (w *world) share(name string) (n int) {
 	return n
 }
 
-// after lets time pass and says whether everything is held once, by these.
-func (w *world) after(d time.Duration, engines ...*engine) {
+// after advances time and checks that everything has exactly one holder among engines.
+func (w *testCluster) after(d time.Duration, engines ...*engine) {
 	w.Helper()
 	time.Sleep(d)
 	synctest.Wait()
@@ -184,13 +183,13 @@ func (w *world) after(d time.Duration, engines ...*engine) {
 	}
 }
 
-func (w *world) end(engines ...*engine) {
+func (w *testCluster) end(engines ...*engine) {
 	for _, e := range engines {
 		e.kill()
 	}
 }
 
-func TestTheFirstEngineTakesEverythingAtOnce(t *testing.T) {
+func TestFirstEngineTakesEverythingImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -258,7 +257,7 @@ func TestAnEngineThatDiesIsReplaced(t *testing.T) {
 	})
 }
 
-func TestAFreshEngineNeedNotWaitForThoseOfLongAgo(t *testing.T) {
+func TestNewEngineDoesNotWaitForStaleEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -271,7 +270,7 @@ func TestAFreshEngineNeedNotWaitForThoseOfLongAgo(t *testing.T) {
 	})
 }
 
-func TestAnEngineThatIsStartedAgainUnderItsNameNeedNotWait(t *testing.T) {
+func TestRestartedEngineDoesNotWaitForItsOldLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -283,7 +282,7 @@ func TestAnEngineThatIsStartedAgainUnderItsNameNeedNotWait(t *testing.T) {
 	})
 }
 
-func TestOfTwoWithOneNameTheEarlierEnds(t *testing.T) {
+func TestDuplicateNameStopsEarlierEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -297,7 +296,7 @@ func TestOfTwoWithOneNameTheEarlierEnds(t *testing.T) {
 	})
 }
 
-func TestAnOutageMakesNobodyGone(t *testing.T) {
+func TestRegistryOutageDoesNotExpireEngines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b, c := w.start("a"), w.start("b"), w.start("c")
@@ -321,7 +320,7 @@ func TestAnOutageMakesNobodyGone(t *testing.T) {
 	})
 }
 
-func TestAWatchThatTheServerHasForgottenBeginsAnew(t *testing.T) {
+func TestLostWatchIsRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.start("a"), w.start("b")
@@ -334,7 +333,7 @@ func TestAWatchThatTheServerHasForgottenBeginsAnew(t *testing.T) {
 	})
 }
 
-func TestAPartitionThatWasLostIsTakenBackOnlyWhenNobodyHasIt(t *testing.T) {
+func TestLostPartitionIsRetakenOnlyWhenUnheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -352,7 +351,7 @@ func TestAPartitionThatWasLostIsTakenBackOnlyWhenNobodyHasIt(t *testing.T) {
 	})
 }
 
-func TestWhatCannotBeTakenIsTriedAgain(t *testing.T) {
+func TestFailedTakeIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.fails = errors.New("no")
@@ -369,7 +368,7 @@ func TestWhatCannotBeTakenIsTriedAgain(t *testing.T) {
 	})
 }
 
-func TestAnEngineIsAliveWhileItTakesForLong(t *testing.T) {
+func TestEngineStaysAliveDuringSlowTake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -401,7 +400,7 @@ func TestLeavingDoesNotWaitForATakeover(t *testing.T) {
 	})
 }
 
-func TestPartitionsAreReleasedInPeaceAfterSlowSingletons(t *testing.T) {
+func TestSlowSingletonsDoNotShortenReleaseTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.start("a")
@@ -415,7 +414,7 @@ func TestPartitionsAreReleasedInPeaceAfterSlowSingletons(t *testing.T) {
 	})
 }
 
-func TestEntriesThatCannotBeReadAreNoEngines(t *testing.T) {
+func TestUnreadableEntriesAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		if _, err := w.registry.Put(t.Context(), "engine.odd", []byte("{"), 0); err != nil {
@@ -430,7 +429,7 @@ func TestEntriesThatCannotBeReadAreNoEngines(t *testing.T) {
 	})
 }
 
-func TestEntriesOfLongAgoAreRemoved(t *testing.T) {
+func TestStaleEntriesAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.start("a"), w.start("b")
@@ -447,10 +446,10 @@ func TestEntriesOfLongAgoAreRemoved(t *testing.T) {
 	})
 }
 
-func TestAloneHoldsEverything(t *testing.T) {
+func TestSingleHoldsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		e := &engine{world: w, name: "a", kill: func() {}}
+		e := &engine{testCluster: w, name: "a", kill: func() {}}
 		a := cluster.NewSingle(cluster.Options{Callbacks: e, Self: cluster.Member{Instance: "a", TaskKey: "k", Offers: offers}})
 		ended := make(chan error, 1)
 		go func() { ended <- a.Run(t.Context()) }()
@@ -466,7 +465,7 @@ func TestAloneHoldsEverything(t *testing.T) {
 	})
 }
 
-func TestAnEngineSeesBeforeItJoinsWhetherOthersAreThere(t *testing.T) {
+func TestOthersDetectsEnginesBeforeJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		sees := func(name string, want bool) {
@@ -478,7 +477,7 @@ func TestAnEngineSeesBeforeItJoinsWhetherOthersAreThere(t *testing.T) {
 		sees("a", false)
 		a := w.start("a")
 		<-a.Settled()
-		sees("a", false) // what an earlier process of this name has told
+		sees("a", false) // ignores the entry of an earlier process with this name
 		sees("b", true)
 		a.kill()
 		sees("b", true)

@@ -6,45 +6,44 @@ import (
 	"time"
 )
 
-// formatVersion is the form of a member that this code writes. Fields are
-// added, never given another meaning, so that engines of two versions read
-// each other.
+// formatVersion is the Member format that this code writes. Fields may be added but
+// never change meaning, so that different versions can read each other's entries.
 const formatVersion = 1
 
-// Member is what an engine tells the others of itself, once a second.
+// Member is the status that an engine publishes once a second.
 type Member struct {
 	Format   int       `json:"f"`
 	Instance string    `json:"instance"`
-	Life     string    `json:"life"` // tells this process from an earlier one of the same name
-	Counter  uint64    `json:"n"`    // of what it has told
+	Life     string    `json:"life"` // distinguishes this process from an earlier one with the same name
+	Counter  uint64    `json:"n"`    // incremented with each update
 	Since    time.Time `json:"since"`
 	Version  string    `json:"version"`
-	Core     int       `json:"core"`    // version of the core by which it decides
-	Record   int       `json:"record"`  // the newest form of a record that it reads
-	TaskKey  string    `json:"taskKey"` // that it signs tasks with, base64
+	Core     int       `json:"core"`    // version of its decision core
+	Record   int       `json:"record"`  // newest record format that it can read
+	TaskKey  string    `json:"taskKey"` // public key for its task signatures, base64
 	HTTP     string    `json:"http,omitempty"`
 	Offers   []string  `json:"offers"` // singletons that it can run
-	Holds    Set       `json:"holds"`  // what it has, or is about to take
+	Holds    Set       `json:"holds"`  // what it holds or has claimed
 	Leaving  bool      `json:"leaving,omitempty"`
 	Health
 }
 
-// Health is what else others should know of an engine.
+// Health lists the problems that an engine reports to the others.
 type Health struct {
 	Stopped []Stopped `json:"stopped,omitempty"` // partitions that were stopped
-	Halted  int       `json:"halted,omitempty"`  // how many were stopped; not all of them stand in Stopped
+	Halted  int       `json:"halted,omitempty"`  // total number stopped; Stopped may be truncated
 	Clock   string    `json:"clock,omitempty"`   // why its timers are held; empty when they are not
-	Differ  []Stopped `json:"differ,omitempty"`  // partitions that go on, though a decision in them comes out otherwise when it is made again
-	Folders []string  `json:"folders,omitempty"` // folders of definitions whose copies there are not what is in force from them
+	Differ  []Stopped `json:"differ,omitempty"`  // running partitions in which a decision replays to a different result
+	Folders []string  `json:"folders,omitempty"` // definition folders whose local copies differ from the active definitions
 }
 
-// Stopped is a partition in which nothing goes on until somebody has looked.
+// Stopped is a partition that is stopped until an administrator intervenes.
 type Stopped struct {
 	Partition int    `json:"vp"`
 	Reason    string `json:"reason"`
 }
 
-// What an engine tells of stopped partitions, so that it fits.
+// Limits on the reported partitions, so that the entry stays small enough.
 const (
 	maxStopped = 32
 	maxReason  = 300
@@ -52,11 +51,11 @@ const (
 
 func (h Health) bounded() Health {
 	h.Halted = len(h.Stopped)
-	h.Stopped, h.Differ = fitting(h.Stopped), fitting(h.Differ)
+	h.Stopped, h.Differ = truncateStopped(h.Stopped), truncateStopped(h.Differ)
 	return h
 }
 
-func fitting(list []Stopped) []Stopped {
+func truncateStopped(list []Stopped) []Stopped {
 	list = list[:min(len(list), maxStopped)]
 	for i, s := range list {
 		if len(s.Reason) > maxReason {

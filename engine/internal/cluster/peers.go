@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus/funnel"
 )
 
-// Owner is what owns partitions in this process; *owner.Owner is one.
+// Owner owns the partitions of this process. *partition.Owner implements it.
 type Owner interface {
 	Do(ctx context.Context, agg, id string, in record.Input) events.Answer
 	Go(agg, id string, in record.Input, reply func(events.Answer))
@@ -31,60 +31,58 @@ type Owner interface {
 
 // PeerOptions configure Peers.
 type PeerOptions struct {
-	Conn     *nats.Conn // of the account ENGINE; nil when there are no other engines
+	Conn     *nats.Conn // connection to the ENGINE account; nil if there are no other engines
 	Instance string
 	Owner    Owner
-	Code     func(error) string // of an answer, for an error of Owner's State
-	Valid    func() bool        // whether what Owner holds is still ours; always when nil
+	Code     func(error) string // maps an error from Owner.State to a response code
+	Valid    func() bool        // reports whether the lease is valid; nil means always
 	Log      *slog.Logger
 }
 
 // Peers reaches the owner of any partition: the one in this process, or
 // that of another engine over the bus.
 //
-// An engine answers on "penstock.vp.<n>" for each partition that it holds, in
-// the account ENGINE, which nobody but engines is in and from which only the
-// API is exported. What is asked there is asked by an engine, which has looked
-// at who asked it.
+// An engine serves "penstock.vp.<n>" for each partition that it holds, in the ENGINE
+// account. Only engines use that account, and it exports only the API. Every request
+// therefore comes from an engine that has already checked the original caller.
 //
-// While a partition moves from one engine to another nobody may answer for it,
-// or somebody who does not hold it any more. Then the question is asked again,
-// with growing and random pauses, until the caller's context ends or ten
-// seconds have passed, and is answered busy in the end. Asking again is safe:
-// a command that was carried out already is recognised by its id. Every other
-// answer, busy ones included, is the owner's and is passed on.
+// While a partition moves between engines, a request may get no response or reach the
+// former owner. It is then retried with jittered backoff until the caller's context
+// ends or ten seconds have passed, and finally returns busy. Retries are safe because
+// commands are deduplicated by ID. Any other response, including busy, comes from the
+// owner and is passed through.
 //
-// Owners answer only while their lease is valid, before and after they looked:
-// one that stood still and does not know yet that others have taken over says
-// so instead of answering from what it remembers. What is recorded is true,
-// whoever owns the partition by then.
+// An owner checks its lease both before and after handling a request, so that a paused
+// engine that may have been taken over does not respond from stale state. A response
+// backed by a stored record is valid regardless of who owns the partition by then.
 //
-// It has the methods of an owner, for all partitions.
+// Peers offers the methods of an Owner for all partitions.
 type Peers struct {
 	o       PeerOptions
 	ctx     context.Context
 	cancel  context.CancelFunc
-	places  chan struct{}
+	slots   chan struct{}
 	answers *funnel.Funnel[nats.Msg]
 	work    sync.WaitGroup
 
 	mu   sync.Mutex
 	subs map[int]*nats.Subscription // by partition
-	all  []*nats.Subscription       // of what is told to all engines
+	all  []*nats.Subscription       // broadcast subscriptions
 }
 
-// How long an owner is sought.
+// Timeouts and retry delays for reaching an owner.
 const (
-	patience = 10 * time.Second
-	oneTry   = 3 * time.Second
-	first    = 20 * time.Millisecond
-	longest  = 640 * time.Millisecond
+	requestTimeout    = 10 * time.Second
+	attemptTimeout    = 3 * time.Second
+	initialRetryDelay = 20 * time.Millisecond
+	maxRetryDelay     = 640 * time.Millisecond
 )
 
-// maxPlaces is how many questions of others are answered at once.
-const maxPlaces = 8192
+// maxConcurrentRequests limits how many requests from other engines are handled at a
+// time.
+const maxConcurrentRequests = 8192
 
-// NewPeers makes Peers that answer nobody yet.
+// NewPeers returns a Peers that serves no partitions yet.
 func NewPeers(o PeerOptions) *Peers {
 	if o.Valid == nil {
 		o.Valid = func() bool { return true }
@@ -92,47 +90,47 @@ func NewPeers(o PeerOptions) *Peers {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	p := &Peers{o: o, places: make(chan struct{}, maxPlaces), subs: map[int]*nats.Subscription{}}
+	p := &Peers{o: o, slots: make(chan struct{}, maxConcurrentRequests), subs: map[int]*nats.Subscription{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.answers = funnel.New(p.send)
 	return p
 }
 
-// Subject is where the owner of a partition answers other engines.
+// Subject returns the subject on which a partition's owner serves other engines.
 func Subject(vp int) string { return "penstock.vp." + strconv.Itoa(vp) }
 
-// here reports whether this process owns a partition.
-func (p *Peers) here(vp int) bool { return p.o.Owner.Owns(vp) && p.o.Valid() }
+// ownsLocally reports whether this process owns a partition under a valid lease.
+func (p *Peers) ownsLocally(vp int) bool { return p.o.Owner.Owns(vp) && p.o.Valid() }
 
-// stands reports whether an answer of the owner in this process counts.
-func (p *Peers) stands(a events.Answer) bool {
+// isAuthoritative reports whether a response from the local owner can be trusted.
+func (p *Peers) isAuthoritative(a events.Answer) bool {
 	return p.o.Conn == nil || a.Code != events.CodeNotOwner && (a.Record > 0 || p.o.Valid())
 }
 
 // Now is the logical time of this engine, in milliseconds.
 func (p *Peers) Now() int64 { return p.o.Owner.Now() }
 
-// Do has a command carried out by the owner of an aggregate. A busy answer
-// means: it is not known to be carried out, repeat it with the same id.
+// Do sends a command to the owner of an aggregate. A busy response means that the
+// command is not known to have been applied; retry it with the same ID.
 func (p *Peers) Do(ctx context.Context, agg, id string, in record.Input) events.Answer {
-	if p.o.Conn == nil || p.here(events.Partition(agg, id)) {
-		if a := p.o.Owner.Do(ctx, agg, id, in); p.stands(a) {
+	if p.o.Conn == nil || p.ownsLocally(events.Partition(agg, id)) {
+		if a := p.o.Owner.Do(ctx, agg, id, in); p.isAuthoritative(a) {
 			return a
 		}
 	}
-	return p.ask(ctx, &request{Op: opDo, Aggregate: agg, ID: id, Input: &in}).Answer
+	return p.callOwner(ctx, &request{Op: opDo, Aggregate: agg, ID: id, Input: &in}).Answer
 }
 
-// Go is Do without waiting: reply is called once with the answer, perhaps
-// before Go returns. It must not block.
+// Go is the asynchronous form of Do. reply is called once, possibly before Go returns,
+// and must not block.
 func (p *Peers) Go(ctx context.Context, agg, id string, in record.Input, reply func(events.Answer)) {
-	elsewhere := func() { reply(p.ask(ctx, &request{Op: opDo, Aggregate: agg, ID: id, Input: &in}).Answer) }
-	if p.o.Conn != nil && !p.here(events.Partition(agg, id)) {
+	elsewhere := func() { reply(p.callOwner(ctx, &request{Op: opDo, Aggregate: agg, ID: id, Input: &in}).Answer) }
+	if p.o.Conn != nil && !p.ownsLocally(events.Partition(agg, id)) {
 		go elsewhere()
 		return
 	}
 	p.o.Owner.Go(agg, id, in, func(a events.Answer) {
-		if !p.stands(a) {
+		if !p.isAuthoritative(a) {
 			go elsewhere()
 			return
 		}
@@ -140,21 +138,21 @@ func (p *Peers) Go(ctx context.Context, agg, id string, in record.Input, reply f
 	})
 }
 
-// State gives an aggregate as it is after its last stored record; nil when
-// there is none. The state must not be changed.
+// State returns the state of an aggregate as of its last stored record, or nil if
+// there is none. The caller must not modify it.
 func (p *Peers) State(ctx context.Context, agg, id string) (state any, v int64, err error) {
-	if p.o.Conn == nil || p.here(events.Partition(agg, id)) {
+	if p.o.Conn == nil || p.ownsLocally(events.Partition(agg, id)) {
 		state, v, err = p.o.Owner.State(ctx, agg, id)
-		if err == nil && p.stands(events.Answer{}) {
+		if err == nil && p.isAuthoritative(events.Answer{}) {
 			return state, v, nil
 		}
 		if err != nil {
-			if a := p.unanswered(err); p.stands(a) {
+			if a := p.stateErrorAnswer(err); p.isAuthoritative(a) {
 				return nil, 0, &Unanswered{a}
 			}
 		}
 	}
-	r := p.ask(ctx, &request{Op: opState, Aggregate: agg, ID: id})
+	r := p.callOwner(ctx, &request{Op: opState, Aggregate: agg, ID: id})
 	if r.Answer.Status != events.StatusApplied {
 		return nil, 0, &Unanswered{r.Answer}
 	}
@@ -162,31 +160,31 @@ func (p *Peers) State(ctx context.Context, agg, id string) (state any, v int64, 
 	return state, r.V, err
 }
 
-// Unanswered is the error where an owner could not say what is asked.
+// Unanswered is the error returned when an owner could not serve a request.
 type Unanswered struct{ Answer events.Answer }
 
 func (e *Unanswered) Error() string { return e.Answer.Reason }
 
-// Heartbeat takes a worker's sign of life to the owner of its run.
+// Heartbeat forwards a worker's heartbeat to the owner of its run.
 func (p *Peers) Heartbeat(ctx context.Context, hb events.HeartbeatRequest) events.Answer {
-	if p.o.Conn == nil || p.here(events.Partition(record.Run, hb.Run)) {
-		if a := p.o.Owner.Heartbeat(ctx, hb); p.stands(a) {
+	if p.o.Conn == nil || p.ownsLocally(events.Partition(record.Run, hb.Run)) {
+		if a := p.o.Owner.Heartbeat(ctx, hb); p.isAuthoritative(a) {
 			return a
 		}
 	}
-	return p.ask(ctx, &request{Op: opHeartbeat, Aggregate: record.Run, ID: hb.Run, Beat: &hb}).Answer
+	return p.callOwner(ctx, &request{Op: opHeartbeat, Aggregate: record.Run, ID: hb.Run, Beat: &hb}).Answer
 }
 
-// Progress gives the last lines that workers sent about tasks of a run, as far
-// as they can be had: nothing depends on them.
+// Progress returns the latest progress line of each of a run's tasks. It is best
+// effort.
 func (p *Peers) Progress(ctx context.Context, run string, tasks ...string) map[string]string {
 	if len(tasks) == 0 {
 		return nil
 	}
-	if p.o.Conn == nil || p.here(events.Partition(record.Run, run)) {
+	if p.o.Conn == nil || p.ownsLocally(events.Partition(record.Run, run)) {
 		return p.progress(run, tasks)
 	}
-	return p.ask(ctx, &request{Op: opProgress, Aggregate: record.Run, ID: run, Tasks: tasks}).Progress
+	return p.callOwner(ctx, &request{Op: opProgress, Aggregate: record.Run, ID: run, Tasks: tasks}).Progress
 }
 
 func (p *Peers) progress(run string, tasks []string) map[string]string {
@@ -197,21 +195,21 @@ func (p *Peers) progress(run string, tasks []string) map[string]string {
 	return lines
 }
 
-// ask asks the owner of a partition, wherever it is, until it answers.
-func (p *Peers) ask(ctx context.Context, r *request) *response {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// callOwner sends a request to the owner of its partition, and retries until it gets a
+// response or times out.
+func (p *Peers) callOwner(ctx context.Context, r *request) *response {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	body, err := r.encode(p.o.Conn.MaxPayload())
 	if err != nil {
 		return &response{Answer: events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: err.Error()}}
 	}
-	for wait := first; ; wait = min(2*wait, longest) {
-		got, why := p.once(ctx, r, body)
+	for wait := initialRetryDelay; ; wait = min(2*wait, maxRetryDelay) {
+		got, why := p.tryCall(ctx, r, body)
 		if why == nil {
 			return got
 		}
-		// Half of it at random: callers who were cut off together do not come
-		// back together.
+		// Add jitter, so that callers that failed together do not retry together.
 		t := time.NewTimer(wait/2 + rand.N(wait))
 		select {
 		case <-t.C:
@@ -223,12 +221,12 @@ func (p *Peers) ask(ctx context.Context, r *request) *response {
 	}
 }
 
-// once asks once. The error says why it is worth asking again.
-func (p *Peers) once(ctx context.Context, r *request, body []byte) (*response, error) {
-	if p.here(r.partition()) {
-		return answeredBy(p.serve(ctx, r))
+// tryCall makes one attempt. An error means that the request should be retried.
+func (p *Peers) tryCall(ctx context.Context, r *request, body []byte) (*response, error) {
+	if p.ownsLocally(r.partition()) {
+		return requireOwner(p.serve(ctx, r))
 	}
-	ctx, cancel := context.WithTimeout(ctx, oneTry)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	m, err := p.o.Conn.RequestWithContext(ctx, Subject(r.partition()), body)
 	if err != nil {
@@ -241,17 +239,17 @@ func (p *Peers) once(ctx context.Context, r *request, body []byte) (*response, e
 	if err != nil {
 		return nil, err
 	}
-	return answeredBy(got)
+	return requireOwner(got)
 }
 
-func answeredBy(r *response) (*response, error) {
+func requireOwner(r *response) (*response, error) {
 	if r.Answer.Code == events.CodeNotOwner {
 		return nil, errors.New(r.Answer.Reason)
 	}
 	return r, nil
 }
 
-// serve answers a question with the owner in this process.
+// serve handles a request with the local owner.
 func (p *Peers) serve(ctx context.Context, r *request) *response {
 	out := &response{Format: wireVersion, Answer: events.Answer{Status: events.StatusApplied}}
 	switch r.Op {
@@ -268,25 +266,25 @@ func (p *Peers) serve(ctx context.Context, r *request) *response {
 			out.State, err = json.Marshal(state)
 		}
 		if err != nil {
-			out.Answer = p.unanswered(err)
+			out.Answer = p.stateErrorAnswer(err)
 		}
 	}
-	if !p.stands(out.Answer) {
-		return gone()
+	if !p.isAuthoritative(out.Answer) {
+		return notOwnerResponse()
 	}
 	return out
 }
 
-// unanswered says why a state could not be read.
-func (p *Peers) unanswered(err error) events.Answer {
+// stateErrorAnswer converts an error from Owner.State to a busy response.
+func (p *Peers) stateErrorAnswer(err error) events.Answer {
 	code := ""
 	if p.o.Code != nil {
 		code = p.o.Code(err)
 	}
-	return refusal(events.StatusBusy, code, err.Error()).Answer
+	return errorResponse(events.StatusBusy, code, err.Error()).Answer
 }
 
-// Serve begins to answer other engines for partitions.
+// Serve starts serving other engines' requests for the partitions.
 func (p *Peers) Serve(vps ...int) error {
 	if p.o.Conn == nil {
 		return nil
@@ -297,7 +295,7 @@ func (p *Peers) Serve(vps ...int) error {
 		if p.subs[vp] != nil {
 			continue
 		}
-		sub, err := p.o.Conn.Subscribe(Subject(vp), p.take)
+		sub, err := p.o.Conn.Subscribe(Subject(vp), p.handleRequest)
 		if err != nil {
 			return fmt.Errorf("answer other engines for partition %d: %w", vp, err)
 		}
@@ -306,7 +304,7 @@ func (p *Peers) Serve(vps ...int) error {
 	return nil
 }
 
-// Quit ends that; what has come is still answered.
+// Quit stops serving the partitions. Requests already received still get a response.
 func (p *Peers) Quit(vps ...int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -324,7 +322,7 @@ func (p *Peers) unsubscribe(sub *nats.Subscription) {
 	}
 }
 
-// Close ends all answering and waits for what is under way.
+// Close stops serving and waits for in-flight requests.
 func (p *Peers) Close() {
 	p.mu.Lock()
 	for vp, sub := range p.subs {
@@ -341,19 +339,19 @@ func (p *Peers) Close() {
 	p.answers.Wait()
 }
 
-// take answers a question of another engine; it does not wait.
-func (p *Peers) take(m *nats.Msg) {
+// handleRequest handles another engine's request without blocking.
+func (p *Peers) handleRequest(m *nats.Msg) {
 	if m.Reply == "" || p.ctx.Err() != nil {
 		return
 	}
 	select {
-	case p.places <- struct{}{}:
+	case p.slots <- struct{}{}:
 	default:
-		p.reply(m, refusal(events.StatusBusy, "", "the engine answers as many questions of others as it can"))
+		p.reply(m, errorResponse(events.StatusBusy, "", "the engine answers as many questions of others as it can"))
 		return
 	}
 	p.work.Go(func() {
-		defer func() { <-p.places }()
+		defer func() { <-p.slots }()
 		p.reply(m, p.respond(m))
 	})
 }
@@ -363,23 +361,23 @@ func (p *Peers) respond(m *nats.Msg) *response {
 	switch {
 	case err != nil:
 		p.o.Log.Error("refused a request from another engine", "subject", m.Subject, "reason", err)
-		return refusal(events.StatusBusy, events.CodeInternal, err.Error())
+		return errorResponse(events.StatusBusy, events.CodeInternal, err.Error())
 	case m.Subject != Subject(r.partition()):
-		return refusal(events.StatusError, events.CodeInternal, fmt.Sprintf("%s %s is not in the partition of %s", r.Aggregate, r.ID, m.Subject))
-	case !p.here(r.partition()):
-		return gone()
+		return errorResponse(events.StatusError, events.CodeInternal, fmt.Sprintf("%s %s is not in the partition of %s", r.Aggregate, r.ID, m.Subject))
+	case !p.ownsLocally(r.partition()):
+		return notOwnerResponse()
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
 	return p.serve(ctx, r)
 }
 
-// gone is the answer of an engine that does not hold the partition.
-func gone() *response {
-	return refusal(events.StatusBusy, events.CodeNotOwner, "the engine that was asked does not hold the partition any more")
+// notOwnerResponse is the response of an engine that does not hold the partition.
+func notOwnerResponse() *response {
+	return errorResponse(events.StatusBusy, events.CodeNotOwner, "the engine that was asked does not hold the partition any more")
 }
 
-func refusal(status, code, reason string) *response {
+func errorResponse(status, code, reason string) *response {
 	return &response{Format: wireVersion, Answer: events.Answer{Status: status, Code: code, Reason: reason, RetryAfter: 500}}
 }
 
@@ -389,7 +387,7 @@ func (p *Peers) reply(m *nats.Msg, r *response) {
 		err = fmt.Errorf("the answer has %d bytes, and the NATS server passes on %d at most", len(data), most)
 	}
 	if err != nil {
-		data, _ = json.Marshal(refusal(events.StatusError, events.CodeInternal, err.Error())) // texts always encode
+		data, _ = json.Marshal(errorResponse(events.StatusError, events.CodeInternal, err.Error())) // strings always encode
 	}
 	p.answers.Add(nats.Msg{Subject: m.Reply, Data: data})
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// errNotOwner is what the owners of these tests give.
+// errNotOwner is the error that fakeOwner returns for a partition it does not own.
 var errNotOwner = errors.New("not the owner")
 
 func codeOf(err error) string {
@@ -31,18 +31,18 @@ func codeOf(err error) string {
 	return ""
 }
 
-// desk is an owner that notes what it is asked.
-type desk struct {
+// fakeOwner is an Owner that records its commands.
+type fakeOwner struct {
 	name  string
 	owns  [events.Partitions]atomic.Bool
 	valid atomic.Bool
 
 	mu   sync.Mutex
 	got  []record.Input
-	hold chan struct{} // that it waits for, when not nil
+	hold chan struct{} // if non-nil, Do blocks on it
 }
 
-func (d *desk) Do(_ context.Context, agg, id string, in record.Input) events.Answer {
+func (d *fakeOwner) Do(_ context.Context, agg, id string, in record.Input) events.Answer {
 	if !d.Owns(events.Partition(agg, id)) {
 		return events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner, Reason: "not mine"}
 	}
@@ -53,7 +53,7 @@ func (d *desk) Do(_ context.Context, agg, id string, in record.Input) events.Ans
 	if hold != nil {
 		<-hold
 	}
-	if strings.HasPrefix(in.ID, "lapses") { // the node stood still in the midst of it
+	if strings.HasPrefix(in.ID, "lapses") { // simulate a pause during the command
 		d.valid.Store(false)
 	}
 	if strings.HasPrefix(in.ID, "lapses stale") {
@@ -65,7 +65,7 @@ func (d *desk) Do(_ context.Context, agg, id string, in record.Input) events.Ans
 	return events.Answer{Status: events.StatusApplied, Reason: d.name, Record: 7}
 }
 
-func (d *desk) State(_ context.Context, agg, id string) (any, int64, error) {
+func (d *fakeOwner) State(_ context.Context, agg, id string) (any, int64, error) {
 	if !d.Owns(events.Partition(agg, id)) {
 		return nil, 0, fmt.Errorf("partition: %w", errNotOwner)
 	}
@@ -78,19 +78,19 @@ func (d *desk) State(_ context.Context, agg, id string) (any, int64, error) {
 	return &env.Environment{Name: d.name, Now: 5}, 3, nil
 }
 
-func (d *desk) Go(agg, id string, in record.Input, reply func(events.Answer)) {
+func (d *fakeOwner) Go(agg, id string, in record.Input, reply func(events.Answer)) {
 	go func() { reply(d.Do(context.Background(), agg, id, in)) }()
 }
 
-func (d *desk) Heartbeat(_ context.Context, hb events.HeartbeatRequest) events.Answer {
+func (d *fakeOwner) Heartbeat(_ context.Context, hb events.HeartbeatRequest) events.Answer {
 	return events.Answer{Status: events.StatusApplied, Verdict: events.Stale, Reason: d.name + " " + hb.Task}
 }
 
-func (d *desk) Progress(run, task string) string { return d.name + " " + run + " " + task }
-func (d *desk) Now() int64                       { return 42 }
-func (d *desk) Owns(vp int) bool                 { return d.owns[vp].Load() }
+func (d *fakeOwner) Progress(run, task string) string { return d.name + " " + run + " " + task }
+func (d *fakeOwner) Now() int64                       { return 42 }
+func (d *fakeOwner) Owns(vp int) bool                 { return d.owns[vp].Load() }
 
-func (d *desk) inputs() []record.Input {
+func (d *fakeOwner) inputs() []record.Input {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.got)
@@ -110,9 +110,9 @@ func natsServer(t *testing.T) *server.Server {
 	return s
 }
 
-// node is a desk with what reaches others.
+// node is a fakeOwner with its Peers.
 type node struct {
-	*desk
+	*fakeOwner
 	*cluster.Peers
 	nc *nats.Conn
 }
@@ -123,9 +123,9 @@ func start(t *testing.T, s *server.Server, name string, owns ...int) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &desk{name: name}
+	d := &fakeOwner{name: name}
 	d.valid.Store(true)
-	e := &node{desk: d, nc: nc, Peers: cluster.NewPeers(cluster.PeerOptions{Conn: nc, Instance: name, Owner: d, Code: codeOf, Valid: d.valid.Load})}
+	e := &node{fakeOwner: d, nc: nc, Peers: cluster.NewPeers(cluster.PeerOptions{Conn: nc, Instance: name, Owner: d, Code: codeOf, Valid: d.valid.Load})}
 	t.Cleanup(func() { e.Peers.Close(); nc.Close() })
 	e.take(t, owns...)
 	return e
@@ -144,8 +144,8 @@ func (e *node) take(t *testing.T, vps ...int) {
 	}
 }
 
-// in gives the id of an environment in a partition.
-func in(vp int) string {
+// environmentIn returns the ID of an environment in a partition.
+func environmentIn(vp int) string {
 	for i := 0; ; i++ {
 		if id := fmt.Sprint("e", i); events.Partition(record.Environment, id) == vp {
 			return id
@@ -157,16 +157,16 @@ func input(id string) record.Input {
 	return record.Input{ID: id, Kind: record.InEnvFree, By: "marta"}
 }
 
-func TestTheOwnerIsReachedWhereverItIs(t *testing.T) {
+func TestPeersReachLocalAndRemoteOwners(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a", 1), start(t, s, "b", 2)
 	ctx := t.Context()
 	for vp, want := range map[int]string{1: "a", 2: "b"} {
 		for _, from := range []*node{a, b} {
-			if got := from.Peers.Do(ctx, record.Environment, in(vp), input("1")); got.Reason != want || got.Record != 7 {
+			if got := from.Peers.Do(ctx, record.Environment, environmentIn(vp), input("1")); got.Reason != want || got.Record != 7 {
 				t.Errorf("%s asks for partition %d: %+v", from.name, vp, got)
 			}
-			st, v, err := from.Peers.State(ctx, record.Environment, in(vp))
+			st, v, err := from.Peers.State(ctx, record.Environment, environmentIn(vp))
 			if e, ok := st.(*env.Environment); err != nil || !ok || e.Name != want || v != 3 {
 				t.Errorf("%s reads partition %d: %+v, %d, %v", from.name, vp, st, v, err)
 			}
@@ -187,7 +187,7 @@ func TestTheOwnerIsReachedWhereverItIs(t *testing.T) {
 	}
 }
 
-func TestStatesThatAreNotThere(t *testing.T) {
+func TestState_NotFound(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a"), start(t, s, "b")
 	b.take(t, events.Partition(record.Environment, "none"), events.Partition(record.Environment, "bad"))
@@ -199,14 +199,14 @@ func TestStatesThatAreNotThere(t *testing.T) {
 	}
 }
 
-// TestNobodyListensIsNotTheSameAsNotKnown: the two must arrive as they were.
-func TestNobodyListensIsNotTheSameAsNotKnown(t *testing.T) {
+// An empty listener list and a nil one must stay distinct on the wire.
+func TestEmptyListenersDifferFromUnknown(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a"), start(t, s, "b", 2)
 	for id, listening := range map[string][]string{"unknown": nil, "none": {}, "one": {"r1"}} {
 		i := input(id)
 		i.Listening = listening
-		if got := a.Peers.Do(t.Context(), record.Environment, in(2), i); got.Reason != "b" {
+		if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Reason != "b" {
 			t.Fatalf("%+v", got)
 		}
 		got := b.inputs()[len(b.inputs())-1]
@@ -216,37 +216,37 @@ func TestNobodyListensIsNotTheSameAsNotKnown(t *testing.T) {
 	}
 }
 
-func TestAMoveIsWaitedFor(t *testing.T) {
+func TestRequestWaitsForPartitionMove(t *testing.T) {
 	s := natsServer(t)
 	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c", 2)
-	c.owns[2].Store(false) // it answers still, and holds it no more
+	c.owns[2].Store(false) // still subscribed, but no longer the owner
 	got := make(chan events.Answer)
-	go func() { got <- a.Peers.Do(t.Context(), record.Environment, in(2), input("1")) }()
+	go func() { got <- a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("1")) }()
 	c.Quit(2)
 	b.take(t, 2)
 	if a := <-got; a.Reason != "b" {
 		t.Errorf("%+v", a)
 	}
-	// While both listen, b may hear it beside c, and again when it is repeated
-	// because c has refused it: the id is what the owner knows it by.
+	// While both are subscribed, b may receive the command along with c, and again when it
+	// is retried after c rejects it. The owner deduplicates it by ID.
 	asked := b.inputs()
 	if len(asked) == 0 || slices.ContainsFunc(asked, func(in record.Input) bool { return in.ID != "1" }) {
 		t.Errorf("b was asked %+v", asked)
 	}
 }
 
-func TestALapsedLeaseAnswersNothing(t *testing.T) {
+func TestExpiredLeaseServesNothing(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a"), start(t, s, "b", 2)
 	b.valid.Store(false)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	for _, from := range []*node{a, b} {
-		got := from.Peers.Do(ctx, record.Environment, in(2), input("1"))
+		got := from.Peers.Do(ctx, record.Environment, environmentIn(2), input("1"))
 		if got.Status != events.StatusBusy || got.Code != events.CodeNotOwner || !strings.Contains(got.Reason, "partition 2") {
 			t.Errorf("%s: %+v", from.name, got)
 		}
-		if _, _, err := from.Peers.State(ctx, record.Environment, in(2)); err == nil {
+		if _, _, err := from.Peers.State(ctx, record.Environment, environmentIn(2)); err == nil {
 			t.Errorf("%s reads what may be out of date", from.name)
 		}
 	}
@@ -255,25 +255,24 @@ func TestALapsedLeaseAnswersNothing(t *testing.T) {
 	}
 }
 
-// An node that stands still while it answers may have lost the partition by
-// the time it goes on: what it remembers is no answer then, and what is recorded
-// is one.
-func TestALeaseThatLapsesMeanwhileAnswersOnlyWhatIsRecorded(t *testing.T) {
+// A node that pauses during a request may have lost the partition when it resumes.
+// Only a response backed by a stored record is valid then.
+func TestLeaseExpiryMidRequestReturnsOnlyRecordedResults(t *testing.T) {
 	for _, from := range []string{"a", "b"} {
 		for id, want := range map[string]string{"lapses stale": events.CodeNotOwner, "lapses recorded": ""} {
 			for how, do := range map[string]func(context.Context, *node) events.Answer{
 				"Do": func(ctx context.Context, from *node) events.Answer {
-					return from.Peers.Do(ctx, record.Environment, in(2), input(id))
+					return from.Peers.Do(ctx, record.Environment, environmentIn(2), input(id))
 				},
 				"Go": func(ctx context.Context, from *node) events.Answer {
 					got := make(chan events.Answer, 1)
-					from.Peers.Go(ctx, record.Environment, in(2), input(id), func(a events.Answer) { got <- a })
+					from.Peers.Go(ctx, record.Environment, environmentIn(2), input(id), func(a events.Answer) { got <- a })
 					return <-got
 				},
 			} {
-				s := natsServer(t) // a request of the case before may still be on its way
+				s := natsServer(t) // a request from the previous case may still be in flight
 				nodes := map[string]*node{"a": start(t, s, "a"), "b": start(t, s, "b", 2)}
-				patience := 300 * time.Millisecond // what is stale is asked for until then
+				patience := 300 * time.Millisecond // stale responses are retried until then
 				if want == "" {
 					patience = time.Minute
 				}
@@ -287,14 +286,14 @@ func TestALeaseThatLapsesMeanwhileAnswersOnlyWhatIsRecorded(t *testing.T) {
 	}
 }
 
-func TestACallerThatGivesUpIsAnsweredBusy(t *testing.T) {
+func TestCallerTimeoutReturnsBusy(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a"), start(t, s, "b", 2)
 	b.hold = make(chan struct{})
 	defer close(b.hold)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if got := a.Peers.Do(ctx, record.Environment, in(2), input("1")); got.Status != events.StatusBusy {
+	if got := a.Peers.Do(ctx, record.Environment, environmentIn(2), input("1")); got.Status != events.StatusBusy {
 		t.Errorf("%+v", got)
 	}
 }
@@ -304,15 +303,15 @@ func TestSizesAreBounded(t *testing.T) {
 	a, _ := start(t, s, "a"), start(t, s, "b", 2)
 	i := input("1")
 	i.By = strings.Repeat("x", 2<<20)
-	if got := a.Peers.Do(t.Context(), record.Environment, in(2), i); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
 		t.Errorf("a large command: %s %.200s", got.Status, got.Reason)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, in(2), input("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
 		t.Errorf("a large answer: %s %.200s", got.Status, got.Reason)
 	}
 }
 
-func TestAnotherVersionIsRefusedInWords(t *testing.T) {
+func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a", 1), start(t, s, "b")
 	for question, want := range map[string]string{
@@ -343,7 +342,7 @@ func TestAnotherVersionIsRefusedInWords(t *testing.T) {
 	if err := b.nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, in(9), input("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has form 7") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(9), input("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has form 7") {
 		t.Errorf("%+v", got)
 	}
 	if n := len(a.inputs()); n != 0 {
@@ -351,7 +350,7 @@ func TestAnotherVersionIsRefusedInWords(t *testing.T) {
 	}
 }
 
-func TestAllOthersAreToldAndAsked(t *testing.T) {
+func TestTellAndGatherReachAllOtherEngines(t *testing.T) {
 	s := natsServer(t)
 	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 	heard := make(chan string, 10)
@@ -386,8 +385,8 @@ func TestAllOthersAreToldAndAsked(t *testing.T) {
 	}
 }
 
-func TestAloneNothingIsSent(t *testing.T) {
-	d := &desk{name: "a"}
+func TestStandaloneEngineSendsNothing(t *testing.T) {
+	d := &fakeOwner{name: "a"}
 	for vp := range events.Partitions {
 		d.owns[vp].Store(true)
 	}

@@ -9,10 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Decide says what an engine has to do so that everything is held by the
-// engine that should hold it: take what it should hold and nobody holds,
-// release what it holds and should not. members are the live engines as it
-// sees them, itself included.
+// Decide returns what an engine must do to reach the desired assignment: take what it
+// should hold and no engine holds, and release what it should not hold. members lists
+// the live engines as it sees them, including itself.
 func Decide(self string, members []Member) (take, release Set) {
 	var mine, others Set
 	for _, m := range members {
@@ -26,11 +25,11 @@ func Decide(self string, members []Member) (take, release Set) {
 	return want.Minus(mine).Minus(others), mine.Minus(want)
 }
 
-// Desired is what an engine should hold among the live ones: each partition,
-// and each singleton that it can run, belongs to the one whose hash with it is
-// the highest (rendezvous hashing). Singletons read the records of all, so they
-// belong to those that read the newest form of any. One that leaves should hold
-// nothing.
+// Desired returns what an engine should hold. Each partition belongs to the live
+// engine with the highest hash for it (rendezvous hashing), and so does each
+// singleton, among the engines that offer it. Singletons read every engine's records,
+// so they go only to engines that support the newest record format. A leaving engine
+// should hold nothing.
 func Desired(self string, members []Member) Set {
 	i := slices.IndexFunc(members, func(m Member) bool { return m.Instance == self })
 	if i < 0 || members[i].Leaving {
@@ -38,7 +37,7 @@ func Desired(self string, members []Member) Set {
 	}
 	var want Set
 	for vp := range events.Partitions {
-		if highest("partition "+strconv.Itoa(vp), members, func(Member) bool { return true }) == self {
+		if preferredInstance("partition "+strconv.Itoa(vp), members, func(Member) bool { return true }) == self {
 			want.Partitions[vp/64] |= 1 << (vp % 64)
 		}
 	}
@@ -50,15 +49,15 @@ func Desired(self string, members []Member) Set {
 				newest = max(newest, m.Record)
 			}
 		}
-		if highest("singleton "+name, members, func(m Member) bool { return offers(m) && m.Record == newest }) == self {
+		if preferredInstance("singleton "+name, members, func(m Member) bool { return offers(m) && m.Record == newest }) == self {
 			want = want.Union(Singletons(name))
 		}
 	}
 	return want
 }
 
-// highest is the instance that should hold a thing, of those that can.
-func highest(thing string, members []Member, can func(Member) bool) (instance string) {
+// preferredInstance returns the eligible engine with the highest weight for thing.
+func preferredInstance(thing string, members []Member, can func(Member) bool) (instance string) {
 	var best uint64
 	for _, m := range members {
 		if m.Leaving || !can(m) {
@@ -71,14 +70,14 @@ func highest(thing string, members []Member, can func(Member) bool) (instance st
 	return instance
 }
 
-// weight is the same in every engine of every version: a change of it would
-// have two versions disagree for as long as both run.
+// weight must be identical in every version. Otherwise engines of different versions
+// would disagree for as long as both run.
 func weight(instance, thing string) uint64 {
 	h := fnv.New64a()
-	io.WriteString(h, instance) // a hash takes everything
+	io.WriteString(h, instance) // hash.Write never fails
 	h.Write([]byte{0})
 	io.WriteString(h, thing)
-	// FNV alone barely lets the last bytes reach the upper bits.
+	// Mix the result, because FNV's last input bytes barely affect its upper bits.
 	x := h.Sum64()
 	x = (x ^ x>>33) * 0xff51afd7ed558ccd
 	x = (x ^ x>>33) * 0xc4ceb9fe1a85ec53

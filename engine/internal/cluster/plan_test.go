@@ -13,9 +13,9 @@ import (
 
 var names = []string{"audit", "janitor", "router", "sources"}
 
-// some gives engines with names of their own, some of which leave, and some of
-// which are of a version that knows fewer singletons.
-func some(t *rapid.T, least int) []Member {
+// drawMembers generates engines with unique names. Some are leaving, and some run a
+// version that offers fewer singletons.
+func drawMembers(t *rapid.T, least int) []Member {
 	n := rapid.IntRange(least, 9).Draw(t, "engines")
 	var members []Member
 	for i := range n {
@@ -33,8 +33,9 @@ func staying(members []Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Leaving })
 }
 
-// Whoever keeps the audit log, for example, has to read what all others write.
-func TestSingletonsBelongToThoseThatReadTheNewestFormOfARecord(t *testing.T) {
+// The engine that writes the audit log, for example, must be able to read every other
+// engine's records.
+func TestSingletonsPreferNewestRecordFormat(t *testing.T) {
 	for i := range 50 {
 		older := Member{Instance: fmt.Sprint("a", i), Record: 1, Offers: names}
 		newer := Member{Instance: fmt.Sprint("b", i), Record: 2, Offers: names}
@@ -54,7 +55,7 @@ func TestSingletonsBelongToThoseThatReadTheNewestFormOfARecord(t *testing.T) {
 
 func TestEverythingIsDesiredByExactlyOne(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		members := some(t, 1)
+		members := drawMembers(t, 1)
 		var all Set
 		count := 0
 		for _, m := range members {
@@ -84,9 +85,9 @@ func TestEverythingIsDesiredByExactlyOne(t *testing.T) {
 	})
 }
 
-func TestOnlyTheShareOfWhoComesOrGoesMoves(t *testing.T) {
+func TestOnlyJoiningOrLeavingShareMoves(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		members := some(t, 2)
+		members := drawMembers(t, 2)
 		gone := rapid.IntRange(0, len(members)-1).Draw(t, "gone")
 		left := slices.Delete(slices.Clone(members), gone, gone+1)
 		for _, m := range left {
@@ -115,11 +116,11 @@ func TestSharesAreAboutEqual(t *testing.T) {
 	}
 }
 
-// TestNothingHasTwoHoldersOnItsWay has engines come, leave, die and act in any
-// order, each on the view that all have of each other.
-func TestNothingHasTwoHoldersOnItsWay(t *testing.T) {
+// Engines join, leave, die and act in any order, all with the same view of the
+// cluster.
+func TestRebalancingNeverCreatesTwoHolders(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		members := some(t, 1)
+		members := drawMembers(t, 1)
 		step := func(i int) {
 			take, release := Decide(members[i].Instance, members)
 			if rapid.Bool().Draw(t, "release first") {
@@ -149,7 +150,7 @@ func TestNothingHasTwoHoldersOnItsWay(t *testing.T) {
 				step(i)
 			}
 		}
-		for range 2 { // left alone, all come to have what they should
+		for range 2 { // without further changes, the assignment converges
 			for i := range members {
 				take, release := Decide(members[i].Instance, members)
 				members[i].Holds = members[i].Holds.Minus(release).Union(take)
@@ -163,8 +164,8 @@ func TestNothingHasTwoHoldersOnItsWay(t *testing.T) {
 	})
 }
 
-// TestWeightsStay pins the hash: another one would have two versions disagree.
-func TestWeightsStay(t *testing.T) {
+// Pins the hash, because changing it would make different versions disagree.
+func TestWeightsAreStable(t *testing.T) {
 	for _, c := range []struct {
 		instance, thing string
 		want            uint64
@@ -175,7 +176,7 @@ func TestWeightsStay(t *testing.T) {
 	}
 }
 
-func TestSetsAreReadAsTheyAreWritten(t *testing.T) {
+func TestSetEncodingRoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		vps := rapid.SliceOfDistinct(rapid.IntRange(0, events.Partitions-1), rapid.ID).Draw(t, "partitions")
 		s := Partitions(vps...)

@@ -11,25 +11,25 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Registry is where engines tell of themselves and see each other. What is put
-// on it has revisions that grow over all keys.
+// Registry is the shared store in which engines publish their status and watch each
+// other. Revisions increase across all keys.
 type Registry struct{ kv jetstream.KeyValue }
 
-// Entry is a key's value as the registry has it.
+// Entry is a key and its value in the registry.
 type Entry struct {
 	Key      string
-	Value    []byte // nil: it was removed
+	Value    []byte // nil if the key was deleted
 	Revision uint64
 	At       time.Time // when the server stored it, by the server's clock
-	Caught   bool      // not an entry: all that there were have been given
+	Caught   bool      // marker: all existing entries have been delivered
 }
 
-// ErrConflict says that somebody else has put something under the key.
+// ErrConflict means that the key has changed since the expected revision.
 var ErrConflict = errors.New("somebody else has put something there")
 
-// Others reports whether another engine has told of itself so lately that it
-// may be alive. It is told before an engine joins, by the clocks of this host
-// and of the server: nothing but the order of work may depend on it.
+// Others reports whether another engine has sent a heartbeat recently enough to be
+// alive. It runs before an engine joins and compares this host's clock with the
+// server's, so only the order of work may depend on it.
 func Others(ctx context.Context, b Registry, instance string) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -44,40 +44,41 @@ func Others(ctx context.Context, b Registry, instance string) (bool, error) {
 		}
 		others = others || e.Value != nil && isOther(e.Key, instance) && time.Since(e.At) < expiry
 	}
-	return others, fmt.Errorf("the other engines cannot be watched: %w", cmp.Or(ctx.Err(), errCut))
+	return others, fmt.Errorf("the other engines cannot be watched: %w", cmp.Or(ctx.Err(), errWatchEnded))
 }
 
-var errCut = errors.New("the watch has ended")
+var errWatchEnded = errors.New("the watch has ended")
 
 func isOther(key, instance string) bool {
 	return strings.HasPrefix(key, enginePrefix) && key != engineKey(instance)
 }
 
-// InBucket is the registry in a key-value bucket.
+// InBucket returns a Registry backed by a key-value bucket.
 func InBucket(kv jetstream.KeyValue) Registry { return Registry{kv} }
 
-// Put stores a value if the key's last revision still is last (0: there was none),
-// else it gives ErrConflict. After any other error the value may be stored or not.
+// Put stores a value if the key's revision is still last (0 for a new key), and
+// returns ErrConflict otherwise. After any other error, the value may or may not be
+// stored.
 func (b Registry) Put(ctx context.Context, key string, value []byte, last uint64) (uint64, error) {
 	revision, err := b.kv.Update(ctx, key, value, last)
-	return revision, explain(err)
+	return revision, wrapConflict(err)
 }
 
 // Delete removes a key under the same condition.
 func (b Registry) Delete(ctx context.Context, key string, last uint64) error {
-	return explain(b.kv.Delete(ctx, key, jetstream.LastRevision(last)))
+	return wrapConflict(b.kv.Delete(ctx, key, jetstream.LastRevision(last)))
 }
 
-func explain(err error) error {
+func wrapConflict(err error) error {
 	if errors.Is(err, jetstream.ErrKeyRevisionMismatch) {
 		return fmt.Errorf("%w: %w", ErrConflict, err)
 	}
 	return err
 }
 
-// Watch gives all entries that there are, then one that is Caught, then every change,
-// in the order of revisions, until ctx ends or the channel is closed because something
-// is amiss. It may leave out values that were replaced meanwhile.
+// Watch delivers all existing entries, then a Caught marker, then every change in
+// revision order. The channel is closed when ctx ends or the watch fails. Values that
+// have already been replaced may be skipped.
 func (b Registry) Watch(ctx context.Context) (<-chan Entry, error) {
 	w, err := b.kv.WatchAll(ctx)
 	if err != nil {
@@ -86,7 +87,7 @@ func (b Registry) Watch(ctx context.Context) (<-chan Entry, error) {
 	out := make(chan Entry)
 	go func() {
 		defer close(out)
-		defer w.Stop() // its consumer ends by itself when this fails
+		defer w.Stop() // on failure, its consumer expires automatically
 		for {
 			var e Entry
 			select {

@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Set is what an engine holds: partitions, and singletons by name. The zero
-// value is empty; sets are values, nothing changes one in place.
+// Set is a set of partitions and named singletons. The zero value is empty. Operations
+// return a new Set and never modify one in place.
 type Set struct {
 	Partitions Bits     `json:"vps"`
 	Singletons []string `json:"names,omitempty"` // sorted
@@ -19,7 +19,7 @@ type Set struct {
 // Bits is a set of partitions.
 type Bits [events.Partitions / 64]uint64
 
-// Partitions makes the set of some partitions.
+// Partitions returns the set of the given partitions.
 func Partitions(vps ...int) Set {
 	var s Set
 	for _, vp := range vps {
@@ -28,7 +28,7 @@ func Partitions(vps ...int) Set {
 	return s
 }
 
-// Singletons makes the set of some singletons.
+// Singletons returns the set of the given singletons.
 func Singletons(names ...string) Set {
 	names = slices.Clone(names)
 	slices.Sort(names)
@@ -46,7 +46,7 @@ func (b Bits) Len() (n int) {
 	return n
 }
 
-// List gives the partitions in order.
+// List returns the partitions in ascending order.
 func (b Bits) List() []int {
 	var vps []int
 	for vp := range events.Partitions {
@@ -89,7 +89,7 @@ func (s Set) Empty() bool { return s.Partitions == Bits{} && len(s.Singletons) =
 // Has reports whether a singleton is in the set.
 func (s Set) Has(name string) bool { return slices.Contains(s.Singletons, name) }
 
-// Union gives what is in either set.
+// Union returns the elements in either set.
 func (s Set) Union(o Set) Set {
 	for i := range s.Partitions {
 		s.Partitions[i] |= o.Partitions[i]
@@ -98,7 +98,7 @@ func (s Set) Union(o Set) Set {
 	return s
 }
 
-// Minus gives what is in s and not in o.
+// Minus returns the elements of s that are not in o.
 func (s Set) Minus(o Set) Set {
 	for i := range s.Partitions {
 		s.Partitions[i] &^= o.Partitions[i]
@@ -107,5 +107,5 @@ func (s Set) Minus(o Set) Set {
 	return s
 }
 
-// Intersect gives what is in both sets.
+// Intersect returns the elements in both sets.
 func (s Set) Intersect(o Set) Set { return s.Minus(s.Minus(o)) }

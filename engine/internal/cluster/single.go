@@ -9,23 +9,23 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Single holds everything for the only engine that there can be: the one with
-// the embedded server, which the lock on the data directory keeps alone. It
-// tells nobody and waits for nobody.
+// Single is the Keeper of an engine with an embedded server. The lock on the data
+// directory guarantees that it is the only engine, so it holds everything without
+// coordination.
 type Single struct {
 	callbacks Callbacks
 	self      Member
 	health    func() Health
 	settled   chan struct{}
 	leave     chan struct{}
-	over      chan struct{}
+	done      chan struct{}
 	leaving   sync.Once
 	held      atomic.Pointer[Set]
 }
 
-// NewSingle makes the keeper of an engine that is alone.
+// NewSingle returns the Keeper of a standalone engine.
 func NewSingle(o Options) *Single {
-	a := &Single{callbacks: o.Callbacks, self: o.Self, health: o.Health, settled: make(chan struct{}), leave: make(chan struct{}), over: make(chan struct{})}
+	a := &Single{callbacks: o.Callbacks, self: o.Self, health: o.Health, settled: make(chan struct{}), leave: make(chan struct{}), done: make(chan struct{})}
 	if a.health == nil {
 		a.health = func() Health { return Health{} }
 	}
@@ -33,9 +33,9 @@ func NewSingle(o Options) *Single {
 	return a
 }
 
-// Run implements Keeper: it takes everything at once.
+// Run implements Keeper. It takes everything immediately.
 func (a *Single) Run(ctx context.Context) error {
-	defer close(a.over)
+	defer close(a.done)
 	vps := make([]int, events.Partitions)
 	for i := range vps {
 		vps[i] = i
@@ -63,12 +63,12 @@ func (a *Single) Run(ctx context.Context) error {
 // Settled implements Keeper.
 func (a *Single) Settled() <-chan struct{} { return a.settled }
 
-// Leave implements Keeper. Nobody waits for the partitions, so they are not
-// released: closing the owner carries out what is left.
+// Leave implements Keeper. No other engine is waiting for the partitions, so they are
+// not released; closing the owner finishes their pending work.
 func (a *Single) Leave(ctx context.Context) {
 	a.leaving.Do(func() { close(a.leave) })
 	select {
-	case <-a.over:
+	case <-a.done:
 	case <-ctx.Done():
 	}
 }
@@ -76,8 +76,8 @@ func (a *Single) Leave(ctx context.Context) {
 // Valid implements Keeper.
 func (a *Single) Valid() bool { return true }
 
-// Lost implements Keeper. Somebody writes here who ought not to be there: the
-// partition stays lost.
+// Lost implements Keeper. A loss means that there is an unexpected second writer, so
+// the partition is not taken back.
 func (a *Single) Lost(vp int) {
 	for {
 		old := a.held.Load()

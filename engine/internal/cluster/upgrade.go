@@ -36,7 +36,7 @@ func AwaitOlder(ctx context.Context, r Registry, format int, waiting func(instan
 			}
 		case e, open := <-entries:
 			if !open {
-				return fmt.Errorf("cannot watch the other engines: %w", cmp.Or(ctx.Err(), errCut))
+				return fmt.Errorf("cannot watch the other engines: %w", cmp.Or(ctx.Err(), errWatchEnded))
 			}
 			caughtUp = caughtUp || e.Caught
 			delete(older, e.Key)

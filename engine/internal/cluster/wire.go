@@ -10,11 +10,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// wireVersion is the form of requests and answers that this code writes, and
-// the newest that it reads. Fields are added, never given another meaning.
+// wireVersion is the request and response format that this code writes, and the newest
+// that it reads. Fields may be added but never change meaning.
 const wireVersion = 1
 
-// What is asked of an owner.
+// Request operations.
 const (
 	opDo        = "do"
 	opState     = "state"
@@ -22,20 +22,20 @@ const (
 	opProgress  = "progress"
 )
 
-// request asks the owner of a partition.
+// request is a request to the owner of a partition.
 type request struct {
 	Format    int                      `json:"f"`
 	Op        string                   `json:"op"`
 	Aggregate string                   `json:"agg,omitempty"`
 	ID        string                   `json:"id,omitempty"`
 	Input     *record.Input            `json:"in,omitempty"`
-	Heard     bool                     `json:"heard,omitempty"` // that nobody listens is known: nil and none are not the same
+	Heard     bool                     `json:"heard,omitempty"` // Input.Listening is non-nil: empty (no listeners) differs from nil (unknown)
 	Beat      *events.HeartbeatRequest `json:"beat,omitempty"`
 	Tasks     []string                 `json:"tasks,omitempty"`
 }
 
-// response is the owner's answer. Answer is empty but for its status where
-// something else was asked for.
+// response is the owner's response. For state and progress requests that succeed,
+// Answer has only a status.
 type response struct {
 	Format   int               `json:"f"`
 	Answer   events.Answer     `json:"answer"`
@@ -44,10 +44,11 @@ type response struct {
 	Progress map[string]string `json:"progress,omitempty"`
 }
 
-// partition is the one that the request is about.
+// partition returns the partition that the request targets.
 func (r *request) partition() int { return events.Partition(r.Aggregate, r.ID) }
 
-// encode gives a request as JSON, no larger than the server passes on.
+// encode returns the request as JSON, or an error if it exceeds the server's payload
+// limit.
 func (r *request) encode(most int64) ([]byte, error) {
 	r.Format = wireVersion
 	r.Heard = r.Input != nil && r.Input.Listening != nil
@@ -61,7 +62,7 @@ func (r *request) encode(most int64) ([]byte, error) {
 	return p, nil
 }
 
-// versionError says that two engines do not understand each other.
+// versionError reports an unsupported wire format from another engine.
 type versionError struct {
 	what string
 	got  int

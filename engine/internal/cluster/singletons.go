@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// Work is what only one of the engines does at a time, by name.
+// Work runs singletons: named jobs that only one engine runs at a time.
 type Work struct {
-	Do    map[string]func(ctx context.Context) // until ctx ends
-	In    context.Context                      // in which it is done; context.Background when nil
-	Ready <-chan struct{}                      // closed when it may begin; at once when nil
+	Do    map[string]func(ctx context.Context) // each runs until ctx ends
+	In    context.Context                      // parent context; context.Background when nil
+	Ready <-chan struct{}                      // jobs wait until it is closed; nil means no wait
 
 	mu      sync.Mutex
-	running map[string]func() // ends one and waits for that
+	running map[string]func() // each stops its job and waits for it
 }
 
 // Start implements Callbacks.

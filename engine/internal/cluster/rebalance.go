@@ -11,49 +11,49 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func newLife() string { return rand.Text()[:10] }
+func newIncarnationID() string { return rand.Text()[:10] }
 
-// see takes what the registry says.
-func (l *Lease) see(ctx context.Context, e Entry) {
+// applyRegistryEntry updates the lease's view with one entry from the watch.
+func (l *Lease) applyRegistryEntry(ctx context.Context, e Entry) {
 	switch {
 	case e.Caught:
-		if !l.given {
-			l.revision = 0 // there is no entry of ours
+		if !l.watchSawOwn {
+			l.revision = 0 // we have no entry
 		}
-		l.caught = true
-		l.put()
+		l.caughtUp = true
+		l.requestPut()
 		l.putTaskKey(ctx)
 	case strings.HasPrefix(e.Key, keyPrefix):
-		l.seeTaskKey(e)
+		l.applyTaskKeyEntry(e)
 	case strings.HasPrefix(e.Key, enginePrefix):
-		l.seeEngine(ctx, e)
+		l.applyEngineEntry(ctx, e)
 	}
 }
 
-func (l *Lease) seeEngine(ctx context.Context, e Entry) {
+func (l *Lease) applyEngineEntry(ctx context.Context, e Entry) {
 	own := e.Key == l.key
 	if own {
-		l.given, l.revision = true, e.Revision
+		l.watchSawOwn, l.revision = true, e.Revision
 		if e.Revision >= l.awaited {
 			l.awaited = 0
 		}
 	}
 	if e.Value == nil {
 		delete(l.seen, e.Key)
-		if own { // somebody took us for dead for long
-			l.put()
+		if own { // another engine removed our entry as long dead
+			l.requestPut()
 		}
 		return
 	}
 	m, err := decodeMember(e.Value)
 	if err != nil {
 		l.o.Log.Warn("skipped an unreadable entry of an engine", "key", e.Key, "error", err)
-		l.seen[e.Key] = &seen{revision: e.Revision, foreign: true}
+		l.seen[e.Key] = &observedMember{revision: e.Revision, foreign: true}
 		return
 	}
 	s := l.seen[e.Key]
 	if s == nil {
-		s = &seen{changed: l.clock}
+		s = &observedMember{changed: l.clock}
 		l.seen[e.Key] = s
 	}
 	if s.m.Counter != m.Counter || s.m.Life != m.Life {
@@ -62,51 +62,51 @@ func (l *Lease) seeEngine(ctx context.Context, e Entry) {
 	s.m, s.revision, s.at, s.foreign = m, e.Revision, e.At, false
 	switch {
 	case own && m.Life == l.me.Life:
-		l.hear(ctx, e.At)
-	case own && l.first:
+		l.observeOwnEntry(ctx, e.At)
+	case own && l.joined:
 		l.failed = ErrReplaced
 	}
 }
 
-// hear has seen our own entry: the registry works, and what it says is as new as
-// that entry.
-func (l *Lease) hear(ctx context.Context, at time.Time) {
-	if !l.echo.IsZero() {
-		l.clock += min(l.now.Sub(l.echo), 2*l.o.Beat)
+// observeOwnEntry handles our own entry arriving on the watch. That proves that the
+// registry works and that our view is at least as recent as the entry.
+func (l *Lease) observeOwnEntry(ctx context.Context, at time.Time) {
+	if !l.ownEntrySeenAt.IsZero() {
+		l.clock += min(l.now.Sub(l.ownEntrySeenAt), 2*l.o.Beat)
 	}
 	if l.seen[l.key].m.Counter == l.me.Counter {
 		l.renewed(l.began)
 	}
 	if l.Valid() {
-		l.echo = l.now
+		l.ownEntrySeenAt = l.now
 	}
-	if !l.first {
-		l.first = true
-		l.bury(at)
+	if !l.joined {
+		l.joined = true
+		l.expireStaleMembers(at)
 		l.clearTaskKeys(ctx, at)
 	}
-	if !l.claims.Empty() && !l.heard && l.seen[l.key].m.Counter >= l.claimed {
-		l.confirm()
+	if !l.claims.Empty() && !l.confirmed && l.seen[l.key].m.Counter >= l.claimed {
+		l.confirmClaims()
 	}
 }
 
-// confirm keeps of what we claim what nobody else has claimed before us.
-func (l *Lease) confirm() {
+// confirmClaims drops the claims that another engine made first.
+func (l *Lease) confirmClaims() {
 	for key, s := range l.seen {
 		if key != l.key && l.alive(s) {
 			l.claims = l.claims.Minus(s.m.Holds)
 		}
 	}
-	l.heard = !l.claims.Empty()
-	if !l.heard {
-		l.put()
+	l.confirmed = !l.claims.Empty()
+	if !l.confirmed {
+		l.requestPut()
 	}
 }
 
-// bury makes those count as gone at once who told nothing for long before we
-// came, by the server's clock, which stamps all entries. Were it wrong, the
-// fence would still decide.
-func (l *Lease) bury(now time.Time) {
+// expireStaleMembers immediately marks engines as dead if they had already been silent
+// past the expiry when we joined. It uses the server's clock, which timestamps all
+// entries. If that clock is wrong, the fence still decides ownership.
+func (l *Lease) expireStaleMembers(now time.Time) {
 	for key, s := range l.seen {
 		if key != l.key && now.Sub(s.at) > l.o.Expiry {
 			s.changed = l.clock - l.o.Expiry
@@ -115,9 +115,9 @@ func (l *Lease) bury(now time.Time) {
 }
 
 // alive reports whether an engine counts as alive.
-func (l *Lease) alive(s *seen) bool { return !s.foreign && l.clock-s.changed < l.o.Expiry }
+func (l *Lease) alive(s *observedMember) bool { return !s.foreign && l.clock-s.changed < l.o.Expiry }
 
-// members are the engines that are alive, with what each holds or claims.
+// members returns the live engines, with what each holds or claims.
 func (l *Lease) members() []Member {
 	me := l.me
 	me.Leaving, me.Holds = l.leave.Load(), l.held.Union(l.claims)
@@ -130,60 +130,60 @@ func (l *Lease) members() []Member {
 	return all
 }
 
-// act does what is to be done now, one thing at a time. It reports whether
-// this engine has left.
-func (l *Lease) act(ctx context.Context) (left bool) {
+// reconcile starts the next action, if none is in progress. It reports whether this
+// engine has left the cluster.
+func (l *Lease) reconcile(ctx context.Context) (left bool) {
 	switch {
 	case l.job != nil:
 	case l.lapsed || l.leave.Load():
-		l.claims, l.heard = Set{}, false
+		l.claims, l.confirmed = Set{}, false
 		if !l.held.Empty() {
 			l.release(ctx, l.held)
 			break
 		}
 		if l.lapsed = false; !l.leave.Load() {
-			l.put()
+			l.requestPut()
 		}
 		return l.leave.Load() && !l.putting
-	case l.echo.IsZero() || !l.Valid():
+	case l.ownEntrySeenAt.IsZero() || !l.Valid():
 	default:
-		l.share(ctx)
+		l.rebalance(ctx)
 	}
 	return false
 }
 
-// share does the next thing by which everybody comes to have what he should.
-func (l *Lease) share(ctx context.Context) {
+// rebalance takes the next step toward the desired assignment.
+func (l *Lease) rebalance(ctx context.Context) {
 	take, release := Decide(l.me.Instance, l.members())
-	take, release = take.Minus(l.cooled()), release.Intersect(l.held)
+	take, release = take.Minus(l.inCooldown()), release.Intersect(l.held)
 	switch {
 	case !release.Empty():
 		l.release(ctx, release)
-	case l.heard:
+	case l.confirmed:
 		l.take(ctx)
 	case !l.claims.Empty():
 	case !take.Empty():
 		l.claims, l.claimed = take, l.me.Counter+1
-		l.put()
-		l.send(ctx)
+		l.requestPut()
+		l.flushPut(ctx)
 	default:
-		l.settle()
+		l.markSettled()
 	}
 }
 
-// settle says that all is taken that was to be taken at the start, and shows it
-// first: who hears of it asks what is held.
-func (l *Lease) settle() {
+// markSettled signals that the initial takeover is complete. It publishes the snapshot
+// first, because waiters call Held next.
+func (l *Lease) markSettled() {
 	select {
 	case <-l.settled:
 	default:
-		l.show()
+		l.publishSnapshot()
 		close(l.settled)
 	}
 }
 
-// begin has a callback do something; done is called with what came of it.
-func (l *Lease) begin(ctx context.Context, do func(ctx context.Context) error, done func(error)) {
+// startJob runs do in the background and passes its result to done on Run's goroutine.
+func (l *Lease) startJob(ctx context.Context, do func(ctx context.Context) error, done func(error)) {
 	ctx, l.job = context.WithCancel(ctx)
 	l.work.Go(func() {
 		err := do(ctx)
@@ -195,65 +195,65 @@ func (l *Lease) begin(ctx context.Context, do func(ctx context.Context) error, d
 	})
 }
 
-// takingIsLong is after how long a takeover is told of that is not over.
-const takingIsLong = 30 * time.Second
+// slowTakeThreshold is how long a takeover may run before a warning is logged.
+const slowTakeThreshold = 30 * time.Second
 
-// take takes what was claimed. Singletons need none of the partitions, so they
-// do not wait for them.
+// take acquires the confirmed claims. Singletons start first, because they do not
+// depend on the partitions.
 func (l *Lease) take(ctx context.Context) {
 	claims := l.claims
 	l.taking, l.lost = true, Set{}
-	l.begin(ctx, func(ctx context.Context) error {
+	l.startJob(ctx, func(ctx context.Context) error {
 		for _, name := range claims.Singletons {
 			l.o.Callbacks.Start(name)
 		}
 		if claims.Partitions.Len() == 0 {
 			return nil
 		}
-		late := time.AfterFunc(takingIsLong, func() {
-			l.o.Log.Warn("taking over partitions is slow; their runs wait", "partitions", claims.Partitions.Len(), "for", takingIsLong)
+		late := time.AfterFunc(slowTakeThreshold, func() {
+			l.o.Log.Warn("taking over partitions is slow; their runs wait", "partitions", claims.Partitions.Len(), "for", slowTakeThreshold)
 		})
 		defer late.Stop()
 		return l.o.Callbacks.Take(ctx, claims.Partitions.List())
-	}, l.taken)
+	}, l.finishTake)
 }
 
-// taken notes what became of the claims.
-func (l *Lease) taken(err error) {
+// finishTake applies the result of take.
+func (l *Lease) finishTake(err error) {
 	got := l.claims
 	if err != nil {
-		if !l.leave.Load() && !l.lapsed { // else it was ended
+		if !l.leave.Load() && !l.lapsed { // otherwise it was canceled
 			l.o.Log.Error("could not take over partitions; retrying", "partitions", got.Partitions.Len(), "error", err)
 		}
 		failed := Set{Partitions: got.Partitions}
-		l.cool(failed)
+		l.startCooldown(failed)
 		got = got.Minus(failed)
 	}
 	l.held = l.held.Union(got.Minus(l.lost))
-	l.claims, l.heard, l.taking = Set{}, false, false
+	l.claims, l.confirmed, l.taking = Set{}, false, false
 	if !got.Empty() {
 		l.o.Log.Info("took over partitions", "partitions", got.Partitions.Len(), "singletons", got.Singletons, "held", l.held.Partitions.Len())
 	}
-	l.put()
+	l.requestPut()
 }
 
-// releaseIn is how long what is under way in a partition may take to be carried out.
-const releaseIn = 20 * time.Second
+// releaseTimeout limits how long in-flight work may delay the release of partitions.
+const releaseTimeout = 20 * time.Second
 
-// release lets go of what is held, and says so when it is done.
+// release gives up the set and announces that when it is done.
 func (l *Lease) release(ctx context.Context, gone Set) {
-	limit := releaseIn
+	limit := releaseTimeout
 	if l.lapsed {
-		limit = l.o.Beat // others have it by now, or nobody can write
+		limit = l.o.Beat // other engines own it by now, or no engine can write
 	}
-	l.begin(ctx, func(ctx context.Context) error {
+	l.startJob(ctx, func(ctx context.Context) error {
 		for _, name := range gone.Singletons {
 			l.o.Callbacks.Stop(name)
 		}
 		if gone.Partitions.Len() == 0 {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, limit) // however long the singletons took
+		ctx, cancel := context.WithTimeout(ctx, limit) // starts after the singletons have stopped
 		defer cancel()
 		return l.o.Callbacks.Release(ctx, gone.Partitions.List())
 	}, func(err error) {
@@ -262,18 +262,18 @@ func (l *Lease) release(ctx context.Context, gone Set) {
 		}
 		l.held = l.held.Minus(gone)
 		l.o.Log.Info("released partitions", "partitions", gone.Partitions.Len(), "singletons", gone.Singletons, "held", l.held.Partitions.Len())
-		l.put()
+		l.requestPut()
 	})
 }
 
-// cool keeps this engine from trying again at once.
-func (l *Lease) cool(s Set) {
+// startCooldown keeps this engine from retaking the partitions immediately.
+func (l *Lease) startCooldown(s Set) {
 	for _, vp := range s.Partitions.List() {
 		l.cooling[vp] = l.now.Add(2 * l.o.Beat)
 	}
 }
 
-func (l *Lease) cooled() (s Set) {
+func (l *Lease) inCooldown() (s Set) {
 	for vp, until := range l.cooling {
 		if l.now.After(until) {
 			delete(l.cooling, vp)
@@ -284,19 +284,20 @@ func (l *Lease) cooled() (s Set) {
 	return s
 }
 
-// clear removes the entries of engines that are gone for long.
-func (l *Lease) clear(ctx context.Context) {
+// removeDeadEntries removes the entries of engines that have been dead for a long
+// time.
+func (l *Lease) removeDeadEntries(ctx context.Context) {
 	for key, s := range l.seen {
 		if key == l.key || s.foreign || s.removing || l.clock-s.changed < 20*l.o.Expiry {
 			continue
 		}
 		s.removing = true
-		l.drop(ctx, key, s.revision)
+		l.deleteEntry(ctx, key, s.revision)
 	}
 }
 
-// drop removes an entry that has not changed.
-func (l *Lease) drop(ctx context.Context, key string, revision uint64) {
+// deleteEntry deletes an entry if it is still at the given revision.
+func (l *Lease) deleteEntry(ctx context.Context, key string, revision uint64) {
 	l.work.Go(func() {
 		one, cancel := context.WithTimeout(ctx, l.o.Expiry)
 		defer cancel()
@@ -306,8 +307,8 @@ func (l *Lease) drop(ctx context.Context, key string, revision uint64) {
 	})
 }
 
-// Task keys stay known when their engine is gone: what it has signed may still
-// wait for a worker.
+// Task keys outlive their engine, because tasks that it signed may still be waiting
+// for a worker.
 const (
 	keyPrefix   = "key."
 	keyRefresh  = 24 * time.Hour
@@ -320,7 +321,7 @@ type taskKey struct {
 	at       time.Time
 }
 
-func (l *Lease) seeTaskKey(e Entry) {
+func (l *Lease) applyTaskKeyEntry(e Entry) {
 	if e.Value == nil {
 		delete(l.taskKeys, e.Key)
 		return
@@ -328,7 +329,7 @@ func (l *Lease) seeTaskKey(e Entry) {
 	l.taskKeys[e.Key] = taskKey{string(e.Value), e.Revision, e.At}
 }
 
-// putTaskKey tells our key.
+// putTaskKey publishes this engine's public task key.
 func (l *Lease) putTaskKey(ctx context.Context) {
 	if l.me.TaskKey == "" {
 		return
@@ -347,17 +348,17 @@ func (l *Lease) putTaskKey(ctx context.Context) {
 	})
 }
 
-// clearTaskKeys removes keys that nobody has used for so long that nothing
-// signed with them can wait any more.
+// clearTaskKeys removes keys that have been unused for so long that no task signed
+// with them can still be queued.
 func (l *Lease) clearTaskKeys(ctx context.Context, now time.Time) {
 	for key, k := range l.taskKeys {
 		if now.Sub(k.at) > keyLifetime && k.public != l.me.TaskKey {
-			l.drop(ctx, key, k.revision)
+			l.deleteEntry(ctx, key, k.revision)
 		}
 	}
 }
 
-// publicKeys are our key, those on the registry and those of living engines.
+// publicKeys returns our key, then the keys in the registry and those of live engines.
 func (l *Lease) publicKeys(others []Member) []string {
 	var list []string
 	for _, k := range l.taskKeys {
