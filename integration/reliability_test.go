@@ -72,13 +72,13 @@ var promises = map[string]map[string]string{
 		"engine/internal/cluster":          "TestExpiredLeaseServesNothing TestLeaseExpiryMidRequestReturnsOnlyRecordedResults",
 	},
 	"I15": {
-		"engine/internal/audit":            "TestEveryRecordIsInTheAuditLogOnce TestWritersThatFailOrAreTwoStoreEverythingOnce TestTheEndOfTheAuditLogThatIsLostIsStoredAgain",
+		"engine/internal/audit":            "TestEveryRecordIsInTheAuditLogOnce TestFailingOrConcurrentWritersStoreEverythingOnce TestLostAuditTailIsStoredAgain",
 		"engine/internal/testing/contract": "TestExpectedLastSequenceMakesATotalOrder TestDenyPurgeCannotBeTakenBack",
 	},
 	"I16": {
 		"engine/internal/testing/sim":      "TestWhateverBefallsItTheInstallationKeepsItsPromises",
 		"engine/internal/audit/janitor":    "TestNothingIsRemovedThatIsNotInTheAuditLog TestOlderRecordsStayWhenTheLastOneIsLost",
-		"engine/internal/audit":            "TestHistoryGoesOnInTheAuditLog",
+		"engine/internal/audit":            "TestHistoryIncludesCompactedRecords",
 		"engine/internal/testing/contract": "TestPurgeKeepsTheLastRecordAndForgetsAWholeSubject",
 	},
 	"I17": {
@@ -93,7 +93,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/testing/sim":      "TestALostTailStopsItsPartitionsAndNoOthers",
 		"engine/internal/partition":        "TestRunningOwnerDetectsLostTail TestLostTailStopsOnlyItsPartition TestReusedSequenceStopsPartition TestTake_InvalidRecordStopsPartition TestStoppedPartitionIsReportedAndOthersContinue",
 		"engine/internal/intake":           "TestStoppedPartitionIsRetriedWithoutBlockingOthers",
-		"engine/internal/audit":            "TestALostTailIsFoundAndWrittenDown TestALossIsKnownUntilItIsConfirmed TestALossThatIsWrittenDownBreaksItsPartitionUntilAnEpoch TestWhatIsChangedUnderARunningEngineStopsItsPartition",
+		"engine/internal/audit":            "TestLostTailIsDetectedAndRecorded TestALossIsKnownUntilItIsConfirmed TestRecordedLossBreaksPartitionUntilEpoch TestWatch_StopsPartitionWithChangedRecords",
 		"engine/internal/testing/contract": "TestLostTailTearsABatchAndReusesItsSequences",
 		"integration":                      "TestDamagedFilesStopWhatTheyTouchAndNothingElse TestATailThatIsLostWithLazySyncStopsWhatItTouches",
 	},
@@ -113,7 +113,7 @@ var promises = map[string]map[string]string{
 		"engine/internal/partition": "TestNewerRecordFormatStopsOnlyItsPartition",
 		"engine/record":             "TestAnUnknownFormStopsTheReader",
 		"engine":                    "TestAnOlderEngineStopsAtRecordsOfANewerOneAndPassesNoneOver TestRun_NewerDataDirectory TestNewerExternalStore_Rejected TestRun_WaitsForEnginesOfOlderFormat",
-		"engine/internal/audit":     "TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak",
+		"engine/internal/audit":     "TestNewerRecordFormatIsStoredWithoutBreak",
 		"engine/internal/cluster":   "TestSingletonsPreferNewestRecordFormat",
 	},
 	"I24": {

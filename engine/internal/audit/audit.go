@@ -1,51 +1,47 @@
-// Package audit keeps the audit log: one totally ordered record of all that
-// was stored in LOG and of what is decided without a record there. LOG is
-// made smaller as runs end; the audit log is what remains, and from it alone
-// can be proved what happened and in which order.
+// Package audit maintains the audit log: a totally ordered history of everything
+// stored in LOG, and of decisions that have no record there. LOG is compacted as runs
+// end. The audit log is permanent, and is enough to prove what happened and in what
+// order.
 //
-// # What stands in it
+// # Contents
 //
-// Everything that is in LOG, the records byte by byte as they were stored, with
-// their sequences, and the owner records, which are the history of who was
-// entitled to write. Beside them notes: what was refused at the API,
-// credentials made and revoked, definitions put in force, commands of
-// administrators; epochs: that a stopped partition was let go on, by whom,
-// why, and what was lost; and losses: that the tail of LOG was lost and its
-// sequences are being used again.
+// The audit log contains everything in LOG: the records byte for byte with their
+// sequences, and the owner records, which show which engine was allowed to write. It
+// also contains notes (API denials, credentials created and revoked, definitions
+// applied, administrator commands), epochs (who resumed a stopped partition, why, and
+// what was lost) and losses (the tail of LOG was lost and its sequences are being
+// reused).
 //
-// A message is a header, one line of JSON, and behind it the records that it
-// lists, a line each. Its subject is penstock.audit.<yyyymm>.<partition>, or
-// penstock.audit.<yyyymm>.api for notes and .epoch for epochs and losses: the history of one aggregate is read
-// from one partition's messages, from the time at which it began.
+// A message is a one-line JSON header followed by the records that it lists, one per
+// line. Its subject is penstock.audit.<yyyymm>.<partition>. Notes use "api" in place
+// of the partition, and epochs and losses use "epoch". The history of an aggregate can
+// therefore be read from one partition's messages, starting at the time it began.
 //
-// # What is promised
+// # Guarantees
 //
-// The stream cannot be deleted from or purged. Every message is stored with
-// the condition that it comes directly behind the one before (the stream's
-// last sequence), so two writers cannot interleave: one that has slept is
-// refused, looks where the log stands and goes on from there. Where it stands
-// is what its last message says, nothing else is kept anywhere; so after a
-// restart, and after a write whose outcome is unknown, every record of LOG is
-// in it exactly once and in order.
+// The stream does not allow deletes or purges. Every append is conditional on the
+// stream's last sequence, so two writers cannot interleave: a stale writer is
+// rejected, reads the current position and continues from there. The position is kept
+// only in the last message. So after a restart, or a write with an unknown outcome,
+// every record of LOG appears exactly once and in order.
 //
-// A group of messages is stored as one atomic batch. Should a power cut tear
-// one, the next writer stores what is missing of it and nothing twice.
+// A group of messages is stored as one atomic batch. If a power failure tears a batch,
+// the next writer stores the missing part without duplicates.
 //
-// Messages are chained: each names the digest of the one before and of all
-// that it holds. A change, a removal or another order shows.
+// Messages are hash-chained: each contains the digest of the previous message and its
+// contents. Any change, removal or reordering is detectable.
 //
-// While it writes, the writer checks that the versions and hashes of an
-// aggregate's records follow each other (for those that it has seen lately; a
-// round through all of LOG is what Watch makes, slowly). What does not fit is
-// written into the log beside the record, and stops the partition.
+// The writer checks that the versions and hashes of an aggregate's records are
+// consecutive. It does so only for recently seen aggregates; Watch slowly checks all
+// of LOG. A mismatch is written to the audit log with the record and stops the
+// partition.
 //
-// Notes are written by every engine for itself, in their order, from a queue
-// with an end: a change waits for room in it, refusals that do not fit are
-// counted and their number is noted. A clean stop loses none. A kill loses
-// those of the last second, of refusals that is all; what a change did is in
-// its own place (definitions and credentials say themselves who made them
-// when), and the commands to runs and environments are in LOG with their
-// answers, before anybody heard of them.
+// Each engine writes its own notes, in order, from a bounded queue. A change waits for
+// space in the queue; denials that do not fit are counted and the count is noted. A
+// clean shutdown loses no notes, and a kill loses those of the last second. A denial
+// then leaves no trace, but a change is also recorded elsewhere: definitions and
+// credentials store who created them and when, and commands to runs and environments
+// are in LOG with their results before the caller gets a response.
 package audit
 
 import (
@@ -63,15 +59,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// FormatVersion is the newest form of a message that this code reads, and the
-// one it writes.
+// FormatVersion is the message format that this code writes, and the newest that it
+// reads.
 const FormatVersion = 1
 
 // Kinds of messages.
 const (
 	KindLog   = "log"   // records and owner records
-	KindNote  = "api"   // what happened without a record
-	KindEpoch = "epoch" // a stopped partition goes on
+	KindNote  = "api"   // actions that have no record
+	KindEpoch = "epoch" // a stopped partition was resumed
 	KindLoss  = "loss"  // the tail of LOG was lost
 )
 
@@ -85,7 +81,7 @@ const (
 	epochFilter   = subjectPrefix + "*." + epochToken
 )
 
-// What stands in place of a partition in messages that are of none.
+// Placeholder partition numbers for messages that belong to no partition.
 const (
 	noteVP  = -1
 	epochVP = -2
@@ -100,13 +96,13 @@ type Header struct {
 	// Pos is the sequence of LOG up to which everything is in the audit log,
 	// this message included.
 	Pos uint64 `json:"pos"`
-	// Open says that a group was begun that is not whole: its other parts follow.
+	// Open means that the group is incomplete and more parts follow.
 	Open bool   `json:"open,omitempty"`
 	Prev string `json:"prev,omitempty"` // digest of the message before; empty for the first
-	VP   int    `json:"vp"`             // partition; negative for what is of none
+	VP   int    `json:"vp"`             // partition; negative if the message belongs to none
 
-	// Of a group of records: those with the sequences From to To are spread
-	// over its Parts messages; this one is number Part, from 1.
+	// For a group of records, the sequences From to To are spread over Parts messages.
+	// Part is this message's number, starting at 1.
 	From    uint64      `json:"from,omitempty"`
 	To      uint64      `json:"to,omitempty"`
 	Part    int         `json:"part,omitempty"`
@@ -121,8 +117,8 @@ type Header struct {
 	Loss  *Loss  `json:"loss,omitempty"`
 }
 
-// Stored says where a record stood. Key is its subject behind the partition,
-// "run.k3f9"; it is empty for an owner record.
+// Stored describes where a record was in LOG. Key is the part of its subject after the
+// partition, such as "run.k3f9"; it is empty for an owner record.
 type Stored struct {
 	Seq  uint64 `json:"s"`
 	Time int64  `json:"t"` // milliseconds, when the server stored it
@@ -136,39 +132,39 @@ type Break struct {
 	Why string `json:"why"`
 }
 
-// Note is what happened without a record.
+// Note describes an action that has no record in LOG.
 type Note struct {
 	At     int64  `json:"t"`
 	By     string `json:"by"`
-	Kind   string `json:"kind,omitempty"` // of who did it: user, admin, worker, engine
+	Kind   string `json:"kind,omitempty"` // kind of actor: user, admin, worker, engine
 	Via    string `json:"via,omitempty"`
 	Verb   string `json:"verb"`
 	What   string `json:"what,omitempty"`
 	Status string `json:"status"`
 	Code   string `json:"code,omitempty"`
 	Reason string `json:"reason,omitempty"`
-	Count  int    `json:"count,omitempty"` // of refusals that were too many to be noted singly
+	Count  int    `json:"count,omitempty"` // number of denials that did not fit in the queue
 }
 
-// Epoch says that a stopped partition was let go on.
+// Epoch records that a stopped partition was resumed.
 type Epoch struct {
 	Partition int    `json:"partition"`
-	Stopped   string `json:"stopped"` // why it was
+	Stopped   string `json:"stopped"` // why it was stopped
 	By        string `json:"by"`
-	Reason    string `json:"reason"` // as By has given it
+	Reason    string `json:"reason"` // the reason that By gave
 	Time      int64  `json:"time"`
-	// Last and Hash are of the newest record of the partition as it goes on;
-	// the rest tells what is known to be missing before it.
+	// Last and Hash identify the partition's newest record at the time it resumed. The
+	// remaining fields describe what is known to be missing.
 	Last uint64 `json:"last"`
 	Hash string `json:"hash,omitempty"`
 	// Checkpoint is the newest record that an owner knew of.
 	Checkpoint     uint64     `json:"checkpoint,omitempty"`
 	CheckpointHash string     `json:"checkpointHash,omitempty"`
 	Lost           []Affected `json:"lost,omitempty"`
-	More           int        `json:"more,omitempty"` // aggregates that do not stand in Lost
+	More           int        `json:"more,omitempty"` // number of aggregates omitted from Lost
 }
 
-// Affected is an aggregate of which records are missing.
+// Affected is an aggregate with missing records.
 type Affected struct {
 	Aggregate string `json:"agg"`
 	ID        string `json:"id"`
@@ -177,18 +173,18 @@ type Affected struct {
 	Why       string `json:"why,omitempty"`
 }
 
-// Loss says that LOG has other records, or none, from From to To than those
-// that the audit log has.
+// Loss records that LOG's records from From to To are missing or differ from those in
+// the audit log.
 type Loss struct {
 	From       uint64 `json:"from"`
 	To         uint64 `json:"to"`
-	Partitions []int  `json:"partitions"` // with records among them
+	Partitions []int  `json:"partitions"` // partitions that had records in the range
 }
 
-// errFormat is a message of a form that this code does not know.
+// errFormat means that a message has a format that this code does not know.
 var errFormat = errors.New("unknown form")
 
-// Message is a stored message with its header read.
+// Message is a stored message with its decoded header.
 type Message struct {
 	Raw
 	Header
@@ -222,7 +218,7 @@ func decode(raw Raw) (*Message, error) {
 	return m, nil
 }
 
-// digest is what the next message names this one by.
+// digest returns the hash that the next message stores in Prev.
 func (m *Message) digest() string {
 	d := newDigest(m.Prev, m.line)
 	for _, e := range m.Entries() {
@@ -238,7 +234,7 @@ type Entry struct {
 	Data []byte // as it was in LOG
 }
 
-// Subject is where the record stood in LOG.
+// Subject returns the record's subject in LOG.
 func (e Entry) Subject() string {
 	if e.Key == "" {
 		return events.OwnSubject(e.VP)
@@ -246,7 +242,7 @@ func (e Entry) Subject() string {
 	return logPrefix + strconv.Itoa(e.VP) + "." + e.Key
 }
 
-// Entries gives the records of a message in the order of their sequences.
+// Entries returns the records of a message in sequence order.
 func (m *Message) Entries() []Entry {
 	out := make([]Entry, 0, len(m.Header.Records))
 	rest := m.body
@@ -257,8 +253,8 @@ func (m *Message) Entries() []Entry {
 	return out
 }
 
-// digest chains messages: it covers the one before, the header and the hashes
-// of the records, which are made for the check of their chain anyway.
+// digest chains messages. It covers the previous digest, the header and the record
+// hashes, which the chain check computes anyway.
 type digest struct{ buf []byte }
 
 func newDigest(prev string, header []byte) *digest {
@@ -273,9 +269,9 @@ func (d *digest) sum() string {
 	return hex.EncodeToString(h[:])
 }
 
-// split reads the partition and the key from the subject of a record or owner
+// parseLogSubject returns the partition and key from the subject of a record or owner
 // record.
-func split(subject string) (vp int, key string, err error) {
+func parseLogSubject(subject string) (vp int, key string, err error) {
 	if rest, own := strings.CutPrefix(subject, ownPrefix); own {
 		vp, err = strconv.Atoi(rest)
 	} else if rest, ok := strings.CutPrefix(subject, logPrefix); ok {
@@ -291,7 +287,7 @@ func split(subject string) (vp int, key string, err error) {
 	return vp, key, nil
 }
 
-// subject is where a message of a partition goes at a time.
+// subject returns the subject for a partition's message at the given time.
 func subject(vp int, at time.Time) string {
 	token := strconv.Itoa(vp)
 	switch vp {
@@ -320,38 +316,36 @@ type Out struct {
 	Data    []byte
 }
 
-// ErrBehind says that the stream has another last message than was expected.
+// ErrBehind means that the stream's last message is not the expected one.
 var ErrBehind = errors.New("the audit log has moved on")
 
 // Store is the stream of the audit log.
 type Store interface {
-	// Last gives the newest message, as the stream's leader knows it; a Raw
-	// with the sequence 0 when there is none.
+	// Last returns the newest message according to the stream's leader, or a Raw with
+	// sequence 0 if there is none.
 	Last(ctx context.Context) (Raw, error)
-	// Append stores messages, together or not at all, if the stream's last
-	// sequence is after; else it gives ErrBehind. After any other error they
-	// may be stored.
+	// Append stores messages atomically if the stream's last sequence equals after, and
+	// returns ErrBehind otherwise. After any other error, they may or may not be stored.
 	Append(ctx context.Context, after uint64, msgs []Out) error
-	// Read calls fn with the messages that match filter, from sequence from or
-	// from the time since on, in order, up to the last one that there is when
-	// it is called. An error of fn ends the reading and is returned, except
-	// ErrEnough.
+	// Read calls fn, in order, for each message that matches q, up to the last one that
+	// existed when Read was called. An error from fn stops the read and is returned,
+	// unless it is ErrEnough.
 	Read(ctx context.Context, q Query, fn func(Raw) error) error
 }
 
-// ErrEnough ends a reading from within.
+// ErrEnough is returned by a callback to stop reading early.
 var ErrEnough = errors.New("read enough")
 
-// Query says what to read. From and Since are alternatives.
+// Query selects the messages to read. Set From or Since, not both.
 type Query struct {
-	Filters []string // all where empty; no two may match the same subject
+	Filters []string // empty matches all; filters must not overlap
 	From    uint64
 	Since   time.Time
 }
 
-// Scan calls fn with the messages of the audit log, in order. It checks nothing of
-// their chain, so it costs little more than the reading. An error of fn ends the
-// reading and is returned, except ErrEnough.
+// Scan calls fn with the messages of the audit log, in order. It does not verify the
+// chain, so it costs little more than Read. An error from fn stops the scan and is
+// returned, unless it is ErrEnough.
 func Scan(ctx context.Context, s Store, q Query, fn func(*Message) error) error {
 	return s.Read(ctx, q, func(raw Raw) error {
 		m, err := decode(raw)
@@ -362,11 +356,11 @@ func Scan(ctx context.Context, s Store, q Query, fn func(*Message) error) error 
 	})
 }
 
-// Diary does so with the messages that are no records: notes, epochs and losses.
+// Diary is like Scan, but reads only notes, epochs and losses.
 func Diary(ctx context.Context, s Store, q Query, fn func(*Message) error) error {
 	q.Filters = []string{noteFilter, epochFilter}
 	return Scan(ctx, s, q, func(m *Message) error {
-		if m.Kind == KindLog { // that there was nothing
+		if m.Kind == KindLog { // a group without records
 			return nil
 		}
 		return fn(m)

@@ -13,14 +13,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// early is how long before its beginning the history of an aggregate is looked
-// for: the time of a record and the time when it was stored are of two clocks.
-const early = 10 * time.Minute
+// clockSkewMargin is how far before an aggregate's start its history is searched. A
+// record's time and its storage time come from different clocks.
+const clockSkewMargin = 10 * time.Minute
 
-// History gives all records of an aggregate, oldest first: those that LOG has,
-// and before them those that only the audit log has. since is when the
-// aggregate began, as far as known. Where records are in neither, those that
-// there are begin with a later version than 1 or have a gap.
+// History returns all records of an aggregate, oldest first: those only in the audit
+// log, then those in LOG. since is when the aggregate began, if known. If records are
+// missing from both, the result starts after version 1 or has a gap.
 func History(ctx context.Context, log interface {
 	History(ctx context.Context, subject string) ([]journal.Entry, error)
 }, s Store, agg, id string, since time.Time) ([]journal.Entry, error) {
@@ -29,29 +28,29 @@ func History(ctx context.Context, log interface {
 	if err != nil {
 		return nil, err
 	}
-	first := record.Head{V: -1} // of what LOG has
+	first := record.Head{V: -1} // first record in LOG
 	if len(list) > 0 {
 		if first, err = record.DecodeHead(list[0].Data); err != nil || first.V == 1 {
-			return list, nil // whoever reads it says what is wrong with it
+			return list, nil // the caller reports a decoding error
 		}
 	}
-	vp, key, err := split(subject)
+	vp, key, err := parseLogSubject(subject)
 	if err != nil {
 		return nil, err
 	}
 	if !since.IsZero() {
-		since = since.Add(-early)
+		since = since.Add(-clockSkewMargin)
 	}
-	old, whole, err := older(ctx, s, vp, key, since, first)
+	old, whole, err := readOlderRecords(ctx, s, vp, key, since, first)
 	if err == nil && !whole && !since.IsZero() {
-		old, _, err = older(ctx, s, vp, key, time.Time{}, first)
+		old, _, err = readOlderRecords(ctx, s, vp, key, time.Time{}, first)
 	}
 	return append(old, list...), err
 }
 
-// older reads what the audit log has of an aggregate before the record that
-// first heads; all when its version is -1. whole says that nothing is missing.
-func older(ctx context.Context, s Store, vp int, key string, since time.Time, first record.Head) (list []journal.Entry, whole bool, err error) {
+// readOlderRecords returns an aggregate's records in the audit log that precede first,
+// or all of them if first.V is -1. whole reports that none are missing.
+func readOlderRecords(ctx context.Context, s Store, vp int, key string, since time.Time, first record.Head) (list []journal.Entry, whole bool, err error) {
 	var versions []int64
 	err = Scan(ctx, s, Query{Filters: []string{filterOf(vp)}, Since: since}, func(m *Message) error {
 		for _, e := range m.Entries() {
@@ -62,7 +61,7 @@ func older(ctx context.Context, s Store, vp int, key string, since time.Time, fi
 			if err != nil {
 				return err
 			}
-			// After a loss, versions are used again: the later ones count.
+			// Versions are reused after a loss; the later record wins.
 			for len(versions) > 0 && versions[len(versions)-1] >= h.V {
 				versions, list = versions[:len(versions)-1], list[:len(list)-1]
 			}
@@ -83,18 +82,18 @@ func older(ctx context.Context, s Store, vp int, key string, since time.Time, fi
 	return list, whole, err
 }
 
-// Altered tells which records of an aggregate the audit log has otherwise. list
-// are those of the store, oldest first; since is when the aggregate began.
+// Altered reports the records of an aggregate that differ from the audit log. list
+// holds the records from the store, oldest first; since is when the aggregate began.
 func Altered(ctx context.Context, s Store, list []journal.Entry, since time.Time) (problems []string, err error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
-	vp, key, err := split(list[0].Subject)
+	vp, key, err := parseLogSubject(list[0].Subject)
 	if err != nil {
 		return nil, err
 	}
 	if !since.IsZero() {
-		since = since.Add(-early)
+		since = since.Add(-clockSkewMargin)
 	}
 	there, differ := map[uint64][]byte{}, map[uint64]bool{}
 	for _, e := range list {
@@ -102,7 +101,7 @@ func Altered(ctx context.Context, s Store, list []journal.Entry, since time.Time
 	}
 	err = Scan(ctx, s, Query{Filters: []string{filterOf(vp)}, Since: since}, func(m *Message) error {
 		for _, e := range m.Entries() {
-			// After a loss, sequences are used again: the later record counts.
+			// Sequences are reused after a loss; the later record wins.
 			if data := there[e.Seq]; data != nil && e.Key == key {
 				differ[e.Seq] = !bytes.Equal(data, e.Data)
 			}
@@ -117,32 +116,32 @@ func Altered(ctx context.Context, s Store, list []journal.Entry, since time.Time
 	return problems, err
 }
 
-// Superseded is a record behind which the older ones of its aggregate are not
-// needed in LOG any more.
+// Superseded is a record that makes the earlier records of its aggregate unnecessary
+// in LOG.
 type Superseded struct {
 	VP        int
 	Aggregate string // its type
 	Subject   string
 	Seq       uint64
 	Data      []byte
-	Message   uint64 // of the audit log that has it
-	First     bool   // there is none before it
-	// Ended says that the aggregate had come to its end with it: what is left
-	// in LOG of it is not needed either, once nobody could begin it again.
+	Message   uint64 // sequence of the audit log message that contains it
+	First     bool   // it is the aggregate's first record
+	// Ended means that this record ended the aggregate. It can be removed from LOG too,
+	// once the aggregate's start can no longer be retried.
 	Ended bool
 }
 
-// longLived is after how many records those of what does not end are
-// superseded: environments, keys and schedules.
-const longLived = 64
+// versionsPerCompaction is how often, in records, the older records of aggregates that
+// never end are superseded: environments, keys and schedules.
+const versionsPerCompaction = 64
 
-// Done reads the audit log from message from on, up to what was stored before
-// until, and calls fn with what is superseded: everything of those aggregates
-// up to there is in the audit log. Where partitions are given it reads of these
-// only. It gives the message to go on from. An error of fn ends the reading
-// before the message that it was called for, and is returned, except ErrEnough.
+// Done reads the audit log from message from up to the time until, and calls fn for
+// each superseding record. All earlier records of that aggregate are in the audit log.
+// If partitions are given, it reads only those. It returns the message to resume from.
+// An error from fn stops the read before the current message and is returned, unless
+// it is ErrEnough.
 func Done(ctx context.Context, s Store, from uint64, until time.Time, fn func(Superseded) error, partitions ...int) (next uint64, err error) {
-	at, err := find(ctx, s)
+	at, err := findPosition(ctx, s)
 	if err != nil {
 		return from, err
 	}
@@ -158,7 +157,7 @@ func Done(ctx context.Context, s Store, from uint64, until time.Time, fn func(Su
 		for _, e := range m.Entries() {
 			h, err := record.DecodeHead(e.Data)
 			if e.Key == "" || err != nil {
-				continue // whoever verifies it says so; it stays
+				continue // keep it; verification reports decoding errors
 			}
 			ended, superseding := supersedes(h)
 			if !superseding {
@@ -174,19 +173,19 @@ func Done(ctx context.Context, s Store, from uint64, until time.Time, fn func(Su
 	return next, err
 }
 
-// supersedes reports whether the older records of an aggregate are not needed
-// behind this one, and whether it ends the aggregate.
+// supersedes reports whether a record ends its aggregate, and whether it makes the
+// earlier records unnecessary.
 func supersedes(h record.Head) (ended, superseding bool) {
 	if h.Aggregate != record.Run && h.Aggregate != record.Event {
-		return false, h.V%longLived == 0
+		return false, h.V%versionsPerCompaction == 0
 	}
 	over := !h.Busy && !h.Old && (h.Aggregate == record.Event || h.Status == run.StatusDone)
-	return over && h.Due == 0, over // one that still has to remind somebody goes on with its last record
+	return over && h.Due == 0, over // a pending reminder still needs the last record
 }
 
-// Ended looks for the records with the given sequences in LOG, one for each
-// partition, and gives the hashes of those with which a run or event ended and that
-// were stored before a time: the end of a younger one is never removed.
+// Ended looks up one LOG sequence per partition in the audit log. It returns the
+// hashes of the records that ended a run or event and were stored before the given
+// time; more recent final records are never removed.
 func Ended(ctx context.Context, s Store, at map[int]uint64, before time.Time) (map[int]string, error) {
 	found := map[int]string{}
 	if len(at) == 0 {
@@ -207,7 +206,7 @@ func Ended(ctx context.Context, s Store, at map[int]uint64, before time.Time) (m
 			}
 			h, err := record.DecodeHead(e.Data)
 			if err != nil {
-				continue // whoever verifies the record says so
+				continue // verification reports decoding errors
 			}
 			if ended, _ := supersedes(h); ended {
 				found[e.VP] = record.Hash(e.Data)

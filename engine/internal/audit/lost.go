@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Lost gives the partitions of which LOG has other records, or none, where the
-// audit log has some, and why they must not go on. It compares the end of the
-// audit log, and knows what was found lost before and was not let go on since.
+// Lost returns the partitions whose records in LOG are missing or differ from the
+// audit log, with the reason each must stop. It compares the tail of the audit log,
+// and includes earlier losses that no epoch has confirmed.
 func Lost(ctx context.Context, s Store, log Source) (map[int]error, error) {
 	lost := map[int]error{}
 	err := Scan(ctx, s, Query{Filters: []string{epochFilter}}, func(m *Message) error {
@@ -25,11 +25,11 @@ func Lost(ctx context.Context, s Store, log Source) (map[int]error, error) {
 	if err != nil {
 		return nil, err
 	}
-	at, err := find(ctx, s)
+	at, err := findPosition(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	loss, changed, err := compare(ctx, s, log, at)
+	loss, changed, err := compareTail(ctx, s, log, at)
 	if err != nil {
 		return nil, err
 	}
@@ -44,19 +44,19 @@ func Lost(ctx context.Context, s Store, log Source) (map[int]error, error) {
 	return lost, nil
 }
 
-// mostLost is how many aggregates an epoch names.
-const mostLost = 500
+// maxLostAggregates limits how many aggregates an epoch lists.
+const maxLostAggregates = 500
 
-// PutEpoch writes down that a stopped partition goes on. It returns when that
-// is stored.
+// PutEpoch records that a stopped partition is resuming. It returns once that is
+// stored.
 func PutEpoch(ctx context.Context, s Store, instance string, e Epoch, now time.Time) error {
-	if n := len(e.Lost); n > mostLost {
-		e.Lost, e.More = e.Lost[:mostLost], n-mostLost
+	if n := len(e.Lost); n > maxLostAggregates {
+		e.Lost, e.More = e.Lost[:maxLostAggregates], n-maxLostAggregates
 	}
-	return put(ctx, s, Header{Kind: KindEpoch, Writer: instance, At: now.UnixMilli(), VP: epochVP, Epoch: &e}, now)
+	return appendStandalone(ctx, s, Header{Kind: KindEpoch, Writer: instance, At: now.UnixMilli(), VP: epochVP, Epoch: &e}, now)
 }
 
-// err says why a partition with records among them must not go on.
+// err returns the stop reason for a partition affected by the loss.
 func (l *Loss) err() error {
 	return fmt.Errorf("its newest records were lost: the audit log has records up to sequence %d, the store has others, or none, from %d on", l.To, l.From)
 }

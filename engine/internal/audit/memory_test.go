@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Memory is the twin of the stream in memory, for tests and simulations.
+// Memory is an in-memory Store for tests and simulations.
 type Memory struct {
 	now func() time.Time
 
@@ -20,15 +20,16 @@ type Memory struct {
 	fault func(n int) Fault
 }
 
-// Fault is what befalls an Append to a Memory.
+// Fault is a failure injected into Memory.Append.
 type Fault struct {
-	// Stored is how many of its messages are stored: -1 for all. A number
-	// between is a torn batch.
+	// Stored is how many of the messages are stored, or -1 for all. A partial count
+	// simulates a torn batch.
 	Stored int
-	Err    error // what is answered
+	Err    error // returned by Append
 }
 
-// NewMemory gives an empty log whose clock is now; nil is the real one.
+// NewMemory returns an empty log that uses the clock now, or the real clock if it is
+// nil.
 func NewMemory(now func() time.Time) *Memory {
 	if now == nil {
 		now = time.Now
@@ -38,15 +39,15 @@ func NewMemory(now func() time.Time) *Memory {
 
 var _ Store = (*Memory)(nil)
 
-// Inject has f asked about every Append, which is of n messages. f is called
-// with the log locked.
+// Inject calls f for every Append, with the number of messages. f is called with the
+// log locked.
 func (m *Memory) Inject(f func(n int) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fault = f
 }
 
-// Change has f change what is stored, as somebody does who gets at the disk.
+// Change lets f modify the stored messages, to simulate tampering on disk.
 func (m *Memory) Change(f func(msgs []Raw) []Raw) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

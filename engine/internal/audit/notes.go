@@ -12,39 +12,39 @@ import (
 )
 
 const (
-	maxNotes     = 1000 // that wait
-	notesMessage = 200  // notes in one message
+	maxNotes           = 1000 // queue capacity
+	maxNotesPerMessage = 200  // notes in one message
 )
 
-// Notes writes down what happens without a record, in the order in which it
-// is told.
+// Notes writes actions that have no record to the audit log, in the order they are
+// added.
 type Notes struct {
 	store    Store
 	instance string
 	log      *slog.Logger
-	queue    chan Note // closed when nothing more comes
+	queue    chan Note // closed after Close
 
 	mu      sync.Mutex
-	dropped Note // the last refusal for which there was no room; Count is how many
+	dropped Note // last denial that did not fit in the queue; Count is the total
 	closed  bool
 	adding  sync.WaitGroup // callers of Add that may still queue a note
 
 	cancel context.CancelFunc
-	over   chan struct{}
+	done   chan struct{}
 }
 
-// NewNotes begins to write; Close ends it.
+// NewNotes starts the background writer. Close stops it.
 func NewNotes(store Store, instance string, log *slog.Logger) *Notes {
 	ctx, cancel := context.WithCancel(context.Background())
-	n := &Notes{store: store, instance: instance, log: log, queue: make(chan Note, maxNotes), cancel: cancel, over: make(chan struct{})}
+	n := &Notes{store: store, instance: instance, log: log, queue: make(chan Note, maxNotes), cancel: cancel, done: make(chan struct{})}
 	go n.run(ctx)
 	return n
 }
 
-// errClosed is the answer to a note that comes after the end.
+// errClosed is returned for a note added after Close.
 var errClosed = errors.New("the audit log takes no more notes: the engine is stopping")
 
-// Add queues a note about something that was done. It waits for room.
+// Add queues a note about a completed action. It blocks while the queue is full.
 func (n *Notes) Add(ctx context.Context, note Note) error {
 	n.mu.Lock()
 	if n.closed {
@@ -55,7 +55,7 @@ func (n *Notes) Add(ctx context.Context, note Note) error {
 	n.mu.Unlock()
 	defer n.adding.Done()
 	select {
-	case n.queue <- note: // also when ctx has ended: what it tells of is done
+	case n.queue <- note: // even if ctx has ended, because the action already happened
 		return nil
 	default:
 	}
@@ -67,8 +67,8 @@ func (n *Notes) Add(ctx context.Context, note Note) error {
 	}
 }
 
-// Refused queues a note about something that was not done. It never waits:
-// where there is no room, the number of those that found none is noted.
+// Refused queues a note about a denied action. It never blocks: if the queue is full,
+// only the number of dropped denials and the last of them are noted.
 func (n *Notes) Refused(note Note) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -84,14 +84,14 @@ func (n *Notes) Refused(note Note) {
 }
 
 func (n *Notes) run(ctx context.Context) {
-	defer close(n.over)
+	defer close(n.done)
 	for first := range n.queue {
 		if len(n.queue) == 0 {
-			repeat.Pause(ctx, 100*time.Millisecond) // what comes together is stored together
+			repeat.Pause(ctx, 100*time.Millisecond) // batch notes that arrive close together
 		}
-		now, notes := time.Now(), n.next(first)
+		now, notes := time.Now(), n.nextBatch(first)
 		h := Header{Kind: KindNote, Writer: n.instance, At: now.UnixMilli(), VP: noteVP, Notes: notes}
-		if err := put(ctx, n.store, h, now); err != nil {
+		if err := appendStandalone(ctx, n.store, h, now); err != nil {
 			n.log.Error("lost notes for the audit log", "notes", len(notes), "error", err)
 			if ctx.Err() != nil {
 				return
@@ -100,10 +100,10 @@ func (n *Notes) run(ctx context.Context) {
 	}
 }
 
-// next takes from the queue what fits into a message.
-func (n *Notes) next(first Note) []Note {
+// nextBatch dequeues as many notes as fit in one message.
+func (n *Notes) nextBatch(first Note) []Note {
 	notes := []Note{first}
-	for len(notes) < notesMessage && len(n.queue) > 0 {
+	for len(notes) < maxNotesPerMessage && len(n.queue) > 0 {
 		notes = append(notes, <-n.queue)
 	}
 	n.mu.Lock()
@@ -115,7 +115,7 @@ func (n *Notes) next(first Note) []Note {
 	return notes
 }
 
-// Close stores what waits, until ctx ends.
+// Close stores the queued notes, waiting until ctx ends at the latest.
 func (n *Notes) Close(ctx context.Context) error {
 	n.mu.Lock()
 	if !n.closed {
@@ -128,7 +128,7 @@ func (n *Notes) Close(ctx context.Context) error {
 	n.mu.Unlock()
 	defer n.cancel()
 	select {
-	case <-n.over:
+	case <-n.done:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("%d notes were not stored in the audit log: %w", len(n.queue), ctx.Err())

@@ -47,26 +47,26 @@ spec:
   permissions: [{roles: [managers], allow: [run.approve, run.cancel, run.start, environment.hold]}]
 `
 
-// forge makes records as an owner does.
-type forge struct {
-	*logged
+// recordBuilder writes records the way an owner does.
+type recordBuilder struct {
+	*logFixture
 	cat    *workflows.Catalog
 	states map[string]any
 	now    int64
 }
 
-func newForge(t *testing.T, l *logged) *forge {
+func newForge(t *testing.T, l *logFixture) *recordBuilder {
 	return newForgeOf(t, l, parse.File{Name: "d.yaml", Content: []byte(definitions)})
 }
 
-func newForgeOf(t *testing.T, l *logged, file parse.File) *forge {
-	f := &forge{logged: l, states: map[string]any{}, now: time.Now().UnixMilli()}
+func newForgeOf(t *testing.T, l *logFixture, file parse.File) *recordBuilder {
+	f := &recordBuilder{logFixture: l, states: map[string]any{}, now: time.Now().UnixMilli()}
 	f.use(file)
 	return f
 }
 
-// use puts a file in force.
-func (f *forge) use(file parse.File) {
+// use makes a file the active definitions.
+func (f *recordBuilder) use(file parse.File) {
 	f.Helper()
 	set, problems := parse.Files([]parse.File{file})
 	for _, p := range problems {
@@ -75,7 +75,7 @@ func (f *forge) use(file parse.File) {
 	f.cat = set.Catalog()
 }
 
-func (f *forge) ByDigest(digest string) (*workflows.Catalog, error) {
+func (f *recordBuilder) ByDigest(digest string) (*workflows.Catalog, error) {
 	if f.cat == nil {
 		return nil, context.DeadlineExceeded
 	}
@@ -85,8 +85,8 @@ func (f *forge) ByDigest(digest string) (*workflows.Catalog, error) {
 	return f.cat, nil
 }
 
-// do gives an aggregate an input and stores the record.
-func (f *forge) do(agg, id string, in record.Input) {
+// do applies an input to an aggregate and stores the record.
+func (f *recordBuilder) do(agg, id string, in record.Input) {
 	f.Helper()
 	f.now += 1000
 	r := &record.Record{Aggregate: agg, ID: id, V: 1, T: f.now, Core: run.CoreVersion, In: in, Catalog: f.cat.Digest}
@@ -131,7 +131,7 @@ func (f *forge) do(agg, id string, in record.Input) {
 	f.states[id] = next
 }
 
-// near gives an identity of the partition of the run "x".
+// near returns an ID in the same partition as the run "x".
 func near(agg, name string) string {
 	for i := 0; ; i++ {
 		if id := fmt.Sprintf("%s%d", name, i); events.Partition(agg, id) == events.Partition(record.Run, "x") {
@@ -140,17 +140,17 @@ func near(agg, name string) string {
 	}
 }
 
-func (f *forge) start(id string) {
+func (f *recordBuilder) start(id string) {
 	f.do(record.Run, id, record.Input{ID: "s" + id, Kind: record.InStart, By: "marta", Start: &record.Start{Run: id, Workflow: "asked",
 		Inputs: record.Values{"commit": "abc"}}})
 }
 
-func (f *forge) cancel(id string) {
+func (f *recordBuilder) cancel(id string) {
 	f.do(record.Run, id, record.Input{ID: "c" + id, Kind: record.InCancel, By: "marta", Groups: nil, Admin: true, Cancel: &events.CancelRun{ID: "c" + id, Run: id, Reason: "no"}})
 }
 
-// story is a partition with aggregates of every kind.
-func (f *forge) story() (vp int) {
+// populate fills a partition with aggregates of every kind.
+func (f *recordBuilder) populate() (vp int) {
 	f.start("x")
 	other := near(record.Run, "y")
 	f.start(other)
@@ -166,7 +166,7 @@ func (f *forge) story() (vp int) {
 	return events.Partition(record.Run, "x")
 }
 
-func (f *forge) verify(log verifierLog, vp int) *Report {
+func (f *recordBuilder) verify(log verifierLog, vp int) *Report {
 	f.Helper()
 	v := &Verifier{Log: log, Store: f.audit, Definitions: f}
 	r, err := v.Partition(f.Context(), vp, time.Time{})
@@ -179,7 +179,7 @@ func (f *forge) verify(log verifierLog, vp int) *Report {
 func TestAPartitionVerifies(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	check := func(when string, records int) {
 		t.Helper()
 		r := f.verify(l.log, vp)
@@ -196,7 +196,7 @@ func TestAPartitionVerifies(t *testing.T) {
 	if r := f.verify(l.log, events.Partition(record.Schedule, "asked/1")); len(r.Problems) > 0 || r.Records != 1 {
 		t.Errorf("the schedule: %d records, %v", r.Records, r.Problems)
 	}
-	r := f.verify(selected{l.log, func(e journal.Entry) bool { return !strings.HasSuffix(e.Subject, ".run.x") || e.Seq == f.end1("x") }}, vp)
+	r := f.verify(filteredLog{l.log, func(e journal.Entry) bool { return !strings.HasSuffix(e.Subject, ".run.x") || e.Seq == f.lastSeq("x") }}, vp)
 	if len(r.Problems) > 0 {
 		t.Errorf("after compaction: %v", r.Problems)
 	}
@@ -206,8 +206,8 @@ func TestAPartitionVerifies(t *testing.T) {
 	}
 }
 
-// end1 is the sequence of the last record of a run.
-func (f *forge) end1(id string) uint64 {
+// lastSeq returns the sequence of a run's last record.
+func (f *recordBuilder) lastSeq(id string) uint64 {
 	e, err := f.log.Last(f.Context(), events.LogSubject(record.Run, id))
 	if err != nil {
 		f.Fatal(err)
@@ -215,13 +215,13 @@ func (f *forge) end1(id string) uint64 {
 	return e.Seq
 }
 
-// selected is a LOG that has lost records, or has others.
-type selected struct {
+// filteredLog is a LOG with missing or different records.
+type filteredLog struct {
 	journal.Journal
 	keep func(journal.Entry) bool
 }
 
-func (s selected) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (s filteredLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	return s.Journal.Select(ctx, filter, seq, func(e journal.Entry) error {
 		if !s.keep(e) {
 			return nil
@@ -230,23 +230,22 @@ func (s selected) Select(ctx context.Context, filter string, seq uint64, fn func
 	})
 }
 
-// Whatever is done to the store, the verification of its partition says so,
-// and says of which aggregate.
-func TestWhatIsDoneToTheStoreIsFound(t *testing.T) {
+// Verification detects any tampering with the store and names the aggregate.
+func TestStoreTamperingIsDetected(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	l.run(l.writer("a"))
 	var all []journal.Entry
 	if err := l.log.Select(t.Context(), fmt.Sprintf("penstock.log.%d.>", vp), 0, func(e journal.Entry) error { all = append(all, e); return nil }); err != nil {
 		t.Fatal(err)
 	}
 	for i, e := range all {
-		who := name(strings.TrimPrefix(e.Subject, fmt.Sprintf("penstock.log.%d.", vp)))
+		who := displayName(strings.TrimPrefix(e.Subject, fmt.Sprintf("penstock.log.%d.", vp)))
 		first := !slices.ContainsFunc(all[:i], func(o journal.Entry) bool { return o.Subject == e.Subject })
 		last := !slices.ContainsFunc(all[i+1:], func(o journal.Entry) bool { return o.Subject == e.Subject })
 		if !first || last { // a first record that is followed by others may have been purged
-			r := f.verify(selected{l.log, func(o journal.Entry) bool { return o.Seq != e.Seq }}, vp)
+			r := f.verify(filteredLog{l.log, func(o journal.Entry) bool { return o.Seq != e.Seq }}, vp)
 			if r.Broken() == nil || !strings.Contains(r.Broken().Error(), who) {
 				t.Errorf("record %d of %s was taken out: %v", i, who, r.Problems)
 			}
@@ -258,7 +257,7 @@ func TestWhatIsDoneToTheStoreIsFound(t *testing.T) {
 	}
 }
 
-// flipped is a LOG in which a bit of one record is another.
+// flipped is a LOG with one flipped bit in one record.
 type flipped struct {
 	journal.Journal
 	seq uint64
@@ -273,9 +272,8 @@ func (f flipped) Select(ctx context.Context, filter string, seq uint64, fn func(
 	})
 }
 
-// A record that was decided otherwise than its rules say is found, although
-// the chain of hashes fits.
-func TestARecordThatWasMadeUpIsFound(t *testing.T) {
+// A record that contradicts its rules is detected even if the hash chain is intact.
+func TestForgedRecordIsDetected(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.start("x")
@@ -290,13 +288,13 @@ func TestARecordThatWasMadeUpIsFound(t *testing.T) {
 	if len(got.Problems) == 0 || !strings.Contains(got.Problems[0], "decided again") {
 		t.Errorf("got %v", got.Problems)
 	}
-	if got.Broken() != nil { // it may be a fault of the core as well, and nothing was altered
+	if got.Broken() != nil { // it could also be a bug in the core, and nothing was altered
 		t.Errorf("the partition is stopped: %v", got.Broken())
 	}
 }
 
-// An upgrade may word an answer otherwise: that is counted, and nothing else.
-func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsCounted(t *testing.T) {
+// An upgrade may reword a response. That is only counted.
+func TestMismatchFromOtherCoreVersionIsOnlyCounted(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.start("x")
@@ -312,19 +310,20 @@ func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsCounted(t *testing.T) {
 	}
 }
 
-// After an epoch, what was lost is known, and what comes after it counts.
-func TestAnEpochLetsAPartitionGoOn(t *testing.T) {
+// After an epoch, the loss is reported as known and later records are verified
+// normally.
+func TestEpochResumesPartition(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	f.start("kept")
 	l.run(l.writer("a"))
 	before := f.verify(l.log, vp)
 	if len(before.Problems) > 0 {
 		t.Fatal(before.Problems)
 	}
-	gone := f.end1("x")
-	log := selected{l.log, func(e journal.Entry) bool { return e.Seq != gone }}
+	gone := f.lastSeq("x")
+	log := filteredLog{l.log, func(e journal.Entry) bool { return e.Seq != gone }}
 	broken := f.verify(log, vp)
 	if want := (Affected{Aggregate: record.Run, ID: "x", Had: 2, Has: 1}); len(broken.Lost) != 1 || broken.Lost[0] != want {
 		t.Fatalf("lost: %+v", broken.Lost)
@@ -333,7 +332,7 @@ func TestAnEpochLetsAPartitionGoOn(t *testing.T) {
 	if err := PutEpoch(t.Context(), l.audit, "a", epoch, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	// It goes on from version 1, which is what the store has.
+	// It continues from version 1, which is what the store has.
 	r1, err := l.log.History(t.Context(), events.LogSubject(record.Run, "x"))
 	if err != nil {
 		t.Fatal(err)
@@ -357,12 +356,12 @@ func TestAnEpochLetsAPartitionGoOn(t *testing.T) {
 	}
 }
 
-// A loss that is written down stops its partition wherever that is owned, until
-// an epoch is begun: who wrote it down may have owned another one.
-func TestALossThatIsWrittenDownBreaksItsPartitionUntilAnEpoch(t *testing.T) {
+// A recorded loss stops its partition on any engine until an epoch starts, because the
+// engine that recorded it may not be the owner.
+func TestRecordedLossBreaksPartitionUntilEpoch(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	f.do(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
 	f.start("lost")
 	other, hurt := vp, events.Partition(record.Run, "lost")
@@ -375,7 +374,7 @@ func TestALossThatIsWrittenDownBreaksItsPartitionUntilAnEpoch(t *testing.T) {
 	over := make(chan struct{})
 	go func() { defer close(over); w.Run(ctx) }()
 	l.await(func() bool {
-		at, err := find(t.Context(), l.audit)
+		at, err := findPosition(t.Context(), l.audit)
 		return err == nil && at.pos < end
 	})
 	stop()

@@ -12,32 +12,33 @@ import (
 
 // pass reads LOG and the audit log once, for one partition or for many.
 type pass struct {
-	v     *Verifier
-	since time.Time
-	pos   uint64 // of LOG, up to where it is in the audit log
-	from  uint64 // of LOG, from where the audit log is read
-	parts map[int]*partition
-	vps   []int // those of parts
-	most  int   // aggregates that are remembered; of many partitions some are left for another pass
-	known int   // aggregates that are
+	v          *Verifier
+	since      time.Time
+	pos        uint64 // LOG sequence up to which the audit log is complete
+	from       uint64 // LOG sequence from which the audit log is read
+	parts      map[int]*partitionCheck
+	vps        []int // keys of parts
+	maxTracked int   // aggregate limit; above it, some partitions wait for another pass
+	tracked    int   // aggregates currently in memory
 }
 
-// mostKnown is how many aggregates a pass remembers: some 300 MB.
-const mostKnown = 1 << 20
+// maxTrackedAggregates limits the aggregates that a pass keeps in memory, to about 300
+// MB.
+const maxTrackedAggregates = 1 << 20
 
 func newPass(v *Verifier, vps []int, since time.Time) *pass {
-	s := &pass{v: v, since: since, parts: map[int]*partition{}, vps: vps, most: mostKnown}
+	s := &pass{v: v, since: since, parts: map[int]*partitionCheck{}, vps: vps, maxTracked: maxTrackedAggregates}
 	for _, vp := range vps {
-		s.parts[vp] = &partition{pass: s, vp: vp, report: &Report{}, log: map[uint64][16]byte{}, spans: map[string]span{},
-			folds: map[string]folded{}, differ: map[uint64]problem{}}
+		s.parts[vp] = &partitionCheck{pass: s, vp: vp, report: &Report{}, log: map[uint64][16]byte{}, spans: map[string]span{},
+			replayed: map[string]replayState{}, differ: map[uint64]problem{}}
 	}
 	return s
 }
 
-// All verifies all partitions, each as Partition does, and the audit log by
-// itself. It reads everything once, or a few times where there is very much.
+// All verifies every partition, as Partition does, and the audit log itself. It reads
+// everything once, or a few times if there are too many aggregates for one pass.
 func (v *Verifier) All(ctx context.Context) (*Report, error) {
-	return v.all(ctx, mostKnown)
+	return v.all(ctx, maxTrackedAggregates)
 }
 
 func (v *Verifier) all(ctx context.Context, most int) (*Report, error) {
@@ -45,14 +46,14 @@ func (v *Verifier) all(ctx context.Context, most int) (*Report, error) {
 	if err != nil {
 		return sum, err
 	}
-	sum.Records = 0 // the partitions have the same ones
+	sum.Records = 0 // the partitions count the same records
 	left := make([]int, events.Partitions)
 	for vp := range left {
 		left[vp] = vp
 	}
 	for len(left) > 0 {
 		s := newPass(v, left, time.Time{})
-		s.most = most
+		s.maxTracked = most
 		if err := s.run(ctx); err != nil {
 			return sum, err
 		}
@@ -76,12 +77,12 @@ func (r *Report) add(of *Report) {
 }
 
 func (s *pass) run(ctx context.Context) error {
-	at, err := find(ctx, s.v.Store)
+	at, err := findPosition(ctx, s.v.Store)
 	if err != nil {
 		return err
 	}
 	s.pos = at.pos
-	for _, read := range []func(context.Context) error{s.begin, s.readLog, s.readAudit, s.readNewer} {
+	for _, read := range []func(context.Context) error{s.findStart, s.readLog, s.readAudit, s.readNewer} {
 		if err := read(ctx); err != nil {
 			return err
 		}
@@ -107,7 +108,7 @@ func (s *pass) filter() string {
 	return journal.AllRecords
 }
 
-// query matches the messages of the audit log; there may be others among them.
+// query selects the audit log messages for this pass. It may also match others.
 func (s *pass) query() Query {
 	if len(s.vps) == 1 {
 		return Query{Filters: []string{filterOf(s.vps[0]), epochFilter}, Since: s.since}
@@ -115,8 +116,8 @@ func (s *pass) query() Query {
 	return Query{Since: s.since}
 }
 
-// begin finds out from which sequence of LOG on the audit log is read.
-func (s *pass) begin(ctx context.Context) error {
+// findStart determines the LOG sequence from which the audit log is read.
+func (s *pass) findStart(ctx context.Context) error {
 	if s.from = 1; s.since.IsZero() {
 		return nil
 	}
@@ -137,14 +138,14 @@ func (s *pass) pace(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// selected calls fn with the records of LOG from a sequence on.
-func (s *pass) selected(ctx context.Context, from uint64, fn func(p *partition, key string, e journal.Entry) error) error {
+// scanLog calls fn with the records of LOG, starting at a sequence.
+func (s *pass) scanLog(ctx context.Context, from uint64, fn func(p *partitionCheck, key string, e journal.Entry) error) error {
 	return s.v.Log.Select(ctx, s.filter(), from, func(e journal.Entry) error {
 		if e.Damaged {
 			s.damaged(e.Seq)
 			return s.pace(ctx)
 		}
-		vp, key, err := split(e.Subject)
+		vp, key, err := parseLogSubject(e.Subject)
 		if err != nil {
 			return err
 		}
@@ -157,23 +158,23 @@ func (s *pass) selected(ctx context.Context, from uint64, fn func(p *partition, 
 	})
 }
 
-// damaged notes that LOG cannot read what it has. Of which partition it is, is
-// known where only one is read.
+// damaged reports an unreadable record in LOG. Its partition is known only if the pass
+// reads a single partition.
 func (s *pass) damaged(seq uint64) {
 	p, of := s.parts[s.vps[0]], ""
 	if len(s.vps) == 1 {
 		of = fmt.Sprintf("partition %d: ", p.vp)
 	}
-	p.found = append(p.found, problem{seq: seq, grave: true, text: fmt.Sprintf("%sa record up to sequence %d cannot be read in the store: its file is damaged", of, seq)})
+	p.found = append(p.found, problem{seq: seq, fatal: true, text: fmt.Sprintf("%sa record up to sequence %d cannot be read in the store: its file is damaged", of, seq)})
 }
 
-// readLog reads what LOG has.
+// readLog reads LOG up to the position of the audit log.
 func (s *pass) readLog(ctx context.Context) error {
-	err := s.selected(ctx, 1, func(p *partition, key string, e journal.Entry) error {
+	err := s.scanLog(ctx, 1, func(p *partitionCheck, key string, e journal.Entry) error {
 		if e.Seq > s.pos {
 			return ErrEnough
 		}
-		p.logged(ctx, key, e)
+		p.addLogRecord(ctx, key, e)
 		return nil
 	})
 	if errors.Is(err, ErrEnough) {
@@ -182,7 +183,7 @@ func (s *pass) readLog(ctx context.Context) error {
 	return err
 }
 
-// readAudit reads what the audit log has.
+// readAudit replays the messages of the audit log.
 func (s *pass) readAudit(ctx context.Context) error {
 	return s.v.Store.Read(ctx, s.query(), func(raw Raw) error {
 		m, err := decode(raw)
@@ -192,52 +193,52 @@ func (s *pass) readAudit(ctx context.Context) error {
 		}
 		if m.Loss != nil {
 			for _, p := range s.parts {
-				p.lost(m.Loss, raw.Seq)
+				p.applyLoss(m.Loss, raw.Seq)
 			}
 		}
 		if m.Epoch != nil && s.parts[m.Epoch.Partition] != nil {
-			s.parts[m.Epoch.Partition].excuse(m)
+			s.parts[m.Epoch.Partition].applyEpoch(m)
 		}
 		if p := s.parts[m.VP]; p != nil {
-			err = p.audited(ctx, m)
-			s.shed()
+			err = p.addAuditMessage(ctx, m)
+			s.shedPartitions()
 		}
 		return err
 	})
 }
 
-// unreadable notes a message of the audit log that cannot be read. It may have
-// been one for any partition, unless its subject says for which.
+// unreadable reports an audit log message that cannot be decoded. It could belong to
+// any partition, unless its subject identifies one.
 func (s *pass) unreadable(raw Raw, err error) {
 	grave := !errors.Is(err, errFormat)
 	for i, vp := range s.vps {
 		p, its := s.parts[vp], raw.Subject == subject(vp, raw.Time)
 		if its || i == 0 {
-			p.found = append(p.found, problem{at: raw.Seq, grave: grave && its, text: err.Error()})
+			p.found = append(p.found, problem{at: raw.Seq, fatal: grave && its, text: err.Error()})
 		}
 		p.excuseAll(fmt.Sprintf("message %d of the audit log, which cannot be read", raw.Seq))
 	}
 }
 
-// shed leaves half of the partitions for another pass when too much is
-// remembered.
-func (s *pass) shed() {
-	if s.known <= s.most || len(s.vps) == 1 {
+// shedPartitions defers half of the partitions to another pass when too many
+// aggregates are in memory.
+func (s *pass) shedPartitions() {
+	if s.tracked <= s.maxTracked || len(s.vps) == 1 {
 		return
 	}
 	half := (len(s.vps) + 1) / 2
 	for _, vp := range s.vps[half:] {
-		s.known -= len(s.parts[vp].folds)
+		s.tracked -= len(s.parts[vp].replayed)
 		delete(s.parts, vp)
 	}
 	s.vps = s.vps[:half]
 }
 
-// readNewer reads what the audit log does not have yet.
+// readNewer replays the records that are not in the audit log yet.
 func (s *pass) readNewer(ctx context.Context) error {
-	return s.selected(ctx, s.pos+1, func(p *partition, key string, e journal.Entry) error {
+	return s.scanLog(ctx, s.pos+1, func(p *partitionCheck, key string, e journal.Entry) error {
 		p.span(key, e)
-		p.fold(ctx, key, e, 0)
+		p.replay(ctx, key, e, 0)
 		return nil
 	})
 }

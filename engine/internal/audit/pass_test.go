@@ -12,34 +12,34 @@ import (
 
 // counting is a LOG that counts how often it is read.
 type counting struct {
-	selected
+	filteredLog
 	reads int
 }
 
 func (c *counting) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	c.reads++
-	return c.selected.Select(ctx, filter, seq, fn)
+	return c.filteredLog.Select(ctx, filter, seq, fn)
 }
 
-// Everything is verified at once: what is wrong in any partition is found, and
-// the store is read as often for many runs as for few.
+// One pass finds problems in every partition, and the number of store reads does not
+// depend on the number of runs.
 func TestEverythingIsVerifiedInOnePass(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	f.story()
+	f.populate()
 	const runs = 40
 	for i := range runs {
 		f.start(fmt.Sprint("r", i))
 	}
 	l.run(l.writer("a"))
 	f.start("newest")
-	lost := f.end1("r7")
-	for _, most := range []int{mostKnown, 10} {
-		for name, log := range map[string]selected{
+	lost := f.lastSeq("r7")
+	for _, most := range []int{maxTrackedAggregates, 10} {
+		for name, log := range map[string]filteredLog{
 			"whole": {l.log, func(journal.Entry) bool { return true }},
 			"lost":  {l.log, func(e journal.Entry) bool { return e.Seq != lost }},
 		} {
-			c := &counting{selected: log}
+			c := &counting{filteredLog: log}
 			r, err := (&Verifier{Log: c, Store: l.audit, Definitions: f}).all(t.Context(), most)
 			if err != nil {
 				t.Fatal(err)
@@ -50,7 +50,7 @@ func TestEverythingIsVerifiedInOnePass(t *testing.T) {
 			if name == "whole" && len(r.Problems) > 0 || name == "lost" && (len(r.Problems) != 1 || !strings.Contains(r.Problems[0], "run r7")) {
 				t.Errorf("%s, %d at once: %v", name, most, r.Problems)
 			}
-			if most == mostKnown && c.reads > 5 || most < mostKnown && c.reads > events.Partitions {
+			if most == maxTrackedAggregates && c.reads > 5 || most < maxTrackedAggregates && c.reads > events.Partitions {
 				t.Errorf("%s, %d at once: the store was read %d times", name, most, c.reads)
 			}
 		}

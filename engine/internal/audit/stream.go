@@ -21,7 +21,7 @@ type Stream struct{ js jetstream.JetStream }
 
 var _ Store = (*Stream)(nil)
 
-// Open gives the audit log in the account of js.
+// Open returns the audit log in the account of js.
 func Open(js jetstream.JetStream) *Stream { return &Stream{js} }
 
 const (
@@ -41,14 +41,14 @@ func (s *Stream) Last(ctx context.Context) (Raw, error) {
 	if last == 0 {
 		return Raw{}, nil
 	}
-	m, err := st.GetMsg(ctx, last) // of the leader: the stream allows no direct reads
+	m, err := st.GetMsg(ctx, last) // served by the leader, because the stream disallows direct reads
 	if err != nil {
 		return Raw{}, fmt.Errorf("stream %s: message %d: %w", events.StreamAudit, last, err)
 	}
 	return Raw{Seq: m.Sequence, Subject: m.Subject, Time: m.Time, Data: m.Data}, nil
 }
 
-// Append implements Store: one message goes by itself, many as an atomic batch.
+// Append implements Store. Multiple messages are sent as an atomic batch.
 func (s *Stream) Append(ctx context.Context, after uint64, msgs []Out) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -77,13 +77,13 @@ func (s *Stream) Append(ctx context.Context, after uint64, msgs []Out) error {
 		if err != nil {
 			return fmt.Errorf("stream %s: no answer to what was sent: %w", events.StreamAudit, err)
 		}
-		return judge(answer.Data, after+uint64(len(msgs)))
+		return checkAck(answer.Data, after+uint64(len(msgs)))
 	}
 	return nil
 }
 
-// judge reads the server's answer.
-func judge(answer []byte, want uint64) error {
+// checkAck converts the server's acknowledgment to an error.
+func checkAck(answer []byte, want uint64) error {
 	var ack struct {
 		Seq   uint64              `json:"seq"`
 		Error *jetstream.APIError `json:"error"`
@@ -117,29 +117,29 @@ func (s *Stream) Read(ctx context.Context, q Query, fn func(Raw) error) error {
 		cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = jetstream.DeliverByStartTimePolicy, 0, &q.Since
 	}
 	for failures := 0; ; failures++ {
-		next, err := session(ctx, st, cfg, end, fn)
+		next, err := readWithConsumer(ctx, st, cfg, end, fn)
 		if err == nil || errors.Is(err, ErrEnough) {
 			return nil
 		}
-		if given := new(given); errors.As(err, &given) {
+		if given := new(callbackError); errors.As(err, &given) {
 			return given.error
 		}
 		if failures >= 5 || ctx.Err() != nil {
 			return fmt.Errorf("stream %s: reading: %w", events.StreamAudit, err)
 		}
-		if next > 0 { // behind what was given out, with a new consumer
+		if next > 0 { // resume after the last delivered message, with a new consumer
 			cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime, failures = jetstream.DeliverByStartSequencePolicy, next, nil, 0
 		}
 		repeat.Pause(ctx, 200*time.Millisecond)
 	}
 }
 
-// given is an error of whom messages were given to.
-type given struct{ error }
+// callbackError wraps an error from the caller's callback, which must not be retried.
+type callbackError struct{ error }
 
-// session reads with one consumer up to sequence end. It gives the sequence
-// to go on from when it fails, 0 when nothing was given out.
-func session(ctx context.Context, st jetstream.Stream, cfg jetstream.ConsumerConfig, end uint64, fn func(Raw) error) (next uint64, err error) {
+// readWithConsumer reads with one consumer up to sequence end. On failure it returns
+// the sequence to resume from, or 0 if nothing was delivered.
+func readWithConsumer(ctx context.Context, st jetstream.Stream, cfg jetstream.ConsumerConfig, end uint64, fn func(Raw) error) (next uint64, err error) {
 	one, cancel := context.WithTimeout(ctx, requestTimeout)
 	cons, err := st.CreateConsumer(one, cfg)
 	cancel()
@@ -149,7 +149,7 @@ func session(ctx context.Context, st jetstream.Stream, cfg jetstream.ConsumerCon
 	defer func() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_ = st.DeleteConsumer(last, cons.CachedInfo().Name) // it ends by itself when this fails
+		_ = st.DeleteConsumer(last, cons.CachedInfo().Name) // on failure, it expires automatically
 	}()
 	pending, count := cons.CachedInfo().NumPending, uint64(0)
 	for ctx.Err() == nil && count < pending {
@@ -174,7 +174,7 @@ func session(ctx context.Context, st jetstream.Stream, cfg jetstream.ConsumerCon
 				if errors.Is(err, ErrEnough) {
 					return next, err
 				}
-				return next, &given{err}
+				return next, &callbackError{err}
 			}
 			next = meta.Sequence.Stream + 1
 			if next > end || count == pending {

@@ -63,10 +63,10 @@ func (s *server) stop() {
 	s.b = nil
 }
 
-// onServer is a logged whose streams are real ones.
-func onServer(t *testing.T, dir string) (*logged, *server) {
+// onServer returns a logFixture backed by real streams.
+func onServer(t *testing.T, dir string) (*logFixture, *server) {
 	s := startServer(t, dir)
-	l := &logged{T: t, log: s.log, audit: Open(s.js), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
+	l := &logFixture{T: t, log: s.log, audit: Open(s.js), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
 	own(t, s.log)
 	return l, s
 }
@@ -92,8 +92,8 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 	large := &record.Record{Aggregate: record.Run, ID: "large", V: 1, State: []byte(`"` + strings.Repeat("x", 600<<10) + `"`)}
 	l.put(large)
 	l.run(l.writer("a"), l.writer("b"))
-	l.same()
-	if err := put(t.Context(), l.audit, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
+	l.assertMatchesLog()
+	if err := appendStandalone(t.Context(), l.audit, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -105,7 +105,7 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 		l.add(fmt.Sprint("r", i%70))
 	}
 	l.run(l.writer("c"))
-	l.same()
+	l.assertMatchesLog()
 	if len(l.stopped) > 0 {
 		t.Errorf("partitions were stopped: %v", l.stopped)
 	}
@@ -133,11 +133,11 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 	}
 }
 
-// A writer that another one has overtaken while it slept stores nothing.
-func TestAWriterThatSleptIsRefused(t *testing.T) {
+// A writer that was overtaken while paused stores nothing.
+func TestStaleWriterIsRejected(t *testing.T) {
 	l, _ := onServer(t, t.TempDir())
 	l.add("x")
-	before, err := find(t.Context(), l.audit)
+	before, err := findPosition(t.Context(), l.audit)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,10 +151,10 @@ func TestAWriterThatSleptIsRefused(t *testing.T) {
 			t.Errorf("%d messages of a writer that slept were stored", n)
 		}
 	}
-	l.same()
+	l.assertMatchesLog()
 }
 
-// BenchmarkWriter is what it costs to bring a record into the audit log.
+// BenchmarkWriter measures the cost of copying a record to the audit log.
 func BenchmarkWriter(b *testing.B) {
 	s := startServer(b, b.TempDir())
 	own(b, s.log)

@@ -7,21 +7,21 @@ import (
 	"slices"
 )
 
-// maxProblems ends the list of what is wrong; the rest is counted.
+// maxProblems limits the listed problems; the rest are only counted.
 const maxProblems = 50
 
-// Report is what a verification found.
+// Report is the result of a verification.
 type Report struct {
 	Messages   int
 	Records    int
 	Aggregates int
 	Decisions  int      // rules evaluated again
-	Problems   []string // what is wrong
-	Known      []string // what was wrong and was let go on, by whom and why
-	OtherCore  int      // records that another version of the core decided otherwise than this one
+	Problems   []string // unresolved problems
+	Known      []string // confirmed problems, with who confirmed them and why
+	OtherCore  int      // records from another core version that replay differently
 	Lost       []Affected
 	more       int
-	grave      string
+	firstFatal string
 }
 
 func (r *Report) problem(format string, args ...any) {
@@ -32,22 +32,22 @@ func (r *Report) problem(format string, args ...any) {
 	r.Problems = append(r.Problems, fmt.Sprintf(format, args...))
 }
 
-// end says how many problems are not listed.
+// end appends the number of unlisted problems.
 func (r *Report) end() {
 	if r.more > 0 {
 		r.Problems = append(r.Problems, fmt.Sprintf("and %d more problems", r.more))
 	}
 }
 
-// VerifyLog reads the audit log from its beginning and checks it by itself:
-// the messages follow each other, each names the one before as it is, and
-// every sequence of LOG is in it once, or is said to have been missing.
+// VerifyLog checks the internal consistency of the whole audit log: messages are
+// consecutive, each has the digest of its predecessor, and every LOG sequence appears
+// exactly once or is declared missing.
 func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 	r := &Report{}
 	var before Message
-	var digest string              // of it; "" where that is not known
-	var seen []uint64              // sequences behind before.Pos
-	var missing, empty [][2]uint64 // sequences that had no record; empty: all of these
+	var digest string              // digest of before; "" if unknown
+	var seen []uint64              // sequences after before.Pos
+	var missing, empty [][2]uint64 // sequences without a record; empty also includes probes
 	err := s.Read(ctx, Query{}, func(raw Raw) error {
 		m, err := decode(raw)
 		if err != nil {
@@ -79,7 +79,7 @@ func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 			before.Pos = min(before.Pos, m.Pos)
 		}
 		if m.Pos > before.Pos {
-			covered(r, m.Seq(), before.Pos+1, m.Pos, seen, empty)
+			checkCoverage(r, m.Seq(), before.Pos+1, m.Pos, seen, empty)
 			for _, gap := range missing {
 				r.problem("message %d: the records with the sequences %d to %d were not in the store when it was read", m.Seq(), gap[0], gap[1])
 			}
@@ -93,9 +93,9 @@ func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 	return r, err
 }
 
-// covered checks that every sequence from from to to was seen once, or is among
-// those that had no record.
-func covered(r *Report, message, from, to uint64, seen []uint64, missing [][2]uint64) {
+// checkCoverage checks that every sequence in [from, to] was seen exactly once or had
+// no record.
+func checkCoverage(r *Report, message, from, to uint64, seen []uint64, missing [][2]uint64) {
 	slices.Sort(seen)
 	slices.SortFunc(missing, func(a, b [2]uint64) int { return cmp.Compare(a[0], b[0]) })
 	next := from

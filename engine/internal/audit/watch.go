@@ -9,35 +9,35 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// WatchOptions say what to watch.
+// WatchOptions configure Watch.
 type WatchOptions struct {
 	Verifier *Verifier               // its Pace is set by Watch
-	Share    float64                 // the part of the time in which it works, or the store works for it
-	Owns     func(vp int) bool       // partitions that are somebody else's are left to them
-	Stop     func(vp int, err error) // told of a partition whose record is not what it was, for certain
-	// Differ is told after each look what else was found in a partition, such as
-	// a decision that comes out otherwise when it is made again; mostly nothing.
+	Share    float64                 // fraction of time spent verifying, including time in the store
+	Owns     func(vp int) bool       // only owned partitions are verified
+	Stop     func(vp int, err error) // called for a partition whose records were definitely lost or changed
+	// Differ is called after each verification with the nonfatal problems, such as a
+	// decision that replays to a different result. Usually there are none.
 	Differ func(vp int, problems []string)
 	Window time.Duration // how far back the audit log is read
 	Log    *slog.Logger
 }
 
 const (
-	watchAfter   = 20 * time.Second // from the start to the first round
-	betweenParts = 10 * time.Second // from one partition to the next, at least: a round takes three quarters of an hour
+	watchStartDelay      = 20 * time.Second // delay before the first round
+	minPartitionInterval = 10 * time.Second // a full round takes about 45 minutes
 )
 
-// Watch verifies the partitions that are owned, one after the other and again
-// and again, until ctx ends. Where a partition is read for long, because the
-// store has much in others too, the next one is waited for all the longer.
+// Watch verifies the owned partitions in turn, repeatedly, until ctx ends. The longer
+// a partition takes to read, for example in a large store, the longer Watch waits
+// before the next.
 func Watch(ctx context.Context, o WatchOptions) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	pace := &pace{share: o.Share}
-	o.Verifier.Pace = pace.keep
-	told := map[string]bool{} // an alarm is told once
-	for wait := watchAfter; ; wait = betweenParts {
+	pace := &pacer{share: o.Share}
+	o.Verifier.Pace = pace.throttle
+	told := map[string]bool{} // each problem is logged once
+	for wait := watchStartDelay; ; wait = minPartitionInterval {
 		for vp := range events.Partitions {
 			if !o.Owns(vp) {
 				continue
@@ -46,17 +46,17 @@ func Watch(ctx context.Context, o WatchOptions) {
 				return
 			}
 			pace.begin()
-			o.look(ctx, vp, told)
-			wait = max(betweenParts, pace.owed())
+			o.verifyPartition(ctx, vp, told)
+			wait = max(minPartitionInterval, pace.owed())
 		}
-		if !repeat.Pause(ctx, wait) { // it may own nothing at all
+		if !repeat.Pause(ctx, wait) { // avoids a busy loop when no partition is owned
 			return
 		}
 	}
 }
 
-// look verifies one partition.
-func (o *WatchOptions) look(ctx context.Context, vp int, told map[string]bool) {
+// verifyPartition verifies one partition.
+func (o *WatchOptions) verifyPartition(ctx context.Context, vp int, told map[string]bool) {
 	r, err := o.Verifier.Partition(ctx, vp, time.Now().Add(-o.Window))
 	if err != nil {
 		if ctx.Err() == nil {
@@ -77,29 +77,29 @@ func (o *WatchOptions) look(ctx context.Context, vp int, told map[string]bool) {
 	}
 }
 
-// pace keeps a work to a share of the time.
-type pace struct {
+// pacer limits work to a fraction of the elapsed time.
+type pacer struct {
 	share  float64
 	began  time.Time
-	rested time.Duration // since then
+	rested time.Duration // total rest since began
 	last   time.Time
 	worked time.Duration // since the latest rest
 }
 
-// begin begins a piece of work.
-func (p *pace) begin() { p.began, p.rested, p.last, p.worked = time.Now(), 0, time.Now(), 0 }
+// begin starts timing a unit of work.
+func (p *pacer) begin() { p.began, p.rested, p.last, p.worked = time.Now(), 0, time.Now(), 0 }
 
-// keep is called within a piece of work, and rests now and then. It counts the
-// work that is done here: a longer time between two calls was waited for others,
-// whose work owed counts, when nobody waits for more of it.
-func (p *pace) keep(ctx context.Context) error {
+// throttle is called during a unit of work and sleeps periodically. It counts only
+// local work. A longer gap between calls is time spent waiting for the store, which
+// owed accounts for after the unit has finished.
+func (p *pacer) throttle(ctx context.Context) error {
 	const enough = 10 * time.Millisecond
 	now := time.Now()
 	p.worked, p.last = p.worked+min(now.Sub(p.last), enough), now
 	if p.worked < enough {
 		return ctx.Err()
 	}
-	d := p.over(p.worked)
+	d := p.restFor(p.worked)
 	p.worked = 0
 	if !repeat.Pause(ctx, d) {
 		return ctx.Err()
@@ -109,12 +109,12 @@ func (p *pace) keep(ctx context.Context) error {
 	return nil
 }
 
-// over is how long to rest for some work.
-func (p *pace) over(worked time.Duration) time.Duration {
+// restFor returns how long to rest after working for the given time.
+func (p *pacer) restFor(worked time.Duration) time.Duration {
 	return time.Duration(float64(worked) * (1/p.share - 1))
 }
 
-// owed is how long to rest after the piece of work.
-func (p *pace) owed() time.Duration {
-	return p.over(time.Since(p.began)-p.rested) - p.rested
+// owed returns the rest still due after the unit of work.
+func (p *pacer) owed() time.Duration {
+	return p.restFor(time.Since(p.began)-p.rested) - p.rested
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// slow is a LOG that takes its time for every reading, and knows how much.
+// slow is a LOG that delays every read and tracks the total time.
 type slow struct {
 	takes time.Duration
 	spent time.Duration
@@ -24,9 +24,9 @@ func (s *slow) Select(ctx context.Context, _ string, _ uint64, _ func(journal.En
 	return ctx.Err()
 }
 
-// A store in which a partition is read for long is left alone for longer; one
-// in which that is quick is looked through without a break.
-func TestTheStoreIsNotKeptBusyByWatching(t *testing.T) {
+// Watch waits longer between partitions when reads are slow, and adds no extra delay
+// when they are fast.
+func TestWatch_LimitsStoreLoad(t *testing.T) {
 	t.Parallel()
 	const share, span = 0.05, 24 * time.Hour
 	for name, takes := range map[string]time.Duration{"large": 5 * time.Second, "small": time.Millisecond} {
@@ -47,13 +47,13 @@ func TestTheStoreIsNotKeptBusyByWatching(t *testing.T) {
 	}
 }
 
-// rotten is a LOG whose records are other ones from a moment on.
-type rotten struct {
+// corruptedLog is a LOG whose records change after a given time.
+type corruptedLog struct {
 	journal.Journal
 	since time.Time
 }
 
-func (r rotten) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (r corruptedLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	return r.Journal.Select(ctx, filter, seq, func(e journal.Entry) error {
 		if time.Now().After(r.since) {
 			e.Data[len(e.Data)/2] ^= 2
@@ -62,14 +62,13 @@ func (r rotten) Select(ctx context.Context, filter string, seq uint64, fn func(j
 	})
 }
 
-// Each engine looks after the partitions that it owns, for as long as it runs:
-// what is changed under it is found, and that partition stopped. Others are
-// left to who owns them.
-func TestWhatIsChangedUnderARunningEngineStopsItsPartition(t *testing.T) {
+// A running engine keeps verifying the partitions that it owns, and stops one whose
+// records change. It leaves other partitions to their owners.
+func TestWatch_StopsPartitionWithChangedRecords(t *testing.T) {
 	t.Parallel()
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	f.start("elsewhere")
 	l.run(l.writer("a"))
 	synctest.Test(t, func(t *testing.T) {
@@ -78,7 +77,7 @@ func TestWhatIsChangedUnderARunningEngineStopsItsPartition(t *testing.T) {
 		stopped := map[int]bool{}
 		ctx, cancel := context.WithTimeout(t.Context(), span)
 		defer cancel()
-		Watch(ctx, WatchOptions{Verifier: &Verifier{Log: rotten{l.log, changed}, Store: l.audit, Definitions: f}, Share: 0.05,
+		Watch(ctx, WatchOptions{Verifier: &Verifier{Log: corruptedLog{l.log, changed}, Store: l.audit, Definitions: f}, Share: 0.05,
 			Owns: func(of int) bool { return of == vp }, Stop: func(of int, err error) {
 				if stopped[of] = true; of != vp || err == nil || time.Now().Before(changed) {
 					t.Errorf("partition %d is stopped %v before anything was changed: %v", of, time.Until(changed), err)

@@ -18,14 +18,14 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// What is stored at once.
+// Batch size limits.
 const (
-	groupBytes = 4 << 20   // of records: a group under load
-	partBytes  = 256 << 10 // of records of one message, unless one alone is larger
-	manyProbes = 720       // without a record between them, which is an hour of nothing
+	groupBytes       = 4 << 20   // record bytes per group under load
+	partBytes        = 256 << 10 // record bytes per message, unless a single record is larger
+	maxPendingProbes = 720       // consecutive probes, which is one idle hour
 )
 
-// Source is what the writer reads: LOG. A journal.Journal is one.
+// Source is the writer's view of LOG. journal.Journal implements it.
 type Source interface {
 	From(ctx context.Context, seq uint64, fn func(journal.Entry) error) error
 	Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error
@@ -36,22 +36,23 @@ type Options struct {
 	Source   Source
 	Store    Store
 	Instance string
-	// Stop is told of partitions whose records do not fit. It may be called
-	// for one that is stopped already, or that another engine owns.
+	// Stop is called for partitions with inconsistent records. The partition may already
+	// be stopped, or be owned by another engine.
 	Stop func(vp int, err error)
 	Log  *slog.Logger
 	Now  func() time.Time // time.Now when nil
 }
 
-// Writer brings LOG into the audit log. One at a time does; more do no harm.
+// Writer copies LOG into the audit log. One writer is enough, but concurrent writers
+// are safe.
 type Writer struct {
-	o         Options
-	every     time.Duration // a group is stored at least so often
-	looks     time.Duration // and so often it is looked whether the log still ends as it was left
-	confirmed atomic.Uint64
+	o                 Options
+	flushInterval     time.Duration // maximum time between groups
+	tailCheckInterval time.Duration // how often to check that the log's end is unchanged
+	confirmed         atomic.Uint64
 }
 
-// NewWriter makes a writer; Run does the work.
+// NewWriter returns a Writer. Call Run to start it.
 func NewWriter(o Options) *Writer {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -59,27 +60,27 @@ func NewWriter(o Options) *Writer {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	return &Writer{o: o, every: time.Second, looks: lookEvery}
+	return &Writer{o: o, flushInterval: time.Second, tailCheckInterval: defaultTailCheckInterval}
 }
 
-// Confirmed is the sequence of LOG up to which everything is in the audit log,
-// as far as this writer knows.
+// Confirmed returns the LOG sequence up to which this writer knows the audit log to be
+// complete.
 func (w *Writer) Confirmed() uint64 { return w.confirmed.Load() }
 
-// first is how long Run waits when it went well until then.
-const first = 100 * time.Millisecond
+// initialRetryDelay is Run's delay after the first failure.
+const initialRetryDelay = 100 * time.Millisecond
 
-// Run writes until ctx ends. It stands off and begins anew, from what the log
-// itself says, whenever anything is amiss.
+// Run writes until ctx ends. After any error it backs off and restarts from the
+// position stored in the audit log.
 func (w *Writer) Run(ctx context.Context) {
-	for wait := first; ; wait = min(2*wait, 10*time.Second) {
+	for wait := initialRetryDelay; ; wait = min(2*wait, 10*time.Second) {
 		before, began := w.Confirmed(), time.Now()
 		err := w.session(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if w.Confirmed() > before || time.Since(began) >= w.every {
-			wait = first
+		if w.Confirmed() > before || time.Since(began) >= w.flushInterval {
+			wait = initialRetryDelay
 		}
 		level := levelOf(err, wait)
 		w.o.Log.Log(ctx, level, "the audit log is not written for a moment; it goes on from where it stands", "error", err)
@@ -89,18 +90,18 @@ func (w *Writer) Run(ctx context.Context) {
 	}
 }
 
-// levelOf says how much the end of a session matters. Whoever notes something
-// moves the audit log on, which is no trouble unless it happens again and again.
+// levelOf returns the log level for the error that ended a session. Every note
+// advances the audit log, so ErrBehind is normal unless it keeps recurring.
 func levelOf(err error, wait time.Duration) slog.Level {
-	if errors.Is(err, ErrBehind) && wait < 8*first {
+	if errors.Is(err, ErrBehind) && wait < 8*initialRetryDelay {
 		return slog.LevelDebug
 	}
 	return slog.LevelWarn
 }
 
-// session writes until something is amiss.
+// session writes until an error occurs.
 func (w *Writer) session(ctx context.Context) error {
-	at, err := find(ctx, w.o.Store)
+	at, err := findPosition(ctx, w.o.Store)
 	if err != nil {
 		return err
 	}
@@ -124,22 +125,22 @@ func (w *Writer) session(ctx context.Context) error {
 			}
 		})
 	})
-	tick, looked := time.NewTicker(w.every), time.Now()
+	tick, looked := time.NewTicker(w.flushInterval), time.Now()
 	defer tick.Stop()
 	for err == nil {
 		select {
 		case e := <-entries:
-			err = g.take(ctx, e)
+			err = g.add(ctx, e)
 		case <-tick.C:
-			if err = g.store(ctx); err == nil && time.Since(looked) >= w.looks {
-				looked, err = time.Now(), g.look(ctx)
+			if err = g.store(ctx); err == nil && time.Since(looked) >= w.tailCheckInterval {
+				looked, err = time.Now(), g.checkTail(ctx)
 			}
 		case err = <-ended:
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
 	}
-	if ctx.Err() != nil { // a clean end: what was read is stored
+	if ctx.Err() != nil { // clean shutdown: store what was read
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
 		return g.store(last)
@@ -147,10 +148,9 @@ func (w *Writer) session(ctx context.Context) error {
 	return err
 }
 
-// reconcile compares the end of the audit log with LOG and writes down what
-// LOG has lost.
-func (w *Writer) reconcile(ctx context.Context, at place) (place, error) {
-	loss, changed, err := compare(ctx, w.o.Store, w.o.Source, at)
+// reconcile compares the end of the audit log with LOG and records any loss.
+func (w *Writer) reconcile(ctx context.Context, at logPosition) (logPosition, error) {
+	loss, changed, err := compareTail(ctx, w.o.Store, w.o.Source, at)
 	if err != nil {
 		return at, err
 	}
@@ -175,7 +175,7 @@ func (w *Writer) reconcile(ctx context.Context, at place) (place, error) {
 	if err := w.o.Store.Append(ctx, at.seq, []Out{{Subject: subject(epochVP, now), Data: line}}); err != nil {
 		return at, err
 	}
-	return find(ctx, w.o.Store)
+	return findPosition(ctx, w.o.Store)
 }
 
 func (w *Writer) stop(vp int, err error) {
@@ -185,31 +185,31 @@ func (w *Writer) stop(vp int, err error) {
 	}
 }
 
-// group is what was read and not stored yet.
+// group holds the records that were read but not yet stored.
 type group struct {
 	w     *Writer
-	chain *chain
+	chain *chainChecker
 
-	at      place
+	at      logPosition
 	next    uint64 // sequence that comes next
-	entries []taken
+	entries []pendingRecord
 	size    int
 	missing [][2]uint64
 	probes  [][2]uint64
 }
 
-// taken is a record that was read.
-type taken struct {
+// pendingRecord is a record read from LOG.
+type pendingRecord struct {
 	journal.Entry
 	vp   int
 	key  string
 	hash [sha256.Size]byte
-	why  string // it does not fit
+	why  string // why it breaks the chain; empty if it does not
 }
 
-// take takes the next record of LOG.
-func (g *group) take(ctx context.Context, e journal.Entry) error {
-	if e.Damaged { // it is missing, as the next one shows
+// add handles the next record of LOG.
+func (g *group) add(ctx context.Context, e journal.Entry) error {
+	if e.Damaged { // the next record reports it as a gap
 		return nil
 	}
 	if e.Seq > g.next {
@@ -218,18 +218,18 @@ func (g *group) take(ctx context.Context, e journal.Entry) error {
 	}
 	g.next = e.Seq + 1
 	if journal.IsProbe(e) {
-		g.probed(e.Seq)
+		g.addProbe(e.Seq)
 		return nil
 	}
-	t := taken{Entry: e, hash: sha256.Sum256(e.Data)}
+	t := pendingRecord{Entry: e, hash: sha256.Sum256(e.Data)}
 	var err error
-	if t.vp, t.key, err = split(e.Subject); err != nil {
-		return err // nobody can have stored it: the stream takes no other subjects
+	if t.vp, t.key, err = parseLogSubject(e.Subject); err != nil {
+		return err // unreachable: the stream accepts no other subjects
 	}
 	fault := g.chain.check(&t)
 	if fault != nil {
-		// Where a partition was let go on after a loss, what was seen before
-		// does not count any more, and the log has more than we know.
+		// If the audit log has advanced, a partition may have been resumed after a loss, which
+		// invalidates the cached chain.
 		if last, err := g.w.o.Store.Last(ctx); err != nil || last.Seq != g.at.seq {
 			return cmp.Or(err, ErrBehind)
 		}
@@ -244,14 +244,14 @@ func (g *group) take(ctx context.Context, e journal.Entry) error {
 			return err
 		}
 	}
-	if fault != nil { // it is written down, so that it is told once
+	if fault != nil { // stored first, so that it is reported only once
 		g.w.stop(t.vp, fmt.Errorf("%s, sequence %d: %w", e.Subject, e.Seq, fault))
 	}
 	return nil
 }
 
-// probed notes that LOG has a probe at a sequence.
-func (g *group) probed(seq uint64) {
+// addProbe notes that LOG has a probe at a sequence.
+func (g *group) addProbe(seq uint64) {
 	if n := len(g.probes); n > 0 && g.probes[n-1][1] == seq-1 {
 		g.probes[n-1][1] = seq
 		return
@@ -259,8 +259,8 @@ func (g *group) probed(seq uint64) {
 	g.probes = append(g.probes, [2]uint64{seq, seq})
 }
 
-// idle reports whether there is nothing to store but that nothing has happened,
-// which is done now and then: probes can be removed when the audit log has
+// idle reports whether the group is not worth storing yet. A group with only probes is
+// stored occasionally, because probes can be removed only after the audit log has
 // passed them.
 func (g *group) idle() bool {
 	if len(g.entries) > 0 {
@@ -270,12 +270,12 @@ func (g *group) idle() bool {
 	for _, p := range g.probes {
 		n += p[1] - p[0] + 1
 	}
-	return n < manyProbes
+	return n < maxPendingProbes
 }
 
 // store stores what was read as one group.
 func (g *group) store(ctx context.Context) error {
-	if g.idle() || g.next <= g.at.to { // of a torn group all that is missing goes at once
+	if g.idle() || g.next <= g.at.to { // the rest of a torn group must be stored in one batch
 		return nil
 	}
 	msgs, digest, err := g.encode()
@@ -285,30 +285,30 @@ func (g *group) store(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	g.at = place{seq: g.at.seq + uint64(len(msgs)), digest: digest, pos: g.next - 1}
+	g.at = logPosition{seq: g.at.seq + uint64(len(msgs)), digest: digest, pos: g.next - 1}
 	clear(g.entries)
 	g.entries, g.size, g.missing, g.probes = g.entries[:0], 0, nil, nil
 	g.w.confirmed.Store(g.at.pos)
 	return nil
 }
 
-// lookEvery is how often it is looked whether the audit log still ends where it
-// was left, also while there is nothing to store: a power cut may have taken its
-// end, and then what was there is to be stored again.
-const lookEvery = 5 * time.Second
+// defaultTailCheckInterval is how often the writer checks that the end of the audit
+// log is unchanged, even when idle. A power failure may have truncated it, and the
+// lost part must then be stored again.
+const defaultTailCheckInterval = 5 * time.Second
 
-func (g *group) look(ctx context.Context) error {
+func (g *group) checkTail(ctx context.Context) error {
 	last, err := g.w.o.Store.Last(ctx)
 	if err == nil && last.Seq != g.at.seq {
 		return ErrBehind
 	}
-	return nil // whether the store answers, the next that is to be stored tells
+	return nil // the next append reports an unreachable store
 }
 
-// encode makes the messages of a group and the digest of the last.
+// encode returns the messages of a group and the digest of the last one.
 func (g *group) encode() ([]Out, string, error) {
-	slices.SortStableFunc(g.entries, func(a, b taken) int { return cmp.Compare(a.vp, b.vp) })
-	var parts [][]taken
+	slices.SortStableFunc(g.entries, func(a, b pendingRecord) int { return cmp.Compare(a.vp, b.vp) })
+	var parts [][]pendingRecord
 	for rest := g.entries; len(rest) > 0; {
 		n, size := 0, 0
 		for n < len(rest) && rest[n].vp == rest[0].vp && (n == 0 || size+len(rest[n].Data) <= partBytes) {
@@ -346,8 +346,8 @@ func (g *group) encode() ([]Out, string, error) {
 	return msgs, h.Prev, nil
 }
 
-// encode makes a message.
-func encode(h Header, part []taken) (data []byte, digest string, err error) {
+// encode returns one message and its digest.
+func encode(h Header, part []pendingRecord) (data []byte, digest string, err error) {
 	h.Records, h.Breaks = make([]Stored, len(part)), nil
 	size := 0
 	for i, t := range part {
@@ -371,5 +371,5 @@ func encode(h Header, part []taken) (data []byte, digest string, err error) {
 	return data, d.sum(), nil
 }
 
-// errChain is a record that does not follow the one before.
+// errChain means that a record does not follow its predecessor.
 var errChain = errors.New("the chain of records is broken")

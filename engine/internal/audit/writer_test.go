@@ -18,13 +18,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// logged is a LOG in memory, with a writer's tools beside it.
-type logged struct {
+// logFixture is an in-memory LOG with an audit log and helpers for writers.
+type logFixture struct {
 	*testing.T
 	mem   *memory.Store
 	log   journal.Journal
 	store *Memory
-	audit Store // store, or another one
+	audit Store // defaults to store
 	heads map[string]*record.Record
 	hash  map[string]string
 
@@ -32,14 +32,14 @@ type logged struct {
 	stopped map[int]string
 }
 
-func newLogged(t *testing.T) *logged {
-	l := &logged{T: t, mem: memory.New(), store: NewMemory(nil), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
+func newLogged(t *testing.T) *logFixture {
+	l := &logFixture{T: t, mem: memory.New(), store: NewMemory(nil), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
 	l.audit = l.store
 	l.open()
 	return l
 }
 
-func (l *logged) open() {
+func (l *logFixture) open() {
 	l.log = l.mem.Open()
 	l.Cleanup(func() { _ = l.log.Close(context.Background()) })
 	all := make([]int, events.Partitions)
@@ -52,7 +52,7 @@ func (l *logged) open() {
 }
 
 // add stores the next record of a run.
-func (l *logged) add(id string) *record.Record {
+func (l *logFixture) add(id string) *record.Record {
 	l.Helper()
 	r := &record.Record{Aggregate: record.Run, ID: id, V: 1, State: []byte(`{"x":1}`)}
 	if before := l.heads[id]; before != nil {
@@ -63,7 +63,7 @@ func (l *logged) add(id string) *record.Record {
 }
 
 // put stores a record as it is.
-func (l *logged) put(r *record.Record) {
+func (l *logFixture) put(r *record.Record) {
 	l.Helper()
 	data, err := r.Encode()
 	if err != nil {
@@ -73,8 +73,8 @@ func (l *logged) put(r *record.Record) {
 	l.bytes(r.Aggregate, r.ID, string(data))
 }
 
-// bytes stores what need not be a record.
-func (l *logged) bytes(aggregate, id, data string) {
+// bytes stores arbitrary data as a record.
+func (l *logFixture) bytes(aggregate, id, data string) {
 	l.Helper()
 	done := make(chan error, 1)
 	l.log.Append(events.Partition(aggregate, id), events.LogSubject(aggregate, id), []byte(data), func(_ uint64, err error) { done <- err })
@@ -83,18 +83,18 @@ func (l *logged) bytes(aggregate, id, data string) {
 	}
 }
 
-func (l *logged) writer(name string) *Writer {
+func (l *logFixture) writer(name string) *Writer {
 	w := NewWriter(Options{Source: l.log, Store: l.audit, Instance: name, Stop: func(vp int, err error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.stopped[vp] = err.Error()
 	}})
-	w.every, w.looks = 5*time.Millisecond, 20*time.Millisecond
+	w.flushInterval, w.tailCheckInterval = 5*time.Millisecond, 20*time.Millisecond
 	return w
 }
 
-// run runs writers until all that is in LOG is in the audit log.
-func (l *logged) run(writers ...*Writer) {
+// run runs writers until the audit log has caught up with LOG.
+func (l *logFixture) run(writers ...*Writer) {
 	l.Helper()
 	ctx, stop := context.WithCancel(l.Context())
 	var work sync.WaitGroup
@@ -106,7 +106,7 @@ func (l *logged) run(writers ...*Writer) {
 	work.Wait()
 }
 
-func (l *logged) await(done func() bool) {
+func (l *logFixture) await(done func() bool) {
 	l.Helper()
 	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -115,8 +115,8 @@ func (l *logged) await(done func() bool) {
 	}
 }
 
-func (l *logged) position() uint64 {
-	p, err := find(l.Context(), l.audit)
+func (l *logFixture) position() uint64 {
+	p, err := findPosition(l.Context(), l.audit)
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func (l *logged) position() uint64 {
 	return p.pos
 }
 
-func (l *logged) end() (end uint64) {
+func (l *logFixture) end() (end uint64) {
 	err := l.log.From(l.Context(), 1, func(e journal.Entry) error { end = e.Seq; return nil })
 	if err != nil {
 		l.Fatal(err)
@@ -134,8 +134,9 @@ func (l *logged) end() (end uint64) {
 	return end
 }
 
-// same fails unless the audit log holds exactly what LOG does, in order.
-func (l *logged) same() {
+// assertMatchesLog fails unless the audit log holds exactly the records of LOG, in
+// order.
+func (l *logFixture) assertMatchesLog() {
 	l.Helper()
 	var all []journal.Entry
 	if err := l.log.From(l.Context(), 1, func(e journal.Entry) error { all = append(all, e); return nil }); err != nil {
@@ -176,7 +177,7 @@ func (l *logged) same() {
 	}
 }
 
-func (l *logged) whole() []string {
+func (l *logFixture) whole() []string {
 	l.Helper()
 	r, err := VerifyLog(l.Context(), l.audit)
 	if err != nil {
@@ -191,22 +192,21 @@ func TestEveryRecordIsInTheAuditLogOnce(t *testing.T) {
 		l.add(fmt.Sprint("r", i%70))
 	}
 	l.run(l.writer("a"))
-	l.same()
+	l.assertMatchesLog()
 	for range 20 {
 		l.add("r1")
 	}
 	l.open() // another engine: owner records are entries too
 	l.run(l.writer("a"))
-	l.same()
+	l.assertMatchesLog()
 	if len(l.stopped) > 0 {
 		t.Errorf("partitions were stopped: %v", l.stopped)
 	}
 }
 
-// Two writers at once, one of which may have slept for long, store everything
-// once and in order; so does one whose writes fail, are torn or have an
-// unknown outcome.
-func TestWritersThatFailOrAreTwoStoreEverythingOnce(t *testing.T) {
+// Two concurrent writers, one of which may be stale, store everything once and in
+// order. So does a writer whose writes fail, are torn or have an unknown outcome.
+func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -227,14 +227,14 @@ func TestWritersThatFailOrAreTwoStoreEverythingOnce(t *testing.T) {
 		for _, w := range writers {
 			work.Go(func() {
 				for ctx.Err() == nil {
-					_ = w.session(ctx) // without the pauses
+					_ = w.session(ctx) // skips Run's backoff
 				}
 			})
 		}
 		for i := range 200 {
 			l.add(fmt.Sprint("r", i%30))
 			if i%50 == 0 {
-				if err := put(ctx, l.store, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
+				if err := appendStandalone(ctx, l.store, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -242,14 +242,14 @@ func TestWritersThatFailOrAreTwoStoreEverythingOnce(t *testing.T) {
 		l.await(func() bool { return l.position() >= l.end() })
 		stop()
 		work.Wait()
-		l.same()
+		l.assertMatchesLog()
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
 		}
 	}
 }
 
-func TestABreakOfTheChainIsRecordedAndStopsThePartition(t *testing.T) {
+func TestChainBreakIsRecordedAndStopsPartition(t *testing.T) {
 	for name, spoil := range map[string]func(r *record.Record){
 		"a version is missing":  func(r *record.Record) { r.V++ },
 		"a version comes twice": func(r *record.Record) { r.V-- },
@@ -271,7 +271,7 @@ func TestABreakOfTheChainIsRecordedAndStopsThePartition(t *testing.T) {
 			}
 			l.add("other")
 			l.run(l.writer("a"))
-			l.same()
+			l.assertMatchesLog()
 			vp := events.Partition(record.Run, "x")
 			if len(l.stopped) != 1 || l.stopped[vp] == "" {
 				t.Errorf("stopped: %v, want partition %d only", l.stopped, vp)
@@ -292,18 +292,18 @@ func TestABreakOfTheChainIsRecordedAndStopsThePartition(t *testing.T) {
 	}
 }
 
-// While two versions run side by side the older one may keep the audit log, and
-// see records of a form that it does not know: these are no break, and stop
-// nobody. What else it sees, it checks as ever.
-func TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak(t *testing.T) {
+// During a rolling upgrade, the older version may write the audit log and see records
+// in an unknown format. They do not break the chain or stop a partition. Other records
+// are still checked.
+func TestNewerRecordFormatIsStoredWithoutBreak(t *testing.T) {
 	l := newLogged(t)
 	first := *l.add("x")
 	l.bytes(record.Run, "x", fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2}`, record.FormatVersion+1))
-	first.V, first.Prev = 3, strings.Repeat("1", 64) // as nobody knows here
+	first.V, first.Prev = 3, strings.Repeat("1", 64) // an unknown predecessor
 	l.put(&first)
 	l.add("other")
 	l.run(l.writer("a"))
-	l.same()
+	l.assertMatchesLog()
 	if len(l.stopped) != 0 {
 		t.Errorf("stopped: %v", l.stopped)
 	}
@@ -315,10 +315,9 @@ func TestARecordOfANewerFormIsInTheAuditLogAndIsNoBreak(t *testing.T) {
 	})
 }
 
-// A power cut takes the tail of LOG: what the audit log has of it is not
-// forgotten, the partitions stop, and what is stored under the same sequences
-// afterwards is in the audit log too.
-func TestALostTailIsFoundAndWrittenDown(t *testing.T) {
+// A power failure loses the tail of LOG. The audit log keeps its copy, the partitions
+// stop, and records later stored under the same sequences are audited too.
+func TestLostTailIsDetectedAndRecorded(t *testing.T) {
 	for _, more := range []int{0, 2, 40} {
 		t.Run(fmt.Sprint(more, " records after it"), func(t *testing.T) {
 			l := newLogged(t)
@@ -365,9 +364,9 @@ func TestALostTailIsFoundAndWrittenDown(t *testing.T) {
 	}
 }
 
-// A power cut takes the end of the audit log, while its writer lives on and
-// nothing is recorded any more: what was there is stored again.
-func TestTheEndOfTheAuditLogThatIsLostIsStoredAgain(t *testing.T) {
+// A power failure truncates the audit log while its writer is running but idle. The
+// lost part is stored again.
+func TestLostAuditTailIsStoredAgain(t *testing.T) {
 	l := newLogged(t)
 	for i := range 20 {
 		l.add(fmt.Sprint("r", i))
@@ -381,7 +380,7 @@ func TestTheEndOfTheAuditLogThatIsLostIsStoredAgain(t *testing.T) {
 	l.await(func() bool { return l.position() == l.end() })
 	stop()
 	work.Wait()
-	l.same()
+	l.assertMatchesLog()
 }
 
 func TestNotesAreKeptInOrderAndNoneIsLostOnACleanStop(t *testing.T) {
@@ -417,14 +416,14 @@ func TestNotesAreKeptInOrderAndNoneIsLostOnACleanStop(t *testing.T) {
 	}
 }
 
-// cut ends a writer as soon as that has got the last record.
-type cut struct {
+// cancelingSource stops a writer as soon as it has received the last record.
+type cancelingSource struct {
 	journal.Journal
 	last uint64
 	end  func()
 }
 
-func (c cut) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
+func (c cancelingSource) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
 	return c.Journal.Tail(ctx, seq, func(e journal.Entry) error {
 		if e.Seq == c.last {
 			defer c.end()
@@ -433,13 +432,13 @@ func (c cut) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error)
 	})
 }
 
-func TestWhatWasReadIsStoredOnACleanStop(t *testing.T) {
+func TestCleanStopStoresPendingRecords(t *testing.T) {
 	l := newLogged(t)
 	for range 50 {
 		l.add("a")
 		ctx, end := context.WithCancel(t.Context())
 		w := l.writer("a")
-		w.o.Source, w.every = cut{l.log, l.end(), end}, time.Hour
+		w.o.Source, w.flushInterval = cancelingSource{l.log, l.end(), end}, time.Hour
 		w.Run(ctx)
 		if got, want := l.position(), l.end(); got != want {
 			t.Fatalf("the audit log ends at %d, and %d was read", got, want)
@@ -447,8 +446,9 @@ func TestWhatWasReadIsStoredOnACleanStop(t *testing.T) {
 	}
 }
 
-// An engine that stops ends what it was asked, and what that has done stays done.
-func TestWhatWasDoneIsNotedAfterItsRequestHasEnded(t *testing.T) {
+// A stopping engine cancels its requests, but their completed actions must still be
+// noted.
+func TestNoteIsStoredAfterRequestIsCanceled(t *testing.T) {
 	n := NewNotes(newLogged(t).store, "a", slog.New(slog.DiscardHandler))
 	ended, end := context.WithCancel(t.Context())
 	end()
@@ -462,8 +462,8 @@ func TestWhatWasDoneIsNotedAfterItsRequestHasEnded(t *testing.T) {
 	}
 }
 
-// A storm of refusals is counted where it cannot be noted.
-func TestRefusalsAreNotedOrCounted(t *testing.T) {
+// Denials that do not fit in the queue are counted.
+func TestDenialsAreNotedOrCounted(t *testing.T) {
 	l := newLogged(t)
 	hold := make(chan struct{})
 	l.store.Inject(func(int) Fault { <-hold; return Fault{Stored: -1} })
@@ -489,7 +489,7 @@ func TestRefusalsAreNotedOrCounted(t *testing.T) {
 	}
 }
 
-func TestHistoryGoesOnInTheAuditLog(t *testing.T) {
+func TestHistoryIncludesCompactedRecords(t *testing.T) {
 	l := newLogged(t)
 	for i := range 60 {
 		l.add(fmt.Sprint("r", i%3))
@@ -510,7 +510,7 @@ func TestHistoryGoesOnInTheAuditLog(t *testing.T) {
 			}
 		}
 	}
-	// A beginning that is not known, or wrong, costs time and nothing else.
+	// An unknown or wrong start time only makes the lookup slower.
 	if got, err := History(t.Context(), purged{l.log, 1}, l.store, record.Run, "r2", time.Now().Add(time.Hour)); err != nil || len(got) != 20 {
 		t.Errorf("with a wrong beginning: %d records, %v", len(got), err)
 	}
@@ -527,8 +527,8 @@ func (p purged) History(ctx context.Context, subject string) ([]journal.Entry, e
 	return all[len(all)-p.keep:], err
 }
 
-// A loss that was written down is not forgotten when the engine starts again:
-// until somebody has confirmed it, whoever takes the partition is told.
+// A recorded loss survives a restart. It is reported to any engine that takes the
+// partition until it is confirmed.
 func TestALossIsKnownUntilItIsConfirmed(t *testing.T) {
 	l := newLogged(t)
 	for i := range 30 {
@@ -555,8 +555,8 @@ func TestALossIsKnownUntilItIsConfirmed(t *testing.T) {
 	}
 }
 
-// writeLoss runs a writer until it has written down a loss.
-func (l *logged) writeLoss() {
+// writeLoss runs a writer until it has recorded a loss.
+func (l *logFixture) writeLoss() {
 	ctx, stop := context.WithCancel(l.Context())
 	var work sync.WaitGroup
 	work.Go(func() { l.writer("b").Run(ctx) })
@@ -572,7 +572,7 @@ func (l *logged) writeLoss() {
 	work.Wait()
 }
 
-// levels is a log that keeps the levels of what it is told.
+// levels is a log handler that records the level of each message.
 type levels struct {
 	slog.Handler
 	told chan slog.Level
@@ -585,9 +585,9 @@ func (l levels) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// Whoever notes something moves the audit log on, and the writer goes on behind
-// it. In a quiet installation that is all that happens, and nothing to warn of.
-func TestNotesAreNothingToWarnOf(t *testing.T) {
+// Every note advances the audit log, and the writer resumes after it. That is routine
+// in a quiet installation and must not log a warning.
+func TestNotesDoNotCauseWriterWarnings(t *testing.T) {
 	l := newLogged(t)
 	log := levels{slog.DiscardHandler, make(chan slog.Level, 100)}
 	w := l.writer("a")
@@ -597,8 +597,8 @@ func TestNotesAreNothingToWarnOf(t *testing.T) {
 	go func() { defer close(over); w.Run(ctx) }()
 	l.add("x")
 	l.await(func() bool { return l.position() >= l.end() })
-	for heard := 0; heard < 5; { // a note that comes while it begins anew is nothing to it
-		if err := put(ctx, l.audit, Header{Kind: KindNote, Writer: "b", VP: noteVP, Notes: []Note{{By: "marta", Verb: "auth.add"}}}, time.Now()); err != nil {
+	for heard := 0; heard < 5; { // the writer does not notice a note that arrives while it restarts
+		if err := appendStandalone(ctx, l.audit, Header{Kind: KindNote, Writer: "b", VP: noteVP, Notes: []Note{{By: "marta", Verb: "auth.add"}}}, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		select {

@@ -16,41 +16,41 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// place is where the log stands.
-type place struct {
-	seq    uint64 // of its last message
-	digest string // of that
-	pos    uint64 // of LOG: everything up to here is in the log
+// logPosition is the current end of the audit log.
+type logPosition struct {
+	seq    uint64 // sequence of the last message
+	digest string // digest of the last message
+	pos    uint64 // LOG sequence up to which the audit log is complete
 
-	// have are sequences behind pos that are in the log already, of a group
-	// that was torn; to is the last of them.
+	// have holds the sequences after pos that a torn group has already stored; to is the
+	// highest of them.
 	have map[uint64]bool
 	to   uint64
 }
 
 // open reports whether a group is torn.
-func (p *place) open() bool { return len(p.have) > 0 }
+func (p *logPosition) open() bool { return len(p.have) > 0 }
 
-// window is how many messages are read back at once: at least the largest
-// group.
-const window = 512
+// tailWindow is how many messages are read back at first. It is at least the size of
+// the largest group.
+const tailWindow = 512
 
-// find reads where the log stands from its last message, and, where a group is
-// torn, from those before it.
-func find(ctx context.Context, s Store) (place, error) {
+// findPosition reads the position from the last message, and from earlier ones if a
+// group is torn.
+func findPosition(ctx context.Context, s Store) (logPosition, error) {
 	raw, err := s.Last(ctx)
 	if err != nil || raw.Seq == 0 {
-		return place{}, err
+		return logPosition{}, err
 	}
 	last, err := decode(raw)
 	if err != nil {
-		return place{}, err
+		return logPosition{}, err
 	}
-	p := place{seq: last.Seq(), digest: last.digest(), pos: last.Pos}
+	p := logPosition{seq: last.Seq(), digest: last.digest(), pos: last.Pos}
 	if !last.Open {
 		return p, nil
 	}
-	for back := uint64(window); ; back *= 4 {
+	for back := uint64(tailWindow); ; back *= 4 {
 		t, err := tailOf(ctx, s, p, back)
 		if err != nil {
 			return p, err
@@ -68,15 +68,16 @@ func find(ctx context.Context, s Store) (place, error) {
 	}
 }
 
-// put stores a message that stands by itself, whoever else writes meanwhile.
-func put(ctx context.Context, s Store, h Header, at time.Time) error {
-	var sent []byte // whose outcome is not known
+// appendStandalone appends a message that is not part of a group, retrying if other
+// writers interfere.
+func appendStandalone(ctx context.Context, s Store, h Header, at time.Time) error {
+	var sent []byte // last attempt, whose outcome is unknown
 	var after uint64
 	for wait := 5 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		p, err := find(ctx, s)
+		p, err := findPosition(ctx, s)
 		if err == nil && sent != nil {
 			var there bool
-			if there, err = stored(ctx, s, after+1, sent); there {
+			if there, err = isStored(ctx, s, after+1, sent); there {
 				return nil
 			}
 		}
@@ -100,8 +101,8 @@ func put(ctx context.Context, s Store, h Header, at time.Time) error {
 	}
 }
 
-// stored reports whether the message with a sequence is what was sent.
-func stored(ctx context.Context, s Store, seq uint64, sent []byte) (same bool, err error) {
+// isStored reports whether the message at seq equals sent.
+func isStored(ctx context.Context, s Store, seq uint64, sent []byte) (same bool, err error) {
 	err = s.Read(ctx, Query{From: seq}, func(raw Raw) error {
 		same = raw.Seq == seq && bytes.Equal(raw.Data, sent)
 		return ErrEnough
@@ -109,20 +110,19 @@ func stored(ctx context.Context, s Store, seq uint64, sent []byte) (same bool, e
 	return same, err
 }
 
-// compare finds out whether LOG still has at its end what the audit log says.
-// It gives the loss, where there is one, and the partitions of records that
-// were changed.
-func compare(ctx context.Context, s Store, log Source, p place) (loss *Loss, changed map[int]error, err error) {
+// compareTail checks that the end of LOG still matches the audit log. It returns the
+// loss, if any, and the partitions with changed records.
+func compareTail(ctx context.Context, s Store, log Source, p logPosition) (loss *Loss, changed map[int]error, err error) {
 	limit := max(p.pos, p.to)
 	if limit == 0 {
 		return nil, nil, nil
 	}
-	for back := uint64(window); ; back *= 4 {
+	for back := uint64(tailWindow); ; back *= 4 {
 		t, err := tailOf(ctx, s, p, back)
 		if err != nil {
 			return nil, nil, err
 		}
-		loss, changed, sure, err := t.against(ctx, log, limit)
+		loss, changed, sure, err := t.compareWithLog(ctx, log, limit)
 		if err != nil || sure || t.whole {
 			return loss, changed, err
 		}
@@ -133,8 +133,8 @@ func compare(ctx context.Context, s Store, log Source, p place) (loss *Loss, cha
 type tail struct {
 	entries map[uint64]tailEntry
 	low     uint64 // lowest sequence
-	whole   bool   // it is all of the audit log
-	begun   bool   // a message is in it before which, or with which, no group is torn
+	whole   bool   // the tail covers the entire audit log
+	begun   bool   // the tail includes a message that leaves no group open
 }
 
 type tailEntry struct {
@@ -143,8 +143,8 @@ type tailEntry struct {
 	key  string
 }
 
-// tailOf reads back so many messages from where the log stands.
-func tailOf(ctx context.Context, s Store, p place, back uint64) (tail, error) {
+// tailOf reads the last back messages up to p.
+func tailOf(ctx context.Context, s Store, p logPosition, back uint64) (tail, error) {
 	t := tail{entries: map[uint64]tailEntry{}, whole: p.seq <= back}
 	err := Scan(ctx, s, Query{From: max(p.seq, back) - back + 1}, func(m *Message) error {
 		t.begun = t.begun || !m.Open
@@ -164,9 +164,9 @@ func tailOf(ctx context.Context, s Store, p place, back uint64) (tail, error) {
 	return t, err
 }
 
-// against compares the tail with LOG. sure says that nothing further back
-// would give another answer.
-func (t tail) against(ctx context.Context, log Source, limit uint64) (loss *Loss, changed map[int]error, sure bool, err error) {
+// compareWithLog compares the tail with LOG. sure reports that reading further back
+// would not change the result.
+func (t tail) compareWithLog(ctx context.Context, log Source, limit uint64) (loss *Loss, changed map[int]error, sure bool, err error) {
 	if t.low == 0 {
 		return nil, nil, false, nil
 	}
@@ -188,7 +188,7 @@ func (t tail) against(ctx context.Context, log Source, limit uint64) (loss *Loss
 		}
 		end = e.Seq
 		was, known := t.entries[e.Seq]
-		if vp, key, err := split(e.Subject); known && err == nil && vp == was.vp && key == was.key && sha256.Sum256(e.Data) == was.hash {
+		if vp, key, err := parseLogSubject(e.Subject); known && err == nil && vp == was.vp && key == was.key && sha256.Sum256(e.Data) == was.hash {
 			same = e.Seq
 		} else if known {
 			differ = append(differ, e.Seq)
@@ -224,8 +224,8 @@ func (t tail) against(ctx context.Context, log Source, limit uint64) (loss *Loss
 	return loss, changed, same >= t.low, nil
 }
 
-// Position is the sequence of LOG up to which the audit log has everything.
+// Position returns the LOG sequence up to which the audit log is complete.
 func Position(ctx context.Context, s Store) (uint64, error) {
-	p, err := find(ctx, s)
+	p, err := findPosition(ctx, s)
 	return p.pos, err
 }

@@ -16,50 +16,50 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Catalogs gives definitions by digest.
+// Catalogs looks up definitions by digest.
 type Catalogs interface {
 	ByDigest(digest string) (*workflows.Catalog, error)
 }
 
-// folded is an aggregate as far as its records were folded.
-type folded struct {
+// replayState is an aggregate as of its last replayed record.
+type replayState struct {
 	v     int64
 	hash  [sha256.Size]byte
 	seq   uint64
 	time  time.Time // when the last record was stored
 	at    uint64    // message of the audit log that has the last record; 0 when LOG has it
 	state any
-	known bool // state is that after v
-	newer bool // a newer version of Penstock has written a record of it, which cannot be read
-	over  bool // it has ended, and may begin again; its state is not kept
+	known bool // state is valid for version v
+	newer bool // has an unreadable record from a newer version of Penstock
+	ended bool // it has ended, and may begin again; its state is not kept
 
-	otherCore bool  // another version of the core decided the last record otherwise than this one
+	otherCore bool  // the last record is from another core version and replays differently
 	unread    error // why the last record's definitions could not be read
 
-	excused string // the next record need not follow, because of this
-	lost    bool   // all that was folded is not in LOG any more, which is written down
+	excused string // if set, why the next record need not be consecutive
+	lost    bool   // a recorded loss covers the replayed records
 }
 
-// fold decides the next record of an aggregate again and compares. before is
-// what its earlier records gave; the zero value when there is none, and one
-// with a version and without a state when the state before is not known. It
-// gives the number of rules that were evaluated, and problems; after any of
-// them the record is taken as it is.
-func fold(before folded, seq uint64, subject string, stored []byte, defs Catalogs) (after folded, decisions int, problems []problem) {
+// replayRecord replays the next record of an aggregate and compares the result. before
+// is the result of the earlier records: the zero value if there are none, or a version
+// without a state if the previous state is unknown. It returns the number of rules
+// evaluated and any problems. After a problem, replay continues from the record as
+// stored.
+func replayRecord(before replayState, seq uint64, subject string, stored []byte, defs Catalogs) (after replayState, decisions int, problems []problem) {
 	r, err := record.Decode(stored)
 	if newer := new(record.FormatError); errors.As(err, &newer) && newer.Format > record.FormatVersion {
-		// A newer version of Penstock has written it, which can check it. What
-		// the next one has to follow is not known here.
-		return folded{seq: seq, newer: true}, 0, []problem{{text: err.Error()}}
+		// Only the newer version of Penstock that wrote this record can check it, so the next
+		// record's predecessor is unknown.
+		return replayState{seq: seq, newer: true}, 0, []problem{{text: err.Error()}}
 	}
 	if err != nil {
 		before.known, before.state, before.seq = false, nil, seq
-		return before, 0, []problem{{grave: true, text: err.Error()}}
+		return before, 0, []problem{{fatal: true, text: err.Error()}}
 	}
 	wrong := func(format string, args ...any) {
-		problems = append(problems, problem{grave: true, text: fmt.Sprintf(format, args...)})
+		problems = append(problems, problem{fatal: true, text: fmt.Sprintf(format, args...)})
 	}
-	after = folded{v: r.V, hash: sha256.Sum256(stored), seq: seq, known: true, newer: before.newer}
+	after = replayState{v: r.V, hash: sha256.Sum256(stored), seq: seq, known: true, newer: before.newer}
 	if events.LogSubject(r.Aggregate, r.ID) != subject {
 		wrong("record %d is of %s %s and stands on another's subject", r.V, r.Aggregate, r.ID)
 	}
@@ -68,7 +68,7 @@ func fold(before folded, seq uint64, subject string, stored []byte, defs Catalog
 	case r.V != before.v+1 && (before.v > 0 || before.known):
 		wrong("version %d follows version %d: records are missing or out of order", r.V, before.v)
 		before.known = false
-	case r.V != before.v+1: // its beginning is elsewhere
+	case r.V != before.v+1: // its earlier records were not read
 		before.known = false
 	case r.Prev != hex.EncodeToString(before.hash[:]):
 		wrong("record %d follows the hash %.12s, but the record before has %s: one of them was changed", r.V, r.Prev, hex.EncodeToString(before.hash[:6]))
@@ -80,9 +80,9 @@ func fold(before folded, seq uint64, subject string, stored []byte, defs Catalog
 		wrong("record %d: its state cannot be read: %v", r.V, err)
 		return after, 0, problems
 	}
-	after.state, after.over = state, over(state)
+	after.state, after.ended = state, hasEnded(state)
 	if before.known || r.V == 1 {
-		differ, err := again(before.state, state, r, stored, defs)
+		differ, err := redecide(before.state, state, r, stored, defs)
 		switch {
 		case errors.Is(err, jetstream.ErrKeyNotFound):
 			problems = append(problems, problem{text: err.Error()})
@@ -91,7 +91,7 @@ func fold(before folded, seq uint64, subject string, stored []byte, defs Catalog
 		case len(differ) > 0 && r.Core != run.CoreVersion:
 			after.otherCore = true
 		default:
-			for _, text := range differ { // the core may have a fault; the record is what was stored
+			for _, text := range differ { // not fatal: the record is intact, and the core may have a bug
 				problems = append(problems, problem{text: text})
 			}
 		}
@@ -100,9 +100,9 @@ func fold(before folded, seq uint64, subject string, stored []byte, defs Catalog
 	return after, decisions, problems
 }
 
-// over reports whether an aggregate has come to its end, so that records of it
-// need not stay in LOG.
-func over(state any) bool {
+// hasEnded reports whether an aggregate has ended, so that its records need not stay
+// in LOG.
+func hasEnded(state any) bool {
 	switch s := state.(type) {
 	case *run.State:
 		return s.Done() && s.Idle()
@@ -112,11 +112,11 @@ func over(state any) bool {
 	return false
 }
 
-// again decides a record again and tells what differs. The error says that the
-// record's definitions are missing.
-func again(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, err error) {
+// redecide repeats a record's decision and returns the differences. An error means
+// that the record's definitions are unavailable.
+func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, err error) {
 	defer func() {
-		if p := recover(); p != nil { // a state that was changed may be one that cannot be
+		if p := recover(); p != nil { // a tampered state may violate the core's invariants
 			differ = append(differ, fmt.Sprintf("record %d: it cannot be decided again: %v", r.V, p))
 		}
 	}()
@@ -140,7 +140,7 @@ func again(before, state any, r *record.Record, stored []byte, defs Catalogs) (d
 	return record.Differences(stored, r.V, record.Outcome{Answer: t.Answer, Decisions: t.Decisions, Events: t.Events, State: t.State}), nil
 }
 
-// Lookup finds what a run is decided by.
+// Lookup returns a function that finds the definitions of a run in defs.
 func Lookup(defs Catalogs) run.Lookup {
 	return func(started, inForce, workflow string) (run.Definitions, error) {
 		pinned, err := defs.ByDigest(started)

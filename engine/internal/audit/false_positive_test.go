@@ -16,9 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// erring has expressions that fail, whose errors say where they stand, and a
-// schedule that reads the commit that its workflow came from.
-const erring = `apiVersion: penstock/v1
+// failingDefinitions has failing expressions, whose errors include their source
+// position, and a schedule that reads its workflow's commit.
+const failingDefinitions = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asked}
 spec:
@@ -39,13 +39,13 @@ spec:
   permissions: [{roles: [managers], allow: [run.cancel, run.start]}]
 `
 
-// Who renames a file, moves it to Git or back, or writes something above a
-// definition changes no record of what was decided with it.
-func TestADefinitionMayComeFromElsewhere(t *testing.T) {
+// Renaming a file, moving it to or from Git, or inserting lines above a definition
+// does not invalidate the records decided with it.
+func TestMovedDefinitionStillVerifies(t *testing.T) {
 	places := map[string]parse.File{
-		"folder":  {Name: "wf/ship.yaml", Content: []byte(erring), Source: "folder:wf"},
-		"renamed": {Name: "elsewhere/my release.yaml", Content: []byte(erring), Source: "folder:elsewhere"},
-		"git":     {Name: "ship.yaml", Content: []byte("# released\n---\n" + erring), Source: "git+https://example.org/x", Commit: "c0ffee", Author: "marta"},
+		"folder":  {Name: "wf/ship.yaml", Content: []byte(failingDefinitions), Source: "folder:wf"},
+		"renamed": {Name: "elsewhere/my release.yaml", Content: []byte(failingDefinitions), Source: "folder:elsewhere"},
+		"git":     {Name: "ship.yaml", Content: []byte("# released\n---\n" + failingDefinitions), Source: "git+https://example.org/x", Commit: "c0ffee", Author: "marta"},
 	}
 	for from, first := range places {
 		t.Run(from, func(t *testing.T) {
@@ -74,10 +74,10 @@ func TestADefinitionMayComeFromElsewhere(t *testing.T) {
 	}
 }
 
-func TestDefinitionsThatCannotBeReadNowAreNoProblem(t *testing.T) {
+func TestTemporarilyUnreadableDefinitionsAreNotAProblem(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
-	vp := f.story()
+	vp := f.populate()
 	l.run(l.writer("a"))
 	f.cat = nil
 	r, err := (&Verifier{Log: l.log, Store: l.audit, Definitions: f}).Partition(t.Context(), vp, time.Time{})
@@ -86,8 +86,8 @@ func TestDefinitionsThatCannotBeReadNowAreNoProblem(t *testing.T) {
 	}
 }
 
-// sweeping is a LOG of which the janitor removes the older records of a run
-// when the first of them was read.
+// sweeping simulates the janitor removing a run's older records after the first one
+// has been read.
 type sweeping struct {
 	journal.Journal
 	run   string
@@ -108,7 +108,7 @@ func (s *sweeping) Select(ctx context.Context, filter string, seq uint64, fn fun
 	})
 }
 
-func TestRecordsThatAreRemovedWhileTheyAreReadAreNotLost(t *testing.T) {
+func TestRecordsRemovedDuringVerificationAreNotLost(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.start("x")
@@ -124,16 +124,16 @@ func TestRecordsThatAreRemovedWhileTheyAreReadAreNotLost(t *testing.T) {
 	}
 }
 
-// A run may have ended while the clock was ahead: the janitor goes by when its
-// last record was stored, and so does the verification.
-func TestTheAgeOfWhatHasEndedIsThatOfItsLastRecord(t *testing.T) {
+// A run may have ended while the clock was ahead. Both the janitor and verification
+// use the time at which its last record was stored.
+func TestEndedAggregateAgeUsesStorageTime(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.now += (90 * 24 * time.Hour).Milliseconds()
 	f.start("x")
 	f.cancel("x")
 	l.run(l.writer("a"))
-	gone := selected{l.log, func(e journal.Entry) bool { return false }}
+	gone := filteredLog{l.log, func(e journal.Entry) bool { return false }}
 	for days, lost := range map[time.Duration]bool{10: true, 31: false} {
 		v := &Verifier{Log: gone, Store: l.audit, Definitions: f, Now: func() time.Time { return time.Now().Add(days * 24 * time.Hour) }}
 		r, err := v.Partition(t.Context(), events.Partition(record.Run, "x"), time.Time{})
@@ -143,8 +143,8 @@ func TestTheAgeOfWhatHasEndedIsThatOfItsLastRecord(t *testing.T) {
 	}
 }
 
-// During an upgrade a newer engine may have written what this one cannot read.
-func TestWhatANewerVersionWroteStopsNoPartition(t *testing.T) {
+// During an upgrade, a newer engine may write records that this one cannot read.
+func TestNewerRecordFormatStopsNoPartition(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.start("x")
@@ -163,9 +163,9 @@ func TestWhatANewerVersionWroteStopsNoPartition(t *testing.T) {
 	}
 }
 
-// Whoever changes a record in the store can give those behind it hashes that fit,
-// and say that another version decided it. The audit log has what was stored.
-func TestARecordWhoseChainWasMadeAnewIsFound(t *testing.T) {
+// An attacker who changes a stored record can recompute the later hashes and claim
+// that another version decided it. The audit log still has the original.
+func TestRewrittenChainIsDetected(t *testing.T) {
 	l := newLogged(t)
 	f := newForge(t, l)
 	f.start("x")
@@ -199,7 +199,7 @@ func TestARecordWhoseChainWasMadeAnewIsFound(t *testing.T) {
 	}
 }
 
-func TestARecordThatCannotBeReadInTheAuditLogIsAnotherOne(t *testing.T) {
+func TestUnreadableAuditRecordCountsAsAltered(t *testing.T) {
 	l := newLogged(t)
 	l.add("x")
 	l.add("x")
@@ -219,7 +219,7 @@ func TestARecordThatCannotBeReadInTheAuditLogIsAnotherOne(t *testing.T) {
 	}
 }
 
-// replaced is a LOG that has other records in the place of some.
+// replaced is a LOG in which some records are substituted.
 type replaced struct {
 	journal.Journal
 	with []journal.Entry
