@@ -18,36 +18,35 @@ import (
 )
 
 const (
-	// KeepArtifact is how long an artifact that nothing needs stays in a store
-	// without a limit. In one with a limit it stays while there is room.
+	// KeepArtifact is how long an unused artifact is kept in a store without a size limit.
+	// With a limit, it is kept as long as there is space.
 	KeepArtifact = 90 * 24 * time.Hour
-	// newArtifact is how long an artifact stays in any case: what a worker has
-	// stored may not be in a record yet.
-	newArtifact = time.Hour
-	// leftOver is when chunks go that no artifact has: of uploads that failed.
-	leftOver = 24 * time.Hour
-	// artifactsEvery is how often the age of artifacts is looked at, beside when
-	// room is needed.
-	artifactsEvery = time.Hour
-	// artifactsFull is the part of the store, in percent, above which artifacts
-	// that nothing needs go, down to artifactsRoom.
-	artifactsFull, artifactsRoom = 75, 50
+	// minArtifactAge is how long every artifact is kept, because a new upload may not be
+	// referenced by a record yet.
+	minArtifactAge = time.Hour
+	// orphanChunkAge is the age at which chunks left by failed uploads are removed.
+	orphanChunkAge = 24 * time.Hour
+	// artifactScanInterval is how often artifact ages are checked while space is not low.
+	artifactScanInterval = time.Hour
+	// When the store is more than highWaterPercent full, unused artifacts are removed
+	// until it is down to lowWaterPercent.
+	highWaterPercent, lowWaterPercent = 75, 50
 )
 
-// Artifacts removes artifacts that nothing needs, when the store has little room,
-// or when they are old and the store has no limit. The entry of a removed artifact stays and says
-// when it was removed; storing the artifact again replaces the entry.
+// Artifacts removes unused artifacts when the store is low on space, or when they are
+// old and the store has no limit. A removed artifact keeps its entry, which records
+// the time of removal. Storing the artifact again replaces the entry.
 type Artifacts struct {
 	Work jetstream.JetStream // of the account that holds the artifacts
-	// Needed gives the digests of the artifacts that have to stay.
+	// Needed returns the digests of the artifacts that must be kept.
 	Needed func(ctx context.Context) (map[string]bool, error)
 	Now    func() time.Time // time.Now when nil
 	Log    *slog.Logger
 
-	looked time.Time
+	lastScan time.Time
 }
 
-// artifact is what the store knows of one.
+// artifact is an artifact's metadata entry in the store.
 type artifact struct {
 	subject string // of its entry
 	seq     uint64 // of its entry
@@ -68,8 +67,8 @@ func (a *Artifacts) Run(ctx context.Context) {
 	})
 }
 
-// Sweep removes what may go. It does nothing while there is room, and the last
-// look at the ages was lately.
+// Sweep removes the artifacts that are eligible. It does nothing if there is enough
+// space and the last scan was recent.
 func (a *Artifacts) Sweep(ctx context.Context) error {
 	now := time.Now()
 	if a.Now != nil {
@@ -80,8 +79,8 @@ func (a *Artifacts) Sweep(ctx context.Context) error {
 		return fmt.Errorf("stream %s: %w", artifactStream, err)
 	}
 	used, most := s.CachedInfo().State.Bytes, max(s.CachedInfo().Config.MaxBytes, 0)
-	tight := most > 0 && used > uint64(most)/100*artifactsFull
-	if !tight && now.Sub(a.looked) < artifactsEvery {
+	tight := most > 0 && used > uint64(most)/100*highWaterPercent
+	if !tight && now.Sub(a.lastScan) < artifactScanInterval {
 		return nil
 	}
 	list, err := a.list(ctx, s)
@@ -94,9 +93,9 @@ func (a *Artifacts) Sweep(ctx context.Context) error {
 	}
 	for _, x := range list {
 		age := now.Sub(x.at)
-		full := tight && used > uint64(most)/100*artifactsRoom
+		full := tight && used > uint64(most)/100*lowWaterPercent
 		old := most == 0 && age >= KeepArtifact
-		if x.info.Deleted || needed[x.info.Name] || age < newArtifact || !full && !old {
+		if x.info.Deleted || needed[x.info.Name] || age < minArtifactAge || !full && !old {
 			continue
 		}
 		if err := a.remove(ctx, s, x, now); err != nil {
@@ -104,11 +103,11 @@ func (a *Artifacts) Sweep(ctx context.Context) error {
 		}
 		used -= min(used, x.info.Size)
 	}
-	a.looked = now
-	return leftOvers(ctx, s, list, now)
+	a.lastScan = now
+	return removeOrphanChunks(ctx, s, list, now)
 }
 
-// list gives the entries of all artifacts, oldest first.
+// list returns the entries of all artifacts, oldest first.
 func (a *Artifacts) list(ctx context.Context, s jetstream.Stream) ([]artifact, error) {
 	info, err := s.Info(ctx, jetstream.WithSubjectFilter(artifactEntry+">"))
 	if err != nil {
@@ -125,7 +124,7 @@ func (a *Artifacts) list(ctx context.Context, s jetstream.Stream) ([]artifact, e
 		}
 		x := artifact{subject: subject, seq: m.Sequence, at: m.Time}
 		if json.Unmarshal(m.Data, &x.info) != nil || x.info.NUID == "" || strings.ContainsAny(x.info.NUID, ".*> ") {
-			continue // whoever asks for it is told that the entry is damaged
+			continue // a download reports the damaged entry
 		}
 		list = append(list, x)
 	}
@@ -133,8 +132,8 @@ func (a *Artifacts) list(ctx context.Context, s jetstream.Stream) ([]artifact, e
 	return list, nil
 }
 
-// remove replaces the entry of an artifact, unless somebody has stored or used
-// the artifact meanwhile, and removes its content.
+// remove marks an artifact as deleted and purges its content, unless it was stored or
+// used again in the meantime.
 func (a *Artifacts) remove(ctx context.Context, s jetstream.Stream, x artifact, now time.Time) error {
 	x.info.Deleted, x.info.ModTime = true, now.UTC()
 	entry, err := json.Marshal(x.info)
@@ -151,7 +150,7 @@ func (a *Artifacts) remove(ctx context.Context, s jetstream.Stream, x artifact, 
 	switch {
 	case errors.As(err, &api) && (api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence || api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequenceConstant):
 		return nil
-	case errors.As(err, &api): // not even the mark fits
+	case errors.As(err, &api): // the store is too full for the marker, so purge first
 		err = errors.Join(content(), mark())
 	case err == nil:
 		err = content()
@@ -165,8 +164,8 @@ func (a *Artifacts) remove(ctx context.Context, s jetstream.Stream, x artifact, 
 	return s.Purge(ctx, jetstream.WithPurgeSubject(x.subject), jetstream.WithPurgeKeep(1))
 }
 
-// leftOvers removes content that no artifact has.
-func leftOvers(ctx context.Context, s jetstream.Stream, list []artifact, now time.Time) error {
+// removeOrphanChunks removes content that belongs to no artifact.
+func removeOrphanChunks(ctx context.Context, s jetstream.Stream, list []artifact, now time.Time) error {
 	info, err := s.Info(ctx, jetstream.WithSubjectFilter(artifactChunk+">"))
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", artifactStream, err)
@@ -178,8 +177,8 @@ func leftOvers(ctx context.Context, s jetstream.Stream, list []artifact, now tim
 	}
 	for subject := range info.State.Subjects {
 		m, err := s.GetLastMsgForSubject(ctx, subject)
-		if errors.Is(err, jetstream.ErrMsgNotFound) || err == nil && now.Sub(m.Time) < leftOver {
-			continue // it went with its artifact, or is being stored
+		if errors.Is(err, jetstream.ErrMsgNotFound) || err == nil && now.Sub(m.Time) < orphanChunkAge {
+			continue // already removed with its artifact, or still uploading
 		}
 		if err == nil {
 			err = s.Purge(ctx, jetstream.WithPurgeSubject(subject))

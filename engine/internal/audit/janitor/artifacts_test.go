@@ -12,9 +12,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Artifacts that something needs stay for ever, others until room is needed, or
-// until they are old where the store has no limit; what was removed says so, and can be stored again.
-func TestArtifactsThatNothingNeedsAreRemoved(t *testing.T) {
+// Needed artifacts are kept forever. Others are kept until space is low or, in a store
+// without a limit, until they are old. A removed artifact is marked as such and can be
+// stored again.
+func TestUnusedArtifactsAreRemoved(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	w := newWorld(t, 40<<20) // a quarter is for artifacts
@@ -31,7 +32,7 @@ func TestArtifactsThatNothingNeedsAreRemoved(t *testing.T) {
 		return digest
 	}
 	needed, later := map[string]bool{}, time.Duration(0)
-	// Every look at the ages is a new janitor's: the next one of the same comes an hour later.
+	// Use a new janitor for each sweep, because one janitor checks ages only once an hour.
 	sweep := func() {
 		t.Helper()
 		a := &janitor.Artifacts{Work: w.work, Needed: func(context.Context) (map[string]bool, error) { return needed, nil },
@@ -80,7 +81,7 @@ func TestArtifactsThatNothingNeedsAreRemoved(t *testing.T) {
 	full := put("c") // 9 of 10 MiB
 	later = 0
 	sweep()
-	is(full, true) // it is new: no record may have it yet
+	is(full, true) // too new: a record may not reference it yet
 	if _, _, err := store.Put(t.Context(), "x", strings.NewReader(strings.Repeat("d", 3<<20))); err == nil || !strings.Contains(err.Error(), "penstock server --max-store") {
 		t.Errorf("a full store: %v", err)
 	}

@@ -1,4 +1,4 @@
 package janitor
 
-// Share sets the part of the time that removing records may take.
-func (r *Records) Share(share float64) { r.share = share }
+// Share sets the fraction of time that may be spent removing records.
+func (r *Records) Share(share float64) { r.dutyCycle = share }

@@ -1,20 +1,17 @@
-// Package janitor makes room in the streams that are full one day if nobody
-// does: TASKS, INGRESS and LOG refuse what is new instead of dropping what is
-// old.
+// Package janitor frees space in streams that would otherwise fill up. TASKS, INGRESS
+// and LOG reject new messages when full instead of dropping old ones.
 //
-// It removes four things and nothing else. A task is removed when the workers
-// of its pool and kind have acknowledged it and all before it: what became of
-// the attempt is in the record. An incoming event is removed when the router
-// has had it recorded and has stored its mark behind it. A record is removed
-// when the audit log has it and what it belongs to has ended (see Records).
-// An artifact is removed when nothing needs it (see Artifacts).
-// The streams of output and of what is reported are not touched.
+// It removes only four things. A task is removed once the workers of its pool and kind
+// have acknowledged it and all earlier tasks; the attempt's outcome is in the record.
+// An incoming event is removed once the router has recorded it and stored a mark past
+// it. A record is removed once the audit log has it and its aggregate has ended (see
+// Records). An artifact is removed when nothing needs it (see Artifacts). The output
+// and report streams are not touched.
 //
-// The beginning of TASKS that nobody needs any more goes in one piece, which
-// costs the server next to nothing. Only when the stream is half full are
-// single subjects cleared as well, because removing messages from between
-// others is slow: then one kind whose workers are away keeps the tasks of the
-// others in store.
+// The acknowledged prefix of TASKS is purged in one operation, which costs the server
+// almost nothing. Removing messages from the middle of a stream is slow, so individual
+// subjects are purged only when the stream is half full. That happens when the workers
+// of one kind are down and their tasks hold back the prefix.
 package janitor
 
 import (
@@ -40,7 +37,7 @@ const Every = time.Minute
 type Options struct {
 	Work jetstream.JetStream // of the account that holds the tasks
 	Ext  jetstream.JetStream // of the account that holds incoming events
-	// Mark gives the sequence up to which incoming events are recorded.
+	// Mark returns the sequence up to which incoming events are recorded.
 	Mark func(ctx context.Context) (uint64, error)
 	Log  *slog.Logger
 }
@@ -52,13 +49,13 @@ func Run(ctx context.Context, o Options) {
 	})
 }
 
-// Sweep makes room once.
+// Sweep removes acknowledged tasks and recorded events once.
 func Sweep(ctx context.Context, o Options) error {
-	return errors.Join(tasks(ctx, o.Work), ingress(ctx, o))
+	return errors.Join(sweepTasks(ctx, o.Work), sweepIngress(ctx, o))
 }
 
-// ingress removes the events that are recorded.
-func ingress(ctx context.Context, o Options) error {
+// sweepIngress removes the events that have been recorded.
+func sweepIngress(ctx context.Context, o Options) error {
 	mark, err := o.Mark(ctx)
 	if err != nil {
 		return err
@@ -69,12 +66,12 @@ func ingress(ctx context.Context, o Options) error {
 	}
 	st := s.CachedInfo().State
 	if mark > st.LastSeq {
-		return nil // the mark is of another stream; the router has the word
+		return nil // the mark belongs to another stream; leave that to the router
 	}
 	return purge(ctx, s, st, mark, "")
 }
 
-// purge removes what is at or below a sequence, of one subject where it is given.
+// purge removes messages at or below upTo, limited to subject if it is set.
 func purge(ctx context.Context, s jetstream.Stream, st jetstream.StreamState, upTo uint64, subject string) error {
 	if upTo < st.FirstSeq || st.Msgs == 0 {
 		return nil
@@ -89,8 +86,8 @@ func purge(ctx context.Context, s jetstream.Stream, st jetstream.StreamState, up
 	return nil
 }
 
-// tasks removes the tasks that were taken.
-func tasks(ctx context.Context, js jetstream.JetStream) error {
+// sweepTasks removes the acknowledged tasks.
+func sweepTasks(ctx context.Context, js jetstream.JetStream) error {
 	s, err := js.Stream(ctx, events.StreamTasks)
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", events.StreamTasks, err)
@@ -99,11 +96,11 @@ func tasks(ctx context.Context, js jetstream.JetStream) error {
 	if err != nil {
 		return fmt.Errorf("stream %s: %w", events.StreamTasks, err)
 	}
-	taken, err := floors(ctx, s)
+	taken, err := ackFloors(ctx, s)
 	if err != nil {
 		return err
 	}
-	upTo, err := prefix(ctx, s, taken, info.State)
+	upTo, err := purgeableUpTo(ctx, s, taken, info.State)
 	if err == nil {
 		err = purge(ctx, s, info.State, upTo, "")
 	}
@@ -121,10 +118,10 @@ func tasks(ctx context.Context, js jetstream.JetStream) error {
 	return nil
 }
 
-// floors tells for each place, "penstock.task.<pool>.<kind>", up to where its
-// tasks were taken and acknowledged. That a consumer says that nothing is
-// pending counts for nothing: it hears of a message after the publisher does.
-func floors(ctx context.Context, s jetstream.Stream) (map[string]uint64, error) {
+// ackFloors returns the sequence up to which tasks are acknowledged for each subject
+// prefix, "penstock.task.<pool>.<kind>". A consumer's pending count cannot be trusted,
+// because the consumer learns of a message after the publisher does.
+func ackFloors(ctx context.Context, s jetstream.Stream) (map[string]uint64, error) {
 	out := map[string]uint64{}
 	list := s.ListConsumers(ctx)
 	for c := range list.Info() {
@@ -144,10 +141,9 @@ func floors(ctx context.Context, s jetstream.Stream) (map[string]uint64, error) 
 	return out, nil
 }
 
-// prefix is the sequence up to which nobody needs any task: before the first
-// one of each place that was not taken. A place of which there are tasks and
-// no consumer keeps everything.
-func prefix(ctx context.Context, s jetstream.Stream, taken map[string]uint64, st jetstream.StreamState) (uint64, error) {
+// purgeableUpTo returns the sequence just before the earliest unacknowledged task. It
+// returns 0 if any pool and kind has tasks but no consumer.
+func purgeableUpTo(ctx context.Context, s jetstream.Stream, taken map[string]uint64, st jetstream.StreamState) (uint64, error) {
 	for subject := range st.Subjects {
 		if _, ok := taken[subject[:max(strings.LastIndexByte(subject, '.'), 0)]]; !ok {
 			return 0, nil

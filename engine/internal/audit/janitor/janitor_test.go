@@ -74,7 +74,7 @@ func (w *world) task(pool, kind string, n int) {
 	}
 }
 
-// take gives the next n tasks of a kind.
+// take fetches the next n tasks of a kind.
 func (w *world) take(pool, kind string, n int) (got []jetstream.Msg) {
 	w.Helper()
 	c, err := w.work.Consumer(w.Context(), events.StreamTasks, events.TaskConsumer(pool, kind))
@@ -112,7 +112,7 @@ func (w *world) state(js jetstream.JetStream, stream string) jetstream.StreamSta
 	return s.CachedInfo().State
 }
 
-func TestTasksThatWereTakenAreRemovedAndNoOthers(t *testing.T) {
+func TestOnlyAcknowledgedTasksAreRemoved(t *testing.T) {
 	w := newWorld(t, 0)
 	w.task("default", "build", 3) // 1–3
 	w.task("default", "test", 3)  // 4–6
@@ -155,7 +155,7 @@ func TestTasksWithoutAConsumerAreKept(t *testing.T) {
 	}
 }
 
-func TestAFullStreamOfTasksTakesMoreAfterASweep(t *testing.T) {
+func TestFullTaskStreamAcceptsMoreAfterSweep(t *testing.T) {
 	w := newWorld(t, 40<<20) // a tenth is for tasks
 	w.task("away", "build", 1)
 	w.task("default", "test", 0)
@@ -177,7 +177,7 @@ func TestAFullStreamOfTasksTakesMoreAfterASweep(t *testing.T) {
 	}
 }
 
-func TestEventsThatAreRecordedAreRemovedAndNoOthers(t *testing.T) {
+func TestOnlyRecordedEventsAreRemoved(t *testing.T) {
 	w := newWorld(t, 0)
 	for i := range 5 {
 		if err := w.publish(w.ext, events.IngressSubject("default", "ci", "", fmt.Sprint(i)), []byte("{}")); err != nil {

@@ -24,80 +24,80 @@ import (
 )
 
 const (
-	// KeepLast is how long the last record of a run or event stays in LOG at
-	// least: as long as anybody could repeat what had started it. It is longer
-	// than incoming events are kept.
+	// KeepLast is the minimum time that the last record of a run or event stays in LOG. It
+	// covers the period in which the start could be retried, and is longer than the
+	// retention of incoming events.
 	KeepLast = 30 * 24 * time.Hour
-	// KeepRuns is how many aggregates LOG holds before the last records of runs
-	// go as well, the oldest first. People list and repeat old runs, so these
-	// records stay as long as a start of the engine does not suffer from them.
+	// KeepRuns is how many aggregates LOG holds before the last records of runs are also
+	// removed, oldest first. Users list and rerun old runs, so these records are kept
+	// until they would slow down engine startup.
 	KeepRuns = 200_000
 
-	// share is the part of the time that removing records may take.
-	share = 0.2
-	// sweepTime ends a sweep; the next one goes on where it ended.
-	sweepTime = 30 * time.Second
+	// defaultDutyCycle is the fraction of time that may be spent removing records.
+	defaultDutyCycle = 0.2
+	// maxSweepDuration limits one sweep. The next sweep resumes where it stopped.
+	maxSweepDuration = 30 * time.Second
 )
 
-// Records makes room in LOG.
+// Records frees space in LOG.
 //
-// It reads the audit log from its own mark, at a distance: a record that says
-// that a run has ended, and that has been in the audit log for as long as
-// records are to be kept, has all records of the run before it removed from
-// LOG; they are in the audit log, and are read from there. So nothing is ever
-// removed that the audit log does not have. Of what does not end, such as
-// environments, the older records go from time to time.
+// It reads the audit log from its own mark, lagging by the retention period. When it
+// finds the record that ended a run, it removes the run's earlier records from LOG;
+// they are read from the audit log after that. So it never removes a record that the
+// audit log does not have. The older records of aggregates that never end, such as
+// environments, are removed periodically.
 //
-// The last record of an incoming event goes after a month, when nobody can send
-// the event again. The last record of a run goes only when LOG holds very many
-// aggregates. The newest record of a partition always stays: its checkpoint
-// knows that record, and a partition that has lost it is stopped.
+// The last record of an incoming event is removed after a month, when the event can no
+// longer be resent. The last record of a run is removed only when LOG holds more than
+// KeepRuns aggregates. The newest record of a partition is always kept, because the
+// checkpoint names it and a partition that loses it is stopped.
 //
-// The probes of LOG go when the audit log has passed them.
+// Probes are removed from LOG once the audit log has passed them.
 //
-// What has not been carried out yet stays, whatever its age, and all of its
-// partition behind it; it is looked at again when that is carried out. So does
-// what LOG has lost the newest record of: there the older ones count again.
-// Removing is repeated without harm: the mark is stored after it.
+// A record that has not been dispatched is kept regardless of age, along with the
+// later records of its partition, and is reconsidered after dispatch. If LOG has lost
+// an aggregate's newest record, the older ones are kept, because they are current
+// again. Removal is idempotent, and the mark is stored afterward.
 type Records struct {
 	Audit audit.Store
 	Log   jetstream.JetStream // of the account that holds LOG
 	Marks jetstream.KeyValue  // where the mark is kept
-	// Passed gives for each partition up to where it has been carried out, for certain.
-	Passed func(ctx context.Context) (map[int]uint64, error)
-	Keep   time.Duration     // how long records of what has ended are kept; for ever when negative
-	Runs   int               // in place of KeepRuns, for tests
-	Note   func(removed int) // told of every sweep that removed something; may be nil
-	Now    func() time.Time  // time.Now when nil
-	Logger *slog.Logger      //
-	share  float64           // of the time; share when 0
+	// Passed returns, for each partition, the sequence up to which records have definitely
+	// been dispatched.
+	Passed    func(ctx context.Context) (map[int]uint64, error)
+	Keep      time.Duration     // retention of ended aggregates' records; forever if negative
+	Runs      int               // overrides KeepRuns, for tests
+	Note      func(removed int) // called after each sweep that removed something; may be nil
+	Now       func() time.Time  // time.Now when nil
+	Logger    *slog.Logger      //
+	dutyCycle float64           // defaultDutyCycle when 0
 }
 
 // recordsMark is the key of the mark.
 const recordsMark = "janitor.records"
 
-// position is how far the audit log has been read: a message of it, and for each
-// partition that stayed behind, because something of it was not to go yet, the
-// message of that.
+// position is the janitor's progress through the audit log. Each phase has a message
+// sequence, and a separate sequence for each partition that lags because its records
+// could not be removed yet.
 type position struct {
-	Older     uint64         `json:"older"` // the older records of what has ended are gone up to here
-	Last      uint64         `json:"last"`  // the last records of events too
+	Older     uint64         `json:"older"` // earlier records of ended aggregates are removed up to here
+	Last      uint64         `json:"last"`  // likewise for the last records of events
 	OlderLeft map[int]uint64 `json:"olderLeft,omitempty"`
 	LastLeft  map[int]uint64 `json:"lastLeft,omitempty"`
-	Runs      uint64         `json:"runs,omitempty"` // the last records of runs too
+	Runs      uint64         `json:"runs,omitempty"` // likewise for the last records of runs
 	RunsLeft  map[int]uint64 `json:"runsLeft,omitempty"`
 }
 
-// Sweep removes what may go, as much as a sweep may. more says that there is more.
+// Sweep deletes one batch of expired records and reports whether any remain.
 func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
-	if err := r.probes(ctx); err != nil || r.Keep < 0 {
+	if err := r.removeProbes(ctx); err != nil || r.Keep < 0 {
 		return false, err
 	}
 	now := time.Now
 	if r.Now != nil {
 		now = r.Now
 	}
-	at, rev, err := r.position(ctx)
+	at, rev, err := r.loadPosition(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -109,19 +109,19 @@ func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	s := &sweep{r: r, ctx: ctx, log: log, now: now(), ends: time.Now().Add(sweepTime), newest: map[int]uint64{}}
+	s := &sweep{r: r, ctx: ctx, log: log, now: now(), deadline: time.Now().Add(maxSweepDuration), newest: map[int]uint64{}}
 	err = s.read(&at.Older, &at.OlderLeft, r.Keep, func(d audit.Superseded) (uint64, error) {
 		if d.First {
 			return 0, nil
 		}
 		if passed[d.VP] < d.Seq {
-			return 0, errBehind
+			return 0, errNotDispatched
 		}
-		return d.Seq, nil // what is before it
+		return d.Seq, nil // remove the records before it
 	})
 	last := func(d audit.Superseded) (uint64, error) {
 		if passed[d.VP] < d.Seq {
-			return 0, errBehind
+			return 0, errNotDispatched
 		}
 		newest, err := s.newestOf(d.VP)
 		if err != nil || d.Seq >= newest {
@@ -140,7 +140,7 @@ func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
 	if spare := int(log.CachedInfo().State.NumSubjects) - cmp.Or(r.Runs, KeepRuns); err == nil && spare > 0 {
 		err = s.read(&at.Runs, &at.RunsLeft, max(KeepLast, r.Keep), func(d audit.Superseded) (uint64, error) {
 			switch {
-			case !d.Ended || d.Aggregate != record.Run || needed(d.Data):
+			case !d.Ended || d.Aggregate != record.Run || runStillNeeded(d.Data):
 				return 0, nil
 			case spare <= 0:
 				return 0, audit.ErrEnough
@@ -149,20 +149,20 @@ func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
 			return last(d)
 		})
 	}
-	if stored := r.store(ctx, at, rev); err == nil {
+	if stored := r.storePosition(ctx, at, rev); err == nil {
 		err = stored
 	}
 	if r.Note != nil && s.removed > 0 {
 		r.Note(s.removed)
 	}
-	if errors.Is(err, errLater) {
+	if errors.Is(err, errSweepTimeUp) {
 		return true, nil
 	}
 	return false, err
 }
 
-// probes removes the probes that the audit log has passed.
-func (r *Records) probes(ctx context.Context) error {
+// removeProbes removes the probes that the audit log has passed.
+func (r *Records) removeProbes(ctx context.Context) error {
 	pos, err := audit.Position(ctx, r.Audit)
 	if err != nil {
 		return err
@@ -171,16 +171,16 @@ func (r *Records) probes(ctx context.Context) error {
 }
 
 var (
-	// errLater ends a sweep.
-	errLater = errors.New("the rest is for the next sweep")
-	// errBehind says that records must stay until their partition has been carried out.
-	errBehind = errors.New("it is not carried out yet")
+	// errSweepTimeUp ends a sweep that has reached its deadline.
+	errSweepTimeUp = errors.New("the rest is for the next sweep")
+	// errNotDispatched means that records must be kept until their partition has
+	// dispatched them.
+	errNotDispatched = errors.New("it is not carried out yet")
 )
 
-// needed reports whether somebody needs a run that has ended. Whoever frees an
-// environment does, where the run still has its lock; and whoever reviews broken
-// glass, or asks for it.
-func needed(stored []byte) bool {
+// runStillNeeded reports whether an ended run must be kept: it still holds a lock that
+// a user has to unlock, or it has emergency overrides to review or look up.
+func runStillNeeded(stored []byte) bool {
 	r, err := record.Decode(stored)
 	if err != nil {
 		return true
@@ -189,19 +189,19 @@ func needed(stored []byte) bool {
 	return err != nil || len(state.Kept) > 0 || len(state.GlassViews()) > 0
 }
 
-// sweep is a sweep under way.
+// sweep is the state of a sweep in progress.
 type sweep struct {
-	r       *Records
-	ctx     context.Context
-	log     jetstream.Stream
-	now     time.Time
-	ends    time.Time
-	removed int // calls
-	newest  map[int]uint64
+	r        *Records
+	ctx      context.Context
+	log      jetstream.Stream
+	now      time.Time
+	deadline time.Time
+	removed  int // number of purge calls
+	newest   map[int]uint64
 }
 
-// newestOf gives the sequence of the newest record of a partition, as it was
-// when the sweep first asked for it.
+// newestOf returns the sequence of a partition's newest record, cached for the rest of
+// the sweep.
 func (s *sweep) newestOf(vp int) (uint64, error) {
 	if seq, known := s.newest[vp]; known {
 		return seq, nil
@@ -218,14 +218,14 @@ func (s *sweep) newestOf(vp int) (uint64, error) {
 	return m.Sequence, nil
 }
 
-// rule gives the sequence below which the records go of what a record has
-// superseded, none when it is 0. errBehind says that they may not go yet, and
-// audit.ErrEnough that the reading is over.
-type rule func(audit.Superseded) (below uint64, err error)
+// purgeRule returns the sequence below which an aggregate's records are removed, or 0
+// for none. It returns errNotDispatched if they cannot be removed yet, and
+// audit.ErrEnough to stop reading.
+type purgeRule func(audit.Superseded) (below uint64, err error)
 
-// read goes on reading the audit log and removes what has been in it for long
-// enough, first of the partitions that had stayed behind.
-func (s *sweep) read(next *uint64, behind *map[int]uint64, keep time.Duration, what rule) (err error) {
+// read resumes reading the audit log and removes records that have been in it for
+// longer than keep. Lagging partitions are handled first.
+func (s *sweep) read(next *uint64, behind *map[int]uint64, keep time.Duration, what purgeRule) (err error) {
 	if *behind == nil {
 		*behind = map[int]uint64{}
 	}
@@ -240,7 +240,7 @@ func (s *sweep) read(next *uint64, behind *map[int]uint64, keep time.Duration, w
 			return nil
 		}
 		below, err := what(d)
-		if errors.Is(err, errBehind) {
+		if errors.Is(err, errNotDispatched) {
 			left[d.VP] = d.Message
 			return nil
 		}
@@ -252,15 +252,15 @@ func (s *sweep) read(next *uint64, behind *map[int]uint64, keep time.Duration, w
 	return err
 }
 
-// catchUp does so for a partition that had stayed behind, up to where the others are.
-func (s *sweep) catchUp(end uint64, left map[int]uint64, vp int, what rule) error {
+// catchUp advances a lagging partition to the position of the others.
+func (s *sweep) catchUp(end uint64, left map[int]uint64, vp int, what purgeRule) error {
 	behind := false
 	next, err := audit.Done(s.ctx, s.r.Audit, left[vp], s.now, func(d audit.Superseded) error {
 		if d.Message >= end {
 			return audit.ErrEnough
 		}
 		below, err := what(d)
-		if behind = err != nil; errors.Is(err, errBehind) {
+		if behind = err != nil; errors.Is(err, errNotDispatched) {
 			return audit.ErrEnough
 		}
 		if err != nil {
@@ -280,13 +280,13 @@ func (s *sweep) remove(d audit.Superseded, below uint64) error {
 	if below == 0 {
 		return nil
 	}
-	if time.Now().After(s.ends) {
-		return errLater
+	if time.Now().After(s.deadline) {
+		return errSweepTimeUp
 	}
 	began := time.Now()
 	m, err := s.log.GetMsg(s.ctx, d.Seq)
 	if errors.Is(err, jetstream.ErrMsgNotFound) || err == nil && (m.Subject != d.Subject || !bytes.Equal(m.Data, d.Data)) {
-		return nil // it went with a later one, or is lost
+		return nil // already removed with a later record, or lost
 	}
 	if err != nil {
 		return fmt.Errorf("stream %s: record %d of %s: %w", events.StreamLog, d.Seq, d.Subject, err)
@@ -295,12 +295,12 @@ func (s *sweep) remove(d audit.Superseded, below uint64) error {
 		return fmt.Errorf("stream %s: remove the records of %s below %d: %w", events.StreamLog, d.Subject, below, err)
 	}
 	s.removed++
-	rest := time.Duration(float64(time.Since(began)) * (1/cmp.Or(s.r.share, share) - 1))
+	rest := time.Duration(float64(time.Since(began)) * (1/cmp.Or(s.r.dutyCycle, defaultDutyCycle) - 1))
 	repeat.Pause(s.ctx, rest)
 	return s.ctx.Err()
 }
 
-func (r *Records) position(ctx context.Context) (at position, rev uint64, err error) {
+func (r *Records) loadPosition(ctx context.Context) (at position, rev uint64, err error) {
 	e, err := r.Marks.Get(ctx, recordsMark)
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return at, 0, nil
@@ -314,8 +314,8 @@ func (r *Records) position(ctx context.Context) (at position, rev uint64, err er
 	return at, e.Revision(), nil
 }
 
-// store stores the mark, unless another engine has meanwhile.
-func (r *Records) store(ctx context.Context, at position, rev uint64) error {
+// storePosition stores the mark, unless another engine has updated it in the meantime.
+func (r *Records) storePosition(ctx context.Context, at position, rev uint64) error {
 	p, err := json.Marshal(at)
 	if err == nil {
 		_, err = r.Marks.Update(ctx, recordsMark, p, rev)

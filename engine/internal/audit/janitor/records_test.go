@@ -22,16 +22,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// archive is LOG and the audit log, and whoever makes room in LOG.
+// archive is a fixture with LOG, the audit log and a Records janitor.
 type archive struct {
 	*world
 	js    jetstream.JetStream
 	log   *journal.Log
-	store *shaky
+	store *flakyAuditStore
 	r     *janitor.Records
-	later time.Duration // that has passed for the janitor
+	later time.Duration // offset of the janitor's clock
 	hash  map[string]string
-	state string // of runs, where it matters
+	state string // stored state of runs, for tests that need it
 }
 
 func newArchive(t testing.TB) *archive {
@@ -51,13 +51,13 @@ func newArchive(t testing.TB) *archive {
 	for vp := range events.Partitions {
 		passed[vp] = 1 << 60
 	}
-	a.store = &shaky{Store: audit.Open(a.js)}
+	a.store = &flakyAuditStore{Store: audit.Open(a.js)}
 	a.r = &janitor.Records{Audit: a.store, Log: a.js, Marks: kv, Passed: func(context.Context) (map[int]uint64, error) { return passed, nil }, Keep: time.Hour,
 		Now: func() time.Time { return time.Now().Add(a.later) }}
 	return a
 }
 
-// open opens LOG, and makes it when it is not there.
+// open opens LOG, creating it if necessary.
 func (a *archive) open() {
 	a.Helper()
 	err := journal.EnsureStreams(a.Context(), a.js, journal.Streams(1)...)
@@ -76,7 +76,8 @@ func (a *archive) open() {
 	}
 }
 
-// run stores a run of so many records; its last one ends it when done.
+// run stores a run with the given number of records. If done is set, the last one ends
+// it.
 func (a *archive) run(id string, records int, done bool) {
 	a.Helper()
 	var work sync.WaitGroup
@@ -102,7 +103,7 @@ func (a *archive) run(id string, records int, done bool) {
 	work.Wait()
 }
 
-// write brings LOG into the audit log, all but so many probes at its end.
+// write copies LOG to the audit log, except for the given number of trailing probes.
 func (a *archive) write(probes ...uint64) {
 	a.Helper()
 	last, err := a.log.Last(a.Context(), ">")
@@ -141,15 +142,15 @@ func (a *archive) tidy() {
 	}
 }
 
-// shaky is an audit log whose writes fail, at random or all of them.
-type shaky struct {
+// flakyAuditStore is an audit log whose writes fail randomly or always.
+type flakyAuditStore struct {
 	audit.Store
 	mu    sync.Mutex
 	rng   *rand.Rand
 	never bool
 }
 
-func (s *shaky) Append(ctx context.Context, after uint64, msgs []audit.Out) error {
+func (s *flakyAuditStore) Append(ctx context.Context, after uint64, msgs []audit.Out) error {
 	s.mu.Lock()
 	lost, unheard := s.never, false
 	if s.rng != nil {
@@ -165,7 +166,7 @@ func (s *shaky) Append(ctx context.Context, after uint64, msgs []audit.Out) erro
 	return errors.New("the answer did not arrive")
 }
 
-func TestRecordsOfWhatHasEndedAreRemovedAfterAWhile(t *testing.T) {
+func TestEndedRunRecordsAreRemovedAfterRetention(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	a.run("done", 20, true)
@@ -190,8 +191,8 @@ func TestRecordsOfWhatHasEndedAreRemovedAfterAWhile(t *testing.T) {
 	}
 }
 
-// beside gives the id of the n-th other run in the partition of a run.
-func beside(id string, n int) string {
+// idInSamePartition returns the ID of the nth other run in a run's partition.
+func idInSamePartition(id string, n int) string {
 	for i := 0; ; i++ {
 		other := fmt.Sprint("r", i)
 		if events.Partition(record.Run, other) != events.Partition(record.Run, id) {
@@ -203,10 +204,10 @@ func beside(id string, n int) string {
 	}
 }
 
-// Whoever asks for an old run, or repeats it, needs its last record. Only in a
-// crowded LOG the oldest of these records go, and never the newest one of a
-// partition, which the partition's checkpoint knows.
-func TestTheLastRecordOfARunStaysUnlessLogIsCrowded(t *testing.T) {
+// Viewing or rerunning an old run needs its last record. The oldest such records are
+// removed only when LOG has too many aggregates, and never a partition's newest
+// record, which its checkpoint names.
+func TestLastRunRecordIsKeptUntilLogIsOverLimit(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	a.run("done", 20, true)
@@ -227,22 +228,21 @@ func TestTheLastRecordOfARunStaysUnlessLogIsCrowded(t *testing.T) {
 	step("there is room", 1)
 	a.r.Runs = 1
 	step("LOG is crowded, and it is the newest of its partition", 1)
-	second, glass := beside("done", 0), beside("done", 1)
+	second, glass := idInSamePartition("done", 0), idInSamePartition("done", 1)
 	a.run(second, 3, true)
 	a.state = `{"broken":[{"env":"shop","by":"jonas","t":1,"review":{"by":"li","t":2}}]}`
 	a.run(glass, 3, true)
 	a.state = ""
-	a.run(beside("done", 2), 1, false)
+	a.run(idInSamePartition("done", 2), 1, false)
 	a.write()
-	step("another one is newer", 1) // it was passed over
+	step("another one is newer", 1) // it was skipped
 	if n, kept := a.records(second), a.records(glass); n != 0 || kept != 1 {
 		t.Errorf("%d records are left of an old run in a crowded LOG, want 0; %d of one with broken glass, want 1", n, kept)
 	}
 }
 
-// What a checkpoint knows as the newest record of a partition can be told from a
-// lost one when only the audit log has it.
-func TestTheAuditLogKnowsWhatEnded(t *testing.T) {
+// The audit log distinguishes an expired newest record from a lost one.
+func TestAuditLogIdentifiesEndedAggregates(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	a.run("done", 3, true)
@@ -266,19 +266,19 @@ func TestTheAuditLogKnowsWhatEnded(t *testing.T) {
 	}
 }
 
-// A partition of which something is not carried out yet, perhaps for days, keeps
-// its records, and no other keeps any because of it. They go afterwards.
-func TestWhatWasNotCarriedOutInTimeIsRemovedLater(t *testing.T) {
+// A partition with undispatched records keeps them, possibly for days, without holding
+// back other partitions. They are removed after dispatch.
+func TestUndispatchedRecordsAreRemovedLater(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	a.run("stays", 4, true)
 	slow := events.Partition(record.Run, "stays")
 	a.r.Runs = 1
-	second := beside("stays", 0)
+	second := idInSamePartition("stays", 0)
 	a.run("goes", 4, true)
 	a.run(second, 4, true)
-	a.run(beside("goes", 0), 1, false)
-	a.run(beside("stays", 1), 1, false)
+	a.run(idInSamePartition("goes", 0), 1, false)
+	a.run(idInSamePartition("stays", 1), 1, false)
 	a.write()
 	a.later = 32 * 24 * time.Hour
 	passed, err := a.r.Passed(t.Context())
@@ -307,9 +307,9 @@ func TestWhatWasNotCarriedOutInTimeIsRemovedLater(t *testing.T) {
 	left(0, 0, 4)
 	upTo(1 << 60)
 	left(0, 0, 0)
-	third := beside("stays", 2)
+	third := idInSamePartition("stays", 2)
 	a.run(third, 4, true)
-	a.run(beside("stays", 3), 1, false)
+	a.run(idInSamePartition("stays", 3), 1, false)
 	a.write()
 	a.tidy()
 	if n := a.records(third); n != 0 {
@@ -317,7 +317,7 @@ func TestWhatWasNotCarriedOutInTimeIsRemovedLater(t *testing.T) {
 	}
 }
 
-// lose makes LOG anew, as it is after its end was lost: without what was in it.
+// lose recreates LOG empty, to simulate a lost tail.
 func (a *archive) lose() {
 	a.Helper()
 	if err := a.log.Close(a.Context()); err != nil {
@@ -330,8 +330,8 @@ func (a *archive) lose() {
 	a.open()
 }
 
-// What the audit log knows to have ended, LOG may have lost the end of. Then
-// its older records are what there is of it, whatever is in place of the lost one.
+// LOG may have lost the last record of a run that the audit log shows as ended. Its
+// older records must then be kept, whatever has replaced the lost one.
 func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 	t.Parallel()
 	for name, again := range map[string]func(*archive){
@@ -354,8 +354,8 @@ func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 	}
 }
 
-// I16: whatever happens to the audit log's writes, and whenever the janitor
-// comes, no record is removed from LOG that is not in the audit log.
+// I16: no record is removed from LOG unless it is in the audit log, regardless of
+// audit write failures and sweep timing.
 func TestNothingIsRemovedThatIsNotInTheAuditLog(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {
@@ -406,9 +406,8 @@ func (a *archive) probe(n int) {
 	}
 }
 
-// Where nothing is recorded LOG is probed. That is no loss of records, and does
-// not pile up.
-func TestProbesAreNoGapInTheAuditLogAndAreRemovedBehindIt(t *testing.T) {
+// An idle LOG is probed. Probes do not count as lost records and do not accumulate.
+func TestProbesLeaveNoGapAndAreRemovedOnceAudited(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	size := func() uint64 {
@@ -443,8 +442,8 @@ func TestProbesAreNoGapInTheAuditLogAndAreRemovedBehindIt(t *testing.T) {
 	}
 }
 
-// BenchmarkCompaction is what it costs to remove the records of a run that has
-// ended, of 20, from between others.
+// BenchmarkCompaction measures removing the records of an ended 20-record run that are
+// interleaved with others.
 func BenchmarkCompaction(b *testing.B) {
 	a := newArchive(b)
 	for i := range b.N {
