@@ -57,6 +57,7 @@ type Environment struct {
 
 	History  *History  `json:"history,omitempty"`  // nil for a flag, and in records of data format 1; see Versions
 	Watchers []Watcher `json:"watchers,omitempty"` // oldest first
+	Received []string  `json:"received,omitempty"` // IDs of the latest reports and watch requests
 
 	spec   *workflows.Environment // its active definition; nil if there is none
 	clock  int64                  // of the input; see onWall
@@ -100,6 +101,18 @@ func (e *Environment) crowded(cat *workflows.Catalog, by string) string {
 		e.called, len(e.Seen), remember/60_000, theirs, by)
 }
 
+// maxReceived is how many messages are recognized when a run resends them after a crash.
+const maxReceived = 16
+
+// isRepeat reports whether a run's message was already recorded, and remembers it otherwise.
+func (e *Environment) isRepeat(in record.Input) bool {
+	if in.ID != "" && slices.Contains(e.Received, in.ID) {
+		return true
+	}
+	e.Received = append(slices.Clone(e.Received[max(0, len(e.Received)-maxReceived+1):]), in.ID)
+	return false
+}
+
 // LoadEnvironment reads a state from a record.
 func LoadEnvironment(p []byte) (*Environment, error) {
 	var e Environment
@@ -140,11 +153,17 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 			skip(events.StatusStale, "", "the run does not hold this environment")
 		}
 	case record.InEnvReport:
-		if !e.applyReport(in.Report) {
+		if e.isRepeat(in) {
+			skip(events.StatusAlready, "", "")
+		} else if !e.applyReport(in.Report) {
 			skip(events.StatusStale, "", "the run does not hold this environment")
 		}
 	case record.InEnvWatch:
-		e.addWatcher(in.Watch)
+		if e.isRepeat(in) {
+			skip(events.StatusAlready, "", "")
+		} else {
+			e.addWatcher(in.Watch)
+		}
 	case record.InEnvResumed:
 		// Targets reject a grant below the highest that they have seen, which may be among the
 		// lost records. Seconds since 1970 are above it, also after a second restore.
