@@ -35,8 +35,9 @@ func (x *step) collectNamed(t *Task, with map[string]any) {
 		}
 	}
 	maps.DeleteFunc(with, func(key string, _ any) bool { return strings.HasPrefix(key, namedInput) })
-	with["artifact"], with["artifacts"] = t.Named[names[0]], texts(x.namedAfter(t))
-	x.addKept(with, x.namedAfter(t), t.Named)
+	after := x.namedAfter(t)
+	with["artifact"], with["artifacts"] = t.Named[names[0]], texts(after)
+	x.addKept(with, after, t.Named)
 }
 
 // addKept tells the worker which of the named artifacts it must leave as they are.
