@@ -23,13 +23,13 @@ const (
 	InResume        = "run.resume"
 	InRetry         = "run.retry"
 	InBreakGlass    = "run.breakGlass"
-	InReview        = "run.review"   // somebody has looked at broken glass
-	InTell          = "run.tell"     // a channel wants to hear of it; only the engine says so
+	InReview        = "run.review"   // a person has reviewed break-glass access
+	InTell          = "run.tell"     // notifies a channel of the run; only the engine sends it
 	InSignal        = "run.signal"   // an event that the run listens for
 	InChildEnded    = "child.ended"  // a run that this one has started
 	InEnvState      = "env.state"    // whether an environment lets anything in
 	InProven        = "env.proven"   // whether an artifact succeeded in an environment
-	InKeyGranted    = "key.granted"  // the run may go on
+	InKeyGranted    = "key.granted"  // the run may continue
 	InKeyDenied     = "key.denied"   // somebody else has the key, or has taken our place
 	InVerdicts      = "env.verdicts" // how the run's candidates relate to the live version
 	InPreempt       = "env.preempt"  // a rollback needs the lock that the run's canary holds

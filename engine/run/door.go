@@ -27,7 +27,7 @@ func (x *step) enterEnvironment(t *Task) {
 		return
 	}
 	t.Status = taskLocked
-	t.Artifact, t.Named = "", nil // what it puts there is judged anew
+	t.Artifact, t.Named = "", nil // its artifacts are evaluated again
 	x.approach(t)
 }
 

@@ -243,7 +243,7 @@ func TestAssessServers(t *testing.T) {
 		"not seen":       {[]clusterServer{{Version: "2.15.2"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "", "cannot be seen"},
 		"not seen, old":  {[]clusterServer{{Name: "x", Version: "2.10.1"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "server x has version 2.10.1", "cannot be seen"},
 		"more than that": {[]clusterServer{good, good, good, good, good}, true, 3, 0, "", ""},
-		"one is away":    {[]clusterServer{good, good}, true, 3, 3, "", ""},
+		"one is down":    {[]clusterServer{good, good}, true, 3, 3, "", ""},
 		"more copies":    {[]clusterServer{good, good}, true, 3, 2, "2 servers are seen", ""},
 	} {
 		list := map[string]clusterServer{}

@@ -34,7 +34,7 @@ const (
 	doReject          = "reject"
 	doRollback        = "rollback"
 	doRollbackAndHold = "rollback-hold"
-	doOpen            = "open" // the console; Slack tells of that, too
+	doOpen            = "open" // opens the console; Slack reports this click too
 )
 
 // message shows a run with what whoever asks may read of it. own is what the

@@ -113,7 +113,7 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 			counted{Deployments: 5, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 90 * time.Minute}}},
 		"a hotfix": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, hotfix)},
 			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
-		"broken glass": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, glass)},
+		"break-glass access": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, glass)},
 			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
 		"a first deployment repairs nothing": {[]Run{deployRun("v1", 2*hour, hotfix, glass)}, counted{Deployments: 1}},
 		"a hotfix after one that was taken back leaves the good one alone": {
