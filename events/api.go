@@ -168,6 +168,7 @@ type RunView struct {
 	// an event, a worker or a run), frozen, held or paused, or stuck until somebody changes
 	// something.
 	Doing string     `json:"doing,omitempty"`
+	End   *EndReason `json:"end,omitempty"`   // why it ended
 	Short string     `json:"short,omitempty"` // what it waits for, or why it ended, in one line. It is missing where that was not known in time
 	Since *time.Time `json:"since,omitempty"` // when it began to do that
 	Until *time.Time `json:"until,omitempty"` // when that ends by itself, as far as known
@@ -245,43 +246,6 @@ type TaskView struct {
 	Error     *TaskError `json:"error,omitempty"`     // why the last attempt did not succeed
 }
 
-// WaitReason is one thing that a run waits for.
-type WaitReason struct {
-	State   string     `json:"state"`             // path of the state that waits
-	What    string     `json:"what"`              // "approval", "task", "worker", "lock", "timer", "held", "event", "key", "child", "paused", "pool"
-	Summary string     `json:"summary"`           // one sentence
-	Rule    string     `json:"rule,omitempty"`    // the expression, or the quorum in words
-	Missing []string   `json:"missing,omitempty"` // what is still needed
-	Have    []string   `json:"have,omitempty"`    // what is there already
-	Can     []string   `json:"can,omitempty"`     // who could act
-	Cannot  []string   `json:"cannot,omitempty"`  // who could not, and why
-	Since   *time.Time `json:"since,omitempty"`   // since when it waits
-	Until   *time.Time `json:"until,omitempty"`   // when it stops waiting
-	Content string     `json:"content,omitempty"` // digest of what is being approved; send it with the decision
-	// Bound is what that digest stands for, in short texts by their paths, and
-	// Environments where it goes. Both stand in answers to run.get and run.why.
-	Bound        map[string]string `json:"bound,omitempty"`
-	Environments []string          `json:"environments,omitempty"` // of an approval: where that goes
-	// Environment, Kind and Pool say which lock or which worker.
-	Environment string `json:"environment,omitempty"` // whose lock it waits for
-	Kind        string `json:"kind,omitempty"`        // which kind of worker it waits for
-	Pool        string `json:"pool,omitempty"`        // of which pool
-	Key         string `json:"key,omitempty"`         // which concurrency key it waits for
-	Run         string `json:"run,omitempty"`         // which child run it waits for
-	// Rules are the conditions behind it, each with how it comes to its value.
-	Rules    []RuleReason `json:"rules,omitempty"`
-	Place    int          `json:"place,omitempty"`    // of a lock or key: the place in the queue, 1 for the next one
-	Holder   string       `json:"holder,omitempty"`   // of a lock or key: id of the run that has it
-	Workers  *int         `json:"workers,omitempty"`  // of a task that nobody took: how many live workers serve its kind
-	Next     []string     `json:"next,omitempty"`     // commands that would help
-	Warnings []string     `json:"warnings,omitempty"` // what to consider before approving, such as a downgrade. The summary includes them
-	// People are everybody who is known, and whether they could decide on the approval.
-	// They and Seats say as data what Can, Cannot and Missing say in words, and stand in
-	// answers to run.get and run.why, and in no event.
-	People []PersonView `json:"people,omitempty"`
-	Seats  []SeatView   `json:"seats,omitempty"` // of an approval: how many people of which role it wants
-}
-
 // PersonView says whether somebody could decide on an approval.
 type PersonView struct {
 	User   string   `json:"user,omitempty"`
@@ -331,6 +295,7 @@ type WhyView struct {
 	Short   string       `json:"short"`             // one line
 	Waiting []WaitReason `json:"waiting,omitempty"` // what it waits for
 	Ended   []string     `json:"ended,omitempty"`   // for a run that is done: how it came to its end, in words
+	Locks   []KeptLock   `json:"locks,omitempty"`   // the environments that stay locked after the run has ended
 	At      *RecordWhy   `json:"at,omitempty"`      // the record that was asked for; the rest is as it was after it
 	You     string       `json:"you,omitempty"`     // the user who asks, as `can` and `cannot` name people
 }
@@ -927,10 +892,11 @@ type EnvironmentView struct {
 	// Drift says in what that differs from what was deployed, once it has for a minute.
 	Drift string `json:"drift,omitempty"`
 
-	Open   bool       `json:"open"`             // whether it lets in who gets the lock
-	Closed string     `json:"closed,omitempty"` // why it does not: its windows, a freeze or a hold, in words
-	Until  *time.Time `json:"until,omitempty"`  // when it opens or closes, as far as that is known
-	Holds  []HoldView `json:"holds,omitempty"`  // what keeps everything out, oldest first
+	Open    bool       `json:"open"`              // whether it lets in who gets the lock
+	Closed  string     `json:"closed,omitempty"`  // why it does not: its windows, a freeze or a hold, in words
+	Closure *Closure   `json:"closure,omitempty"` // why it is closed
+	Until   *time.Time `json:"until,omitempty"`   // when it opens or closes, as far as that is known
+	Holds   []HoldView `json:"holds,omitempty"`   // what keeps everything out, oldest first
 
 	Description string            `json:"description,omitempty"` // what it is for
 	Labels      map[string]string `json:"labels,omitempty"`

@@ -36,7 +36,7 @@ func Period(from, to string) (begin, end time.Time, err error) {
 		}
 		at, err := ParseTime(s)
 		if err != nil {
-			return at, fmt.Errorf("%q is neither a day, such as 2026-03-31, nor a time, such as 2026-03-31T18:00:00+02:00", s)
+			return at, fmt.Errorf("%q is not a date such as 2026-03-31 or a time such as 2026-03-31T18:00:00+02:00", s)
 		}
 		return at.UTC(), nil
 	}
@@ -44,7 +44,7 @@ func Period(from, to string) (begin, end time.Time, err error) {
 		end, err = read(to, 1)
 	}
 	if err == nil && !end.IsZero() && !begin.Before(end) {
-		err = fmt.Errorf("the period ends with %s, before it begins with %s", to, from)
+		err = fmt.Errorf("the period ends at %s, before it starts at %s", to, from)
 	}
 	return begin, end, err
 }

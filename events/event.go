@@ -87,7 +87,7 @@ func (e *Event) Validate() error {
 		most        int
 	}{{"id", e.ID, MaxName}, {"source", e.Source, MaxName}, {"type", e.Type, MaxType}} {
 		if len(a.value) > a.most {
-			errs = append(errs, fmt.Errorf("attribute %q has %d bytes, at most %d are accepted", a.name, len(a.value), a.most))
+			errs = append(errs, fmt.Errorf("attribute %q is %d bytes long; the maximum is %d", a.name, len(a.value), a.most))
 		}
 	}
 	if _, err := url.Parse(e.Source); err != nil && len(e.Source) <= MaxName {
@@ -95,14 +95,14 @@ func (e *Event) Validate() error {
 	}
 	for name := range e.Extensions {
 		if !isAttributeName(name) {
-			errs = append(errs, fmt.Errorf("extension %q: a name has only lower-case letters and digits", name))
+			errs = append(errs, fmt.Errorf("extension %q: names may contain only lowercase letters and digits", name))
 		}
 	}
 	if len(e.Data) > 0 && e.IsJSON() {
 		if _, err := Text(e.Data); err != nil {
 			errs = append(errs, fmt.Errorf("data: %w", err))
 		} else if !json.Valid(e.Data) {
-			errs = append(errs, fmt.Errorf("data is not JSON, though its content type says %q", e.DataContentType))
+			errs = append(errs, fmt.Errorf("data is not valid JSON, but its content type is %q", e.DataContentType))
 		}
 	}
 	return errors.Join(errs...)
@@ -174,7 +174,7 @@ func (e *Event) UnmarshalJSON(p []byte) error {
 		return err
 	}
 	if spec != SpecVersion {
-		return fmt.Errorf("attribute \"specversion\" is %q, want %q", spec, SpecVersion)
+		return fmt.Errorf("attribute \"specversion\" is %q, but must be %q", spec, SpecVersion)
 	}
 	var at string
 	for name, dst := range map[string]*string{"id": &e.ID, "source": &e.Source, "type": &e.Type, "subject": &e.Subject,
@@ -208,10 +208,10 @@ func (e *Event) readData(raw map[string]json.RawMessage) error {
 	b64, has64 := raw["data_base64"]
 	switch {
 	case hasData && has64:
-		return errors.New("\"data\" and \"data_base64\" exclude each other")
+		return errors.New("\"data\" and \"data_base64\" cannot both be set")
 	case has64:
 		if err := json.Unmarshal(b64, &e.Data); err != nil {
-			return errors.New("\"data_base64\" is not base64 text")
+			return errors.New("\"data_base64\" is not valid base64")
 		}
 		if e.DataContentType == "" && !json.Valid(e.Data) { // binary data says nothing about its type
 			e.DataContentType = "application/octet-stream"
@@ -244,7 +244,7 @@ func scalarText(v json.RawMessage) string {
 // complete and valid, or the error says all that is wrong.
 func Parse(headers map[string][]string, body []byte) (*Event, error) {
 	if len(body) > MaxEventSize {
-		return nil, fmt.Errorf("event of %d bytes, at most %d are accepted", len(body), MaxEventSize)
+		return nil, fmt.Errorf("the event is too large (%d bytes); the maximum is %d", len(body), MaxEventSize)
 	}
 	lower := make(map[string]string, len(headers))
 	for name, values := range headers {
@@ -321,7 +321,7 @@ func (e *Event) fromHeaders(headers map[string]string, body []byte) error {
 		switch {
 		case attr == "specversion":
 			if value != SpecVersion {
-				return fmt.Errorf("header ce-specversion is %q, want %q", value, SpecVersion)
+				return fmt.Errorf("header ce-specversion is %q, but must be %q", value, SpecVersion)
 			}
 		case attr == "time":
 			if e.Time, err = ParseTime(value); err != nil {

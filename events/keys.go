@@ -47,7 +47,7 @@ func KeysOnce(p []byte) error {
 				continue
 			}
 			if key := repeated(keys[first:]); key != nil {
-				return fmt.Errorf("line %d: the key %q is there twice; take one out", 1+bytes.Count(p[:key.at], []byte("\n")), key.text)
+				return fmt.Errorf("line %d: duplicate key %q; remove one", 1+bytes.Count(p[:key.at], []byte("\n")), key.text)
 			}
 			keys = keys[:first]
 		}

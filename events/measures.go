@@ -96,11 +96,8 @@ type Wait struct {
 	Span
 }
 
-// Kinds of waits.
-const (
-	WaitPeople = "people"
-	WaitQueue  = "queue"
-)
+// WaitQueue is the kind of measured wait for a lock or key. The other kind is WaitPeople.
+const WaitQueue = "queue"
 
 // Since reads a period: how long it is, as "90d" or "12w", or its first day, and its
 // last day, which may be empty. Days are those of UTC; a length counts from the
@@ -110,7 +107,7 @@ func Since(since, until string, now time.Time) (from, to time.Time, err error) {
 	n, fault := strconv.ParseUint(since[:max(0, len(since)-1)], 10, 16)
 	if unit == 0 || fault != nil || n == 0 {
 		if from, to, err = Period(since, until); err != nil {
-			err = fmt.Errorf("%w; a length is written as 90d or 12w", err)
+			err = fmt.Errorf("%w; write a duration as 90d or 12w", err)
 		}
 		return from, to, err
 	}

@@ -107,14 +107,14 @@ func (v *Verifier) Keys() int { return len(v.keys) }
 
 // ErrUnknownKey says that none of the keys of a Verifier signed a message,
 // which has a signature.
-var ErrUnknownKey = errors.New("the signature is not the engine's")
+var ErrUnknownKey = errors.New("the message was not signed by the engine's key")
 
 // Verify reports whether one of the keys signed body, by the value of its
 // HeaderSignature. The error is ErrUnknownKey when another one may have.
 func (v *Verifier) Verify(body []byte, header string) error {
 	parts := strings.SplitN(header, ".", 4)
 	if len(parts) != 4 {
-		return errors.New("the message carries no signature of the engine")
+		return errors.New("the message has no engine signature")
 	}
 	index, err1 := strconv.Atoi(parts[0])
 	size, err2 := strconv.Atoi(parts[1])
@@ -154,7 +154,7 @@ func (v *Verifier) remember(g signedRoot) {
 
 // rootOf folds the path of the leaf at index up to the root of a tree of size leaves.
 func rootOf(h [32]byte, index, size int, path string) ([32]byte, error) {
-	bad := errors.New("the signature's path does not fit its tree")
+	bad := errors.New("the signature's Merkle path does not match its tree")
 	var siblings []string
 	if path != "" {
 		siblings = strings.Split(path, ",")

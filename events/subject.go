@@ -120,7 +120,7 @@ func Untoken(t string) (string, error) {
 	if s := b.String(); s != "" && Token(s) == t {
 		return s, nil
 	}
-	return "", fmt.Errorf("subject token %q is not in its only form", t)
+	return "", fmt.Errorf("subject token %q is not in canonical form", t)
 }
 
 // LogSubject is the subject of an aggregate's records.

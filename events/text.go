@@ -33,12 +33,12 @@ func Text(p []byte) ([]byte, error) {
 	for r, size := utf8.DecodeRune(p); r != utf8.RuneError || size > 1; r, size = utf8.DecodeRune(p[at:]) {
 		at += size
 	}
-	return nil, fmt.Errorf("the text is not UTF-8: line %d has the byte 0x%02X; save it as UTF-8", 1+bytes.Count(p[:at], []byte("\n")), p[at])
+	return nil, fmt.Errorf("not valid UTF-8: line %d contains the byte 0x%02X; save it as UTF-8", 1+bytes.Count(p[:at], []byte("\n")), p[at])
 }
 
 func fromUTF16(p []byte, order binary.ByteOrder) ([]byte, error) {
 	if len(p)%2 != 0 {
-		return nil, errors.New("the text begins as UTF-16 and ends in half a letter; save it as UTF-8")
+		return nil, errors.New("truncated UTF-16: the text ends in the middle of a character; save it as UTF-8")
 	}
 	units := make([]uint16, len(p)/2)
 	for i := range units {
@@ -65,7 +65,7 @@ func DecodeJSON(p []byte, v any) error {
 		return withLine(p, err)
 	}
 	if rest := bytes.TrimSpace(p[d.InputOffset():]); len(rest) > 0 {
-		return fmt.Errorf("more text follows the JSON value: %.20q", rest)
+		return fmt.Errorf("unexpected text after the JSON value: %.20q", rest)
 	}
 	numbers(reflect.ValueOf(v))
 	return nil
@@ -78,7 +78,7 @@ func withLine(p []byte, err error) error {
 		return err
 	}
 	if len(bytes.TrimSpace(p)) == 0 {
-		return errors.New("there is no text in it")
+		return errors.New("the input is empty")
 	}
 	if line := 1 + bytes.Count(p[:min(int(syntax.Offset), len(p))], []byte("\n")); line > 1 {
 		return fmt.Errorf("line %d: %w", line, err)

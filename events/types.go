@@ -45,7 +45,7 @@ const (
 	GateEvaluated = "dev.penstock.gate.evaluated.v1" // State, Visit, Outcome, Reasons, Warnings: a gate has succeeded or failed. `reasons` are the lines that do not hold, `warnings` the `warn` lines that do
 
 	ApprovalRequested = "dev.penstock.approval.requested.v1" // State, Visit, Environments, Missing, Content, Deadline: people are asked
-	ApprovalDecided   = "dev.penstock.approval.decided.v1"   // State, Visit, Environments, By, Roles, Decision, Comment, Missing, At, To, Authors: a decision counts. `at` belongs to a deferred approval, `to` to a delegation
+	ApprovalDecided   = "dev.penstock.approval.decided.v1"   // State, Visit, Environments, By, Roles, Decision, Comment, Missing, Seats, At, To, Authors: a decision counts. `at` belongs to a deferred approval, `to` to a delegation
 	ApprovalRefused   = "dev.penstock.approval.refused.v1"   // State, By, Decision, Comment, Reason: a decision does not count
 	ApprovalStale     = "dev.penstock.approval.stale.v1"     // State, Visit, By, Decision, Reasons, Content: a decision lapsed, because what it approved has changed. `reasons` name each value, before and after
 	ApprovalReminded  = "dev.penstock.approval.reminded.v1"  // State, Visit, Environments, Missing, Content, Deadline: people are reminded
@@ -58,7 +58,7 @@ const (
 	EnvironmentQueued   = "dev.penstock.environment.queued.v1"   // State, Environment: the run waits for the lock
 	EnvironmentDeployed = "dev.penstock.environment.deployed.v1" // State, Environment, Grant, Artifact, URL: the artifact runs there
 	EnvironmentReleased = "dev.penstock.environment.released.v1" // Environment, Grant, By, Reason: the lock is free. With `by` a person freed it
-	EnvironmentClosed   = "dev.penstock.environment.closed.v1"   // State, Environment, Reason, Deadline: the run waits for a window, the end of a hold or a flag that is off, until `deadline` if that is known
+	EnvironmentClosed   = "dev.penstock.environment.closed.v1"   // State, Environment, Reason, Closure, Deadline: the run waits for a window, the end of a hold or a flag that is off, until `deadline` if that is known
 	EnvironmentOpened   = "dev.penstock.environment.opened.v1"   // State, Environment: the environment lets the run in
 	EnvironmentHeld     = "dev.penstock.environment.held.v1"     // Environment, By, Reason, Deadline: a person keeps new runs out
 	EnvironmentUnheld   = "dev.penstock.environment.unheld.v1"   // Environment, By, Reason: a hold has ended. Without `by` its time was over
@@ -94,7 +94,7 @@ const (
 	PartitionResumed = "dev.penstock.partition.resumed.v1" // By, Reason, Reasons, Runs: an administrator let it continue. `reasons` say what is lost, of which `runs`
 	ClockStepped     = "dev.penstock.clock.stepped.v1"     // Reason: a clock stepped by more than 30 seconds. Timers wait until it agrees or a person accepts it
 
-	Notification          = "dev.penstock.notification.v1"           // State, Outcome, Channel, Text, Reason, Content, Missing, Environments, Deadline, Why: a rule under `notify` holds, or a channel is about the run. `reason` of a repeated one is "reminder" or "escalated to" a role
+	Notification          = "dev.penstock.notification.v1"           // State, Outcome, Channel, Text, Standard, Reason, Roles, Content, Missing, Environments, Deadline, Why: a rule under `notify` holds, or a channel is about the run. `reason` of a repeated one is "reminder" or "escalated to" a role
 	NotificationCollected = "dev.penstock.notification.collected.v1" // State, Outcome, Channel: a rule under `notify` holds, and its channel gets a digest
 	NotificationFailed    = "dev.penstock.notification.failed.v1"    // State, Channel, Error: a notification could not be made or delivered. The run does not wait for it
 )
@@ -182,6 +182,10 @@ type Happening struct {
 	Data        any      `json:"data,omitempty"`        // of the event that the run has sent
 	Channel     string   `json:"channel,omitempty"`     // its name
 	Text        string   `json:"text,omitempty"`        // message for people
+
+	Seats    []SeatView `json:"seats,omitempty"`    // the quorum: each `role`, the `count` of approvals it needs, and how many are `taken`
+	Closure  *Closure   `json:"closure,omitempty"`  // why the environment is closed: `kind` (freeze, hold, window or invalid), `by` and `reason`
+	Standard bool       `json:"standard,omitempty"` // the notification has the standard status text, not text from a template, digest or override reminder
 
 	Why []WaitReason `json:"why,omitempty"` // what the run waits for, as in `penstock why RUN -o json`, cut to 8 KiB
 }

@@ -40,20 +40,20 @@ var arrows = []arrow{
 	{"events/targets", nil},
 	{"events/render", []string{"events"}},
 	{"workflows/internal/...", nil}, // they know no definitions
-	{"workflows", []string{"events", "events/targets", "workflows/internal/..."}},
-	{"workflows/...", []string{"events", "workflows", "workflows/internal/..."}},
+	{"workflows", []string{"events", "events/render", "events/targets", "workflows/internal/..."}},
+	{"workflows/...", []string{"events", "events/render", "workflows", "workflows/internal/..."}},
 	{"engine/record", []string{"events", "events/wire", "workflows"}},
-	{"engine/run", []string{"events", "events/wire", "workflows", "engine/record"}},
-	{"engine/env", []string{"events", "events/targets", "workflows", "engine/record", "engine/run"}},
-	{"engine/evidence", []string{"events", "workflows", "workflows/parse", "engine/record", "engine/run"}},
-	{"engine/scenario", []string{"events", "workflows", "engine/record", "engine/run", "engine/env"}},
+	{"engine/run", []string{"events", "events/render", "events/wire", "workflows", "engine/record"}},
+	{"engine/env", []string{"events", "events/render", "events/targets", "workflows", "engine/record", "engine/run"}},
+	{"engine/evidence", []string{"events", "events/render", "workflows", "workflows/parse", "engine/record", "engine/run"}},
+	{"engine/scenario", []string{"events", "events/render", "workflows", "engine/record", "engine/run", "engine/env"}},
 	{"engine/internal/journal", []string{"events", "events/bus"}},
 	{"engine/internal/...", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
-	{"engine/api", []string{"events", "events/bus", "events/sheet", "events/cdevents", "workflows", "engine/record", "engine/internal/index/flags", "engine/internal/service", "engine/internal/connect/webhook"}},
+	{"engine/api", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "engine/record", "engine/internal/index/flags", "engine/internal/service", "engine/internal/connect/webhook"}},
 	{"engine/console", []string{"events", "events/render", "events/bus", "events/sheet", "workflows", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
-	{"engine", []string{"events", "events/bus", "workflows", "workflows/parse", "engine/..."}},
-	{"workers", []string{"events", "events/bus", "workers/internal/..."}},
-	{"workers/...", []string{"events", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
+	{"engine", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "engine/..."}},
+	{"workers", []string{"events", "events/render", "events/bus", "workers/internal/..."}},
+	{"workers/...", []string{"events", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
 	{"cmd/...", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
 	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import it
 	{"integration/...", nil},
@@ -88,7 +88,7 @@ var kept = []struct {
 
 // pure are the packages that decide. They know no clock, no input or output,
 // no goroutine and no random number; time comes in with what happened.
-var pure = []string{"engine/record", "engine/run", "engine/env", "engine/scenario"}
+var pure = []string{"events/render", "engine/record", "engine/run", "engine/env", "engine/scenario"}
 
 var impure = []string{"os", "os/...", "net", "net/...", "io/fs", "math/rand", "math/rand/...", "crypto/rand", "log", "log/...", "sync", "sync/...",
 	"runtime", "runtime/...", "syscall", "unsafe"}

@@ -10,7 +10,7 @@ import (
 )
 
 // ErrUnknown is an aggregate of a type that a newer version has written.
-var ErrUnknown = errors.New("record of an unknown aggregate")
+var ErrUnknown = errors.New("unknown record type")
 
 // Load reads the state of an aggregate of any type, runs included, from a record.
 func Load(typ string, state []byte) (any, error) {
@@ -30,7 +30,7 @@ func Load(typ string, state []byte) (any, error) {
 	case record.Marks:
 		return loadMarks(state)
 	}
-	return nil, fmt.Errorf("%w %q; run the newer version", ErrUnknown, typ)
+	return nil, fmt.Errorf("%w %q; upgrade Penstock", ErrUnknown, typ)
 }
 
 // Step decides what an input does to an aggregate that is no run. prev is nil for

@@ -97,7 +97,7 @@ func (e *Environment) crowded(cat *workflows.Catalog, by string) string {
 	if theirs < maxSeenOf && len(e.Seen) < maxSeen {
 		return ""
 	}
-	return fmt.Sprintf("environment %s was given %d commands within %d minutes, %d of them by %s; no more are accepted for now; this one was refused",
+	return fmt.Sprintf("too many requests: environment %s received %d commands within %d minutes, %d of them from %s; try again later",
 		e.called, len(e.Seen), remember/60_000, theirs, by)
 }
 
@@ -140,7 +140,7 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		*t = Transition{Answer: record.Answer{Status: status, Code: code, Reason: reason}, State: prev}
 	}
 	if !in.Complete() {
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("the input %q is not complete", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 		return *t
 	}
 	switch in.Kind {
@@ -150,13 +150,13 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		}
 	case record.InEnvRelease:
 		if !e.release(in.Release) {
-			skip(events.StatusStale, "", "the run does not hold this environment")
+			skip(events.StatusStale, "", "the run does not hold this environment's lock")
 		}
 	case record.InEnvReport:
 		if e.isRepeat(in) {
 			skip(events.StatusAlready, "", "")
 		} else if !e.applyReport(in.Report) {
-			skip(events.StatusStale, "", "the run does not hold this environment")
+			skip(events.StatusStale, "", "the run does not hold this environment's lock")
 		}
 	case record.InEnvWatch:
 		if e.isRepeat(in) {
@@ -207,7 +207,7 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		}
 	case record.InTimer: // recorded when it changes anything
 	default:
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("an environment does not take %q", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("an environment does not accept %q requests", in.Kind))
 	}
 	if t.Record {
 		e.endHolds(t, v)
@@ -291,18 +291,18 @@ func (e *Environment) command(cat *workflows.Catalog, in record.Input, t *Transi
 	if in.Admin {
 		roles = append(roles, workflows.AdministratorR)
 	}
-	action, what, do := workflows.ActEnvHold, "hold the environment "+e.called, e.hold
+	action, what, do := workflows.ActEnvHold, "place a hold on environment "+e.called, e.hold
 	switch in.Kind {
 	case record.InEnvFree:
-		action, what, do = workflows.ActEnvFree, "free the environment "+e.called, e.free
+		action, what, do = workflows.ActEnvFree, "unlock environment "+e.called, e.free
 	case record.InEnvUnhold:
-		what, do = "take holds of the environment "+e.called+" away", e.unhold
+		what, do = "remove holds from environment "+e.called, e.unhold
 	case record.InFlagOff:
-		what, do = "switch off the flag "+e.called, e.switchOff
+		what, do = "turn off flag "+e.called, e.switchOff
 	case record.InFlagOn:
-		what, do = "switch on the flag "+e.called, e.switchOn
+		what, do = "turn on flag "+e.called, e.switchOn
 	}
-	code, reason := events.CodeDenied, in.By+" may not "+what
+	code, reason := events.CodeDenied, in.By+" is not allowed to "+what
 	if cat.PermitsWidely(roles, action, workflows.EnvironmentOf(e.Name)) {
 		code, reason = events.CodeConflict, do(in, t, v)
 	}
@@ -316,10 +316,10 @@ func (e *Environment) command(cat *workflows.Catalog, in record.Input, t *Transi
 // what it left here, does not hold the environment any more.
 func (e *Environment) free(in record.Input, t *Transition, v int64) (refusal string) {
 	if e.Holder == nil {
-		return "nobody holds the environment " + e.called
+		return "environment " + e.called + " is not locked"
 	}
 	t.Events = append(t.Events, record.Emitted{Type: events.EnvironmentReleased,
-		Data: events.Happening{Environment: e.Name, Grant: e.Holder.Grant, Run: e.Holder.Run, By: in.By, Reason: "freed by hand", Record: v}})
+		Data: events.Happening{Environment: e.Name, Grant: e.Holder.Grant, Run: e.Holder.Run, By: in.By, Reason: "unlocked manually", Record: v}})
 	e.tell(e.Holder.Run, record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: e.Name, Grant: e.Holder.Grant}})
 	e.closeDeployments(e.Holder.Grant, true)
 	e.Holder = nil

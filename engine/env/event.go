@@ -12,6 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -62,13 +63,13 @@ func LoadEvent(p []byte) (*Event, error) {
 // StepEvent decides what an incoming event starts.
 func StepEvent(cat *workflows.Catalog, prev *Event, v int64, in record.Input, now int64) Transition {
 	if !in.Complete() {
-		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("the input %q is not complete", in.Kind)}, State: prev}
+		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("incomplete %q request", in.Kind)}, State: prev}
 	}
 	if in.Kind == record.InSendAnswer && prev != nil {
 		return answeredEvent(prev, v, in.Sent, now)
 	}
 	if in.Kind != record.InEvent {
-		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("an event does not take %q", in.Kind)}, State: prev}
+		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("an event does not accept %q requests", in.Kind)}, State: prev}
 	}
 	if prev != nil {
 		return Transition{Answer: record.Answer{Status: events.StatusAlready}, State: prev}
@@ -103,7 +104,7 @@ func (m *matcher) match(in record.Input, now int64) {
 	}
 	m.e.Cause = events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type, Depth: in.Depth}
 	if in.Depth > maxDepth {
-		m.e.Reasons = []string{fmt.Sprintf("%d runs have started each other by events, one after the other; this event starts no more", maxDepth)}
+		m.e.Reasons = []string{fmt.Sprintf("%d runs have triggered each other in a chain of events, which is the limit", maxDepth)}
 		m.emit(events.EventRefused)
 		return
 	}
@@ -130,14 +131,14 @@ func (m *matcher) tell(runs []string, raw json.RawMessage) {
 	}
 	if over := len(runs) - maxListening; over > 0 {
 		runs = runs[:maxListening]
-		m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("%d more runs listen for it, and are too many to be told", over))
+		m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("%d more runs are listening for it but exceed the delivery limit", over))
 	}
 	m.e.Tell, m.e.By, m.e.Raw = runs, m.by, raw
 	names := strings.Join(runs[:min(len(runs), 5)], ", ")
 	if len(runs) > 5 {
 		names += " and others"
 	}
-	m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("%d runs listen for it and are told: %s", len(runs), names))
+	m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("delivered to %s listening for it: %s", render.Count(len(runs), "run"), names))
 }
 
 // conclude tells what came of the event.
@@ -167,9 +168,9 @@ func (m *matcher) fire(wf *workflows.Workflow, i int, ev *events.Event, scope ma
 		d := record.Decision{Rule: fmt.Sprintf("spec.triggers[%d].when", i), Source: trig.When.Source, Of: "Workflow/" + name, Inputs: in.Clone(), Value: ok}
 		if err != nil {
 			d.Value, d.Error = nil, err.Error()
-			m.reject(where + ": its condition cannot be evaluated: " + err.Error())
+			m.reject(where + ": cannot evaluate its condition: " + err.Error())
 		} else if !ok {
-			m.e.Reasons = append(m.e.Reasons, where+": its condition does not hold: "+trig.When.Source)
+			m.e.Reasons = append(m.e.Reasons, where+": its condition is false: "+trig.When.Source)
 		}
 		m.t.Decisions = append(m.t.Decisions, d)
 		if !ok {
@@ -209,7 +210,7 @@ func triggerInputs(trig *workflows.Trigger, scope map[string]any) (record.Values
 		case err == nil:
 			inputs[name] = workflows.Normal(v)
 		case !absent(scope, d.Refs()):
-			return nil, fmt.Errorf("input %q cannot be evaluated: %w", name, err)
+			return nil, fmt.Errorf("cannot evaluate input %q: %w", name, err)
 		}
 	}
 	return inputs, nil

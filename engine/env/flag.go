@@ -24,6 +24,8 @@ type Off struct {
 	At     int64  `json:"t"`
 }
 
+// text returns the stored sentence for a flag that is off. It is compared with the
+// one that was last sent to a run, so it must not be reworded.
 func (o *Off) text() string {
 	text := "it was switched off by " + o.By
 	if o.Reason != "" {
@@ -85,9 +87,9 @@ func (e *Environment) share(s *record.FlagShare, t *Transition, v int64) (status
 	_, _, ok := workflows.CutFlagPlace(e.Name)
 	switch {
 	case !ok:
-		return events.StatusRefused, "there is no flag in " + e.called
+		return events.StatusRefused, "no flag found in " + e.called
 	case e.Holder == nil || e.Holder.Run != s.Run || e.Holder.Grant != s.Grant:
-		return events.StatusStale, "the run does not hold this flag"
+		return events.StatusStale, "the run does not hold this flag's lock"
 	case s.Undo && (e.Flag == nil || e.Flag.Run != s.Run):
 		return events.StatusAlready, "" // it has nothing of this run
 	case !s.Undo && e.Flag != nil && e.Flag.Share == s.Share && e.Flag.Run == s.Run:
@@ -123,9 +125,9 @@ func (e *Environment) switchOff(in record.Input, t *Transition, v int64) string 
 	}
 	switch {
 	case !ok:
-		return "there is no flag in " + e.called
+		return "no flag found in " + e.called
 	case now.Off != nil:
-		return fmt.Sprintf("the flag %s is off already: %s", flag, now.Off.text())
+		return fmt.Sprintf("flag %s is already off: %s", flag, now.Off.text())
 	}
 	now.Off = &Off{By: in.By, Reason: in.Hold.Reason, At: e.onWall()}
 	e.Flag = &now
@@ -136,7 +138,7 @@ func (e *Environment) switchOff(in record.Input, t *Transition, v int64) string 
 // switchOn gives users back what they had when the flag was switched off.
 func (e *Environment) switchOn(in record.Input, t *Transition, v int64) string {
 	if e.Flag == nil || e.Flag.Off == nil {
-		return "nobody has switched off the flag " + e.called
+		return "flag " + e.called + " is not turned off"
 	}
 	now := *e.Flag
 	now.Off = nil

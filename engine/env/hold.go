@@ -1,13 +1,13 @@
 package env
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // maxHolds is how many holds an environment has at a time.
@@ -23,8 +23,8 @@ type Hold struct {
 	Until  int64  `json:"until,omitempty"` // 0: for good
 }
 
-func (h Hold) text() string {
-	return fmt.Sprintf(record.HeldBy+"%s: %s", h.By, cmp.Or(h.Reason, "no reason is given"))
+func (h Hold) closure() events.Closure {
+	return events.Closure{Kind: events.ClosedByHold, By: h.By, Reason: h.Reason}
 }
 
 // hold keeps everything out from now on; what is in goes on.
@@ -35,9 +35,9 @@ func (e *Environment) hold(in record.Input, t *Transition, v int64) string {
 	}
 	switch {
 	case h.Until > 0 && h.Until <= e.onWall():
-		return "the hold would be over already at " + time.UnixMilli(h.Until).UTC().Format(time.RFC3339)
+		return "the end of the hold is in the past: " + render.Clock{}.Time(time.UnixMilli(h.Until))
 	case len(e.Holds) >= maxHolds:
-		return fmt.Sprintf("the environment %s has %d holds already; take some away", e.called, maxHolds)
+		return fmt.Sprintf("environment %s already has %d holds; remove some first", e.called, maxHolds)
 	}
 	e.Holds = append(e.Holds, h)
 	e.happened(t, v, events.EnvironmentHeld, in.By, h.Reason, h.Until)
@@ -50,9 +50,9 @@ func (e *Environment) unhold(in record.Input, t *Transition, v int64) string {
 	e.Holds = slices.DeleteFunc(e.Holds, func(h Hold) bool { return in.Hold.Hold == "" || in.Hold.Hold == h.ID })
 	switch {
 	case n == 0:
-		return "nobody holds everything out of the environment " + e.called
+		return "environment " + e.called + " is not on hold"
 	case len(e.Holds) == n:
-		return fmt.Sprintf("the environment %s has no hold %q", e.called, in.Hold.Hold)
+		return fmt.Sprintf("environment %s has no hold %q", e.called, in.Hold.Hold)
 	}
 	e.happened(t, v, events.EnvironmentUnheld, in.By, in.Hold.Reason, 0)
 	return ""
@@ -63,7 +63,7 @@ func (e *Environment) endHolds(t *Transition, v int64) {
 	e.Holds = slices.DeleteFunc(e.Holds, func(h Hold) bool {
 		over := h.Until > 0 && h.Until <= e.onWall()
 		if over {
-			e.happened(t, v, events.EnvironmentUnheld, "", "its time is over: "+h.text(), 0)
+			e.happened(t, v, events.EnvironmentUnheld, "", "the hold by "+h.By+" expired", 0)
 		}
 		return over
 	})

@@ -43,7 +43,7 @@ func StepKey(name string, prev *Key, in record.Input, now int64) Transition {
 	}
 	switch {
 	case !in.Complete():
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("the input %q is not complete", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 	case in.Kind == record.InKeyRequest:
 		if !k.request(in.Key) {
 			skip(events.StatusAlready, "", "")
@@ -57,7 +57,7 @@ func StepKey(name string, prev *Key, in record.Input, now int64) Transition {
 			skip(events.StatusAlready, "", "")
 		}
 	default:
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("a concurrency key does not take %q", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("a concurrency key does not accept %q requests", in.Kind))
 	}
 	if t.Record {
 		k.grantNext()

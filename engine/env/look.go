@@ -76,7 +76,8 @@ func (e *Environment) Door(spec *workflows.Environment) Door {
 			over = at
 		}
 	}
-	closed := Door{Reason: e.Holds[0].text(), Again: d.Again}
+	closed := closedDoor(e.Holds[0].closure())
+	closed.Again = d.Again
 	if !ends {
 		return closed // windows or not, until a person takes the hold away
 	}
@@ -91,7 +92,7 @@ func (e *Environment) Door(spec *workflows.Environment) Door {
 // state is the door as a run is told of it, and a text that is the same as
 // long as there is nothing new to tell.
 func (e *Environment) state(d Door) (*record.EnvState, string) {
-	s := &record.EnvState{Environment: e.Name, Open: d.Open, Reason: d.Reason}
+	s := &record.EnvState{Environment: e.Name, Open: d.Open, Reason: d.Reason, Closure: d.Closure}
 	if d.Open {
 		return s, "open"
 	}

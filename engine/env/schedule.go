@@ -98,7 +98,7 @@ func StepSchedule(cat *workflows.Catalog, id string, prev *Schedule, v int64, in
 	}
 	switch {
 	case !in.Complete():
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("the input %q is not complete", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 	case in.Kind == record.InScheduleSet:
 		if !s.set(cat) {
 			skip(events.StatusAlready, "", "")
@@ -106,13 +106,13 @@ func StepSchedule(cat *workflows.Catalog, id string, prev *Schedule, v int64, in
 	case in.Kind == record.InTimer && s.Next > 0 && s.Next <= s.onWall():
 		s.fire(cat, in.Commit, &t, v)
 	case in.Kind == record.InTimer:
-		skip(events.StatusStale, "", "it is not the time")
+		skip(events.StatusStale, "", "the schedule is not due")
 	case in.Kind == record.InSendAnswer:
 		if !s.answered(in.Sent, &t, v) {
 			skip(events.StatusAlready, "", "")
 		}
 	default:
-		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("a schedule does not take %q", in.Kind))
+		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("a schedule does not accept %q requests", in.Kind))
 	}
 	return t
 }
@@ -190,7 +190,7 @@ func (s *Schedule) fire(cat *workflows.Catalog, commit *string, t *Transition, v
 	ev := scheduleEvent(s.ID, when, *commit)
 	m := &matcher{cat: cat, e: &Event{Now: s.Now, Cause: events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type}}, v: v, by: "event:" + ev.Source}
 	if missed {
-		m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("no engine ran at its times since %s; it fires once for the latest", time.UnixMilli(first).UTC().Format(time.RFC3339)))
+		m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("missed its scheduled times since %s because no engine was running; firing once for the most recent one", time.UnixMilli(first).UTC().Format(time.RFC3339)))
 	}
 	m.fire(w, i, &ev, Scope(&ev, s.onWall()))
 	m.conclude()
@@ -307,7 +307,7 @@ func (c *calendar) onDays(s *workflows.Schedule, from time.Time, forward bool) (
 			}
 		}
 	}
-	return time.Time{}, fmt.Errorf("the time %s never comes on a day of %s", s.Cron, s.RRule)
+	return time.Time{}, fmt.Errorf("the cron expression %s never matches a day of the rule %s", s.Cron, s.RRule)
 }
 
 func leavesOut(s *workflows.Schedule, local time.Time) bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/teambition/rrule-go"
 
 	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -20,11 +21,14 @@ const horizon = 400 * 24 * time.Hour
 
 // Door says whether an environment lets anything in at a moment.
 type Door struct {
-	Open   bool
-	Reason string    // why not, in words
-	Until  time.Time // when that changes; zero: by itself it never does, as far as can be seen
-	Again  time.Time // when to look again although nothing was foreseen; zero: never
+	Open    bool
+	Reason  string         // why not, in words
+	Closure events.Closure // why it is closed; zero if it is open
+	Until   time.Time      // when that changes; zero: by itself it never does, as far as can be seen
+	Again   time.Time      // when to look again although nothing was foreseen; zero: never
 }
+
+func closedDoor(c events.Closure) Door { return Door{Reason: record.EncodeClosure(c), Closure: c} }
 
 // LookAt tells whether windows let anything in at a moment, and until when it
 // stays so. Windows are read by the clock on the wall of their time zone: a
@@ -37,13 +41,13 @@ func LookAt(w *workflows.Windows, at time.Time) Door {
 	}
 	c, err := readWindows(w, at, horizon)
 	if err != nil {
-		return Door{Reason: "its windows cannot be read: " + err.Error()}
+		return closedDoor(events.Closure{Kind: events.ClosedByInvalid, Reason: err.Error()})
 	}
-	d := Door{Reason: c.closed(at)}
-	d.Open = d.Reason == ""
+	d := closedDoor(c.closed(at))
+	d.Open = d.Closure.Kind == ""
 	end := at.Add(horizon)
 	for t := c.next(at); !t.IsZero() && t.Before(end); t = c.next(t) {
-		if (c.closed(t) == "") != d.Open {
+		if (c.closed(t).Kind == "") != d.Open {
 			d.Until = t.UTC()
 			return d
 		}
@@ -126,7 +130,7 @@ type freeze struct {
 func readWindows(w *workflows.Windows, at time.Time, within time.Duration) (*calendar, error) {
 	loc, err := workflows.Zone(w.Timezone)
 	if err != nil {
-		return nil, fmt.Errorf("there is no time zone %q; names are like Europe/Helsinki", w.Timezone)
+		return nil, fmt.Errorf("unknown time zone %q; use a name such as Europe/Helsinki", w.Timezone)
 	}
 	c := &calendar{loc: loc}
 	for _, a := range w.Allow {
@@ -158,7 +162,7 @@ func readAllowed(a *workflows.AllowWindow) (x allowed, err error) {
 	for _, d := range a.Days {
 		i := slices.Index(weekdays, d)
 		if i < 0 {
-			return x, fmt.Errorf("there is no day %q; days are mon, tue, wed, thu, fri, sat and sun", d)
+			return x, fmt.Errorf("unknown day %q; use mon, tue, wed, thu, fri, sat or sun", d)
 		}
 		x.days[i] = true
 	}
@@ -179,7 +183,7 @@ func readClock(s string, missing int) (int, error) {
 	}
 	t, err := time.Parse("15:04", s)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no time of the day such as 09:00", s)
+		return 0, fmt.Errorf("%q is not a time of day such as 09:00", s)
 	}
 	return t.Hour()*60 + t.Minute(), nil
 }
@@ -188,7 +192,7 @@ func readClock(s string, missing int) (int, error) {
 func (c *calendar) readFreeze(f *workflows.FreezeWindow, at time.Time, within time.Duration) ([]freeze, error) {
 	switch {
 	case f.RRule != "" && f.To != "":
-		return nil, errors.New("a freeze has from and to, or rrule and for, not both")
+		return nil, errors.New("a freeze takes either from and to, or rrule and for")
 	case f.RRule != "":
 		return c.readRecurring(f, at, within)
 	}
@@ -201,7 +205,7 @@ func (c *calendar) readFreeze(f *workflows.FreezeWindow, at time.Time, within ti
 		return nil, err
 	}
 	if to.Before(from) {
-		return nil, fmt.Errorf("a freeze ends on %s, before it begins on %s", f.To, f.From)
+		return nil, fmt.Errorf("the freeze ends on %s, before it starts on %s", f.To, f.From)
 	}
 	return []freeze{{c.beginning(from), c.beginning(to.AddDate(0, 0, 1)), f.Reason}}, nil
 }
@@ -209,7 +213,7 @@ func (c *calendar) readFreeze(f *workflows.FreezeWindow, at time.Time, within ti
 func readDay(s string) (time.Time, error) {
 	t, err := time.Parse(time.DateOnly, s)
 	if err != nil {
-		return t, fmt.Errorf("%q is no day such as 2026-12-18", s)
+		return t, fmt.Errorf("%q is not a date such as 2026-12-18", s)
 	}
 	return t, nil
 }
@@ -218,7 +222,7 @@ func readDay(s string) (time.Time, error) {
 // Days are counted without a zone, so that no clock change moves one.
 func (c *calendar) readRecurring(f *workflows.FreezeWindow, at time.Time, within time.Duration) ([]freeze, error) {
 	if f.For <= 0 || f.For.D() > 366*24*time.Hour {
-		return nil, fmt.Errorf("the freeze %s needs for, how long it lasts, up to 366d", f.RRule)
+		return nil, fmt.Errorf("the freeze %s needs a duration in for, up to 366d", f.RRule)
 	}
 	first := civil(at.In(c.loc)).Add(-f.For.D()).AddDate(0, 0, -2)
 	days, err := c.ruleDays(f.RRule, f.From, first, civil(at.In(c.loc)).Add(within))
@@ -239,10 +243,10 @@ func (c *calendar) readRecurring(f *workflows.FreezeWindow, at time.Time, within
 func (c *calendar) ruleDays(rule, begins string, first, last time.Time) ([]time.Time, error) {
 	o, err := rrule.StrToROption(rule)
 	if err != nil {
-		return nil, fmt.Errorf("the rrule %q cannot be read: %w", rule, err)
+		return nil, fmt.Errorf("cannot parse rrule %q: %w", rule, err)
 	}
 	if err := soundRule(o); err != nil {
-		return nil, fmt.Errorf("the rrule %q cannot be used: %w", rule, err)
+		return nil, fmt.Errorf("unsupported rrule %q: %w", rule, err)
 	}
 	var from time.Time
 	if begins != "" {
@@ -262,7 +266,7 @@ func (c *calendar) ruleDays(rule, begins string, first, last time.Time) ([]time.
 	}
 	r, err := rrule.NewRRule(*o)
 	if err != nil {
-		return nil, fmt.Errorf("the rrule %q cannot be used: %w", rule, err)
+		return nil, fmt.Errorf("unsupported rrule %q: %w", rule, err)
 	}
 	return r.Between(first, last, true), nil
 }
@@ -281,15 +285,15 @@ func (c *calendar) later(day time.Time, d time.Duration) time.Time {
 func soundRule(o *rrule.ROption) error {
 	switch {
 	case o.Freq > rrule.DAILY:
-		return errors.New("it must be daily, weekly, monthly or yearly")
+		return errors.New("the frequency must be daily, weekly, monthly or yearly")
 	case o.Count > 0:
-		return errors.New("a rule has no COUNT; use UNTIL")
+		return errors.New("COUNT is not supported; use UNTIL")
 	case !o.Dtstart.IsZero():
-		return errors.New("it has DTSTART; write the first day as from, beside it")
+		return errors.New("DTSTART is not supported; set the first day with from")
 	case len(o.Byhour)+len(o.Byminute)+len(o.Bysecond) > 0:
-		return errors.New("an occurrence is at the beginning of its day; it takes no hour, minute or second")
+		return errors.New("occurrences start at midnight, so hours, minutes and seconds are not supported")
 	case o.Interval > 1000:
-		return errors.New("its interval is larger than 1000")
+		return errors.New("the interval must be at most 1000")
 	}
 	return nil
 }
@@ -332,21 +336,21 @@ func civil(t time.Time) time.Time {
 // is the one at which it jumps.
 func (c *calendar) beginning(day time.Time) time.Time { return shown(day, c.loc) }
 
-// closed says why nothing enters at a moment, or "".
-func (c *calendar) closed(t time.Time) string {
+// closed returns the closure in effect at t, or the zero value if there is none.
+func (c *calendar) closed(t time.Time) events.Closure {
 	for _, f := range c.freezes {
 		if !t.Before(f.from) && t.Before(f.to) {
-			return record.Frozen + cmp.Or(f.reason, "no reason is given")
+			return events.Closure{Kind: events.ClosedByFreeze, Reason: f.reason}
 		}
 	}
 	if len(c.allow) == 0 || slices.ContainsFunc(c.allow, func(a allowed) bool { return a.covers(t.In(c.loc)) }) {
-		return ""
+		return events.Closure{}
 	}
 	texts := make([]string, len(c.allow))
 	for i, a := range c.allow {
 		texts[i] = a.text
 	}
-	return "outside its windows (" + strings.Join(texts, "; ") + " " + c.loc.String() + ")"
+	return events.Closure{Kind: events.ClosedByWindow, Reason: strings.Join(texts, "; ") + " " + c.loc.String()}
 }
 
 // covers reports whether the window is open at what a clock shows.

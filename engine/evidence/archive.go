@@ -167,7 +167,7 @@ const maxSize = 1 << 30
 func unpack(p []byte) (files map[string][]byte, whole bool, err error) {
 	z, err := zip.NewReader(bytes.NewReader(p), int64(len(p)))
 	if err != nil {
-		return nil, false, fmt.Errorf("it is no zip file that can be read: %w", err)
+		return nil, false, fmt.Errorf("not a valid zip file: %w", err)
 	}
 	whole = strings.HasPrefix(z.Comment, sealed) && len(z.Comment) == len(sealed)+sealLength &&
 		string(p[len(p)-sealLength:]) == sum(p[:len(p)-sealLength])
@@ -175,7 +175,7 @@ func unpack(p []byte) (files map[string][]byte, whole bool, err error) {
 	left := int64(maxSize)
 	for _, f := range z.File {
 		if _, twice := files[f.Name]; twice {
-			return nil, false, fmt.Errorf("it has the file %q twice", f.Name)
+			return nil, false, fmt.Errorf("the archive contains %q twice", f.Name)
 		}
 		r, err := f.Open()
 		if err != nil {

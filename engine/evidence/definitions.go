@@ -55,12 +55,12 @@ func (c *compiler) compile(digest string) (*workflows.Catalog, *parse.Set, error
 		}
 	}
 	if got := parse.Digest(all); got != digest {
-		return nil, nil, fmt.Errorf("the list of definitions %s was changed: its digest is %s", digest, got)
+		return nil, nil, fmt.Errorf("the list of definitions %s was modified: its digest is %s", digest, got)
 	}
 	set, _ := c.cache.Load(docs, docs) // they were in force, whatever this version finds wrong with them
 	for _, d := range set.Documents {
 		if !slices.ContainsFunc(docs, func(o parse.Document) bool { return o.Kind == d.Kind && o.Name == d.Name && o.Digest == d.Digest }) {
-			return nil, nil, fmt.Errorf("the definition %s/%s was changed: its digest is %s", d.Kind, d.Name, d.Digest)
+			return nil, nil, fmt.Errorf("definition %s/%s was modified: its digest is %s", d.Kind, d.Name, d.Digest)
 		}
 	}
 	cat := *set.Catalog()

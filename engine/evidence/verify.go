@@ -52,18 +52,18 @@ func Verify(p []byte, trusted ...string) (*Report, error) {
 	}
 	text := files[manifestFile]
 	if text == nil {
-		return nil, errors.New("it has no " + manifestFile + ": it is no evidence of Penstock")
+		return nil, errors.New("not a Penstock evidence archive: " + manifestFile + " is missing")
 	}
 	var m Manifest
 	if err := json.Unmarshal(text, &m); err != nil {
 		return nil, fmt.Errorf("%s: %w", manifestFile, err)
 	}
 	if m.Format < 1 || m.Format > format {
-		return nil, fmt.Errorf("it has the form %d, and this version of Penstock reads up to %d; use a newer one", m.Format, format)
+		return nil, fmt.Errorf("the archive has format %d, but this version of Penstock supports up to %d; upgrade Penstock", m.Format, format)
 	}
 	r := &Report{Run: m.Run, At: m.At, By: m.By, Version: m.Version}
 	if !whole {
-		r.problem("the file was changed since it was written, or packed anew: its last bytes are not the digest of the others")
+		r.problem("the archive was modified or repacked: its checksum does not match its contents")
 	}
 	if err := r.sign(files, text, trusted); err != nil {
 		r.problem("%v", err)
@@ -84,17 +84,17 @@ func (r *Report) sign(files map[string][]byte, manifest []byte, trusted []string
 	again, err3 := json.Marshal(s)
 	if err = errors.Join(err, err1, err2, err3); err != nil || !bytes.Equal(again, files[signatureFile]) ||
 		len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, signed(manifest), sig) {
-		return fmt.Errorf("%s is not signed by the key that %s names", manifestFile, signatureFile)
+		return fmt.Errorf("%s is not signed by the key listed in %s", manifestFile, signatureFile)
 	}
 	r.Key = s.Key
 	switch {
 	case len(trusted) == 0:
 		r.holds("%s is signed by the key %s", manifestFile, s.Key)
-		r.unproven("whose key that is: ask somebody who runs the server for its keys (penstock status -o json, taskKeys), and name them with --key")
+		r.unproven("who owns that key: ask the server's administrator for its keys (taskKeys in penstock status -o json) and pass them with --key")
 	case slices.Contains(trusted, s.Key):
 		r.holds("%s is signed by the key %s, which you trust", manifestFile, s.Key)
 	default:
-		r.problem("it is signed by the key %s, which is none of those that you trust", s.Key)
+		r.problem("the archive is signed by the key %s, which is not one of your trusted keys", s.Key)
 	}
 	return nil
 }
@@ -110,16 +110,16 @@ func (r *Report) compare(m *Manifest, files map[string][]byte) {
 		delete(left, f.Name)
 		switch {
 		case !there:
-			r.problem("the file %s is missing", f.Name)
+			r.problem("file %s is missing", f.Name)
 		case sum(content) != f.SHA256:
-			r.problem("the file %s was changed: its digest is %s, and the manifest has %s", f.Name, sum(content), f.SHA256)
+			r.problem("file %s was modified: its digest is %s, but the manifest lists %s", f.Name, sum(content), f.SHA256)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(left)) {
-		r.problem("the file %s was added: the manifest does not name it", name)
+		r.problem("file %s was added: it is not in the manifest", name)
 	}
 	if len(r.Problems) == found {
-		r.holds("%d files have the digests that the manifest names", len(m.Files))
+		r.holds("%d files match the digests in the manifest", len(m.Files))
 	}
 }
 
@@ -131,7 +131,7 @@ func (r *Report) decide(m *Manifest, files map[string][]byte) {
 	for _, of := range m.Runs {
 		listed[of.ID] = true
 		if of.Records == 0 && files["runs/"+of.ID+".jsonl"] == nil {
-			r.unproven("why run %s, which was to be started, has no records: the run that wanted it says what came of it", of.ID)
+			r.unproven("why child run %s has no records: its parent run shows what happened to it", of.ID)
 			continue
 		}
 		var records [][]byte
@@ -140,26 +140,26 @@ func (r *Report) decide(m *Manifest, files map[string][]byte) {
 		}
 		v := run.Verify(of.ID, records, definitions.lookup)
 		if v.Records == 0 {
-			r.problem("run %s: there are no records", of.ID)
+			r.problem("run %s has no records", of.ID)
 			continue
 		}
 		for _, p := range v.Problems {
 			r.problem("run %s, %s", of.ID, p)
 		}
 		if v.Head != of.Head || v.Records != of.Records {
-			r.problem("run %s: there are %d records up to %.12s, and the manifest names %d up to %.12s", of.ID, v.Records, v.Head, of.Records, of.Head)
+			r.problem("run %s has %d records ending in hash %.12s, but the manifest lists %d ending in %.12s", of.ID, v.Records, v.Head, of.Records, of.Head)
 		}
 		if v.OK {
-			r.holds("run %s: %d records follow each other from the first one on without a gap, up to the one with the hash %s; decided again, they come out the same, %d rules among them", of.ID, v.Records, v.Head, v.Decisions)
+			r.holds("run %s: %d records form an unbroken chain ending in hash %s and replay to the same results, including %d rule evaluations", of.ID, v.Records, v.Head, v.Decisions)
 		}
 		if v.OtherCore > 0 {
-			r.unproven("%d decisions of run %s, which this version of Penstock makes or words otherwise: verify it with version %s as well", v.OtherCore, of.ID, m.Version)
+			r.unproven("%d records of run %s, which this version of Penstock replays differently: also verify the archive with version %s", v.OtherCore, of.ID, m.Version)
 		}
 		r.beyond(records, started)
 	}
 	for _, id := range slices.Sorted(maps.Keys(started)) {
 		if !listed[id] {
-			r.problem("run %s is missing, which one of these has started", id)
+			r.problem("child run %s is missing from the archive", id)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (r *Report) beyond(records [][]byte, started map[string]bool) {
 	}
 	last, err := record.DecodeHead(records[len(records)-1])
 	if err == nil && last.Status != run.StatusDone {
-		r.unproven("how run %s ended: it was going on when the archive was made", last.ID)
+		r.unproven("how run %s ended: it was still running when the archive was created", last.ID)
 	}
 }
 
@@ -210,8 +210,8 @@ func (r *Report) limits(m *Manifest) {
 	for _, what := range m.Missing {
 		r.unproven("%s", what)
 	}
-	r.unproven("what happened before and after these records, and in other runs: penstock audit verify --all on the server proves that its record has no gap")
-	r.unproven("that whoever holds the server's data directory, and with it the key, did not make all of this anew: compare the last hash of the run with one that was noted elsewhere before")
-	r.unproven("the times: they are those of the engine's clock")
-	r.unproven("who sat at the keyboard: names are those of the credentials that were used")
+	r.unproven("what happened before and after these records, or in other runs: run penstock audit verify --all on the server to check for gaps")
+	r.unproven("that someone with the server's data directory and key did not recreate these records: compare the run's last hash with one recorded elsewhere earlier")
+	r.unproven("the timestamps: they come from the engine's clock")
+	r.unproven("who actually acted: the names are those of the credentials that were used")
 }

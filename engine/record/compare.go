@@ -9,55 +9,106 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Outcome is what was decided in a transition.
+// Outcome is the result of replaying a record.
 type Outcome struct {
 	Answer    Answer
 	Decisions []Decision
 	Events    []Emitted
 	Tasks     []*events.Task
 	State     any
+	Previous  any // the state before the record; nil for the first record
 }
 
-// Differences tells in what a stored record differs from what deciding its
-// input again gives. v is its version. Where an expression stands is not
-// compared, since its file may have been renamed.
+// comparedParts are the JSON keys of a record that a replay must reproduce, with
+// their names in messages.
+var comparedParts = []struct{ key, name string }{{"ans", "response"}, {"dec", "decisions"}, {"ev", "events"}, {"tasks", "tasks"}, {"state", "state"}}
+
+// Differences describes how a stored record with version v differs from its replay.
+// It ignores the positions of expressions, because files can be renamed.
 func Differences(stored []byte, v int64, again Outcome) (problems []string) {
-	// As they are stored: decoded and encoded again, large numbers would not
-	// be the same.
-	var o struct {
-		Answer    json.RawMessage `json:"ans"`
-		Decisions json.RawMessage `json:"dec"`
-		Events    json.RawMessage `json:"ev"`
-		Tasks     json.RawMessage `json:"tasks"`
-		State     json.RawMessage `json:"state"`
-	}
-	if err := json.Unmarshal(stored, &o); err != nil {
-		return []string{fmt.Sprintf("record %d: %v", v, err)}
-	}
-	compare := func(what string, stored json.RawMessage, decided any, some bool) {
-		if !some && stored == nil {
-			return // nothing, as decided
-		}
-		var a bytes.Buffer
-		errA := json.Compact(&a, stored)
-		b, errB := json.Marshal(decided)
-		if a := a.Bytes(); errA != nil || errB != nil || !bytes.Equal(a, b) && !bytes.Equal(place.ReplaceAll(a, nil), place.ReplaceAll(b, nil)) {
-			problems = append(problems, fmt.Sprintf("record %d: decided again, its %s differ: stored %s, again %s", v, what, excerpt(a, b), excerpt(b, a)))
-		}
-	}
-	compare("answer", o.Answer, again.Answer, true)
-	compare("decisions", o.Decisions, again.Decisions, len(again.Decisions) > 0)
-	compare("events", o.Events, again.Events, len(again.Events) > 0)
-	compare("tasks", o.Tasks, again.Tasks, len(again.Tasks) > 0)
-	compare("state", o.State, again.State, true)
+	problems, _ = Compare(stored, v, again)
 	return problems
 }
 
-// place is a file, a line and a column before an error, as workflows.Pos writes
-// them, or a file and a line behind what stands there.
-var place = regexp.MustCompile(`[^":\\]*:[0-9]+:[0-9]+: | \([^"()\\]*:[0-9]+\)`)
+// Compare is like Differences, but also reports whether the only differences are in
+// the wording of sentences that Penstock composes. Another release may word them
+// differently without a new core version.
+func Compare(stored []byte, v int64, again Outcome) (problems []string, onlyWording bool) {
+	var parts map[string]json.RawMessage
+	if err := json.Unmarshal(stored, &parts); err != nil {
+		return []string{fmt.Sprintf("record %d: %v", v, err)}, false
+	}
+	replayed, err := again.encode(parts)
+	if err != nil {
+		return []string{fmt.Sprintf("record %d: cannot encode the result of the replay: %v", v, err)}, false
+	}
+	if problems = differences(parts, replayed, v); len(problems) == 0 {
+		return nil, false
+	}
+	previous, err := json.Marshal(again.Previous)
+	if err != nil {
+		return problems, false
+	}
+	a, b := decodeParts(parts), decodeParts(replayed)
+	(&rewording{given: [][]byte{parts["in"], previous}}).restore(a, b)
+	return problems, len(differences(encodeParts(a), encodeParts(b), v)) == 0
+}
 
-// excerpt is the part of a around the first difference from b.
+// encode returns the parts of the outcome as JSON. Like a record, it omits empty lists.
+func (o Outcome) encode(stored map[string]json.RawMessage) (map[string]json.RawMessage, error) {
+	values := map[string]any{"ans": o.Answer, "dec": o.Decisions, "ev": o.Events, "tasks": o.Tasks, "state": o.State}
+	empty := map[string]bool{"dec": len(o.Decisions) == 0, "ev": len(o.Events) == 0, "tasks": len(o.Tasks) == 0}
+	parts := map[string]json.RawMessage{}
+	for key, value := range values {
+		if empty[key] && stored[key] == nil {
+			continue
+		}
+		p, err := json.Marshal(value)
+		if err != nil {
+			return nil, err
+		}
+		parts[key] = p
+	}
+	return parts, nil
+}
+
+// decodeParts decodes the compared parts of a record, keeping all digits of numbers.
+func decodeParts(parts map[string]json.RawMessage) map[string]any {
+	values := map[string]any{}
+	for _, part := range comparedParts {
+		d := json.NewDecoder(bytes.NewReader(parts[part.key]))
+		d.UseNumber()
+		var value any
+		if d.Decode(&value) == nil { // it fails only for a missing part
+			values[part.key] = value
+		}
+	}
+	return values
+}
+
+func encodeParts(values map[string]any) map[string]json.RawMessage {
+	parts := map[string]json.RawMessage{}
+	for key, value := range values {
+		parts[key], _ = json.Marshal(value) // decoded JSON always encodes
+	}
+	return parts
+}
+
+func differences(stored, replayed map[string]json.RawMessage, v int64) (problems []string) {
+	for _, part := range comparedParts {
+		a, b := stored[part.key], replayed[part.key]
+		if !bytes.Equal(a, b) && !bytes.Equal(sourcePosition.ReplaceAll(a, nil), sourcePosition.ReplaceAll(b, nil)) {
+			problems = append(problems, fmt.Sprintf("record %d: the replay differs in its %s: stored %s, replayed %s", v, part.name, excerpt(a, b), excerpt(b, a)))
+		}
+	}
+	return problems
+}
+
+// sourcePosition matches "file:line:column: " before an error, as workflows.Pos
+// formats it, and " (file:line)" after a name.
+var sourcePosition = regexp.MustCompile(`[^":\\]*:[0-9]+:[0-9]+: | \([^"()\\]*:[0-9]+\)`)
+
+// excerpt returns the part of a around its first difference from b.
 func excerpt(a, b []byte) string {
 	i := 0
 	for i < len(a) && i < len(b) && a[i] == b[i] {

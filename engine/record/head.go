@@ -55,7 +55,7 @@ const (
 // looked at, but for its very end.
 func DecodeHead(p []byte) (Head, error) {
 	if len(p) == 0 || p[len(p)-1] != '}' {
-		return Head{}, errors.New("record: its end is missing")
+		return Head{}, errors.New("record: unexpected end of data")
 	}
 	s := scan{p: p, ok: true}
 	var h Head

@@ -295,21 +295,16 @@ type ChildEnded struct {
 	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // of the commits that it has built
 }
 
-// How the reason of an EnvState begins that is closed by a freeze, or by a hold.
-const (
-	Frozen = "frozen: "
-	HeldBy = "held by "
-)
-
 // EnvState tells a run whether an environment lets anything in now.
 type EnvState struct {
-	Environment string `json:"env"`
-	N           int64  `json:"n"` // grows from one to the next that a run is told
-	Open        bool   `json:"open"`
-	Reason      string `json:"reason,omitempty"` // why not, in words
-	Until       int64  `json:"until,omitempty"`  // milliseconds: when it opens, as far as known
-	AtEnd       string `json:"atEnd,omitempty"`  // to the run that has the lock, when its window has ended: hold or undo
-	Off         string `json:"off,omitempty"`    // to the run that releases a flag: who has switched it off, and why
+	Environment string         `json:"env"`
+	N           int64          `json:"n"` // grows from one to the next that a run is told
+	Open        bool           `json:"open"`
+	Reason      string         `json:"reason,omitempty"` // why not, in words
+	Closure     events.Closure `json:"closure,omitzero"` // why it is closed; older records have only Reason
+	Until       int64          `json:"until,omitempty"`  // milliseconds: when it opens, as far as known
+	AtEnd       string         `json:"atEnd,omitempty"`  // to the run that has the lock, when its window has ended: hold or undo
+	Off         string         `json:"off,omitempty"`    // to the run that releases a flag: who has switched it off, and why
 }
 
 // Proof is the question whether an artifact succeeded in an environment, or has

@@ -138,7 +138,7 @@ type FormatError struct {
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("record of %s %s has form %d, this version of Penstock reads up to %d; run the newer version", e.Aggregate, e.ID, e.Format, FormatVersion)
+	return fmt.Sprintf("the record of %s %s has data format %d, but this version of Penstock supports up to %d; upgrade Penstock", e.Aggregate, e.ID, e.Format, FormatVersion)
 }
 
 // Event gives the CloudEvent of one of the record's events. Its id is derived

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -122,7 +124,7 @@ func (x *step) sampleEnded(s *Task, outputs record.Values) {
 	if s.Outcome == events.Succeeded {
 		x.judgeSample(t, i, outputs)
 	} else {
-		seen.Last, seen.Why = sampleNeither, "it could not be taken: "+s.Error.Message
+		seen.Last, seen.Why = sampleNeither, "sampling failed: "+s.Error.Message
 	}
 	if seen.Last == sampleNeither {
 		seen.Neither++
@@ -188,7 +190,7 @@ func (x *step) verdict(t *Task, m *workflows.Metric, path string, extra map[stri
 	case pass:
 		return samplePass, ""
 	}
-	return sampleNeither, "it neither passes nor fails"
+	return sampleNeither, "it meets neither the pass nor the fail condition"
 }
 
 // judgeAnalysis ends the analysis when it is decided: too many samples of a
@@ -228,14 +230,14 @@ func (x *step) judgeAnalysis(t *Task) {
 }
 
 func (x *step) analysisFailed(t *Task, why []string) *events.TaskError {
-	return &events.TaskError{Code: "analysis_failed", Message: "the analysis failed" + x.atStep(t) + ": " + joinLines(why)}
+	return &events.TaskError{Code: "analysis_failed", Message: "analysis failed" + x.atStep(t) + ": " + joinLines(why)}
 }
 
 // analysisInconclusive ends a deployment where it is: people judge it.
 func (x *step) analysisInconclusive(t *Task, why []string) {
 	x.stopSamples(t)
 	x.judged(t, events.Inconclusive, why)
-	x.end(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "the analysis is inconclusive" + x.atStep(t) + ": " + joinLines(why)})
+	x.end(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "analysis was inconclusive" + x.atStep(t) + ": " + joinLines(why)})
 }
 
 // unheard reports whether a metric never had a value in a deployment that
@@ -267,30 +269,28 @@ func (x *step) stopSamples(t *Task) {
 	}
 }
 
-// metricText says what was seen of a metric: "metric errors 0.07 (old version 0.01) fail, 3 failed and 2 may".
+// metricText describes the samples of a metric, such as "metric errors failed at 0.07
+// (old version 0.01), with 3 failures and 2 allowed".
 func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 	if len(seen.Samples) == 0 && seen.Last == "" {
-		return "metric " + m.Name + " has no sample"
+		return "metric " + m.Name + " has no samples"
 	}
-	s := "metric " + m.Name
+	s := "metric " + m.Name + " " + cmp.Or(map[string]string{samplePass: "passed", sampleFail: "failed"}[seen.Last], "was inconclusive")
 	if n := len(seen.Samples); n > 0 {
-		s += " " + record.Text(seen.Samples[n-1])
+		s += " at " + record.Text(seen.Samples[n-1])
 	}
-	if before := "old version"; seen.Baseline != nil {
+	if baseline := "old version"; seen.Baseline != nil {
 		if t.releases() {
-			before = "others"
+			baseline = "other users"
 		}
-		s += fmt.Sprintf(" (%s %s)", before, record.Text(*seen.Baseline))
+		s += fmt.Sprintf(" (%s %s)", baseline, record.Text(*seen.Baseline))
 	}
-	s += " " + seen.Last
-	if seen.Why != "" {
-		s += " (" + seen.Why + ")"
-	}
+	s += prefixed(" because ", seen.Why)
 	if seen.Failed > 0 {
-		s += fmt.Sprintf(", %d failed and %d may", seen.Failed, m.Failures)
+		s += fmt.Sprintf(", with %s and %d allowed", render.Count(seen.Failed, "failure"), m.Failures)
 	}
-	if may := m.MayBeInconclusive(); seen.Neither > may {
-		s += fmt.Sprintf(", %d were inconclusive and %d may", seen.Neither, may)
+	if allowed := m.MayBeInconclusive(); seen.Neither > allowed {
+		s += fmt.Sprintf(", with %s and %d allowed", render.Count(seen.Neither, "inconclusive sample"), allowed)
 	}
 	return s
 }

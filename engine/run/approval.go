@@ -9,6 +9,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -51,7 +52,9 @@ func (x *step) barred(a *Approval) []string {
 	x.mute = true
 	var missing []string
 	for _, env := range a.Envs {
-		missing = append(missing, x.unmet(env, false)...)
+		for _, message := range x.unmet(env, false) {
+			missing = append(missing, a.qualify(message, x.d.Now.Called(env)))
+		}
 	}
 	return missing
 }
@@ -96,13 +99,13 @@ func (x *step) refused(a *Approval, who string, roles []string, known bool) (cod
 	for _, ex := range spec.Exclude {
 		switch {
 		case ex == "authors" && !known:
-			return events.CannotAuthors, x.whyNoAuthors() + ", and its authors may not approve it"
+			return events.CannotAuthors, x.whyNoAuthors() + ", and authors cannot approve their own change"
 		case ex == "authors" && slices.Contains(x.authors(), x.eyes(who)):
-			return events.CannotAuthor, fmt.Sprintf("%s wrote this change%s, and its authors may not approve it", who, bracketed(x.s.AuthorsOf))
+			return events.CannotAuthor, fmt.Sprintf("%s is an author of this change%s", who, bracketed(x.s.AuthorsOf))
 		case ex == "starter" && x.eyes(who) == x.s.starter() && !keptVote(a, who):
-			return events.CannotStarter, fmt.Sprintf("%s started this run, and its starter may not approve it", who)
+			return events.CannotStarter, fmt.Sprintf("%s started this run", who)
 		case x.eyes(x.nameOf(ex)) == x.eyes(who):
-			return events.CannotExcluded, fmt.Sprintf("%s is excluded from this approval by the workflow", who)
+			return events.CannotExcluded, fmt.Sprintf("the workflow excludes %s from this approval", who)
 		}
 	}
 	if spec.Rule == nil && len(x.environmentRules(a.Envs)) == 0 {
@@ -125,12 +128,23 @@ func (x *step) noSeat(spec *workflows.Approval, who string, roles []string) stri
 	if spec == nil || len(spec.Quorum) == 0 || slices.ContainsFunc(spec.Quorum, func(q *workflows.Seat) bool { return slices.Contains(roles, q.Role) }) {
 		return ""
 	}
-	return fmt.Sprintf("%s holds %s, and this needs %s", who, rolesText(roles), quorumText(spec.Quorum))
+	return fmt.Sprintf("%s has %s, but approvers need the role %s", who, heldRolesText(roles), quorumRoles(spec.Quorum))
 }
 
 // mayApprove reports whether holders of roles may decide on an approval.
 func (x *step) mayApprove(a *Approval, roles []string) bool {
 	return x.d.Now.Permits(roles, workflows.ActRunApprove, workflows.ApprovalOf(x.d.Workflow, a.About()))
+}
+
+// heldRolesText returns "no role", "the role a" or "the roles a and b".
+func heldRolesText(roles []string) string {
+	switch len(roles) {
+	case 0:
+		return "no role"
+	case 1:
+		return "the role " + roles[0]
+	}
+	return "the roles " + render.And(roles)
 }
 
 func rolesText(roles []string) string {
@@ -161,22 +175,22 @@ func (x *step) lacking(a *Approval) (missing []string) {
 	yes := inForce(a.Said, events.Approve, x.now)
 	for i, empty := range seated(spec.Quorum, yes) {
 		if empty > 0 {
-			missing = append(missing, fmt.Sprintf("%d more %s", empty, spec.Quorum[i].Role))
+			missing = append(missing, render.MissingApprovals(events.SeatView{Role: spec.Quorum[i].Role, Count: spec.Quorum[i].Count, Taken: spec.Quorum[i].Count - empty}))
 		}
 	}
 	if spec.Rule != nil {
 		ok, err := x.rule(spec.Rule, approvalPath(a, "rule"), x.approvalScope(a))
 		if err != nil {
-			missing = append(missing, "the rule cannot be evaluated"+x.because(err))
+			missing = append(missing, "the approval rule cannot be evaluated"+x.because(err))
 		} else if !ok {
-			missing = append(missing, x.message(spec.Message, x.approvalScope(a), "the rule "+spec.Rule.Source))
+			missing = append(missing, x.message(spec.Message, x.approvalScope(a), "needs "+spec.Rule.Source))
 		}
 	}
 	if len(spec.Quorum) == 0 && spec.Rule == nil && len(x.environmentRules(a.Envs)) == 0 && len(yes) == 0 {
-		missing = append(missing, "1 approval")
+		missing = append(missing, "needs 1 approval")
 	}
 	if last := len(missing) - 1; last >= 0 && spec.Rule == nil {
-		missing[last] += prefixed(": ", x.message(spec.Message, x.approvalScope(a), ""))
+		missing[last] += bracketed(x.message(spec.Message, x.approvalScope(a), ""))
 	}
 	return missing
 }
@@ -187,7 +201,7 @@ func (x *step) assess(a *Approval) (complete bool, missing []string) {
 	for _, r := range x.environmentRules(a.Envs) {
 		said := slices.Concat(x.approvalsFor(r.env), a.Said)
 		if ok, why := x.environmentRule(r, said); !ok {
-			missing = append(missing, why)
+			missing = append(missing, a.qualify(why, r.name))
 		}
 	}
 	for _, d := range inForce(a.Said, events.RequestChanges, x.now) {
@@ -197,6 +211,14 @@ func (x *step) assess(a *Approval) (complete bool, missing []string) {
 		missing = append(missing, "the reject rule cannot be evaluated"+x.because(err))
 	}
 	return len(missing) == 0, missing
+}
+
+// qualify adds the rule's environment to its message if the approval covers several.
+func (a *Approval) qualify(message, environment string) string {
+	if len(a.Envs) > 1 {
+		return message + " (for " + environment + ")"
+	}
+	return message
 }
 
 func prefixed(prefix, s string) string {
@@ -300,7 +322,7 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 	}
 	if a.Expires > 0 && a.Expires <= x.now {
 		x.closeApproval(events.Expired, "")
-		return events.Expired, &events.TaskError{Code: "expired", Message: "the approval was not completed in time"}, true
+		return events.Expired, &events.TaskError{Code: "expired", Message: "the approval request expired"}, true
 	}
 	if env := x.lost(a); env != "" {
 		err := x.noEnvironmentError(env)
@@ -313,7 +335,7 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 	}
 	if no, over := x.rejected(a); over {
 		x.closeApproval(events.Rejected, "")
-		text := no.User + " rejected it"
+		text := no.User + " rejected the change"
 		if no.Comment != "" {
 			text += ": " + no.Comment
 		}
@@ -366,7 +388,7 @@ func (x *step) lost(a *Approval) string {
 func (x *step) closeApproval(outcome, reason string) {
 	if a := x.s.Open; a != nil {
 		x.s.Open = nil
-		x.unsend(a.key(), "the approval that it asks for is over")
+		x.unsend(a.key(), "the approval is no longer open")
 		x.emit(events.ApprovalClosed, events.Happening{State: a.State, Visit: a.Visit, Outcome: outcome, Reason: reason, Environments: a.About()})
 	}
 }
@@ -396,8 +418,8 @@ func (x *step) content(a *Approval) (digest string, bound map[string]string) {
 	for _, env := range a.Envs {
 		goes := x.artifactsFor(env)
 		artifacts[env] = workflows.Normal(digestsOf(goes))
-		if what, steps := x.whoGets(env); what != "" {
-			bound[what] = steps
+		if key := x.boundFlagKey(env); key != "" {
+			bound[key] = x.releaseSteps(env)
 			continue
 		}
 		bound["what goes to "+env] = artifactsText(goes)
@@ -408,8 +430,8 @@ func (x *step) content(a *Approval) (digest string, bound map[string]string) {
 	}
 	if a.Step > 0 {
 		of["step"], of["of"], artifacts[a.Env] = int64(a.Step), a.Of, x.rolledOut(a)
-		if what, steps := x.whoGets(a.Env); what != "" {
-			bound[what] = steps
+		if key := x.boundFlagKey(a.Env); key != "" {
+			bound[key] = x.releaseSteps(a.Env)
 		} else {
 			bound["what goes to "+a.Env] = shortText(x.rolledOut(a))
 		}

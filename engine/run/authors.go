@@ -286,18 +286,18 @@ func (x *step) nameAuthors(a *Approval, d *events.Decide) {
 	case !x.may(workflows.ActRunAuthors):
 		reason = x.denied("name the authors of a change in " + x.s.Workflow)
 	case x.authorsKnown() && x.s.AuthorsOf == "":
-		code, reason = events.CodeConflict, "the authors of this change are known: "+joinWords(x.authors())
+		code, reason = events.CodeConflict, "the authors of this change are already known: "+joinWords(x.authors())
 	case len(d.Authors) == 0:
-		code, reason = events.CodeInvalid, "name all authors of the change"
+		code, reason = events.CodeInvalid, "list all authors of the change"
 	case len(unknown) > 0:
-		code, reason = events.CodeNotFound, fmt.Sprintf("no roles name a user %q; write git:<e-mail> for people without an account", unknown[0])
+		code, reason = events.CodeNotFound, fmt.Sprintf("user %q is not in any Roles definition; use git:<email> for someone without an account", unknown[0])
 	}
 	if reason != "" {
 		x.refuse(events.ApprovalRefused, code, reason)
 		return
 	}
 	x.s.Authors, x.s.AuthorsSet, x.s.Unsaid = nil, false, nil
-	x.addAuthors(append(named, x.in.By), "as "+x.in.By+" says")
+	x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
 	x.emit(events.ApprovalDecided, events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: x.roles(), Decision: d.Decision, Comment: d.Comment,
 		Missing: x.missing(a), Environments: a.Envs, Authors: x.s.Authors})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -19,10 +20,10 @@ var urgent = []string{events.DoingPaused, events.DoingPeople, events.DoingStuck,
 // gives, with what others know of it.
 func Brief(d Definitions, s *State, v *events.RunView, waiting []events.WaitReason) {
 	if s.Done() {
-		v.Short = endedIn(s) + cause(s)
+		v.Short = render.End(s.Outcome, s.endReason())
 		return
 	}
-	v.Short, v.Doing = Shortly(waiting), events.DoingWorking
+	v.Short, v.Doing = render.Waiting(waiting), events.DoingWorking
 	main, at := (*events.WaitReason)(nil), len(urgent)
 	for i := range waiting {
 		if n := slices.Index(urgent, doing(d, s, &waiting[i])); n < at {
@@ -41,36 +42,36 @@ func Brief(d Definitions, s *State, v *events.RunView, waiting []events.WaitReas
 func doing(d Definitions, s *State, r *events.WaitReason) string {
 	env := d.Now.Known(r.Environment)
 	switch r.What {
-	case "paused":
+	case events.WaitPaused:
 		return events.DoingPaused
-	case "pool":
+	case events.WaitPool:
 		return events.DoingStuck
-	case "approval", "rule":
+	case events.WaitApproval, events.WaitRule:
 		switch {
 		case slices.ContainsFunc(r.Rules, unclear):
 			return events.DoingStuck
-		case r.What == "approval" && !s.Open.Unasked:
+		case r.What == events.WaitApproval && !s.Open.Unasked:
 			return events.DoingPeople
 		}
-	case "held":
+	case events.WaitHeld:
 		if r.Environment == "" { // a condition holds it, and no window
 			return events.DoingStuck
 		}
 		return s.outside(env)
-	case "environment":
+	case events.WaitEnvironment:
 		if d.Now.Environment(env) == nil {
 			return events.DoingStuck
 		}
-	case "window", "people":
+	case events.WaitWindow, events.WaitPeople:
 		return s.outside(env)
-	case "analysis":
+	case events.WaitAnalysis:
 		if door := s.Doors[env]; door != nil && !door.Open && door.AtEnd == "hold" {
 			return s.outside(env)
 		}
 		return events.DoingWatching
-	case "task", "undo":
+	case events.WaitTask, events.WaitUndo:
 		return events.DoingWorking
-	case "lock", "key":
+	case events.WaitLock, events.WaitKey:
 		return events.DoingQueued
 	}
 	return events.DoingWaits
@@ -90,9 +91,9 @@ func (s *State) outside(env string) string {
 	case s.Off[env] != "":
 		return events.DoingHeld
 	case door == nil || door.Open:
-	case strings.HasPrefix(door.Reason, record.Frozen):
+	case door.closure().Kind == events.ClosedByFreeze:
 		return events.DoingFrozen
-	case strings.HasPrefix(door.Reason, record.HeldBy):
+	case door.closure().Kind == events.ClosedByHold:
 		return events.DoingHeld
 	}
 	return events.DoingWaits

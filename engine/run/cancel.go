@@ -1,7 +1,6 @@
 package run
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/penstock-cd/penstock/events"
@@ -15,10 +14,10 @@ func (x *step) cancel(c *events.CancelRun) {
 	running := x.s.Phase == phaseRunning
 	switch {
 	case x.s.Done():
-		x.refuse(events.CommandRefused, events.CodeConflict, fmt.Sprintf("the run has ended: %s", x.s.Outcome))
+		x.refuse(events.CommandRefused, events.CodeConflict, x.alreadyEndedText())
 		return
 	case running && x.cancelling() || !running && x.s.Cancel != nil && x.stopping():
-		x.refuse(events.CommandRefused, events.CodeConflict, "the run is already being cancelled, by "+x.s.Cancel.By)
+		x.refuse(events.CommandRefused, events.CodeConflict, "the run is already being canceled by "+x.s.Cancel.By)
 		return
 	case !(x.s.Parent != nil && x.in.By == "run:"+x.s.Parent.Run) && !x.may(workflows.ActRunCancel):
 		x.refuse(events.CommandRefused, events.CodeDenied, x.denied("cancel runs of "+x.s.Workflow))

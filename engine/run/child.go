@@ -6,6 +6,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -107,13 +108,13 @@ func (x *step) childEnded(c *record.ChildEnded) {
 	}
 	t := x.childOf(c.Run)
 	if t == nil || t.ID != c.Task {
-		x.unrecorded(events.StatusStale, "", "the run no longer waits for it")
+		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this child run")
 		return
 	}
 	x.once(c.Task, c.Run)
 	err := c.Error
 	if err == nil && c.Outcome != events.Succeeded {
-		err = &events.TaskError{Code: "child_" + c.Outcome, Message: fmt.Sprintf("run %s ended %s", c.Run, c.Outcome)}
+		err = &events.TaskError{Code: "child_" + c.Outcome, Message: fmt.Sprintf("child run %s %s", c.Run, render.Outcome(c.Outcome))}
 	}
 	x.learnOfChild(t, c)
 	outcome, outputs := c.Outcome, c.Outputs
@@ -155,13 +156,12 @@ func (x *step) tellParent() {
 }
 
 func (x *step) whyChild(t *Task) events.WaitReason {
-	r := events.WaitReason{State: t.Path, What: "child", Run: t.Child, Since: timePtr(t.BeganAt), Next: []string{"penstock why " + t.Child}}
-	r.Summary = "waits for run " + t.Child
+	r := events.WaitReason{State: t.Path, What: events.WaitChild, Run: t.Child, Since: timePtr(t.BeganAt), Next: []string{"penstock why " + t.Child}}
 	if b := x.bodyAt(t.Path); b != nil && b.Workflow != nil {
-		r.Summary += " of " + b.Workflow.Name
+		r.Workflow = b.Workflow.Name
 	}
 	if t.Status == taskStopping {
-		r.Summary += ", which was told to stop"
+		r.Code = events.WaitCodeStopping
 	}
 	return r
 }

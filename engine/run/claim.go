@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -40,21 +42,21 @@ func (x *step) noteEnvironment(t *Task, r events.Result, outputs record.Values) 
 	if x.s.Grants[t.Env] == 0 {
 		return
 	}
-	unknown := fmt.Sprintf("%s ended %s and it is unknown what is deployed there", t.Path, r.Outcome)
+	unknown := fmt.Sprintf("%s %s, so the deployed version is unknown", t.Path, render.Outcome(r.Outcome))
 	switch {
 	case !t.Deploys:
 		if t.Runs == events.RunsOnce && !undone(r) && inTheMiddle(r.Outcome) {
-			set(&x.s.Kept, t.Env, unknown)
+			x.s.keepLock(t.Env, t.Path, unknown)
 		}
 	case t.Of != "": // an undo: undoEnded knows what it left
 	case r.Outcome == events.Succeeded && t.Roll != nil: // rolled knows when all of it is there
-		delete(x.s.Kept, t.Env)
+		x.s.stopKeepingLock(t.Env)
 	case r.Outcome == events.Succeeded:
 		x.deployed(t, outputs)
 	case undone(r):
 	case plain(r): // by contract it left nothing behind
 	default:
-		set(&x.s.Kept, t.Env, unknown)
+		x.s.keepLock(t.Env, t.Path, unknown)
 	}
 }
 
@@ -62,7 +64,7 @@ func (x *step) noteEnvironment(t *Task, r events.Result, outputs record.Values) 
 func (x *step) deployed(t *Task, outputs record.Values) {
 	artifact, _ := outputs["artifact"].(string)
 	url, _ := outputs["url"].(string)
-	delete(x.s.Kept, t.Env) // whatever was unknown before, this is there now
+	x.s.stopKeepingLock(t.Env) // whatever was unknown before, this is there now
 	x.s.Back = ""
 	delete(x.s.FailedChecks, t.Env)
 	if t.releases() { // its place tells how many users get it
@@ -85,7 +87,7 @@ func (x *step) deployed(t *Task, outputs record.Values) {
 func (x *step) claim(env string) string {
 	for _, e := range x.s.Effects {
 		if x.unfinished(e) && e.Env == env {
-			return fmt.Sprintf("the %s of %s is unfinished: %s", noun(e.Env), e.Path, x.effectText(e))
+			return fmt.Sprintf("the %s in state %s is unfinished (%s)", noun(e.Env), e.Path, x.effectText(e))
 		}
 	}
 	return ""
@@ -96,7 +98,7 @@ func (x *step) claim(env string) string {
 func (x *step) keepClaims() {
 	for _, env := range sortedKeys(x.s.Grants) {
 		if why := x.claim(env); why != "" && x.s.Kept[env] == "" {
-			set(&x.s.Kept, env, why)
+			x.s.keepLock(env, "", why)
 		}
 	}
 }
@@ -148,7 +150,7 @@ func (x *step) forgetGrant(env string) {
 	delete(s.Off, env)
 	delete(s.Anew, env)
 	delete(s.Undone, env)
-	delete(s.Kept, env)
+	s.stopKeepingLock(env)
 	delete(s.Put, env)
 	delete(s.There, env)
 	delete(s.Tracked, env)
@@ -178,4 +180,25 @@ func (x *step) environmentsOf(st *workflows.State) []string {
 	}
 	delete(used, "")
 	return slices.Sorted(maps.Keys(used))
+}
+
+// keepLock keeps an environment locked past the end of the run. path is the task
+// whose result is unknown, if that is the reason.
+func (s *State) keepLock(env, path, reason string) {
+	set(&s.Kept, env, reason)
+	set(&s.KeptFor, env, path)
+}
+
+func (s *State) stopKeepingLock(env string) {
+	delete(s.Kept, env)
+	delete(s.KeptFor, env)
+}
+
+// keepsLockFor reports whether an environment stays locked because the result of the
+// task at path is unknown.
+func (s *State) keepsLockFor(env, path string) bool {
+	if keptFor, ok := s.KeptFor[env]; ok {
+		return keptFor == path
+	}
+	return strings.HasPrefix(s.Kept[env], path+" ") // older records have only the sentence
 }

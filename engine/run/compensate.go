@@ -10,6 +10,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -149,12 +150,12 @@ func (x *step) undoGranted(t *Task) {
 		x.queue(t)
 		return
 	}
-	there := "it is unknown what is deployed there"
+	there := "the deployed version is unknown"
 	if d := x.there(t.Env); d != nil {
-		there = fmt.Sprintf("%s is deployed there, by run %s", d.Artifact, d.Run)
+		there = fmt.Sprintf("%s was deployed by run %s", d.Artifact, d.Run)
 	}
 	x.end(t, events.Failed, nil, &events.TaskError{Code: "not_ours",
-		Message: fmt.Sprintf("%s no longer has what this run deployed: %s; a person must decide", x.named(t.Env), there)})
+		Message: fmt.Sprintf("%s no longer runs what this run deployed (%s); check it and roll back manually if needed", x.named(t.Env), there)})
 }
 
 // ours reports whether what is in the environment of an effect is what the run
@@ -211,7 +212,7 @@ func (x *step) rolloutOf(e *Effect) *Task {
 // stuck notes an undo that failed. The environment stays locked, if it is ours
 // and what is there may be ours.
 func (x *step) stuck(t *Task, e *Effect) *events.TaskError {
-	fault := &events.TaskError{Code: "undo_failed", Message: fmt.Sprintf("the undo of %s ended %s", t.Of, t.Outcome)}
+	fault := &events.TaskError{Code: "undo_failed", Message: fmt.Sprintf("the rollback of %s %s", t.Of, render.Outcome(t.Outcome))}
 	if t.Error != nil {
 		fault.Message += ": " + t.Error.Message
 		if t.Error.Code == "not_ours" {
@@ -223,7 +224,7 @@ func (x *step) stuck(t *Task, e *Effect) *events.TaskError {
 	}
 	e.Stuck = true
 	if t.Env != "" && x.s.Grants[t.Env] > 0 && (!e.Deploys || x.ours(e)) {
-		set(&x.s.Kept, t.Env, fault.Message)
+		x.s.keepLock(t.Env, "", fault.Message)
 	}
 	return fault
 }
@@ -243,8 +244,8 @@ func (x *step) takenBack(e *Effect) {
 			}
 		}
 		x.putBack(e)
-	} else if strings.HasPrefix(x.s.Kept[e.Env], e.Path+" ") {
-		delete(x.s.Kept, e.Env)
+	} else if x.s.keepsLockFor(e.Env, e.Path) {
+		x.s.stopKeepingLock(e.Env)
 	}
 	x.emit(events.EffectUndone, events.Happening{State: e.Path, Environment: e.Env, Artifact: e.Previous})
 }
@@ -252,7 +253,7 @@ func (x *step) takenBack(e *Effect) {
 // putBack notes what is deployed now that a deployment was undone, for when
 // the lock is given back.
 func (x *step) putBack(e *Effect) {
-	delete(x.s.Kept, e.Env)
+	x.s.stopKeepingLock(e.Env)
 	if len(e.Named) > 0 && e.Grant != x.s.Grants[e.Env] && x.putBackNamed(e) {
 		return
 	}

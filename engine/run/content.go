@@ -12,6 +12,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -114,11 +115,7 @@ func (x *step) membersOf(st *workflows.State) []string {
 
 // shortText is a value as a line shows it: digests and long texts are cut.
 func shortText(s string) string {
-	s = events.ShortArtifact(s)
-	if r := []rune(s); len(r) > 60 {
-		return string(r[:59]) + "…"
-	}
-	return s
+	return render.Truncate(events.ShortArtifact(s), 60)
 }
 
 // artifactsText is what goes to an environment as a line shows it.
@@ -183,15 +180,15 @@ func changes(before, after map[string]string) []string {
 		is, has := after[path]
 		switch {
 		case !had:
-			out = append(out, fmt.Sprintf("%s is %s and did not exist before", path, is))
+			out = append(out, fmt.Sprintf("%s was added with the value %s", path, is))
 		case !has:
-			out = append(out, fmt.Sprintf("%s was %s and no longer exists", path, was))
+			out = append(out, fmt.Sprintf("%s was removed (it was %s)", path, was))
 		case was != is:
-			out = append(out, fmt.Sprintf("%s was %s and is %s", path, was, is))
+			out = append(out, fmt.Sprintf("%s changed from %s to %s", path, was, is))
 		}
 	}
 	if len(out) == 0 {
-		out = []string{"a bound value has changed"}
+		out = []string{"a value covered by the approval has changed"}
 	}
 	return out
 }

@@ -3,9 +3,9 @@ package run
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -15,9 +15,9 @@ func (x *step) decide(d *events.Decide) {
 	x.knowGroups()
 	a := x.s.Open
 	if a == nil {
-		reason := "the run waits for no approval"
+		reason := "the run is not waiting for approval"
 		if x.s.Phase != phaseRunning {
-			reason = "the run has ended: " + x.s.Outcome
+			reason = x.alreadyEndedText()
 		}
 		x.refuse(events.ApprovalRefused, events.CodeConflict, reason)
 		return
@@ -57,7 +57,7 @@ func (x *step) decide(d *events.Decide) {
 	x.know(word.User, word.To)
 	a.Said = shortened(append(a.Said, word))
 	h := events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment,
-		Missing: x.missing(a), Environments: a.About(), At: timePtr(word.NotBefore), To: word.To}
+		Missing: x.missing(a), Environments: a.About(), Seats: x.seats(a), At: timePtr(word.NotBefore), To: word.To}
 	x.emit(events.ApprovalDecided, h)
 	if d.Decision == events.Escalate {
 		x.escalate(a, x.in.By)
@@ -82,15 +82,15 @@ func (x *step) untimely(a *Approval, d *events.Decide) (code, reason string) {
 	aboutContent := !slices.Contains([]string{events.Withdraw, events.Escalate, events.Delegate}, d.Decision)
 	switch {
 	case d.State != "" && d.State != a.State:
-		return events.CodeConflict, fmt.Sprintf("the run waits for an approval at %s, not at %s", a.State, d.State)
+		return events.CodeConflict, fmt.Sprintf("the run is waiting for approval in state %s, not %s", a.State, d.State)
 	case a.Expires > 0 && a.Expires <= x.now:
-		return events.CodeConflict, "the decision came too late: the approval expired at " + at(a.Expires).Format(time.RFC3339)
+		return events.CodeConflict, "the approval request expired at " + formatTime(a.Expires)
 	case !d.NotAfter.IsZero() && d.NotAfter.UnixMilli() < x.now:
-		return events.CodeConflict, "the decision came too late: it was valid until " + d.NotAfter.UTC().Format(time.RFC3339)
+		return events.CodeConflict, "the decision arrived too late; it was valid only until " + formatTime(d.NotAfter.UnixMilli())
 	case d.Content == "" && aboutContent:
-		return events.CodeInvalid, "a decision must name its content; the request for approval and penstock why show it"
+		return events.CodeInvalid, "a decision must include the content digest, which the approval request and penstock why show"
 	case d.Content != "" && d.Content != a.Content:
-		return events.CodeConflict, "the content has changed since you looked; check it again and decide on that"
+		return events.CodeConflict, "the change was modified after you viewed it; review it again before you decide"
 	}
 	return "", ""
 }
@@ -108,20 +108,20 @@ func (x *step) objection(a *Approval, d *events.Decide, roles, instead []string)
 		return x.noEscalation(a, roles)
 	case events.Approve, events.Reject, events.RequestChanges, events.Delegate, events.Defer:
 	default:
-		return events.CodeInvalid, fmt.Sprintf("there is no decision %q", d.Decision)
+		return events.CodeInvalid, fmt.Sprintf("unknown decision %q", d.Decision)
 	}
 	if said && mine.Decision == events.Delegate {
-		return events.CodeConflict, fmt.Sprintf("%s has delegated the decision to %s; withdraw that to decide yourself", who, mine.To)
+		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, mine.To)
 	}
 	if len(roles) == 0 && x.in.Admin {
-		return events.CodeDenied, fmt.Sprintf("%s is an administrator's credential, which decides only as somebody whom a role names: give a user of Roles the identity penstock:%s", who, x.as)
+		return events.CodeDenied, fmt.Sprintf("%s is an administrator credential, which can decide only as a user who has a role; add the identity penstock:%s to a user in Roles", who, x.as)
 	}
 	if why := x.cannot(a, who, roles); why != "" {
 		return events.CodeDenied, why
 	}
 	switch d.Decision {
 	case events.Withdraw:
-		return events.CodeConflict, who + " has no decision here to withdraw"
+		return events.CodeConflict, who + " has no decision to withdraw"
 	case events.Reject:
 		if why := x.noSeat(x.spec(a), who, roles); why != "" {
 			return events.CodeDenied, why
@@ -132,19 +132,9 @@ func (x *step) objection(a *Approval, d *events.Decide, roles, instead []string)
 		return x.noDeferral(a, d)
 	}
 	if said && mine.Decision == d.Decision && !mine.Stale && slices.Equal(mine.For, instead) && slices.Equal(mine.Roles, roles) {
-		return events.CodeConflict, fmt.Sprintf("%s has %s this already; a person counts once", who, pastTense(d.Decision))
+		return events.CodeConflict, fmt.Sprintf("%s has already %s, and each user counts only once", who, render.Decision(d.Decision))
 	}
 	return "", ""
-}
-
-func pastTense(decision string) string {
-	switch decision {
-	case events.RequestChanges:
-		return "requested changes to"
-	case events.Delegate:
-		return "delegated the decision"
-	}
-	return decision
 }
 
 // noEscalation says why others are not told, or "".
@@ -153,7 +143,7 @@ func (x *step) noEscalation(a *Approval, roles []string) (code, reason string) {
 		return events.CodeDenied, deniedText(x.in.By, roles, "escalate approvals of "+x.s.Workflow)
 	}
 	if x.escalatesTo(a) == "" {
-		return events.CodeConflict, "the workflow does not say who is told when this approval is escalated (remind.escalate.to)"
+		return events.CodeConflict, "the workflow has no role to escalate this approval to; set remind.escalate.to"
 	}
 	return "", ""
 }
@@ -163,16 +153,16 @@ func (x *step) noDelegation(a *Approval, d *events.Decide, roles []string) (code
 	other, passed := lastWord(a.Said, d.To)
 	switch {
 	case d.To == "":
-		return events.CodeInvalid, "to delegate the decision, name the person who decides"
+		return events.CodeInvalid, "specify the user to delegate the decision to"
 	case d.To == x.in.By:
 		return events.CodeInvalid, "you cannot delegate the decision to yourself"
 	case !x.knownPeople()[d.To]:
-		return events.CodeNotFound, fmt.Sprintf("no roles name a user %q", d.To)
+		return events.CodeNotFound, fmt.Sprintf("user %q is not in any Roles definition", d.To)
 	case passed && other.Decision == events.Delegate:
 		return events.CodeConflict, fmt.Sprintf("%s has delegated the decision to %s", d.To, other.To)
 	}
 	if why := x.cannot(a, d.To, slices.Concat(x.d.Now.RolesOf(d.To), roles)); why != "" {
-		return events.CodeDenied, "the decision cannot be delegated: " + why
+		return events.CodeDenied, "cannot delegate the decision: " + why
 	}
 	return "", ""
 }
@@ -182,11 +172,11 @@ func (x *step) noDeferral(a *Approval, d *events.Decide) (code, reason string) {
 	from := d.NotBefore.UnixMilli()
 	switch {
 	case d.NotBefore.IsZero():
-		return events.CodeInvalid, "a deferred approval needs the time from which it counts"
+		return events.CodeInvalid, "a deferred approval needs the time at which it takes effect"
 	case from <= x.now:
-		return events.CodeInvalid, fmt.Sprintf("the approval would count from %s, which is in the past; approve without a time", at(from).Format(time.RFC3339))
+		return events.CodeInvalid, fmt.Sprintf("%s is in the past; approve without a time", formatTime(from))
 	case a.Expires > 0 && from >= a.Expires:
-		return events.CodeConflict, fmt.Sprintf("the approval expires at %s, before this would count", at(a.Expires).Format(time.RFC3339))
+		return events.CodeConflict, fmt.Sprintf("the approval request expires at %s, before this approval would take effect", formatTime(a.Expires))
 	}
 	return "", ""
 }
@@ -285,11 +275,11 @@ func seated(quorum []*workflows.Seat, people []Decision) []int {
 	return empty
 }
 
-// quorumText writes a quorum in words.
-func quorumText(quorum []*workflows.Seat) string {
-	var parts []string
-	for _, q := range quorum {
-		parts = append(parts, fmt.Sprintf("%d × %s", q.Count, q.Role))
+// quorumRoles returns the roles of a quorum as "a or b".
+func quorumRoles(quorum []*workflows.Seat) string {
+	var roles []string
+	for _, seat := range quorum {
+		roles = append(roles, seat.Role)
 	}
-	return joinWords(parts)
+	return render.Or(roles)
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
@@ -147,10 +146,13 @@ func (x *step) environmentState(e *record.EnvState) {
 	}
 	i := slices.IndexFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked && t.Env == e.Environment })
 	if x.s.Done() || was == nil && i < 0 && x.s.Grants[e.Environment] == 0 {
-		x.unrecorded(events.StatusStale, "", "the run no longer wants to enter it")
+		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this environment")
 		return
 	}
 	h := events.Happening{State: x.s.At, Environment: e.Environment, Reason: e.Reason, Deadline: timePtr(e.Until)}
+	if e.Closure.Kind != "" {
+		h.Closure = new(e.Closure)
+	}
 	if i >= 0 {
 		h.State = x.s.Tasks[i].Path
 	}
@@ -161,7 +163,7 @@ func (x *step) environmentState(e *record.EnvState) {
 	if x.switched(e.Environment, h.State, e.Off) && was == nil && e.Open {
 		return // it has no window that means anything to the run
 	}
-	set(&x.s.Doors, e.Environment, &Door{Open: e.Open, Reason: e.Reason, Until: e.Until, AtEnd: e.AtEnd})
+	set(&x.s.Doors, e.Environment, &Door{Open: e.Open, Reason: e.Reason, Closure: e.Closure, Until: e.Until, AtEnd: e.AtEnd})
 	switch {
 	case !e.Open && was != nil && !was.Asked && !was.Open && was.Reason == e.Reason && was.Until == e.Until: // it was told before
 	case !e.Open:
@@ -254,9 +256,9 @@ func (x *step) notPromoted(env string) (why string, until int64) {
 		}
 		until, absent := x.soaksUntil(p, artifact)
 		if until > 0 {
-			return fmt.Sprintf("%s; %s will have at %s if it stays there", accepts, shortText(artifact), at(until).Format(time.RFC3339)), until
+			return fmt.Sprintf("%s; %s will qualify at %s if it stays deployed", accepts, shortText(artifact), formatTime(until)), until
 		}
-		return fmt.Sprintf("%s, and %s does not run in %s", accepts, shortText(artifact), strings.Join(x.called(absent...), " or ")), 0
+		return fmt.Sprintf("%s, and %s is not running in %s", accepts, shortText(artifact), strings.Join(x.called(absent...), " or ")), 0
 	}
 	return accepts + ", and the artifact is not known yet", 0
 }
@@ -319,7 +321,7 @@ func (x *step) proveOwn(env, artifact string) {
 func (x *step) proven(p *record.Proof) {
 	key := soakKey(p.Environment, p.Artifact, p.Soak)
 	if was := x.s.Proofs[key]; x.s.Done() || was == nil || was.Proven {
-		x.unrecorded(events.StatusStale, "", "the run does not ask for it")
+		x.unrecorded(events.StatusStale, "", "the run did not request this promotion check")
 		return
 	}
 	was := x.s.Proofs[key]

@@ -160,7 +160,7 @@ func (x *step) effectText(e *Effect) string {
 	case e.there() && noun(e.Env) == "release":
 		return x.given(e.Env, e.Weight)
 	case e.there():
-		return fmt.Sprintf("it has %d %% of the traffic", e.Weight)
+		return fmt.Sprintf("the new version has %d%% of the traffic", e.Weight)
 	}
 	return "it has started"
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func init() {
-	kinds["emit"] = kind{begin: (*step).sendEvent, unmade: "its event cannot be made",
+	kinds["emit"] = kind{begin: (*step).sendEvent, unmade: "its event cannot be built",
 		over: func(*step, *workflows.State) (string, *events.TaskError, bool) { return events.Succeeded, nil, true }}
 }
 
@@ -23,7 +23,7 @@ func (x *step) sendEvent(st *workflows.State) {
 		Type: e.Type, Subject: x.s.ID, Time: at(x.now)}
 	data, raw, err := x.eventData(e, &ev)
 	if err != nil {
-		x.hold(heldBegin, err.Error(), "")
+		x.hold(heldBegin, err, "")
 		return
 	}
 	depth := 1
@@ -59,7 +59,7 @@ func (x *step) eventData(e *workflows.Emit, ev *events.Event) (data any, raw jso
 		return nil, nil, err
 	}
 	if len(raw) > maxSent || x.in.Large > 0 && e.Data != nil && sizeOf(x.s)+len(raw) > MaxState {
-		return nil, nil, fmt.Errorf("%s: the event has %d bytes of JSON; one can have %d, and must fit beside what the run keeps; store large data as an artifact and send its digest",
+		return nil, nil, fmt.Errorf("%s: the event is too large (%d bytes of JSON); it must be at most %d bytes and fit in a record with the run's state; store large data as an artifact and send its digest",
 			e.Data.Pos, len(raw), maxSent)
 	}
 	return data, raw, nil

@@ -71,7 +71,7 @@ func (x *step) makeOutputs() *events.TaskError {
 			err = fmt.Errorf("%s is not a valid number", record.Text(v))
 		}
 		if err != nil {
-			return &events.TaskError{Code: events.CodeRuleError, Message: fmt.Sprintf("output %q of the run cannot be made: %v", name, err)}
+			return &events.TaskError{Code: events.CodeRuleError, Message: fmt.Sprintf("cannot evaluate output %q of the run: %v", name, err)}
 		}
 		out[name] = v
 	}

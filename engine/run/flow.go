@@ -1,6 +1,7 @@
 package run
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -155,7 +156,7 @@ func (x *step) leave(outcome string, err *events.TaskError) {
 		held, of = x.forbidden(to, runOutcome(outcome)), heldInvariant
 	}
 	if held != nil {
-		x.hold(of, held.Error(), outcome)
+		x.hold(of, held, outcome)
 		return
 	}
 	x.s.Held = nil
@@ -165,7 +166,7 @@ func (x *step) leave(outcome string, err *events.TaskError) {
 		return
 	}
 	if x.moves >= maxSteps {
-		x.finish(events.Failed, &events.TaskError{Code: "endless_loop", Message: fmt.Sprintf("%d states were entered without waiting, the last one %s", maxSteps, x.s.At)})
+		x.finish(events.Failed, &events.TaskError{Code: "endless_loop", Message: fmt.Sprintf("endless loop: the run entered %d states without waiting, most recently %s", maxSteps, x.s.At)})
 		return
 	}
 	x.enterWithKey(to)
@@ -179,12 +180,16 @@ func (x *step) way(outcome string, err *events.TaskError) (string, error) {
 	return x.arm(outcome, err)
 }
 
-// hold keeps the run where it is, and tells so once.
-func (x *step) hold(of, reason, outcome string) {
-	if x.s.Held == nil || x.s.Held.Reason != reason {
-		x.emit(events.RunHeld, events.Happening{State: x.s.At, Outcome: outcome, Reason: reason})
+// hold stops the run in its current state because of err.
+func (x *step) hold(of string, err error, outcome string) {
+	held := &Held{Of: of, Reason: err.Error(), Outcome: outcome}
+	if e, ok := errors.AsType[*evalError](err); ok {
+		held.Rule = &FailedRule{At: e.position, Source: e.source, Error: e.err.Error()}
 	}
-	x.s.Held = &Held{Of: of, Reason: reason, Outcome: outcome}
+	if x.s.Held == nil || x.s.Held.Reason != held.Reason {
+		x.emit(events.RunHeld, events.Happening{State: x.s.At, Outcome: outcome, Reason: held.Reason})
+	}
+	x.s.Held = held
 }
 
 // stopWork stops all that the present state does.
@@ -208,11 +213,11 @@ func (x *step) cancelTasks() {
 func (x *step) whyStopped() string {
 	switch l := x.s.Leaving; {
 	case x.s.Cancel != nil && !x.s.Cancel.Through:
-		return "the run was cancelled"
+		return "the run was canceled"
 	case l != nil && l.By != "":
-		return fmt.Sprintf("%s restarted the run at %s", l.By, l.To)
+		return fmt.Sprintf("%s retried the run from %s", l.By, l.To)
 	case l != nil:
-		return "an event of type " + l.Cause.Type + " came"
+		return "an event of type " + l.Cause.Type + " arrived"
 	}
 	return "it is no longer needed"
 }

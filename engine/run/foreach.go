@@ -31,7 +31,7 @@ func (x *step) beginEach(st *workflows.State) {
 		code, err = "no_members", fmt.Errorf("no environment has the labels %s", labelText(f.Environments.Labels))
 	}
 	if err == nil && len(e.Members) > maxMembers {
-		code, err = "too_many_members", fmt.Errorf("%d members, at most %d are possible", len(e.Members), maxMembers)
+		code, err = "too_many_members", fmt.Errorf("forEach has %d members; the maximum is %d", len(e.Members), maxMembers)
 	}
 	if err != nil {
 		e.Members, e.Outcome, e.Error = nil, events.Failed, &events.TaskError{Code: code, Message: err.Error()}
@@ -47,17 +47,17 @@ func (x *step) members(in *workflows.Expr) ([]string, error) {
 	}
 	list, ok := workflows.Normal(v).([]any)
 	if !ok {
-		return nil, fmt.Errorf("%s: %q gives %v, want a list", in.Pos, in.Source, v)
+		return nil, fmt.Errorf("%s: %q returned %v, but must return a list", in.Pos, in.Source, v)
 	}
 	seen := map[string]bool{}
 	var out []string
 	for i, m := range list {
 		name, ok := m.(string)
 		if !ok || name == "" || len(name) > maxKey {
-			return nil, fmt.Errorf("%s: element %d of %q is %v, want a text of 1 to %d bytes", in.Pos, i, in.Source, m, maxKey)
+			return nil, fmt.Errorf("%s: element %d of %q is %v, but must be a string of 1 to %d bytes", in.Pos, i, in.Source, m, maxKey)
 		}
 		if seen[name] {
-			return nil, fmt.Errorf("%s: %q has %q twice", in.Pos, in.Source, name)
+			return nil, fmt.Errorf("%s: %q contains %q twice", in.Pos, in.Source, name)
 		}
 		seen[name] = true
 		out = append(out, name)
@@ -209,7 +209,7 @@ func (x *step) memberFailed(t *Task) {
 	case e.Failed <= maxTold:
 		e.Error = &events.TaskError{Code: e.Error.Code, Message: e.Error.Message + "; " + err.Message}
 	case e.Failed == maxTold+1:
-		e.Error = &events.TaskError{Code: e.Error.Code, Message: e.Error.Message + "; and more"}
+		e.Error = &events.TaskError{Code: e.Error.Code, Message: e.Error.Message + "; other members also failed"}
 	}
 }
 

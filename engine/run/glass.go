@@ -50,20 +50,20 @@ func (x *step) noGlass(b *events.BreakGlass) (code, reason string) {
 	env := x.d.Now.Environment(b.Environment)
 	switch {
 	case x.s.Done():
-		return events.CodeConflict, "the run has ended: " + x.s.Outcome
+		return events.CodeConflict, x.alreadyEndedText()
 	case env == nil:
-		return events.CodeNotFound, fmt.Sprintf("there is no environment %q", b.Environment)
+		return events.CodeNotFound, fmt.Sprintf("environment %q not found", b.Environment)
 	case env.Spec.BreakGlass == nil:
-		return events.CodeConflict, fmt.Sprintf("environment %s has no break-glass access: its definition has no breakGlass", x.d.Now.Called(b.Environment))
+		return events.CodeConflict, fmt.Sprintf("environment %s does not allow emergency overrides; its definition has no breakGlass", x.d.Now.Called(b.Environment))
 	case !slices.ContainsFunc(x.roles(), func(r string) bool { return slices.Contains(env.Spec.BreakGlass.Roles, r) }):
-		return events.CodeDenied, fmt.Sprintf("%s holds %s, and break-glass access to %s needs %s", x.in.By, rolesText(x.roles()), x.d.Now.Called(b.Environment),
+		return events.CodeDenied, fmt.Sprintf("%s has %s, but an emergency override for %s requires %s", x.in.By, heldRolesText(x.roles()), x.d.Now.Called(b.Environment),
 			joinWords(env.Spec.BreakGlass.Roles))
 	case b.Reason == "":
-		return events.CodeInvalid, "break-glass access needs a reason, which is recorded permanently"
+		return events.CodeInvalid, "an emergency override requires a reason, which is recorded permanently"
 	case x.s.Glass[b.Environment] != nil:
-		return events.CodeConflict, fmt.Sprintf("%s already has break-glass access to %s for this run", x.s.Glass[b.Environment].By, x.d.Now.Called(b.Environment))
+		return events.CodeConflict, fmt.Sprintf("%s already used an emergency override for %s in this run", x.s.Glass[b.Environment].By, x.d.Now.Called(b.Environment))
 	case len(x.s.Broken) >= maxBroken:
-		return events.CodeConflict, fmt.Sprintf("break-glass access was used %d times for this run, which is the maximum; start another run", maxBroken)
+		return events.CodeConflict, fmt.Sprintf("this run has reached the limit of %d emergency overrides; start another run", maxBroken)
 	}
 	return "", ""
 }
@@ -175,11 +175,11 @@ func (x *step) channels() []string {
 // writtenOfGlass is a notification that reminds of broken glass, as it is true now.
 func (x *step) writtenOfGlass(n *Note) events.Happening {
 	h := events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel, Reason: n.Reason}
-	lines := []string{fmt.Sprintf("%s %s: break-glass access needs a review", x.s.Title, x.s.ID)}
+	lines := []string{fmt.Sprintf("%s %s: An emergency override needs a review", x.s.Title, x.s.ID)}
 	for _, g := range x.late() {
 		h.Environments = append(h.Environments, g.Env)
-		lines = append(lines, fmt.Sprintf("%s used break-glass access to %s at %s, review due by %s: %s", g.By, x.d.Now.Called(g.Env),
-			at(g.At).Format(deadlineLayout), at(g.ReviewBy).Format(deadlineLayout), strings.Join(strings.Fields(g.Reason), " ")))
+		lines = append(lines, fmt.Sprintf("%s used an emergency override for %s at %s (review due %s): %s", g.By, x.d.Now.Called(g.Env),
+			formatTime(g.At), formatTime(g.ReviewBy), strings.Join(strings.Fields(g.Reason), " ")))
 	}
 	lines = append(lines, fmt.Sprintf("penstock review %s --comment TEXT", x.s.ID))
 	if l := x.link(); l != "" {
@@ -207,7 +207,7 @@ func (x *step) review(r *events.ReviewRun) {
 		x.emit(events.GlassReviewed, events.Happening{State: x.s.At, Environment: g.Env, By: x.in.By, Roles: x.roles(), Comment: r.Comment})
 	}
 	if len(x.late()) == 0 {
-		x.unsend(ofGlass, "somebody has reviewed it")
+		x.unsend(ofGlass, "the override has been reviewed")
 	}
 }
 
@@ -220,25 +220,25 @@ func (x *step) noReview(r *events.ReviewRun) (code, reason string) {
 		envs = append(envs, g.Env)
 	}
 	if !x.mayApprove(&Approval{Envs: envs}, roles) {
-		return events.CodeDenied, deniedText(who, roles, "review break-glass access, which requires permission to approve for "+cmp.Or(strings.Join(x.called(envs...), ", "), "the run"))
+		return events.CodeDenied, deniedText(who, roles, "review an emergency override, which requires permission to approve for "+cmp.Or(strings.Join(x.called(envs...), ", "), "the run"))
 	}
 	if len(meant) == 0 {
-		return events.CodeNotFound, "nobody has used break-glass access to " + cmp.Or(x.d.Now.Called(r.Environment), "any environment") + " for this run"
+		return events.CodeNotFound, "no emergency override was used for " + cmp.Or(x.d.Now.Called(r.Environment), "any environment") + " in this run"
 	}
 	last := meant[len(meant)-1]
 	if meant = slices.DeleteFunc(meant, func(g *Glass) bool { return g.Review != nil }); len(meant) == 0 {
-		return events.CodeConflict, fmt.Sprintf("%s has already reviewed the break-glass access to %s", last.Review.By, x.d.Now.Called(last.Env))
+		return events.CodeConflict, fmt.Sprintf("%s has already reviewed the emergency override for %s", last.Review.By, x.d.Now.Called(last.Env))
 	}
 	for _, g := range meant {
 		switch x.eyes(who) {
 		case x.s.starter():
-			return events.CodeDenied, fmt.Sprintf("%s started this run, and somebody else must review its break-glass access", who)
+			return events.CodeDenied, fmt.Sprintf("%s started this run, so someone else must review its emergency override", who)
 		case x.nameOf(g.By):
-			return events.CodeDenied, fmt.Sprintf("%s used the break-glass access to %s, and somebody else must review it", who, x.d.Now.Called(g.Env))
+			return events.CodeDenied, fmt.Sprintf("%s used the emergency override for %s, so someone else must review it", who, x.d.Now.Called(g.Env))
 		}
 	}
 	if strings.TrimSpace(r.Comment) == "" {
-		return events.CodeInvalid, "a review needs a comment, which is recorded permanently"
+		return events.CodeInvalid, "a review requires a comment, which is recorded permanently"
 	}
 	return "", ""
 }

@@ -28,9 +28,9 @@ func (x *step) forbidden(to, outcome string) error {
 		broken, err := x.rule(inv.Never, fmt.Sprintf("spec.invariants[%d].never", i), extra)
 		switch {
 		case err != nil:
-			return fmt.Errorf("the invariant %q"+unevaluated+"%w", inv.Never.Source, err)
+			return fmt.Errorf("cannot evaluate an invariant: %w", err)
 		case broken:
-			return fmt.Errorf("to go to %s would violate the invariant %q: %s", cmp.Or(to, "an end that is "+outcome), inv.Never.Source, cmp.Or(inv.Message, "it must never be so"))
+			return fmt.Errorf("%s would violate the invariant `never: %s`%s", cmp.Or(prefixed("moving to ", to), "ending as "+outcome), inv.Never.Source, bracketed(inv.Message))
 		}
 	}
 	return nil

@@ -22,11 +22,11 @@ func (x *step) key() (string, error) {
 	}
 	v, err := x.data("concurrency.key", c.Key, nil)
 	if err != nil {
-		return "", fmt.Errorf("the concurrency key cannot be evaluated: %w", err)
+		return "", fmt.Errorf("cannot evaluate the concurrency key: %w", err)
 	}
 	key := record.Text(v)
 	if key == "" || len(key) > maxKey {
-		return "", fmt.Errorf("the concurrency key has %d bytes, want 1 to %d", len(key), maxKey)
+		return "", fmt.Errorf("the concurrency key is %d bytes long, but must be 1 to %d", len(key), maxKey)
 	}
 	if p := x.in.Start.Parent; p != nil && slices.Contains(p.Keys, key) {
 		return "", nil
@@ -74,7 +74,7 @@ func (x *step) keyGranted(c *record.Claim) {
 	case k != nil && c.Grant <= k.Taken: // taken before, and perhaps given back since
 		x.unrecorded(events.StatusAlready, "", "")
 	case !x.waitsForKey() || c.Key != k.Key:
-		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run no longer waits for this key")
+		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run is no longer waiting for this key")
 	case x.paused():
 		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run is paused")
 	default:
@@ -91,15 +91,15 @@ func (x *step) keyDenied(c *record.Claim) {
 		return
 	}
 	if !x.waitsForKey() || c.Key != x.s.Key.Key || c.Asked != x.s.Key.Asked {
-		x.unrecorded(events.StatusStale, "", "the run no longer waits for this key")
+		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this key")
 		return
 	}
 	x.once(x.in.ID, "key")
 	if c.Reason == record.Superseded {
-		x.endUnbegun(events.Superseded, &events.TaskError{Code: events.CodeConcurrency, Message: fmt.Sprintf("the newer run %s replaced it for the key %s", c.Holder, c.Key)})
+		x.endUnbegun(events.Superseded, &events.TaskError{Code: events.CodeConcurrency, Message: fmt.Sprintf("the newer run %s has the same concurrency key, %s", c.Holder, c.Key)})
 		return
 	}
-	x.endUnbegun(events.Rejected, &events.TaskError{Code: events.CodeConcurrency, Message: fmt.Sprintf("run %s has the key %s", c.Holder, c.Key)})
+	x.endUnbegun(events.Rejected, &events.TaskError{Code: events.CodeConcurrency, Message: fmt.Sprintf("run %s holds concurrency key %s", c.Holder, c.Key)})
 }
 
 // endUnbegun ends a run that waits for its key.

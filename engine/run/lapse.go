@@ -89,7 +89,7 @@ func (x *step) lapse(a *Approval) (ended []Decision) {
 			continue
 		}
 		if len(d.For) < len(places) {
-			d.Lapsed = fmt.Sprintf("%s no longer decides for %s", d.User, joinWords(places))
+			d.Lapsed = fmt.Sprintf("%s is no longer a delegate for %s", d.User, joinWords(places))
 		}
 		ended = append(ended, *d)
 	}
@@ -116,11 +116,11 @@ func (x *step) lapsed(a *Approval, d Decision) string {
 	}
 	switch {
 	case why != "" && len(lost) > 0:
-		return fmt.Sprintf("%s was no longer %s", cmp.Or(d.As, d.User), joinWords(lost)) // and may have it again by now
+		return fmt.Sprintf("%s lost the role %s", cmp.Or(d.As, d.User), joinWords(lost)) // and may have it again by now
 	case why != "" || d.Decision != events.Delegate:
 		return why
 	case !x.knownPeople()[d.To]:
-		return fmt.Sprintf("%s, the delegate, is no longer in any role", d.To)
+		return fmt.Sprintf("the delegate %s no longer has a role", d.To)
 	}
 	return x.refusal(a, d.To, slices.Concat(x.d.Now.RolesOf(d.To), roles), true)
 }

@@ -148,7 +148,7 @@ func (x *step) granted(g *record.Granted) {
 		return
 	}
 	if len(waiting) == 0 || x.s.Done() {
-		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run no longer waits for this environment")
+		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run is no longer waiting for this environment")
 		return
 	}
 	set(&x.s.Grants, g.Environment, g.Grant)
@@ -196,7 +196,7 @@ func (x *step) enterGranted(t *Task) {
 // freed takes note that a person took a grant back.
 func (x *step) freed(g *record.Granted) {
 	if x.s.Grants[g.Environment] != g.Grant {
-		x.unrecorded(events.StatusStale, "", "the run no longer holds this grant")
+		x.unrecorded(events.StatusStale, "", "the run no longer holds this lock")
 		return
 	}
 	x.forgetGrant(g.Environment)

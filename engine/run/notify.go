@@ -10,6 +10,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -90,7 +91,7 @@ func (x *step) sendNote(n *Note) {
 	x.emit(events.Notification, h)
 	if err != nil && x.s.Core > 0 {
 		x.emit(events.NotificationFailed, events.Happening{State: x.s.At, Channel: channel, Error: &events.TaskError{Code: events.CodeRuleError,
-			Message: fmt.Sprintf("template %s gives no text, so the default text is sent: %v", template, err)}})
+			Message: fmt.Sprintf("cannot render template %s, so the default text was sent: %v", template, err)}})
 	}
 	ch := x.d.Now.Channels[channel]
 	if ch == nil || ch.Spec.URL == "" || x.joins(n) {
@@ -133,17 +134,14 @@ func (x *step) written(n *Note) (events.Happening, error) {
 		return events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel, Text: n.Text}, nil
 	}
 	reasons := x.why()
-	short := Shortly(reasons)
+	short := render.Waiting(reasons)
 	if x.s.Phase == phaseDone {
-		short = endedIn(x.s)
-		if x.s.Core > 0 {
-			short += cause(x.s)
-		}
+		short = render.End(x.s.Outcome, x.s.endReason())
 	}
 	if x.s.Quotes {
 		short = strings.Join(strings.Fields(short), " ")
 	}
-	h := events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel, Reason: n.Reason}
+	h := events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel, Reason: n.Reason, Standard: true}
 	why := map[string]any{"short": short, "reason": n.Reason, "missing": []any{}, "environments": []any{}, "can": []any{}, "deadline": "", "command": "", "link": x.link()}
 	again := "" // of a reminder nothing is said: its text is what people know
 	if n.Reason != "" && n.Reason != events.Reminder {
@@ -153,14 +151,17 @@ func (x *step) written(n *Note) (events.Happening, error) {
 	if a := x.s.Open; a != nil {
 		h.Content, h.Environments, h.Deadline = a.Content, a.About(), timePtr(a.Expires)
 		h.Missing, h.Why = x.missing(a), bounded(reasons)
-		asked := "requested by " + x.s.starter()
+		if role := x.escalatesTo(a); role != "" && n.Reason == escalationReason(role) {
+			h.Roles = []string{role}
+		}
+		asked := "Requested by " + x.s.starter()
 		if a.Expires > 0 {
 			why["deadline"] = at(a.Expires).Format(time.RFC3339)
-			asked += ", expires at " + at(a.Expires).Format(deadlineLayout)
+			asked += ", expires " + formatTime(a.Expires)
 		}
 		why["missing"], why["environments"] = workflows.Normal(h.Missing), workflows.Normal(x.called(a.About()...))
 		why["command"] = fmt.Sprintf("penstock approve %s %s", x.s.ID, a.State)
-		if i := slices.IndexFunc(reasons, func(r events.WaitReason) bool { return r.What == "approval" }); i >= 0 {
+		if i := slices.IndexFunc(reasons, func(r events.WaitReason) bool { return r.What == events.WaitApproval }); i >= 0 {
 			why["can"] = workflows.Normal(reasons[i].Can)
 		}
 		lines = append(lines, asked, why["command"].(string))
@@ -181,6 +182,7 @@ func (x *step) written(n *Note) (events.Happening, error) {
 			scope["inputs"] = quoted(map[string]any(x.s.Inputs))
 		}
 		h.Text, err = x.text(ch.Spec.Templates[n.Template], scope, h.Text)
+		h.Standard = err != nil || ch.Spec.Templates[n.Template] == nil
 		if !strings.Contains(h.Text, n.Reason) {
 			h.Text += again
 		}
@@ -210,8 +212,8 @@ func quoted(v any) any {
 	return v
 }
 
-// deadlineLayout is how a message writes a time.
-const deadlineLayout = "2006-01-02 15:04 MST"
+// formatTime formats a time in milliseconds for a message that may be read on another day.
+func formatTime(ms int64) string { return render.Clock{}.Time(at(ms)) }
 
 // link leads to the run, where the server knows how others reach it.
 func (x *step) link() string {
@@ -336,25 +338,20 @@ func (s *State) untold(now int64) []string {
 		switch {
 		case t.Note == nil:
 		case t.Status == taskBackoff && t.Error != nil:
-			lines = append(lines, fmt.Sprintf("a message to channel %s failed and will be sent again at %s: %s", t.Note.Channel,
-				at(t.RetryAt).Format(deadlineLayout), withoutName(t.Note.Channel, t.Error.Message)))
+			lines = append(lines, fmt.Sprintf("A notification to %s failed and will be retried at %s: %s", t.Note.Channel,
+				formatTime(t.RetryAt), t.Error.Message))
 		case t.Status == taskQueued && now-t.QueuedAt > slowNotice.Milliseconds():
-			lines = append(lines, fmt.Sprintf("a message to channel %s has waited for a worker of kind notify since %s", t.Note.Channel,
-				at(t.QueuedAt).Format(deadlineLayout)))
+			lines = append(lines, fmt.Sprintf("A notification to %s has been waiting for a notify worker since %s", t.Note.Channel,
+				formatTime(t.QueuedAt)))
 		}
 	}
 	for _, n := range s.Later {
-		lines = append(lines, fmt.Sprintf("a message to channel %s waits for the end of its quiet time at %s", n.Channel, at(n.Until).Format(deadlineLayout)))
+		lines = append(lines, fmt.Sprintf("A notification to %s is waiting for quiet hours to end at %s", n.Channel, formatTime(n.Until)))
 	}
 	for _, u := range s.Untold {
-		lines = append(lines, fmt.Sprintf("a message to channel %s was given up at %s: %s", u.Channel, at(u.At).Format(deadlineLayout), withoutName(u.Channel, u.Reason)))
+		lines = append(lines, fmt.Sprintf("Gave up on a notification to %s at %s: %s", u.Channel, formatTime(u.At), u.Reason))
 	}
 	return lines
-}
-
-// withoutName is a worker's reason without the channel, which its line names.
-func withoutName(channel, reason string) string {
-	return strings.TrimPrefix(reason, fmt.Sprintf("channel %q: ", channel))
 }
 
 // Message gives what a channel would get about the run as it stands. Without a

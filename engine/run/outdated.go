@@ -120,7 +120,7 @@ func (x *step) downgradesAtStart(env string, candidates []record.Candidate) (ver
 func (x *step) takeVerdicts(w *record.Watch) {
 	switch order := x.s.Orders[w.Environment]; {
 	case x.s.Done() || order.Watching == "":
-		x.unrecorded(events.StatusStale, "", "the run no longer waits to deploy there")
+		x.unrecorded(events.StatusStale, "", "the run is no longer waiting to deploy to this environment")
 	case w.N <= order.N:
 		x.unrecorded(events.StatusAlready, "", "")
 	default:

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -114,7 +115,7 @@ func branchError(name string, t *Task) *events.TaskError {
 	case t.Error != nil:
 		return &events.TaskError{Code: t.Error.Code, Message: name + ": " + t.Error.Message, Retryable: t.Error.Retryable}
 	}
-	return &events.TaskError{Code: "branch_" + name, Message: name + ": " + t.Outcome}
+	return &events.TaskError{Code: "branch_" + name, Message: "branch " + name + " " + render.Outcome(t.Outcome)}
 }
 
 // gate judges the results of a parallel state, every line of it, so that
@@ -124,7 +125,7 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 		return nil
 	}
 	extra, _ := x.s.Values[st.Name].(map[string]any) // branches by their bare names
-	var failed, warnings []string
+	var failed, failures, warnings []string
 	code := events.CodeGate
 	for i, r := range st.Gate {
 		path := fmt.Sprintf("spec.states.%s.gate[%d]", st.Name, i)
@@ -134,8 +135,10 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 			case err != nil:
 				code = events.CodeRuleError
 				failed = append(failed, fmt.Sprintf("%s: cannot be evaluated: %v", r.Name, err))
+				failures = append(failures, fmt.Sprintf("cannot evaluate gate %q: %v", r.Name, err))
 			case !ok:
-				failed = append(failed, r.Name+": "+x.message(r.Message, extra, r.Require.Source+" does not hold"))
+				why := x.message(r.Message, extra, r.Require.Source+" is false")
+				failed, failures = append(failed, r.Name+": "+why), append(failures, fmt.Sprintf("gate %q failed: %s", r.Name, why))
 			}
 		}
 		if r.Warn != nil {
@@ -156,7 +159,7 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 	if len(failed) == 0 {
 		return nil
 	}
-	return &events.TaskError{Code: code, Message: joinLines(failed)}
+	return &events.TaskError{Code: code, Message: joinLines(failures)}
 }
 
 // releaseIdle gives back, in a parallel state, the environments that no branch

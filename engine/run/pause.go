@@ -1,8 +1,6 @@
 package run
 
 import (
-	"fmt"
-
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -14,11 +12,11 @@ func (x *step) pause(p *events.PauseRun) {
 	case !x.may(workflows.ActRunPause):
 		x.refuse(events.CommandRefused, events.CodeDenied, x.denied("pause runs of "+x.s.Workflow))
 	case x.s.Phase != phaseRunning:
-		x.refuse(events.CommandRefused, events.CodeConflict, "the run has ended: "+x.s.Outcome)
+		x.refuse(events.CommandRefused, events.CodeConflict, x.alreadyEndedText())
 	case x.cancelling():
-		x.refuse(events.CommandRefused, events.CodeConflict, "the run is being cancelled, by "+x.s.Cancel.By)
+		x.refuse(events.CommandRefused, events.CodeConflict, "the run is being canceled by "+x.s.Cancel.By)
 	case x.s.Paused != nil:
-		x.refuse(events.CommandRefused, events.CodeConflict, "the run is already paused, by "+x.s.Paused.By)
+		x.refuse(events.CommandRefused, events.CodeConflict, "the run was already paused by "+x.s.Paused.By)
 	default:
 		x.s.Paused = &Cancelled{By: x.in.By, Reason: p.Reason, At: x.now}
 		x.emit(events.RunPaused, events.Happening{State: x.s.At, By: x.in.By, Reason: p.Reason})
@@ -89,10 +87,5 @@ func (x *step) rest() {
 
 func (x *step) whyPaused() events.WaitReason {
 	p := x.s.Paused
-	r := events.WaitReason{State: x.s.At, What: "paused", Since: timePtr(p.At), Next: []string{"penstock resume " + x.s.ID}}
-	r.Summary = fmt.Sprintf("was paused by %s at %s", p.By, Moment(p.At, x.now))
-	if p.Reason != "" {
-		r.Summary += ": " + p.Reason
-	}
-	return r
+	return events.WaitReason{State: x.s.At, What: events.WaitPaused, By: p.By, Reason: p.Reason, Since: timePtr(p.At), Next: []string{"penstock resume " + x.s.ID}}
 }

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/penstock-cd/penstock/events"
@@ -37,6 +36,10 @@ func (x *step) bars(t *Task) bool {
 
 // whyBarred says which tasks the pool takes, and what this one is.
 func (x *step) whyBarred(t *Task) events.WaitReason {
-	return events.WaitReason{State: t.Path, What: "pool", Kind: t.Kind, Pool: t.Pool, Environment: x.d.Now.Called(t.Env), Since: timePtr(t.QueuedAt), Until: timePtr(t.StartBy),
-		Summary: "waits: " + cmp.Or(x.keptFrom(t), "pool "+t.Pool+" takes it by now"), Next: []string{"penstock cancel " + x.s.ID}}
+	r := events.WaitReason{State: t.Path, What: events.WaitPool, Kind: t.Kind, Pool: t.Pool, Environment: x.d.Now.Called(t.Env), Since: timePtr(t.QueuedAt), Until: timePtr(t.StartBy),
+		Reason: x.keptFrom(t), Next: []string{"penstock cancel " + x.s.ID}}
+	if r.Reason == "" {
+		r.Code = events.WaitCodeCleared
+	}
+	return r
 }

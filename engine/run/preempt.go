@@ -12,7 +12,7 @@ import (
 func (x *step) takePreemption(p *record.Preemption) {
 	switch {
 	case x.s.Done() || x.s.Grants[p.Environment] != p.Grant:
-		x.unrecorded(events.StatusStale, "", "the run has no canary there")
+		x.unrecorded(events.StatusStale, "", "the run has no canary in this environment")
 	case x.s.Preempted[p.Environment] != nil:
 		x.unrecorded(events.StatusAlready, "", "")
 	default:

@@ -5,6 +5,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -92,40 +93,47 @@ func (s *State) still(t *Task) bool { return s.Paused != nil || s.rests(t) }
 // whyRests says what a release does when its flag is on again.
 func (x *step) whyRests(t *Task, r *events.WaitReason) {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(t.Env))
-	then := "is complete"
-	if steps := x.steps(t); t.Roll.Step < len(steps) {
-		then = "goes on with " + t.stepText(steps, t.Roll.Step) + x.nextText(t)
+	r.What, r.Code, r.Reason, r.Until = events.WaitHeld, events.WaitCodeFlagOff, x.s.Off[t.Env], nil
+	then := "finishes"
+	if r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step); r.Rollout != nil {
+		then = "continues with " + render.Step(*r.Rollout)
 	}
-	r.What, r.Until = "held", nil
-	r.Summary = fmt.Sprintf("%s; when it is on again, %d %% get it, and the release %s", x.usersNow(t), x.effectOf(t).Weight, then)
+	r.Notes = append(r.Notes, fmt.Sprintf("When it is back on, %d%% of users get it and the release %s", x.effectOf(t).Weight, then))
 	r.Next = []string{fmt.Sprintf("penstock flags on %s --environment %s", flag, in), "penstock cancel " + x.s.ID}
 }
 
-// whyShared says what the place of a flag has not answered yet.
+// whyShared sets the wait reason of a task that is changing or restoring a flag.
 func (x *step) whyShared(t *Task, r *events.WaitReason) {
-	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(t.Env))
-	r.What, r.Since = "task", timePtr(t.BeganAt)
-	if r.Summary = fmt.Sprintf("gives users in %s what they had of %s before", in, flag); t.Of == "" {
-		r.Summary = "gives users the flag, for " + t.stepText(x.steps(t), t.Roll.Step)
+	r.What, r.Code, r.Environment, r.Since = events.WaitTask, events.WaitCodeFlagRestore, x.d.Now.Called(t.Env), timePtr(t.BeganAt)
+	if t.Of == "" {
+		r.Code, r.Rollout = events.WaitCodeFlagUpdate, t.rolloutView(x.steps(t), t.Roll.Step)
 	}
 }
 
-// whoGets says who gets the flag of a place, by the steps of its release; "" for an
+// boundFlagKey returns the key of a flag in Approval.Bound. It is empty for an
+// environment. The keys are stored and compared, so they must not be reworded.
+func (x *step) boundFlagKey(env string) string {
+	if flag, in, ok := workflows.CutFlagPlace(x.d.Now.Called(env)); ok {
+		return flag + " for users in " + in
+	}
+	return ""
+}
+
+// releaseSteps describes the steps in which a flag is released. It is empty for an
 // environment.
-func (x *step) whoGets(env string) (what, steps string) {
-	flag, in, ok := workflows.CutFlagPlace(x.d.Now.Called(env))
-	if !ok {
-		return "", ""
+func (x *step) releaseSteps(env string) string {
+	if _, _, isFlag := workflows.CutFlagPlace(env); !isFlag {
+		return ""
 	}
 	for _, st := range append([]*workflows.State{x.state()}, x.d.Workflow.Ordered()...) {
 		if st == nil {
 			continue
 		}
 		if all := x.rolloutsIn(st, env); len(all) > 0 {
-			return flag + " for users in " + in, workflows.StepWords(all[0].Expanded())
+			return workflows.StepWords(all[0].Expanded())
 		}
 	}
-	return flag + " for users in " + in, ""
+	return ""
 }
 
 // noun is what people call a rollout to an environment, or to the place of a flag.
@@ -151,10 +159,10 @@ func (x *step) usersNow(t *Task) string {
 func (x *step) given(place string, share int) string {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(place))
 	if x.d.Now.Environment(place) == nil {
-		return fmt.Sprintf("nobody gets %s in %s, because it no longer exists", flag, in)
+		return fmt.Sprintf("flag %s no longer exists in %s, so no users get it", flag, in)
 	}
 	if off := x.s.Off[place]; off != "" {
-		return fmt.Sprintf("nobody gets %s in %s, because %s", flag, in, off)
+		return fmt.Sprintf("no users get %s in %s because %s", flag, in, off)
 	}
-	return fmt.Sprintf("%d %% of users get %s in %s", share, flag, in)
+	return fmt.Sprintf("%d%% of users get %s in %s", share, flag, in)
 }

@@ -77,12 +77,15 @@ func (x *step) escalate(a *Approval, by string) {
 	h := x.waiting(a)
 	h.By, h.Roles = by, []string{x.escalatesTo(a)}
 	x.emit(events.ApprovalEscalated, h)
-	reason := "escalated to " + x.escalatesTo(a)
+	reason := escalationReason(x.escalatesTo(a))
 	x.tellAgain(reason)
 	if channel := x.spec(a).Remind.Escalate.Channel; channel != "" {
 		x.tell(channel, "", reason, 0)
 	}
 }
+
+// escalationReason returns the documented reason of a notification about an escalation.
+func escalationReason(role string) string { return "escalated to " + role }
 
 // escalatesTo is the role that is told when an approval waits too long, or "".
 func (x *step) escalatesTo(a *Approval) string {

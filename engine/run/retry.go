@@ -71,13 +71,13 @@ func (x *step) cannotRetry(from string) string {
 	st := x.d.Workflow.Spec.States[from]
 	switch {
 	case !x.s.Done() && (x.s.Held == nil || x.s.Phase != phaseRunning):
-		return "the run is active; only a run that has ended or is held can be retried"
+		return "the run is still active; only a run that has ended or is stuck can be retried"
 	case !x.s.Done() && x.cancelling():
-		return "the run is being cancelled, by " + x.s.Cancel.By
+		return "the run is being canceled by " + x.s.Cancel.By
 	case !x.s.Done() && x.paused():
 		return "the run is paused; resume it first"
 	case x.s.Done() && x.s.Parent != nil:
-		return fmt.Sprintf("run %s started this run and has its outcome; retry that run instead", x.s.Parent.Run)
+		return fmt.Sprintf("this is a child run, and its parent %s has already used its outcome; retry the parent instead", x.s.Parent.Run)
 	case from == "":
 		return "the run never entered a state; start a new run"
 	case st == nil:
@@ -123,13 +123,13 @@ func (x *step) shutBefore(name string) string {
 	case len(names) == 0:
 		return ""
 	case len(names) == 1 && gate(names[0]):
-		return fmt.Sprintf("every path to %s passes the gate of %s, which did not hold; retry from there", name, names[0])
+		return fmt.Sprintf("every path to %s goes through the gate in %s, which failed; retry from there", name, names[0])
 	case len(names) == 1:
-		return fmt.Sprintf("every path to %s passes the approval %s, which was not given for the current content; retry from there", name, names[0])
+		return fmt.Sprintf("every path to %s goes through the approval in %s, which was not given for the current content; retry from there", name, names[0])
 	case slices.ContainsFunc(names, gate):
-		return fmt.Sprintf("every path to %s passes one of %s, and none let the run pass; retry from a state before them", name, joinWords(names))
+		return fmt.Sprintf("every path to %s goes through one of %s, and the run passed none of them; retry from an earlier state", name, joinWords(names))
 	}
-	return fmt.Sprintf("every path to %s passes one of the approvals %s, and none was given for the current content; retry from a state before them", name, joinWords(names))
+	return fmt.Sprintf("every path to %s goes through one of the approvals %s, and none was given for the current content; retry from an earlier state", name, joinWords(names))
 }
 
 // passed reports whether a gate lets a run begin again at a state: it held
@@ -362,10 +362,10 @@ func (x *step) forgetGiven() {
 func (x *step) newerText() string {
 	var there []string
 	for _, env := range sortedKeys(x.newer) {
-		there = append(there, fmt.Sprintf("%s of run %s in %s", shortText(x.newer[env].Artifact), x.newer[env].Run, x.d.Now.Called(env)))
+		there = append(there, fmt.Sprintf("%s from run %s in %s", shortText(x.newer[env].Artifact), x.newer[env].Run, x.d.Now.Called(env)))
 	}
 	if len(there) == 0 {
 		return ""
 	}
-	return "this is a rollback: it would replace newer deployments, " + joinWords(there)
+	return "this is a rollback that would replace newer deployments: " + joinWords(there)
 }

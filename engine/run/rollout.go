@@ -6,6 +6,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -24,7 +25,7 @@ func (x *step) beginResume(path string, b *workflows.Body, member string) *Task 
 	e := x.unfinishedOf(of)
 	if e == nil {
 		x.end(t, events.Failed, nil, &events.TaskError{Code: "nothing_to_resume",
-			Message: fmt.Sprintf("no %s of %s is unfinished", map[bool]string{true: "release", false: "deployment"}[b.Release != nil], of)})
+			Message: fmt.Sprintf("there is no unfinished %s in state %s to continue", map[bool]string{true: "release", false: "deployment"}[b.Release != nil], of)})
 		return t
 	}
 	t.Resumes, t.Env, t.Artifact, t.Named = e.Path, e.Env, e.Artifact, e.Named
@@ -148,19 +149,19 @@ func (t *Task) waits() bool {
 // standsStill says why a deployment does not begin its next step.
 func (x *step) standsStill(t *Task) string {
 	if x.s.Paused != nil {
-		return "the run is paused by " + x.s.Paused.By
+		return "the run was paused by " + x.s.Paused.By
 	}
 	if x.s.rests(t) {
 		return x.s.Off[t.Env]
 	}
 	if p, e := x.s.Preempted[t.Env], x.effectOf(t); p != nil && e != nil && e.Status != effectUnknown {
-		return "rollback " + p.Run + " waits for " + x.named(t.Env)
+		return "rollback " + p.Run + " is waiting for " + x.named(t.Env)
 	}
 	if d := x.s.Doors[t.Env]; d != nil && !d.Open && d.AtEnd == "hold" {
-		return fmt.Sprintf("%s is closed: %s", x.named(t.Env), d.Reason)
+		return fmt.Sprintf("%s is closed: %s", x.named(t.Env), render.Closure(d.closure()))
 	}
 	if steps := x.steps(t); x.s.Open != nil && t.Roll.Step < len(steps) && steps[t.Roll.Step].Approval != nil {
-		return "people decide on something else in this run first"
+		return "another approval in this run must be decided first"
 	}
 	return x.unsaid(t)
 }
@@ -173,7 +174,7 @@ func (x *step) windowUndoes(t *Task) bool {
 }
 
 func (x *step) windowEnded(t *Task) *events.TaskError {
-	return &events.TaskError{Code: "window_ended", Message: fmt.Sprintf("%s undoes running deployments: %s", x.named(t.Env), x.s.Doors[t.Env].Reason)}
+	return &events.TaskError{Code: "window_ended", Message: fmt.Sprintf("%s closed during the deployment: %s", x.named(t.Env), render.Closure(x.s.Doors[t.Env].closure()))}
 }
 
 // roll begins the present step of a deployment, or ends it behind the last one.
@@ -228,7 +229,7 @@ func (x *step) roll(t *Task) {
 func (x *step) lockTaken(t *Task) {
 	x.stopSamples(t)
 	x.end(t, events.Inconclusive, nil, &events.TaskError{Code: "lock_taken",
-		Message: fmt.Sprintf("a person freed %s during the %s", x.named(t.Env), noun(t.Env))})
+		Message: fmt.Sprintf("a user unlocked %s during the %s", x.named(t.Env), noun(t.Env))})
 }
 
 // stepDone goes on behind the present step.
@@ -265,7 +266,7 @@ func (x *step) stepEnded(t *Task, r events.Result, told bool) bool {
 	case t.Roll.Verdict != "": // its metrics have ended it
 		x.undoRoll(t, t.Roll.Outcome, t.Error)
 	case r.Outcome == events.Succeeded && told && !last:
-		x.end(t, events.Cancelled, nil, &events.TaskError{Code: "cancelled", Message: "the run was cancelled"})
+		x.end(t, events.Cancelled, nil, &events.TaskError{Code: "cancelled", Message: "the run was canceled"})
 	case r.Outcome == events.Succeeded:
 		x.stepDone(t)
 	case !told && e != nil && e.there() && (r.Outcome == events.Failed || r.Outcome == events.TimedOut):
@@ -297,7 +298,7 @@ func reached(outputs record.Values) string {
 	if requests == nil || failed == nil {
 		return ""
 	}
-	return fmt.Sprintf("; it had answered %s requests, %s of them with an error", record.Text(requests), record.Text(failed))
+	return fmt.Sprintf("; it had served %s requests, %s of them with an error", record.Text(requests), record.Text(failed))
 }
 
 // rollUndone ends a deployment that was undone; fault is why it could not be.
@@ -325,23 +326,35 @@ func (r *Roll) deadline() int64 {
 	return next
 }
 
-// stepText says which step of how many it is, and what it does.
-func (t *Task) stepText(steps []*workflows.Step, i int) string {
-	s := steps[i]
-	var what string
+// rolloutView returns step i of a deployment or flag release, or nil after the last step.
+func (t *Task) rolloutView(steps []*workflows.Step, i int) *events.RolloutView {
+	if i >= len(steps) {
+		return nil
+	}
+	v := &events.RolloutView{Step: i + 1, Steps: len(steps), Current: t.rolloutStep(steps[i])}
+	if i+1 < len(steps) {
+		v.Next = new(t.rolloutStep(steps[i+1]))
+	}
+	return v
+}
+
+func (t *Task) rolloutStep(s *workflows.Step) events.RolloutStep {
 	switch {
 	case s.Pause > 0:
-		what = "pause for " + workflows.ShortDuration(s.Pause.D())
+		return events.RolloutStep{Action: events.StepPause, DurationMs: s.Pause.D().Milliseconds()}
 	case s.Analyze > 0:
-		what = "analyze for " + workflows.ShortDuration(s.Analyze.D())
+		return events.RolloutStep{Action: events.StepAnalyze, DurationMs: s.Analyze.D().Milliseconds()}
 	case s.Approval != nil:
-		what = s.Words()
+		return events.RolloutStep{Action: events.StepApproval, Quorum: s.Approval.QuorumWords()}
 	case t.releases():
-		what = fmt.Sprintf("%d %% of users", s.Weight)
-	default:
-		what = fmt.Sprintf("weight %d", s.Weight)
+		return events.RolloutStep{Action: events.StepUsers, Percent: s.Weight}
 	}
-	return fmt.Sprintf("step %d of %d: %s", i+1, len(steps), what)
+	return events.RolloutStep{Action: events.StepTraffic, Percent: s.Weight}
+}
+
+// stepText describes step i of a deployment or flag release.
+func (t *Task) stepText(steps []*workflows.Step, i int) string {
+	return render.Step(*t.rolloutView(steps, i))
 }
 
 // A step of a deployment can ask people whether it goes on. A run asks for one

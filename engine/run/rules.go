@@ -137,15 +137,15 @@ func (x *step) lacks(r envRule, artifact, err string) string {
 		}
 		switch s := x.builtFrom(artifact); {
 		case ref[0] == "inputs":
-			return fmt.Sprintf("the run has no input %s (inputs.?%s.orValue(…) gives a default)", ref[1], ref[1])
+			return fmt.Sprintf("the run has no input %s (use inputs.?%s.orValue(…) for a default)", ref[1], ref[1])
 		case ref[0] != "artifact":
 		case artifact == "":
 			return "the artifact is not known yet"
 		case s.Commit == "":
-			return fmt.Sprintf("it is not known what %s was built from: this run has not built it, and it has not succeeded in %s before", shortText(artifact),
+			return fmt.Sprintf("the source of %s is unknown: this run did not build it, and it has not been deployed successfully to %s", shortText(artifact),
 				strings.Join(x.called(append([]string{r.env}, x.promotesFrom(r.env)...)...), " or "))
 		default:
-			return fmt.Sprintf("the build of %s has not told the branch and tag", shortText(artifact))
+			return fmt.Sprintf("the build of %s did not report a branch or tag", shortText(artifact))
 		}
 	}
 	return ""
@@ -178,19 +178,19 @@ func (x *step) holdsFor(r envRule, artifact string, said []Decision) (bool, stri
 	scope := x.ruleScope(r.env, artifact, said)
 	ok, err := x.evalBool(r.of, r.path, r.Expression, scope)
 	if err != nil && x.asked {
-		return false, fmt.Sprintf("the rule %s of %s cannot be evaluated", r.Name, r.owner()) + prefixed(": ", x.lacks(r, artifact, err.Error()))
+		return false, fmt.Sprintf("cannot evaluate rule %q of %s", r.Name, r.owner()) + prefixed(": ", x.lacks(r, artifact, err.Error()))
 	}
 	if err != nil {
-		return false, fmt.Sprintf("%s, rule %q of %s cannot be evaluated: %s", r.name, r.Name, r.owner(), cmp.Or(x.lacks(r, artifact, err.Error()), err.Error()))
+		return false, fmt.Sprintf("cannot evaluate rule %q of %s: %s", r.Name, r.owner(), cmp.Or(x.lacks(r, artifact, err.Error()), err.Error()))
 	}
 	if ok {
 		return true, ""
 	}
-	missing := x.message(r.Message, scope, r.Name+" ("+r.Expression.Source+")")
+	missing := x.message(r.Message, scope, fmt.Sprintf("rule %q requires %s", r.Name, r.Expression.Source))
 	if !r.own() {
 		missing += " (" + r.owner() + ")"
 	}
-	return false, r.name + ": " + missing
+	return false, missing
 }
 
 // owner names whose rule it is, for people.

@@ -82,11 +82,12 @@ type Transition struct {
 	State     *State
 }
 
-// CoreVersion is the version of what the core decides. It grows with every
-// change by which the same definitions, state and input give another
-// transition, texts included. A record that another version decided may come out
-// otherwise when it is decided again, which says nothing about the record.
-const CoreVersion = 13
+// CoreVersion is the version of the core's decisions. It increases with every
+// change that makes the same definitions, state and input produce a different
+// transition. Rewording a message does not count: a replay tells wording apart
+// from decisions (see record.Compare). A record written by another version may replay differently
+// without being damaged.
+const CoreVersion = 14
 
 // coreOfResults is the first version whose runs know run.error and who approved.
 const coreOfResults = 6

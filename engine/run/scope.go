@@ -1,14 +1,15 @@
 package run
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/events/wire"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -160,7 +161,7 @@ func (x *step) value(e *workflows.Expr, rule string, extra map[string]any) (any,
 	in := x.read(extra, e.Program.Refs())
 	v, err := e.Program.Eval(x.ctx, in)
 	if err != nil {
-		err = fmt.Errorf("%s: %q: %w", e.Pos, e.Source, err)
+		err = &evalError{e.Pos.String(), e.Source, err}
 	}
 	if x.mute {
 		return v, err
@@ -207,16 +208,8 @@ func (x *step) text(d *workflows.Data, extra map[string]any, fallback string) (s
 
 func sortedKeys[V any](m map[string]V) []string { return wire.Keys(m) }
 
-// joinWords writes "a, b and c".
-func joinWords(words []string) string {
-	switch len(words) {
-	case 0:
-		return "nobody"
-	case 1:
-		return words[0]
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " and " + words[len(words)-1]
-}
+// joinWords joins names as "a, b and c". It returns "nobody" if there are none.
+func joinWords(words []string) string { return cmp.Or(render.And(words), "nobody") }
 
 func joinLines(lines []string) string { return strings.Join(lines, "; ") }
 

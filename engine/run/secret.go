@@ -43,9 +43,9 @@ func HideSecrets(wf *workflows.Workflow, inputs record.Values, mask func(input, 
 		value, ok := given.(string)
 		switch {
 		case !ok:
-			return nil, nil, fmt.Errorf("the secret input %q is no text", name)
+			return nil, nil, fmt.Errorf("secret input %q must be a string", name)
 		case !matches(decl.Pattern, value):
-			return nil, nil, fmt.Errorf("the secret input %q does not match the pattern %s", name, decl.Pattern)
+			return nil, nil, fmt.Errorf("secret input %q does not match the pattern %s", name, decl.Pattern)
 		}
 		m := mask(name, value)
 		hidden[name], values[m] = m, value
@@ -68,7 +68,7 @@ func readMask(v any) (any, error) {
 	if text, ok := v.(string); ok && (text == "" || MaskDigest(text) != "") {
 		return text, nil
 	}
-	return nil, fmt.Errorf("it is secret, and can be given by whoever starts the run or by a secret input alone")
+	return nil, fmt.Errorf("a secret can come only from the user who starts the run or from another secret input")
 }
 
 // masks gives the masks that the run has, by the names of its inputs.
@@ -111,7 +111,7 @@ func (x *step) hand(name string, d *workflows.Data, extra map[string]any) (any, 
 			in["inputs"] = others
 		}
 		if holds(map[string]any(in), masks) {
-			return nil, fmt.Errorf("it reads a text with %s…%s of a secret input in it, which did not come from that input", maskBegin, maskEnd)
+			return nil, fmt.Errorf("it reads a string that contains the placeholder %s…%s of a secret input but did not come from that input", maskBegin, maskEnd)
 		}
 	}
 	return x.data(name, d, extra)

@@ -45,7 +45,7 @@ func (x *step) signal(sig *record.Signal) {
 		return
 	}
 	if x.s.Phase != phaseRunning || x.cancelling() || x.s.Leaving != nil || x.waitsForKey() || !slices.ContainsFunc(x.s.Listen, func(pattern string) bool { return workflows.Match(pattern, ev.Type) }) {
-		x.unrecorded(events.StatusStale, "", "the run no longer waits for this event")
+		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this event")
 		return
 	}
 	x.once(x.in.ID, "event")
@@ -92,9 +92,9 @@ func (x *step) hear(ev *events.Event, cause events.Cause) {
 	if h := x.s.Held; h != nil && h.Of == heldEvent {
 		x.s.Held = nil // this one could be judged
 	}
-	heard.Reason = "no condition holds for it"
+	heard.Reason = "it matches no condition"
 	if x.lastOutcome() != "" {
-		heard.Reason = "the state is over"
+		heard.Reason = "the state has already ended"
 	}
 	x.emit(events.RunHeard, heard)
 }
@@ -107,7 +107,7 @@ func (x *step) counts(when *workflows.Expr, path string, extra map[string]any) (
 	}
 	ok, err := x.rule(when, path, extra)
 	if h := x.s.Held; err != nil && (h == nil || h.Of == heldEvent) {
-		x.hold(heldEvent, err.Error(), "")
+		x.hold(heldEvent, err, "")
 	}
 	return ok, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // A record holds the whole state of its run, the input and what follows from
@@ -86,7 +87,7 @@ func (x *step) tooMuchInput(inputs record.Values) error {
 	if total <= MaxInputs {
 		return nil
 	}
-	return fmt.Errorf("workflow %s: input %q has %d bytes of JSON, and all inputs of a run may have %d together; store large data as an artifact and pass its digest",
+	return fmt.Errorf("cannot start %s: input %q is too large (%d bytes of JSON; the limit for all inputs together is %d); store large data as an artifact and pass its digest",
 		x.d.Workflow.Metadata.Name, largest, most, MaxInputs)
 }
 
@@ -98,7 +99,7 @@ func (x *step) tooMuch(t *Task, outputs record.Values) *events.TaskError {
 	size := sizeOf(outputs)
 	if total := sizeOf(x.s) + size; total > MaxState {
 		return &events.TaskError{Code: events.CodeResultLarge, Message: fmt.Sprintf(
-			"the outputs of %s have %d bytes of JSON; with them the run would keep %d bytes of inputs and results, and the limit is %d; store large data as an artifact and pass its digest",
+			"the outputs of %s are too large (%d bytes of JSON): the run would store %d bytes of inputs and results, and the limit is %d; store large data as an artifact and pass its digest",
 			t.Path, size, total, MaxState)}
 	}
 	return nil
@@ -118,7 +119,7 @@ func (x *step) fits(t *Task, with map[string]any) bool {
 		return true
 	case r.state+need > maxRecord-16*besides:
 		x.drop(t, events.Failed, &events.TaskError{Code: events.CodeInputsLarge, Message: fmt.Sprintf(
-			"the inputs of %s have %d bytes of JSON, and the run keeps %d bytes; together they must fit into a record of %d; store large data as an artifact and pass its digest",
+			"the inputs of %s are too large (%d bytes of JSON): with the run's %d bytes of state, they exceed the record limit of %d; store large data as an artifact and pass its digest",
 			t.Path, need-besides, r.state, maxRecord)})
 	default:
 		t.Status, t.RetryAt, t.StartBy, t.RunBy = taskBackoff, x.now+nextTasks, 0, 0
@@ -153,7 +154,7 @@ func briefly(v any) any {
 		}
 	case string:
 		if len(v) > most {
-			return strings.ToValidUTF8(v[:most], "") + fmt.Sprintf("… (%d bytes)", len(v))
+			return strings.ToValidUTF8(render.TruncateBytes(v, most), "") + fmt.Sprintf("… (%d bytes)", len(v))
 		}
 	}
 	return v
@@ -181,7 +182,7 @@ func (x *step) shed() (ended bool) {
 		return false
 	}
 	x.s.Cancel = &Cancelled{By: "engine", At: x.now, Last: true,
-		Reason: fmt.Sprintf("what the run keeps has %d bytes and leaves no room in a record to continue; large results are dropped", size)}
+		Reason: fmt.Sprintf("the run's state (%d bytes) leaves no room in a record, so large results were dropped", size)}
 	x.stopAll()
 	return true
 }

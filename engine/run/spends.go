@@ -1,5 +1,7 @@
 package run
 
+import "github.com/penstock-cd/penstock/events"
+
 // Spends tells what the time goes into that a run spends in a state: in the words
 // of events.WaitReason.What, and the environment that it is about. While any work
 // goes on, that is what it is spent on; else on people, and then on all else.
@@ -9,18 +11,18 @@ func (s *State) Spends() (what, environment string) {
 		return "", ""
 	}
 	if t := s.worksOn(); t != nil {
-		return "task", t.Env
+		return events.WaitTask, t.Env
 	}
 	what, environment = s.waits()
 	switch a := s.Open; {
 	case s.Paused != nil:
-		return "paused", environment
+		return events.WaitPaused, environment
 	case s.Held != nil:
-		return "held", environment
+		return events.WaitHeld, environment
 	case a != nil && a.Unasked:
-		return "rule", only(a.Envs)
+		return events.WaitRule, only(a.Envs)
 	case a != nil:
-		return "approval", only(a.About())
+		return events.WaitApproval, only(a.About())
 	}
 	return what, environment
 }
@@ -46,7 +48,7 @@ func (s *State) worksOn() *Task {
 // waits is what the first task waits for that has not begun, or the state itself.
 func (s *State) waits() (what, environment string) {
 	if s.Key != nil && s.Key.Grant == 0 {
-		return "key", ""
+		return events.WaitKey, ""
 	}
 	for _, t := range s.Tasks {
 		switch {
@@ -54,31 +56,31 @@ func (s *State) waits() (what, environment string) {
 		case t.Status == taskLocked:
 			return s.waitsAtDoor(t), t.Env
 		case t.Status == taskBetween, t.waits() && s.rests(t):
-			return "window", t.Env
+			return events.WaitWindow, t.Env
 		case t.Status == taskQueued:
-			return "worker", t.Env
+			return events.WaitWorker, t.Env
 		case t.Status == taskBarred:
-			return "pool", t.Env
+			return events.WaitPool, t.Env
 		}
 	}
 	if s.WakeAt > 0 {
-		return "timer", ""
+		return events.WaitTimer, ""
 	}
-	return "event", ""
+	return events.WaitEvent, ""
 }
 
 func (s *State) waitsAtDoor(t *Task) string {
 	switch {
 	case t.Before == beforeRules:
-		return "rule"
+		return events.WaitRule
 	case t.Before == beforeProof:
-		return "promotion"
+		return events.WaitPromotion
 	case t.Before == beforeDoor, s.Doors[t.Env].shut():
-		return "window"
+		return events.WaitWindow
 	case t.Before == beforePeople:
-		return "approval"
+		return events.WaitApproval
 	}
-	return "lock"
+	return events.WaitLock
 }
 
 // only is the one environment of a list; "" where there are more.

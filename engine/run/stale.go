@@ -29,7 +29,7 @@ func (x *step) stale(a *record.Attempt) {
 			n++
 		}
 	}
-	reason := "the attempt is not current, or not this worker's; its result changes nothing"
+	reason := "the attempt is no longer current or belongs to another worker"
 	if n >= maxStale || !x.had(a.Task) {
 		x.unrecorded(events.StatusStale, "", reason)
 		return

@@ -70,6 +70,7 @@ type State struct {
 	Grants   map[string]int64              `json:"grants,omitempty"`  // environments that are ours, with the grant's number
 	Taken    map[string]int64              `json:"taken,omitempty"`   // number of the newest grant that was taken, by environment
 	Kept     map[string]string             `json:"kept,omitempty"`    // environments that stay locked, with the reason: nobody knows what is there
+	KeptFor  map[string]string             `json:"keptFor,omitempty"` // by environment in Kept: the path of the task whose result is unknown, or ""
 	Put      map[string]*record.Deployment `json:"put,omitempty"`     // what this run deployed, until the lock is given back
 	There    map[string]*record.Deployment `json:"there,omitempty"`   // what was deployed when the lock was granted
 	Held     *Held                         `json:"held,omitempty"`    // an arm or rule could not be evaluated
@@ -286,16 +287,25 @@ type Over struct {
 
 // Door is what an environment said of itself.
 type Door struct {
-	Asked  bool   `json:"asked,omitempty"` // no answer yet
-	Rules  bool   `json:"rules,omitempty"` // nothing is known of it: its rules keep the run out, and it tells when there are other definitions
-	Open   bool   `json:"open,omitempty"`
-	Reason string `json:"why,omitempty"`
-	Until  int64  `json:"until,omitempty"`
-	AtEnd  string `json:"atEnd,omitempty"` // what a window that has ended does to a deployment in progress: hold or undo
+	Asked   bool           `json:"asked,omitempty"` // no answer yet
+	Rules   bool           `json:"rules,omitempty"` // nothing is known of it: its rules keep the run out, and it tells when there are other definitions
+	Open    bool           `json:"open,omitempty"`
+	Reason  string         `json:"why,omitempty"`
+	Closure events.Closure `json:"closure,omitzero"` // why it is closed; older records have only Reason
+	Until   int64          `json:"until,omitempty"`
+	AtEnd   string         `json:"atEnd,omitempty"` // what a window that has ended does to a deployment in progress: hold or undo
 }
 
 // shut reports whether the environment has said that it lets nothing in.
 func (d *Door) shut() bool { return d != nil && !d.Asked && !d.Rules && !d.Open }
+
+// closure returns the reason that the environment is closed.
+func (d *Door) closure() events.Closure {
+	if d.Closure.Kind == "" {
+		return record.DecodeClosure(d.Reason)
+	}
+	return d.Closure
+}
 
 // Roll is the progress of a deployment with steps.
 type Roll struct {
@@ -388,9 +398,10 @@ type Decision struct {
 
 // Held says why a run does not go on although nothing is asked of anybody.
 type Held struct {
-	Reason  string `json:"why"`
-	Outcome string `json:"o"`            // the outcome that the state was to be left with
-	Of      string `json:"of,omitempty"` // what could not be evaluated, where it is no arm: heldBegin, heldEvent or heldInvariant
+	Reason  string      `json:"why"`
+	Outcome string      `json:"o"`              // the outcome that the state was to be left with
+	Rule    *FailedRule `json:"rule,omitempty"` // the expression that could not be evaluated; older records have only Reason
+	Of      string      `json:"of,omitempty"`   // what could not be evaluated, where it is no arm: heldBegin, heldEvent or heldInvariant
 }
 
 // What holds a run, where it is no arm.
@@ -456,7 +467,7 @@ func (s *State) clone() *State {
 	c.Visits = cloneMap(s.Visits)
 	c.Grants = cloneMap(s.Grants)
 	c.Taken = cloneMap(s.Taken)
-	c.Kept = cloneMap(s.Kept)
+	c.Kept, c.KeptFor = cloneMap(s.Kept), cloneMap(s.KeptFor)
 	c.Put = cloneMap(s.Put)
 	c.There = cloneMap(s.There)
 	c.Path = slices.Clone(s.Path)

@@ -3,6 +3,7 @@ package run
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -57,11 +58,11 @@ func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Trans
 	}
 	switch {
 	case !in.Complete():
-		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("the input %q is not complete", in.Kind))
+		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 	case in.Kind == record.InStart:
 		x.start(prev)
 	case prev == nil:
-		x.unrecorded(events.StatusError, events.CodeNotFound, "there is no such run")
+		x.unrecorded(events.StatusError, events.CodeNotFound, "run not found")
 	default:
 		ended := x.shed()
 		x.dispatch()
@@ -127,7 +128,7 @@ func (x *step) dispatch() {
 	case record.InKeyDenied:
 		x.keyDenied(in.Key)
 	default:
-		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("a run does not take %q", in.Kind))
+		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("a run does not accept %q requests", in.Kind))
 	}
 }
 
@@ -203,15 +204,17 @@ func (x *step) start(prev *State) {
 	x.settle()
 }
 
-// ReadInputs gives the inputs of a run in their declared types, or all that is
-// wrong with them. With text, values that are strings are read as the type
-// asks for, as a command line gives them.
+var errPattern = errors.New("does not match the pattern")
+
+// ReadInputs converts the inputs of a run to their declared types. Its error is an
+// *events.InputErrors that lists every problem. If text is set, strings are parsed
+// as the declared type, as on a command line.
 func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.Values, error) {
 	out := record.Values{}
-	var problems []string
+	var problems []events.InputError
 	for _, name := range sortedKeys(given) {
 		if wf.Spec.Inputs[name] == nil {
-			problems = append(problems, fmt.Sprintf("there is no input %q; %s", name, inputList(wf)))
+			problems = append(problems, events.InputError{Input: name, Code: events.InputUnknown, Message: "unknown (" + inputList(wf) + ")"})
 		}
 	}
 	for _, name := range sortedKeys(wf.Spec.Inputs) {
@@ -219,20 +222,24 @@ func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.
 		v, ok := given[name]
 		if !ok || v == nil {
 			if decl.Default == nil {
-				problems = append(problems, fmt.Sprintf("input %q (%s) is missing", name, decl.Type))
+				problems = append(problems, events.InputError{Input: name, Code: events.InputMissing, Message: fmt.Sprintf("required (%s)", decl.Type)})
 				continue
 			}
 			v = decl.Default
 		}
 		v, err := readInput(decl, v, text)
 		if err != nil {
-			problems = append(problems, fmt.Sprintf("input %q: %v", name, err))
+			code := events.InputInvalid
+			if errors.Is(err, errPattern) {
+				code = events.InputPattern
+			}
+			problems = append(problems, events.InputError{Input: name, Code: code, Message: err.Error()})
 			continue
 		}
 		out[name] = v
 	}
 	if len(problems) > 0 {
-		return nil, fmt.Errorf("workflow %s: %s", wf.Metadata.Name, joinLines(problems))
+		return nil, &events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
 	}
 	return out, nil
 }
@@ -266,7 +273,7 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 		return nil, err
 	}
 	if s, ok := v.(string); ok && !matches(decl.Pattern, s) {
-		return nil, fmt.Errorf("%q does not match the pattern %s", s, decl.Pattern)
+		return nil, fmt.Errorf("%q %w %s", s, errPattern, decl.Pattern)
 	}
 	if !record.Plain(v) {
 		return nil, fmt.Errorf("%s is not a valid number", record.Text(v))
@@ -275,7 +282,7 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 		c, err := t.Conform(e)
 		return err == nil && reflect.DeepEqual(c, v)
 	}) {
-		return nil, fmt.Errorf("%s is none of %s", record.Text(v), record.Text(decl.Enum))
+		return nil, fmt.Errorf("%s is not one of %s", record.Text(v), record.Text(decl.Enum))
 	}
 	return v, nil
 }
@@ -291,9 +298,9 @@ func matches(pattern, text string) bool {
 
 func inputList(wf *workflows.Workflow) string {
 	if len(wf.Spec.Inputs) == 0 {
-		return "the workflow takes none"
+		return "the workflow has no inputs"
 	}
-	return "it takes " + joinWords(sortedKeys(wf.Spec.Inputs))
+	return "the workflow accepts " + joinWords(sortedKeys(wf.Spec.Inputs))
 }
 
 // title is what people call the run.
@@ -360,9 +367,9 @@ func (x *step) crowded() string {
 	within := fmt.Sprintf("commands for this run within %.0f minutes", commandValidity.Minutes())
 	switch {
 	case theirs >= maxSeenOf:
-		return fmt.Sprintf("%s has given %d %s; no more are accepted before %s; this one was refused", x.in.By, theirs, within, Moment(first+1, x.now))
+		return fmt.Sprintf("too many requests: %s has sent %d %s; try again after %s", x.in.By, theirs, within, x.clock().Time(at(first+1)))
 	case all >= maxSeen:
-		return fmt.Sprintf("people have given %d %s; no more are accepted for now; this one was refused", all, within)
+		return fmt.Sprintf("too many requests: users have sent %d %s; try again later", all, within)
 	}
 	return ""
 }
@@ -421,9 +428,9 @@ func (x *step) denied(what string) string {
 
 func deniedText(who string, roles []string, what string) string {
 	if len(roles) == 0 {
-		return fmt.Sprintf("%s may not %s: no role is held by that name", who, what)
+		return fmt.Sprintf("%s is not allowed to %s: this user has no role", who, what)
 	}
-	return fmt.Sprintf("%s may not %s: no permission for %s", who, what, joinWords(roles))
+	return fmt.Sprintf("%s is not allowed to %s: no permission grants it to %s", who, what, heldRolesText(roles))
 }
 
 // refuse records that a command was refused and why.

@@ -206,7 +206,7 @@ func (x *step) attemptStart(a *record.Attempt) {
 		x.out.At = t.V
 		x.unrecorded(events.StatusAlready, "", "")
 	default:
-		x.unrecorded(events.StatusRefused, events.CodeConflict, "the attempt was granted to "+t.Worker)
+		x.unrecorded(events.StatusRefused, events.CodeConflict, "the attempt was assigned to "+t.Worker)
 	}
 }
 
@@ -214,11 +214,11 @@ func (x *step) attemptStart(a *record.Attempt) {
 func (x *step) forWorker(t *Task, a *record.Attempt) bool {
 	switch {
 	case a.Pool != "" && a.Pool != t.Pool:
-		x.unrecorded(events.StatusRefused, events.CodeDenied, fmt.Sprintf("the task is for workers of pool %s, and this one is of pool %s", t.Pool, a.Pool))
+		x.unrecorded(events.StatusRefused, events.CodeDenied, fmt.Sprintf("the task is for pool %s, but this worker is in pool %s", t.Pool, a.Pool))
 	case len(a.Kinds) > 0 && !slices.Contains(a.Kinds, t.Kind):
-		x.unrecorded(events.StatusRefused, events.CodeDenied, fmt.Sprintf("the task is of kind %s, and this worker may take %s only", t.Kind, strings.Join(a.Kinds, ", ")))
+		x.unrecorded(events.StatusRefused, events.CodeDenied, fmt.Sprintf("the task has kind %s, but this worker is allowed to run only %s", t.Kind, strings.Join(a.Kinds, ", ")))
 	case !a.Secrets && x.masks() != nil && len(x.secretsIn(x.activity(t).With)) > 0:
-		x.unrecorded(events.StatusError, events.CodeConflict, "the task is given secret inputs, and this worker does not ask for their values: it takes one of this version")
+		x.unrecorded(events.StatusError, events.CodeConflict, "the task has secret inputs, which this worker does not support; upgrade the worker")
 	default:
 		return true
 	}
@@ -529,7 +529,7 @@ func (x *step) outputs(t *Task, given map[string]any) (record.Values, error) {
 		out[name] = c
 	}
 	if len(problems) > 0 {
-		return nil, fmt.Errorf("the result does not match what kind %s declares: %s", t.Kind, joinLines(problems))
+		return nil, fmt.Errorf("the result does not match the outputs that task kind %s declares: %s", t.Kind, joinLines(problems))
 	}
 	return out, nil
 }
@@ -541,7 +541,7 @@ func (x *step) attemptLost(a *record.Attempt) {
 		x.unrecorded(events.StatusStale, "", "the attempt has ended")
 		return
 	}
-	x.lose(t, fmt.Sprintf("worker %s has not reported for %v", t.Worker, time.Duration(x.s.BeatLimit)*time.Millisecond))
+	x.lose(t, fmt.Sprintf("worker %s has not sent a heartbeat for %v", t.Worker, time.Duration(x.s.BeatLimit)*time.Millisecond))
 }
 
 // lose ends an attempt of which nobody knows what became of it. A repeatable
@@ -561,7 +561,7 @@ func (x *step) lose(t *Task, reason string) {
 		}
 		t.Asked++
 		x.emit(events.TaskRetrying, events.Happening{State: t.Path, Kind: t.Kind, Attempt: t.Attempt, Error: err,
-			Reason: "its worker is lost; another worker is asked what happened"})
+			Reason: "the worker was lost, so another worker will check the result"})
 		x.queue(t)
 	default:
 		x.conclude(t, events.Result{Outcome: events.Inconclusive, Error: err}, nil)
@@ -578,7 +578,7 @@ func (x *step) drop(t *Task, outcome string, err *events.TaskError) {
 		return
 	}
 	x.conclude(t, events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: events.CodeWorkerLost,
-		Message: "its worker was lost, and nobody could find out what happened: " + err.Message}}, nil)
+		Message: "the worker was lost, and the result could not be determined: " + err.Message}}, nil)
 }
 
 // taskDue handles the deadline of a task.
@@ -596,15 +596,15 @@ func (x *step) taskDue(t *Task) {
 		}
 		x.drop(t, events.TimedOut, &events.TaskError{Code: events.CodeNotTaken, Message: x.notTaken(t)})
 	case taskRunning:
-		x.emit(events.TaskRefused, events.Happening{State: t.Path, Worker: t.Worker, Reason: "the task exceeded its timeout and its worker did not stop it"})
+		x.emit(events.TaskRefused, events.Happening{State: t.Path, Worker: t.Worker, Reason: "the task timed out and its worker did not stop it"})
 		if t.Runs == events.RunsRepeatable {
 			x.conclude(t, events.Result{Outcome: events.TimedOut, Error: &events.TaskError{Code: events.CodeTimeout,
-				Message: "it exceeded its timeout"}}, nil)
+				Message: "the task exceeded its timeout"}}, nil)
 			return
 		}
-		x.lose(t, "the task exceeded its timeout and its worker did not stop it")
+		x.lose(t, "the task timed out and its worker did not stop it")
 	case taskCancelling:
-		x.lose(t, "it did not stop after the cancel")
+		x.lose(t, "the task did not stop after it was canceled")
 	case taskPausing:
 		x.stepDone(t)
 	case taskAnalyzing:
@@ -640,13 +640,13 @@ func (x *step) notTaken(t *Task) string {
 	alive, known := x.in.Workers[t.Pool+"/"+t.Kind]
 	switch {
 	case known && alive == 0:
-		return fmt.Sprintf("no worker of kind %s is alive in pool %s, so the task was not taken in time", t.Kind, t.Pool)
+		return fmt.Sprintf("the task did not start in time: no %s worker is online in pool %s", t.Kind, t.Pool)
 	case alive == 1:
-		return fmt.Sprintf("the only live worker of kind %s in pool %s was busy and did not take the task in time", t.Kind, t.Pool)
+		return fmt.Sprintf("the task did not start in time: the only %s worker in pool %s was busy", t.Kind, t.Pool)
 	case known:
-		return fmt.Sprintf("all %d live workers of kind %s in pool %s were busy, and none took the task in time", alive, t.Kind, t.Pool)
+		return fmt.Sprintf("the task did not start in time: all %d %s workers in pool %s were busy", alive, t.Kind, t.Pool)
 	}
-	return fmt.Sprintf("no worker of kind %s in pool %s took the task in time", t.Kind, t.Pool)
+	return fmt.Sprintf("the task did not start in time: no %s worker in pool %s picked it up", t.Kind, t.Pool)
 }
 
 // givenUp is the outcome of a cancelled task whose worker does not answer.

@@ -22,7 +22,7 @@ func (x *step) toTell(t *record.Tell) {
 	}
 	switch {
 	case t.Text == "" && t.End != x.s.Done() || t.Text == "" && !t.End && n.Approval == "":
-		x.unrecorded(events.StatusStale, "", "what was to be told is over")
+		x.unrecorded(events.StatusStale, "", "the notification is no longer relevant")
 		return
 	case t.Text == "" && t.Reason == "" && x.hasTold(t.Channel, t.Urgent):
 		x.unrecorded(events.StatusAlready, "", "")

@@ -26,33 +26,33 @@ func Verify(id string, stored [][]byte, lookup Lookup) events.Verification {
 			break
 		}
 		if r.Aggregate != record.Run || r.ID != id {
-			v.Problems = append(v.Problems, fmt.Sprintf("record %d: it is of %s %s", i+1, r.Aggregate, r.ID))
+			v.Problems = append(v.Problems, fmt.Sprintf("record %d: belongs to %s %s", i+1, r.Aggregate, r.ID))
 		}
 		if r.V != int64(i+1) {
-			v.Problems = append(v.Problems, fmt.Sprintf("record %d: it has version %d: records are missing or out of order", i+1, r.V))
+			v.Problems = append(v.Problems, fmt.Sprintf("record %d: has version %d, so records are missing or out of order", i+1, r.V))
 		}
 		if r.Prev != head {
-			v.Problems = append(v.Problems, fmt.Sprintf("record %d: it follows the hash %.12s, but the record before has %.12s: one of them was changed", i+1, r.Prev, head))
+			v.Problems = append(v.Problems, fmt.Sprintf("record %d: expects the previous hash %.12s but found %.12s, so one of the two records was modified", i+1, r.Prev, head))
 		}
 		head = record.Hash(p)
 		v.Decisions += len(r.Decisions)
 		s, err := Load(r.State)
 		if err != nil {
-			v.Problems = append(v.Problems, fmt.Sprintf("record %d: its state cannot be read: %v", i+1, err))
+			v.Problems = append(v.Problems, fmt.Sprintf("record %d: cannot read its state: %v", i+1, err))
 			break
 		}
-		differ, err := DecideAgain(prev, s, r, p, lookup)
+		differ, onlyWording, err := Replay(prev, s, r, p, lookup)
 		switch {
 		case err != nil:
 			v.Problems = append(v.Problems, err.Error())
-		case len(differ) > 0 && r.Core != CoreVersion:
+		case onlyWording || len(differ) > 0 && r.Core != CoreVersion:
 			v.OtherCore++
 		default:
 			v.Problems = append(v.Problems, differ...)
 		}
 		prev = s
 		if len(v.Problems) > 20 {
-			v.Problems = append(v.Problems, "more problems follow; the rest was not looked at")
+			v.Problems = append(v.Problems, "too many problems; the remaining records were not checked")
 			break
 		}
 	}
@@ -61,39 +61,51 @@ func Verify(id string, stored [][]byte, lookup Lookup) events.Verification {
 	return v
 }
 
-// Refold decides a record of a run again and tells what differs, or why it
-// cannot be decided again. DecideAgain tells the two apart.
+// Refold replays a record and returns the differences, or the reason that it cannot
+// be replayed.
+//
+// Deprecated: Use Replay.
 func Refold(prev, s *State, r *record.Record, stored []byte, lookup Lookup) []string {
-	differ, err := DecideAgain(prev, s, r, stored, lookup)
+	differ, _, err := Replay(prev, s, r, stored, lookup)
 	if err != nil {
 		return []string{err.Error()}
 	}
 	return differ
 }
 
-// DecideAgain decides a record of a run again and tells what differs. prev is
-// the state before the record, nil for the first; s is the record's own state.
-// The error says that the record's definitions are missing.
+// DecideAgain replays a record and returns the differences.
+//
+// Deprecated: Use Replay.
 func DecideAgain(prev, s *State, r *record.Record, stored []byte, lookup Lookup) (differ []string, err error) {
+	differ, _, err = Replay(prev, s, r, stored, lookup)
+	return differ, err
+}
+
+// Replay repeats the step that produced a record of a run. It returns the differences,
+// and whether they are only in the wording of messages. prev is the state before the
+// record, or nil for the first one, and s is the record's own state. An error means
+// that the record's definitions are missing.
+func Replay(prev, s *State, r *record.Record, stored []byte, lookup Lookup) (differ []string, onlyWording bool, err error) {
 	defer func() {
 		if p := recover(); p != nil { // a state that was changed may be one that cannot be
-			differ = append(differ, fmt.Sprintf("record %d: it cannot be decided again: %v", r.V, p))
+			differ = append(differ, fmt.Sprintf("record %d: cannot be replayed: %v", r.V, p))
 		}
 	}()
 	d, err := lookup(s.Catalog, r.Catalog, s.Workflow)
 	if err != nil {
-		return nil, fmt.Errorf("record %d: its definitions are not there: %w", r.V, err)
+		return nil, false, fmt.Errorf("record %d: its definitions are missing: %w", r.V, err)
 	}
 	again := Step(d, prev, r.V, r.In, r.T)
 	if !again.Record {
-		return []string{fmt.Sprintf("record %d: decided again, its input changes nothing: %s", r.V, again.Answer.Reason)}, nil
+		return []string{fmt.Sprintf("record %d: its input has no effect when replayed: %s", r.V, again.Answer.Reason)}, false, nil
 	}
 	if prev == nil { // a definition may have moved since
 		again.State.Origin = s.Origin
 	}
 	if r.T != s.Now {
-		differ = append(differ, fmt.Sprintf("record %d: it says that it was made at %d, its state at %d", r.V, r.T, s.Now))
+		differ = append(differ, fmt.Sprintf("record %d: its time is %d, but the time in its state is %d", r.V, r.T, s.Now))
 	}
-	return append(differ, record.Differences(stored, r.V, record.Outcome{Answer: again.Answer, Decisions: again.Decisions,
-		Events: again.Events, Tasks: again.Tasks, State: again.State})...), nil
+	problems, onlyWording := record.Compare(stored, r.V, record.Outcome{Answer: again.Answer, Decisions: again.Decisions,
+		Events: again.Events, Tasks: again.Tasks, State: again.State, Previous: prev})
+	return append(differ, problems...), onlyWording && len(differ) == 0, nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -152,11 +153,14 @@ func TestAForgedRecordIsFound(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if v := run.Verify(w.id, rechained(t, w.stored, i, p), w.lookup); v.OK {
+		if v := run.Verify(w.id, rechained(t, w.stored, i, p), w.lookup); v.OK && (v.OtherCore == 0 || !sentencePath.MatchString(l.path)) {
 			t.Fatalf("record %d, %s was changed from %v to %v, and nobody noticed", i+1, l.path, l.old, changed(l.old))
 		}
 	}
 }
+
+// sentencePath matches the values in a record that another release may word differently.
+var sentencePath = regexp.MustCompile(`\.(reason|message|text|authorsOf|missing\[\d+\]|why\[.*)$`)
 
 // rechained puts p in the place of record i and gives those after it the
 // hashes that fit.
@@ -209,7 +213,7 @@ func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsNoProblem(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.Core, r.Answer.Reason = core, "in other words"
+		r.Core, r.Answer.Code = core, "other"
 		p, err := r.Encode()
 		if err != nil {
 			t.Fatal(err)
@@ -218,5 +222,25 @@ func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsNoProblem(t *testing.T) {
 		if same := core == run.CoreVersion; v.OK == same || (v.OtherCore == 1) == same {
 			t.Errorf("version %d: %+v", core, v)
 		}
+	}
+}
+
+func TestVerify_CountsRewordedRecordsWithoutANewCoreVersion(t *testing.T) {
+	w := story(t)
+	const today, earlier = "must approve", "has to approve"
+	var reworded [][]byte
+	count := 0
+	for i, p := range w.stored {
+		if bytes.Contains(p, []byte(today)) {
+			count++
+			p = bytes.ReplaceAll(p, []byte(today), []byte(earlier))
+		}
+		if i > 0 {
+			p = bytes.Replace(p, []byte(record.Hash(w.stored[i-1])), []byte(record.Hash(reworded[i-1])), 1)
+		}
+		reworded = append(reworded, p)
+	}
+	if v := run.Verify(w.id, reworded, w.lookup); count == 0 || !v.OK || v.OtherCore != count {
+		t.Errorf("%d records were reworded: %+v", count, v)
 	}
 }

@@ -32,7 +32,7 @@ func View(s *State, records int64) events.RunView {
 		State: s.At, RequestedBy: s.starter(), Authors: s.Authors, StartedAt: at(s.StartedAt), EndedAt: timePtr(s.EndedAt),
 		Records: records, Cause: s.Cause, Origin: s.Origin}
 	if s.Done() {
-		v.Outcome, v.Message = s.Outcome, s.Message
+		v.Outcome, v.Message, v.End = s.Outcome, s.Message, new(s.endReason())
 	}
 	if s.Parent != nil {
 		v.Parent = s.Parent.Run

@@ -9,7 +9,7 @@ import (
 )
 
 func init() {
-	kinds["wait"] = kind{begin: (*step).beginWait, over: (*step).waitOutcome, unmade: "its time cannot be evaluated",
+	kinds["wait"] = kind{begin: (*step).beginWait, over: (*step).waitOutcome, unmade: "its wait time cannot be evaluated",
 		reads: func(st *workflows.State) []*workflows.Expr { return []*workflows.Expr{st.Wait.Until, st.Wait.When} }}
 }
 
@@ -24,7 +24,7 @@ func (x *step) beginWait(st *workflows.State) {
 	case w.Until != nil:
 		until, err := x.until(w.Until)
 		if err != nil {
-			x.hold(heldBegin, err.Error(), "")
+			x.hold(heldBegin, err, "")
 			return
 		}
 		if until > x.now {
@@ -43,7 +43,7 @@ func (x *step) until(e *workflows.Expr) (int64, error) {
 	}
 	t, ok := v.(time.Time)
 	if !ok {
-		return 0, fmt.Errorf("%s: %q gives %v, want a time", e.Pos, e.Source, v)
+		return 0, fmt.Errorf("%s: %q returned %v, but must return a timestamp", e.Pos, e.Source, v)
 	}
 	return t.UnixMilli(), nil
 }
@@ -58,7 +58,7 @@ func (x *step) waitOutcome(st *workflows.State) (string, *events.TaskError, bool
 		return events.Succeeded, nil, true
 	}
 	if w.Timeout > 0 && x.s.WakeAt == 0 {
-		return events.TimedOut, &events.TaskError{Code: events.CodeTimeout, Message: fmt.Sprintf("no event of type %s came within %v", w.Event, w.Timeout.D())}, true
+		return events.TimedOut, &events.TaskError{Code: events.CodeTimeout, Message: fmt.Sprintf("no event of type %s arrived within %v", w.Event, w.Timeout.D())}, true
 	}
 	return "", nil, false
 }
@@ -66,28 +66,22 @@ func (x *step) waitOutcome(st *workflows.State) (string, *events.TaskError, bool
 // whySleep says what a run that sleeps or listens waits for; ok is false when
 // it does neither.
 func (x *step) whySleep() (r events.WaitReason, ok bool) {
-	r = events.WaitReason{State: x.s.At, What: "timer", Until: timePtr(x.s.WakeAt)}
+	r = events.WaitReason{State: x.s.At, What: events.WaitTimer, Until: timePtr(x.s.WakeAt)}
 	st := x.state()
 	_, came := x.s.Values[x.s.At]
 	switch {
 	case st == nil || x.lastOutcome() != "" || x.s.Leaving != nil || x.cancelling():
 		return r, false
 	case st.Wait != nil && st.Wait.Event != "" && !came && x.s.Leaving == nil:
-		r.What, r.Summary = "event", "waits for an event of type "+st.Wait.Event
+		r.What, r.Event = events.WaitEvent, st.Wait.Event
 		if st.Wait.When != nil {
 			r.Rule = st.Wait.When.Source
-			r.Summary += " for which " + r.Rule
-		}
-		if x.s.WakeAt > 0 {
-			r.Summary += ", until " + at(x.s.WakeAt).Format(time.RFC3339)
 		}
 		return r, true
 	case x.s.WakeAt == 0:
 		return r, false
 	case x.s.Each != nil:
-		r.Summary = fmt.Sprintf("wave %d is complete; the next one starts at %s", x.s.Each.Wave+1, at(x.s.WakeAt).Format(time.RFC3339))
-	default:
-		r.Summary = "sleeps until " + at(x.s.WakeAt).Format(time.RFC3339)
+		r.Code, r.Wave = events.WaitCodeWave, x.s.Each.Wave+1
 	}
 	return r, true
 }

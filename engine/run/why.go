@@ -3,13 +3,13 @@ package run
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -32,7 +32,17 @@ func why(d Definitions, s *State, now int64, terse bool) []events.WaitReason {
 	return x.why()
 }
 
+// why returns what the run is waiting for, with summaries.
 func (x *step) why() []events.WaitReason {
+	reasons := x.waitReasons()
+	render.Summarize(reasons, x.clock())
+	return reasons
+}
+
+// clock formats times in UTC, relative to the time of the step.
+func (x *step) clock() render.Clock { return render.Clock{Now: at(x.now)} }
+
+func (x *step) waitReasons() []events.WaitReason {
 	defer func(mute bool) { x.mute = mute }(x.mute)
 	x.mute = true
 	if x.s.Done() {
@@ -43,11 +53,10 @@ func (x *step) why() []events.WaitReason {
 		reasons = append(reasons, x.whyPaused())
 	}
 	if x.waitsForKey() {
-		return append(reasons, events.WaitReason{State: x.s.At, What: "key", Key: x.s.Key.Key, Summary: "waits for the concurrency key " + x.s.Key.Key})
+		return append(reasons, events.WaitReason{State: x.s.At, What: events.WaitKey, Key: x.s.Key.Key})
 	}
 	if h := x.s.Held; h != nil {
-		reasons = append(reasons, events.WaitReason{State: x.s.At, What: "held",
-			Summary: x.whyHeld(h), Rules: x.heldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}})
+		reasons = append(reasons, x.whyHeld(h))
 	}
 	if x.s.Open != nil {
 		reasons = append(reasons, x.whyApproval(x.s.Open))
@@ -67,49 +76,46 @@ func (x *step) why() []events.WaitReason {
 		}
 	}
 	if len(reasons) > 0 {
-		if first := &reasons[0]; len(x.warnings()) > 0 {
-			first.Warnings = x.warnings()
-			first.Summary += ". " + strings.TrimSuffix(strings.Join(first.Warnings, " "), ".")
-		}
+		reasons[0].Warnings = x.warnings()
 		reasons = append(reasons, x.whyClaims()...)
 	}
 	return reasons
 }
 
-// StaysLocked stands in what is told of a run that has ended, between an environment
-// and why its lock is kept.
+// StaysLocked appeared in the lines of WhyView.Ended for an environment that stays locked.
+//
+// Deprecated: Read events.WhyView.Locks instead.
 const StaysLocked = " stays locked: "
 
 // whyDoubted says that a closing task is done although its condition has no value.
 func (x *step) whyDoubted(t *Task, r *events.WaitReason) {
-	r.Summary += "; it is not skipped, because its condition cannot be evaluated"
+	r.Notes = append(r.Notes, "The task was not skipped because its condition cannot be evaluated")
 	if f := x.closing(t); f != nil && f.When != nil {
 		r.Rules = append(r.Rules, x.explain("when", x.wf(), f.When, nil))
 	}
 }
 
-func (x *step) whyHeld(h *Held) string {
-	err := errors.New(h.Reason)
+// whyHeld returns the wait reason of a run that a condition holds in its state.
+func (x *step) whyHeld(h *Held) events.WaitReason {
+	r := events.WaitReason{State: x.s.At, What: events.WaitHeld, Code: events.WaitCodeTransitionError, Outcome: h.Outcome, Reason: h.Reason,
+		Rules: x.heldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}}
+	if x.asked { // Rules has the error
+		r.Reason = ""
+	}
 	switch h.Of {
 	case heldBegin:
-		if st := x.state(); x.asked && st != nil {
-			return fmt.Sprintf("%s cannot begin, because %s", x.s.At, kindOf(st).unmade)
+		if r.Code = events.WaitCodeCannotStart; x.asked && x.state() != nil {
+			r.Reason = kindOf(x.state()).unmade
 		}
-		return fmt.Sprintf("%s cannot begin: %s", x.s.At, h.Reason)
 	case heldEvent:
-		return fmt.Sprintf("%s received an event whose condition cannot be evaluated", x.s.At) + x.because(err)
+		r.Code = events.WaitCodeEventError
 	case heldInvariant:
-		reason := h.Reason
-		if what, _, fails := strings.Cut(reason, unevaluated); fails && x.asked {
-			reason = what + strings.TrimSuffix(unevaluated, ": ")
+		if r.Code, r.Reason = events.WaitCodeInvariant, h.Reason; x.asked && h.failedRule() != nil {
+			r.Reason = "an invariant cannot be evaluated"
 		}
-		return fmt.Sprintf("%s ended %s, and the run cannot continue: %s", x.s.At, h.Outcome, reason)
 	}
-	return fmt.Sprintf("%s ended %s, and the condition of a transition cannot be evaluated", x.s.At, h.Outcome) + x.because(err)
+	return r
 }
-
-// unevaluated stands before the error of an invariant.
-const unevaluated = " cannot be evaluated: "
 
 // because is ": " and an error, for what is stored. Who asks finds the error at
 // its rule, and reads a plain sentence.
@@ -136,24 +142,26 @@ func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
 		}
 		x.whyLocked(t, &r)
 	case taskQueued:
-		r.What, r.Since, r.Until = "worker", timePtr(t.QueuedAt), timePtr(t.StartBy)
-		r.Kind, r.Pool = t.Kind, t.Pool
-		r.Summary = fmt.Sprintf("waits for a worker of kind %s in pool %s", t.Kind, t.Pool) + x.whyStep(t)
-		r.Next = startWorker(t.Kind, t.Pool)
+		r.What, r.Since, r.Until = events.WaitWorker, timePtr(t.QueuedAt), timePtr(t.StartBy)
+		r.Kind, r.Pool, r.Next = t.Kind, t.Pool, startWorker(t.Kind, t.Pool)
+		x.addTaskPurpose(t, &r)
 	case taskRunning:
-		r.What, r.Since, r.Until = "task", timePtr(t.BeganAt), timePtr(t.RunBy)
-		r.Summary = fmt.Sprintf("the %s task runs on %s (attempt %d)", t.Kind, t.Worker, t.Attempt) + x.whyStep(t)
+		r.What, r.Since, r.Until = events.WaitTask, timePtr(t.BeganAt), timePtr(t.RunBy)
+		r.Kind, r.Worker, r.Attempt = t.Kind, t.Worker, t.Attempt
 		if t.Lost != "" {
-			r.Summary = fmt.Sprintf("%s checks what happened to an attempt whose worker was lost", t.Worker)
+			r.Code = events.WaitCodeRecovering
+		} else {
+			x.addTaskPurpose(t, &r)
 		}
 		r.Next = []string{fmt.Sprintf("penstock logs %s %s", x.s.ID, t.Path)}
 	case taskBackoff:
-		r.What, r.Until = "timer", timePtr(t.RetryAt)
-		if t.Error == nil { // it was put off
-			r.Summary = "starts in a moment, after other tasks of this state"
+		r.What, r.Until = events.WaitTimer, timePtr(t.RetryAt)
+		if t.Error == nil { // postponed, not failed
+			r.Code = events.WaitCodeStarting
 			break
 		}
-		r.Summary = fmt.Sprintf("will be retried (attempt %d) at %s%s, after: %s", t.Attempt, Moment(t.RetryAt, x.now), x.whyLine(t, &r), t.Error.Message)
+		r.Code, r.Attempt, r.Reason = events.WaitCodeRetry, t.Attempt, t.Error.Message
+		x.addRetryRule(t, &r)
 	case taskBarred:
 		return x.whyBarred(t), true
 	case taskChild, taskStopping:
@@ -161,9 +169,10 @@ func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
 	case taskParked:
 		return r, false // the pause says it
 	case taskCancelling:
-		r.What, r.Summary, r.Until = "task", fmt.Sprintf("waits for %s to stop the %s task", t.Worker, t.Kind), timePtr(t.GiveUpAt)
+		r.What, r.Code, r.Until = events.WaitTask, events.WaitCodeStopping, timePtr(t.GiveUpAt)
+		r.Kind, r.Worker = t.Kind, t.Worker
 		if t.Roll != nil {
-			r.Summary += prefixed(": ", t.Roll.Verdict)
+			r.Reason = t.Roll.Verdict
 		}
 	default:
 		return r, false
@@ -171,25 +180,23 @@ func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
 	return r, true
 }
 
-// whyLine says which line of retryOn counts, if one does.
-func (x *step) whyLine(t *Task, r *events.WaitReason) string {
+// addRetryRule adds the retryOn entry that caused a retry, if there is one.
+func (x *step) addRetryRule(t *Task, r *events.WaitReason) {
 	lines := x.activity(t).RetryOn
 	n := len(t.Lines)
 	if n == 0 || t.Lines[n-1] == 0 || t.Lines[n-1] > len(lines) {
-		return ""
+		return
 	}
 	line := lines[t.Lines[n-1]-1]
 	if line.When != nil {
 		r.Rule = line.When.Source
 	}
-	text := fmt.Sprintf(" by line %d of retryOn", t.Lines[n-1])
-	if len(line.Codes) > 0 {
-		text += " (" + strings.Join(line.Codes, ", ") + ")"
-	}
-	return text
+	r.Notes = append(r.Notes, fmt.Sprintf("The error matched retryOn entry %d", t.Lines[n-1])+bracketed(strings.Join(line.Codes, ", ")))
 }
 
-// Moment writes a time for people who read it now: that of another day has its date.
+// Moment formats a time in UTC, with its date unless it is on the same day as now.
+//
+// Deprecated: Use render.Clock.
 func Moment(ms, now int64) string {
 	layout := "2006-01-02 15:04:05"
 	if at(ms).Format(time.DateOnly) == at(now).Format(time.DateOnly) {
@@ -214,17 +221,10 @@ func startWorker(kind, pool string) []string {
 	return append(before, command+credential)
 }
 
-// Shortly is one line of why.
-func Shortly(reasons []events.WaitReason) string {
-	if len(reasons) == 0 {
-		return "waits for nothing"
-	}
-	var lines []string
-	for _, r := range reasons {
-		lines = append(lines, r.State+" "+r.Summary)
-	}
-	return strings.Join(lines, "; ")
-}
+// Shortly returns the summaries of wait reasons on one line.
+//
+// Deprecated: Use render.Waiting.
+func Shortly(reasons []events.WaitReason) string { return render.Waiting(reasons) }
 
 // maxWhy is how many bytes of why an event has at most, as JSON.
 const maxWhy = 8 << 10
@@ -254,88 +254,4 @@ func bounded(reasons []events.WaitReason) []events.WaitReason {
 		done = fits()
 	}
 	return reasons
-}
-
-// endedIn says in short how a run has ended, and where.
-func endedIn(s *State) string { return fmt.Sprintf("%s in state %s", s.Outcome, s.At) }
-
-// maxCause is how many bytes of the reason stand in one line, and no more than
-// its first line.
-const maxCause = 500
-
-// cause is ": " and what the end of a run says of itself, or else why it has not
-// succeeded, as far as that is known: its own error, who cancelled it, or the
-// last state that did not succeed.
-func cause(s *State) string {
-	text := ""
-	switch {
-	case s.Message != "":
-		text = s.Message
-	case s.Outcome == events.Succeeded:
-	case s.Error != nil:
-		text = s.Error.Message
-	case s.Cancel != nil:
-		text = s.Cancel.text()
-	default:
-		for _, p := range slices.Backward(s.Path) {
-			if p.Error != nil {
-				text = fmt.Sprintf("%s %s: %s", p.State, p.Outcome, p.Error.Message)
-				break
-			}
-		}
-	}
-	return prefixed(": ", firstLine(text))
-}
-
-// firstLine is the first line of a text, and no more of it than a reason has.
-func firstLine(text string) string {
-	text, _, _ = strings.Cut(strings.TrimSpace(text), "\n")
-	if len(text) > maxCause {
-		text = strings.ToValidUTF8(text[:maxCause], "") + "…"
-	}
-	return text
-}
-
-// text says who cancelled the run, and why.
-func (c *Cancelled) text() string {
-	if c == nil { // it began again since
-		return "the run was cancelled"
-	}
-	return strings.TrimSuffix(fmt.Sprintf("cancelled by %s: %s", c.By, c.Reason), ": ")
-}
-
-// Explain is the whole answer to why: what a run waits for, or how a run that
-// has ended came to its end.
-func Explain(d Definitions, s *State, records, now int64) events.WhyView {
-	v := events.WhyView{Run: View(s, records)}
-	v.Run.Untold, v.Run.Glass, v.Run.Decisions = s.untold(now), glassFor(d, s), s.decisions()
-	if !s.Done() {
-		v.Waiting = Why(d, s, now)
-		v.Short = Shortly(v.Waiting)
-		return v
-	}
-	v.Short = endedIn(s) + cause(s)
-	for _, p := range s.Path {
-		line := p.State
-		if p.Outcome != "" {
-			line += " " + p.Outcome
-		}
-		if p.Error != nil {
-			line += ": " + p.Error.Message
-		}
-		v.Ended = append(v.Ended, line)
-		for _, d := range v.Run.Decisions {
-			if d.State == p.State && d.Visit == p.Visit && d.Decision == events.Approve {
-				v.Ended = append(v.Ended, fmt.Sprintf("%s approved it at %s, as %s%s", d.By, d.At.Format("2006-01-02 15:04:05Z"), rolesText(d.Roles), prefixed(": ", d.Comment)))
-			}
-		}
-	}
-	if c := s.Cancel; c != nil {
-		v.Ended = append(v.Ended, c.text())
-	}
-	v.Ended = append(v.Ended, (&step{d: d.For(s), s: s}).warnings()...)
-	for _, env := range sortedKeys(s.Kept) {
-		v.Ended = append(v.Ended, workflows.PlaceInWords(d.Now.Called(env))+StaysLocked+s.Kept[env])
-	}
-	return v
 }

@@ -3,67 +3,60 @@ package run
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
 // whyApproval says what an approval still needs, by which rules, and from whom.
 func (x *step) whyApproval(a *Approval) events.WaitReason {
-	r := events.WaitReason{State: a.State, What: "approval", Since: timePtr(a.AskedAt), Until: timePtr(a.Expires), Content: a.Content}
+	r := events.WaitReason{State: a.State, What: events.WaitApproval, Since: timePtr(a.AskedAt), Until: timePtr(a.Expires), Content: a.Content}
 	r.Missing, r.Rules = x.missing(a), x.approvalRules(a)
 	var rules []string
 	for _, rule := range r.Rules {
 		switch {
 		case rule.Of == x.wf() && (rule.Name == "auto" || rule.Name == "reject"):
+		case rule.Of == x.wf() && rule.Name == "rule":
+			rules = append(rules, rule.Source)
 		case rule.Of == x.wf():
-			rules = append(rules, strings.TrimPrefix(rule.Name+" ", "rule ")+rule.Source)
+			rules = append(rules, rule.Name+" "+rule.Source)
 		default:
 			rules = append(rules, rule.Of[strings.Index(rule.Of, "/")+1:]+": "+rule.Source)
 		}
 	}
 	if spec := x.spec(a); spec != nil && len(spec.Exclude) > 0 {
-		rules = append(rules, "not "+joinWords(spec.Exclude))
+		rules = append(rules, "excluding "+render.And(spec.Exclude))
 	}
 	r.Rule, r.Have = strings.Join(rules, "; "), x.said(a)
-	if x.asked {
-		r.Seats = x.seats(a)
-	}
+	r.Seats, r.Environments, r.RecheckAt = x.seats(a), x.called(a.About()...), x.recheckTime(x.readsNow(a))
 	if barred := x.barred(a); len(barred) > 0 {
-		r.Summary = fmt.Sprintf("has not asked for approval yet, because people cannot change this: %s", joinWords(barred)) + x.whyLater(x.readsNow(a))
+		r.Code, r.Reason = events.WaitCodeBlocked, joinLines(barred)
 		return r
 	}
 	x.whoCan(a, &r)
-	r.Summary = "waits for approval: " + joinWords(r.Missing)
-	if len(a.Envs) > 0 {
-		about := x.called(a.Envs...)
-		for i, env := range a.Envs {
-			if what, steps := x.whoGets(env); what != "" {
-				about[i] = what + bracketed(steps)
-			}
+	for _, env := range a.Envs {
+		if steps := x.releaseSteps(env); steps != "" && a.Step == 0 {
+			r.Notes = append(r.Notes, "Steps for "+x.named(env)+": "+steps)
 		}
-		r.Summary = fmt.Sprintf("waits for approval of %s: %s", joinWords(about), joinWords(r.Missing))
 	}
 	if a.Step > 0 {
 		r.Environment = x.d.Now.Called(a.Env)
-		in := "in " + r.Environment
-		if what, _ := x.whoGets(a.Env); what != "" {
-			in = "of " + what
-		}
-		r.Summary = fmt.Sprintf("waits for approval of step %d of %d %s: %s", a.Step, len(x.bodyAt(a.Of).Rollout().Expanded()), in, joinWords(r.Missing))
+		r.Rollout = &events.RolloutView{Step: a.Step, Steps: len(x.bodyAt(a.Of).Rollout().Expanded()), Current: events.RolloutStep{Action: events.StepApproval}}
 		if t := x.asking(); t != nil {
-			r.Summary += prefixed("; ", x.usersNow(t)) + x.watchText(t) + x.nextText(t)
+			r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step)
+			x.addRolloutNotes(t, &r)
 		}
 	}
-	r.Summary += prefixed("; ", x.s.Back) + x.whyLater(x.readsNow(a))
+	if x.s.Back != "" {
+		r.Notes = append(r.Notes, render.Capitalize(x.s.Back))
+	}
 	r.Next = []string{fmt.Sprintf("penstock approve %s %s", x.s.ID, a.State), fmt.Sprintf("penstock reject %s %s", x.s.ID, a.State)}
 	if spec := x.spec(a); len(r.Can) == 0 && spec != nil && slices.Contains(spec.Exclude, "authors") && (!x.authorsKnown() || x.s.AuthorsOf != "") {
-		r.Next = []string{fmt.Sprintf("penstock authors %s USER… names the authors (permission run.authors)", x.s.ID), fmt.Sprintf("penstock cancel %s", x.s.ID)}
+		r.Next = []string{fmt.Sprintf("penstock authors %s USER… (names the authors; requires run.authors)", x.s.ID), fmt.Sprintf("penstock cancel %s", x.s.ID)}
 	}
 	return r
 }
@@ -80,12 +73,13 @@ func (x *step) seats(a *Approval) (seats []events.SeatView) {
 	return seats
 }
 
-// whyLater says when rules that read the time are looked at again.
-func (x *step) whyLater(reads bool) string {
-	if !reads || x.s.LookAt == 0 {
-		return ""
+// recheckTime returns when rules that depend on the time are evaluated again, or
+// nil if none does.
+func (x *step) recheckTime(dependsOnTime bool) *time.Time {
+	if !dependsOnTime {
+		return nil
 	}
-	return "; this depends on the time and is checked again at " + at(x.s.LookAt).Format(time.RFC3339)
+	return timePtr(x.s.LookAt)
 }
 
 // wf names the workflow as the owner of a rule.
@@ -99,9 +93,7 @@ func (x *step) approvalRules(a *Approval) []events.RuleReason {
 		for i, empty := range seated(spec.Quorum, inForce(a.Said, events.Approve, x.now)) {
 			seat := spec.Quorum[i]
 			r := events.RuleReason{Name: "quorum", Of: x.wf(), Source: fmt.Sprintf("%d × %s", seat.Count, seat.Role), Value: empty == 0}
-			if empty > 0 {
-				r.Missing = fmt.Sprintf("%d more %s", empty, seat.Role)
-			}
+			r.Missing = render.MissingApprovals(events.SeatView{Role: seat.Role, Count: seat.Count, Taken: seat.Count - empty})
 			rules = append(rules, r)
 		}
 		for _, e := range []struct {
@@ -178,7 +170,7 @@ func (x *step) said(a *Approval) []string {
 	var have []string
 	for i, d := range a.Said {
 		later := slices.ContainsFunc(a.Said[i+1:], func(l Decision) bool { return l.User == d.User && l.Decision != events.Escalate })
-		when := at(d.At).Format(time.DateTime) + "Z"
+		when := x.clock().Time(at(d.At))
 		who := fmt.Sprintf("%s (%s)", cmp.Or(d.As, d.User), rolesText(d.Roles))
 		if len(d.For) > 0 {
 			who += " on behalf of " + joinWords(d.For)
@@ -186,15 +178,15 @@ func (x *step) said(a *Approval) []string {
 		switch {
 		case later || d.Decision == events.Withdraw || d.Decision == events.Escalate:
 		case d.Lapsed != "":
-			have = append(have, fmt.Sprintf("%s %s at %s; no longer counts: %s", who, strings.TrimSuffix(pastTense(d.Decision), " to"), when, d.Lapsed))
+			have = append(have, fmt.Sprintf("%s %s at %s, which no longer counts: %s", who, render.Decision(d.Decision), when, d.Lapsed))
 		case d.Stale:
-			have = append(have, fmt.Sprintf("%s %s at %s; no longer counts, because the content has changed", who, d.Decision, when))
+			have = append(have, fmt.Sprintf("%s %s at %s, which no longer counts because the content has changed", who, render.Decision(d.Decision), when))
 		case d.Decision == events.Delegate:
-			have = append(have, fmt.Sprintf("%s left it to %s at %s", who, d.To, when))
+			have = append(have, fmt.Sprintf("%s delegated to %s at %s", who, d.To, when))
 		case d.Decision == events.Defer:
-			have = append(have, fmt.Sprintf("%s approved at %s, counting from %s", who, when, at(d.NotBefore).Format(time.DateTime)+"Z"))
+			have = append(have, fmt.Sprintf("%s approved at %s, effective %s", who, when, x.clock().Time(at(d.NotBefore))))
 		default:
-			have = append(have, fmt.Sprintf("%s %s at %s", who, strings.TrimSuffix(pastTense(d.Decision), " to"), when))
+			have = append(have, fmt.Sprintf("%s %s at %s", who, render.Decision(d.Decision), when))
 		}
 	}
 	return have
@@ -211,7 +203,7 @@ func (x *step) whoCan(a *Approval, r *events.WaitReason) {
 		roles, _ := x.decidingRoles(a, known, x.d.Now.RolesOf(who))
 		code, why := x.refused(a, who, roles, x.authorsKnown())
 		if slices.ContainsFunc(inForce(a.Said, events.Approve, x.now), func(d Decision) bool { return d.User == known }) {
-			code, why = events.CannotDecided, who+" has approved already"
+			code, why = events.CannotDecided, who+" has already approved"
 		} else if word, _ := lastWord(a.Said, known); why == "" && word.Decision == events.Delegate {
 			code, why = events.CannotDelegated, fmt.Sprintf("%s has delegated the decision to %s", who, word.To)
 		}
@@ -238,30 +230,17 @@ func (x *step) whoCan(a *Approval, r *events.WaitReason) {
 	}
 }
 
-// ruleError is how an expression says that it has no value: where it stands, its
-// source, and why.
-var ruleError = regexp.MustCompile(`([^ ]+:[0-9]+:[0-9]+): ("(?:[^"\\]|\\.)*"): ((?s:.*))$`)
-
-// failedRule is a condition of which only the error is known.
-func failedRule(name, of, reason string) events.RuleReason {
-	m := ruleError.FindStringSubmatch(reason)
-	if m == nil {
-		return events.RuleReason{Name: name, Of: of, Error: reason}
-	}
-	source, _ := strconv.Unquote(m[2])
-	return events.RuleReason{Name: name, Of: of, At: m[1], Source: source, Error: m[3]}
-}
-
 // heldRules explains the conditions that hold a run where it is.
 func (x *step) heldRules(h *Held) []events.RuleReason {
-	if h.Of == heldInvariant && !strings.Contains(h.Reason, unevaluated) || x.state() == nil {
+	if h.Of == heldInvariant && h.failedRule() == nil || x.state() == nil {
 		return nil
 	}
 	if h.Of != "" {
 		if !x.asked {
 			return nil
 		}
-		return []events.RuleReason{failedRule(h.Of, x.wf(), h.Reason)}
+		failed := cmp.Or(h.failedRule(), &FailedRule{Error: h.Reason})
+		return []events.RuleReason{{Name: h.Of, Of: x.wf(), At: failed.At, Source: failed.Source, Error: failed.Error}}
 	}
 	extra := map[string]any{"outcome": h.Outcome, "error": errorScope(x.lastError())}
 	for _, arm := range x.state().Arms() {

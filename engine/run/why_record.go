@@ -10,6 +10,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -22,14 +23,14 @@ func ExplainRecord(d Definitions, r *record.Record) *events.RecordWhy {
 	}
 	why := &events.RecordWhy{Record: r.V, Time: at(r.T), Cause: causeText(&r.In, d.Now.Called)}
 	if r.Answer.Status == events.StatusRefused || r.Answer.Status == events.StatusError || r.Answer.Status == events.StatusStale {
-		why.Answer = strings.TrimSuffix(fmt.Sprintf("%s: %s", r.Answer.Status, r.Answer.Reason), ": ")
+		why.Answer = withReason(r.Answer.Status, r.Answer.Reason)
 	}
 	for _, dec := range r.Decisions {
 		why.Decisions = append(why.Decisions, explainDecision(d, dec))
 	}
 	for _, e := range r.Events {
 		e.Data.Environment = d.Now.Called(e.Data.Environment)
-		why.Happened = append(why.Happened, happened(e)+byArm(d.Workflow, e))
+		why.Happened = append(why.Happened, render.Event(e.Type, &e.Data, render.Clock{Now: at(r.T)})+byArm(d.Workflow, e))
 	}
 	return why
 }
@@ -131,35 +132,35 @@ func causeText(in *record.Input, called func(string) string) string {
 	switch in.Kind {
 	case record.InStart:
 		if c := in.Start.Cause; c != nil {
-			return text("the event %s of %s started the run", c.Type, c.Source)
+			return text("event %s from %s started the run", c.Type, c.Source)
 		}
 		return by + " started the run"
 	case record.InAttemptStart:
-		return text("worker %s asked to begin a task", in.Attempt.Worker)
+		return text("worker %s asked to start a task", in.Attempt.Worker)
 	case record.InAttemptFinish:
-		return text("worker %s reported the end of a task: %s", in.Attempt.Worker, in.Attempt.Result.Outcome)
+		return text("worker %s reported that a task %s", in.Attempt.Worker, render.Outcome(in.Attempt.Result.Outcome))
 	case record.InAttemptLost:
 		return text("worker %s stopped reporting", in.Attempt.Worker)
 	case record.InTimer:
 		return "a deadline passed"
 	case record.InDecide:
-		return withReason(text("%s decided: %s", by, in.Decide.Decision), in.Decide.Comment)
+		return withReason(by+" "+render.Decision(in.Decide.Decision), in.Decide.Comment)
 	case record.InCancel:
-		return withReason(by+" cancelled the run", in.Cancel.Reason)
+		return withReason(by+" canceled the run", in.Cancel.Reason)
 	case record.InPause:
 		return withReason(by+" paused the run", in.Pause.Reason)
 	case record.InResume:
 		return withReason(by+" resumed the run", in.Pause.Reason)
 	case record.InRetry:
-		return withReason(strings.TrimSuffix(text("%s restarted the run at %s", by, in.Retry.From), " at "), in.Retry.Reason)
+		return withReason(by+" retried the run"+prefixed(" from ", in.Retry.From), in.Retry.Reason)
 	case record.InBreakGlass:
-		return withReason(text("%s used break-glass access to environment %s", by, called(in.Glass.Environment)), in.Glass.Reason)
+		return withReason(text("%s used an emergency override for %s", by, called(in.Glass.Environment)), in.Glass.Reason)
 	case record.InReview:
-		return withReason(strings.TrimSuffix(text("%s reviewed the break-glass access to %s", by, called(in.Review.Environment)), " to "), in.Review.Comment)
+		return withReason(by+" reviewed the emergency override"+prefixed(" for ", called(in.Review.Environment)), in.Review.Comment)
 	case record.InGranted:
 		return text("%s granted its lock (grant %d)", workflows.PlaceInWords(called(in.Granted.Environment)), in.Granted.Grant)
 	case record.InFreed:
-		return text("a person revoked grant %d of environment %s", in.Freed.Grant, called(in.Freed.Environment))
+		return text("a user revoked grant %d of environment %s", in.Freed.Grant, called(in.Freed.Environment))
 	case record.InEnvState:
 		place := workflows.PlaceInWords(called(in.EnvState.Environment))
 		switch {
@@ -168,28 +169,28 @@ func causeText(in *record.Input, called func(string) string) string {
 		case in.EnvState.Open:
 			return place + " reported that it is open"
 		}
-		return withReason(place+" reported that it is closed", in.EnvState.Reason)
+		return withReason(place+" reported that it is closed", render.Closure((&Door{Reason: in.EnvState.Reason, Closure: in.EnvState.Closure}).closure()))
 	case record.InProven:
 		if !in.Proof.Proven {
 			return text("environment %s reported that %s cannot be promoted from there yet", called(in.Proof.Environment), shortText(in.Proof.Artifact))
 		}
-		return text("environment %s reported that %s succeeded there, by run %s", called(in.Proof.Environment), shortText(in.Proof.Artifact), in.Proof.By)
+		return text("environment %s reported that %s succeeded there in run %s", called(in.Proof.Environment), shortText(in.Proof.Artifact), in.Proof.By)
 	case record.InVerdicts:
 		return text("environment %s compared the run's artifacts with its live version", called(in.Watch.Environment))
 	case record.InPreempt:
 		return text("rollback %s needs environment %s", in.Preemption.Run, called(in.Preemption.Environment))
 	case record.InTell:
-		return text("channel %s wants to hear of the run", in.Tell.Channel)
+		return text("channel %s requested a notification", in.Tell.Channel)
 	case record.InSignal:
-		return text("an event of type %s came, from %s", in.Signal.Cause.Type, in.Signal.Cause.Source)
+		return text("an event of type %s arrived from %s", in.Signal.Cause.Type, in.Signal.Cause.Source)
 	case record.InChildEnded:
-		return text("the child run %s ended: %s", in.Child.Run, in.Child.Outcome)
+		return text("child run %s %s", in.Child.Run, render.Outcome(in.Child.Outcome))
 	case record.InKeyGranted:
-		return text("the concurrency key %s was given to the run", in.Key.Key)
+		return text("the run acquired concurrency key %s", in.Key.Key)
 	case record.InKeyDenied:
-		return withReason(text("the concurrency key %s was not given to the run", in.Key.Key), in.Key.Reason)
+		return withReason(text("the run was denied concurrency key %s", in.Key.Key), in.Key.Reason)
 	case record.InSendAnswer:
-		return withReason("a message was answered: "+in.Sent.Status, in.Sent.Reason)
+		return withReason("a request from the run got the response "+in.Sent.Status, in.Sent.Reason)
 	}
 	return in.Kind
 }
@@ -221,96 +222,7 @@ func byArm(wf *workflows.Workflow, e record.Emitted) string {
 	return ""
 }
 
-// Happened tells an event of a run in a sentence.
-func Happened(kind string, h events.Happening) string {
-	return happened(record.Emitted{Type: kind, Data: h})
-}
-
-// happened is an event in a sentence.
-func happened(e record.Emitted) string {
-	h := e.Data
-	s := h.State
-	if h.Visit > 1 {
-		s = fmt.Sprintf("%s (visit %d)", s, h.Visit)
-	}
-	text := func(format string, args ...any) string { return fmt.Sprintf(format, args...) }
-	failure := ""
-	if h.Error != nil {
-		failure = h.Error.Message
-	}
-	switch e.Type {
-	case events.RunStarted:
-		return "the run began"
-	case events.RunFinished:
-		return withReason(text("the run ended in %s: %s", h.State, h.Outcome), failure)
-	case events.DeploymentSkipped:
-		return withReason(text("skipped the deployment to %s", h.Environment), h.Reason)
-	case events.DeploymentWarning:
-		return h.Reason
-	case events.RunHeld:
-		return withReason(text("the run is held at %s", s), h.Reason)
-	case events.RunAuthors:
-		return "the authors of the change are " + joinWords(h.Authors)
-	case events.StateEntered:
-		if h.Kind != "" {
-			return text("entered %s, whose %s task waits for a worker", s, h.Kind)
-		}
-		return "entered " + s
-	case events.StateLeft:
-		if h.To == "" {
-			return withReason(text("%s ended %s, and the run with it", s, h.Outcome), failure)
-		}
-		return withReason(text("%s ended %s; from there to %s", s, h.Outcome, h.To), failure)
-	case events.TaskQueued:
-		return text("the %s task of %s waits for a worker (attempt %d)", h.Kind, h.State, h.Attempt)
-	case events.TaskStarted:
-		return text("worker %s began the %s task of %s (attempt %d)", h.Worker, h.Kind, h.State, h.Attempt)
-	case events.TaskFinished:
-		return withReason(text("the %s task of %s ended: %s", h.Kind, h.State, h.Outcome), failure)
-	case events.TaskRetrying:
-		return withReason(text("the %s task of %s will be retried (attempt %d)", h.Kind, h.State, h.Attempt), failure)
-	case events.GateEvaluated:
-		return withReason(text("the gate of %s: %s", h.State, h.Outcome), strings.Join(h.Reasons, "; "))
-	case events.ApprovalRequested:
-		return withReason("asked for approval at "+s, strings.Join(h.Missing, "; "))
-	case events.ApprovalDecided:
-		return withReason(text("%s decided at %s: %s", h.By, s, h.Decision), prefixed("still missing: ", strings.Join(h.Missing, "; ")))
-	case events.ApprovalRefused:
-		return withReason(text("the decision of %s at %s does not count", h.By, s), h.Reason)
-	case events.ApprovalStale:
-		return withReason(text("the decision of %s at %s no longer counts", h.By, s), strings.Join(h.Reasons, "; "))
-	case events.ApprovalClosed:
-		return withReason(text("the approval at %s is over: %s", s, h.Outcome), h.Reason)
-	case events.EnvironmentGranted:
-		return text("has the lock of %s (grant %d)", workflows.PlaceInWords(h.Environment), h.Grant)
-	case events.EnvironmentQueued:
-		return text("asked for the lock of %s", workflows.PlaceInWords(h.Environment))
-	case events.EnvironmentReleased:
-		return text("returned the lock of %s (grant %d)", workflows.PlaceInWords(h.Environment), h.Grant)
-	case events.EnvironmentClosed:
-		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			return withReason(text("the release of %s in %s waits", flag, in), h.Reason)
-		}
-		return withReason(text("environment %s is closed", h.Environment), h.Reason)
-	case events.EnvironmentDeployed:
-		return text("%s is deployed in environment %s", shortText(h.Artifact), h.Environment)
-	case events.DeploymentStep:
-		return withReason(text("the %s of %s", noun(h.Environment), s), h.Reason)
-	case events.DeploymentJudged:
-		return withReason(text("the analysis at %s: %s", s, h.Outcome), strings.Join(h.Reasons, "; "))
-	case events.GlassReviewed:
-		return withReason(text("%s has reviewed the break-glass access to %s", h.By, h.Environment), h.Comment)
-	case events.GlassReminded:
-		return text("the break-glass access to %s needs a review; a reminder was sent", h.Environment)
-	case events.RunEmitted:
-		return text("%s sent an event of type %s", s, h.Cause.Type)
-	case events.Notification:
-		return text("channel %s was notified: %s", h.Channel, h.Text)
-	}
-	words := strings.NewReplacer(".", " ", "_", " ").Replace(events.ShortType(e.Type))
-	for _, more := range []string{prefixed(" at ", s), prefixed(" of ", h.Environment), prefixed(" by ", h.By), prefixed(": ", h.Outcome),
-		prefixed(": ", cmp.Or(h.Reason, strings.Join(h.Reasons, "; "), failure))} {
-		words += more
-	}
-	return words
-}
+// Happened describes an event of a run in a sentence.
+//
+// Deprecated: Use render.Event.
+func Happened(kind string, h events.Happening) string { return render.Event(kind, &h, render.Clock{}) }

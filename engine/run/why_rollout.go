@@ -2,8 +2,6 @@ package run
 
 import (
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/penstock-cd/penstock/events"
 )
@@ -14,97 +12,80 @@ func (x *step) whyRoll(t *Task, r *events.WaitReason) bool {
 	if t.Roll == nil {
 		return false
 	}
-	what := "the end"
-	if t.Roll.Step < len(x.steps(t)) {
-		what = t.stepText(x.steps(t), t.Roll.Step)
-	}
 	r.Environment = x.d.Now.Called(t.Env)
-	if t.waits() && t.Status != taskAsking && x.s.rests(t) {
+	position := t.rolloutView(x.steps(t), t.Roll.Step)
+	switch {
+	case t.waits() && t.Status != taskAsking && x.s.rests(t):
 		x.whyRests(t, r)
-		return true
-	}
-	switch t.Status {
-	case taskPausing:
-		r.What, r.Until = "timer", timePtr(t.Roll.Until)
-		r.Summary = fmt.Sprintf("%s, until %s", what, at(t.Roll.Until).Format(time.RFC3339)) + x.watchText(t) + x.nextText(t)
-	case taskAnalyzing:
-		r.What, r.Since, r.Until = "analysis", timePtr(t.Roll.Began), timePtr(t.Roll.Until)
-		r.Summary = what + ", " + x.analysisText(t) + x.watchText(t) + x.nextText(t)
+	case t.Status == taskPausing:
+		r.What, r.Until, r.Rollout = events.WaitTimer, timePtr(t.Roll.Until), position
+		x.addRolloutNotes(t, r)
+	case t.Status == taskAnalyzing:
+		r.What, r.Since, r.Until, r.Rollout = events.WaitAnalysis, timePtr(t.Roll.Began), timePtr(t.Roll.Until), position
 		if t.Roll.Stopped > 0 {
-			r.Summary += "; it is stopped: " + x.standsStill(t)
+			r.Reason = x.standsStill(t)
 		}
-	case taskBetween:
-		r.What = "held"
-		if why := x.unsaid(t); why != "" && x.standsStill(t) == why {
-			r.What = "analysis"
+		x.addRolloutNotes(t, r)
+	case t.Status == taskBetween:
+		r.What, r.Code, r.Reason, r.Rollout = events.WaitHeld, events.WaitCodeStepDelayed, x.standsStill(t), position
+		if why := x.unsaid(t); why != "" && r.Reason == why {
+			r.What = events.WaitAnalysis
 		}
-		r.Summary = fmt.Sprintf("%s starts later: %s", what, x.standsStill(t))
-	case taskUndoing:
-		r.What = "undo"
-		r.Summary = "is being undone: " + t.Roll.Verdict
+		if users := x.usersNow(t); users != "" {
+			r.Notes = append(r.Notes, users)
+		}
+	case t.Status == taskUndoing:
+		r.What, r.Reason = events.WaitUndo, t.Roll.Verdict
 	default:
 		return false
-	}
-	if users := x.usersNow(t); users != "" && t.Status != taskUndoing {
-		r.Summary = users + "; " + r.Summary
 	}
 	return true
 }
 
-// analysisText says until when an analysis lasts and what it has seen.
-func (x *step) analysisText(t *Task) string {
-	seen := []string{"until " + at(t.Roll.Until).Format(time.RFC3339)}
-	for _, m := range x.metrics(t, false) {
-		seen = append(seen, t.metricText(m, t.Roll.Metrics[m.Name]))
+// addRolloutNotes adds the share of users who have a flag, and the latest value of
+// each metric that is being measured.
+func (x *step) addRolloutNotes(t *Task, r *events.WaitReason) {
+	if users := x.usersNow(t); users != "" {
+		r.Notes = append(r.Notes, users)
 	}
-	return strings.Join(seen, "; ")
+	var metrics []string
+	if t.Status == taskAnalyzing {
+		for _, m := range x.metrics(t, false) {
+			metrics = append(metrics, t.metricText(m, t.Roll.Metrics[m.Name]))
+		}
+	}
+	if t.watched() {
+		for _, m := range x.metrics(t, true) {
+			metrics = append(metrics, t.metricText(m, t.Roll.seen(m)))
+		}
+	}
+	if len(metrics) > 0 {
+		r.Notes = append(r.Notes, "So far, "+joinLines(metrics))
+	}
 }
 
-// watchText says what was seen of the metrics that are watched through all steps.
-func (x *step) watchText(t *Task) (text string) {
-	if !t.watched() {
-		return ""
-	}
-	for _, m := range x.metrics(t, true) {
-		text += "; " + t.metricText(m, t.Roll.seen(m))
-	}
-	return text
-}
-
-// nextText says what a deployment does when its present step has gone well.
-func (x *step) nextText(t *Task) string {
-	steps := x.steps(t)
-	if t.Roll.Step+1 >= len(steps) {
-		return ""
-	}
-	_, what, _ := strings.Cut(t.stepText(steps, t.Roll.Step+1), ": ")
-	return "; then " + what
-}
-
-// atStep says how far a deployment has come.
+// atStep returns a phrase for the step that a deployment has reached.
 func (x *step) atStep(t *Task) string {
 	steps := x.steps(t)
-	if t.Roll.Step >= len(steps) {
+	switch {
+	case t.Roll.Step >= len(steps):
 		return ""
+	case !t.Roll.Going:
+		return " before " + t.stepText(steps, t.Roll.Step)
 	}
-	number, what, _ := strings.Cut(t.stepText(steps, t.Roll.Step), ": ")
-	if !t.Roll.Going {
-		return fmt.Sprintf(" before %s (%s)", number, what)
-	}
-	return fmt.Sprintf(" at %s (%s)", number, what)
+	return " at " + t.stepText(steps, t.Roll.Step)
 }
 
-// whyStep adds to why a deployment waits for a worker which step it is for.
-func (x *step) whyStep(t *Task) string {
+// addTaskPurpose adds the rollout step or the rollback that a task performs.
+func (x *step) addTaskPurpose(t *Task, r *events.WaitReason) {
 	switch e := x.effectUndoneBy(t); {
 	case e != nil && e.Deploys && e.Previous != "":
-		return fmt.Sprintf(", to restore %s in place of %s", e.Previous, e.Artifact)
+		r.Notes = append(r.Notes, fmt.Sprintf("The task rolls back from %s to %s", e.Artifact, e.Previous))
 	case e != nil && e.Deploys:
-		return fmt.Sprintf(", to remove %s", e.Artifact)
-	case t.Roll != nil && t.Roll.Step < len(x.steps(t)):
-		return ", for " + t.stepText(x.steps(t), t.Roll.Step)
+		r.Notes = append(r.Notes, "The task removes "+e.Artifact)
+	case t.Roll != nil:
+		r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step)
 	}
-	return ""
 }
 
 // whyClaims names the environments that a run keeps for what it has not
@@ -115,8 +96,7 @@ func (x *step) whyClaims() []events.WaitReason {
 		if !x.unfinished(e) || x.working(e) {
 			continue
 		}
-		reasons = append(reasons, events.WaitReason{State: e.Path, What: "claim", Environment: x.d.Now.Called(e.Env),
-			Summary: fmt.Sprintf("keeps the lock of %s, because its %s is unfinished: %s", x.named(e.Env), noun(e.Env), x.effectText(e))})
+		reasons = append(reasons, events.WaitReason{State: e.Path, What: events.WaitClaim, Environment: x.d.Now.Called(e.Env), Reason: x.effectText(e)})
 	}
 	return reasons
 }

@@ -10,7 +10,7 @@ import (
 
 // With other time zones the same schedule or window may be decided otherwise.
 func TestOtherTimeZonesComeWithANewVersionOfTheCore(t *testing.T) {
-	zones := map[int]string{7: "8f55634d05f8bca1", 8: "8f55634d05f8bca1", 9: "8f55634d05f8bca1", 10: "8f55634d05f8bca1", 11: "8f55634d05f8bca1", 12: "8f55634d05f8bca1", 13: "8f55634d05f8bca1"} // the beginning of the data's hash, by the version that they came with
+	zones := map[int]string{7: "8f55634d05f8bca1", 8: "8f55634d05f8bca1", 9: "8f55634d05f8bca1", 10: "8f55634d05f8bca1", 11: "8f55634d05f8bca1", 12: "8f55634d05f8bca1", 13: "8f55634d05f8bca1", 14: "8f55634d05f8bca1"} // the beginning of the data's hash, by the version that they came with
 	data, err := os.ReadFile("../../workflows/zoneinfo.zip")
 	if err != nil {
 		t.Fatal(err)

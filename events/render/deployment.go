@@ -1,8 +1,3 @@
-// Package render turns API values into the text that the CLI, the console and
-// Slack show, so that all of them say the same thing.
-//
-// It returns plain text, which may contain text that users wrote. Callers escape
-// it, and add their own layout, links and time format.
 package render
 
 import (
@@ -94,7 +89,7 @@ func Mark(m events.MarkView) string {
 func Relation(c events.ArtifactComparison, other string) string {
 	distance := ""
 	if c.Commits > 0 {
-		distance = count(c.Commits, "commit") + " "
+		distance = Count(c.Commits, "commit") + " "
 	}
 	switch {
 	case c.Relation == events.RelationSame:
@@ -130,10 +125,3 @@ func Differences(comparisons []events.EnvironmentComparison) (lines []string) {
 }
 
 func shortCommit(commit string) string { return commit[:min(len(commit), 12)] }
-
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

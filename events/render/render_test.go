@@ -45,7 +45,7 @@ func TestRollback(t *testing.T) {
 		"tasks":                        {events.RollbackPlan{Tasks: []events.EnvironmentTask{{Run: "b2", State: "migrate", Kind: "sql", At: day}}}, "Tasks not undone", "migrate (sql), run b2, 2026-03-02"},
 		"no approvals":                 {events.RollbackPlan{}, "Approvals needed", "none"},
 		"approvals": {events.RollbackPlan{Approvals: []events.PlannedApproval{{Missing: []string{"1 more lead"}, Can: []string{"li", "marta"}}, {Missing: []string{"1 more dba"}}}},
-			"Approvals needed", "1 more lead | li, marta can approve | 1 more dba | nobody can approve it now"},
+			"Approvals needed", "1 more lead | li and marta can approve | 1 more dba | nobody can approve it now"},
 		"expedited": {events.RollbackPlan{Expedited: true}, "Approvals needed", "none: your role skips approvals and deployment windows | Another person must review this rollback afterward."},
 		"canary":    {events.RollbackPlan{Cancels: "c3"}, "Cancels", "the canary in progress, run c3"},
 		"secrets":   {events.RollbackPlan{Secrets: []string{"key", "token"}}, "Secret inputs", "key, token"},

@@ -100,7 +100,7 @@ func tasksRow(tasks []events.EnvironmentTask, incomplete bool) Row {
 	}
 	row := Row{Label: label, Caution: true}
 	if earlier := len(tasks) - maxTasks; earlier > 0 {
-		row.Lines, tasks = []Line{{Text: count(earlier, "earlier task")}}, tasks[earlier:]
+		row.Lines, tasks = []Line{{Text: Count(earlier, "earlier task")}}, tasks[earlier:]
 	}
 	for _, t := range tasks {
 		text := t.State
@@ -150,11 +150,7 @@ func approvers(can []string) string {
 	if len(can) == 0 {
 		return "nobody can approve it now"
 	}
-	names := strings.Join(can[:min(len(can), maxApprovers)], ", ")
-	if more := len(can) - maxApprovers; more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
-	return names + " can approve"
+	return And(Limit(can, maxApprovers)) + " can approve"
 }
 
 func textRow(label string, lines ...string) Row {

@@ -17,21 +17,21 @@ func NamedArtifacts(kind string, settings map[string]any, names []string) (why, 
 		return variableConflict(names)
 	case kind == "git" && given(settings, "artifacts"):
 		if name := firstUnlisted(settings["artifacts"], names); name != "" {
-			return fmt.Sprintf("the target git has no place for the artifact %s", name), fmt.Sprintf("add %s under artifacts in the target", name)
+			return fmt.Sprintf("the git target has no location for artifact %s", name), fmt.Sprintf("add %s under artifacts in the target", name)
 		}
 	case kind == "docker" && given(settings, "compose") && given(settings, "services"):
 		if name := firstUnlisted(settings["services"], names); name != "" {
-			return fmt.Sprintf("the target docker has no Compose service for the artifact %s", name), fmt.Sprintf("add %s under services in the target", name)
+			return fmt.Sprintf("the docker target has no Compose service for artifact %s", name), fmt.Sprintf("add %s under services in the target", name)
 		}
 	case len(names) < 2:
 	case kind == "git":
-		return fmt.Sprintf("the target git sets one value, and there are %d artifacts (%s)", len(names), all), "list each name and its place under artifacts in the target"
+		return fmt.Sprintf("the git target sets one value, but there are %d artifacts (%s)", len(names), all), "list each name and its location under artifacts in the target"
 	case kind == "docker" && given(settings, "compose"):
-		return fmt.Sprintf("the target docker deploys one Compose service, and there are %d artifacts (%s)", len(names), all), "map each name to its service under services in the target"
+		return fmt.Sprintf("the docker target deploys one Compose service, but there are %d artifacts (%s)", len(names), all), "map each name to its service under services in the target"
 	case kind == "local", kind == "docker":
-		return fmt.Sprintf("the target %s runs one artifact, and there are %d (%s)", kind, len(names), all), "use one environment for each artifact, or the target docker with compose"
+		return fmt.Sprintf("the %s target runs one artifact, but there are %d (%s)", kind, len(names), all), "use one environment for each artifact, or the docker target with compose"
 	case kind == "kubernetes":
-		return fmt.Sprintf("the target kubernetes does not support several artifacts yet, and there are %d (%s)", len(names), all), "use one environment for each artifact, or the target git or command"
+		return fmt.Sprintf("the kubernetes target does not support multiple artifacts yet, but there are %d (%s)", len(names), all), "use one environment for each artifact, or the git or command target"
 	}
 	return "", ""
 }
@@ -85,7 +85,7 @@ func SingleArtifact(kind string, settings map[string]any) bool {
 // file as its manifests, and git and command only pass the reference on.
 func Artifact(kind, artifact string) string {
 	if kind == "local" && strings.Contains(artifact, "@") {
-		return "the local target runs files, and this artifact is an image"
+		return "the local target runs files, but this artifact is an image"
 	}
 	return ""
 }

@@ -10,23 +10,23 @@ import "fmt"
 func Strategy(kind string, settings map[string]any, strategy string) (why, hint string) {
 	switch {
 	case kind == "git" && strategy != "recreate":
-		return notPossible("the environment replaces instances by itself", strategy), "write strategy: recreate"
+		return notPossible("the environment replaces instances on its own", strategy), "set strategy: recreate"
 	case kind == "docker" && given(settings, "compose") && strategy != "recreate":
-		return notPossible("docker compose replaces the containers of a service", strategy), "write strategy: recreate, or deploy the image without compose"
+		return notPossible("docker compose replaces the containers of a service", strategy), "set strategy: recreate, or deploy the image without compose"
 	case kind == "command" && !given(settings, "shift") && strategy == "canary":
-		return "a canary needs the command shift, which shares out the traffic", "add it, or choose another strategy"
+		return "a canary requires the shift command, which splits the traffic", "add it, or choose another strategy"
 	}
 	return "", ""
 }
 
 func notPossible(reason, strategy string) string {
-	return fmt.Sprintf("%s, so the strategy %s is not possible", reason, strategy)
+	return fmt.Sprintf("%s, so the %s strategy is not supported", reason, strategy)
 }
 
 // Metric does the same for a provider of the metrics of a canary.
 func Metric(kind, provider string) (why, hint string) {
 	if (kind == "command" || kind == "kubernetes") && (provider == "router" || provider == "log") {
-		return fmt.Sprintf("the target %s has no router of Penstock's, and keeps nothing that is printed", kind), "use another provider: prometheus, http or command"
+		return fmt.Sprintf("the %s target does not use Penstock's router or collect application output", kind), "use another provider: prometheus, http or command"
 	}
 	return "", ""
 }
@@ -39,9 +39,9 @@ func Output(kind string) (why, hint string) {
 	case "kubernetes":
 		hint = "use kubectl logs"
 	default:
-		hint = "read it where they run"
+		hint = "read the logs where the application runs"
 	}
-	return fmt.Sprintf("workers do not see what applications on the target %s print", kind), hint
+	return fmt.Sprintf("workers cannot read application output on the %s target", kind), hint
 }
 
 func given(settings map[string]any, key string) bool {

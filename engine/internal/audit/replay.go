@@ -82,13 +82,13 @@ func replayRecord(before replayState, seq uint64, subject string, stored []byte,
 	}
 	after.state, after.ended = state, hasEnded(state)
 	if before.known || r.V == 1 {
-		differ, err := redecide(before.state, state, r, stored, defs)
+		differ, onlyWording, err := redecide(before.state, state, r, stored, defs)
 		switch {
 		case errors.Is(err, jetstream.ErrKeyNotFound):
 			problems = append(problems, problem{text: err.Error()})
 		case err != nil:
 			after.unread = err
-		case len(differ) > 0 && r.Core != run.CoreVersion:
+		case onlyWording || len(differ) > 0 && r.Core != run.CoreVersion:
 			after.otherCore = true
 		default:
 			for _, text := range differ { // not fatal: the record is intact, and the core may have a bug
@@ -112,9 +112,9 @@ func hasEnded(state any) bool {
 	return false
 }
 
-// redecide repeats a record's decision and returns the differences. An error means
-// that the record's definitions are unavailable.
-func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, err error) {
+// redecide repeats a record's decision and returns the differences, and whether they
+// are only in wording. An error means that the record's definitions are unavailable.
+func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, onlyWording bool, err error) {
 	defer func() {
 		if p := recover(); p != nil { // a tampered state may violate the core's invariants
 			differ = append(differ, fmt.Sprintf("record %d: it cannot be decided again: %v", r.V, p))
@@ -122,22 +122,23 @@ func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs)
 	}()
 	if r.Aggregate == record.Run {
 		prev, _ := before.(*run.State)
-		return run.DecideAgain(prev, state.(*run.State), r, stored, Lookup(defs))
+		return run.Replay(prev, state.(*run.State), r, stored, Lookup(defs))
 	}
 	var cat *workflows.Catalog
 	if r.Aggregate != record.Key {
 		if cat, err = defs.ByDigest(r.Catalog); err != nil {
-			return nil, fmt.Errorf("record %d: its definitions are not there: %w", r.V, err)
+			return nil, false, fmt.Errorf("record %d: its definitions are not there: %w", r.V, err)
 		}
 	}
 	t, err := env.Step(cat, r.Aggregate, r.ID, before, r.V, r.In, r.T)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	if !t.Record {
-		return []string{fmt.Sprintf("record %d: decided again, its input changes nothing: %s", r.V, t.Answer.Reason)}, nil
+		return []string{fmt.Sprintf("record %d: decided again, its input changes nothing: %s", r.V, t.Answer.Reason)}, false, nil
 	}
-	return record.Differences(stored, r.V, record.Outcome{Answer: t.Answer, Decisions: t.Decisions, Events: t.Events, State: t.State}), nil
+	differ, onlyWording = record.Compare(stored, r.V, record.Outcome{Answer: t.Answer, Decisions: t.Decisions, Events: t.Events, State: t.State, Previous: before})
+	return differ, onlyWording, nil
 }
 
 // Lookup returns a function that finds the definitions of a run in defs.

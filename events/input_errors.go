@@ -1,0 +1,39 @@
+package events
+
+import (
+	"strconv"
+	"strings"
+)
+
+// Problems with an input, the values of InputError.Code.
+const (
+	InputUnknown = "unknown" // the workflow does not declare the input
+	InputMissing = "missing" // the input is required
+	InputPattern = "pattern" // the value does not match the input's pattern
+	InputInvalid = "invalid" // the value has the wrong type or is not one of the allowed values
+)
+
+// InputError is a problem with one input of a run.
+type InputError struct {
+	Input   string `json:"input"`   // name of the input
+	Code    string `json:"code"`    // unknown, missing, pattern or invalid
+	Message string `json:"message"` // the problem, without the name of the input
+}
+
+// InputErrors lists the problems with the inputs of a request to start a run.
+type InputErrors struct {
+	Workflow string       `json:"workflow"`    // name of the workflow
+	Errors   []InputError `json:"inputErrors"` // one entry for each input that has a problem
+}
+
+func (e *InputErrors) Error() string {
+	problems := make([]string, len(e.Errors))
+	for i, p := range e.Errors {
+		separator := ": "
+		if p.Code == InputUnknown || p.Code == InputMissing {
+			separator = " is "
+		}
+		problems[i] = "input " + strconv.Quote(p.Input) + separator + p.Message
+	}
+	return "cannot start " + e.Workflow + ": " + strings.Join(problems, "; ")
+}
