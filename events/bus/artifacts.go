@@ -41,7 +41,7 @@ type Artifacts struct {
 }
 
 // ErrNoArtifact means that no artifact with this digest is stored.
-var ErrNoArtifact = errors.New("there is no such artifact")
+var ErrNoArtifact = errors.New("artifact not found")
 
 const (
 	artifactStream = "OBJ_" + events.BucketBlobs
@@ -197,11 +197,11 @@ func awaitAck(ctx context.Context, f jetstream.PubAckFuture, denied <-chan struc
 		var api *jetstream.APIError
 		if means := StoreErrorOf(err); errors.As(err, &api) && (means == StoreFull || means == StoreInDoubt) {
 			return &Refusal{Status: events.StatusError, Code: events.CodeFull,
-				Reason: "the artifact store is full (" + api.Description + "). Artifacts that nothing needs are removed by themselves; those that are left are deployed, used by a run that goes on, or less than an hour old. Give the store more room: penstock server --max-store BYTES"}
+				Reason: "the artifact store is full (" + api.Description + "). Unused artifacts are deleted automatically; the remaining ones are deployed, used by an active run, or less than an hour old. Increase the store size: penstock server --max-store BYTES"}
 		}
 		return err
 	case <-denied:
-		return &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: "this credential may not use artifacts"}
+		return &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: "this credential is not allowed to access artifacts"}
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -228,7 +228,7 @@ func (a *Artifacts) Get(ctx context.Context, digest string, w io.Writer) error {
 		next = m.Seq + 1
 	}
 	if got := "sha256:" + hex.EncodeToString(h.Sum(nil)); got != digest {
-		return fmt.Errorf("artifact %s: what is stored has the digest %s: it is damaged or was tampered with", digest, got)
+		return fmt.Errorf("artifact %s is damaged or was tampered with: the stored content has digest %s", digest, got)
 	}
 	return nil
 }
@@ -299,14 +299,14 @@ func (a *Artifacts) info(ctx context.Context, digest string) (*jetstream.ObjectI
 	}
 	var info jetstream.ObjectInfo
 	if err := json.Unmarshal(m.Data, &info); err != nil {
-		return nil, fmt.Errorf("artifact %s: its entry is damaged: %w", digest, err)
+		return nil, fmt.Errorf("artifact %s: its metadata is damaged: %w", digest, err)
 	}
 	if info.Deleted {
-		return nil, fmt.Errorf("artifact %s: %w any more: it was removed at %s, since nothing needed it and it was old or room was needed",
+		return nil, fmt.Errorf("artifact %s: %w: it was deleted at %s because it was unused and either old or taking up needed space",
 			digest, ErrNoArtifact, info.ModTime.UTC().Format(time.RFC3339))
 	}
 	if strings.ContainsAny(info.NUID, ".*> \t\r\n") || info.NUID == "" {
-		return nil, fmt.Errorf("artifact %s: its entry is damaged", digest)
+		return nil, fmt.Errorf("artifact %s: its metadata is damaged", digest)
 	}
 	return &info, nil
 }
@@ -314,7 +314,7 @@ func (a *Artifacts) info(ctx context.Context, digest string) (*jetstream.ObjectI
 func checkDigest(digest string) error {
 	h, ok := strings.CutPrefix(digest, "sha256:")
 	if p, err := hex.DecodeString(h); !ok || err != nil || len(p) != sha256.Size || h != strings.ToLower(h) {
-		return fmt.Errorf("artifact %q: not a digest; it has the form sha256: and 64 hex digits", digest)
+		return fmt.Errorf("invalid artifact digest %q: must be sha256: followed by 64 hex digits", digest)
 	}
 	return nil
 }
@@ -357,7 +357,7 @@ func (a *Artifacts) readOnce(ctx context.Context, subject string, body []byte) (
 	defer cancel()
 	reply, err := a.request(try, subject, body)
 	if errors.Is(err, errDenied) {
-		return nil, &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: "this credential may not use artifacts"}
+		return nil, &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: "this credential is not allowed to access artifacts"}
 	}
 	if err != nil {
 		return nil, err
@@ -368,7 +368,7 @@ func (a *Artifacts) readOnce(ctx context.Context, subject string, body []byte) (
 	}
 	rest, data := cutData(reply.Data)
 	if err := json.Unmarshal(rest, &resp); err != nil {
-		return nil, fmt.Errorf("the object store's answer is not JSON: %w", err)
+		return nil, fmt.Errorf("invalid JSON in the object store's response: %w", err)
 	}
 	switch {
 	case resp.Error != nil && resp.Error.ErrorCode == jetstream.JSErrCodeMessageNotFound:
@@ -376,7 +376,7 @@ func (a *Artifacts) readOnce(ctx context.Context, subject string, body []byte) (
 	case resp.Error != nil:
 		return nil, resp.Error
 	case resp.Message == nil:
-		return nil, errors.New("the object store's answer holds no message")
+		return nil, errors.New("the object store's response contains no message")
 	case data != nil:
 		resp.Message.Data = data
 	}

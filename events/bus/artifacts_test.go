@@ -118,7 +118,7 @@ func TestMissingAndDamagedArtifactsAreErrors(t *testing.T) {
 		t.Errorf("missing: got %v", err)
 	}
 	for _, bad := range []string{"", "x", "sha256:12", "sha512:" + strings.Repeat("0", 64), "sha256:" + strings.Repeat("A", 64)} {
-		if err := a.Get(timeoutContext(t), bad, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "not a digest") {
+		if err := a.Get(timeoutContext(t), bad, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "invalid artifact digest") {
 			t.Errorf("%q: got %v", bad, err)
 		}
 	}

@@ -87,7 +87,7 @@ func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn
 	}
 	c := &Conn{cred: *credential, log: o.log, requests: newRequester(), reconnects: NewReconnects(o.log)}
 	if c.cred.URL == "" && o.inProcess == nil {
-		return nil, fmt.Errorf("credential of %s %q: it names no url of a NATS server, so it is good for HTTP only", cmp.Or(c.cred.Kind, "user"), c.cred.Name)
+		return nil, fmt.Errorf("the credential of %s %q has no NATS server URL, so it works only over HTTP", cmp.Or(c.cred.Kind, "user"), c.cred.Name)
 	}
 	if err := c.TrustTaskKeys(c.cred.TaskKeys); err != nil {
 		return nil, err
@@ -238,14 +238,14 @@ func (c *Conn) onError(_ *nats.Conn, _ *nats.Subscription, err error) {
 	case errors.Is(err, nats.ErrPermissionViolation):
 		_, rest, _ := strings.Cut(err.Error(), `"`)
 		subject, _, _ := strings.Cut(rest, `"`)
-		c.log.Warn("the bus refused an operation that this credential does not permit", "error", err)
+		c.log.Warn("the bus denied an operation that this credential does not permit", "error", err)
 		c.requests.failPending(subject, errDenied)
 		c.denied.notify(subject)
 	case errors.Is(err, nats.ErrSlowConsumer):
 		c.log.Warn("messages arrived faster than they were read; fetching the missed ones")
 		c.resyncs.notify()
 	default:
-		c.log.Warn("the bus reports", "error", err)
+		c.log.Warn("the bus reported an error", "error", err)
 	}
 }
 
@@ -256,7 +256,7 @@ func (c *Conn) warnExpiring(at time.Time) {
 	}
 }
 
-var errUnreachable = errors.New("cannot be reached")
+var errUnreachable = errors.New("is unreachable")
 
 // explainConnect wraps a connection error with its likely cause and fix.
 func explainConnect(c *Credential, err error) error {
@@ -264,16 +264,16 @@ func explainConnect(c *Credential, err error) error {
 	var dns *net.DNSError
 	switch {
 	case IsRefused(err) && c.User != "" && c.Password == "":
-		return fmt.Errorf("nats server %s does not accept user %q without a password: users of a NATS server of one's own have theirs from its configuration; put it into the credential as \"password\", or into NATS_PASSWORD: %w", url, c.User, err)
+		return fmt.Errorf("nats server %s rejected user %q, which has no password: on a self-hosted NATS server, copy the password from the server's configuration to \"password\" in the credential, or to NATS_PASSWORD: %w", url, c.User, err)
 	case IsRefused(err) && !c.Expires.IsZero() && time.Now().After(c.Expires):
-		return fmt.Errorf("nats server %s does not accept user %q: the credential was made to end on %s; an administrator renews it: penstock auth %s renew %s: %w",
+		return fmt.Errorf("nats server %s rejected user %q: the credential expired on %s; an administrator can renew it: penstock auth %s renew %s: %w",
 			url, c.User, c.Expires.UTC().Format("2006-01-02 15:04:05Z"), cmp.Or(c.Kind, "user"), c.Name, err)
 	case IsRefused(err):
-		return fmt.Errorf("nats server %s does not accept user %q: the password is wrong, or the credential was revoked or has ended; ask an administrator for a new one (penstock auth %s add): %w", url, c.User, cmp.Or(c.Kind, "user"), err)
+		return fmt.Errorf("nats server %s rejected user %q: the password is wrong, or the credential was revoked or has expired; ask an administrator for a new one (penstock auth %s add): %w", url, c.User, cmp.Or(c.Kind, "user"), err)
 	case errors.As(err, &dns):
-		return fmt.Errorf("nats server %s %w: the name %q is not known; check the url in the credential or NATS_URL: %w", url, errUnreachable, dns.Name, err)
+		return fmt.Errorf("nats server %s %w: cannot resolve host %q; check the URL in the credential or NATS_URL: %w", url, errUnreachable, dns.Name, err)
 	case errors.Is(err, nats.ErrNoServers), errors.Is(err, nats.ErrTimeout), errors.Is(err, io.EOF), isNetworkError(err): // EOF: the server shut down during the handshake
-		return fmt.Errorf("nats server %s %w: check that penstock server (or NATS) runs there, that the port is right and that no firewall is between: %w", url, errUnreachable, err)
+		return fmt.Errorf("nats server %s %w: check that penstock server (or NATS) is running there, the port is correct and no firewall blocks it: %w", url, errUnreachable, err)
 	default:
 		return fmt.Errorf("nats server %s: %w", url, err)
 	}

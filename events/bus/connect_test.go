@@ -24,12 +24,12 @@ func TestConnect_ErrorMessages(t *testing.T) {
 		cred Credential
 		want []string
 	}{
-		"wrong password":  {Credential{URL: in.bot.URL, User: "bot", Password: "wrong", Name: "bot"}, []string{`does not accept user "bot"`, "password", in.bot.URL}},
-		"nobody there":    {Credential{URL: "nats://bot:hidden@" + closed, Name: "bot"}, []string{closed, "cannot be reached", "check"}},
-		"http only":       {Credential{HTTP: "http://x", Name: "bot"}, []string{"good for HTTP only"}},
+		"wrong password":  {Credential{URL: in.bot.URL, User: "bot", Password: "wrong", Name: "bot"}, []string{`rejected user "bot"`, "password", in.bot.URL}},
+		"nobody there":    {Credential{URL: "nats://bot:hidden@" + closed, Name: "bot"}, []string{closed, "is unreachable", "check"}},
+		"http only":       {Credential{HTTP: "http://x", Name: "bot"}, []string{"works only over HTTP"}},
 		"no CA file":      {Credential{URL: in.bot.URL, Name: "bot", CA: "/nowhere.pem"}, []string{"/nowhere.pem"}},
 		"damaged key":     {Credential{URL: in.bot.URL, Name: "bot", TaskKeys: []string{"?"}}, []string{"not a base64 ed25519 public key"}},
-		"unknown host":    {Credential{URL: "nats://no.such.host.invalid:4222", Name: "bot"}, []string{"no.such.host.invalid", "cannot be reached"}},
+		"unknown host":    {Credential{URL: "nats://no.such.host.invalid:4222", Name: "bot"}, []string{"no.such.host.invalid", "is unreachable"}},
 		"no creds file":   {Credential{URL: in.bot.URL, Name: "bot", Creds: "/nowhere.creds"}, []string{"/nowhere.creds"}},
 		"not a NATS port": {Credential{URL: "nats://127.0.0.1:0", Name: "bot"}, []string{"127.0.0.1"}},
 	} {
@@ -64,7 +64,7 @@ func TestConnectWaitsForTheServer(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := Connect(ctx, &Credential{URL: "nats://127.0.0.1:1", Name: "x"}, Wait()); err == nil || !strings.Contains(err.Error(), "cannot be reached") {
+	if _, err := Connect(ctx, &Credential{URL: "nats://127.0.0.1:1", Name: "x"}, Wait()); err == nil || !strings.Contains(err.Error(), "is unreachable") {
 		t.Errorf("got %v, want that it cannot be reached", err)
 	}
 }

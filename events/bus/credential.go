@@ -45,20 +45,20 @@ type Credential struct {
 func ReadCredential(path string) (*Credential, error) {
 	p, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("credential %s: there is no such file", path)
+		return nil, fmt.Errorf("credential file %s not found", path)
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("credential %s: %w: this process has the user id %d, and the file must be its own (a credential is written readable by its owner only); chown %d %s", path, err, os.Getuid(), os.Getuid(), path)
+		return nil, fmt.Errorf("credential %s: %w: a credential is readable only by its owner, and this process runs as user ID %d; run chown %d %s", path, err, os.Getuid(), os.Getuid(), path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("credential %s: %w", path, err)
 	}
 	var c Credential
 	if err := events.DecodeJSON(p, &c); err != nil {
-		return nil, fmt.Errorf("credential %s: not JSON: %w", path, err)
+		return nil, fmt.Errorf("credential %s: invalid JSON: %w", path, err)
 	}
 	if c.URL == "" && c.HTTP == "" {
-		return nil, fmt.Errorf("credential %s: it names neither a url of the bus nor a penstock_http one", path)
+		return nil, fmt.Errorf("credential %s: neither url nor penstock_http is set", path)
 	}
 	return &c, nil
 }
@@ -71,7 +71,7 @@ func (c *Credential) TLS() (*tls.Config, error) {
 	if c.CA != "" {
 		var err error
 		if certs, err = os.ReadFile(c.CA); err != nil {
-			return nil, fmt.Errorf("the CA of the credential: %w", err)
+			return nil, fmt.Errorf("read the credential's CA: %w", err)
 		}
 	}
 	if len(certs) == 0 {
@@ -82,7 +82,7 @@ func (c *Credential) TLS() (*tls.Config, error) {
 		config.RootCAs = x509.NewCertPool()
 	}
 	if !config.RootCAs.AppendCertsFromPEM(certs) {
-		return nil, fmt.Errorf("the CA of the credential of %s has no certificate in PEM", c.Name)
+		return nil, fmt.Errorf("the CA in the credential of %s contains no PEM certificate", c.Name)
 	}
 	return config, nil
 }

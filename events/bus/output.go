@@ -55,7 +55,7 @@ func (w *OutputWriter) Write(chunk events.Chunk) error {
 	select {
 	case w.slots <- struct{}{}:
 	case <-patience.C:
-		return fmt.Errorf("output of %s: the bus has taken nothing for %v, chunk %d is lost", w.subject, outputTimeout, chunk.Seq)
+		return fmt.Errorf("output of %s: the bus accepted no data for %v, so chunk %d was dropped", w.subject, outputTimeout, chunk.Seq)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -102,7 +102,7 @@ func (w *OutputWriter) awaitOrRetry(m *nats.Msg, future jetstream.PubAckFuture, 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.failed == nil {
-		w.failed = fmt.Errorf("output of %s: a chunk is lost: %w", w.subject, err)
+		w.failed = fmt.Errorf("output of %s: a chunk was lost: %w", w.subject, err)
 	}
 }
 

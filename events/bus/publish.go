@@ -38,7 +38,7 @@ func (c *Conn) Publish(ctx context.Context, event *events.Event) error {
 		return invalidError("event %q: %w", e.ID, err)
 	}
 	if len(body) > events.MaxEventSize {
-		return invalidError("event %q has %d bytes, at most %d are accepted; put large content elsewhere and its URL into the event", e.ID, len(body), events.MaxEventSize)
+		return invalidError("event %q is %d bytes, which exceeds the limit of %d; store large content elsewhere and put its URL in the event", e.ID, len(body), events.MaxEventSize)
 	}
 	if c.cred.Kind != KindPublisher {
 		_, err := c.Request(ctx, events.VerbPublish, json.RawMessage(body), nil)
@@ -46,7 +46,7 @@ func (c *Conn) Publish(ctx context.Context, event *events.Event) error {
 	}
 	if !events.SourceOf(c.cred.Name, e.Source) {
 		return &Refusal{Status: events.StatusError, Code: events.CodeDenied,
-			Reason: fmt.Sprintf("event %q: its source is %q, and this credential publishes for %q", e.ID, e.Source, c.cred.Name)}
+			Reason: fmt.Sprintf("event %q has source %q, but this credential can publish only as %q", e.ID, e.Source, c.cred.Name)}
 	}
 	return c.publishIngress(ctx, &e, body)
 }
@@ -78,7 +78,7 @@ func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte)
 			return explainPublish(e, err)
 		}
 		if pause.sleep(ctx, 0) != nil {
-			return fmt.Errorf("event %q: not acknowledged by %s; it may be stored, and publishing it again is harmless: %w (last: %v)",
+			return fmt.Errorf("event %q: not acknowledged by %s; it may have been stored, and it is safe to publish it again: %w (last error: %v)",
 				e.ID, redactURLs(c.cred.URL), context.Cause(ctx), err)
 		}
 	}
@@ -111,7 +111,7 @@ func (c *Conn) publishOnce(ctx context.Context, m *nats.Msg) (*jetstream.PubAck,
 		cancel()
 		<-answered
 		return nil, &Refusal{Status: events.StatusError, Code: events.CodeDenied,
-			Reason: fmt.Sprintf("publishing on %s: this credential (%s %q) is not allowed to", m.Subject, c.cred.Kind, c.cred.Name)}
+			Reason: fmt.Sprintf("cannot publish to %s: this credential (%s %q) does not have permission", m.Subject, c.cred.Kind, c.cred.Name)}
 	}
 }
 
@@ -127,9 +127,9 @@ func explainPublish(e *events.Event, err error) error {
 	switch StoreErrorOf(api) {
 	case StoreFull, StoreBusy, StoreInDoubt:
 		return &Refusal{Status: events.StatusError, Code: events.CodeFull,
-			Reason: fmt.Sprintf("event %q was not stored: the event store is full (%s); try again later, and have the server's disk looked at", e.ID, api.Description)}
+			Reason: fmt.Sprintf("event %q was not stored: the event store is full (%s); check the server's disk space and try again later", e.ID, api.Description)}
 	case StoreTooLarge:
-		return invalidError("event %q is larger than the server accepts (%s)", e.ID, api.Description)
+		return invalidError("event %q exceeds the server's size limit (%s)", e.ID, api.Description)
 	}
 	return fmt.Errorf("event %q was not stored: %w", e.ID, err)
 }

@@ -23,7 +23,7 @@ func (c *Conn) Answer(ctx context.Context, topic string, answer func(request []b
 		go func() { // answer may block until there is new data
 			if p := answer(m.Data); p != nil && m.Reply != "" {
 				if err := m.Respond(p); err != nil {
-					c.log.Warn("could not send an answer", "topic", topic, "error", err)
+					c.log.Warn("could not send a response", "topic", topic, "error", err)
 				}
 			}
 		}()

@@ -84,7 +84,7 @@ func (c *Conn) Request(ctx context.Context, verb string, request, result any) (e
 	}
 	if result != nil && len(answer.Result) > 0 {
 		if err := decodeResult(answer.Result, result); err != nil {
-			return answer, fmt.Errorf("answer to %s: %w", verb, err)
+			return answer, fmt.Errorf("response to %s: %w", verb, err)
 		}
 	}
 	return answer, nil
@@ -121,7 +121,7 @@ func (c *Conn) buildRequest(verb string, request any) (subject string, body []by
 		}
 	}
 	if limit := c.nc.MaxPayload(); limit > 0 && int64(len(body)) > limit {
-		return "", nil, fmt.Errorf("request %s has %d bytes, the server takes at most %d", verb, len(body), limit)
+		return "", nil, fmt.Errorf("request %s is %d bytes, which exceeds the server's limit of %d", verb, len(body), limit)
 	}
 	return subject, body, nil
 }
@@ -160,12 +160,12 @@ func (c *Conn) subject(verb string) (string, error) {
 	case KindWorker:
 		return events.WorkerSubject(events.DefaultDomain, cmp.Or(c.cred.Pool, events.DefaultPool), c.cred.Name, verb), nil
 	case KindPublisher:
-		return "", deniedError("request %s: the credential of publisher %q may publish events and nothing else", verb, c.cred.Name)
+		return "", deniedError("request %s: the credential of publisher %q can only publish events", verb, c.cred.Name)
 	case KindAdmin:
 		return events.AdminSubject(c.cred.Name, verb), nil
 	default:
 		if strings.HasPrefix(verb, "auth.") {
-			return "", deniedError("request %s: only an administrator may manage credentials, and %q is none", verb, c.cred.Name)
+			return "", deniedError("request %s: only administrators can manage credentials, and %q is not an administrator", verb, c.cred.Name)
 		}
 	}
 	return events.UserSubject(c.cred.Name, verb), nil
@@ -207,13 +207,13 @@ func (c *Conn) requestOnce(ctx context.Context, verb, subject string, body []byt
 	reply, err := c.requests.request(ctx, subject, body, resendInterval(verb))
 	if errors.Is(err, errDenied) {
 		return a, &Refusal{Status: events.StatusError, Code: events.CodeDenied,
-			Reason: fmt.Sprintf("%s: this credential (%s %q) is not allowed to ask for it", verb, cmp.Or(c.cred.Kind, KindUser), c.cred.Name)}
+			Reason: fmt.Sprintf("%s: this credential (%s %q) is not allowed to make this request", verb, cmp.Or(c.cred.Kind, KindUser), c.cred.Name)}
 	}
 	if err != nil {
 		return a, err
 	}
 	if err := json.Unmarshal(reply.Data, &a); err != nil {
-		return a, fmt.Errorf("answer to %s: not JSON: %w", verb, err)
+		return a, fmt.Errorf("response to %s: invalid JSON: %w", verb, err)
 	}
 	if a.CredentialEnds != nil {
 		c.warnExpiring(*a.CredentialEnds)
@@ -222,8 +222,8 @@ func (c *Conn) requestOnce(ctx context.Context, verb, subject string, body []byt
 }
 
 var (
-	errDenied      = errors.New("not allowed to this credential")
-	errReconnected = fmt.Errorf("the connection was lost and is back: %w", nats.ErrDisconnected)
+	errDenied      = errors.New("not allowed for this credential")
+	errReconnected = fmt.Errorf("the connection was lost and reestablished: %w", nats.ErrDisconnected)
 )
 
 // requestedWait returns how long the request asks the engine to wait.
@@ -254,12 +254,12 @@ func (c *Conn) noResponseError(verb string, last, cause error) error {
 	if out := c.LockedOut(); out != nil {
 		return fmt.Errorf("request %s: %w: %w", verb, out, cause)
 	}
-	why := "nobody answered in time"
+	why := "timed out waiting for a response"
 	switch {
 	case !c.nc.IsConnected():
 		why = "the connection to " + redactURLs(c.cred.URL) + " is down"
 	case errors.Is(last, nats.ErrNoResponders):
-		why = "no engine is connected to the bus; check that penstock server runs"
+		why = "no engine is connected to the bus; check that penstock server is running"
 	case last != nil && !isRetryable(last):
 		why = last.Error()
 	}

@@ -151,7 +151,7 @@ func TestRequest_TimeoutIncludesReason(t *testing.T) {
 			t.Errorf("%s: got %v, want it to say %q", verb, err, want)
 		}
 	}
-	if _, err := conn.Request(t.Context(), "big", strings.Repeat("x", 5<<20), nil); err == nil || !strings.Contains(err.Error(), "takes at most") {
+	if _, err := conn.Request(t.Context(), "big", strings.Repeat("x", 5<<20), nil); err == nil || !strings.Contains(err.Error(), "exceeds the server's limit") {
 		t.Errorf("too large: got %v", err)
 	}
 }

@@ -98,7 +98,7 @@ func (a *requester) register(r *pendingRequest) (token, inbox string, err error)
 	if a.sub == nil {
 		a.inbox = a.nc.NewInbox() + "."
 		if a.sub, err = a.nc.Subscribe(a.inbox+"*", a.handleReply); err != nil {
-			return "", "", fmt.Errorf("subscribe to answers: %w", err)
+			return "", "", fmt.Errorf("subscribe to responses: %w", err)
 		}
 		// Responses are small, and dropping one would cause a retry.
 		if err := a.sub.SetPendingLimits(-1, -1); err != nil {

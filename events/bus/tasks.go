@@ -27,7 +27,7 @@ type TaskSource struct {
 
 // ErrNoTasks means that there is no task queue for that kind and pool, because no
 // engine has declared the kind yet or the kind does not exist.
-var ErrNoTasks = errors.New("the engine keeps no tasks of this kind for this pool (yet)")
+var ErrNoTasks = errors.New("the engine has no queue for this task kind and pool yet")
 
 // Tasks returns the task source for a kind and pool. An empty pool defaults to the
 // credential's pool. The server is not contacted until Fetch.
@@ -43,7 +43,7 @@ func (c *Conn) Tasks(pool, kind string) *TaskSource {
 // error is ErrNoTasks, a *Refusal with CodeDenied, or a connection error.
 func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*TaskMessage, error) {
 	if s.conn.taskKeys().Keys() == 0 {
-		return nil, errors.New("the credential names no key that signs tasks (penstock_task_keys), so no task can be trusted")
+		return nil, errors.New("the credential has no task signing keys (penstock_task_keys), so tasks cannot be verified")
 	}
 	consumer, err := s.lookupConsumer(ctx)
 	if err != nil {
@@ -127,7 +127,7 @@ func (s *TaskSource) lookupConsumer(ctx context.Context) (jetstream.Consumer, er
 	select {
 	case <-denied:
 		return nil, &Refusal{Status: events.StatusError, Code: events.CodeDenied, Reason: fmt.Sprintf(
-			"tasks of kind %q for pool %q: the credential of %q is not allowed to take them", s.kind, s.pool, s.conn.cred.Name)}
+			"tasks of kind %q for pool %q: the credential of %q is not allowed to receive them", s.kind, s.pool, s.conn.cred.Name)}
 	case f := <-answered:
 		switch {
 		case errors.Is(f.err, jetstream.ErrConsumerNotFound), errors.Is(f.err, jetstream.ErrStreamNotFound):
@@ -160,9 +160,9 @@ func (s *TaskSource) accept(ctx context.Context, m jetstream.Msg) *TaskMessage {
 		return nil
 	}
 	if err != nil {
-		s.conn.log.Error("refused a task message that the engine cannot have sent", "subject", m.Subject(), "error", err)
-		if err := m.TermWithReason("refused by the worker: " + err.Error()); err != nil {
-			s.conn.log.Warn("could not end a refused task message", "error", err)
+		s.conn.log.Error("rejected a task message that did not come from the engine", "subject", m.Subject(), "error", err)
+		if err := m.TermWithReason("rejected by the worker: " + err.Error()); err != nil {
+			s.conn.log.Warn("could not terminate a rejected task message", "error", err)
 		}
 		return nil
 	}
@@ -184,7 +184,7 @@ func (s *TaskSource) retryUnknownKey(m jetstream.Msg) bool {
 		return false
 	}
 	if err := m.NakWithDelay(unknownKeyDelay); err != nil {
-		s.conn.log.Warn("could not return a task with an unknown key; it is redelivered after 30 s", "subject", m.Subject(), "error", err)
+		s.conn.log.Warn("could not return a task with an unknown key; it will be redelivered after 30s", "subject", m.Subject(), "error", err)
 	}
 	return true
 }
@@ -205,8 +205,8 @@ func (s *TaskSource) requeueForOthers(m jetstream.Msg) bool {
 		return false
 	}
 	s.conn.unknownKeyLogged.Do(func() {
-		s.conn.log.Error("tasks are left to other workers: they are signed with a key that this credential does not have, as after a restore that made a new one. "+
-			"Put the former task-key.pem back into the server's data directory, or give this worker a new credential: penstock auth worker add", "subject", m.Subject())
+		s.conn.log.Error("leaving tasks to other workers: they are signed with a key that this credential does not have, which happens when a restore generates a new key. "+
+			"Restore the previous task-key.pem to the server's data directory, or give this worker a new credential: penstock auth worker add", "subject", m.Subject())
 	})
 	return true
 }
@@ -221,7 +221,7 @@ func (c *Conn) refreshTaskKeys(ctx context.Context) bool {
 		return false
 	}
 	if err := learn(ctx); err != nil {
-		c.log.Warn("the keys that may sign tasks are unknown", "error", err)
+		c.log.Warn("cannot get the task signing keys", "error", err)
 	}
 	return true
 }
@@ -232,10 +232,10 @@ func (s *TaskSource) verifyAndDecode(m jetstream.Msg) (*TaskMessage, error) {
 	}
 	t := &TaskMessage{msg: m, requests: s.conn.requests}
 	if err := events.DecodeJSON(m.Data(), &t.Task); err != nil {
-		return nil, fmt.Errorf("not a task: %w", err)
+		return nil, fmt.Errorf("invalid task: %w", err)
 	}
 	if t.Task.Pool != s.pool || t.Task.Kind != s.kind {
-		return nil, fmt.Errorf("it is for pool %q and kind %q", t.Task.Pool, t.Task.Kind)
+		return nil, fmt.Errorf("the task is for pool %q and kind %q", t.Task.Pool, t.Task.Kind)
 	}
 	if meta, err := m.Metadata(); err == nil {
 		t.Delivery = int(meta.NumDelivered)

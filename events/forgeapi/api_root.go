@@ -42,20 +42,20 @@ func IsForge(kind string) bool { return providers[kind] != providerEndpoints{} }
 func apiRoot(kind, address string) (*url.URL, error) {
 	s, ok := providers[kind]
 	if !ok {
-		return nil, fmt.Errorf("%s is no forge", kind)
+		return nil, fmt.Errorf("%s is not a Git provider", kind)
 	}
 	if address == "" {
 		if s.webHost == "" {
-			return nil, fmt.Errorf("%s has no public service; give the url of the server, such as https://git.example.com", kind)
+			return nil, fmt.Errorf("%s has no default URL; specify the server's URL, such as https://git.example.com", kind)
 		}
 		return s.root(), nil
 	}
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return nil, errors.New("the address of a forge looks like https://git.example.com")
+		return nil, errors.New("the Git provider URL must look like https://git.example.com")
 	}
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("the address of a forge has no user, password, query or fragment; the token is given apart")
+		return nil, errors.New("the Git provider URL must not contain a user, password, query or fragment; pass the token separately")
 	}
 	host := strings.TrimPrefix(strings.ToLower(u.Hostname()), "www.")
 	if host == s.webHost || host == s.apiHost {

@@ -76,7 +76,7 @@ func (c *Client) Root() string { return c.root.String() }
 func (c *Client) readToken() (string, error) {
 	token, err := c.opts.Token()
 	if err == nil && strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		err = fmt.Errorf("%s: its token has spaces or characters that no token has", c.opts.Name)
+		err = fmt.Errorf("%s: the token contains spaces or invalid characters", c.opts.Name)
 	}
 	return token, err
 }
@@ -159,7 +159,7 @@ func (c *Client) send(ctx context.Context, method string, to *url.URL, in, out a
 				return r.Header, nil
 			}
 			if err := json.Unmarshal(answer, out); err != nil {
-				return nil, &Refused{Err: fmt.Errorf("%s %s: the answer is not what the API gives; is the address that of the forge? %w", method, to.Redacted(), err)}
+				return nil, &Refused{Err: fmt.Errorf("%s %s: unexpected API response; check that the URL points to the Git provider: %w", method, to.Redacted(), err)}
 			}
 			return r.Header, nil
 		case r.StatusCode < 400:
@@ -194,7 +194,7 @@ func (c *Client) sendOnce(ctx context.Context, method string, to *url.URL, body 
 		return nil, nil, unreachableError(ctx, fmt.Errorf("%s %s: %w", method, to.Redacted(), err))
 	}
 	if len(answer) > maxResponseSize {
-		return nil, nil, &Refused{Err: fmt.Errorf("%s %s: the answer has more than %d bytes", method, to.Redacted(), maxResponseSize)}
+		return nil, nil, &Refused{Err: fmt.Errorf("%s %s: the response exceeds %d bytes", method, to.Redacted(), maxResponseSize)}
 	}
 	return r, answer, nil
 }
@@ -226,10 +226,10 @@ func redirectTarget(r *http.Response) (*url.URL, error) {
 	from := r.Request.URL
 	to, err := r.Location()
 	if err != nil {
-		return nil, fmt.Errorf("it answers %s and not where to go", r.Status)
+		return nil, fmt.Errorf("the server responded with %s but no redirect location", r.Status)
 	}
 	if to.Hostname() != from.Hostname() || to.Scheme != from.Scheme && to.Scheme != "https" {
-		return nil, fmt.Errorf("it redirects to %s, which does not get the token; if that is the forge, connect it by that address", to.Host)
+		return nil, fmt.Errorf("the server redirects to %s, and the token is not sent to other hosts; if that host is the Git provider, connect with its URL", to.Host)
 	}
 	return to, nil
 }

@@ -176,7 +176,7 @@ func TestDo_RedirectKeepsMethodAndBody(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 	err := c.Do(t.Context(), "POST", "repos/acme/away", nil, nil)
-	if _, refused := errors.AsType[*forgeapi.Refused](err); !refused || !strings.Contains(err.Error(), "connect it by that address") {
+	if _, refused := errors.AsType[*forgeapi.Refused](err); !refused || !strings.Contains(err.Error(), "connect with its URL") {
 		t.Errorf("to another host: %v", err)
 	}
 }

@@ -45,7 +45,7 @@ func (b cloudRequests) Close(ctx context.Context, r *MergeRequest) error {
 }
 
 func (b cloudRequests) MergeWhenReady(context.Context, *MergeRequest) (bool, error) {
-	return false, &Refused{errors.New("the API of Bitbucket Cloud cannot be told to merge later")}
+	return false, &Refused{errors.New("the Bitbucket Cloud API does not support auto-merge")}
 }
 
 // dataCenterRequests implements MergeRequests for Bitbucket Data Center.

@@ -99,7 +99,7 @@ func (c *Client) resolveNextPage(at *url.URL, text string) (*url.URL, error) {
 	}
 	u.Scheme, u.Host, u.User = at.Scheme, at.Host, nil
 	if u.String() == at.String() {
-		return nil, errors.New("a list goes on with the page that it is on: " + at.Redacted())
+		return nil, errors.New("the next-page link points to the current page: " + at.Redacted())
 	}
 	return u, nil
 }

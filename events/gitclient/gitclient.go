@@ -24,7 +24,7 @@ func TooOld(ctx context.Context, env []string) error {
 	if n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor); n < 2 || major > 2 || major == 2 && minor >= 31 {
 		return nil
 	}
-	return fmt.Errorf("git %s is too old: version %s or newer is needed", version, Least)
+	return fmt.Errorf("git %s is too old: version %s or newer is required", version, Least)
 }
 
 // SSH returns the environment variables that tell git how to run ssh. It keeps the

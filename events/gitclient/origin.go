@@ -105,23 +105,23 @@ func redactOutput(said, repository string) string {
 func Scheme(repository string) (string, error) {
 	u, err := url.Parse(repository)
 	if err != nil || u.Scheme == "" {
-		return "", errors.New("it holds no URL")
+		return "", errors.New("not a valid URL")
 	}
 	if strings.HasPrefix(u.Hostname(), "-") || strings.HasPrefix(u.User.Username(), "-") {
-		return "", errors.New("host and user must not begin with -")
+		return "", errors.New("host and user must not start with -")
 	}
 	switch u.Scheme {
 	case "file":
 	case "https", "ssh":
 		if u.Host == "" {
-			return "", errors.New("it has no host")
+			return "", errors.New("the URL has no host")
 		}
 	case "http":
 		if ip, err := netip.ParseAddr(u.Hostname()); u.Hostname() != "localhost" && (err != nil || !ip.IsLoopback()) {
-			return "", errors.New("http proves nothing about who answers, so it reaches this host only: use https")
+			return "", errors.New("http is insecure and allowed only for localhost: use https")
 		}
 	default:
-		return "", fmt.Errorf("%s is not a way to reach a repository: use a file, https or ssh URL", u.Scheme)
+		return "", fmt.Errorf("unsupported URL scheme %s: use a file, https or ssh URL", u.Scheme)
 	}
 	return u.Scheme, nil
 }

@@ -97,7 +97,7 @@ func (c *Client) Run(ctx context.Context, command Command) error {
 	case errors.Is(err, exec.ErrWaitDelay): // a leftover process held the output open
 		return nil
 	case errors.Is(err, exec.ErrNotFound):
-		return &UnusableError{"git is not installed on this host, or not in the PATH of this process: install the package git, or the command line tools on macOS"}
+		return &UnusableError{"git is not installed on this host or is not in this process's PATH: install the git package, or the command line tools on macOS"}
 	}
 	e := &Error{Err: err}
 	for _, line := range said.lines() {

@@ -182,7 +182,7 @@ type Loss struct {
 }
 
 // errFormat means that a message has a format that this code does not know.
-var errFormat = errors.New("unknown form")
+var errFormat = errors.New("unknown format")
 
 // Message is a stored message with its decoded header.
 type Message struct {
@@ -200,20 +200,20 @@ func decode(raw Raw) (*Message, error) {
 	m := &Message{Raw: raw}
 	m.line, m.body, _ = bytes.Cut(raw.Data, []byte("\n"))
 	if err := json.Unmarshal(m.line, &m.Header); err != nil {
-		return nil, fmt.Errorf("audit log, message %d: %w", raw.Seq, err)
+		return nil, fmt.Errorf("audit log message %d: %w", raw.Seq, err)
 	}
 	if m.Format < 1 || m.Format > FormatVersion {
-		return nil, fmt.Errorf("audit log, message %d has form %d, this version of Penstock reads up to %d; use the newer version: %w", raw.Seq, m.Format, FormatVersion, errFormat)
+		return nil, fmt.Errorf("audit log message %d has format %d, but this version of Penstock reads up to %d; use the newer version: %w", raw.Seq, m.Format, FormatVersion, errFormat)
 	}
 	size := 0
 	for _, r := range m.Header.Records {
 		if r.Size < 0 || size+r.Size+1 > len(m.body) {
-			return nil, fmt.Errorf("audit log, message %d is cut off or changed: its records do not fit", raw.Seq)
+			return nil, fmt.Errorf("audit log message %d was truncated or changed: its record sizes do not match its length", raw.Seq)
 		}
 		size += r.Size + 1
 	}
 	if size != len(m.body) {
-		return nil, fmt.Errorf("audit log, message %d: there is more in it than it lists", raw.Seq)
+		return nil, fmt.Errorf("audit log message %d contains more data than its header lists", raw.Seq)
 	}
 	return m, nil
 }
@@ -279,7 +279,7 @@ func parseLogSubject(subject string) (vp int, key string, err error) {
 		key = name
 		vp, err = strconv.Atoi(number)
 	} else {
-		err = errors.New("no such subject")
+		err = errors.New("unrecognized subject")
 	}
 	if err != nil || vp < 0 || vp >= events.Partitions {
 		return 0, "", fmt.Errorf("%s is neither a record nor an owner record", subject)
@@ -317,7 +317,7 @@ type Out struct {
 }
 
 // ErrBehind means that the stream's last message is not the expected one.
-var ErrBehind = errors.New("the audit log has moved on")
+var ErrBehind = errors.New("the audit log has newer messages")
 
 // Store is the stream of the audit log.
 type Store interface {
@@ -334,7 +334,7 @@ type Store interface {
 }
 
 // ErrEnough is returned by a callback to stop reading early.
-var ErrEnough = errors.New("read enough")
+var ErrEnough = errors.New("stop reading")
 
 // Query selects the messages to read. Set From or Since, not both.
 type Query struct {

@@ -69,7 +69,7 @@ func (c *chainChecker) check(t *pendingRecord) error {
 	case h.V != before.v+1:
 		return fmt.Errorf("%w: version %d follows version %d", errChain, h.V, before.v)
 	case !strings.HasPrefix(h.Prev, hash) || hash == "" && h.Prev != "":
-		return fmt.Errorf("%w: version %d follows the hash %.12s, and the record before it has %.12s", errChain, h.V, h.Prev, hash)
+		return fmt.Errorf("%w: version %d has previous hash %.12s, but the previous record has hash %.12s", errChain, h.V, h.Prev, hash)
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func Altered(ctx context.Context, s Store, list []journal.Entry, since time.Time
 	})
 	for _, e := range list {
 		if differ[e.Seq] {
-			problems = append(problems, fmt.Sprintf("the record with sequence %d is not the one that was stored: the audit log has another one", e.Seq))
+			problems = append(problems, fmt.Sprintf("the record at sequence %d was changed: it differs from its copy in the audit log", e.Seq))
 		}
 	}
 	return problems, err

@@ -15,7 +15,7 @@ func Lost(ctx context.Context, s Store, log Source) (map[int]error, error) {
 		switch {
 		case m.Loss != nil:
 			for _, vp := range m.Loss.Partitions {
-				lost[vp] = fmt.Errorf("records of it, from sequence %d to %d, were lost, says message %d of the audit log, and nobody has confirmed that", m.Loss.From, m.Loss.To, m.Seq())
+				lost[vp] = fmt.Errorf("records from sequence %d to %d were lost (audit log message %d), and no administrator has confirmed the loss", m.Loss.From, m.Loss.To, m.Seq())
 			}
 		case m.Epoch != nil:
 			delete(lost, m.Epoch.Partition)
@@ -58,5 +58,5 @@ func PutEpoch(ctx context.Context, s Store, instance string, e Epoch, now time.T
 
 // err returns the stop reason for a partition affected by the loss.
 func (l *Loss) err() error {
-	return fmt.Errorf("its newest records were lost: the audit log has records up to sequence %d, the store has others, or none, from %d on", l.To, l.From)
+	return fmt.Errorf("the newest records were lost: the audit log has records up to sequence %d, but those from %d onward are missing or different in the store", l.To, l.From)
 }

@@ -42,7 +42,7 @@ func NewNotes(store Store, instance string, log *slog.Logger) *Notes {
 }
 
 // errClosed is returned for a note added after Close.
-var errClosed = errors.New("the audit log takes no more notes: the engine is stopping")
+var errClosed = errors.New("cannot write to the audit log: the engine is stopping")
 
 // Add queues a note about a completed action. It blocks while the queue is full.
 func (n *Notes) Add(ctx context.Context, note Note) error {
@@ -92,7 +92,7 @@ func (n *Notes) run(ctx context.Context) {
 		now, notes := time.Now(), n.nextBatch(first)
 		h := Header{Kind: KindNote, Writer: n.instance, At: now.UnixMilli(), VP: noteVP, Notes: notes}
 		if err := appendStandalone(ctx, n.store, h, now); err != nil {
-			n.log.Error("lost notes for the audit log", "notes", len(notes), "error", err)
+			n.log.Error("dropped audit log notes", "notes", len(notes), "error", err)
 			if ctx.Err() != nil {
 				return
 			}

@@ -126,7 +126,7 @@ func (p *partitionCheck) addAuditMessage(ctx context.Context, m *Message) error 
 		hash := sha256.Sum256(e.Data)
 		if there, ok := p.log[e.Seq]; ok && !bytes.Equal(there[:], hash[:16]) {
 			p.differ[e.Seq] = problem{seq: e.Seq, at: m.Seq(), fatal: true,
-				text: fmt.Sprintf("%s: the record with sequence %d in the store is not the one that was stored: it was changed", displayName(e.Key), e.Seq)}
+				text: fmt.Sprintf("%s: the record at sequence %d was changed after it was stored", displayName(e.Key), e.Seq)}
 		} else if ok {
 			delete(p.log, e.Seq)
 		}
@@ -144,7 +144,7 @@ func (p *partitionCheck) addAuditMessage(ctx context.Context, m *Message) error 
 func (p *partitionCheck) applyLoss(l *Loss, at uint64) {
 	if slices.Contains(l.Partitions, p.vp) {
 		p.found = append(p.found, problem{seq: l.From, at: at, fatal: true,
-			text: fmt.Sprintf("partition %d: the store had lost its newest records, from sequence %d on, says message %d of the audit log", p.vp, l.From, at)})
+			text: fmt.Sprintf("partition %d: the store lost its newest records, starting at sequence %d (audit log message %d)", p.vp, l.From, at)})
 	}
 	for seq := range p.differ {
 		if seq >= l.From {
@@ -153,7 +153,7 @@ func (p *partitionCheck) applyLoss(l *Loss, at uint64) {
 	}
 	for key, f := range p.replayed {
 		if f.seq >= l.From && f.at > 0 {
-			p.replayed[key] = replayState{excused: "the loss of the records from sequence " + strconv.FormatUint(l.From, 10) + " on", lost: true}
+			p.replayed[key] = replayState{excused: "the loss of records starting at sequence " + strconv.FormatUint(l.From, 10), lost: true}
 		}
 	}
 }
@@ -161,9 +161,9 @@ func (p *partitionCheck) applyLoss(l *Loss, at uint64) {
 // applyEpoch lets aggregates continue from their surviving records after an epoch.
 func (p *partitionCheck) applyEpoch(m *Message) {
 	p.epoch, p.epochAt = m.Epoch, m.Seq()
-	why := fmt.Sprintf("the epoch that %s began at %s: %s", m.Epoch.By, time.UnixMilli(m.Epoch.Time).UTC().Format(time.RFC3339), m.Epoch.Reason)
+	why := fmt.Sprintf("the epoch that %s started at %s: %s", m.Epoch.By, time.UnixMilli(m.Epoch.Time).UTC().Format(time.RFC3339), m.Epoch.Reason)
 	p.excuseAll(why)
-	p.report.Known = append(p.report.Known, fmt.Sprintf("partition %d was stopped (%s) and goes on after %s", p.vp, m.Epoch.Stopped, why))
+	p.report.Known = append(p.report.Known, fmt.Sprintf("partition %d was stopped (%s) and resumed after %s", p.vp, m.Epoch.Stopped, why))
 }
 
 // excuseAll accepts the next record of every aggregate, even if it is not consecutive.
@@ -242,7 +242,7 @@ func (p *partitionCheck) compare(ctx context.Context) error {
 		p.found = append(p.found, pr)
 	}
 	for seq := range p.log {
-		p.found = append(p.found, problem{seq: seq, fatal: true, text: fmt.Sprintf("partition %d: the record with sequence %d is not in the audit log", p.vp, seq)})
+		p.found = append(p.found, problem{seq: seq, fatal: true, text: fmt.Sprintf("partition %d: the record at sequence %d is not in the audit log", p.vp, seq)})
 	}
 	now := time.Now
 	if p.v.Now != nil {
@@ -280,9 +280,9 @@ func (s span) describeMissing(v int64, removable bool) string {
 	switch {
 	case s.count == 0 && removable:
 	case s.last < v:
-		return fmt.Sprintf("the audit log has version %d, the newest in the store is %d: records were lost", v, s.last)
+		return fmt.Sprintf("the audit log has version %d, but the newest version in the store is %d: records were lost", v, s.last)
 	case s.count != s.last-s.first+1:
-		return fmt.Sprintf("of the versions %d to %d the store has only %d: records were lost between", s.first, s.last, s.count)
+		return fmt.Sprintf("between versions %d and %d, the store has only %d records: some records were lost", s.first, s.last, s.count)
 	}
 	return ""
 }

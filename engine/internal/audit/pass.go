@@ -165,7 +165,7 @@ func (s *pass) damaged(seq uint64) {
 	if len(s.vps) == 1 {
 		of = fmt.Sprintf("partition %d: ", p.vp)
 	}
-	p.found = append(p.found, problem{seq: seq, fatal: true, text: fmt.Sprintf("%sa record up to sequence %d cannot be read in the store: its file is damaged", of, seq)})
+	p.found = append(p.found, problem{seq: seq, fatal: true, text: fmt.Sprintf("%scannot read a record at or before sequence %d: the store file is damaged", of, seq)})
 }
 
 // readLog reads LOG up to the position of the audit log.
@@ -216,7 +216,7 @@ func (s *pass) unreadable(raw Raw, err error) {
 		if its || i == 0 {
 			p.found = append(p.found, problem{at: raw.Seq, fatal: grave && its, text: err.Error()})
 		}
-		p.excuseAll(fmt.Sprintf("message %d of the audit log, which cannot be read", raw.Seq))
+		p.excuseAll(fmt.Sprintf("unreadable audit log message %d", raw.Seq))
 	}
 }
 

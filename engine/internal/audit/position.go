@@ -208,7 +208,7 @@ func (t tail) compareWithLog(ctx context.Context, log Source, limit uint64) (los
 			lost = true
 			continue
 		}
-		changed[t.entries[seq].vp] = fmt.Errorf("the record with sequence %d is not the one that was stored, says the audit log: it was changed", seq)
+		changed[t.entries[seq].vp] = fmt.Errorf("the record at sequence %d was changed: it differs from its copy in the audit log", seq)
 	}
 	if !lost {
 		return nil, changed, true, nil

@@ -61,7 +61,7 @@ func replayRecord(before replayState, seq uint64, subject string, stored []byte,
 	}
 	after = replayState{v: r.V, hash: sha256.Sum256(stored), seq: seq, known: true, newer: before.newer}
 	if events.LogSubject(r.Aggregate, r.ID) != subject {
-		wrong("record %d is of %s %s and stands on another's subject", r.V, r.Aggregate, r.ID)
+		wrong("record %d belongs to %s %s but is stored under a different subject", r.V, r.Aggregate, r.ID)
 	}
 	switch {
 	case before.v == 0 && r.V == 1 && r.Prev == "":
@@ -71,13 +71,13 @@ func replayRecord(before replayState, seq uint64, subject string, stored []byte,
 	case r.V != before.v+1: // its earlier records were not read
 		before.known = false
 	case r.Prev != hex.EncodeToString(before.hash[:]):
-		wrong("record %d follows the hash %.12s, but the record before has %s: one of them was changed", r.V, r.Prev, hex.EncodeToString(before.hash[:6]))
+		wrong("record %d has previous hash %.12s, but the previous record has hash %s: one of them was changed", r.V, r.Prev, hex.EncodeToString(before.hash[:6]))
 		before.known = false
 	}
 	state, err := env.Load(r.Aggregate, r.State)
 	if err != nil {
 		after.known = false
-		wrong("record %d: its state cannot be read: %v", r.V, err)
+		wrong("record %d: cannot read its state: %v", r.V, err)
 		return after, 0, problems
 	}
 	after.state, after.ended = state, hasEnded(state)
@@ -117,7 +117,7 @@ func hasEnded(state any) bool {
 func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, onlyWording bool, err error) {
 	defer func() {
 		if p := recover(); p != nil { // a tampered state may violate the core's invariants
-			differ = append(differ, fmt.Sprintf("record %d: it cannot be decided again: %v", r.V, p))
+			differ = append(differ, fmt.Sprintf("record %d: replay failed: %v", r.V, p))
 		}
 	}()
 	if r.Aggregate == record.Run {
@@ -127,7 +127,7 @@ func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs)
 	var cat *workflows.Catalog
 	if r.Aggregate != record.Key {
 		if cat, err = defs.ByDigest(r.Catalog); err != nil {
-			return nil, false, fmt.Errorf("record %d: its definitions are not there: %w", r.V, err)
+			return nil, false, fmt.Errorf("record %d: cannot load its definitions: %w", r.V, err)
 		}
 	}
 	t, err := env.Step(cat, r.Aggregate, r.ID, before, r.V, r.In, r.T)
@@ -135,7 +135,7 @@ func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs)
 		return nil, false, err
 	}
 	if !t.Record {
-		return []string{fmt.Sprintf("record %d: decided again, its input changes nothing: %s", r.V, t.Answer.Reason)}, false, nil
+		return []string{fmt.Sprintf("record %d: on replay, its input has no effect: %s", r.V, t.Answer.Reason)}, false, nil
 	}
 	differ, onlyWording = record.Compare(stored, r.V, record.Outcome{Answer: t.Answer, Decisions: t.Decisions, Events: t.Events, State: t.State, Previous: before})
 	return differ, onlyWording, nil
@@ -154,7 +154,7 @@ func Lookup(defs Catalogs) run.Lookup {
 		}
 		wf := pinned.Workflows[workflow]
 		if wf == nil {
-			return run.Definitions{}, errors.New("definitions " + started + " have no workflow " + workflow)
+			return run.Definitions{}, errors.New("workflow " + workflow + " not found in definitions " + started)
 		}
 		return run.Definitions{Workflow: wf, Kinds: pinned.Kinds, Now: now, Pinned: pinned}, nil
 	}

@@ -75,7 +75,7 @@ func (s *Stream) Append(ctx context.Context, after uint64, msgs []Out) error {
 		}
 		answer, err := nc.RequestMsgWithContext(ctx, msg)
 		if err != nil {
-			return fmt.Errorf("stream %s: no answer to what was sent: %w", events.StreamAudit, err)
+			return fmt.Errorf("stream %s: the write was not acknowledged: %w", events.StreamAudit, err)
 		}
 		return checkAck(answer.Data, after+uint64(len(msgs)))
 	}
@@ -89,7 +89,7 @@ func checkAck(answer []byte, want uint64) error {
 		Error *jetstream.APIError `json:"error"`
 	}
 	if err := json.Unmarshal(answer, &ack); err != nil {
-		return fmt.Errorf("stream %s: unreadable answer %q: %w", events.StreamAudit, answer, err)
+		return fmt.Errorf("stream %s: invalid response %q: %w", events.StreamAudit, answer, err)
 	}
 	switch {
 	case ack.Error != nil && ack.Error.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence:
@@ -97,7 +97,7 @@ func checkAck(answer []byte, want uint64) error {
 	case ack.Error != nil:
 		return fmt.Errorf("stream %s: %w", events.StreamAudit, ack.Error)
 	case ack.Seq != want:
-		return fmt.Errorf("stream %s: stored as %d, expected %d: %w", events.StreamAudit, ack.Seq, want, ErrBehind)
+		return fmt.Errorf("stream %s: stored at sequence %d, expected %d: %w", events.StreamAudit, ack.Seq, want, ErrBehind)
 	}
 	return nil
 }
@@ -125,7 +125,7 @@ func (s *Stream) Read(ctx context.Context, q Query, fn func(Raw) error) error {
 			return given.error
 		}
 		if failures >= 5 || ctx.Err() != nil {
-			return fmt.Errorf("stream %s: reading: %w", events.StreamAudit, err)
+			return fmt.Errorf("read stream %s: %w", events.StreamAudit, err)
 		}
 		if next > 0 { // resume after the last delivered message, with a new consumer
 			cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime, failures = jetstream.DeliverByStartSequencePolicy, next, nil, 0
@@ -165,7 +165,7 @@ func readWithConsumer(ctx context.Context, st jetstream.Stream, cfg jetstream.Co
 			}
 			n, count = n+1, count+1
 			if meta.Sequence.Consumer != count {
-				return next, fmt.Errorf("a message before %d was lost on its way", meta.Sequence.Stream)
+				return next, fmt.Errorf("a message before sequence %d was lost in transit", meta.Sequence.Stream)
 			}
 			if meta.Sequence.Stream > end {
 				return next, nil
@@ -185,7 +185,7 @@ func readWithConsumer(ctx context.Context, st jetstream.Stream, cfg jetstream.Co
 			return next, err
 		}
 		if n == 0 {
-			return next, errors.New("nothing comes any more")
+			return next, errors.New("the server stopped delivering messages")
 		}
 	}
 	return next, ctx.Err()

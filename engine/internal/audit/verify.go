@@ -58,13 +58,13 @@ func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 		}
 		r.Messages++
 		if m.Seq() != before.Raw.Seq+1 {
-			r.problem("message %d follows message %d: messages were taken out", m.Seq(), before.Raw.Seq)
+			r.problem("message %d follows message %d: messages were removed", m.Seq(), before.Raw.Seq)
 		}
 		if m.Prev != digest && (digest != "" || before.Raw.Seq == 0) {
-			r.problem("message %d names another message before it than the one that is there: one of them was changed", m.Seq())
+			r.problem("message %d does not match the hash of the previous message: one of them was changed", m.Seq())
 		}
 		if m.Pos < before.Pos && m.Loss == nil {
-			r.problem("message %d goes back from sequence %d to %d", m.Seq(), before.Pos, m.Pos)
+			r.problem("message %d moves backward from sequence %d to %d", m.Seq(), before.Pos, m.Pos)
 		}
 		missing = append(missing, m.Missing...)
 		empty = append(append(empty, m.Missing...), m.Probes...)
@@ -75,13 +75,13 @@ func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 		if l := m.Loss; l != nil {
 			seen = slices.DeleteFunc(seen, func(seq uint64) bool { return seq >= l.From })
 			missing, empty = nil, nil
-			r.Known = append(r.Known, fmt.Sprintf("message %d: the store had lost its records from sequence %d to %d; they are in the audit log only", m.Seq(), l.From, l.To))
+			r.Known = append(r.Known, fmt.Sprintf("message %d: the store lost records from sequence %d to %d; they exist only in the audit log", m.Seq(), l.From, l.To))
 			before.Pos = min(before.Pos, m.Pos)
 		}
 		if m.Pos > before.Pos {
 			checkCoverage(r, m.Seq(), before.Pos+1, m.Pos, seen, empty)
 			for _, gap := range missing {
-				r.problem("message %d: the records with the sequences %d to %d were not in the store when it was read", m.Seq(), gap[0], gap[1])
+				r.problem("message %d: records from sequence %d to %d were missing from the store when it was read", m.Seq(), gap[0], gap[1])
 			}
 			seen = slices.DeleteFunc(seen, func(seq uint64) bool { return seq <= m.Pos })
 			missing, empty = nil, nil
@@ -102,9 +102,9 @@ func checkCoverage(r *Report, message, from, to uint64, seen []uint64, missing [
 	step := func(first, last uint64) {
 		switch {
 		case first < next:
-			r.problem("message %d: the record with sequence %d is there a second time", message, first)
+			r.problem("message %d: the record at sequence %d appears twice", message, first)
 		case first > next:
-			r.problem("message %d: the records with the sequences %d to %d are missing", message, next, first-1)
+			r.problem("message %d: records from sequence %d to %d are missing", message, next, first-1)
 		}
 		next = max(next, last+1)
 	}
@@ -122,6 +122,6 @@ func checkCoverage(r *Report, message, from, to uint64, seen []uint64, missing [
 		step(max(gap[0], next), gap[1])
 	}
 	if next <= to {
-		r.problem("message %d: the records with the sequences %d to %d are missing", message, next, to)
+		r.problem("message %d: records from sequence %d to %d are missing", message, next, to)
 	}
 }

@@ -83,7 +83,7 @@ func (w *Writer) Run(ctx context.Context) {
 			wait = initialRetryDelay
 		}
 		level := levelOf(err, wait)
-		w.o.Log.Log(ctx, level, "the audit log is not written for a moment; it goes on from where it stands", "error", err)
+		w.o.Log.Log(ctx, level, "writing to the audit log was interrupted; resuming from the last position", "error", err)
 		if !repeat.Pause(ctx, wait) {
 			return
 		}
@@ -372,4 +372,4 @@ func encode(h Header, part []pendingRecord) (data []byte, digest string, err err
 }
 
 // errChain means that a record does not follow its predecessor.
-var errChain = errors.New("the chain of records is broken")
+var errChain = errors.New("the record hash chain is broken")

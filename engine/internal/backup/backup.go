@@ -72,7 +72,7 @@ type State struct {
 // Holds returns the state of the stream when it was copied.
 func (s Stream) Holds() (st State, err error) {
 	if err := json.Unmarshal(s.State, &st); err != nil {
-		return st, fmt.Errorf("stream %s: its state cannot be read: %w", s.Name, err)
+		return st, fmt.Errorf("cannot read the state of stream %s: %w", s.Name, err)
 	}
 	return st, nil
 }

@@ -164,7 +164,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 	if next := publish(streamsOf(t, other.Engine), "penstock.log.7.run.r1", "new"); next != last+1 {
 		t.Errorf("the next record is %d, want %d", next, last+1)
 	}
-	if _, err := Read(t.Context(), bytes.NewReader(file.Bytes()), to); err == nil || !strings.Contains(err.Error(), "exists already") {
+	if _, err := Read(t.Context(), bytes.NewReader(file.Bytes()), to); err == nil || !strings.Contains(err.Error(), "already exists") {
 		t.Errorf("restored again over what is there: %v", err)
 	}
 }
@@ -223,12 +223,12 @@ func TestFailedRestoreLeavesNoUsableData(t *testing.T) {
 		}
 		seen = true
 		checkStopped(t, b, log.CachedInfo().State.LastSeq)
-		if err := b.EnsureStreams(t.Context()); err == nil || !strings.Contains(err.Error(), "being restored") {
+		if err := b.EnsureStreams(t.Context()); err == nil || !strings.Contains(err.Error(), "a restore is in progress") {
 			t.Errorf("an engine that starts in the middle: %v", err)
 		}
 		stop()
 	}}, to)
-	if !seen || err == nil || !strings.Contains(err.Error(), "is removed") {
+	if !seen || err == nil || !strings.Contains(err.Error(), "was removed") {
 		t.Fatalf("it failed with %v", err)
 	}
 	for name := range streamsOf(t, b.Engine).StreamNames(t.Context()).Name() {
@@ -285,7 +285,7 @@ func checkStopped(t *testing.T, b *broker.Broker, last uint64) {
 		if err := json.Unmarshal(m.Data, &c); err != nil {
 			t.Fatal(err)
 		}
-		if !strings.HasPrefix(c.Stop, "restored from a backup of ") || c.Seq > last || vp == 7 && c.Hash != "h" && c.Seq > 0 {
+		if !strings.HasPrefix(c.Stop, "restored from a backup taken at ") || c.Seq > last || vp == 7 && c.Hash != "h" && c.Seq > 0 {
 			t.Errorf("the checkpoint of partition %d is %s, the record ends at %d", vp, m.Data, last)
 		}
 	}
@@ -316,9 +316,9 @@ func TestDamagedBackupIsRejectedBeforeRestore(t *testing.T) {
 		want string
 	}{
 		"a bit":       {flipped, events.StreamLog},
-		"the end":     {good[:len(good)/2], "not whole"},
-		"no manifest": {good[:bytes.LastIndex(good, []byte(manifestName))], "not whole"},
-		"nothing":     {nil, "no manifest"},
+		"the end":     {good[:len(good)/2], "incomplete"},
+		"no manifest": {good[:bytes.LastIndex(good, []byte(manifestName))], "incomplete"},
+		"nothing":     {nil, "the manifest, which is written last, is missing"},
 		"no backup":   {[]byte(strings.Repeat("hello ", 1000)), "damaged"},
 	} {
 		_, err := Read(t.Context(), bytes.NewReader(c.file), Into{Conns: into, Replicas: 1})

@@ -35,7 +35,7 @@ func Verify(r io.Reader) (*Manifest, error) {
 	var principals string
 	err := forEachEntry(r, func(name string, content []byte) error {
 		if m != nil {
-			return fmt.Errorf("%s stands behind the manifest", name)
+			return fmt.Errorf("unexpected entry %s after the manifest", name)
 		}
 		switch stream, number, ok := strings.Cut(name, "/"); {
 		case name == manifestName:
@@ -50,7 +50,7 @@ func Verify(r io.Reader) (*Manifest, error) {
 				streams[stream] = s
 			}
 			if s.pieces++; name != pieceName(stream, s.pieces) {
-				return fmt.Errorf("piece %s of stream %s is not where it belongs", number, stream)
+				return fmt.Errorf("chunk %s of stream %s is out of order", number, stream)
 			}
 			s.bytes += int64(len(content))
 			s.sum.Write(content)
@@ -61,13 +61,13 @@ func Verify(r io.Reader) (*Manifest, error) {
 	case m != nil && m.Format > record.FormatVersion:
 		return nil, &broker.FormatError{What: "the backup", Format: m.Format}
 	case err != nil:
-		return nil, fmt.Errorf("backup: it is damaged or not whole: %w", err)
+		return nil, fmt.Errorf("backup is damaged or incomplete: %w", err)
 	case m == nil:
-		return nil, errors.New("backup: it is not whole: it has no manifest, which is written last")
+		return nil, errors.New("backup is incomplete: the manifest, which is written last, is missing")
 	case m.Format < 1:
-		return nil, errors.New("backup: its manifest is damaged: it has no data format")
+		return nil, errors.New("backup manifest is damaged: the data format is missing")
 	case m.Principals != principals:
-		return nil, errors.New("backup: the principals are not those of its manifest")
+		return nil, errors.New("backup: the principals do not match the manifest")
 	}
 	for _, s := range m.Streams {
 		got := streams[s.Name]
@@ -75,7 +75,7 @@ func Verify(r io.Reader) (*Manifest, error) {
 			got = &seen{sum: sha256.New()}
 		}
 		if got.pieces != s.Pieces || got.bytes != s.Bytes || hex.EncodeToString(got.sum.Sum(nil)) != s.SHA256 {
-			return nil, fmt.Errorf("backup: stream %s is not that of its manifest: it was damaged, or somebody has changed it", s.Name)
+			return nil, fmt.Errorf("backup: stream %s does not match the manifest: it is damaged or was modified", s.Name)
 		}
 	}
 	return m, nil
@@ -125,21 +125,21 @@ func Read(ctx context.Context, file io.ReadSeeker, into Into) (*Manifest, error)
 		return nil, err
 	}
 	if len(m.Streams) == 0 || m.Streams[0].Name != events.StreamCkpt {
-		return nil, fmt.Errorf("backup: its first stream is not %s, which has to be restored before any other", events.StreamCkpt)
+		return nil, fmt.Errorf("backup: the first stream is not %s, which must be restored first", events.StreamCkpt)
 	}
 	if err := into.ensureEmpty(ctx, m); err != nil {
 		return nil, err
 	}
 	if err := into.restoreAll(ctx, file, m); err != nil {
 		if bus.StoreErrorOf(err) == bus.StoreFull {
-			err = fmt.Errorf("%w: the backup needs %d MiB, and the NATS server may not store as much; give it a larger disk, or a larger max_file_store", err, m.size()>>20+1)
+			err = fmt.Errorf("%w: the backup needs %d MiB, which exceeds the NATS server's storage limit; increase its disk size or max_file_store", err, m.size()>>20+1)
 		}
 		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), stallTimeout)
 		defer cancel()
 		if left := into.removeStreams(limited, m); left != nil {
-			return nil, fmt.Errorf("restore: %w\nand what was restored until then could not be removed: %w\nno engine works on it; restore again, which removes it first", err, left)
+			return nil, fmt.Errorf("restore: %w\ncannot remove the partially restored data: %w\nno engine will start on this data; run the restore again, which removes it first", err, left)
 		}
-		return nil, fmt.Errorf("restore: %w\nwhat was restored until then is removed; mend the cause and restore again", err)
+		return nil, fmt.Errorf("restore: %w\nthe partially restored data was removed; fix the cause and run the restore again", err)
 	}
 	return m, nil
 }
@@ -200,7 +200,7 @@ func (into Into) restoreAll(ctx context.Context, file io.ReadSeeker, m *Manifest
 func (into Into) ensureEmpty(ctx context.Context, m *Manifest) error {
 	for _, s := range m.Streams {
 		if into.Conns[s.Account] == nil {
-			return fmt.Errorf("restore: stream %s is of account %q, which Penstock does not have", s.Name, s.Account)
+			return fmt.Errorf("restore: stream %s belongs to unknown account %q", s.Name, s.Account)
 		}
 	}
 	for _, s := range m.Streams { // the first stream shows whether they are leftovers
@@ -215,12 +215,12 @@ func (into Into) ensureEmpty(ctx context.Context, m *Manifest) error {
 			return fmt.Errorf("restore: stream %s: %w", s.Name, err)
 		case have.CachedInfo().Config.Metadata[broker.Restoring] != "":
 			if err := into.removeStreams(ctx, m); err != nil {
-				return fmt.Errorf("restore: the remains of a restore that did not end cannot be removed: %w", err)
+				return fmt.Errorf("restore: cannot remove the data left by an interrupted restore: %w", err)
 			}
 			return nil
 		default:
-			return fmt.Errorf("restore: stream %s exists already, with %d messages: a backup is restored to an empty data directory or NATS server, and never over what is there\n"+
-				"an engine that was started there has made the streams: stop all engines, then name another place, or remove the streams yourself if nothing in them is needed",
+			return fmt.Errorf("restore: stream %s already exists with %d messages; a backup can only be restored to an empty data directory or NATS server\n"+
+				"an engine that was started there created the streams: stop all engines, then choose another location, or delete the streams if you do not need their data",
 				s.Name, have.CachedInfo().State.Msgs)
 		}
 	}
@@ -302,14 +302,14 @@ func (into Into) finishStream(ctx context.Context, s Stream, r *streamRestore) e
 	// A stream that was written to during the backup may contain more than its recorded
 	// state, but never less.
 	if has.LastSeq < want.LastSeq {
-		return fmt.Errorf("stream %s ends at %d, the backup says %d", s.Name, has.LastSeq, want.LastSeq)
+		return fmt.Errorf("stream %s ends at sequence %d, but the backup manifest says %d", s.Name, has.LastSeq, want.LastSeq)
 	}
 	return nil
 }
 
 // Reason returns the reason that the partitions are stopped after a restore.
 func Reason(m *Manifest) string {
-	return fmt.Sprintf("restored from a backup of %s: what happened since is not in it; look at what is deployed, then go on with penstock admin new-epoch --all --reason TEXT",
+	return fmt.Sprintf("restored from a backup taken at %s, so later changes are missing; check what is deployed, then resume with penstock admin new-epoch --all --reason TEXT",
 		m.Began.UTC().Format(time.RFC3339))
 }
 
@@ -338,7 +338,7 @@ func (into Into) stopPartitions(ctx context.Context, m *Manifest) error {
 			return fmt.Errorf("checkpoint of partition %d: %w", vp, err)
 		}
 		if _, err := js.Publish(ctx, subject, marked); err != nil {
-			return fmt.Errorf("partition %d is not stopped: %w", vp, err)
+			return fmt.Errorf("cannot mark partition %d as stopped: %w", vp, err)
 		}
 	}
 	return nil

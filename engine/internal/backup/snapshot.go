@@ -47,7 +47,7 @@ func decodeResponse(m *nats.Msg, answer any) error {
 		Error *apiError `json:"error"`
 	}
 	if err := json.Unmarshal(m.Data, &failed); err != nil {
-		return fmt.Errorf("the server's answer cannot be read: %w", err)
+		return fmt.Errorf("cannot parse the server's response: %w", err)
 	}
 	if failed.Error != nil {
 		return failed.Error
@@ -80,7 +80,7 @@ func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool,
 			return nil, nil, fmt.Errorf("the server stopped sending: %w", err)
 		}
 		if status := m.Header.Get("Status"); status >= "400" {
-			return nil, nil, fmt.Errorf("the server gave up: %s %s", status, m.Header.Get("Description"))
+			return nil, nil, fmt.Errorf("the server aborted the snapshot: %s %s", status, m.Header.Get("Description"))
 		}
 		if len(m.Data) == 0 {
 			return response.Config, response.State, nil
@@ -112,7 +112,7 @@ func startRestore(ctx context.Context, nc *nats.Conn, stream string, config, sta
 		return nil, err
 	}
 	if response.To == "" {
-		return nil, errors.New("the server does not say where to send it")
+		return nil, errors.New("the server's response has no subject to send the snapshot to")
 	}
 	return &streamRestore{nc: nc, subject: response.To}, nil
 }
@@ -129,7 +129,7 @@ func (r *streamRestore) send(ctx context.Context, piece []byte) error {
 			if err := decodeResponse(m, &struct{}{}); err != nil {
 				return err
 			}
-			return errors.New("the server ended the restore before everything was sent")
+			return errors.New("the server ended the restore before all data was sent")
 		}
 		piece = piece[n:]
 	}

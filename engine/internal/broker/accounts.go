@@ -52,14 +52,14 @@ func baseAccounts() []Account {
 	user, admin := events.UserPrefix+">", events.AdminPrefix+">"
 	worker := events.WorkerPrefix + events.Token(events.DefaultDomain) + ".>"
 	return []Account{
-		{Name: events.AccountSystem, About: "The servers themselves. Nobody's, but for looking at them."},
-		{Name: events.AccountEngine, About: "The record. Engines only.", JetStream: true, Exports: []Share{
+		{Name: events.AccountSystem, About: "The NATS system account. For monitoring the servers only."},
+		{Name: events.AccountEngine, About: "The record log. Engines only.", JetStream: true, Exports: []Share{
 			{shareService, user, events.AccountUsers}, {shareService, admin, events.AccountUsers}, {shareService, worker, events.AccountWork}}},
 		{Name: events.AccountWork, About: "Tasks, artifacts and output.", JetStream: true, Imports: []Share{
 			{shareService, worker, events.AccountEngine}}},
-		{Name: events.AccountNotify, About: "What happened, for those who follow.", JetStream: true, Exports: []Share{
+		{Name: events.AccountNotify, About: "Outgoing events, for subscribers.", JetStream: true, Exports: []Share{
 			{shareStream, liveSubjects, events.AccountUsers}}},
-		{Name: events.AccountExt, About: "Events of other services.", JetStream: true},
+		{Name: events.AccountExt, About: "Incoming events from other services.", JetStream: true},
 		{Name: events.AccountUsers, About: "People and bots. No JetStream.", Imports: []Share{
 			{shareService, user, events.AccountEngine}, {shareService, admin, events.AccountEngine}, {shareStream, liveSubjects, events.AccountNotify}}},
 	}
@@ -186,27 +186,27 @@ func serverConf(name, dir string, routes []string) string {
 	return conf
 }
 
-const confHeader = `# A NATS server of one's own for Penstock (nats-server 2.14 or newer), as
-# penstock admin bootstrap prints it:
+const confHeader = `# Configuration of a self-hosted NATS server for Penstock (nats-server 2.14 or
+# newer), as printed by penstock admin bootstrap:
 #
 #   nats-server -c nats.conf
 #   penstock server --nats nats://127.0.0.1:4222        with NATS_PASSWORD set
 #
-# The accounts are those of the embedded server. They are the security
-# boundary: keep them as they are. The users are yours: one for each person,
-# bot, worker and publisher. A name stands in subjects; a byte of it that is no
-# letter, digit, "_" or "-" is written there as "=" and two hex digits ("a.b" is
-# "a=2Eb"). Nobody but the engine has a right to make consumers, to direct get,
-# or to $JS.API.> in general: with these anybody could have the server speak in
-# its own name.
+# The accounts match those of the embedded server. They are the security
+# boundary, so do not change them. Add one user for each person, bot, worker and
+# publisher. User names appear in subjects, where any byte other than a letter,
+# digit, "_" or "-" is encoded as "=" and two hex digits ("a.b" becomes "a=2Eb").
+# Only the engine may create consumers, use direct get, or access $JS.API.> in
+# general: those permissions would let a client make the server publish messages
+# with the server's own privileges.
 #
-# Passwords come from the environment. Give each user one of its own, with a
-# letter in front (the configuration takes what looks like a number for one),
+# Passwords come from environment variables. Give each user a unique password
+# that starts with a letter (NATS parses values that look like numbers as numbers),
 # for example: export PENSTOCK_ENGINE_PASSWORD="p$(openssl rand -hex 32)"
-# With --out DIR penstock admin bootstrap makes them itself, and a credential for
-# each user, and who comes later takes a reload only.
+# With --out DIR, penstock admin bootstrap generates the passwords and a credential
+# for each user, and adding a user later only requires a reload.
 #
-# The server does not start unless its environment has all of these:
+# The server requires all of these environment variables:
 #
 `
 
@@ -214,20 +214,20 @@ const serverTemplate = `server_name: %s
 listen: "0.0.0.0:4222"
 max_payload: 4MB
 
-# Who does not answer is taken off within 15 seconds. Until then a share of what
-# is asked goes to an engine that stands still or whose machine is gone, and is
-# asked again only when no answer has come.
+# Unresponsive clients are disconnected within 15 seconds. Until then, some
+# requests still go to an engine that has hung or whose machine is down, and are
+# retried only after they time out.
 ping_interval: "5s"
 ping_max: 2
 
 jetstream {
   store_dir: %s
-  # An acknowledgement means: on disk. Without it a power cut loses
-  # approvals that were acknowledged.
+  # Sync each write to disk before acknowledging it. Otherwise a power failure
+  # can lose acknowledged approvals.
   sync_interval: always
   max_memory_store: 64MB
-  # Below the size of the disk, so that a full store refuses with an error
-  # instead of freezing: set it to about 80 %% of the disk.
+  # Set this to about 80%% of the disk size, so that a full store rejects writes
+  # with an error instead of hanging.
   max_file_store: 8GB
 }
 `
@@ -252,7 +252,7 @@ func serverUsers(members []Member) (map[string][]User, error) {
 		}
 		variable := passwordVariable(m, variables)
 		if usedNames[m.Name] || variables[variable] {
-			errs = append(errs, fmt.Errorf("%s %q: another user has that name, or one that is the same in the variable %s", m.Kind, m.Name, variable))
+			errs = append(errs, fmt.Errorf("%s %q: another user has the same name, or a name that maps to the same variable %s", m.Kind, m.Name, variable))
 			continue
 		}
 		usedNames[m.Name], variables[variable] = true, true

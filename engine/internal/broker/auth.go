@@ -100,7 +100,7 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 func (a *authenticator) register(c server.ClientAuthentication, u *server.User, account string) bool {
 	acc, err := a.server.LookupAccount(account)
 	if err != nil {
-		a.log.Error("an account of the embedded nats server is missing", "account", account, "error", err)
+		a.log.Error("account not found on the embedded nats server", "account", account, "error", err)
 		return false
 	}
 	u.Account = acc

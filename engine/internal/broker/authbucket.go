@@ -57,7 +57,7 @@ func (s *principals) migrateToBucket(ctx context.Context, kv jetstream.KeyValue,
 			return new(*p), nil
 		})
 		if errors.Is(err, taken) {
-			warn("a credential of this data directory is not taken over: the installation has another one by that name", "kind", p.Kind, "name", p.Name)
+			warn("skipped importing a credential from this data directory: the installation already has one with that name", "kind", p.Kind, "name", p.Name)
 			continue
 		}
 		if err != nil {
@@ -79,7 +79,7 @@ func (s *principals) updateInBucket(ctx context.Context, user string, f func(*pr
 	ctx, cancel := context.WithTimeout(ctx, authTimeout)
 	defer cancel()
 	failed := func(err error) error {
-		return fmt.Errorf("the credential of %q is not stored: bucket %s: %w", user, events.BucketAuth, err)
+		return fmt.Errorf("cannot store the credential of %q in bucket %s: %w", user, events.BucketAuth, err)
 	}
 	key := events.Token(user)
 	for {
@@ -140,7 +140,7 @@ func (b *Broker) watchPrincipals(ctx context.Context, kv jetstream.KeyValue) err
 				continue
 			}
 			if err := b.principals.applyEntry(e); err != nil {
-				b.log.Error("cannot read a principal, which therefore has no permissions", "key", e.Key(), "error", err)
+				b.log.Error("cannot read a principal; denying it all permissions", "key", e.Key(), "error", err)
 			}
 		}
 	}()

@@ -16,7 +16,7 @@ const leaderTimeout = 30 * time.Second
 
 // errBeingCreated means that a stream's name is taken but the stream does not exist
 // yet.
-var errBeingCreated = errors.New("the cluster is making it")
+var errBeingCreated = errors.New("the cluster is still creating the stream")
 
 // isLeaderless reports whether err indicates a cluster without a leader: the cluster
 // says so, does not respond, or has not completed an earlier request. A newly started
@@ -32,7 +32,7 @@ func (b *Broker) awaitLeader(ctx context.Context, do func(context.Context) error
 	if b.opts.External == nil {
 		return do(ctx)
 	}
-	return awaitLeader(ctx, leaderTimeout, func(err error) { b.log.Warn("waiting for a leader of the NATS cluster", "error", err) }, do)
+	return awaitLeader(ctx, leaderTimeout, func(err error) { b.log.Warn("waiting for the NATS cluster to elect a leader", "error", err) }, do)
 }
 
 func awaitLeader(ctx context.Context, wait time.Duration, onWait func(error), do func(context.Context) error) error {

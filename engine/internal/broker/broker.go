@@ -122,10 +122,10 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	if o.Sync != SyncAlways && o.Sync != SyncLazy {
-		return nil, fmt.Errorf("sync %q: must be %q or %q", o.Sync, SyncAlways, SyncLazy)
+		return nil, fmt.Errorf("invalid sync mode %q: must be %q or %q", o.Sync, SyncAlways, SyncLazy)
 	}
 	if o.Dir == "" {
-		return nil, errors.New("data directory: none is given")
+		return nil, errors.New("a data directory is required")
 	}
 	b := &Broker{opts: o, log: o.Log}
 	b.lost, b.markLost = context.WithCancelCause(context.Background())
@@ -203,7 +203,7 @@ func (b *Broker) connOptions(account string) []nats.Option {
 			if sub != nil {
 				subject = sub.Subject
 			}
-			log.Error("nats connection", "error", err, "subject", subject)
+			log.Error("nats connection error", "error", err, "subject", subject)
 		}),
 		nats.DisconnectErrHandler(func(nc *nats.Conn, err error) {
 			back.Watch(nc)
@@ -217,7 +217,7 @@ func (b *Broker) connOptions(account string) []nats.Option {
 			if b.closing.Load() {
 				return
 			}
-			err := fmt.Errorf("the connection to nats, account %s, was closed: %w", account, cmp.Or(nc.LastError(), nats.ErrConnectionClosed))
+			err := fmt.Errorf("the nats connection for account %s was closed: %w", account, cmp.Or(nc.LastError(), nats.ErrConnectionClosed))
 			log.Error("the engine cannot continue", "error", err)
 			b.markLost(err)
 		}),
@@ -243,7 +243,7 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.principals != nil {
 		last, cancel := context.WithTimeout(ctx, 2*time.Second)
 		if err := b.principals.storeUses(last); err != nil {
-			b.log.Warn("could not store when credentials were last used", "error", err)
+			b.log.Warn("could not store last-used times of credentials", "error", err)
 		}
 		cancel()
 	}

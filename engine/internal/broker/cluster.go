@@ -35,7 +35,7 @@ const safeReplicas = 3
 // checkAccount returns an error if the engine cannot use the connection's account.
 func (b *Broker) checkAccount(ctx context.Context, nc *nats.Conn, account string) error {
 	if v := nc.ConnectedServerVersion(); olderThan(v, minVersion) {
-		return fmt.Errorf("nats-server %s is too old, at least %s is needed", v, minVersion)
+		return fmt.Errorf("nats-server %s is too old; version %s or newer is required", v, minVersion)
 	}
 	switch got := accountName(ctx, nc); {
 	case isAccountKey(got):
@@ -49,13 +49,13 @@ func (b *Broker) checkAccount(ctx context.Context, nc *nats.Conn, account string
 	}
 	info, err := js.AccountInfo(ctx)
 	if errors.Is(err, jetstream.ErrJetStreamNotEnabled) || errors.Is(err, jetstream.ErrJetStreamNotEnabledForAccount) {
-		return fmt.Errorf("jetstream is not enabled; the account needs \"jetstream: enabled\" in the server's configuration: %w", err)
+		return fmt.Errorf("JetStream is not enabled; set \"jetstream: enabled\" for the account in the server's configuration: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("jetstream does not answer; a cluster answers when more than half of its servers are there: %w", err)
+		return fmt.Errorf("JetStream is not responding; a cluster needs more than half of its servers online: %w", err)
 	}
 	if info.API.Level < minAPILevel {
-		return fmt.Errorf("its jetstream has api level %d, at least %d is needed: a server of the cluster is too old", info.API.Level, minAPILevel)
+		return fmt.Errorf("JetStream API level is %d, but %d or higher is required: a server in the cluster is too old", info.API.Level, minAPILevel)
 	}
 	return nil
 }
@@ -95,10 +95,10 @@ func (b *Broker) checkCluster(ctx context.Context) error {
 		return fmt.Errorf("external nats server %s: %s", b.url, strings.Join(faults, "; "))
 	}
 	if b.opts.Strict && len(doubts) > 0 {
-		return fmt.Errorf("external nats server %s: --strict does not allow that:\n  %s", b.url, strings.Join(doubts, "\n  "))
+		return fmt.Errorf("external nats server %s does not meet the requirements of --strict:\n  %s", b.url, strings.Join(doubts, "\n  "))
 	}
 	for _, doubt := range doubts {
-		b.log.Warn("the external nats server may lose what it has acknowledged", "reason", doubt)
+		b.log.Warn("the external nats server may lose acknowledged writes", "reason", doubt)
 	}
 	if b.opts.Replicas > len(members) {
 		b.log.Warn("some servers of the nats cluster are not visible; continuing with the others", "servers", len(members), "copies", b.opts.Replicas)
@@ -116,29 +116,29 @@ func assessServers(members map[string]clusterServer, whole bool, replicas, store
 	for _, id := range slices.Sorted(maps.Keys(members)) {
 		m := members[id]
 		if olderThan(m.Version, minVersion) {
-			faults = append(faults, fmt.Sprintf("server %s has version %s, at least %s is needed", m.Name, m.Version, minVersion))
+			faults = append(faults, fmt.Sprintf("server %s has version %s, but %s or newer is required", m.Name, m.Version, minVersion))
 		}
 		if m.JetStream == nil {
 			continue
 		}
 		if s := m.JetStream.Stats; s != nil && s.API.Level < minAPILevel {
-			faults = append(faults, fmt.Sprintf("server %s has api level %d, at least %d is needed", m.Name, s.API.Level, minAPILevel))
+			faults = append(faults, fmt.Sprintf("server %s has API level %d, but %d or higher is required", m.Name, s.API.Level, minAPILevel))
 		}
 		if c := m.JetStream.Config; c != nil && !c.SyncAlways {
 			lazy = append(lazy, m.Name)
 		}
 	}
 	if replicas > max(len(members), stored) {
-		faults = append(faults, fmt.Sprintf("%d copies of each stream are wanted and %d servers are seen: start more of them, name them all in the url, or say --replicas %d", replicas, len(members), len(members)))
+		faults = append(faults, fmt.Sprintf("each stream needs %d replicas, but only %d servers are visible: start more servers, list them all in the URL, or set --replicas %d", replicas, len(members), len(members)))
 	}
 	if replicas < safeReplicas {
-		doubts = append(doubts, fmt.Sprintf("a stream has %d copies: with fewer than %d the loss of one server stops everything, or loses it (--replicas)", replicas, safeReplicas))
+		doubts = append(doubts, fmt.Sprintf("streams have a replica count of %d: with fewer than %d, losing one server causes an outage or data loss (see --replicas)", replicas, safeReplicas))
 	}
 	if len(lazy) > 0 {
-		doubts = append(doubts, fmt.Sprintf("sync_interval is not \"always\" on %s: a power cut loses what was acknowledged", strings.Join(lazy, ", ")))
+		doubts = append(doubts, fmt.Sprintf("sync_interval is not \"always\" on %s: a power failure can lose acknowledged writes", strings.Join(lazy, ", ")))
 	}
 	if !whole {
-		doubts = append(doubts, "how the servers sync cannot be seen without a login in account SYS; \"sync_interval: always\" is needed on each of them")
+		doubts = append(doubts, "cannot check the servers' sync settings without a login in account SYS; each server needs \"sync_interval: always\"")
 	}
 	return faults, doubts
 }
@@ -154,7 +154,7 @@ func (b *Broker) listServers(ctx context.Context) (list map[string]clusterServer
 		}
 		defer nc.Close()
 		if list, err = pingServers(ctx, nc); err != nil {
-			return nil, false, fmt.Errorf("external nats server: account %s: the servers do not say how they are: %w; is it the system_account?", events.AccountSystem, err)
+			return nil, false, fmt.Errorf("external nats server: account %s: cannot get the status of the servers: %w; check that this account is the system_account", events.AccountSystem, err)
 		}
 		return list, true, nil
 	}
@@ -172,7 +172,7 @@ func (b *Broker) dialEachServer() map[string]clusterServer {
 		dials.Go(func() {
 			nc, err := b.opts.External.dial(events.AccountEngine, append(singleServerOptions(server), nats.Name("penstock/engine/look"))...)
 			if err != nil {
-				b.log.Info("cannot reach an address of the cluster", "url", server, "error", err)
+				b.log.Info("cannot reach a server in the nats cluster", "url", server, "error", err)
 				return
 			}
 			defer nc.Close()

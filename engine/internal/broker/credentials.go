@@ -23,7 +23,7 @@ func (b *Broker) SetClock(now func() time.Time) {
 }
 
 // ErrExists means that an unrevoked principal with this name already exists.
-var ErrExists = errors.New("exists already")
+var ErrExists = errors.New("already exists")
 
 // AddPrincipal creates a principal whose credential never expires. See Add.
 func (b *Broker) AddPrincipal(kind, name, pool string, kinds ...string) (bus.Credential, error) {
@@ -39,18 +39,18 @@ func (b *Broker) Add(req events.AddPrincipal, kinds ...string) (c bus.Credential
 	if req.Kind == bus.KindWorker {
 		req.Pool = cmp.Or(req.Pool, events.DefaultPool)
 	} else if len(kinds) > 0 {
-		return c, fmt.Errorf("%s %q: only a worker has kinds", req.Kind, req.Name)
+		return c, fmt.Errorf("%s %q: only workers can have task kinds", req.Kind, req.Name)
 	}
 	if err := checkPrincipal(req.Kind, req.Name, req.Pool); err != nil {
 		return c, err
 	}
 	if req.Kind != bus.KindClient && len(req.Environments) > 0 {
-		return c, fmt.Errorf("%s %q: only a client is limited to environments; Roles limit people", req.Kind, req.Name)
+		return c, fmt.Errorf("%s %q: only clients can be limited to environments; use Roles to limit users", req.Kind, req.Name)
 	}
 	s, secret := b.principals, newSecret(req.Kind)
 	err = s.update(context.Background(), username(req.Kind, req.Name), func(before *principal) (*principal, error) {
 		if before != nil && !before.Revoked {
-			return nil, fmt.Errorf("%s %q %w since %s%s; renew it, revoke it first, or choose another name",
+			return nil, fmt.Errorf("%s %q %w (created on %s%s); renew it, revoke it first, or choose another name",
 				before.Kind, req.Name, ErrExists, before.CreatedAt.Format(time.DateOnly), before.expiredSuffix(s.now()))
 		}
 		p := &principal{Principal: events.Principal{Kind: req.Kind, Name: req.Name, Pool: req.Pool, Environments: req.Environments, CreatedAt: s.now().Truncate(time.Second)},
@@ -102,10 +102,10 @@ func (s *principals) setExpiry(p *principal, l events.Lifetime) error {
 		return nil
 	}
 	if p.Kind == bus.KindAdmin {
-		return fmt.Errorf("the credential of an administrator has no end, so that there is always somebody who can renew the others; revoke %s when it is no longer needed", p.Name)
+		return fmt.Errorf("administrator credentials cannot expire, so that someone can always renew the others; revoke %s when it is no longer needed", p.Name)
 	}
 	if p.expired(now) {
-		return fmt.Errorf("the credential of %s %q would have ended already: %s is not after %s, the time of the engine; give a later end", p.Kind, p.Name, formatTime(p.ExpiresAt), formatTime(now))
+		return fmt.Errorf("the credential of %s %q would already be expired: %s is not after the engine's current time, %s; choose a later expiration", p.Kind, p.Name, formatTime(p.ExpiresAt), formatTime(now))
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (p *principal) expiredSuffix(now time.Time) string {
 	if !p.expired(now) {
 		return ""
 	}
-	return ", and its credential ended on " + formatTime(p.ExpiresAt)
+	return ", expired on " + formatTime(p.ExpiresAt)
 }
 
 // maxOldSecrets is the number of replaced secrets that are kept.
@@ -147,7 +147,7 @@ func (b *Broker) RenewPrincipal(req events.RenewPrincipal) (c bus.Credential, er
 	s, secret := b.principals, newSecret(req.Kind)
 	err = s.update(context.Background(), username(req.Kind, req.Name), func(before *principal) (*principal, error) {
 		if before == nil || before.Revoked || before.Kind != req.Kind {
-			return nil, fmt.Errorf("%s %q: there is no such principal; penstock auth list shows them all", req.Kind, req.Name)
+			return nil, fmt.Errorf("%s %q not found; list all principals with penstock auth list", req.Kind, req.Name)
 		}
 		p, now := new(*before), s.now()
 		if req.EndOld {
@@ -176,7 +176,7 @@ func (b *Broker) RenewPrincipal(req events.RenewPrincipal) (c bus.Credential, er
 // the new secret has been used, because that secret may have been lost.
 func (b *Broker) expireOldSecrets(p *principal, now time.Time) error {
 	if p.Kind == bus.KindAdmin && len(p.Old) > 0 && !b.External() && !b.principals.uses.isProven(p.Secret) {
-		return fmt.Errorf("nobody has used the new credential of administrator %s yet, and without it there might be none that works: do this with the new one", p.Name)
+		return fmt.Errorf("the new credential of administrator %s has not been used yet, so expiring the old one could lock you out; run this command with the new credential", p.Name)
 	}
 	p.Old = append([]oldSecret(nil), p.Old...)
 	for i := range p.Old {
@@ -221,7 +221,7 @@ func (b *Broker) RevokePrincipal(kind, name string) error {
 func (b *Broker) ForgetPrincipal(kind, name string) error {
 	return b.principals.update(context.Background(), username(kind, name), func(before *principal) (*principal, error) {
 		if !b.External() && (before == nil || before.Revoked || before.Kind != kind) { // on an external server, an unknown principal may still have a user
-			return nil, fmt.Errorf("%s %q: there is no such principal; penstock auth list shows them all", kind, name)
+			return nil, fmt.Errorf("%s %q not found; list all principals with penstock auth list", kind, name)
 		}
 		if !b.External() && !isPerson(kind) {
 			return nil, nil
@@ -260,7 +260,7 @@ func (b *Broker) Admit(kind, name string) (ends time.Time, err error) {
 	case p == nil && b.External():
 		return ends, nil
 	case p == nil || p.Revoked:
-		return ends, fmt.Errorf("the credential of %s %s was revoked; an administrator can make a new one: penstock auth %s add %s", kind, name, kind, name)
+		return ends, fmt.Errorf("the credential of %s %s was revoked; an administrator can create a new one: penstock auth %s add %s", kind, name, kind, name)
 	}
 	b.principals.uses.record(p.username())
 	if p.ExpiresAt.IsZero() {
@@ -296,7 +296,7 @@ func (b *Broker) AdmitEvent(publisher string, at time.Time) error {
 // expiredError returns an error that says when the credential expired and how to renew
 // it.
 func (p *principal) expiredError(end time.Time) error {
-	return fmt.Errorf("the credential of %s %s ended on %s; an administrator can renew it: penstock auth %s renew %s", p.Kind, p.Name, formatTime(end), p.Kind, p.Name)
+	return fmt.Errorf("the credential of %s %s expired on %s; an administrator can renew it: penstock auth %s renew %s", p.Kind, p.Name, formatTime(end), p.Kind, p.Name)
 }
 
 // HasLogin reports whether a person or bot can make requests, as far as is known. An
@@ -345,7 +345,7 @@ func (b *Broker) WhyNot(token string) error {
 	}
 	end, _ := p.secretExpiry(hash)
 	if slices.ContainsFunc(p.Sessions, func(sess session) bool { return sess.Secret == hash }) {
-		return fmt.Errorf("this login of %s ended on %s; sign in again: penstock login", p.Name, formatTime(end))
+		return fmt.Errorf("the login of %s expired on %s; sign in again: penstock login", p.Name, formatTime(end))
 	}
-	return fmt.Errorf("this token of %s %s was replaced, and worked until %s: use the new one, or ask an administrator for one: penstock auth %s renew %s", p.Kind, p.Name, formatTime(end), p.Kind, p.Name)
+	return fmt.Errorf("this token of %s %s was replaced and expired on %s; use the new token, or ask an administrator for one: penstock auth %s renew %s", p.Kind, p.Name, formatTime(end), p.Kind, p.Name)
 }

@@ -80,7 +80,7 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 	}
 	after(14*day + time.Second)
 	wait(t, "who is connected with an ended credential is cut off", gone)
-	if _, err := b.Admit(bus.KindUser, "kim"); err == nil || !strings.Contains(err.Error(), "ended on ") || !strings.Contains(err.Error(), "penstock auth user renew kim") {
+	if _, err := b.Admit(bus.KindUser, "kim"); err == nil || !strings.Contains(err.Error(), "expired on ") || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("a request: %v", err)
 	}
 	if err := b.WhyNot(kim.Token); tokenWorks(b, kim) || err == nil || !strings.Contains(err.Error(), "penstock auth user renew kim") {
@@ -97,7 +97,7 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 	if err := other.Flush(); err != nil {
 		t.Errorf("somebody else was cut off: %v", err)
 	}
-	if _, err := b.AddPrincipal(bus.KindUser, "kim", ""); err == nil || !strings.Contains(err.Error(), "ended on ") {
+	if _, err := b.AddPrincipal(bus.KindUser, "kim", ""); err == nil || !strings.Contains(err.Error(), "expired on ") {
 		t.Errorf("a second kim: %v", err)
 	}
 	again := renew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "kim", SameSecret: true})
@@ -159,7 +159,7 @@ func TestOldSecretStaysValidDuringOverlap(t *testing.T) {
 func TestAdministratorCannotBeLockedOut(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	tomorrow := events.Lifetime{ExpiresAt: time.Now().Add(day)}
-	if _, err := b.Add(events.AddPrincipal{Kind: bus.KindAdmin, Name: "temp", Lifetime: tomorrow}); err == nil || !strings.Contains(err.Error(), "has no end") {
+	if _, err := b.Add(events.AddPrincipal{Kind: bus.KindAdmin, Name: "temp", Lifetime: tomorrow}); err == nil || !strings.Contains(err.Error(), "cannot expire") {
 		t.Errorf("one with an end: %v", err)
 	}
 	mustAdd(t, b, bus.KindAdmin, "ops", "")
@@ -168,7 +168,7 @@ func TestAdministratorCannotBeLockedOut(t *testing.T) {
 	}
 	c := renew(t, b, events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops"})
 	endOld := events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops", EndOld: true}
-	if _, err := b.RenewPrincipal(endOld); err == nil || !strings.Contains(err.Error(), "nobody has used the new credential") {
+	if _, err := b.RenewPrincipal(endOld); err == nil || !strings.Contains(err.Error(), "has not been used yet") {
 		t.Errorf("the former secret ends before anybody is known to have the new one: %v", err)
 	}
 	connect(t, c)

@@ -36,11 +36,11 @@ func (b *Broker) removeCorruptIndexes() {
 		index := filepath.Join(dir, "index.db")
 		if removeErr := os.Remove(index); removeErr != nil {
 			if !errors.Is(removeErr, fs.ErrNotExist) {
-				b.log.Error("a file of the store is damaged, and its index could not be removed", "file", path, "damage", err, "error", removeErr)
+				b.log.Error("a store file is damaged, and its index could not be removed", "file", path, "damage", err, "error", removeErr)
 			}
 			continue // without an index it is checked anyway
 		}
-		b.log.Error("a file of the store is damaged; the server keeps the data before the damage", "file", path, "damage", err)
+		b.log.Error("a store file is damaged; the server keeps the data that precedes the damage", "file", path, "damage", err)
 	}
 }
 
@@ -83,7 +83,7 @@ func checkSequences(path string) error {
 		}
 		if seq &^= removed; seq&tombstone == 0 && seq > 0 {
 			if last > 0 && seq > last+maxSequenceGap {
-				return fmt.Errorf("at byte %d sequence %d follows %d", at, seq, last)
+				return fmt.Errorf("at byte %d, sequence %d follows sequence %d", at, seq, last)
 			}
 			last = max(last, seq)
 		}

@@ -74,14 +74,14 @@ func (b *Broker) startDiskGuard() error {
 func (s *diskGuard) check() (next time.Duration) {
 	free, err := s.free(s.dir)
 	if err != nil {
-		s.log.Warn("the free space of the data directory is unknown", "error", err)
+		s.log.Warn("cannot determine the free space in the data directory", "error", err)
 		return maxDiskCheckInterval
 	}
 	next = min(max(time.Duration(float64(free-s.reserve)/maxDiskWriteRate*float64(time.Second)), minDiskCheckInterval), maxDiskCheckInterval)
 	was := s.fullError()
 	var now error
 	if free < s.reserve || was != nil && free < s.reserve+s.reserve/4 {
-		now = fmt.Errorf("the disk of data directory %s is nearly full: %d MiB are free, and the last %d MiB are not used; make space, and it goes on by itself", s.dir, free>>20, s.reserve>>20)
+		now = fmt.Errorf("the disk of data directory %s is nearly full: %d MiB free, %d MiB reserved; free up space, and writes will resume automatically", s.dir, free>>20, s.reserve>>20)
 	}
 	s.mu.Lock()
 	s.full = now
@@ -93,9 +93,9 @@ func (s *diskGuard) check() (next time.Duration) {
 		s.log.Error("could not limit the store to the available space", "error", err)
 	}
 	if now != nil {
-		s.log.Error("out of storage space; nothing is stored until space is available", "reason", now)
+		s.log.Error("out of storage space; writes are paused until space is available", "reason", now)
 	} else {
-		s.log.Info("space is available again; writing continues", "freeMiB", free>>20)
+		s.log.Info("storage space is available again; writes resumed", "freeMiB", free>>20)
 	}
 	return next
 }
@@ -139,7 +139,7 @@ func (b *Broker) Full() error {
 		return why
 	}
 	if used, err := b.server.Jsz(nil); err == nil && b.maxStore > 0 && used.Store > uint64(b.maxStore)/20*19 {
-		return fmt.Errorf("the store has reached its limit: %d of %d MiB are used; start the server with a larger one (--max-store)", used.Store>>20, b.maxStore>>20)
+		return fmt.Errorf("the store has reached its size limit: %d of %d MiB used; restart the server with a larger --max-store", used.Store>>20, b.maxStore>>20)
 	}
 	return nil
 }

@@ -92,11 +92,11 @@ func (b *Broker) serverOptions() (*server.Options, error) {
 	}
 	host, port, err := net.SplitHostPort(b.opts.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("listen address %q of nats: not host:port: %w", b.opts.Listen, err)
+		return nil, fmt.Errorf("invalid nats listen address %q: must be host:port: %w", b.opts.Listen, err)
 	}
 	o.Host = host
 	if o.Port, err = strconv.Atoi(port); err != nil || o.Port < 0 || o.Port > 65535 {
-		return nil, fmt.Errorf("listen address %q of nats: the port is not a number from 0 to 65535", b.opts.Listen)
+		return nil, fmt.Errorf("invalid nats listen address %q: the port must be a number from 0 to 65535", b.opts.Listen)
 	}
 	if o.Port == 0 {
 		o.Port = server.RANDOM_PORT
@@ -122,7 +122,7 @@ func (b *Broker) waitReady(ctx context.Context, started <-chan struct{}, log *se
 		default:
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("embedded nats server: not ready after %v; its log says why", readyTimeout)
+			return fmt.Errorf("embedded nats server: not ready after %v; see its log for the cause", readyTimeout)
 		}
 	}
 	return nil
@@ -144,7 +144,7 @@ func resolveMaxStore(dir string, wanted int64) (int64, error) {
 	switch {
 	case err == nil:
 		if err := json.Unmarshal(p, &s); err != nil {
-			return 0, fmt.Errorf("%s: not JSON: %w", path, err)
+			return 0, fmt.Errorf("%s: invalid JSON: %w", path, err)
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return 0, err
@@ -158,7 +158,7 @@ func resolveMaxStore(dir string, wanted int64) (int64, error) {
 			return 0, err
 		}
 		if wanted = free / 10 * 8; wanted <= 0 {
-			return 0, fmt.Errorf("data directory %s: its disk is full", dir)
+			return 0, fmt.Errorf("data directory %s: the disk is full", dir)
 		}
 	}
 	p, err = json.MarshalIndent(settings{MaxStore: wanted, Chosen: time.Now().UTC()}, "", "  ")

@@ -76,11 +76,11 @@ func FindExternal(nats, creds, natsContext string) (*External, error) {
 		return nil, nil
 	}
 	if creds != "" && natsContext != "" {
-		return nil, errors.New("external nats server: --creds and --context both say how the engine logs in; give one of them")
+		return nil, errors.New("external nats server: --creds and --context both set the engine's login; use only one")
 	}
 	if isFile(nats) {
 		if creds != "" || natsContext != "" {
-			return nil, fmt.Errorf("external nats server: %s says how the engine logs in; --creds and --context are for a URL", nats)
+			return nil, fmt.Errorf("external nats server: %s already sets the engine's login; use --creds and --context only with a URL", nats)
 		}
 		x, err := ReadExternal(nats)
 		if err != nil {
@@ -133,7 +133,7 @@ func ReadExternal(path string) (*External, error) {
 	d := json.NewDecoder(bytes.NewReader(p))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&x); err != nil {
-		return nil, fmt.Errorf("external nats server: %s: not JSON of the form of deployments/external.json: %w", path, err)
+		return nil, fmt.Errorf("external nats server: %s: invalid JSON (see deployments/external.json for the format): %w", path, err)
 	}
 	return &x, nil
 }
@@ -173,7 +173,7 @@ func (x *External) useCredsDir(dir string) error {
 		return fmt.Errorf("external nats server: credentials: %w", err)
 	}
 	if !st.IsDir() {
-		return fmt.Errorf("external nats server: credentials: %s is one file, and a file is for one account; name a folder that has ENGINE.creds, WORK_default.creds, NOTIFY.creds and EXT_default.creds", dir)
+		return fmt.Errorf("external nats server: credentials: %s is a single file, which covers only one account; specify a directory that contains ENGINE.creds, WORK_default.creds, NOTIFY.creds and EXT_default.creds", dir)
 	}
 	find := func(account, user string) (path string, err error) {
 		for _, path = range []string{filepath.Join(dir, account+".creds"), filepath.Join(dir, account, user+".creds")} {
@@ -186,7 +186,7 @@ func (x *External) useCredsDir(dir string) error {
 	for _, n := range engineAccounts {
 		path, err := find(n.account, engineName+n.suffix)
 		if err != nil {
-			return fmt.Errorf("external nats server: no credentials for account %s: there is neither %s.creds nor %s/%s.creds in %s", n.account, n.account, n.account, engineName+n.suffix, dir)
+			return fmt.Errorf("external nats server: no credentials for account %s: found neither %s.creds nor %s/%s.creds in %s", n.account, n.account, n.account, engineName+n.suffix, dir)
 		}
 		x.Accounts[n.account] = Login{Creds: path}
 	}
@@ -230,8 +230,8 @@ func hasContext(name string) bool {
 func (x *External) usePassword(user, password string) error {
 	user, password = cmp.Or(user, engineName), cmp.Or(password, os.Getenv("PENSTOCK_ENGINE_PASSWORD"))
 	if password == "" {
-		return errors.New("external nats server: nothing says how the engine logs in: give --creds DIR, --context NAME, or the password of the users " +
-			"engine, engine-work, engine-notify and engine-ext in NATS_PASSWORD")
+		return errors.New("external nats server: no login is configured for the engine: pass --creds DIR or --context NAME, or set NATS_PASSWORD to the password of the users " +
+			"engine, engine-work, engine-notify and engine-ext")
 	}
 	for _, n := range engineAccounts {
 		x.Accounts[n.account] = Login{User: user + n.suffix, Password: escapePassword(password)}
@@ -260,7 +260,7 @@ func expandPassword(password string) string {
 func (x *External) dial(account string, opts ...nats.Option) (*nats.Conn, error) {
 	login, ok := x.Accounts[account]
 	if !ok || login == (Login{}) {
-		return nil, fmt.Errorf("external nats server: no login is given for account %s (user and password, creds, or a context); the engine needs one in each of ENGINE, WORK_default, NOTIFY and EXT_default", account)
+		return nil, fmt.Errorf("external nats server: no login is configured for account %s (user and password, creds, or a context); the engine needs one in each of ENGINE, WORK_default, NOTIFY and EXT_default", account)
 	}
 	opts = append(opts, nats.Timeout(5*time.Second))
 	if x.CA != "" {
@@ -274,22 +274,22 @@ func (x *External) dial(account string, opts ...nats.Option) (*nats.Conn, error)
 	who := ""
 	switch {
 	case login.Context != "":
-		who = fmt.Sprintf("the login of context %q", login.Context)
+		who = fmt.Sprintf("the login from context %q", login.Context)
 		nc, err = x.dialContext(login.Context, opts)
 	case x.URL == "":
-		return nil, errors.New("external nats server: no url is given; name one with --nats, in NATS_URL, or as \"url\" of the file")
+		return nil, errors.New("external nats server: no URL is configured; set it with --nats, NATS_URL, or \"url\" in the file")
 	case login.Creds != "":
-		who = fmt.Sprintf("the login of %s", login.Creds)
+		who = fmt.Sprintf("the login from %s", login.Creds)
 		nc, err = nats.Connect(x.URL, append([]nats.Option{nats.UserCredentials(login.Creds)}, opts...)...)
 	default:
 		who = fmt.Sprintf("user %q", login.User)
 		nc, err = nats.Connect(x.URL, append([]nats.Option{nats.UserInfo(login.User, expandPassword(login.Password))}, opts...)...)
 	}
 	if errors.Is(err, nats.ErrAuthorization) {
-		return nil, fmt.Errorf("external nats server: account %s: %s is not accepted; check it here and in the server's configuration (penstock admin bootstrap shows what that needs): %w", account, who, err)
+		return nil, fmt.Errorf("external nats server: account %s: %s was rejected; check the login here and in the server's configuration (penstock admin bootstrap prints the required configuration): %w", account, who, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("external nats server: account %s: cannot connect with %s; check that the server runs and its address is right: %w", account, who, err)
+		return nil, fmt.Errorf("external nats server: account %s: cannot connect with %s; check that the server is running and the address is correct: %w", account, who, err)
 	}
 	return nc, nil
 }
@@ -303,7 +303,7 @@ func (x *External) dialContext(name string, opts []nats.Option) (*nats.Conn, err
 	nc, settings, err := natscontext.Connect(name, opts...)
 	if err == nil && (settings.JSDomain != "" || settings.JSAPIPrefix != "") {
 		nc.Close()
-		return nil, errors.New("the context names a JetStream domain or API prefix; the engine works in the account that it logs in to, and in no other")
+		return nil, errors.New("the context sets a JetStream domain or API prefix, but the engine only uses the account that it logs in to")
 	}
 	return nc, err
 }
@@ -337,8 +337,8 @@ func (b *Broker) connectExternal(ctx context.Context) error {
 	}
 	b.url = cmp.Or(b.url, b.Engine.ConnectedUrlRedacted())
 	if users := b.accountKeys[events.AccountUsers]; isAccountKey(b.accountKeys[events.AccountWork]) && !isAccountKey(users) {
-		return fmt.Errorf("external nats server %s: it is in operator mode, where accounts are named by their keys, and that of USERS is %q: "+
-			"put its public key (56 letters and digits, with an A first) into USERS.pub beside the credentials, in %s, or in accountKeys of the file", b.url, users, usersKeyEnv)
+		return fmt.Errorf("external nats server %s is in operator mode, which identifies accounts by public key, but the key of account USERS is %q: "+
+			"put its public key (56 letters and digits, starting with A) in USERS.pub next to the credentials, in %s, or under accountKeys in the file", b.url, users, usersKeyEnv)
 	}
 	if err := b.awaitLeader(ctx, b.checkStoreFormat); err != nil {
 		return err

@@ -70,12 +70,12 @@ func TestStart_MisconfiguredExternalServer(t *testing.T) {
 		x    External
 		want string
 	}{
-		"wrong password":      {External{URL: s.ClientURL(), Accounts: with(events.AccountExt, Login{User: "engine-ext", Password: "wrong"})}, `user "engine-ext" is not accepted`},
+		"wrong password":      {External{URL: s.ClientURL(), Accounts: with(events.AccountExt, Login{User: "engine-ext", Password: "wrong"})}, `user "engine-ext" was rejected`},
 		"user of another":     {External{URL: s.ClientURL(), Accounts: with(events.AccountWork, Login{User: "engine", Password: "$PENSTOCK_ENGINE_PASSWORD"})}, "the user belongs to account ENGINE"},
-		"account left out":    {External{URL: s.ClientURL(), Accounts: missing}, "no login is given for account NOTIFY"},
-		"nothing given":       {External{URL: s.ClientURL(), Accounts: with(events.AccountWork, Login{})}, "no login is given for account WORK_default"},
-		"nobody there":        {External{URL: "nats://127.0.0.1:1", Accounts: good}, "check that the server runs"},
-		"no url":              {External{Accounts: good}, "no url"},
+		"account left out":    {External{URL: s.ClientURL(), Accounts: missing}, "no login is configured for account NOTIFY"},
+		"nothing given":       {External{URL: s.ClientURL(), Accounts: with(events.AccountWork, Login{})}, "no login is configured for account WORK_default"},
+		"nobody there":        {External{URL: "nats://127.0.0.1:1", Accounts: good}, "check that the server is running"},
+		"no url":              {External{Accounts: good}, "no URL"},
 		"server without them": {External{URL: bare.ClientURL(), Accounts: good}, "the user belongs to account $G"},
 	} {
 		_, err := Start(t.Context(), Options{Dir: t.TempDir(), External: &c.x})
@@ -125,9 +125,9 @@ func TestLoginsAreFoundByConvention(t *testing.T) {
 		"contexts, url in NATS_URL": {context: "dev", env: map[string]string{"NATS_URL": "nats://a:4222"}, url: "nats://a:4222", work: Login{Context: "dev-work"}},
 		"context in NATS_CONTEXT":   {nats: "nats://a:4222", env: map[string]string{"NATS_CONTEXT": "dev"}, url: "nats://a:4222", work: Login{Context: "dev-work"}},
 		"no login":                  {nats: "nats://a:4222", fails: "NATS_PASSWORD"},
-		"one file":                  {nats: "nats://a:4222", creds: lone, fails: "a file is for one account"},
+		"one file":                  {nats: "nats://a:4222", creds: lone, fails: "covers only one account"},
 		"a folder without":          {nats: "nats://a:4222", creds: t.TempDir(), fails: "no credentials for account ENGINE"},
-		"two ways":                  {nats: "nats://a:4222", creds: flat, context: "prod", fails: "give one of them"},
+		"two ways":                  {nats: "nats://a:4222", creds: flat, context: "prod", fails: "use only one"},
 		"no url":                    {nats: "nats://", fails: "neither a file nor a URL"},
 		"a file that is not there":  {nats: "gone.json", fails: "gone.json"},
 	} {
@@ -212,7 +212,7 @@ func TestContextsOfTheNATSClientAreUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Start(t.Context(), Options{Dir: t.TempDir(), External: x})
-	if err == nil || !strings.Contains(err.Error(), `account ENGINE: cannot connect with the login of context "test"`) {
+	if err == nil || !strings.Contains(err.Error(), `account ENGINE: cannot connect with the login from context "test"`) {
 		t.Errorf("a context that is not there: got %v", err)
 	}
 }
@@ -236,15 +236,15 @@ func TestAssessServers(t *testing.T) {
 	}{
 		"good":           {[]clusterServer{good, good, good}, true, 3, 0, "", ""},
 		"too old":        {[]clusterServer{good, of("2.12.4", 5, true), good}, true, 3, 0, "version 2.12.4", ""},
-		"level too low":  {[]clusterServer{good, good, of("2.14.0", 3, true)}, true, 3, 0, "api level 3", ""},
-		"too few":        {[]clusterServer{good, good}, true, 3, 0, "2 servers are seen", ""},
-		"one copy":       {[]clusterServer{good}, true, 1, 0, "", "a stream has 1 copies"},
+		"level too low":  {[]clusterServer{good, good, of("2.14.0", 3, true)}, true, 3, 0, "API level 3", ""},
+		"too few":        {[]clusterServer{good, good}, true, 3, 0, "2 servers are visible", ""},
+		"one copy":       {[]clusterServer{good}, true, 1, 0, "", "a replica count of 1"},
 		"lazy":           {[]clusterServer{good, good, of("2.15.2", 5, false)}, true, 3, 0, "", "not \"always\" on n"},
-		"not seen":       {[]clusterServer{{Version: "2.15.2"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "", "cannot be seen"},
-		"not seen, old":  {[]clusterServer{{Name: "x", Version: "2.10.1"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "server x has version 2.10.1", "cannot be seen"},
+		"not seen":       {[]clusterServer{{Version: "2.15.2"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "", "cannot check the servers' sync settings"},
+		"not seen, old":  {[]clusterServer{{Name: "x", Version: "2.10.1"}, {Version: "2.15.2"}, {Version: "2.15.2"}}, false, 3, 0, "server x has version 2.10.1", "cannot check the servers' sync settings"},
 		"more than that": {[]clusterServer{good, good, good, good, good}, true, 3, 0, "", ""},
 		"one is down":    {[]clusterServer{good, good}, true, 3, 3, "", ""},
-		"more copies":    {[]clusterServer{good, good}, true, 3, 2, "2 servers are seen", ""},
+		"more copies":    {[]clusterServer{good, good}, true, 3, 2, "2 servers are visible", ""},
 	} {
 		list := map[string]clusterServer{}
 		for i, m := range c.members {
@@ -268,12 +268,12 @@ func TestStrictRejectsDurabilityRisks(t *testing.T) {
 	}
 	x.URL = s.ClientURL()
 	_, err = Start(t.Context(), Options{Dir: t.TempDir(), External: x, Strict: true})
-	if err == nil || !strings.Contains(err.Error(), "a stream has 1 copies") || !strings.Contains(err.Error(), "cannot be seen without a login in account SYS") {
+	if err == nil || !strings.Contains(err.Error(), "a replica count of 1") || !strings.Contains(err.Error(), "sync settings without a login in account SYS") {
 		t.Errorf("got %v", err)
 	}
 	x.Accounts[events.AccountSystem] = Login{User: "sys", Password: "$PENSTOCK_SYS_PASSWORD"}
 	_, err = Start(t.Context(), Options{Dir: t.TempDir(), External: x, Strict: true})
-	if err == nil || !strings.Contains(err.Error(), "a stream has 1 copies") || strings.Contains(err.Error(), "sync") {
+	if err == nil || !strings.Contains(err.Error(), "a replica count of 1") || strings.Contains(err.Error(), "sync") {
 		t.Errorf("with a login in SYS: got %v", err)
 	}
 }
@@ -307,7 +307,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	}
 	c := mustAdd(t, one, bus.KindUser, "alice", "")
 	eventually(t, "the other engine accepts the token", func() bool { _, ok := two.AuthenticateToken(c.Token); return ok })
-	if _, err := two.AddPrincipal(bus.KindAdmin, "alice", ""); err == nil || !strings.Contains(err.Error(), "exists already") {
+	if _, err := two.AddPrincipal(bus.KindAdmin, "alice", ""); err == nil || !strings.Contains(err.Error(), "already exists") {
 		t.Errorf("the same name on the other engine: got %v", err)
 	}
 	if err := two.RevokePrincipal(bus.KindUser, "alice"); err != nil {

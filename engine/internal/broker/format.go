@@ -109,7 +109,7 @@ func (b *Broker) readFormatFile() (int, error) {
 	}
 	format, err := strconv.Atoi(strings.TrimSpace(string(content)))
 	if err != nil {
-		return 0, fmt.Errorf("%s does not contain a data format number. Delete it, and the next start writes it again", path)
+		return 0, fmt.Errorf("%s does not contain a data format number; delete it, and it will be recreated on the next start", path)
 	}
 	return format, nil
 }

@@ -78,7 +78,7 @@ func (b *Broker) storeUsesLoop() {
 		select {
 		case <-ticker.C:
 			if err := b.principals.storeUses(b.lost); err != nil {
-				b.log.Warn("could not store when credentials were last used; retrying", "error", err)
+				b.log.Warn("could not store last-used times of credentials; retrying", "error", err)
 			}
 		case <-b.lost.Done():
 			return
@@ -86,7 +86,7 @@ func (b *Broker) storeUsesLoop() {
 	}
 }
 
-var errAlreadyStored = errors.New("it is stored already")
+var errAlreadyStored = errors.New("already stored")
 
 // storeUses stores the last-use times that have changed enough. The file is written
 // once. In the bucket, times that another engine has already stored are skipped.

@@ -41,7 +41,7 @@ func (b *Broker) Tell(workflow string) {
 		return
 	}
 	if err := b.auth.updateLivePermissions(func() { b.auth.workflows[workflow] = true }); err != nil {
-		b.log.Error("a client that may not read runs of a workflow is still connected; restart the server", "workflow", workflow, "error", err)
+		b.log.Error("a client that is not allowed to read a workflow's runs is still connected; restart the server", "workflow", workflow, "error", err)
 	}
 }
 

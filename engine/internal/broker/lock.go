@@ -23,9 +23,9 @@ func lockDir(dir string) (*os.File, error) {
 		holder, _ := io.ReadAll(io.LimitReader(f, 20)) // only for the error message
 		f.Close()
 		if !errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("data directory %s: cannot be locked (is it on a network file system?): %w", dir, err)
+			return nil, fmt.Errorf("cannot lock data directory %s (is it on a network file system?): %w", dir, err)
 		}
-		return nil, fmt.Errorf("data directory %s: in use by another penstock server, process %s; stop that one, or give this one another directory", dir, strings.TrimSpace(string(holder)))
+		return nil, fmt.Errorf("data directory %s is in use by another penstock server (process %s); stop that server or use a different directory", dir, strings.TrimSpace(string(holder)))
 	}
 	if err := f.Truncate(0); err == nil {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)

@@ -145,7 +145,7 @@ func openPrincipals(dir string) (*principals, error) {
 	}
 	var list []*principal
 	if err := json.Unmarshal(p, &list); err != nil {
-		return nil, fmt.Errorf("principals: %s: not JSON: %w; restore it from a backup, or remove it and make all credentials anew", s.path, err)
+		return nil, fmt.Errorf("principals: %s: invalid JSON: %w; restore the file from a backup, or delete it and recreate all credentials", s.path, err)
 	}
 	for _, p := range list {
 		s.known[p.username()] = p
@@ -242,19 +242,19 @@ const maxPoolName = 63
 // checkPrincipal validates a new principal.
 func checkPrincipal(kind, name, pool string) error {
 	if !slices.Contains([]string{bus.KindUser, bus.KindAdmin, bus.KindWorker, bus.KindPublisher, bus.KindClient}, kind) {
-		return fmt.Errorf("kind %q of a principal: must be user, admin, worker, publisher or client", kind)
+		return fmt.Errorf("invalid principal kind %q: must be user, admin, worker, publisher or client", kind)
 	}
 	if name == "" || len(name) > 100 || strings.TrimSpace(name) != name || strings.ContainsFunc(name, unicode.IsControl) {
-		return fmt.Errorf("name %q of a %s: must have 1 to 100 bytes, no control characters and no space around it", name, kind)
+		return fmt.Errorf("invalid name %q for %s: must be 1 to 100 bytes, with no control characters and no leading or trailing spaces", name, kind)
 	}
 	if strings.Contains(name, ":") { // the engine generates names such as "user:ana", "event:ci" and "run:…"
-		return fmt.Errorf("name %q of a %s: must have no \":\"", name, kind)
+		return fmt.Errorf("invalid name %q for %s: must not contain \":\"", name, kind)
 	}
 	if len(pool) > maxPoolName {
-		return fmt.Errorf("pool %q of %s %q: must have %d bytes at most", pool, kind, name, maxPoolName)
+		return fmt.Errorf("invalid pool %q for %s %q: must be at most %d bytes", pool, kind, name, maxPoolName)
 	}
 	if kind != bus.KindWorker && pool != "" {
-		return fmt.Errorf("%s %q: only a worker has a pool", kind, name)
+		return fmt.Errorf("%s %q: only workers can have a pool", kind, name)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 // ErrFrozen is the reason that an engine exits when a stream on its embedded server
 // stops accepting writes. Only a restart can make the stream writable again.
-var ErrFrozen = errors.New("a stream of the store takes nothing more")
+var ErrFrozen = errors.New("a stream in the store has stopped accepting writes")
 
 const (
 	probeInterval     = 5 * time.Second
@@ -45,7 +45,7 @@ type Frozen struct {
 func (b *Broker) Watch(ctx context.Context, tell func(Frozen)) {
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
-		b.log.Error("the streams are not probed", "error", err)
+		b.log.Error("cannot start probing the streams", "error", err)
 		return
 	}
 	var work sync.WaitGroup
@@ -113,7 +113,7 @@ func (p *prober) check(ctx context.Context) {
 		return
 	}
 	p.failures++
-	err = fmt.Errorf("stream %s takes no writes: %w", p.stream, err)
+	err = fmt.Errorf("stream %s is not accepting writes: %w", p.stream, err)
 	p.setBroken(p.stream, err)
 	if p.failures == failuresToReport {
 		p.notify(Frozen{p.stream, err})
@@ -128,7 +128,7 @@ func (p *prober) probe(ctx context.Context) error {
 	if p.failures == failuresToGiveUp-1 {
 		wait = finalProbeTimeout
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no acknowledgement within %v", wait))
+	limited, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no acknowledgment within %v", wait))
 	defer cancel()
 	last, err := p.last(limited)
 	if err == nil && last != p.seen {

@@ -96,7 +96,7 @@ func (b *Broker) discoverMaxStore(ctx context.Context) error {
 	}
 	b.maxStore = free + granted
 	if b.maxStore < smallStoreSize {
-		b.log.Warn("the external nats server has little storage: output and events are removed early, and builds are soon refused; raise max_file_store",
+		b.log.Warn("the external nats server is low on storage: output and events will be deleted early, and builds will soon be rejected; increase max_file_store",
 			"MiB", b.maxStore>>20, "atLeastMiB", smallStoreSize>>20)
 	}
 	return nil
@@ -314,7 +314,7 @@ func (b *Broker) limitStreams(ctx context.Context) error {
 		config := s.have.Config
 		config.MaxBytes = s.limit
 		if _, err := js.UpdateStream(ctx, config); err != nil {
-			b.log.Warn("a stream of the external nats server has no limit or cannot get a larger one; if the server is full, all work stops",
+			b.log.Warn("cannot set or increase a stream's size limit on the external nats server; all work will stop if the server fills up",
 				"stream", s.config.Name, "MiB", s.limit>>20, "error", err)
 		}
 	}
@@ -331,7 +331,7 @@ type Fill struct {
 
 // String returns the usage in human-readable form.
 func (f Fill) String() string {
-	return fmt.Sprintf("stream %s has %d of %d MiB", f.Stream, f.Used>>20, f.Limit>>20)
+	return fmt.Sprintf("stream %s uses %d of %d MiB", f.Stream, f.Used>>20, f.Limit>>20)
 }
 
 // Nearly reports whether the stream will soon reject new messages.
@@ -394,11 +394,11 @@ func (b *Broker) Store() Store {
 func (b *Broker) externalFullError() error {
 	for _, f := range b.Store().Streams {
 		if _, record := recordShares[f.Stream]; record && f.Nearly() {
-			return fmt.Errorf("%s, and takes no more; raise max_file_store of the NATS server, or --max-store, and start the engine again", f)
+			return fmt.Errorf("%s and is not accepting writes; increase the NATS server's max_file_store, or --max-store, and restart the engine", f)
 		}
 	}
 	if err := b.Refusing(); err != nil {
-		return fmt.Errorf("the NATS server takes no more: %w; raise its max_file_store, or make room on its disk", err)
+		return fmt.Errorf("the NATS server is not accepting writes: %w; increase its max_file_store or free up disk space", err)
 	}
 	return nil
 }

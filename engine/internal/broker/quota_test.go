@@ -246,7 +246,7 @@ func TestSmallExternalServerLogsWarning(t *testing.T) {
 		if err := startBroker(t, o).EnsureStreams(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if said, err := os.ReadFile(log.Name()); err != nil || bytes.Contains(said, []byte("raise max_file_store")) != warned {
+		if said, err := os.ReadFile(log.Name()); err != nil || bytes.Contains(said, []byte("increase max_file_store")) != warned {
 			t.Errorf("with %d MiB: %s, %v", mib, said, err)
 		}
 	}

@@ -95,12 +95,12 @@ func TestShippedConfigurationMatchesGenerated(t *testing.T) {
 
 func TestConfiguration_RejectsConflictingOrInvalidUsers(t *testing.T) {
 	for want, list := range map[string][]Member{
-		"another user has that name": {{Kind: bus.KindUser, Name: "a"}, {Kind: bus.KindAdmin, Name: "a"}},
-		"PENSTOCK_A_B_PASSWORD":      {{Kind: bus.KindUser, Name: "a.b"}, {Kind: bus.KindUser, Name: "a-b"}},
-		`user "engine"`:              {{Kind: bus.KindUser, Name: "engine"}},
-		`user "sys"`:                 {{Kind: bus.KindUser, Name: "sys"}},
-		"control characters":         {{Kind: bus.KindUser, Name: "a\nb"}},
-		"must be user, admin":        {{Kind: "robot", Name: "r"}},
+		"another user has the same name": {{Kind: bus.KindUser, Name: "a"}, {Kind: bus.KindAdmin, Name: "a"}},
+		"PENSTOCK_A_B_PASSWORD":          {{Kind: bus.KindUser, Name: "a.b"}, {Kind: bus.KindUser, Name: "a-b"}},
+		`user "engine"`:                  {{Kind: bus.KindUser, Name: "engine"}},
+		`user "sys"`:                     {{Kind: bus.KindUser, Name: "sys"}},
+		"control characters":             {{Kind: bus.KindUser, Name: "a\nb"}},
+		"must be user, admin":            {{Kind: "robot", Name: "r"}},
 	} {
 		if _, err := Configuration(Cluster{Members: list}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: got %v, want it to say %q", list, err, want)

@@ -141,7 +141,7 @@ func (b *Broker) SignIn(secret, agent string) (out SignedIn, err error) {
 	case p == nil:
 		return b.redeemLink(hash, agent)
 	case !isPerson(p.Kind):
-		return out, fmt.Errorf("this is the token of %s %s, and only people sign in", p.Kind, p.Name)
+		return out, fmt.Errorf("this token belongs to %s %s; only users can sign in", p.Kind, p.Name)
 	case !p.acceptsSecret(hash, b.principals.now()):
 		return out, b.WhyNot(secret)
 	}
@@ -149,7 +149,7 @@ func (b *Broker) SignIn(secret, agent string) (out SignedIn, err error) {
 	return b.BeginSession(p.Kind, p.Name, events.Session{For: events.SessionBrowser, By: ByCredential, Agent: agent})
 }
 
-var errUnknownToken = errors.New("this token is not known here, or was revoked; a link of penstock ui works once, for a minute")
+var errUnknownToken = errors.New("this token is unknown or was revoked; a link from penstock ui works only once and expires after a minute")
 
 func (b *Broker) redeemLink(hash, agent string) (out SignedIn, err error) {
 	s := b.principals
@@ -185,7 +185,7 @@ func (b *Broker) EndSession(user, id string) (ended []events.Session, err error)
 	s := b.principals
 	err = s.update(b.lost, user, func(before *principal) (*principal, error) {
 		if before == nil {
-			return nil, fmt.Errorf("there is nobody called %s", user)
+			return nil, fmt.Errorf("user %s not found", user)
 		}
 		p, left := new(*before), []session(nil)
 		ended = nil
@@ -267,14 +267,14 @@ func (b *Broker) BeginLogin(name string, of Subject, named, sure bool, begun eve
 		}
 		switch {
 		case before.Revoked:
-			return nil, fmt.Errorf("the credential of %s was revoked; an administrator can make a new one: penstock auth user add %s", name, name)
+			return nil, fmt.Errorf("the credential of %s was revoked; an administrator can create a new one: penstock auth user add %s", name, name)
 		case before.Kind != bus.KindUser:
-			return nil, fmt.Errorf("%s is an administrator, who signs in with the token of the credential", name)
+			return nil, fmt.Errorf("%s is an administrator and must sign in with the token from their credential", name)
 		case before.expired(now):
 			return nil, before.expiredError(before.ExpiresAt)
 		case sure, before.Login == nil && named, before.Login != nil && *before.Login == of:
 		default:
-			return nil, fmt.Errorf("%s is somebody else here. If it is the same person, an administrator lists 'oidc:%s' under the identities of %s in Roles", name, of.ID, name)
+			return nil, fmt.Errorf("the name %s belongs to another user. If this is the same person, an administrator can add 'oidc:%s' to the identities of %s in Roles", name, of.ID, name)
 		}
 		p := new(*before)
 		p.Login = &of

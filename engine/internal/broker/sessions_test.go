@@ -59,7 +59,7 @@ func TestASessionEndsWithItsCredentialAndSurvivesARestart(t *testing.T) {
 	for _, name := range []string{"marta", "li", "ana"} {
 		mustAdd(t, b, bus.KindUser, name, "")
 	}
-	if _, err := b.SignIn(mustAdd(t, b, bus.KindWorker, "w", "").Token, ""); err == nil || !strings.Contains(err.Error(), "only people") {
+	if _, err := b.SignIn(mustAdd(t, b, bus.KindWorker, "w", "").Token, ""); err == nil || !strings.Contains(err.Error(), "only users") {
 		t.Errorf("a worker signs in: %v", err)
 	}
 	marta, li, ana, other := signIn(t, b, "marta", events.SessionBrowser), signIn(t, b, "li", events.SessionBrowser), signIn(t, b, "ana", events.SessionBrowser), signIn(t, b, "ana", events.SessionBrowser)

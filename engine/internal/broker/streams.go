@@ -60,7 +60,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 	reserved.Subjects, reserved.AllowAtomicPublish = []string{"penstock.audit.*"}, false
 	list := []streamSpec{
 		{account: events.AccountExt, share: 10, config: jetstream.StreamConfig{
-			Name: events.StreamIngress, Description: "events of other services, until they are recorded",
+			Name: events.StreamIngress, Description: "incoming events from other services, kept until they are recorded",
 			Subjects: []string{"penstock.ev." + events.DefaultTenant + ".>"},
 			Discard:  jetstream.DiscardNew, MaxAge: ingressAge, Duplicates: dupeWindow, DenyDelete: true,
 			MaxMsgSize: events.MaxEventSize + headerRoom,
@@ -71,7 +71,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 			Discard:  jetstream.DiscardNew, MaxAge: taskAge, AllowAtomicPublish: true, DenyDelete: true,
 		}},
 		{account: events.AccountWork, share: 15, config: jetstream.StreamConfig{
-			Name: events.StreamOutput, Description: "what tasks print",
+			Name: events.StreamOutput, Description: "task output",
 			Subjects: []string{"penstock.output.>"},
 			Discard:  jetstream.DiscardOld, MaxAge: OutputAge, DenyDelete: true, Compression: jetstream.S2Compression,
 		}},
@@ -83,7 +83,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 			Discard:  jetstream.DiscardNew, DenyDelete: true,
 		}},
 		{account: events.AccountNotify, share: 10, config: jetstream.StreamConfig{
-			Name: events.StreamOut, Description: "what Penstock reports",
+			Name: events.StreamOut, Description: "outgoing events",
 			Subjects: []string{"penstock.out.>"},
 			Discard:  jetstream.DiscardOld, MaxAge: outAge, AllowAtomicPublish: true, DenyDelete: true,
 			RePublish: &jetstream.RePublish{Source: "penstock.out.>", Destination: "penstock.live.>"},
@@ -94,9 +94,9 @@ func layout(replicas int, maxStore int64) []streamSpec {
 		list = append(list, streamSpec{account: events.AccountEngine, config: config})
 	}
 	list = append(list,
-		bucketSpec(events.BucketDefs, "definitions by digest, and what is in force", definitionHistory),
-		bucketSpec(events.BucketAuth, "who has a token for HTTP, with hashes of the secrets", 1),
-		bucketSpec(events.BucketLive, "which engines are alive, and what each has", 1),
+		bucketSpec(events.BucketDefs, "definitions by digest, and the active definitions", definitionHistory),
+		bucketSpec(events.BucketAuth, "principals with HTTP tokens, and hashes of their secrets", 1),
+		bucketSpec(events.BucketLive, "running engines and their leases", 1),
 		secretBucket(),
 		measuresBucket(),
 		mirrorsBucket())
@@ -151,14 +151,14 @@ func bucketSpec(name, description string, history int64) streamSpec {
 // secretBucket returns the bucket for secrets, whose values are overwritten when they
 // are deleted.
 func secretBucket() streamSpec {
-	w := bucketSpec(events.BucketSecrets, "secret inputs of runs, encrypted, until the runs have ended", 1)
+	w := bucketSpec(events.BucketSecrets, "encrypted secret inputs, kept until their runs end", 1)
 	w.config.DenyDelete = false
 	return w
 }
 
 // measuresBucket returns a cache bucket. Missing entries are rebuilt from the records.
 func measuresBucket() streamSpec {
-	w := bucketSpec(events.BucketMeasures, "what counts of runs that have ended, for measures", 1)
+	w := bucketSpec(events.BucketMeasures, "summaries of finished runs, for DORA metrics", 1)
 	w.config.MaxAge = MeasuresAge
 	return w
 }
@@ -166,7 +166,7 @@ func measuresBucket() streamSpec {
 // mirrorsBucket returns another cache bucket. If an entry is missing, the run gets a
 // new chat message.
 func mirrorsBucket() streamSpec {
-	w := bucketSpec(events.BucketMirrors, "what forges and chats were shown of runs", 1)
+	w := bucketSpec(events.BucketMirrors, "run status published to Git providers and chat", 1)
 	w.config.MaxAge = mirrorsAge
 	return w
 }
@@ -257,7 +257,7 @@ const Restoring = "penstock.restoring"
 func (b *Broker) checkNotRestoring(ctx context.Context) error {
 	s, err := streamInfo(ctx, b.Engine, events.StreamCkpt)
 	if s != nil && s.Config.Metadata[Restoring] != "" {
-		return errors.New("a backup is being restored here, or its restore did not end: wait for it, or run penstock admin restore again, which begins anew")
+		return errors.New("a restore is in progress or was interrupted; wait for it to finish, or run penstock admin restore again to start over")
 	}
 	return err
 }
@@ -285,7 +285,7 @@ func (b *Broker) MakeStreams(ctx context.Context) error {
 		return b.recreateConsumers(ctx)
 	}
 	if err := b.releaseSizingLock(ctx); err != nil {
-		b.log.Warn("an empty stream is left over; the next start removes it", "error", err)
+		b.log.Warn("could not delete a leftover empty stream; it will be deleted on the next start", "error", err)
 	}
 	return nil
 }
@@ -321,12 +321,12 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 			s, err = recreateStream(ctx, js, s, want)
 		}
 		if err != nil {
-			return fmt.Errorf("stream %s, made by an earlier version, cannot be changed: %w", want.Name, err)
+			return fmt.Errorf("cannot upgrade stream %s, which an earlier version created: %w", want.Name, err)
 		}
 		want.MaxBytes, have = w.config.MaxBytes, s.CachedInfo().Config
 	}
 	if list := streamDrift(have, want); len(list) > 0 {
-		return fmt.Errorf("stream %s is not as it must be:\n  %s\nchange it back with nats stream edit, or restore it", want.Name, strings.Join(list, "\n  "))
+		return fmt.Errorf("stream %s has the wrong configuration:\n  %s\nrevert it with nats stream edit, or restore it", want.Name, strings.Join(list, "\n  "))
 	}
 	limit := want.MaxBytes
 	if have.MaxBytes <= 0 && limit > 0 { // it was restored, and may hold more than its share
@@ -335,7 +335,7 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 	if ours && limit > 0 && have.MaxBytes < limit {
 		have.MaxBytes = limit
 		if _, err := js.UpdateStream(ctx, have); err != nil {
-			return fmt.Errorf("stream %s: more space for it: %w", want.Name, err)
+			return fmt.Errorf("stream %s: increase size limit: %w", want.Name, err)
 		}
 	}
 	return nil
@@ -382,7 +382,7 @@ func streamDrift(got, want jetstream.StreamConfig) []string {
 	differ("compression", got.Compression, want.Compression)
 	differ("replicas", got.Replicas, want.Replicas)
 	differ("discard policy", got.Discard, want.Discard)
-	differ("discard policy for each subject", got.DiscardNewPerSubject, want.DiscardNewPerSubject)
+	differ("discard policy per subject", got.DiscardNewPerSubject, want.DiscardNewPerSubject)
 	differ("maximum age", got.MaxAge, want.MaxAge)
 	differ("maximum message size", max(got.MaxMsgSize, 0), max(want.MaxMsgSize, 0))
 	differ("maximum messages", max(got.MaxMsgs, 0), max(want.MaxMsgs, 0))
@@ -397,16 +397,16 @@ func streamDrift(got, want jetstream.StreamConfig) []string {
 	differ("atomic batches allowed", got.AllowAtomicPublish, want.AllowAtomicPublish)
 	differ("fast batches allowed", got.AllowBatchPublish, want.AllowBatchPublish)
 	differ("counters allowed", got.AllowMsgCounter, want.AllowMsgCounter)
-	differ("acknowledgements off", got.NoAck, want.NoAck)
+	differ("acknowledgments disabled", got.NoAck, want.NoAck)
 	differ("sealed", got.Sealed, want.Sealed)
 	differ("persist mode", got.PersistMode, want.PersistMode)
 	if want.Duplicates > 0 {
 		differ("duplicate window", got.Duplicates, want.Duplicates)
 	}
 	differ("republishing", formatRepublish(got.RePublish), formatRepublish(want.RePublish))
-	differ("a mirror", got.Mirror != nil, false)
+	differ("mirror", got.Mirror != nil, false)
 	differ("sources", len(got.Sources), 0)
-	differ("a subject transform", got.SubjectTransform != nil, false)
+	differ("subject transform", got.SubjectTransform != nil, false)
 	return list
 }
 
@@ -448,7 +448,7 @@ func (b *Broker) EnsureTaskConsumer(ctx context.Context, pool, kind string) erro
 	want := taskConsumer(pool, kind)
 	_, err = js.CreateConsumer(ctx, events.StreamTasks, want)
 	if errors.Is(err, jetstream.ErrConsumerExists) {
-		return fmt.Errorf("consumer %s of stream %s is not as it must be:\n  %s\nremove it with nats consumer rm, it is made anew at the next start", want.Durable, events.StreamTasks,
+		return fmt.Errorf("consumer %s of stream %s has the wrong configuration:\n  %s\ndelete it with nats consumer rm; it will be recreated on the next start", want.Durable, events.StreamTasks,
 			strings.Join(consumerDrift(ctx, js, want), "\n  "))
 	}
 	if err != nil {
@@ -464,7 +464,7 @@ func (b *Broker) EnsureTaskConsumer(ctx context.Context, pool, kind string) erro
 func consumerDrift(ctx context.Context, js jetstream.JetStream, want jetstream.ConsumerConfig) []string {
 	c, err := js.Consumer(ctx, events.StreamTasks, want.Durable)
 	if err != nil {
-		return []string{"it cannot be looked up: " + err.Error()}
+		return []string{"cannot look up the consumer: " + err.Error()}
 	}
 	got := c.CachedInfo().Config
 	var list []string
@@ -475,12 +475,12 @@ func consumerDrift(ctx context.Context, js jetstream.JetStream, want jetstream.C
 	}
 	differ("filter", append(got.FilterSubjects, got.FilterSubject), []string{want.FilterSubject})
 	differ("delivery policy", got.DeliverPolicy, want.DeliverPolicy)
-	differ("acknowledgement policy", got.AckPolicy, want.AckPolicy)
-	differ("acknowledgement wait", got.AckWait, want.AckWait)
+	differ("acknowledgment policy", got.AckPolicy, want.AckPolicy)
+	differ("acknowledgment wait", got.AckWait, want.AckWait)
 	differ("maximum deliveries", got.MaxDeliver, want.MaxDeliver)
 	differ("maximum unacknowledged", got.MaxAckPending, want.MaxAckPending)
 	if len(list) == 0 {
-		list = append(list, fmt.Sprintf("it is %+v", got))
+		list = append(list, fmt.Sprintf("current configuration: %+v", got))
 	}
 	return list
 }

@@ -34,7 +34,7 @@ func (p *Peers) Listen(topic string, f func(ctx context.Context, body []byte) (a
 		p.work.Go(func() { p.handleNotice(m, n.Body, f) })
 	})
 	if err != nil {
-		return fmt.Errorf("listen to other engines: %w", err)
+		return fmt.Errorf("subscribe to messages from other engines: %w", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,11 +109,11 @@ func (p *Peers) Gather(ctx context.Context, topic string, body any, answers int,
 	for len(got) < answers {
 		m, err := sub.NextMsgWithContext(ctx)
 		if err != nil {
-			return got, fmt.Errorf("%d of %d engines have answered about %s: %w", len(got), answers, topic, err)
+			return got, fmt.Errorf("only %d of %d engines responded to %s: %w", len(got), answers, topic, err)
 		}
 		var n notice
 		if err := json.Unmarshal(m.Data, &n); err != nil {
-			return got, fmt.Errorf("the answer of another engine cannot be read: %w", err)
+			return got, fmt.Errorf("cannot parse the response from another engine: %w", err)
 		}
 		if n.Error != "" {
 			return got, fmt.Errorf("engine %s: %s", n.From, n.Error)

@@ -314,7 +314,7 @@ func (l *Lease) beginIteration() {
 	if l.lapsed || l.ownEntrySeenAt.IsZero() || int64(l.now.Sub(l.base)) < l.until.Load() {
 		return
 	}
-	l.o.Log.Error("this engine's lease expired because NATS did not answer or the process was suspended; releasing all partitions",
+	l.o.Log.Error("this engine's lease expired because NATS did not respond or the process was suspended; releasing all partitions",
 		"partitions", l.held.Partitions.Len(), "singletons", l.held.Singletons)
 	l.lapsed = true
 	l.ownEntrySeenAt = time.Time{} // take nothing until our view is current again

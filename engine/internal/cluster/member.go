@@ -70,7 +70,7 @@ func decodeMember(p []byte) (m Member, err error) {
 		return m, err
 	}
 	if m.Format < 1 || m.Instance == "" || m.Life == "" {
-		return m, fmt.Errorf("it is no engine's: %.100q", p)
+		return m, fmt.Errorf("not a valid engine entry: %.100q", p)
 	}
 	return m, nil
 }

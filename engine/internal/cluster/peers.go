@@ -216,7 +216,7 @@ func (p *Peers) callOwner(ctx context.Context, r *request) *response {
 		case <-ctx.Done():
 			t.Stop()
 			return &response{Answer: events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner, RetryAfter: 500,
-				Reason: fmt.Sprintf("no engine answers for partition %d at the moment (%v); repeat with the same id", r.partition(), why)}}
+				Reason: fmt.Sprintf("no engine is serving partition %d right now (%v); retry with the same ID", r.partition(), why)}}
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (p *Peers) Serve(vps ...int) error {
 		}
 		sub, err := p.o.Conn.Subscribe(Subject(vp), p.handleRequest)
 		if err != nil {
-			return fmt.Errorf("answer other engines for partition %d: %w", vp, err)
+			return fmt.Errorf("serve requests from other engines for partition %d: %w", vp, err)
 		}
 		p.subs[vp] = sub
 	}
@@ -318,7 +318,7 @@ func (p *Peers) Quit(vps ...int) {
 
 func (p *Peers) unsubscribe(sub *nats.Subscription) {
 	if err := sub.Drain(); err != nil && !errors.Is(err, nats.ErrConnectionClosed) {
-		p.o.Log.Warn("could not end a subscription", "subject", sub.Subject, "error", err)
+		p.o.Log.Warn("could not unsubscribe", "subject", sub.Subject, "error", err)
 	}
 }
 
@@ -347,7 +347,7 @@ func (p *Peers) handleRequest(m *nats.Msg) {
 	select {
 	case p.slots <- struct{}{}:
 	default:
-		p.reply(m, errorResponse(events.StatusBusy, "", "the engine answers as many questions of others as it can"))
+		p.reply(m, errorResponse(events.StatusBusy, "", "the engine is handling too many requests from other engines"))
 		return
 	}
 	p.work.Go(func() {
@@ -360,10 +360,10 @@ func (p *Peers) respond(m *nats.Msg) *response {
 	r, err := decodeRequest(m.Data)
 	switch {
 	case err != nil:
-		p.o.Log.Error("refused a request from another engine", "subject", m.Subject, "reason", err)
+		p.o.Log.Error("rejected a request from another engine", "subject", m.Subject, "reason", err)
 		return errorResponse(events.StatusBusy, events.CodeInternal, err.Error())
 	case m.Subject != Subject(r.partition()):
-		return errorResponse(events.StatusError, events.CodeInternal, fmt.Sprintf("%s %s is not in the partition of %s", r.Aggregate, r.ID, m.Subject))
+		return errorResponse(events.StatusError, events.CodeInternal, fmt.Sprintf("%s %s is not in the partition for subject %s", r.Aggregate, r.ID, m.Subject))
 	case !p.ownsLocally(r.partition()):
 		return notOwnerResponse()
 	}
@@ -374,7 +374,7 @@ func (p *Peers) respond(m *nats.Msg) *response {
 
 // notOwnerResponse is the response of an engine that does not hold the partition.
 func notOwnerResponse() *response {
-	return errorResponse(events.StatusBusy, events.CodeNotOwner, "the engine that was asked does not hold the partition any more")
+	return errorResponse(events.StatusBusy, events.CodeNotOwner, "the engine that received the request no longer owns the partition")
 }
 
 func errorResponse(status, code, reason string) *response {
@@ -384,7 +384,7 @@ func errorResponse(status, code, reason string) *response {
 func (p *Peers) reply(m *nats.Msg, r *response) {
 	data, err := json.Marshal(r)
 	if most := p.o.Conn.MaxPayload(); err == nil && int64(len(data)) > most {
-		err = fmt.Errorf("the answer has %d bytes, and the NATS server passes on %d at most", len(data), most)
+		err = fmt.Errorf("the response is %d bytes, which exceeds the NATS server's limit of %d", len(data), most)
 	}
 	if err != nil {
 		data, _ = json.Marshal(errorResponse(events.StatusError, events.CodeInternal, err.Error())) // strings always encode
@@ -395,7 +395,7 @@ func (p *Peers) reply(m *nats.Msg, r *response) {
 func (p *Peers) send(answers []nats.Msg) {
 	for i := range answers {
 		if err := p.o.Conn.PublishMsg(&answers[i]); err != nil {
-			p.o.Log.Warn("could not answer another engine", "error", err)
+			p.o.Log.Warn("could not respond to another engine", "error", err)
 		}
 	}
 }

@@ -303,10 +303,10 @@ func TestSizesAreBounded(t *testing.T) {
 	a, _ := start(t, s, "a"), start(t, s, "b", 2)
 	i := input("1")
 	i.By = strings.Repeat("x", 2<<20)
-	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Status != events.StatusError || !strings.Contains(got.Reason, "exceeds the NATS server's limit") {
 		t.Errorf("a large command: %s %.200s", got.Status, got.Reason)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "passes on") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "exceeds the NATS server's limit") {
 		t.Errorf("a large answer: %s %.200s", got.Status, got.Reason)
 	}
 }
@@ -315,12 +315,12 @@ func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
 	s := natsServer(t)
 	a, b := start(t, s, "a", 1), start(t, s, "b")
 	for question, want := range map[string]string{
-		`{"f":2,"op":"do"}`:                     "has form 2",
+		`{"f":2,"op":"do"}`:                     "has format 2",
 		`{"f":1,"op":"fly"}`:                    `"fly"`,
-		`{"op":"do"}`:                           "has form 0",
-		`{"f":1,"op":"do"}`:                     "not complete",
-		`{"f":1,"op":"heartbeat"}`:              "not complete",
-		`nonsense`:                              "cannot be read",
+		`{"op":"do"}`:                           "has format 0",
+		`{"f":1,"op":"do"}`:                     "incomplete",
+		`{"f":1,"op":"heartbeat"}`:              "incomplete",
+		`nonsense`:                              "cannot parse",
 		`{"f":1,"op":"state","id":"elsewhere"}`: "not in the partition",
 	} {
 		m, err := b.nc.Request(cluster.Subject(1), []byte(question), 10*time.Second)
@@ -342,7 +342,7 @@ func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
 	if err := b.nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(9), input("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has form 7") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(9), input("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has format 7") {
 		t.Errorf("%+v", got)
 	}
 	if n := len(a.inputs()); n != 0 {

@@ -47,7 +47,7 @@ func (l *Lease) applyEngineEntry(ctx context.Context, e Entry) {
 	}
 	m, err := decodeMember(e.Value)
 	if err != nil {
-		l.o.Log.Warn("skipped an unreadable entry of an engine", "key", e.Key, "error", err)
+		l.o.Log.Warn("skipped an unreadable engine entry", "key", e.Key, "error", err)
 		l.seen[e.Key] = &observedMember{revision: e.Revision, foreign: true}
 		return
 	}
@@ -211,7 +211,7 @@ func (l *Lease) take(ctx context.Context) {
 			return nil
 		}
 		late := time.AfterFunc(slowTakeThreshold, func() {
-			l.o.Log.Warn("taking over partitions is slow; their runs wait", "partitions", claims.Partitions.Len(), "for", slowTakeThreshold)
+			l.o.Log.Warn("partition takeover is slow; runs in these partitions are waiting", "partitions", claims.Partitions.Len(), "for", slowTakeThreshold)
 		})
 		defer late.Stop()
 		return l.o.Callbacks.Take(ctx, claims.Partitions.List())
@@ -258,7 +258,7 @@ func (l *Lease) release(ctx context.Context, gone Set) {
 		return l.o.Callbacks.Release(ctx, gone.Partitions.List())
 	}, func(err error) {
 		if err != nil {
-			l.o.Log.Warn("could not release partitions cleanly; the next owner finishes their work", "error", err)
+			l.o.Log.Warn("could not release partitions cleanly; the next owner will finish their work", "error", err)
 		}
 		l.held = l.held.Minus(gone)
 		l.o.Log.Info("released partitions", "partitions", gone.Partitions.Len(), "singletons", gone.Singletons, "held", l.held.Partitions.Len())
@@ -302,7 +302,7 @@ func (l *Lease) deleteEntry(ctx context.Context, key string, revision uint64) {
 		one, cancel := context.WithTimeout(ctx, l.o.Expiry)
 		defer cancel()
 		if err := l.o.Registry.Delete(one, key, revision); err != nil && !errors.Is(err, ErrConflict) && ctx.Err() == nil {
-			l.o.Log.Warn("could not remove an unused entry", "key", key, "error", err)
+			l.o.Log.Warn("could not remove an unused registry entry", "key", key, "error", err)
 		}
 	})
 }
@@ -343,7 +343,7 @@ func (l *Lease) putTaskKey(ctx context.Context) {
 		one, cancel := context.WithTimeout(ctx, l.o.Expiry)
 		defer cancel()
 		if _, err := l.o.Registry.Put(one, key, []byte(l.me.TaskKey), known); err != nil && ctx.Err() == nil {
-			l.o.Log.Warn("could not send the key that signs tasks to the other engines", "error", err)
+			l.o.Log.Warn("could not send the task signing key to the other engines", "error", err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ type Entry struct {
 }
 
 // ErrConflict means that the key has changed since the expected revision.
-var ErrConflict = errors.New("somebody else has put something there")
+var ErrConflict = errors.New("the entry was changed by another writer")
 
 // Others reports whether another engine has sent a heartbeat recently enough to be
 // alive. It runs before an engine joins and compares this host's clock with the
@@ -35,7 +35,7 @@ func Others(ctx context.Context, b Registry, instance string) (bool, error) {
 	defer cancel()
 	entries, err := b.Watch(ctx)
 	if err != nil {
-		return false, fmt.Errorf("the other engines cannot be watched: %w", err)
+		return false, fmt.Errorf("cannot watch the other engines: %w", err)
 	}
 	others := false
 	for e := range entries {
@@ -44,10 +44,10 @@ func Others(ctx context.Context, b Registry, instance string) (bool, error) {
 		}
 		others = others || e.Value != nil && isOther(e.Key, instance) && time.Since(e.At) < expiry
 	}
-	return others, fmt.Errorf("the other engines cannot be watched: %w", cmp.Or(ctx.Err(), errWatchEnded))
+	return others, fmt.Errorf("cannot watch the other engines: %w", cmp.Or(ctx.Err(), errWatchEnded))
 }
 
-var errWatchEnded = errors.New("the watch has ended")
+var errWatchEnded = errors.New("the watch was closed")
 
 func isOther(key, instance string) bool {
 	return strings.HasPrefix(key, enginePrefix) && key != engineKey(instance)

@@ -72,7 +72,7 @@ func (b Bits) MarshalText() ([]byte, error) {
 func (b *Bits) UnmarshalText(text []byte) error {
 	p, err := hex.DecodeString(string(text))
 	if err != nil || len(p) != events.Partitions/8 {
-		return fmt.Errorf("partitions %.80q are not %d hex digits", text, events.Partitions/4)
+		return fmt.Errorf("invalid partition set %.80q: must be %d hex digits", text, events.Partitions/4)
 	}
 	*b = Bits{}
 	for vp := range events.Partitions {

@@ -41,7 +41,7 @@ func (a *Single) Run(ctx context.Context) error {
 		vps[i] = i
 	}
 	if err := a.callbacks.Take(ctx, vps); err != nil {
-		return fmt.Errorf("take the partitions: %w", err)
+		return fmt.Errorf("acquire partitions: %w", err)
 	}
 	all := Partitions(vps...).Union(Singletons(a.self.Offers...))
 	a.held.Store(&all)

@@ -57,7 +57,7 @@ func (r *request) encode(most int64) ([]byte, error) {
 		return nil, err
 	}
 	if int64(len(p)) > most {
-		return nil, fmt.Errorf("the command has %d bytes for the engine that owns its partition, and the NATS server passes on %d at most", len(p), most)
+		return nil, fmt.Errorf("cannot forward the command to the engine that owns its partition: %d bytes exceeds the NATS server's limit of %d", len(p), most)
 	}
 	return p, nil
 }
@@ -69,13 +69,13 @@ type versionError struct {
 }
 
 func (e *versionError) Error() string {
-	return fmt.Sprintf("the %s of the other engine has form %d, and this engine knows 1 to %d: bring all engines to one version", e.what, e.got, wireVersion)
+	return fmt.Sprintf("the %s from another engine has format %d, but this engine supports 1 to %d: upgrade all engines to the same version", e.what, e.got, wireVersion)
 }
 
 func decodeRequest(p []byte) (*request, error) {
 	var r request
 	if err := json.Unmarshal(p, &r); err != nil {
-		return nil, fmt.Errorf("the request of another engine cannot be read: %w", err)
+		return nil, fmt.Errorf("cannot parse the request from another engine: %w", err)
 	}
 	if r.Format < 1 || r.Format > wireVersion {
 		return nil, &versionError{"request", r.Format}
@@ -87,15 +87,15 @@ func decodeRequest(p []byte) (*request, error) {
 	case r.Op == opDo && r.Input != nil && r.Input.Complete(), r.Op == opState, r.Op == opHeartbeat && r.Beat != nil, r.Op == opProgress:
 		return &r, nil
 	case r.Op == opDo || r.Op == opHeartbeat:
-		return nil, errors.New("the request of another engine is not complete")
+		return nil, errors.New("the request from another engine is incomplete")
 	}
-	return nil, fmt.Errorf("another engine asks for %.40q, which this one does not know: bring all engines to one version", r.Op)
+	return nil, fmt.Errorf("another engine requested unknown operation %.40q: upgrade all engines to the same version", r.Op)
 }
 
 func decodeResponse(p []byte) (*response, error) {
 	var r response
 	if err := json.Unmarshal(p, &r); err != nil {
-		return nil, fmt.Errorf("the answer of another engine cannot be read: %w", err)
+		return nil, fmt.Errorf("cannot parse the response from another engine: %w", err)
 	}
 	if r.Format < 1 || r.Format > wireVersion {
 		return nil, &versionError{"answer", r.Format}

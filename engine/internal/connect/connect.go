@@ -67,7 +67,7 @@ func (c *Connection) Secret(name string) (string, error) {
 	switch scheme {
 	case "env":
 		if value = os.Getenv(rest); value == "" {
-			return "", fmt.Errorf("connection %s: the server has no environment variable %s", c.Name, rest)
+			return "", fmt.Errorf("connection %s: environment variable %s is not set on the server", c.Name, rest)
 		}
 	case "file":
 		p, err := os.ReadFile(rest)
@@ -88,7 +88,7 @@ func (c *Connection) Secret(name string) (string, error) {
 var namePattern = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
 
 // ErrUnknown means that no connection has the given name.
-var ErrUnknown = errors.New("no such connection")
+var ErrUnknown = errors.New("connection not found")
 
 // Sealed stores encrypted values. *secrets.Store implements it.
 type Sealed interface {
@@ -153,7 +153,7 @@ func (s *Store) follow(ctx context.Context) error {
 		select {
 		case e, ok := <-w.Updates():
 			if !ok {
-				return errors.New("the watch has ended")
+				return errors.New("the watch was closed")
 			}
 			if e != nil {
 				if err := s.read(ctx, e); err != nil {
@@ -181,7 +181,7 @@ func (s *Store) read(ctx context.Context, e jetstream.KeyValueEntry) error {
 		err = json.Unmarshal(p, &c.Secrets)
 	}
 	if err != nil {
-		return fmt.Errorf("connection %s: its secrets cannot be read: %w", name, err)
+		return fmt.Errorf("connection %s: cannot read its secrets: %w", name, err)
 	}
 	s.set(name, &c)
 	return nil
@@ -248,22 +248,22 @@ func (s *Store) Missing(chat *workflows.Chat) string {
 	}
 	switch near := workflows.Nearest(name, chats); {
 	case err == nil:
-		return fmt.Sprintf("the connection %s is one to %s, not to a chat", name, c.Kind)
+		return fmt.Sprintf("connection %s is a %s connection, not a chat connection", name, c.Kind)
 	case near != "":
-		return fmt.Sprintf("there is no connection %s; did you mean %s?", name, near)
+		return fmt.Sprintf("connection %s not found; did you mean %s?", name, near)
 	case name == Slack:
-		return "Slack is not connected: penstock connect slack"
+		return "Slack is not connected; run penstock connect slack"
 	}
-	return fmt.Sprintf("there is no connection %s: penstock connect slack --name %s", name, name)
+	return fmt.Sprintf("connection %s not found; create it with penstock connect slack --name %s", name, name)
 }
 
 // Put creates or replaces a connection.
 func (s *Store) Put(ctx context.Context, c Connection) error {
 	if !namePattern.MatchString(c.Name) {
-		return fmt.Errorf("a connection cannot be called %q: up to 63 small letters, digits and hyphens, a letter first", c.Name)
+		return fmt.Errorf("invalid connection name %q: use up to 63 lowercase letters, digits and hyphens, starting with a letter", c.Name)
 	}
 	if !slices.Contains(Kinds(), c.Kind) {
-		return fmt.Errorf("no connection is of the kind %q, but of %s", c.Kind, strings.Join(Kinds(), ", "))
+		return fmt.Errorf("unknown connection kind %q: must be one of %s", c.Kind, strings.Join(Kinds(), ", "))
 	}
 	hidden, err := json.Marshal(c.Secrets)
 	if err != nil {

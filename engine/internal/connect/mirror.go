@@ -83,7 +83,7 @@ func Run(ctx context.Context, o Options) {
 	o.Settle, o.Pause = cmp.Or(o.Settle, 300*time.Millisecond), cmp.Or(o.Pause, initialRetryDelay)
 	f := &follower{Options: o, runs: map[string]*pending{}, done: make(chan result)}
 	for err := f.loadState(ctx); err != nil && ctx.Err() == nil; err = f.loadState(ctx) {
-		o.Log.Warn("cannot read what was shown of runs; retrying", "error", err)
+		o.Log.Warn("cannot read the published status of runs; retrying", "error", err)
 		repeat.Pause(ctx, initialRetryDelay)
 	}
 	pages := make(chan events.EventPage)
@@ -258,7 +258,7 @@ func (f *follower) update(ctx context.Context, run string, news []events.Event) 
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {
-			err = &Refused{Err: fmt.Errorf("this is a fault of Penstock: %v", p)}
+			err = &Refused{Err: fmt.Errorf("internal error in Penstock: %v", p)}
 		}
 	}()
 	before, err := f.Memory.Get(ctx, run)
@@ -326,7 +326,7 @@ func (f *follower) recordFailure(r result, again bool) {
 	}
 	if text := r.err.Error(); text != f.status.Error {
 		f.status.Error = text
-		f.Log.Warn("cannot show a run", "run", r.run, "error", r.err)
+		f.Log.Warn("cannot publish the status of a run", "run", r.run, "error", r.err)
 	}
 }
 
@@ -350,7 +350,7 @@ func (f *follower) save(ctx context.Context) {
 	if mark := f.checkpoint(); mark != f.saved {
 		if err := f.Memory.Save(ctx, mark); err != nil {
 			if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
-				f.Log.Warn("cannot store up to where runs are shown; retrying", "error", err)
+				f.Log.Warn("cannot store the position of published run events; retrying", "error", err)
 			}
 			return
 		}

@@ -56,7 +56,7 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.Connection.URL, bytes.NewReader(body))
 	if err != nil {
-		return &Busy{Err: fmt.Errorf("the address of connection %s cannot be used: %w", s.Connection.Name, err)}
+		return &Busy{Err: fmt.Errorf("connection %s has an invalid URL: %w", s.Connection.Name, err)}
 	}
 	req.Header.Set("Content-Type", events.ContentType)
 	secret, err := s.Connection.Secret(SecretWebhook)
@@ -80,7 +80,7 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 // Judge converts an HTTP response to nil, a *Refused or a *Busy. A wrong URL or
 // token can be fixed, so only a rejection of the content itself is permanent.
 func Judge(res *http.Response, who string) error {
-	err := fmt.Errorf("%s answered %s", who, res.Status)
+	err := fmt.Errorf("%s responded with %s", who, res.Status)
 	switch {
 	case res.StatusCode < 300:
 		return nil
@@ -105,7 +105,7 @@ func sign(h http.Header, id string, body []byte, secret string, at time.Time) er
 	stamp := strconv.FormatInt(at.Unix(), 10)
 	mac, err := StandardMAC(id, stamp, body, secret)
 	if err != nil {
-		return fmt.Errorf("its secret begins with whsec_ and is no base64 text: %w", err)
+		return fmt.Errorf("the secret starts with whsec_ but is not valid base64: %w", err)
 	}
 	h.Set("Webhook-Id", id)
 	h.Set("Webhook-Timestamp", stamp)

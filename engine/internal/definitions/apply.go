@@ -155,8 +155,8 @@ func refuseWeaker(a *events.Applied) (problems []workflows.Problem) {
 	}
 	for _, m := range a.Meaning {
 		if m.Weaker {
-			problems = append(problems, workflows.Problem{Code: "weaker", Message: "this is weaker than before: " + m.Text,
-				Hint: "nothing was changed; who may decide that applies it without --no-weaker"})
+			problems = append(problems, workflows.Problem{Code: "weaker", Message: "this change weakens a safeguard: " + m.Text,
+				Hint: "nothing was changed; an authorized user can apply it without --no-weaker"})
 		}
 	}
 	a.Definitions = slices.DeleteFunc(a.Definitions, func(d events.Definition) bool { return d.Change == "removed" })
@@ -295,11 +295,11 @@ func (p *plan) prune(c Change) []workflows.Problem {
 	left := len(p.removed)
 	clear(p.removed)
 	if len(c.Files) == 0 && len(c.Problems) == 0 {
-		return []workflows.Problem{{Code: "source-empty", Message: fmt.Sprintf("there are no definitions in %s any more; the %d that came from it stay in force", c.Source, left),
-			Hint: "an empty source removes nothing: leave one document in it, or take the source away from the server"}}
+		return []workflows.Problem{{Code: "source-empty", Message: fmt.Sprintf("%s no longer contains any definitions; the %d previously applied from it will stay active", c.Source, left),
+			Hint: "an empty source removes nothing: keep at least one document in it, or remove the source from the server"}}
 	}
 	return []workflows.Problem{{Code: "not-removed", Warning: true, Message: fmt.Sprintf(
-		"%d that came from %s and are not found there stay in force until all of it can be read", left, c.Source)}}
+		"%d of the definitions from %s were not found, but they stay active until the whole source can be read", left, c.Source)}}
 }
 
 // candidates returns the documents that would be active: the valid ones and the
@@ -470,14 +470,14 @@ func (p *plan) problem(d parse.Document, source string, lost []parse.Document, p
 	other := fmt.Sprintf("%s %s (%s)", by.Kind, by.Name, by.Origin.Pos)
 	switch {
 	case p.removed[keyFor(d)]:
-		out.Code, out.Hint = "still-needed", "take out what needs it as well, or put it back"
-		out.Message = fmt.Sprintf("%s %s is not in %s any more and stays in force, because %s cannot be without it%s", d.Kind, d.Name, source, other, why)
+		out.Code, out.Hint = "still-needed", "restore it, or also remove the definitions that depend on it"
+		out.Message = fmt.Sprintf("%s %s was removed from %s but stays active because %s depends on it%s", d.Kind, d.Name, source, other, why)
 	case keyFor(d) == keyFor(by):
 		out.Code, out.Hint = "breaks-others", "change both together"
-		out.Message = fmt.Sprintf("%s %s cannot be in force with what stays in force%s", d.Kind, d.Name, why)
+		out.Message = fmt.Sprintf("%s %s was not applied because it conflicts with the active definitions%s", d.Kind, d.Name, why)
 	default:
 		out.Code, out.Hint = "breaks-others", "change both together"
-		out.Message = fmt.Sprintf("%s %s is not in force as it stands here, because %s would not be good with it%s", d.Kind, d.Name, other, why)
+		out.Message = fmt.Sprintf("%s %s was not applied because it would break %s%s", d.Kind, d.Name, other, why)
 	}
 	return out
 }

@@ -133,21 +133,21 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 	why := ""
 	switch {
 	case d.Kind == workflows.KindRoles:
-		why = "only " + whoMayApplyRoles(c, b.owner) + " may bring Roles"
+		why = "only " + whoMayApplyRoles(c, b.owner) + " may apply Roles"
 		out.Hint = "an administrator can apply it"
 		if b.owner != ByHand {
 			out.Hint = "move it to " + b.owner
 		}
 	case len(lines) == 0:
-		why = "no permission names it, so it may bring only Workflows, WorkflowTemplates and Scenarios"
+		why = "no permission names it, so it may apply only Workflows, WorkflowTemplates and Scenarios"
 	default:
 		why = describeLimits(c, lines)
 	}
 	if do == "bring" && b.may(c, workflows.RemovalOf(judgedAs(c, d))) { // the name is allowed, so the contents are the cause
 		if w := c.Workflows[d.Name]; d.Kind == workflows.KindWorkflow && w != nil && len(c.Unclaimed(w)) > 0 {
 			pools := strings.Join(c.Unclaimed(w), ", ")
-			why = "it uses pool " + pools + ", and no permission says what that pool accepts"
-			out.Hint = fmt.Sprintf("add such a line to Roles: {pools: [%s], workflows: [%s]}; the pool then takes only what its lines cover", pools, d.Name)
+			why = "it uses pool " + pools + ", and no permission specifies which workflows that pool accepts"
+			out.Hint = fmt.Sprintf("add a permission like this to Roles: {pools: [%s], workflows: [%s]}; the pool then accepts only the workflows that its permissions cover", pools, d.Name)
 		} else if covers := func(p *workflows.Permission) bool { return c.Covers(p, workflows.DocumentOf(w)) }; d.Kind == workflows.KindWorkflow && w != nil &&
 			len(w.Emits()) > 0 && (len(lines) == 0 || slices.ContainsFunc(lines, covers)) {
 			names := []string{d.Kind + "/" + d.Name}
@@ -155,11 +155,11 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 				names = append(names, "Event/"+typ)
 			}
 			why = "no permission lets it send events of type " + strings.Join(w.Emits(), ", ")
-			out.Hint = fmt.Sprintf("this line in Roles would allow it: {%s, definitions: [%s]}", line, quoted(names...))
+			out.Hint = fmt.Sprintf("to allow it, add this permission to Roles: {%s, definitions: [%s]}", line, quoted(names...))
 		} else if d.Kind == workflows.KindWorkflow && w != nil {
 			why += ", and it " + environmentUse(c, w)
 		} else {
-			why = "a permission selects environments by one of its labels, so its author could decide who may do what there"
+			why = "a permission selects environments by one of its labels, so its author could control access to the environment"
 		}
 	}
 	if out.Hint == "" {
@@ -167,9 +167,13 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 		for _, name := range d.Formerly {
 			names = append(names, d.Kind+"/"+name)
 		}
-		out.Hint = fmt.Sprintf("this line in Roles would allow it: {%s, definitions: [%s]}", line, quoted(names...))
+		out.Hint = fmt.Sprintf("to allow it, add this permission to Roles: {%s, definitions: [%s]}", line, quoted(names...))
 	}
-	out.Message = fmt.Sprintf("%s may not %s %s %s: %s", who, do, d.Kind, d.Name, why)
+	verb := do
+	if do == "bring" { // "bring" is part of the error code, so only the message says "apply"
+		verb = "apply"
+	}
+	out.Message = fmt.Sprintf("%s may not %s %s %s: %s", who, verb, d.Kind, d.Name, why)
 	return out
 }
 
@@ -193,7 +197,7 @@ func environmentUse(c *workflows.Catalog, w *workflows.Workflow) string {
 func describeLimits(c *workflows.Catalog, lines []*workflows.Permission) string {
 	var words []string
 	for _, p := range lines {
-		words = append(words, fmt.Sprintf("%s allows %s only", lineOf(c, p), p.Limits()))
+		words = append(words, fmt.Sprintf("%s is limited to %s", lineOf(c, p), p.Limits()))
 	}
 	return strings.Join(words, ", and ")
 }
@@ -221,7 +225,7 @@ func whoMayApplyRoles(c *workflows.Catalog, owner string) string {
 	if owner == ByHand {
 		return who
 	}
-	return owner + ", which owns this installation, " + who
+	return owner + " (the installation's owner), " + who
 }
 
 // quoted formats strings as the quoted, comma-separated items of a YAML list.
@@ -247,12 +251,12 @@ func (p *plan) rejectIdentityChanges() (told []workflows.Problem) {
 			if old == nil || old.Known() == e.Known() {
 				continue
 			}
-			hint := "take formerly out"
+			hint := "remove metadata.formerly"
 			if names := slices.DeleteFunc(append(slices.Clone(old.Metadata.Formerly), old.Metadata.Name), func(n string) bool { return n == old.Metadata.Name && n == d.Name }); len(names) > 0 {
-				hint = "write formerly: [" + strings.Join(names, ", ") + "]"
+				hint = "set formerly: [" + strings.Join(names, ", ") + "]"
 			}
 			told = append(told, workflows.Problem{Pos: e.Origin.Place("metadata.formerly"), Path: "metadata.formerly", Code: "loses-record", Hint: hint,
-				Message: fmt.Sprintf("Environment %s would lose its lock and its history, which are kept under its first name, %s", d.Name, old.Known())})
+				Message: fmt.Sprintf("Environment %s would lose its lock and history, which are stored under its original name, %s", d.Name, old.Known())})
 			p.exclude(d)
 			break
 		}

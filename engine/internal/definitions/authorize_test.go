@@ -97,13 +97,13 @@ func TestApply_RequiresPermission(t *testing.T) {
 	}{
 		{shop, release("shop-one", "shop-staging"), ""},
 		{shop, release("shop-two", "payroll"), shop + " may not bring Workflow shop-two: acme.yaml:11 allows definitions Channel/shop-*, Environment/shop-*, Workflow/shop-* and environments shop-* only, and it can enter payroll"},
-		{shop, release("payroll-run", "shop-staging"), "(this line in Roles would allow it: {sources: ['" + shop + "'], definitions: ['Workflow/payroll-run']})"},
+		{shop, release("payroll-run", "shop-staging"), "(to allow it, add this permission to Roles: {sources: ['" + shop + "'], definitions: ['Workflow/payroll-run']})"},
 		{shop, channel("shop-chat"), ""},
 		{shop, environment("shop-test", "{tier: test}"), ""},
 		{shop, environment("shop-mine", "{team: payroll}"), "selects environments by one of its labels"},
 		{shop, roles("mine", steal), "only " + platform + ", which owns this installation, administrators and roles with all permissions (acme.yaml:7) may bring Roles"},
 		{other, release("tidy", "payroll"), ""}, // no permission names this source
-		{other, channel("chat"), "no permission names it, so it may bring only Workflows, WorkflowTemplates and Scenarios"},
+		{other, channel("chat"), "no permission names it, so it may apply only Workflows, WorkflowTemplates and Scenarios"},
 		{other, roles("mine", steal), "move it to " + platform},
 		{"cleo", release("shop-three", "shop-staging"), "cleo may not bring Workflow shop-three"},
 		{"ana", release("shop-four", "payroll"), ""},
@@ -140,7 +140,7 @@ func TestApply_UnclaimedPoolRequiresFullAccess(t *testing.T) {
 		return f
 	}
 	for _, row := range []struct{ who, name, why string }{
-		{other, "tidy", "uses pool trusted, and no permission says what that pool accepts"},
+		{other, "tidy", "uses pool trusted, and no permission specifies which workflows that pool accepts"},
 		{shop, "shop-one", "{pools: [trusted], workflows: [shop-one]}"},
 		{"ana", "shop-two", "ana may not bring Workflow shop-two"},
 		{"ben", "shop-three", ""},
@@ -243,7 +243,7 @@ func TestNameOwner_DeactivatesRolesFromOtherSources(t *testing.T) {
 	if a := from(t, s, shop, roles("shop-team", "{roles: {lead: {users: [mate]}}}"), environment("shop-test", "{}")); !strings.Contains(became(a), "shop-team refused") {
 		t.Errorf("its source brings it again: %s", became(a))
 	}
-	if told := name("", false); !strings.Contains(told, "mate is lead again: Roles shop-team counts again") {
+	if told := name("", false); !strings.Contains(told, "mate regains the role lead: Roles shop-team applies again") {
 		t.Errorf("on the way back: %s", told)
 	}
 	want(t, "without an owner", inForce(s), before)

@@ -203,7 +203,7 @@ func (s *Store) refreshCurrent(ctx context.Context) (changed bool, err error) {
 	}
 	now := set.Catalog()
 	if now.Digest != string(e.Value()) {
-		s.log.Error("some definitions are no longer in force because this version refuses them", "stored", string(e.Value()), "inForce", now.Digest)
+		s.log.Error("some definitions are no longer active because this version of Penstock rejects them", "stored", string(e.Value()), "inForce", now.Digest)
 		if err := s.store(ctx, set.Documents, now.Digest); err != nil { // so that runs started now can load their catalog later
 			return false, err
 		}
@@ -227,7 +227,7 @@ func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 	w, err := s.kv.Watch(ctx, currentKey, jetstream.UpdatesOnly())
 	if err != nil {
 		if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
-			s.log.Warn("cannot watch other engines for changes of definitions; retrying", "error", err)
+			s.log.Warn("cannot watch for definition changes from other engines; retrying", "error", err)
 		}
 		return
 	}
@@ -246,7 +246,7 @@ func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 		}
 		switch other, err := s.Refresh(ctx); {
 		case err != nil && ctx.Err() == nil:
-			s.log.Error("cannot load the definitions from another engine yet; the previous ones stay in force", "error", err)
+			s.log.Error("cannot load the definitions from another engine yet; the previous ones stay active", "error", err)
 		case other:
 			changed(ctx)
 		}
@@ -266,7 +266,7 @@ func (s *Store) compile(docs []parse.Document) (*parse.Set, error) {
 	for _, d := range set.Documents {
 		same := func(o parse.Document) bool { return o.Kind == d.Kind && o.Name == d.Name && o.Digest == d.Digest }
 		if !slices.ContainsFunc(docs, same) {
-			return nil, fmt.Errorf("what is stored as %s/%s is not what was: its digest is %s", d.Kind, d.Name, d.Digest)
+			return nil, fmt.Errorf("stored definition %s/%s was modified: its digest is now %s", d.Kind, d.Name, d.Digest)
 		}
 	}
 	return set, nil
@@ -398,14 +398,14 @@ func (s *Store) put(ctx context.Context, docs []parse.Document, digest string) e
 		return errChanged
 	}
 	if err != nil {
-		return fmt.Errorf("put the definitions in force: %w", err)
+		return fmt.Errorf("activate the definitions: %w", err)
 	}
 	s.revision = revision
 	return nil
 }
 
 // errChanged means that another engine made a concurrent change.
-var errChanged = errors.New("the definitions in force have changed")
+var errChanged = errors.New("the active definitions have changed")
 
 // store writes documents and then their list, so that a crash cannot leave a list
 // with missing documents.
@@ -441,7 +441,7 @@ func entries(docs []parse.Document) []entry {
 // may have been active before with different origins.
 func (s *Store) putOrigins(ctx context.Context, docs []parse.Document) error {
 	if err := s.saveJSON(ctx, originsKey, entries(docs)); err != nil {
-		return fmt.Errorf("store where definitions came from: %w", err)
+		return fmt.Errorf("store the origins of definitions: %w", err)
 	}
 	return nil
 }
@@ -472,7 +472,7 @@ func (s *Store) loadJSON(ctx context.Context, key string, value any) (revision u
 func (s *Store) overlayOrigins(ctx context.Context, docs []parse.Document) error {
 	var list []entry
 	if _, err := s.loadJSON(ctx, originsKey, &list); err != nil {
-		return fmt.Errorf("read where definitions came from: %w", err)
+		return fmt.Errorf("read the origins of definitions: %w", err)
 	}
 	last := map[key]entry{}
 	for _, it := range list {
@@ -533,7 +533,7 @@ func (s *Store) Recall(ctx context.Context, source string) (m Memory, err error)
 		return Memory{}, nil
 	}
 	if err != nil {
-		return m, fmt.Errorf("what was told of %s: %w", source, err)
+		return m, fmt.Errorf("read the last reported status of %s: %w", source, err)
 	}
 	return m, nil
 }

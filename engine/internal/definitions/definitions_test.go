@@ -88,7 +88,7 @@ func TestOpen_DetectsDigestMismatch(t *testing.T) {
 	s := open(t, kv)
 	apply(t, s, workflow("release", "notify"))
 	old := addStored(t, kv, "Workflow", "late", string(workflow("late", "notify").Content), "0ld")
-	if _, err := s.ByDigest(old); err == nil || !strings.Contains(err.Error(), "Workflow/late is not what was") {
+	if _, err := s.ByDigest(old); err == nil || !strings.Contains(err.Error(), "Workflow/late was modified") {
 		t.Errorf("got %v", err)
 	}
 	if _, err := definitions.Open(t.Context(), kv, slog.New(slog.DiscardHandler), true); err == nil {

@@ -190,10 +190,10 @@ func rolesOf(c *workflows.Catalog, d parse.Document) []*workflows.Roles {
 // longer apply.
 func (s *Store) describeOwnerChange(source string, docs []parse.Document, before, after *workflows.Catalog) (lines []string) {
 	was, is := before, after
-	people, roles, reach := "%s is no longer %s: Roles %s stops counting", "Roles %s stops counting", "%s no longer gives %s everywhere"
+	people, roles, reach := "%s loses the role %s: Roles %s no longer applies", "Roles %s no longer applies", "%s no longer grants %s everywhere"
 	if source == "" {
 		was, is = after, before
-		people, roles, reach = "%s is %s again: Roles %s counts again", "Roles %s counts again", "%s gives %s everywhere"
+		people, roles, reach = "%s regains the role %s: Roles %s applies again", "Roles %s applies again", "%s grants %s everywhere"
 	}
 	for _, d := range docs {
 		n := len(lines)
@@ -234,7 +234,7 @@ func (s *Store) describeLostAccess(owner string, c *workflows.Catalog) (lines []
 		}
 	}
 	for _, source := range slices.Sorted(maps.Keys(found)) {
-		lines = append(lines, fmt.Sprintf("%s can no longer change %s, which stays as it is; to keep it: {sources: [%s], definitions: [%s]}",
+		lines = append(lines, fmt.Sprintf("%s can no longer change %s, which stays unchanged; to keep access, add this permission to Roles: {sources: [%s], definitions: [%s]}",
 			source, strings.Join(found[source], ", "), quoted(source), quoted(found[source]...)))
 	}
 	return lines
@@ -261,7 +261,7 @@ func (s *Store) Wide() (lines []string) {
 		return nil
 	}
 	for _, p := range now.catalog().WideLines() {
-		lines = append(lines, fmt.Sprintf("%s gives %s everywhere, not only for %s, until this installation has an owner",
+		lines = append(lines, fmt.Sprintf("%s grants %s everywhere, not only for %s, until this installation has an owner",
 			lineOf(now.catalog(), p), strings.Join(p.Beyond(), " and "), strings.Join(p.Workflows, ", ")))
 	}
 	return lines

@@ -73,7 +73,7 @@ func (p packed) unpack(base []entry) (list []entry, err error) {
 		case x.Entry != nil:
 			list = append(list, *x.Entry)
 		case x.From < 0 || x.From > x.To || x.To > len(base):
-			return nil, fmt.Errorf("it names what is not in %s", p.Base)
+			return nil, fmt.Errorf("it references an entry that is not in its base %s", p.Base)
 		default:
 			list = append(list, base[x.From:x.To]...)
 		}
@@ -171,7 +171,7 @@ func (s *Store) Pack(ctx context.Context, before time.Time) error {
 			return fmt.Errorf("pack definitions %s: %w", digest, err)
 		}
 		if err := s.kv.Purge(ctx, key, jetstream.LastRevision(stored.Revision())); err != nil {
-			return fmt.Errorf("remove the list of definitions %s, which is packed: %w", digest, err)
+			return fmt.Errorf("delete the unpacked list of definitions %s: %w", digest, err)
 		}
 	}
 	return nil

@@ -30,7 +30,7 @@ func TestApply_EnvironmentKeepsOriginalName(t *testing.T) {
 	}
 	apply("{name: prod}", "")
 	apply("{name: live, formerly: [prod]}", "")
-	apply("{name: live}", "write formerly: [prod]")
+	apply("{name: live}", "set formerly: [prod]")
 	apply("{name: main, formerly: [live]}", "write formerly: [prod, live]")
 	apply("{name: main, formerly: [prod, live]}", "")
 	apply("{name: prod, formerly: [live, main]}", "write formerly: [prod, live, main]")

@@ -96,7 +96,7 @@ func TestPrune_KeepsDependencies(t *testing.T) {
 	from(t, s, "folder:/b", workflow("two", "noop"))
 	applied := from(t, s, "folder:/a", workflow("three", "notify"))
 	want(t, "the change", became(applied), "one removed, three created")
-	for _, part := range []string{"TaskKind noop is not in folder:/a any more and stays in force", "Workflow two (two.yaml:1:1)"} {
+	for _, part := range []string{"TaskKind noop was removed from folder:/a but stays active", "Workflow two (two.yaml:1:1)"} {
 		if !strings.Contains(applied.Text, part) {
 			t.Errorf("told %q, want %q in it", applied.Text, part)
 		}
@@ -114,7 +114,7 @@ func TestApply_RejectsChangeThatBreaksOthers(t *testing.T) {
 	from(t, s, "folder:/b", workflow("two", "noop"))
 	applied := from(t, s, "folder:/a", kind("other: string"), workflow("one", "notify"))
 	want(t, "the change", became(applied), "noop refused, one created")
-	if !strings.Contains(applied.Text, "TaskKind noop is not in force as it stands here, because Workflow two (two.yaml:1:1)") {
+	if !strings.Contains(applied.Text, "TaskKind noop was not applied because it would break Workflow two (two.yaml:1:1)") {
 		t.Errorf("told %q", applied.Text)
 	}
 	if s.Current().Workflows["two"] == nil || s.Current().Kinds["noop"].Spec.Inputs["text"] == "" {

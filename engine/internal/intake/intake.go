@@ -62,7 +62,7 @@ func Run(ctx context.Context, o Options) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		o.Log.Warn("restarting the reader of events", "error", err)
+		o.Log.Warn("restarting the event reader", "error", err)
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
@@ -132,7 +132,7 @@ func (r *reader) fetch(ctx context.Context, wait time.Duration, take func(jetstr
 	return err
 }
 
-var errLost = errors.New("an event was lost on its way from the stream")
+var errLost = errors.New("an event was lost in transit from the stream")
 
 func (r *reader) close(js jetstream.JetStream) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
@@ -208,7 +208,7 @@ func (t *router) handleEvent(ctx context.Context, m message) bool {
 		}
 		if !t.logged[o.vp] {
 			t.logged[o.vp] = true
-			t.Log.Error("cannot record an event now; it stays in the stream and is retried, with later events of its partition",
+			t.Log.Error("cannot record an event yet; it stays in the stream and will be retried with later events in its partition",
 				"subject", m.subject, "sequence", m.seq, "partition", o.vp, "reason", o.answer.Reason)
 		}
 		t.waiting = append(t.waiting, waitingEvent{m.position, t.pos, o.vp})
@@ -239,10 +239,10 @@ func (t *router) retryWaiting(ctx context.Context) error {
 		}
 		raw, err := s.GetMsg(ctx, w.seq)
 		if err == nil && raw.Time.UnixNano() != w.at {
-			err = errors.New("another one is in its place")
+			err = errors.New("a different event now has this sequence")
 		}
 		if err != nil {
-			return fmt.Errorf("stream %s: event %d, which has no record yet: %w", events.StreamIngress, w.seq, err)
+			return fmt.Errorf("stream %s: unrecorded event %d: %w", events.StreamIngress, w.seq, err)
 		}
 		o := recordEvent(ctx, t.Options, message{raw.Subject, raw.Header, raw.Data, w.position})
 		if o.status == statusCanceled {
@@ -273,7 +273,7 @@ func (t *router) saveCheckpoint(ctx context.Context) {
 	}
 	if _, err := t.Marks.Put(ctx, checkpointKey, fmt.Appendf(nil, "%d %d", pos.seq, pos.at)); err != nil {
 		if !errors.Is(err, context.Canceled) { // cancellation means that the engine is stopping
-			t.Log.Warn("could not store the position in the stream of events", "error", err)
+			t.Log.Warn("could not store the position in the event stream", "error", err)
 		}
 		return
 	}
@@ -305,7 +305,7 @@ func startPosition(ctx context.Context, o Options) (position, error) {
 	}
 	// Store the reset now: later the stream may have grown past the old checkpoint.
 	if _, err := o.Marks.Put(ctx, checkpointKey, []byte("0")); err != nil {
-		return position{}, fmt.Errorf("store the position in the events: %w", err)
+		return position{}, fmt.Errorf("store the event stream position: %w", err)
 	}
 	return position{}, nil
 }
@@ -351,14 +351,14 @@ func loadCheckpoint(ctx context.Context, kv jetstream.KeyValue) (pos position, e
 		return pos, nil
 	}
 	if err != nil {
-		return pos, fmt.Errorf("read the position in the events: %w", err)
+		return pos, fmt.Errorf("read the event stream position: %w", err)
 	}
 	seq, at, _ := strings.Cut(string(e.Value()), " ")
 	if pos.seq, err = strconv.ParseUint(seq, 10, 64); err == nil && at != "" {
 		pos.at, err = strconv.ParseInt(at, 10, 64)
 	}
 	if err != nil {
-		return pos, fmt.Errorf("read the position in the events: %w", err)
+		return pos, fmt.Errorf("read the event stream position: %w", err)
 	}
 	return pos, nil
 }
@@ -403,7 +403,7 @@ func recordEvent(ctx context.Context, o Options, m message) outcome {
 		switch {
 		case a.Status == events.StatusError && in.Bad == "":
 			o.Log.Error("ignored an event that cannot be recorded", "subject", m.subject, "sequence", m.seq, "reason", a.Reason)
-			in.Event, in.Bad = nil, "it cannot be recorded as it is: "+a.Reason
+			in.Event, in.Bad = nil, "cannot record the event: "+a.Reason
 			continue
 		case a.Status == events.StatusError, a.Code == events.CodeStopped:
 			return outcome{statusDeferred, vp, a}
@@ -411,7 +411,7 @@ func recordEvent(ctx context.Context, o Options, m message) outcome {
 			return outcome{status: statusRecorded}
 		case time.Since(warnedAt) > defaultWait:
 			warnedAt = time.Now()
-			o.Log.Warn("an event waits to be recorded and delays all later events", "subject", m.subject, "sequence", m.seq, "reason", a.Reason)
+			o.Log.Warn("an event is waiting to be recorded and is delaying all later events", "subject", m.subject, "sequence", m.seq, "reason", a.Reason)
 		}
 		select {
 		case <-time.After(wait):
@@ -440,7 +440,7 @@ func tryRecord(ctx context.Context, o Options, id string, in *record.Input) even
 func Input(publisher string, headers map[string][]string, body []byte, place string) (record.Input, string) {
 	ev, err := events.Parse(headers, body)
 	if err == nil && !isPerson(publisher) && !events.SourceOf(publisher, ev.Source) {
-		err = fmt.Errorf("publisher %q may not speak as source %q: a source is the publisher's name, or the name, \"/\" and more", publisher, ev.Source)
+		err = fmt.Errorf("publisher %q cannot use source %q: the source must be the publisher's name, optionally followed by \"/\" and a path", publisher, ev.Source)
 	}
 	in := record.Input{Kind: record.InEvent, By: actorName(publisher)}
 	if err != nil {

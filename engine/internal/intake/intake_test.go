@@ -30,7 +30,7 @@ func TestInput_InvalidEventOrWrongSource(t *testing.T) {
 	for name, c := range map[string]struct{ publisher, body, want string }{
 		"no JSON":       {"git", `hello`, "not a CloudEvent"},
 		"no id":         {"git", `{"specversion":"1.0","source":"git","type":"t"}`, `"id"`},
-		"other source":  {"git", `{"specversion":"1.0","id":"1","source":"registry","type":"t"}`, `may not speak as source "registry"`},
+		"other source":  {"git", `{"specversion":"1.0","id":"1","source":"registry","type":"t"}`, `cannot use source "registry"`},
 		"other version": {"git", `{"specversion":"0.3","id":"1","source":"git","type":"t"}`, "specversion"},
 	} {
 		in, id := intake.Input(c.publisher, nil, []byte(c.body), "7@1")

@@ -99,7 +99,7 @@ func (c *committer) add(records ...*record) {
 		if r.err == nil && len(c.queue)-c.head+c.heldCount >= c.maxQueue {
 			// The record still goes through the queue, so that later records are not stored
 			// without it.
-			r.err = fmt.Errorf("%s: %d records wait already: %w", r.subject, c.maxQueue, ErrFull)
+			r.err = fmt.Errorf("%s: %d records are already queued: %w", r.subject, c.maxQueue, ErrFull)
 			r.data, r.header = nil, nil
 		}
 		c.queue = append(c.queue, r)
@@ -275,11 +275,11 @@ func (c *committer) resendUnfenced(s *activeGroup, group []*record, rejected err
 	}
 	rest, stale, err := c.splitFenced(group)
 	if err != nil {
-		c.finish(s, group, 0, fmt.Errorf("%w, and who owns the partitions cannot be read: %w: %w", rejected, err, ErrUnknown))
+		c.finish(s, group, 0, fmt.Errorf("%w, and cannot read the partition owners: %w: %w", rejected, err, ErrUnknown))
 		return
 	}
 	if len(stale) == 0 {
-		c.finish(s, group, 0, fmt.Errorf("%w, and nobody else owns the partitions: %w", rejected, ErrUnknown))
+		c.finish(s, group, 0, fmt.Errorf("%w, but no other engine owns the partitions: %w", rejected, ErrUnknown))
 		return
 	}
 	c.finish(s, stale, 0, fmt.Errorf("%w: %w", rejected, ErrFenced))
@@ -359,7 +359,7 @@ func (c *committer) finish(s *activeGroup, records []*record, first uint64, err 
 		}
 	}
 	for _, r := range followers {
-		r.done(0, fmt.Errorf("%s: not sent, because the record before it failed: %w", r.subject, err))
+		r.done(0, fmt.Errorf("%s: not sent because the previous record failed: %w", r.subject, err))
 	}
 	// Free the window only now, so that the records appended by the callbacks go out as
 	// one group, not as one for the first record and one for the rest.
@@ -450,7 +450,7 @@ func (c *committer) close(ctx context.Context) error {
 	select {
 	case <-c.idle:
 	case <-ctx.Done():
-		err = fmt.Errorf("stream %s: not everything was stored before closing: %w", c.sender.stream, ctx.Err())
+		err = fmt.Errorf("stream %s: closed before all records were stored: %w", c.sender.stream, ctx.Err())
 	}
 	close(c.stop)
 	c.wg.Wait()

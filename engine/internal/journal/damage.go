@@ -26,7 +26,7 @@ func (r *reader) skipDamaged(ctx context.Context) error {
 	next := max(r.next, 1)
 	s, err := r.l.t.Stream(ctx, r.stream)
 	if err != nil {
-		return fmt.Errorf("stream %s: reading: %w", r.stream, err)
+		return fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
 	last := s.CachedInfo().State.LastSeq
 	if next > last {
@@ -71,7 +71,7 @@ func (r *reader) skipDamaged(ctx context.Context) error {
 		return permanentError{err}
 	}
 	r.next = high
-	return fmt.Errorf("stream %s: reading: a message up to %d cannot be read", r.stream, high-1)
+	return fmt.Errorf("read stream %s: unreadable message at or before sequence %d", r.stream, high-1)
 }
 
 // readable reports whether the server can return the first matching message at or after
@@ -118,7 +118,7 @@ func (l *Log) MendCheckpoints(ctx context.Context, js jetstream.JetStream, inste
 		err = s.Purge(reqCtx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("stream %s: removing what cannot be read: %w", events.StreamCkpt, err)
+		return nil, fmt.Errorf("stream %s: delete unreadable messages: %w", events.StreamCkpt, err)
 	}
 	l.forgetCheckpoints(slices.Collect(maps.Keys(all)))
 	return vps, l.Checkpoint(ctx, all)
@@ -153,18 +153,18 @@ func (l *Log) querySubjects(ctx context.Context, stream, filter string, offset i
 	}
 	answer, err := l.t.API(ctx, "STREAM.INFO."+stream, body)
 	if err != nil {
-		return streamState{}, fmt.Errorf("stream %s: looking at %s: %w", stream, filter, err)
+		return streamState{}, fmt.Errorf("stream %s: get info for %s: %w", stream, filter, err)
 	}
 	var got struct {
 		Error *rejectionError `json:"error"`
 		State streamState     `json:"state"`
 	}
 	if err := json.Unmarshal(answer, &got); err != nil {
-		return streamState{}, fmt.Errorf("stream %s: looking at %s: unreadable answer: %w", stream, filter, err)
+		return streamState{}, fmt.Errorf("stream %s: get info for %s: invalid response: %w", stream, filter, err)
 	}
 	if got.Error != nil {
 		got.Error.stream = stream
-		return streamState{}, fmt.Errorf("looking at %s: %w", filter, got.Error)
+		return streamState{}, fmt.Errorf("get stream info for %s: %w", filter, got.Error)
 	}
 	return got.State, nil
 }

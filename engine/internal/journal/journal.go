@@ -38,16 +38,16 @@ var (
 	ErrUnknown = errors.New("the outcome is unknown")
 	// ErrFull means that a stream or server limit was reached, or that the server is
 	// temporarily not accepting writes. Retry later.
-	ErrFull = errors.New("the stream takes no more")
+	ErrFull = errors.New("the stream is not accepting writes")
 	// ErrUnavailable means that the stream is unreachable or has no leader. Retry later.
-	ErrUnavailable = errors.New("the stream is not available")
+	ErrUnavailable = errors.New("the stream is unavailable")
 	// ErrTooLarge means that the record exceeds the size limit. Do not retry.
 	ErrTooLarge = errors.New("the record is too large")
 	// ErrNotFound means that the subject has no record.
-	ErrNotFound = errors.New("no record")
+	ErrNotFound = errors.New("record not found")
 	// ErrLost means that the stream ends before a sequence that was already read: its tail
 	// was lost and sequences are being reused. The caller must stop.
-	ErrLost = errors.New("the tail of the record was lost")
+	ErrLost = errors.New("the newest records were lost")
 	// ErrClosed means that the journal or publisher is closed.
 	ErrClosed = errors.New("closed")
 )

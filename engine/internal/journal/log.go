@@ -118,10 +118,10 @@ var ownSubjects = func() (s [events.Partitions]string) {
 func checkPartitions(vps []int) error {
 	for i, vp := range vps {
 		if vp < 0 || vp >= events.Partitions {
-			return fmt.Errorf("partition %d: there are only 0 to %d", vp, events.Partitions-1)
+			return fmt.Errorf("partition %d is out of range (0 to %d)", vp, events.Partitions-1)
 		}
 		if slices.Contains(vps[:i], vp) {
-			return fmt.Errorf("partition %d is named twice", vp)
+			return fmt.Errorf("partition %d is listed twice", vp)
 		}
 	}
 	return nil
@@ -133,7 +133,7 @@ func (l *Log) Own(ctx context.Context, vps []int, owner []byte) error {
 		return err
 	}
 	if len(owner) > l.limit {
-		return fmt.Errorf("owner record of %d bytes, at most %d: %w", len(owner), l.limit, ErrTooLarge)
+		return fmt.Errorf("owner record is %d bytes (limit %d): %w", len(owner), l.limit, ErrTooLarge)
 	}
 	l.Disown(vps)
 	l.forgetCheckpoints(vps)
@@ -146,7 +146,7 @@ func (l *Log) Own(ctx context.Context, vps []int, owner []byte) error {
 	}
 	first, err := l.send(ctx, records)
 	if err != nil {
-		return fmt.Errorf("taking %d partitions: %w", len(vps), err)
+		return fmt.Errorf("acquire %d partitions: %w", len(vps), err)
 	}
 	l.fences.set(vps, func(i int) uint64 { return first + uint64(i) })
 	return nil
@@ -160,7 +160,7 @@ func (l *Log) Renew(ctx context.Context, vp int, expect uint64, owner []byte) er
 	l.Disown([]int{vp})
 	seq, err := l.send(ctx, []*record{{subject: ownSubjects[vp], data: owner, vp: -1, expectOn: ownSubjects[vp], expect: expect}})
 	if err != nil {
-		return fmt.Errorf("owning partition %d again: %w", vp, err)
+		return fmt.Errorf("renew ownership of partition %d: %w", vp, err)
 	}
 	l.fences.set([]int{vp}, func(int) uint64 { return seq })
 	return nil
@@ -209,7 +209,7 @@ func newRecord(f *fences, vp int, subject string, data []byte, limit int, done f
 	case r.expect == 0:
 		r.err = fmt.Errorf("partition %d: %w", vp, ErrFenced)
 	case !strings.HasPrefix(subject, "penstock.log."):
-		r.err = errors.New("a record's subject begins with penstock.log")
+		r.err = errors.New("record subject must start with penstock.log")
 	case len(data) > limit:
 		r.err = tooLargeError(len(data), limit)
 	default:
@@ -219,7 +219,7 @@ func newRecord(f *fences, vp int, subject string, data []byte, limit int, done f
 }
 
 func tooLargeError(size, limit int) error {
-	return fmt.Errorf("%d bytes, at most %d; store large values as artifacts and refer to them: %w", size, limit, ErrTooLarge)
+	return fmt.Errorf("%d bytes exceeds the limit of %d; store large values as artifacts and reference them: %w", size, limit, ErrTooLarge)
 }
 
 // splitFenced reads the current owner record of each record's partition. It returns as
@@ -287,10 +287,10 @@ func (l *Log) getMessage(ctx context.Context, stream, what string, query map[str
 	}
 	answer, err := l.t.API(ctx, "STREAM.MSG.GET."+stream, body)
 	if isUnreachable(err) {
-		return Entry{}, fmt.Errorf("stream %s: reading %s: %w: %w", stream, what, err, ErrUnavailable)
+		return Entry{}, fmt.Errorf("stream %s: read %s: %w: %w", stream, what, err, ErrUnavailable)
 	}
 	if err != nil {
-		return Entry{}, fmt.Errorf("stream %s: reading %s: %w", stream, what, err)
+		return Entry{}, fmt.Errorf("stream %s: read %s: %w", stream, what, err)
 	}
 	return parseStored(stream, what, answer)
 }
@@ -306,20 +306,20 @@ func parseStored(stream, subject string, data []byte) (Entry, error) {
 		} `json:"message"`
 	}
 	if err := json.Unmarshal(data, &got); err != nil {
-		return Entry{}, fmt.Errorf("stream %s: reading %s: unreadable answer: %w", stream, subject, err)
+		return Entry{}, fmt.Errorf("stream %s: read %s: invalid response: %w", stream, subject, err)
 	}
 	switch {
 	case got.Error != nil && got.Error.ErrorCode == jetstream.JSErrCodeMessageNotFound:
 		return Entry{}, fmt.Errorf("%s: %w", subject, ErrNotFound)
 	case got.Error != nil:
 		got.Error.stream = stream
-		return Entry{}, fmt.Errorf("reading %s: %w", subject, got.Error)
+		return Entry{}, fmt.Errorf("read %s: %w", subject, got.Error)
 	case got.Message == nil:
-		return Entry{}, fmt.Errorf("stream %s: reading %s: answer without a message", stream, subject)
+		return Entry{}, fmt.Errorf("stream %s: read %s: response contains no message", stream, subject)
 	}
 	body, err := base64.StdEncoding.DecodeString(got.Message.Data)
 	if err != nil {
-		return Entry{}, fmt.Errorf("stream %s: reading %s: unreadable answer: %w", stream, subject, err)
+		return Entry{}, fmt.Errorf("stream %s: read %s: invalid response: %w", stream, subject, err)
 	}
 	m := got.Message
 	return Entry{Seq: m.Seq, Subject: m.Subject, Data: body, Time: m.Time}, nil
@@ -447,7 +447,7 @@ func parseCheckpointSubject(subject string) (vp int, probe bool, err error) {
 		return 0, true, nil
 	}
 	if _, err := fmt.Sscanf(subject, "penstock.ckpt.%d", &vp); err != nil || checkPartitions([]int{vp}) != nil {
-		return 0, false, fmt.Errorf("checkpoint on %s: no such partition", subject)
+		return 0, false, fmt.Errorf("checkpoint subject %s does not name a valid partition", subject)
 	}
 	return vp, false, nil
 }

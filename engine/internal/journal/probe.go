@@ -30,7 +30,7 @@ var Probed = []string{events.StreamLog, events.StreamCkpt}
 func Probe(ctx context.Context, js jetstream.JetStream, stream string) error {
 	subject := map[string]string{events.StreamLog: probeLog, events.StreamCkpt: probeCkpt}[stream]
 	if subject == "" {
-		return fmt.Errorf("stream %s cannot be probed", stream)
+		return fmt.Errorf("stream %s does not support probes", stream)
 	}
 	_, err := js.PublishMsg(ctx, &nats.Msg{Subject: subject}, jetstream.WithRetryAttempts(0), jetstream.WithExpectStream(stream))
 	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
@@ -55,7 +55,7 @@ func ForgetProbes(ctx context.Context, js jetstream.JetStream, upTo uint64) erro
 		return nil
 	}
 	if err := s.Purge(ctx, jetstream.WithPurgeSubject(probeLog), jetstream.WithPurgeSequence(upTo)); err != nil {
-		return fmt.Errorf("stream %s: remove the probes below %d: %w", events.StreamLog, upTo, err)
+		return fmt.Errorf("stream %s: delete probes before sequence %d: %w", events.StreamLog, upTo, err)
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ func (p *Relay) Publish(msgs ...Message) {
 		if size := m.size(); size > p.limit {
 			r.err = tooLargeError(size, p.limit)
 		} else if m.Subject == "" {
-			r.err = fmt.Errorf("message without a subject")
+			r.err = fmt.Errorf("message has no subject")
 		}
 		records[i] = r
 	}
@@ -83,7 +83,7 @@ func (p *Relay) Stuck() error {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
 	if since := p.c.failingSince; !since.IsZero() && time.Since(since) >= stuckThreshold {
-		return fmt.Errorf("nothing could be published to stream %s since %s: %w", p.c.sender.stream, since.UTC().Format(time.RFC3339), p.c.lastErr)
+		return fmt.Errorf("publishing to stream %s has been failing since %s: %w", p.c.sender.stream, since.UTC().Format(time.RFC3339), p.c.lastErr)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // errStopReading is returned by a callback to end a read without an error.
-var errStopReading = errors.New("read enough")
+var errStopReading = errors.New("stop reading")
 
 // reader reads a stream in order with an ephemeral consumer. On any error it creates a
 // new consumer that resumes after the last delivered record.
@@ -119,7 +119,7 @@ func (r *reader) consume(ctx context.Context) (progress bool, err error) {
 		}
 		batch, err := cons.Fetch(size, opts...)
 		if err != nil {
-			return progress, fmt.Errorf("stream %s: reading: %w", r.stream, err)
+			return progress, fmt.Errorf("read stream %s: %w", r.stream, err)
 		}
 		n, bytes, err := r.deliverBatch(ctx, batch)
 		progress = progress || n > 0
@@ -156,7 +156,7 @@ func (r *reader) deliverBatch(ctx context.Context, batch jetstream.MessageBatch)
 		case msg, more := <-messages:
 			if !more {
 				if err := batch.Error(); err != nil {
-					return n, bytes, fmt.Errorf("stream %s: reading: %w", r.stream, err)
+					return n, bytes, fmt.Errorf("read stream %s: %w", r.stream, err)
 				}
 				return n, bytes, nil
 			}
@@ -182,14 +182,14 @@ func drain(batch jetstream.MessageBatch) {
 func (r *reader) deliver(msg jetstream.Msg) error {
 	meta, err := msg.Metadata()
 	if err != nil {
-		return fmt.Errorf("stream %s: reading: %w", r.stream, err)
+		return fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
 	if r.received++; meta.Sequence.Consumer != r.received {
-		return fmt.Errorf("stream %s: reading: a message is missing before %d", r.stream, meta.Sequence.Stream)
+		return fmt.Errorf("read stream %s: missing message before sequence %d", r.stream, meta.Sequence.Stream)
 	}
 	e := Entry{Seq: meta.Sequence.Stream, Subject: msg.Subject(), Data: msg.Data(), Time: meta.Timestamp}
 	if e.Seq == r.last.Seq && (e.Subject != r.last.Subject || !bytes.Equal(e.Data, r.last.Data)) {
-		return permanentError{fmt.Errorf("stream %s: %d is another record than the one that has been read already: %w", r.stream, e.Seq, ErrLost)}
+		return permanentError{fmt.Errorf("stream %s: the record at sequence %d differs from the one read earlier: %w", r.stream, e.Seq, ErrLost)}
 	}
 	if e.Seq < r.next {
 		return nil // from before this consumer
@@ -222,10 +222,10 @@ func (r *reader) checkIdle(ctx context.Context, cons jetstream.Consumer) error {
 	defer cancel()
 	info, err := cons.Info(ctx)
 	if err != nil {
-		return fmt.Errorf("stream %s: reading: %w", r.stream, err)
+		return fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
 	if info.Delivered.Consumer != r.received {
-		return fmt.Errorf("stream %s: reading: a message was lost on its way", r.stream)
+		return fmt.Errorf("read stream %s: a message was lost in transit", r.stream)
 	}
 	if r.received < r.expected {
 		// The server skips an unreadable message and sends nothing more until the next fetch.
@@ -235,7 +235,7 @@ func (r *reader) checkIdle(ctx context.Context, cons jetstream.Consumer) error {
 		case idleErr != nil:
 			return idleErr
 		}
-		return fmt.Errorf("stream %s: reading: %d messages are due, %d came, and there is another one", r.stream, r.expected, r.received)
+		return fmt.Errorf("read stream %s: unexpected extra message (expected %d, already received %d)", r.stream, r.expected, r.received)
 	}
 	return r.skipDamaged(ctx)
 }
@@ -245,10 +245,10 @@ func (r *reader) createConsumer(ctx context.Context) (jetstream.Consumer, error)
 	defer cancel()
 	s, err := r.l.t.Stream(reqCtx, r.stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		return nil, permanentError{fmt.Errorf("stream %s: reading: %w", r.stream, err)}
+		return nil, permanentError{fmt.Errorf("read stream %s: %w", r.stream, err)}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("stream %s: reading: %w", r.stream, err)
+		return nil, fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
 	if err := checkTail(r.stream, s.CachedInfo().State.LastSeq, r.next); err != nil {
 		return nil, permanentError{err}
@@ -272,7 +272,7 @@ func (r *reader) createConsumer(ctx context.Context) (jetstream.Consumer, error)
 	defer cancel()
 	cons, err := s.CreateConsumer(createCtx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("stream %s: reading: %w", r.stream, err)
+		return nil, fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
 	return cons, nil
 }
@@ -288,7 +288,7 @@ func checkTail(stream string, last, next uint64) error {
 	if next <= last+1 {
 		return nil
 	}
-	return fmt.Errorf("stream %s ends at %d, but %d has been read already: %w", stream, last, next-1, ErrLost)
+	return fmt.Errorf("stream %s ends at sequence %d, but sequence %d was already read: %w", stream, last, next-1, ErrLost)
 }
 
 // deleteConsumer deletes the consumer. If that fails, the server expires it.
@@ -436,7 +436,7 @@ func (l *Log) From(ctx context.Context, seq uint64, fn func(Entry) error) error 
 	s, err := l.t.Stream(reqCtx, events.StreamLog)
 	cancel()
 	if err != nil {
-		return fmt.Errorf("stream %s: reading: %w", events.StreamLog, err)
+		return fmt.Errorf("read stream %s: %w", events.StreamLog, err)
 	}
 	if err := checkTail(events.StreamLog, s.CachedInfo().State.LastSeq, seq); err != nil {
 		return err

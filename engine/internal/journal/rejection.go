@@ -22,7 +22,7 @@ type rejectionError struct {
 var errMaybeFenced = fmt.Errorf("%w, and %w", ErrFenced, ErrUnknown)
 
 func (r *rejectionError) Error() string {
-	return fmt.Sprintf("stream %s: the server refuses: %s (%d)", r.stream, r.Description, r.ErrorCode)
+	return fmt.Sprintf("stream %s: the server rejected the write: %s (%d)", r.stream, r.Description, r.ErrorCode)
 }
 
 func (r *rejectionError) kind() bus.StoreError { return bus.StoreErrorOf(&r.APIError) }

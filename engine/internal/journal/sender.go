@@ -79,7 +79,7 @@ func newSender(t Transport, stream string, replicas int, timeout time.Duration) 
 	}
 	var err error
 	if w.inbox, w.unsubscribe, err = t.Listen(w.handleAck); err != nil {
-		return nil, fmt.Errorf("subscribing to the answers of stream %s: %w", stream, err)
+		return nil, fmt.Errorf("subscribe to acknowledgments from stream %s: %w", stream, err)
 	}
 	w.lost, w.stopStatus = t.Interrupted()
 	w.watcher.Go(w.watch)
@@ -90,7 +90,7 @@ func newSender(t Transport, stream string, replicas int, timeout time.Duration) 
 // first record's sequence or an error.
 func (w *sender) send(records []*record, batch bool, done func(uint64, error)) {
 	if !w.t.Connected() {
-		done(0, fmt.Errorf("stream %s: no connection to the server: %w", w.stream, ErrUnavailable))
+		done(0, fmt.Errorf("stream %s: not connected to the server: %w", w.stream, ErrUnavailable))
 		return
 	}
 	f := &publishRequest{records: records, batch: batch, done: done, deadline: time.Now().Add(w.timeout)}
@@ -112,7 +112,7 @@ func (w *sender) send(records []*record, batch bool, done func(uint64, error)) {
 
 	if err := w.publish(f, w.inbox+token); err != nil && w.takePending(token) != nil {
 		// The committing message was never sent, so nothing was stored.
-		done(0, fmt.Errorf("stream %s: sending: %w: %w", w.stream, err, ErrUnavailable))
+		done(0, fmt.Errorf("stream %s: send: %w: %w", w.stream, err, ErrUnavailable))
 	}
 }
 
@@ -186,12 +186,12 @@ func (w *sender) handleAck(msg *nats.Msg) {
 		return // too late: the outcome was already reported as unknown
 	}
 	if len(msg.Data) == 0 && msg.Header.Get("Status") == "503" {
-		f.done(0, fmt.Errorf("stream %s: nobody takes messages on %s: %w", w.stream, f.records[0].subject, ErrUnavailable))
+		f.done(0, fmt.Errorf("stream %s: no responders on %s: %w", w.stream, f.records[0].subject, ErrUnavailable))
 		return
 	}
 	var ack pubAck
 	if err := json.Unmarshal(msg.Data, &ack); err != nil {
-		f.done(0, fmt.Errorf("stream %s: unreadable answer %q: %w", w.stream, msg.Data, ErrUnknown))
+		f.done(0, fmt.Errorf("stream %s: invalid response %q: %w", w.stream, msg.Data, ErrUnknown))
 		return
 	}
 	n := len(f.records)
@@ -200,7 +200,7 @@ func (w *sender) handleAck(msg *nats.Msg) {
 		ack.Error.stream, ack.Error.replicated = w.stream, w.replicated
 		f.done(0, ack.Error)
 	case ack.Seq == 0, f.batch && ack.Count != n:
-		f.done(0, fmt.Errorf("stream %s: answer %q to %d messages: %w", w.stream, msg.Data, n, ErrUnknown))
+		f.done(0, fmt.Errorf("stream %s: unexpected response %q to a batch of %d messages: %w", w.stream, msg.Data, n, ErrUnknown))
 	default:
 		// A batch is stored contiguously, and the acknowledgment has its last sequence.
 		f.done(ack.Seq-uint64(n)+1, nil)
@@ -222,7 +222,7 @@ func (w *sender) watch() {
 			w.interruptions.Add(1)
 		case now := <-tick.C:
 			w.failPending(func(f *publishRequest) bool { return now.After(f.deadline) },
-				fmt.Errorf("no answer within %s", w.timeout))
+				fmt.Errorf("no response within %s", w.timeout))
 			if w.pauseIfIdle() {
 				tick.Stop()
 			}
@@ -269,5 +269,5 @@ func (w *sender) close() {
 	w.watcher.Wait()
 	w.stopStatus()
 	w.unsubscribe()
-	w.failPending(func(*publishRequest) bool { return true }, errors.New("closed while it was on its way"))
+	w.failPending(func(*publishRequest) bool { return true }, errors.New("closed while the write was in flight"))
 }

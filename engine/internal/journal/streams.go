@@ -44,10 +44,10 @@ func Streams(replicas int) []jetstream.StreamConfig {
 	}
 	log, ckpt := base, base
 	log.Name = events.StreamLog
-	log.Description = "What was decided: one message for each transition, under the fence of its partition"
+	log.Description = "The record log: one message per transition, fenced by partition"
 	log.Subjects = []string{AllRecords, "penstock.own.*"}
 	ckpt.Name = events.StreamCkpt
-	ckpt.Description = "How far each partition has come; apart from the record, so that a lost tail of it is noticed"
+	ckpt.Description = "Partition checkpoints, stored separately from the log so that lost records can be detected"
 	ckpt.Subjects = []string{"penstock.ckpt.*"}
 	ckpt.MaxMsgsPerSubject = 1
 	// A new checkpoint replaces the old one; DiscardNew applies only to the size limit.
@@ -76,14 +76,14 @@ func ensureStream(ctx context.Context, js jetstream.JetStream, cfg jetstream.Str
 		// Two engines may start concurrently. Creating a stream twice is an error only if the
 		// configurations differ.
 		if s, err = js.CreateStream(ctx, cfg); err != nil {
-			return fmt.Errorf("stream %s cannot be created: %w", cfg.Name, err)
+			return fmt.Errorf("cannot create stream %s: %w", cfg.Name, err)
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("stream %s cannot be looked up: %w", cfg.Name, err)
+		return fmt.Errorf("cannot look up stream %s: %w", cfg.Name, err)
 	}
 	if diff := configDiff(cfg, s.CachedInfo().Config); len(diff) > 0 {
-		return fmt.Errorf("stream %s is not configured as Penstock needs it:\n  %s\nset it back, for example with \"nats stream edit\", then start again",
+		return fmt.Errorf("stream %s has the wrong configuration:\n  %s\nrevert it, for example with \"nats stream edit\", then restart",
 			cfg.Name, strings.Join(diff, "\n  "))
 	}
 	return nil
@@ -155,7 +155,7 @@ func streamLimits(ctx context.Context, t Transport, name string) (limits, error)
 	defer cancel()
 	s, err := t.Stream(ctx, name)
 	if err != nil {
-		return limits{}, fmt.Errorf("stream %s cannot be looked up: %w", name, err)
+		return limits{}, fmt.Errorf("cannot look up stream %s: %w", name, err)
 	}
 	cfg := s.CachedInfo().Config
 	async := cfg.PersistMode == jetstream.AsyncPersistMode

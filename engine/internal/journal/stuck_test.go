@@ -44,7 +44,7 @@ func TestPublisher_ReportsStuckStream(t *testing.T) {
 			t.Errorf("at once: %v", err)
 		}
 		time.Sleep(stuckThreshold)
-		if err := publish(); err == nil || !strings.Contains(err.Error(), "nothing could be published to stream PENSTOCK_TASKS since 2000-01-01T00:00:00Z: ") || !strings.Contains(err.Error(), "broken pipe") {
+		if err := publish(); err == nil || !strings.Contains(err.Error(), "publishing to stream PENSTOCK_TASKS has been failing since 2000-01-01T00:00:00Z: ") || !strings.Contains(err.Error(), "broken pipe") {
 			t.Errorf("after %v: %v", stuckThreshold, err)
 		}
 		server.err = nil

@@ -33,10 +33,10 @@ func readCheckpoint(p []byte) (c Checkpoint, err error) {
 	case p == nil:
 		return c, nil
 	case len(p) == 0:
-		return c, errors.New("the store cannot read its checkpoint: its file is damaged")
+		return c, errors.New("cannot read the checkpoint: the store file is damaged")
 	}
 	if err := json.Unmarshal(p, &c); err != nil {
-		return c, fmt.Errorf("its checkpoint cannot be read: %w", err)
+		return c, fmt.Errorf("cannot parse the checkpoint: %w", err)
 	}
 	if isReplayMismatch(c.Stop) {
 		c.Stop = ""
@@ -47,7 +47,7 @@ func readCheckpoint(p []byte) (c Checkpoint, err error) {
 // Check returns an error if the checkpoint has a different hash for m's sequence.
 func (c Checkpoint) Check(m Mark) error {
 	if known := c.newest(); m.Seq == known.Seq && known.Hash != "" && m.Hash != known.Hash {
-		return fmt.Errorf("its checkpoint knows another record at sequence %d: records were lost or changed, and their sequences used again", m.Seq)
+		return fmt.Errorf("the record at sequence %d does not match the checkpoint: records were lost or changed, and their sequences were reused", m.Seq)
 	}
 	return nil
 }
@@ -58,7 +58,7 @@ func (c Checkpoint) checkTail(newest Mark) error {
 		return errors.New(c.Stop)
 	}
 	if known := c.newest(); newest.Seq < known.Seq {
-		return fmt.Errorf("its checkpoint stands at %d, its last record at %d: the tail of the record was lost", known.Seq, newest.Seq)
+		return fmt.Errorf("the checkpoint is at sequence %d, but the last record is at %d: the newest records were lost", known.Seq, newest.Seq)
 	}
 	return c.Check(newest)
 }

@@ -62,7 +62,7 @@ func TestLostTailStopsOnlyItsPartition(t *testing.T) {
 	b := g.handOver(a, "b")
 	m.LoseTail(1)
 	b.take(t, all()...)
-	b.wantStopped(t, "r2", "the tail of the record was lost")
+	b.wantStopped(t, "r2", "the newest records were lost")
 	if x := b.Do(t.Context(), record.Run, "r1", startOf("r1")); x.Status != events.StatusAlready {
 		t.Errorf("another partition: %+v", x)
 	}
@@ -97,7 +97,7 @@ func TestExpiredRecordIsNotALoss(t *testing.T) {
 			m.LoseTail(1)
 			b.take(t, all()...)
 			if !c.good {
-				b.wantStopped(t, "r1", "the tail of the record was lost")
+				b.wantStopped(t, "r1", "the newest records were lost")
 				return
 			}
 			if stopped := b.Stopped(); len(stopped) != 0 {
@@ -136,7 +136,7 @@ func TestReusedSequenceStopsPartition(t *testing.T) {
 				c.Close(t.Context())
 			})
 			b.take(t, all()...)
-			b.wantStopped(t, "r2", "knows another record at sequence")
+			b.wantStopped(t, "r2", "does not match the checkpoint")
 		})
 	}
 }
@@ -207,10 +207,10 @@ func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 	}{
 		"of a newer form":            {func(f map[string]any) { f["f"] = record.FormatVersion + 1 }, "run the newer version"},
 		"of an unknown aggregate":    {func(f map[string]any) { f["agg"] = "novel" }, ""},
-		"of another run":             {func(f map[string]any) { f["id"] = "r9" }, "it is the record of run r9"},
-		"with a hole before it":      {func(f map[string]any) { f["v"] = 9 }, "version 9 does not follow version 1"},
-		"that follows another":       {func(f map[string]any) { f["prev"] = "00" }, "version 2 does not follow version 1"},
-		"that follows none":          {func(f map[string]any) { delete(f, "prev") }, "names the record"},
+		"of another run":             {func(f map[string]any) { f["id"] = "r9" }, "the record belongs to run r9"},
+		"with a hole before it":      {func(f map[string]any) { f["v"] = 9 }, "version 9 does not follow the previous record, version 1"},
+		"that follows another":       {func(f map[string]any) { f["prev"] = "00" }, "version 2 does not follow the previous record, version 1"},
+		"that follows none":          {func(f map[string]any) { delete(f, "prev") }, "inconsistent with its previous hash"},
 		"whose state cannot be read": {func(f map[string]any) { f["state"] = "x" }, "cannot unmarshal"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -243,7 +243,7 @@ func TestUnreadableCheckpointStopsPartition(t *testing.T) {
 	}
 	n := newGroup(t, m).join("a")
 	n.take(t, all()...)
-	n.wantStopped(t, "r1", "its checkpoint cannot be read")
+	n.wantStopped(t, "r1", "cannot parse the checkpoint")
 }
 
 // Only a running owner can detect this: a record that it read is gone before any
@@ -260,7 +260,7 @@ func TestRecordOlderThanCachedStopsPartition(t *testing.T) {
 	if x := a.Do(t.Context(), record.Run, "r1", record.Input{ID: "f", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}}); x.Final() {
 		t.Errorf("it is decided on what is not there: %+v", x)
 	}
-	a.wantStopped(t, "r1", "its last record is not the one that was acknowledged last")
+	a.wantStopped(t, "r1", "the last record is not the last one acknowledged")
 }
 
 // A partition restored from a backup stays stopped until an administrator confirms it.
@@ -286,7 +286,7 @@ func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 			t.Error("it is not said to be stopped any more, and does not go on yet")
 		}
 		again := b.NewEpoch(t.Context(), vp, func(partition.Epoch) error { return nil })
-		if again == nil || !strings.Contains(again.Error(), "begins already") {
+		if again == nil || !strings.Contains(again.Error(), "already starting") {
 			t.Errorf("a second epoch meanwhile: %v", again)
 		}
 		return nil

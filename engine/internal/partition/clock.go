@@ -99,11 +99,11 @@ func (c *clock) read() int64 {
 	drift := time.Duration(wall-now) * time.Millisecond
 	switch {
 	case drift > -maxDrift && drift < maxDrift:
-		now = c.follow(mono, wall, "the wall clock agrees again")
+		now = c.follow(mono, wall, "the wall clock is back in sync")
 	case c.held == "" || drift-c.stepSize > maxDrift || c.stepSize-drift > maxDrift:
 		c.hold(mono, drift)
 	case c.suspend && mono-c.since >= suspendHold:
-		now = c.follow(mono, wall, "the machine was suspended, and enough time has passed since")
+		now = c.follow(mono, wall, "the delay after the machine was suspended has passed")
 	}
 	c.date = now - c.ahead
 	c.latest = c.date
@@ -155,14 +155,14 @@ func (c *clock) hold(mono, drift time.Duration) {
 	c.suspend = !c.server && slept > 0 && drift-slept < maxDrift && slept-drift < maxDrift
 	switch {
 	case c.server:
-		c.held = fmt.Sprintf("the clock of this engine is %s that of the NATS server; timers are held until the two agree, or an administrator says that it is right: penstock admin clock accept", describeSkew(drift))
-		c.log.Error("timers are held", "reason", c.held)
+		c.held = fmt.Sprintf("this engine's clock is %s the NATS server's; timers are paused until the clocks agree or an administrator confirms the time: penstock admin clock accept", describeSkew(drift))
+		c.log.Error("timers are paused", "reason", c.held)
 	case c.suspend:
-		c.held = fmt.Sprintf("the machine was suspended for %v; timers go on in %v", slept.Round(time.Second), suspendHold)
-		c.log.Warn("timers are held", "reason", c.held)
+		c.held = fmt.Sprintf("the machine was suspended for %v; timers resume in %v", slept.Round(time.Second), suspendHold)
+		c.log.Warn("timers are paused", "reason", c.held)
 	default:
-		c.held = fmt.Sprintf("the wall clock has stepped by %v; timers are held until it agrees again, or an administrator says that it is right: penstock admin clock accept", drift.Round(time.Second))
-		c.log.Error("timers are held", "reason", c.held)
+		c.held = fmt.Sprintf("the wall clock jumped by %v; timers are paused until it is back in sync or an administrator confirms the time: penstock admin clock accept", drift.Round(time.Second))
+		c.log.Error("timers are paused", "reason", c.held)
 	}
 	c.pendingNotice = new(c.held)
 }
@@ -193,7 +193,7 @@ func (c *clock) accept() {
 	mono, wall := c.mono(), c.wall().UnixMilli()
 	now := max(c.last, c.base+(mono-c.anchor).Milliseconds())
 	c.ahead = max(0, now-wall)
-	c.follow(mono, wall+c.ahead, "an administrator has accepted the wall clock")
+	c.follow(mono, wall+c.ahead, "an administrator accepted the wall clock")
 }
 
 // ahead returns how far the partition's records, written under another clock, are
@@ -230,7 +230,7 @@ func (o *Owner) HeldFor(run string) string {
 		return why
 	}
 	if by := p.ahead(); by > maxDrift {
-		return fmt.Sprintf("its record is %v ahead of the engine's clock; timers are held until the clock has caught up, or an administrator says that it is right: penstock admin clock accept", by.Round(time.Second))
+		return fmt.Sprintf("the partition's last record is %v ahead of the engine's clock; timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", by.Round(time.Second))
 	}
 	return ""
 }
@@ -253,7 +253,7 @@ func (o *Owner) ClockHeld() string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the records of %d partitions, %d for example, are by up to %v ahead of this engine's clock; their timers are held until it has caught up, or an administrator says that it is right: penstock admin clock accept", n, of, most.Round(time.Second))
+	return fmt.Sprintf("the records of %d partitions (including partition %d) are up to %v ahead of this engine's clock; their timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", n, of, most.Round(time.Second))
 }
 
 // timersHeld notifies subscribers that timers are held. An empty reason means that
@@ -280,7 +280,7 @@ func (t *takeover) reportRecordsAhead() {
 	for _, p := range t.parts {
 		if p.ahead() > maxDrift {
 			why := t.o.ClockHeld()
-			t.o.o.Log.Error("timers are held", "reason", why)
+			t.o.o.Log.Error("timers are paused", "reason", why)
 			t.o.timersHeld(why)
 			return
 		}

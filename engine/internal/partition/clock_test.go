@@ -93,7 +93,7 @@ func TestClock_StepHoldsTimersUntilCorrected(t *testing.T) {
 		if got := after(c, begin); got != time.Minute {
 			t.Errorf("%v: time goes on by what has passed: %v", by, got)
 		}
-		if why := c.reason(); !strings.Contains(why, "has stepped by "+by.String()) {
+		if why := c.reason(); !strings.Contains(why, "jumped by "+by.String()) {
 			t.Errorf("%v: %q", by, why)
 		}
 		x.pass(10 * time.Hour)
@@ -216,7 +216,7 @@ func TestClock_SecondStepIsDetected(t *testing.T) {
 	x.step(time.Hour)
 	c.now()
 	x.pass(time.Hour)
-	if why := c.reason(); !strings.Contains(why, "stepped by 2h") {
+	if why := c.reason(); !strings.Contains(why, "jumped by 2h") {
 		t.Errorf("held: %q", why)
 	}
 }

@@ -57,7 +57,7 @@ func (p *partition) handleStoreError(err error) events.Answer {
 	case errors.Is(err, journal.ErrFull):
 		err = p.o.full(err)
 	case errors.Is(err, journal.ErrTooLarge):
-		err = fmt.Errorf("the command is too large to be recorded: %w", err)
+		err = fmt.Errorf("the command is too large to record: %w", err)
 	}
 	return errorAnswer(err)
 }
@@ -76,7 +76,7 @@ func (o *Owner) full(err error) error {
 type fullError struct{ why error }
 
 func (e *fullError) Error() string {
-	return "the store takes no more, and nothing was stored: " + e.why.Error()
+	return "the store is full, so nothing was stored: " + e.why.Error()
 }
 func (e *fullError) Unwrap() error { return journal.ErrFull }
 
@@ -90,8 +90,8 @@ func (e *panicError) Error() string { return e.what }
 func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, next any, answer events.Answer, err error) {
 	defer func() {
 		if x := recover(); x != nil {
-			p.o.o.Log.Error("the core failed on a command", "aggregate", k.agg, "id", k.id, "input", in.Kind, "panic", x, "stack", string(debug.Stack()))
-			r, next, err = nil, nil, &panicError{fmt.Sprintf("the engine cannot take %s for %s %s: %v", in.Kind, k.agg, k.id, x)}
+			p.o.o.Log.Error("panic while processing a command", "aggregate", k.agg, "id", k.id, "input", in.Kind, "panic", x, "stack", string(debug.Stack()))
+			r, next, err = nil, nil, &panicError{fmt.Sprintf("the engine failed to process %s for %s %s: %v", in.Kind, k.agg, k.id, x)}
 		}
 	}()
 	o, now := p.o, p.now()
@@ -106,7 +106,7 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 	case record.Run:
 		prev, _ := q.state.(*run.State)
 		if prev == nil && in.Kind != record.InStart {
-			return nil, nil, events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no run " + k.id}, nil
+			return nil, nil, events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "run " + k.id + " not found"}, nil
 		}
 		d, err := o.definitions(prev, in)
 		if err != nil {
@@ -260,7 +260,7 @@ func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, 
 		if prev.Catalog != now.Digest {
 			var err error
 			if pinned, err = o.o.Catalogs.ByDigest(prev.Catalog); err != nil {
-				return run.Definitions{}, fmt.Errorf("the definitions that the run was started with: %w", err)
+				return run.Definitions{}, fmt.Errorf("load the definitions that the run started with: %w", err)
 			}
 		}
 	} else if in.Start != nil {
@@ -268,7 +268,7 @@ func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, 
 		if pin := in.Start.Catalog; pin != "" && pin != now.Digest { // a child run has its parent's definitions
 			var err error
 			if pinned, err = o.o.Catalogs.ByDigest(pin); err != nil {
-				return run.Definitions{}, fmt.Errorf("the definitions that the run is to be started with: %w", err)
+				return run.Definitions{}, fmt.Errorf("load the definitions for the new run: %w", err)
 			}
 		}
 	}
@@ -282,5 +282,5 @@ func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, 
 type unknownWorkflow struct{ name string }
 
 func (e *unknownWorkflow) Error() string {
-	return fmt.Sprintf("there is no workflow %q; penstock definitions lists those that there are", e.name)
+	return fmt.Sprintf("workflow %q not found; list the available workflows with penstock definitions", e.name)
 }

@@ -184,7 +184,7 @@ func (o *Owner) watchBeats() {
 		gap := time.Since(last) - every
 		last = time.Now()
 		if gap > time.Second {
-			o.o.Log.Warn("the engine was suspended; extending the deadlines of workers", "for", gap)
+			o.o.Log.Warn("the engine was suspended; extending worker deadlines", "for", gap)
 			for p := range o.held {
 				p.beats.extendDeadlines(gap)
 			}
@@ -239,6 +239,6 @@ func (o *Owner) verifyOwnership() {
 		return nil
 	})
 	if err != nil && o.ctx.Err() == nil {
-		o.o.Log.Warn("it is unknown whether another engine has taken over; the next write will show it", "error", err)
+		o.o.Log.Warn("cannot check whether another engine has taken over; the next write will detect it", "error", err)
 	}
 }

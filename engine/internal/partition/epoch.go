@@ -33,13 +33,13 @@ func (o *Owner) NewEpoch(ctx context.Context, vp int, confirm func(Epoch) error)
 	p := o.parts[vp].Load()
 	switch begins := o.Stopped()[vp] != nil; {
 	case p == nil && begins:
-		return fmt.Errorf("a new epoch of partition %d begins already; ask again in a moment", vp)
+		return fmt.Errorf("a new epoch is already starting for partition %d; try again shortly", vp)
 	case p == nil:
 		return fmt.Errorf("partition %d: %w", vp, ErrNotOwner)
 	}
 	why := p.stopReason()
 	if !errors.Is(why, ErrStopped) {
-		return fmt.Errorf("partition %d is not stopped; there is nothing to confirm", vp)
+		return fmt.Errorf("partition %d is not stopped, so it does not need a new epoch", vp)
 	}
 	o.setResuming(vp, why)
 	defer o.setResuming(vp, nil)
@@ -87,7 +87,7 @@ func (o *Owner) takeWithEpoch(ctx context.Context, vp int, epoch *Epoch, confirm
 func (t *takeover) confirmEpoch() error {
 	vp := t.epoch.Partition
 	if err := t.bad[vp]; isNewerFormat(err) {
-		return fmt.Errorf("partition %d has lost nothing: %w", vp, err)
+		return fmt.Errorf("partition %d has not lost any records: %w", vp, err)
 	}
 	delete(t.bad, vp) // its checkpoint is replaced
 	t.epoch.Known, t.epoch.Newest = t.ckpts[vp], t.mark(vp)

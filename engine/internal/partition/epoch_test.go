@@ -25,14 +25,14 @@ func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 	b := g.handOver(a, "b")
 	m.LoseTail(1)
 	b.take(t, all()...)
-	b.wantStopped(t, "r1", "the tail of the record was lost")
+	b.wantStopped(t, "r1", "the newest records were lost")
 	vp := events.Partition(record.Run, "r1")
 
 	no := errors.New("the audit log cannot be written")
 	if err := b.NewEpoch(t.Context(), vp, func(partition.Epoch) error { return no }); !errors.Is(err, no) {
 		t.Fatalf("a loss that is not recorded: %v", err)
 	}
-	b.wantStopped(t, "r1", "the tail of the record was lost")
+	b.wantStopped(t, "r1", "the newest records were lost")
 
 	var told partition.Epoch
 	if err := b.NewEpoch(t.Context(), vp, func(e partition.Epoch) error { told = e; return nil }); err != nil {
@@ -63,7 +63,7 @@ func TestNewEpoch_ConfirmedGapIsNotReportedAgain(t *testing.T) {
 	appendModified(t, m, "r1", func(f map[string]any) { f["v"] = 9 })
 	b := g.join("b")
 	b.take(t, all()...)
-	b.wantStopped(t, "r1", "version 9 does not follow version 1")
+	b.wantStopped(t, "r1", "version 9 does not follow the previous record, version 1")
 	if err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(partition.Epoch) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestNewEpoch_ClosesUnreadableRunAndOthersContinue(t *testing.T) {
 	if x := c.Do(t.Context(), record.Run, neighbour, cancelOf()); x.Status != events.StatusApplied {
 		t.Errorf("its neighbour: %+v", x)
 	}
-	if x := c.Do(t.Context(), record.Run, "r1", cancelOf()); x.Status != events.StatusError || !strings.Contains(x.Reason, "cannot be read") {
+	if x := c.Do(t.Context(), record.Run, "r1", cancelOf()); x.Status != events.StatusError || !strings.Contains(x.Reason, "is unreadable") {
 		t.Errorf("the unreadable run: %+v", x)
 	}
 	if s := c.Stopped(); len(s) > 0 {

@@ -26,12 +26,12 @@ func (p *partition) load(k key, q *queue) error {
 		q.loaded = true
 		return nil
 	case errors.Is(err, journal.ErrNotFound):
-		return p.stopForCorruption(k, fmt.Errorf("there is no record, and version %d was read before", q.v))
+		return p.stopForCorruption(k, fmt.Errorf("no record found, but version %d was read earlier", q.v))
 	case err != nil:
 		if why := p.stopReason(); why != nil { // the read was canceled
 			return why
 		}
-		return fmt.Errorf("it cannot be read now: %w", err)
+		return fmt.Errorf("temporarily unable to read the record: %w", err)
 	}
 	if slices.Contains(p.skip, e.Seq) {
 		return fmt.Errorf("%s %s: %w", k.agg, k.id, errUnreadable)
@@ -63,13 +63,13 @@ func (p *partition) stopForCorruption(k key, err error) error {
 func (q *queue) checkContinuity(r *record.Record, hash string) error {
 	switch {
 	case r.V < q.v:
-		return fmt.Errorf("the last record has version %d, and %d was read before", r.V, q.v)
+		return fmt.Errorf("the last record has version %d, but version %d was read earlier", r.V, q.v)
 	case q.v > 0 && r.V == q.v && hash != q.head:
-		return fmt.Errorf("version %d is another record than it was", r.V)
+		return fmt.Errorf("version %d has changed since it was last read", r.V)
 	case q.v > 0 && r.V == q.v+1 && r.Prev != q.head:
-		return fmt.Errorf("version %d does not follow the record that was version %d", r.V, q.v)
+		return fmt.Errorf("version %d does not follow the previously read version %d", r.V, q.v)
 	case q.v > 0 && r.V > q.v+1:
-		return fmt.Errorf("the last record has version %d, and nothing was stored after %d", r.V, q.v+1)
+		return fmt.Errorf("the last record has version %d, but this engine stored nothing after version %d", r.V, q.v+1)
 	}
 	return nil
 }
@@ -78,10 +78,10 @@ func (q *queue) checkContinuity(r *record.Record, hash string) error {
 // hash exactly when it is not the first version.
 func validateRecord(agg, id string, v int64, prev, subject string) error {
 	if events.LogSubject(agg, id) != subject {
-		return fmt.Errorf("it is the record of %s %s", agg, id)
+		return fmt.Errorf("the record belongs to %s %s", agg, id)
 	}
 	if v < 1 || (v == 1) != (prev == "") {
-		return fmt.Errorf("it has version %d and names the record %q as the one before it", v, prev)
+		return fmt.Errorf("the record has version %d, which is inconsistent with its previous hash %q", v, prev)
 	}
 	return nil
 }

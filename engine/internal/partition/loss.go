@@ -47,7 +47,7 @@ func (o *Owner) checkForLostRecords() error {
 		switch {
 		case err == nil && record.Hash(e.Data) == m.Hash, errors.Is(err, journal.ErrNotFound): // it may have been removed
 		case err == nil, errors.Is(err, journal.ErrLost):
-			p.stop(fmt.Errorf("its newest record, with sequence %d, is not in the store any more: the tail of the record was lost", m.Seq))
+			p.stop(fmt.Errorf("the record at sequence %d is no longer in the store: the newest records were lost", m.Seq))
 		case p.ctx.Err() == nil: // otherwise the partition is no longer ours
 			return err
 		}

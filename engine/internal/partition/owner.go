@@ -128,7 +128,7 @@ func (o *Owner) Do(ctx context.Context, agg, id string, in record.Input) events.
 	case a := <-reply:
 		return a
 	case <-ctx.Done():
-		return busy("no answer in time; repeat with the same id")
+		return busy("timed out waiting for a response; retry with the same ID")
 	}
 }
 
@@ -232,7 +232,7 @@ func (o *Owner) Close(ctx context.Context) {
 	last, cancel := context.WithTimeout(ctx, finalPublishTimeout)
 	defer cancel()
 	if err := o.flushAndCheckpoint(last, slices.Collect(o.held)); err != nil {
-		o.o.Log.Warn("some tasks and events were not published; they are published after the next start", "error", err)
+		o.o.Log.Warn("some tasks and events were not published; they will be published after the next start", "error", err)
 	}
 	o.pub.cancel()
 	o.pub.work.Wait()

@@ -62,10 +62,10 @@ var (
 
 	errClosing    = errors.New("the engine is stopping")
 	errTaken      = errors.New("another engine has taken over")
-	errQueueFull  = errors.New("too many commands wait for it")
-	errOverloaded = errors.New("too many commands wait at once")
+	errQueueFull  = errors.New("too many commands are queued for this run, environment or key")
+	errOverloaded = errors.New("too many commands are queued on this engine")
 
-	errUnreadable = errors.New("its record cannot be read, which an administrator has confirmed; nothing more can be done for it")
+	errUnreadable = errors.New("its record is unreadable and an administrator has confirmed the loss, so it accepts no more commands")
 )
 
 // close rejects new commands. Queued commands still run.

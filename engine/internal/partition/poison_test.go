@@ -85,7 +85,7 @@ func TestOversizedCommandIsRejectedAndRunContinues(t *testing.T) {
 	large := strings.Repeat("x", journal.MaxRecord)
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: "r1", Workflow: "job", Cause: &events.Cause{ID: large}}})
-	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "too large to be recorded") {
+	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "too large to record") {
 		t.Errorf("a start is answered %s, %s: %.200s", a.Status, a.Code, a.Reason)
 	}
 	if f.run(t, "r1") != nil {
@@ -93,7 +93,7 @@ func TestOversizedCommandIsRejectedAndRunContinues(t *testing.T) {
 	}
 	f.begin(t, "r1", "job")
 	a = f.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{ID: "c", Run: "r1", Reason: large}})
-	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "too large to be recorded") {
+	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "too large to record") {
 		t.Errorf("a cancel is answered %s, %s: %.200s", a.Status, a.Code, a.Reason)
 	}
 	f.complete(t, "r1")

@@ -196,7 +196,7 @@ func (p *publisher) tasksOf(rec *record.Record, vp int, none func()) (msgs []jou
 		}
 		body, err := task.AppendJSON(make([]byte, 0, 512))
 		if err != nil { // should not happen: the same values were encoded in the record
-			p.o.Log.Error("a task cannot be encoded", "task", task.ID, "error", err)
+			p.o.Log.Error("cannot encode a task", "task", task.ID, "error", err)
 			none()
 			continue
 		}
@@ -214,7 +214,7 @@ func (p *publisher) eventsOf(rec *record.Record, none func()) (msgs []journal.Me
 			m, err = eventMessage(e, environment, ev.Data.Workflow)
 		}
 		if err != nil {
-			p.o.Log.Error("an event cannot be encoded", "run", rec.ID, "error", err)
+			p.o.Log.Error("cannot encode an event", "run", rec.ID, "error", err)
 			none()
 			continue
 		}
@@ -314,7 +314,7 @@ func (a *retryLogger) log(o *Options, subject string, err error) {
 	if time.Since(a.loggedAt) < retryLogInterval {
 		return
 	}
-	o.Log.Warn("publishing messages again", "messages", a.n, "the last of them", subject, "error", err)
+	o.Log.Warn("republishing messages", "messages", a.n, "the last of them", subject, "error", err)
 	a.n, a.loggedAt = 0, time.Now()
 }
 
@@ -340,7 +340,7 @@ func (p *publisher) ensureConsumer(pool, kind string) {
 	if err == nil {
 		return
 	}
-	p.o.Log.Error("cannot create the consumer of a task kind yet", "pool", pool, "kind", kind, "error", err)
+	p.o.Log.Error("cannot create the consumer for a task kind yet", "pool", pool, "kind", kind, "error", err)
 	p.work.Go(func() {
 		for wait := 250 * time.Millisecond; err != nil && repeat.Pause(p.ctx, wait); wait = min(2*wait, 30*time.Second) {
 			err = p.o.Workers.Prepare(p.ctx, pool, kind)
@@ -365,7 +365,7 @@ func (o *Owner) Again(rec *record.Record, ids []string) {
 	for i := range msgs {
 		msgs[i].Done = func(_ uint64, err error) {
 			if err != nil {
-				o.o.Log.Warn("could not publish a waiting task again; retrying later", "run", rec.ID, "error", err)
+				o.o.Log.Warn("could not republish a pending task; retrying later", "run", rec.ID, "error", err)
 			}
 		}
 	}

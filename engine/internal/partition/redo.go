@@ -39,7 +39,7 @@ func (t *takeover) redo(ctx context.Context) error {
 	}
 	if r.from > 0 {
 		if err := t.o.o.Journal.From(ctx, r.from, r.read); err != nil {
-			return fmt.Errorf("read what was not carried out yet: %w", err)
+			return fmt.Errorf("read undispatched records: %w", err)
 		}
 	}
 	var replaced []*partition
@@ -112,7 +112,7 @@ func (r *redo) damaged(seq uint64) {
 	t := r.t
 	for vp := range r.newest {
 		if p := t.parts[vp]; t.ckpts[vp].Seq < seq && t.bad[vp] == nil && !p.out.replace && !slices.Contains(p.skip, seq) {
-			t.bad[vp] = fmt.Errorf("a record up to sequence %d cannot be read, since the store's file is damaged; it may be one of this partition that was not carried out", seq)
+			t.bad[vp] = fmt.Errorf("cannot read a record at or before sequence %d because the store file is damaged; it may be an undispatched record of this partition", seq)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func (r *redo) queueRecord(p *partition, e journal.Entry) error {
 		return err
 	}
 	if before, ok := r.chains[e.Subject]; ok && !p.out.replace && (rec.V != before.v+1 || rec.Prev != before.hash) {
-		return fmt.Errorf("version %d does not follow version %d, the record before it", rec.V, before.v)
+		return fmt.Errorf("version %d does not follow the previous record, version %d", rec.V, before.v)
 	}
 	r.chains[e.Subject] = link{rec.V, record.Hash(e.Data)}
 	if len(rec.Tasks)+len(rec.Events) == 0 {

@@ -46,7 +46,7 @@ func (o *Owner) Release(ctx context.Context, vps []int) error {
 		select {
 		case <-p.idle:
 		case <-ctx.Done():
-			errs = append(errs, fmt.Errorf("partition %d is given back with commands under way: %w", p.vp, ctx.Err()))
+			errs = append(errs, fmt.Errorf("partition %d was released with commands in flight: %w", p.vp, ctx.Err()))
 		}
 	}
 	if len(parts) > 0 {
@@ -105,7 +105,7 @@ func (o *Owner) claim(ctx context.Context, vps []int) (*takeover, error) {
 			if o.closed.Load() {
 				return nil, errClosing
 			}
-			return nil, fmt.Errorf("partition %d is being taken or given back already", vp)
+			return nil, fmt.Errorf("partition %d is already being acquired or released", vp)
 		}
 		if o.parts[vp].Load() != nil {
 			continue
@@ -124,7 +124,7 @@ func (o *Owner) claim(ctx context.Context, vps []int) (*takeover, error) {
 		case <-p.idle:
 		case <-ctx.Done():
 			t.abort()
-			return nil, fmt.Errorf("partition %d has commands of before under way: %w", p.vp, ctx.Err())
+			return nil, fmt.Errorf("partition %d still has earlier commands in flight: %w", p.vp, ctx.Err())
 		}
 	}
 	return t, nil
@@ -145,7 +145,7 @@ func (t *takeover) abort() {
 func (t *takeover) take(ctx context.Context) error {
 	t.o.watching.Do(t.o.startBackground) // redo may wait for what it has published
 	if err := t.o.o.Journal.Own(ctx, t.vps, t.o.token); err != nil {
-		return fmt.Errorf("take the partitions over: %w", err)
+		return fmt.Errorf("take over partitions: %w", err)
 	}
 	stored, err := t.o.o.Journal.LoadCheckpoints(ctx)
 	if err != nil {
@@ -158,7 +158,7 @@ func (t *takeover) take(ctx context.Context) error {
 		t.parts[vp].skip = t.ckpts[vp].Skip
 	}
 	if err := t.o.o.Journal.LastPerSubject(ctx, Filters(t.vps), t.read); err != nil {
-		return fmt.Errorf("read the record: %w", err)
+		return fmt.Errorf("read the log: %w", err)
 	}
 	if t.epoch != nil {
 		err = t.confirmEpoch()
@@ -187,7 +187,7 @@ func (t *takeover) checkAuditLog(ctx context.Context) error {
 	}
 	lost, err := t.o.o.Audit.Missing(ctx, t.vps)
 	if err != nil {
-		return fmt.Errorf("compare the record with the audit log: %w", err)
+		return fmt.Errorf("compare the log with the audit log: %w", err)
 	}
 	stopped := map[int][]byte{}
 	for _, vp := range t.vps {
@@ -253,7 +253,7 @@ func (t *takeover) read(e journal.Entry) error {
 }
 
 // errDamaged means that the store has a record but cannot read it.
-var errDamaged = errors.New("the store cannot read the record: its file is damaged")
+var errDamaged = errors.New("cannot read the record: the store file is damaged")
 
 // expiredTails returns the partitions whose newest checkpointed record was deleted
 // because of its age, after it had ended its run or event. Nothing was lost in that
@@ -271,7 +271,7 @@ func (t *takeover) expiredTails(ctx context.Context) map[int]bool {
 	}
 	hashes, err := t.o.o.Audit.Ended(ctx, asked)
 	if err != nil {
-		t.o.o.Log.Error("cannot read the audit log, so it is unknown whether records were removed because of their age", "error", err)
+		t.o.o.Log.Error("cannot read the audit log to check whether missing records expired", "error", err)
 		return nil
 	}
 	removed := map[int]bool{}

@@ -17,7 +17,7 @@ var (
 	errUnsettled = errors.New("the outcome is unknown")
 	// errFenceCurrent means that a record was rejected under a fence that is still
 	// current.
-	errFenceCurrent = errors.New("the owner record that was said to be gone stands")
+	errFenceCurrent = errors.New("the write was rejected as fenced, but the owner record is still current")
 )
 
 // resolveUnknown determines whether an append with an unknown outcome was stored. It
@@ -39,7 +39,7 @@ func (p *partition) resolveUnknown(w *write) (uint64, error) {
 			p.o.dropLost(p, err)
 			return 0, fmt.Errorf("%w: %w", errUnsettled, err)
 		}
-		p.o.o.Log.Warn("it is still unknown whether a record was stored", "subject", w.subject, "error", err)
+		p.o.o.Log.Warn("still cannot determine whether a record was stored", "subject", w.subject, "error", err)
 		if !repeat.Pause(p.ctx, wait) {
 			return 0, fmt.Errorf("%w: %w", errUnsettled, err)
 		}
@@ -62,7 +62,7 @@ func (p *partition) tryResolve(w *write) (uint64, error) {
 	case err != nil && !errors.Is(err, journal.ErrNotFound):
 		return 0, err
 	}
-	p.stop(fmt.Errorf("%s: its last record is not the one that was acknowledged last; the store has lost or changed something", w.subject))
+	p.stop(fmt.Errorf("%s: the last record is not the last one acknowledged; the store has lost or changed data", w.subject))
 	return 0, p.stopReason()
 }
 
@@ -80,7 +80,7 @@ func (p *partition) renew() error {
 func (p *partition) ownerRecordSeq() (uint64, error) {
 	e, err := p.o.o.Journal.Last(p.ctx, events.OwnSubject(p.vp))
 	if errors.Is(err, journal.ErrNotFound) {
-		p.stop(errors.New("its owner record is gone; the store has lost something"))
+		p.stop(errors.New("the owner record is missing; the store has lost data"))
 		return 0, p.stopReason()
 	}
 	if err != nil {

@@ -119,11 +119,11 @@ func (w *write) shrinkInput(err error) bool {
 	case in.Attempt != nil && in.Attempt.Result != nil && in.Attempt.Result.Outputs != nil:
 		// Record a result that is too large as a failure.
 		in.Attempt = &record.Attempt{Task: in.Attempt.Task, Worker: in.Attempt.Worker, Result: &events.Result{Outcome: events.Failed,
-			Error: &events.TaskError{Code: "result_too_large", Message: "the result is larger than a record can be; put large things into an artifact"}}}
+			Error: &events.TaskError{Code: "result_too_large", Message: "the result exceeds the record size limit; store large values in an artifact"}}}
 		return true
 	case in.Kind == record.InEvent && in.Bad == "":
 		// The event was already acknowledged, so record why it starts nothing.
-		in.Event, in.Bad = nil, fmt.Sprintf("the event, with the inputs of the runs that it would start, is too large to be recorded: %v", err)
+		in.Event, in.Bad = nil, fmt.Sprintf("the event and the inputs of the runs that it would start are too large to record: %v", err)
 		return true
 	case w.k.agg == record.Run && in.Large == 1 && mustAccept(in.Kind):
 		in.Large = 2 // the run ends without its large results

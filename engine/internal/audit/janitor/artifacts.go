@@ -89,7 +89,7 @@ func (a *Artifacts) Sweep(ctx context.Context) error {
 	}
 	needed, err := a.Needed(ctx)
 	if err != nil {
-		return fmt.Errorf("which artifacts are needed: %w", err)
+		return fmt.Errorf("list the artifacts in use: %w", err)
 	}
 	for _, x := range list {
 		age := now.Sub(x.at)

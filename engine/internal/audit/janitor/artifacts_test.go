@@ -45,7 +45,7 @@ func TestUnusedArtifactsAreRemoved(t *testing.T) {
 		t.Helper()
 		var out strings.Builder
 		err := store.Get(t.Context(), digest, &out)
-		if there && err != nil || !there && (!errors.Is(err, bus.ErrNoArtifact) || !strings.Contains(err.Error(), "it was removed at 20")) {
+		if there && err != nil || !there && (!errors.Is(err, bus.ErrNoArtifact) || !strings.Contains(err.Error(), "it was deleted at 20")) {
 			t.Errorf("%s after %v: %v, want it there: %t", digest, later, err, there)
 		}
 	}

@@ -81,7 +81,7 @@ func purge(ctx context.Context, s jetstream.Stream, st jetstream.StreamState, up
 		opts = append(opts, jetstream.WithPurgeSubject(subject))
 	}
 	if err := s.Purge(ctx, opts...); err != nil {
-		return fmt.Errorf("stream %s: remove what is done up to %d: %w", s.CachedInfo().Config.Name, upTo, err)
+		return fmt.Errorf("stream %s: delete processed messages up to sequence %d: %w", s.CachedInfo().Config.Name, upTo, err)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func ackFloors(ctx context.Context, s jetstream.Stream) (map[string]uint64, erro
 		out[place] = floor
 	}
 	if err := list.Err(); err != nil {
-		return nil, fmt.Errorf("consumers of %s: %w", events.StreamTasks, err)
+		return nil, fmt.Errorf("list the consumers of %s: %w", events.StreamTasks, err)
 	}
 	return out, nil
 }
@@ -160,7 +160,7 @@ func purgeableUpTo(ctx context.Context, s jetstream.Stream, taken map[string]uin
 			continue
 		}
 		if err != nil {
-			return 0, fmt.Errorf("stream %s: the first task of %s: %w", events.StreamTasks, place, err)
+			return 0, fmt.Errorf("stream %s: get the first task of %s: %w", events.StreamTasks, place, err)
 		}
 		upTo = min(upTo, first.Sequence-1)
 	}

@@ -172,10 +172,10 @@ func (r *Records) removeProbes(ctx context.Context) error {
 
 var (
 	// errSweepTimeUp ends a sweep that has reached its deadline.
-	errSweepTimeUp = errors.New("the rest is for the next sweep")
+	errSweepTimeUp = errors.New("the sweep reached its time limit")
 	// errNotDispatched means that records must be kept until their partition has
 	// dispatched them.
-	errNotDispatched = errors.New("it is not carried out yet")
+	errNotDispatched = errors.New("the record has not been dispatched yet")
 )
 
 // runStillNeeded reports whether an ended run must be kept: it still holds a lock that
@@ -212,7 +212,7 @@ func (s *sweep) newestOf(vp int) (uint64, error) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("stream %s: the newest record of partition %d: %w", events.StreamLog, vp, err)
+		return 0, fmt.Errorf("stream %s: get the newest record of partition %d: %w", events.StreamLog, vp, err)
 	}
 	s.newest[vp] = m.Sequence
 	return m.Sequence, nil
@@ -292,7 +292,7 @@ func (s *sweep) remove(d audit.Superseded, below uint64) error {
 		return fmt.Errorf("stream %s: record %d of %s: %w", events.StreamLog, d.Seq, d.Subject, err)
 	}
 	if err := s.log.Purge(s.ctx, jetstream.WithPurgeSubject(d.Subject), jetstream.WithPurgeSequence(below)); err != nil {
-		return fmt.Errorf("stream %s: remove the records of %s below %d: %w", events.StreamLog, d.Subject, below, err)
+		return fmt.Errorf("stream %s: delete the records of %s before sequence %d: %w", events.StreamLog, d.Subject, below, err)
 	}
 	s.removed++
 	rest := time.Duration(float64(time.Since(began)) * (1/cmp.Or(s.r.dutyCycle, defaultDutyCycle) - 1))
@@ -309,7 +309,7 @@ func (r *Records) loadPosition(ctx context.Context) (at position, rev uint64, er
 		err = json.Unmarshal(e.Value(), &at)
 	}
 	if err != nil {
-		return at, 0, fmt.Errorf("read how far records were removed: %w", err)
+		return at, 0, fmt.Errorf("read the sweep position: %w", err)
 	}
 	return at, e.Revision(), nil
 }
@@ -321,7 +321,7 @@ func (r *Records) storePosition(ctx context.Context, at position, rev uint64) er
 		_, err = r.Marks.Update(ctx, recordsMark, p, rev)
 	}
 	if err != nil {
-		return fmt.Errorf("store how far records were removed: %w", err)
+		return fmt.Errorf("store the sweep position: %w", err)
 	}
 	return nil
 }

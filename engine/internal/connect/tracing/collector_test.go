@@ -39,12 +39,12 @@ func TestNew_StandardEnvironmentVariables(t *testing.T) {
 		{env{to: "http://c", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "http://d/x"}, "http://d/x"},
 		{env{to: "http://c", "OTEL_SDK_DISABLED": "True"}, ""},
 		{env{to: "http://c", "OTEL_TRACES_EXPORTER": "none"}, ""},
-		{env{to: "localhost:4318"}, "must be an address such as http://"},
+		{env{to: "localhost:4318"}, "must be a URL such as http://"},
 		{env{to: "http://c:4317", "OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}, "port 4318"},
 		{env{to: "http://c", "OTEL_EXPORTER_OTLP_HEADERS": "secret"}, "OTEL_EXPORTER_OTLP_HEADERS must be name=value"},
 		{env{to: "http://c", "OTEL_TRACES_SAMPLER": "traceidratio", "OTEL_TRACES_SAMPLER_ARG": "20%"}, "a number from 0 to 1"},
 		{env{to: "http://c", "OTEL_TRACES_SAMPLER": "jaeger_remote"}, "use always_on"},
-		{env{to: "http://c", "OTEL_EXPORTER_OTLP_TIMEOUT": "10s"}, "use milliseconds"},
+		{env{to: "http://c", "OTEL_EXPORTER_OTLP_TIMEOUT": "10s"}, "use a number of milliseconds"},
 		{env{to: "http://c", "OTEL_EXPORTER_OTLP_CERTIFICATE": "/nowhere.pem"}, "no such file"},
 	} {
 		got, err := tracer(c.env)

@@ -53,7 +53,7 @@ func New(getenv func(string) string, version string, log *slog.Logger) (*Tracer,
 		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER is %q: use otlp or none", e)
 	}
 	if p := get("PROTOCOL"); p != "" && p != "http/protobuf" {
-		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q: use http/protobuf, for which collectors listen on port 4318", p)
+		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q: use http/protobuf (collector port 4318)", p)
 	}
 	var err error
 	if t.url, err = endpointURL(getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), getenv("OTEL_EXPORTER_OTLP_ENDPOINT")); err != nil {
@@ -86,7 +86,7 @@ func New(getenv func(string) string, version string, log *slog.Logger) (*Tracer,
 func endpointURL(traces, all string) (string, error) {
 	u, err := url.Parse(cmp.Or(traces, all))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return "", fmt.Errorf("OTEL_EXPORTER_OTLP_ENDPOINT must be an address such as http://collector:4318")
+		return "", fmt.Errorf("OTEL_EXPORTER_OTLP_ENDPOINT must be a URL such as http://collector:4318")
 	}
 	if traces == "" {
 		u.Path = path.Join("/", u.Path, "v1/traces")
@@ -133,7 +133,7 @@ func samplingRatio(sampler, arg string) (float64, error) {
 func newHTTPClient(get func(string) string) (*http.Client, error) {
 	timeout, err := strconv.Atoi(cmp.Or(get("TIMEOUT"), "10000"))
 	if err != nil || timeout <= 0 {
-		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_TIMEOUT is %q: use milliseconds", get("TIMEOUT"))
+		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_TIMEOUT is %q: use a number of milliseconds", get("TIMEOUT"))
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{}
@@ -144,7 +144,7 @@ func newHTTPClient(get func(string) string) (*http.Client, error) {
 		}
 		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_CERTIFICATE: %s has no certificate", file)
+			return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_CERTIFICATE: %s contains no certificate", file)
 		}
 	}
 	if file := get("CLIENT_CERTIFICATE"); file != "" {
@@ -193,12 +193,12 @@ func (t *Tracer) send(ctx context.Context, spans []*trace.Span) error {
 	}
 	defer resp.Body.Close()
 	said, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
-	if err := connect.Judge(resp, "the collector of traces"); err != nil {
+	if err := connect.Judge(resp, "the trace collector"); err != nil {
 		return err
 	}
 	var answer collector.ExportTraceServiceResponse
 	if proto.Unmarshal(said, &answer) == nil && answer.GetPartialSuccess().GetRejectedSpans() > 0 {
-		t.log.Warn("the collector of traces has refused spans", "spans", answer.PartialSuccess.RejectedSpans, "reason", answer.PartialSuccess.ErrorMessage)
+		t.log.Warn("the trace collector rejected spans", "spans", answer.PartialSuccess.RejectedSpans, "reason", answer.PartialSuccess.ErrorMessage)
 	}
 	return nil
 }

@@ -46,7 +46,7 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (s connect.Shown,
 	}
 	if len(c.Before) > 0 {
 		if err := json.Unmarshal(c.Before, t); err != nil {
-			return s, &connect.Refused{Err: fmt.Errorf("what was noted of the run's trace: %w", err)}
+			return s, &connect.Refused{Err: fmt.Errorf("parse the run's stored trace state: %w", err)}
 		}
 	} else {
 		t.Links = m.causeLinks(ctx, c.Run)
@@ -118,7 +118,7 @@ func (m *Mirror) limitRetries(err error) error {
 	case m.since.IsZero():
 		m.since = time.Now()
 	case time.Since(m.since) > maxOutage:
-		return &connect.Refused{Err: fmt.Errorf("given up after %v: %w", maxOutage, busy.Err)}
+		return &connect.Refused{Err: fmt.Errorf("gave up after %v: %w", maxOutage, busy.Err)}
 	}
 	return err
 }

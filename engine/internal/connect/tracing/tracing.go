@@ -53,14 +53,14 @@ func (p spanRef) MarshalText() ([]byte, error) { return []byte(p.traceparent(tru
 func (p *spanRef) UnmarshalText(text []byte) error {
 	parts := strings.Split(string(text), "-")
 	if len(parts) < 4 || len(parts[0]) != 2 || parts[0] == "ff" || len(parts[1]) != 32 || len(parts[2]) != 16 {
-		return fmt.Errorf("%.60q is not a traceparent", text)
+		return fmt.Errorf("%.60q is not a valid traceparent", text)
 	}
 	_, err := hex.Decode(p.trace[:], []byte(parts[1]))
 	if err == nil {
 		_, err = hex.Decode(p.span[:], []byte(parts[2]))
 	}
 	if err == nil && (p.trace == [16]byte{} || p.span == [8]byte{}) {
-		err = fmt.Errorf("%.60q has an id of zeros", text)
+		err = fmt.Errorf("%.60q has an all-zero ID", text)
 	}
 	return err
 }

@@ -18,7 +18,7 @@ import (
 const CheckQuery = "check"
 
 // ErrUnchecked means that the provider cannot test its webhooks.
-var ErrUnchecked = errors.New("this forge does not tell whether it reaches the server")
+var ErrUnchecked = errors.New("this Git provider cannot test whether it can reach the server")
 
 // Check tests whether the provider can reach the server through a webhook that
 // Install just created. received waits for a delivery to arrive. An error includes
@@ -30,7 +30,7 @@ func (s *Site) Check(ctx context.Context, repository string, h Hook, secret stri
 			return err
 		}
 		if !received(ctx) {
-			return errors.New("the test that Gitea was to send has not arrived; the webhook's page there says why. Private addresses need ALLOWED_HOST_LIST in its configuration")
+			return errors.New("the test delivery from Gitea did not arrive; see the webhook's page in Gitea for the cause. Private addresses must be in Gitea's ALLOWED_HOST_LIST")
 		}
 		return nil
 	case connect.GitHub:
@@ -60,7 +60,7 @@ func (s *Site) ping(ctx context.Context, hook string) error {
 		}
 		if last.ID != before.ID {
 			if last.failed() {
-				return fmt.Errorf("GitHub got %q, status %d", last.Status, last.Code)
+				return fmt.Errorf("GitHub's test delivery failed with %q, status %d", last.Status, last.Code)
 			}
 			return nil
 		}

@@ -75,7 +75,7 @@ func (s *Site) findHead(ctx context.Context, e *Event) error {
 }
 
 // errTruncated means that the provider did not list all files.
-var errTruncated = errors.New("more files have changed than the forge lists")
+var errTruncated = errors.New("the Git provider truncated the list of changed files")
 
 // findPaths finds the files that have changed.
 func (s *Site) findPaths(ctx context.Context, e *Event) (err error) {

@@ -33,9 +33,9 @@ func hookOf(p forgeapi.Payload) Hook {
 	switch p.Text("alert_status") { // GitLab only
 	case "", "executable":
 	case "temporarily_disabled":
-		h.Disabled = "GitLab sends nothing until " + p.Text("disabled_until") + ", because deliveries have failed; what happens until then is not sent"
+		h.Disabled = "GitLab has paused the webhook until " + p.Text("disabled_until") + " because deliveries failed; events until then will not be sent"
 	default:
-		h.Disabled = "GitLab has disabled the webhook, because too many deliveries have failed: connect it again"
+		h.Disabled = "GitLab has disabled the webhook because too many deliveries failed; reconnect the repository"
 	}
 	return h
 }
@@ -68,7 +68,7 @@ func (s *Site) Hook(ctx context.Context, repository string, addresses ...string)
 	case err != nil:
 		return h, fmt.Errorf("%s: %w", repository, err)
 	case len(all) == 0:
-		return h, fmt.Errorf("%s has no webhook to %s any more: connect it again", repository, strings.Join(addresses, " or "))
+		return h, fmt.Errorf("%s no longer has a webhook to %s; reconnect the repository", repository, strings.Join(addresses, " or "))
 	case all[0].Disabled != "":
 		return h, fmt.Errorf("%s: %s", repository, all[0].Disabled)
 	}
@@ -170,7 +170,7 @@ func Form(kind string) []Entry {
 		return []Entry{{"Type", "Gitea, Forgejo or Gogs"}, {"POST content type", "application/json"},
 			{"Trigger on", "Push, Delete, Pull request with its comments, reviews and synchronizations, Issue comment, Release, Workflow run"}}
 	case connect.Bitbucket:
-		return []Entry{{"Triggers", "Push, Build status created and updated, and all of pull requests"}}
+		return []Entry{{"Triggers", "Push, Build status created and updated, and all pull request events"}}
 	}
 	return nil
 }
@@ -193,10 +193,10 @@ func Page(c connect.Connection, repository string) string {
 
 // tokenPermissions lists what a token needs to create webhooks, by provider.
 var tokenPermissions = map[string]string{
-	connect.GitHub:    "the permission Webhooks (read and write) for the repository, or the scope admin:repo_hook",
-	connect.GitLab:    "the scope api and the role Maintainer in the project",
-	connect.Gitea:     "the scope write:repository and the right to administer the repository",
-	connect.Bitbucket: "the right to administer the repository and its webhooks",
+	connect.GitHub:    "the Webhooks permission (read and write) for the repository, or the admin:repo_hook scope",
+	connect.GitLab:    "the api scope and the Maintainer role in the project",
+	connect.Gitea:     "the write:repository scope and admin access to the repository",
+	connect.Bitbucket: "admin access to the repository and its webhooks",
 }
 
 // Rights describes the permissions that a token needs, if err may mean that it
@@ -210,9 +210,9 @@ func Rights(kind string, err error) string {
 	needs := "the token needs " + tokenPermissions[kind]
 	switch refusal.Status {
 	case http.StatusUnauthorized:
-		return ". The token is wrong or has ended; " + needs
+		return ". The token is invalid or has expired; " + needs
 	case http.StatusNotFound:
-		return ". The repository has another name, or the token does not see it; " + needs
+		return ". The repository name is wrong, or the token cannot access it; " + needs
 	}
 	return "; " + needs
 }

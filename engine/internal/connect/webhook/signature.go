@@ -32,7 +32,7 @@ func Signed(header http.Header) bool {
 }
 
 // Unsigned is the message for a request without a signature.
-const Unsigned = "the request is not signed: give the webhook its secret, with which it sends X-Hub-Signature-256, X-Gitlab-Token or Webhook-Signature"
+const Unsigned = "the request is not signed: set the webhook's secret so that it sends X-Hub-Signature-256, X-Gitlab-Token or Webhook-Signature"
 
 // Wrong explains why the signature of a body is invalid, or returns "" if it is
 // valid.
@@ -47,7 +47,7 @@ func Wrong(header http.Header, body []byte, secret string) string {
 		if hmac.Equal([]byte(token), []byte(secret)) {
 			return ""
 		}
-		return "X-Gitlab-Token is not the secret that the server has"
+		return "X-Gitlab-Token does not match the configured secret"
 	}
 	want := sum([]byte(secret), body)
 	for _, name := range hexHeaders {
@@ -58,7 +58,7 @@ func Wrong(header http.Header, body []byte, secret string) string {
 		if got, err := hex.DecodeString(strings.TrimPrefix(given, "sha256=")); err == nil && hmac.Equal(got, want) {
 			return ""
 		}
-		return name + " is not the HMAC-SHA256 of the body with the secret that the server has"
+		return name + " does not match the HMAC-SHA256 of the body with the configured secret"
 	}
 	return Unsigned
 }
@@ -72,11 +72,11 @@ func verifyStandard(header http.Header, body []byte, secret string) string {
 	id, stamp := header.Get("Webhook-Id"), header.Get("Webhook-Timestamp")
 	seconds, err := strconv.ParseInt(stamp, 10, 64)
 	if err != nil || time.Since(time.Unix(seconds, 0)).Abs() > maxClockSkew {
-		return "Webhook-Timestamp is not a time of the last five minutes; is a clock wrong?"
+		return "Webhook-Timestamp is not within five minutes of the server's time; check both clocks"
 	}
 	want, err := connect.StandardMAC(id, stamp, body, secret)
 	if err != nil {
-		return "the secret that the server has begins with whsec_ and is no base64 text"
+		return "the configured secret starts with whsec_ but is not valid base64"
 	}
 	for signature := range strings.FieldsSeq(header.Get("Webhook-Signature")) {
 		version, text, _ := strings.Cut(signature, ",")
@@ -84,7 +84,7 @@ func verifyStandard(header http.Header, body []byte, secret string) string {
 			return ""
 		}
 	}
-	return "Webhook-Signature has no HMAC-SHA256 of the message with the secret that the server has"
+	return "Webhook-Signature does not contain the HMAC-SHA256 of the message with the configured secret"
 }
 
 func sum(key []byte, parts ...[]byte) []byte {

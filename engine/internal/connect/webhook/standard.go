@@ -13,7 +13,7 @@ import (
 )
 
 // ErrTooLarge means that a body exceeds the maximum event size.
-var ErrTooLarge = fmt.Errorf("the body has more than %d KiB, the most that an event has: let the sender put an address in place of large content", events.MaxEventSize>>10)
+var ErrTooLarge = fmt.Errorf("the body exceeds the event size limit of %d KiB; send a URL instead of large content", events.MaxEventSize>>10)
 
 // ReadStandard parses a Standard Webhooks request. A CloudEvent is accepted
 // unchanged, except that the publisher's name is prepended to a source that does
@@ -37,11 +37,11 @@ func ReadStandard(publisher string, header http.Header, body []byte) (*events.Ev
 		return e, err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the body is no JSON object: %w", err)
+		return nil, fmt.Errorf("the body is not a JSON object: %w", err)
 	}
 	id := header.Get("Webhook-Id")
 	if id == "" {
-		return nil, errors.New("the header Webhook-Id is missing, by which a repeated message is recognised")
+		return nil, errors.New("the Webhook-Id header is missing; it is required to detect duplicate messages")
 	}
 	e := &events.Event{ID: id, Source: publisher, Type: publisher, DataContentType: "application/json", Data: body}
 	if own, _ := envelope.Type.(string); own != "" {

@@ -34,7 +34,7 @@ type Delivery struct {
 func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	from, ok := senders[kind]
 	if !ok {
-		return Delivery{}, fmt.Errorf("connections of the kind %s take no events of a forge", kind)
+		return Delivery{}, fmt.Errorf("%s connections do not accept Git provider events", kind)
 	}
 	body, err := jsonBody(header, body)
 	if err != nil {
@@ -42,7 +42,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	}
 	event := firstHeader(header, from.events)
 	if event == "" {
-		return Delivery{}, fmt.Errorf("the header %s is missing: this is the address for webhooks of %s", from.events[0], from.name)
+		return Delivery{}, fmt.Errorf("the %s header is missing: this URL only accepts webhooks from %s", from.events[0], from.name)
 	}
 	identity := []string{event}
 	if kind == connect.GitLab {
@@ -55,7 +55,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	}
 	var p forgeapi.Payload
 	if err := json.Unmarshal(body, &p); err != nil {
-		return d, fmt.Errorf("the body is not that of the event %q: %w", event, err)
+		return d, fmt.Errorf("the body is not a valid %q event: %w", event, err)
 	}
 	for _, e := range read(p, event) {
 		if e.Forge = kind; !strings.HasPrefix(e.Text, ownComment) {
@@ -105,7 +105,7 @@ func jsonBody(header http.Header, body []byte) ([]byte, error) {
 	}
 	form, err := url.ParseQuery(string(body))
 	if err != nil || form.Get("payload") == "" {
-		return nil, fmt.Errorf("the form has no field payload; let the webhook send application/json")
+		return nil, fmt.Errorf("the form has no payload field; configure the webhook to send application/json")
 	}
 	return []byte(form.Get("payload")), nil
 }

@@ -22,7 +22,7 @@ type Address struct {
 // prefix distinguishes a repository address from a folder path.
 const prefix = "git+"
 
-const forms = "write git+https://host/repository#branch:path, git+ssh://user@host/repository#branch:path or git+file:///path/to/repository#branch:path"
+const forms = "use git+https://host/repository#branch:path, git+ssh://user@host/repository#branch:path or git+file:///path/to/repository#branch:path"
 
 // ParseAddress parses an address of the form git+URL#branch:path. The branch and
 // path are optional. A space in the path may be literal or written as %20.
@@ -36,7 +36,7 @@ func ParseAddress(text string) (Address, error) {
 
 // noAddress returns the error for a URL that lacks the git+ prefix.
 func noAddress(text string) error {
-	return fmt.Errorf("%s: a URL is no folder, and a repository begins with %s; %s", gitclient.Redact(text), prefix, forms)
+	return fmt.Errorf("%s: a URL is not a folder; a repository address must start with %s; %s", gitclient.Redact(text), prefix, forms)
 }
 
 func readURL(text string) (a Address, err error) {
@@ -47,13 +47,13 @@ func readURL(text string) (a Address, err error) {
 		a.Path = plain
 	}
 	if strings.ContainsFunc(text+a.Branch, func(r rune) bool { return r <= ' ' || r == 0x7f }) || strings.ContainsFunc(a.Path, unicode.IsControl) {
-		return a, errors.New("it has control characters, or spaces that are not in the path")
+		return a, errors.New("the address contains control characters, or spaces outside the path")
 	}
 	if a.Scheme, err = gitclient.Scheme(text); err != nil {
 		return a, err
 	}
 	if a.Scheme == "file" && !strings.HasPrefix(text, "file:///") {
-		return a, errors.New("a file has an absolute path and no host")
+		return a, errors.New("a file URL must have an absolute path and no host")
 	}
 	return a, a.checkWhere()
 }
@@ -61,7 +61,7 @@ func readURL(text string) (a Address, err error) {
 // checkWhere validates the branch name and the path, and cleans the path.
 func (a *Address) checkWhere() error {
 	if !gitclient.IsName(a.Branch) {
-		return fmt.Errorf("%q is not the name of a branch", a.Branch)
+		return fmt.Errorf("%q is not a valid branch name", a.Branch)
 	}
 	if a.Path == "" {
 		return nil
@@ -69,11 +69,11 @@ func (a *Address) checkWhere() error {
 	clean := path.Clean(a.Path)
 	switch {
 	case strings.HasPrefix(a.Path, "/"):
-		return fmt.Errorf("the path %q begins with /; it counts from the top of the repository", a.Path)
+		return fmt.Errorf("path %q must be relative to the repository root, without a leading /", a.Path)
 	case clean == ".." || strings.HasPrefix(clean, "../"):
-		return fmt.Errorf("the path %q leads out of the repository", a.Path)
+		return fmt.Errorf("path %q is outside the repository", a.Path)
 	case clean == ".git" || strings.HasPrefix(clean, ".git/") || strings.HasPrefix(clean, "-") || strings.Contains(clean, ":"):
-		return fmt.Errorf("%q is not a path in a repository", a.Path)
+		return fmt.Errorf("%q is not a valid repository path", a.Path)
 	}
 	if a.Path = clean; clean == "." {
 		a.Path = ""

@@ -15,7 +15,7 @@ import (
 func (s *Sources) isStaleCopy(src *source, now *snapshot, first bool) bool {
 	if first && !s.o.Alone && src.memory.Print != "" && now.fingerprint != src.memory.Print && !now.changed.After(time.UnixMilli(src.memory.At)) {
 		src.stalePrint = now.fingerprint
-		s.o.Log.Warn("this engine's copy of a folder of definitions is older than the definitions in force; ignoring it until it changes", "source", src.name)
+		s.o.Log.Warn("this engine's copy of a definitions folder is older than the active definitions; ignoring it until it changes", "source", src.name)
 	}
 	if src.stalePrint != "" && now.fingerprint == src.stalePrint {
 		return true
@@ -66,12 +66,12 @@ func (s *Sources) reportDiffering(differ []string) {
 	defer s.mu.Unlock()
 	for _, name := range differ {
 		if !slices.Contains(s.differ, name) {
-			s.o.Log.Warn("this engine's copy of a folder of definitions differs from the definitions in force", "source", name)
+			s.o.Log.Warn("this engine's copy of a definitions folder differs from the active definitions", "source", name)
 		}
 	}
 	for _, name := range s.differ {
 		if !slices.Contains(differ, name) {
-			s.o.Log.Info("this engine's copy of a folder of definitions matches the definitions in force again", "source", name)
+			s.o.Log.Info("this engine's copy of a definitions folder matches the active definitions again", "source", name)
 		}
 	}
 	s.differ = differ

@@ -71,7 +71,7 @@ func (f *folder) check(_ context.Context, first bool) (*snapshot, error) {
 	return &snapshot{Delivery: service.Delivery{Change: change}, fingerprint: f.seen, changed: f.Changed()}, nil
 }
 
-var errNoFolder = errors.New("there is no such folder; penstock init writes one")
+var errNoFolder = errors.New("folder not found; create one with penstock init")
 
 // fingerprintOf hashes the names and contents of files, independent of the
 // folder's location.

@@ -64,7 +64,7 @@ func (r *Repository) watchSize(ctx context.Context, stop context.CancelCauseFunc
 type largeError struct{ most int64 }
 
 func (e *largeError) Error() string {
-	return fmt.Sprintf("what has to be fetched is larger than %d MiB; keep definitions in a repository of their own", e.most>>20)
+	return fmt.Sprintf("the fetch exceeds %d MiB; keep definitions in a separate repository", e.most>>20)
 }
 
 // size returns the total size in bytes of the readable files under dir.
@@ -82,7 +82,7 @@ func size(dir string) (sum int64) {
 }
 
 // errTooMuch means that a limit on files or output was exceeded.
-var errTooMuch = errors.New("there is too much to read: more than 10,000 files or 64 MiB of definitions")
+var errTooMuch = errors.New("the definitions exceed the limit of 10,000 files or 64 MiB")
 
 // limitedWriter fails with errTooMuch once its byte limit is exceeded.
 type limitedWriter struct {

@@ -25,7 +25,7 @@ func TestFirstSourceOwnsInstallationAndFollowsMovedFolder(t *testing.T) {
 	write(t, team, "leads.yaml", leads)
 	s := start(t, engine.Options{Workflows: []string{platform, team}})
 	s.owner("new", "folder:"+platform)
-	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not bring Roles leads") {
+	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not apply Roles leads") {
 		t.Errorf("the other source is told %+v", h)
 	}
 	s.want("in force", s.names(), "one two")

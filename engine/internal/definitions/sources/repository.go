@@ -111,7 +111,7 @@ func (r *Repository) check(ctx context.Context, _ bool) (*snapshot, error) {
 
 // head queries the remote for the commit that the branch points to.
 func (r *Repository) head(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, headTimeout, errors.New("the repository does not answer within a minute"))
+	ctx, cancel := context.WithTimeoutCause(ctx, headTimeout, errors.New("the repository did not respond within a minute"))
 	defer cancel()
 	r.dir = r.base
 	r.client = gitclient.New(ctx, r.address.Repository, r.address.Scheme) // allow only this protocol, regardless of the server or configuration
@@ -155,7 +155,7 @@ func (r *Repository) init(ctx context.Context, format string) error {
 
 // read fetches the branch and returns its contents.
 func (r *Repository) read(ctx context.Context, head string) (*snapshot, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("it could not be fetched within %v", fetchTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("the fetch timed out after %v", fetchTimeout))
 	defer cancel()
 	format := "sha1"
 	if len(head) == 64 {

@@ -154,7 +154,7 @@ func TestRepository_FollowsForcePushAndReportsDeletion(t *testing.T) {
 		t.Errorf("after a force push: %+v, want %s", snap, want)
 	}
 	r.commit(map[string]string{"defs/a.yaml": "-"})
-	if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "there is no defs in it") {
+	if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "defs not found in the repository") {
 		t.Errorf("without the folder: %v", err)
 	}
 	r.git("checkout", "-q", "-b", "elsewhere")
@@ -189,7 +189,7 @@ func TestRepository_ReportsSymlinksAndLargeFiles(t *testing.T) {
 	for _, p := range snap.Problems {
 		told = append(told, p.Error())
 	}
-	if got := strings.Join(told, "\n"); len(snap.Files) != 1 || !strings.Contains(got, "link.yaml: a symbolic link is not followed") || !strings.Contains(got, "large.yaml: the file has 1048577 bytes") || len(told) != 2 {
+	if got := strings.Join(told, "\n"); len(snap.Files) != 1 || !strings.Contains(got, "link.yaml: symbolic links are not followed") || !strings.Contains(got, "large.yaml: the file is 1048577 bytes") || len(told) != 2 {
 		t.Errorf("%d files, told:\n%s", len(snap.Files), got)
 	}
 	for _, path := range []string{"folder", "link.yaml"} {
@@ -363,7 +363,7 @@ func TestRepository_TooLargeIsRejectedAndNotRefetched(t *testing.T) {
 	repository := open(t, "git+file://"+r.dir)
 	repository.maxSize = 2 << 20
 	for range 2 {
-		if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "larger than 2 MiB") {
+		if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "exceeds 2 MiB") {
 			t.Fatalf("%v", err)
 		}
 	}

@@ -46,7 +46,7 @@ func (r *Repository) tree(ctx context.Context, commit string) (*snapshot, []file
 		}
 		if e.mode == link {
 			now.Problems = append(now.Problems, workflows.Problem{Pos: workflows.Pos{File: e.path}, Code: "symlink",
-				Message: "a symbolic link is not followed", Hint: "put the file itself here"})
+				Message: "symbolic links are not followed", Hint: "replace the link with the file"})
 			continue
 		}
 		now.Files = append(now.Files, parse.File{Name: e.path})
@@ -68,10 +68,10 @@ func (r *Repository) top(ctx context.Context, commit string) (entry, error) {
 		return entry{}, err
 	}
 	if len(found) != 1 || found[0].kind == "commit" {
-		return entry{}, fmt.Errorf("there is no %s in it", r.address.Path)
+		return entry{}, fmt.Errorf("%s not found in the repository", r.address.Path)
 	}
 	if found[0].mode == link {
-		return entry{}, fmt.Errorf("%s is a symbolic link, and none is followed", r.address.Path)
+		return entry{}, fmt.Errorf("%s is a symbolic link, and symbolic links are not followed", r.address.Path)
 	}
 	return found[0], nil
 }
@@ -118,7 +118,7 @@ func (r *Repository) contents(ctx context.Context, now *snapshot, want []file) e
 	for i, f := range want {
 		if n := sizes[f.object]; n > parse.MaxFile {
 			now.Problems = append(now.Problems, workflows.Problem{Pos: workflows.Pos{File: f.path}, Code: "too-large",
-				Message: fmt.Sprintf("the file has %d bytes, the most is %d", n, parse.MaxFile), Hint: "split it up"})
+				Message: fmt.Sprintf("the file is %d bytes, which exceeds the limit of %d", n, parse.MaxFile), Hint: "split it into smaller files"})
 			delete(blobs, f.object)
 			continue
 		}
@@ -159,7 +159,7 @@ func (r *Repository) objects(ctx context.Context, names []string, into map[strin
 	for line := range strings.Lines(string(out)) {
 		parts := strings.Fields(line)
 		if len(parts) != 3 || parts[1] != "blob" {
-			return nil, fmt.Errorf("git does not have what it fetched: %s", strings.TrimSpace(line))
+			return nil, fmt.Errorf("a fetched git object is missing: %s", strings.TrimSpace(line))
 		}
 		n, err := strconv.Atoi(parts[2])
 		if err != nil {
@@ -185,7 +185,7 @@ func (r *Repository) cat(ctx context.Context, names []string, into map[string][]
 		name, number, ok := strings.Cut(strings.TrimSpace(line), " ")
 		n, bad := strconv.Atoi(number)
 		if err != nil || !ok || bad != nil || n < 0 || n > parse.MaxFile {
-			return errors.New("git does not give the files that it has")
+			return errors.New("unexpected output from git cat-file")
 		}
 		content := make([]byte, n+1) // includes the trailing newline
 		if _, err := io.ReadFull(in, content); err != nil {

@@ -97,7 +97,7 @@ func New(o Options) (*Sources, error) {
 		}
 		for _, other := range s.list {
 			if other.name == src.name {
-				return nil, fmt.Errorf("definitions come from %s twice", src.name)
+				return nil, fmt.Errorf("definitions source %s is listed twice", src.name)
 			}
 		}
 		s.list = append(s.list, src)
@@ -356,7 +356,7 @@ func (s *Sources) remember(ctx context.Context, src *source, m definitions.Memor
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if err := s.o.Store.Remember(ctx, src.name, m); err != nil {
-		s.o.Log.Warn("could not store the status of a source of definitions", "source", src.name, "error", err)
+		s.o.Log.Warn("could not store the status of a definitions source", "source", src.name, "error", err)
 	}
 }
 
