@@ -33,12 +33,12 @@ func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 		}
 	}
 	last = 7
-	look(0) // somebody wrote
-	look(1) // nobody did
+	look(0) // the stream had a write
+	look(1) // the stream was idle
 	last = 8
 	look(2) // the only write was the probe
 	last = 10
-	look(2) // somebody else wrote
+	look(2) // another client wrote
 	fails = fmt.Errorf("limit: %w", journal.ErrFull)
 	look(3)
 	if len(told) != 0 || broken["S"] != nil {
@@ -54,7 +54,7 @@ func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 	}
 	look(5)
 	look(6)
-	if len(told) != 1 || told[0] != "S: stream S takes no writes: no answer" || lost != nil {
+	if len(told) != 1 || told[0] != "S: stream S is not accepting writes: no answer" || lost != nil {
 		t.Fatalf("after three failures: told %v, given up %v", told, lost)
 	}
 	look(7)
@@ -73,7 +73,7 @@ func TestProber_ToleratesSlowDisk(t *testing.T) {
 		takes, lost := 10*time.Second, error(nil)
 		var p *prober
 		p = &prober{stream: "S", giveUp: func(err error) { lost = err },
-			last: func(context.Context) (uint64, error) { return p.seen, nil }, // nobody else writes
+			last: func(context.Context) (uint64, error) { return p.seen, nil }, // the probe is the only writer
 			write: func(ctx context.Context) error {
 				select {
 				case <-time.After(takes):

@@ -98,7 +98,7 @@ func decodeResponse(p []byte) (*response, error) {
 		return nil, fmt.Errorf("cannot parse the response from another engine: %w", err)
 	}
 	if r.Format < 1 || r.Format > wireVersion {
-		return nil, &versionError{"answer", r.Format}
+		return nil, &versionError{"response", r.Format}
 	}
 	return &r, nil
 }

@@ -157,7 +157,7 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 			why = "no permission lets it send events of type " + strings.Join(w.Emits(), ", ")
 			out.Hint = fmt.Sprintf("to allow it, add this permission to Roles: {%s, definitions: [%s]}", line, quoted(names...))
 		} else if d.Kind == workflows.KindWorkflow && w != nil {
-			why += ", and it " + environmentUse(c, w)
+			why += ", and the workflow " + environmentUse(c, w)
 		} else {
 			why = "a permission selects environments by one of its labels, so its author could control access to the environment"
 		}

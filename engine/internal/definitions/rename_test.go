@@ -31,9 +31,9 @@ func TestApply_EnvironmentKeepsOriginalName(t *testing.T) {
 	apply("{name: prod}", "")
 	apply("{name: live, formerly: [prod]}", "")
 	apply("{name: live}", "set formerly: [prod]")
-	apply("{name: main, formerly: [live]}", "write formerly: [prod, live]")
+	apply("{name: main, formerly: [live]}", "set formerly: [prod, live]")
 	apply("{name: main, formerly: [prod, live]}", "")
-	apply("{name: prod, formerly: [live, main]}", "write formerly: [prod, live, main]")
+	apply("{name: prod, formerly: [live, main]}", "set formerly: [prod, live, main]")
 	apply("{name: prod, formerly: [prod, live, main]}", "")
 	if called := s.Current().Called("live"); called != "prod" {
 		t.Errorf("live is called %s", called)

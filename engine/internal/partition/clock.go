@@ -155,14 +155,14 @@ func (c *clock) hold(mono, drift time.Duration) {
 	c.suspend = !c.server && slept > 0 && drift-slept < maxDrift && slept-drift < maxDrift
 	switch {
 	case c.server:
-		c.held = fmt.Sprintf("this engine's clock is %s the NATS server's; timers are paused until the clocks agree or an administrator confirms the time: penstock admin clock accept", describeSkew(drift))
-		c.log.Error("timers are paused", "reason", c.held)
+		c.held = fmt.Sprintf("this engine's clock is %s the NATS server's; timers are held until the clocks agree or an administrator confirms the time: penstock admin clock accept", describeSkew(drift))
+		c.log.Error("timers are held", "reason", c.held)
 	case c.suspend:
 		c.held = fmt.Sprintf("the machine was suspended for %v; timers resume in %v", slept.Round(time.Second), suspendHold)
-		c.log.Warn("timers are paused", "reason", c.held)
+		c.log.Warn("timers are held", "reason", c.held)
 	default:
-		c.held = fmt.Sprintf("the wall clock jumped by %v; timers are paused until it is back in sync or an administrator confirms the time: penstock admin clock accept", drift.Round(time.Second))
-		c.log.Error("timers are paused", "reason", c.held)
+		c.held = fmt.Sprintf("the wall clock jumped by %v; timers are held until it is back in sync or an administrator confirms the time: penstock admin clock accept", drift.Round(time.Second))
+		c.log.Error("timers are held", "reason", c.held)
 	}
 	c.pendingNotice = new(c.held)
 }
@@ -230,7 +230,7 @@ func (o *Owner) HeldFor(run string) string {
 		return why
 	}
 	if by := p.ahead(); by > maxDrift {
-		return fmt.Sprintf("the partition's last record is %v ahead of the engine's clock; timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", by.Round(time.Second))
+		return fmt.Sprintf("the partition's last record is %v ahead of the engine's clock; timers are held until the clock catches up or an administrator confirms the time: penstock admin clock accept", by.Round(time.Second))
 	}
 	return ""
 }
@@ -253,7 +253,7 @@ func (o *Owner) ClockHeld() string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the records of %d partitions (including partition %d) are up to %v ahead of this engine's clock; their timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", n, of, most.Round(time.Second))
+	return fmt.Sprintf("the records of %d partitions (including partition %d) are up to %v ahead of this engine's clock; their timers are held until the clock catches up or an administrator confirms the time: penstock admin clock accept", n, of, most.Round(time.Second))
 }
 
 // timersHeld notifies subscribers that timers are held. An empty reason means that
@@ -280,7 +280,7 @@ func (t *takeover) reportRecordsAhead() {
 	for _, p := range t.parts {
 		if p.ahead() > maxDrift {
 			why := t.o.ClockHeld()
-			t.o.o.Log.Error("timers are paused", "reason", why)
+			t.o.o.Log.Error("timers are held", "reason", why)
 			t.o.timersHeld(why)
 			return
 		}

@@ -66,11 +66,11 @@ type Answer struct {
 func (a Answer) Problem() string {
 	switch a.Error {
 	case NotFound:
-		return "there is no flag " + a.Name
+		return "flag " + a.Name + " not found"
 	case KeyMissing:
-		return fmt.Sprintf("%d %% of the users get %s, and without a targetingKey nobody knows who asks", a.Share, a.Name)
+		return fmt.Sprintf("a targetingKey is required: %d%% of users get %s", a.Share, a.Name)
 	case General:
-		return "the definition of " + a.Name + " lacks the variant that this user gets"
+		return "the definition of " + a.Name + " does not include the variant selected for this user"
 	}
 	return ""
 }
