@@ -37,7 +37,8 @@ func password(who string) string { return "p" + strings.ToLower(who) + "-secret"
 // envMu is held while the configuration reads environment variables, which all tests share.
 var envMu sync.Mutex
 
-// serve starts a server with deployments/nats.conf, storing in dir.
+// newInstallation starts a server with deployments/nats.conf that stores its data in
+// dir.
 func serve(dir string) (*installation, error) {
 	envMu.Lock()
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
@@ -58,7 +59,7 @@ func serve(dir string) (*installation, error) {
 	return in, in.prepare()
 }
 
-// up starts the server, reusing its previous port on a restart.
+// startServer starts the server, reusing its previous port on a restart.
 func (in *installation) up() (err error) {
 	if in.server, err = server.NewServer(in.options); err != nil {
 		return err

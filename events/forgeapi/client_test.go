@@ -29,7 +29,7 @@ func staticToken(token string) func() (string, error) {
 	return func() (string, error) { return token, nil }
 }
 
-// serve starts a fake Git provider and returns its URL.
+// startFakeProvider starts a fake Git provider and returns its URL.
 func serve(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	s := httptest.NewServer(h)

@@ -86,7 +86,7 @@ func TestTemporarilyUnreadableDefinitionsAreNotAProblem(t *testing.T) {
 	}
 }
 
-// sweeping simulates the janitor removing a run's older records after the first one
+// sweptLog simulates the janitor removing a run's older records after the first one
 // has been read.
 type sweeping struct {
 	journal.Journal
@@ -219,7 +219,7 @@ func TestUnreadableAuditRecordCountsAsAltered(t *testing.T) {
 	}
 }
 
-// replaced is a LOG in which some records are substituted.
+// substitutedLog is a LOG in which some records are substituted.
 type replaced struct {
 	journal.Journal
 	with []journal.Entry

@@ -65,7 +65,7 @@ func newForgeOf(t *testing.T, l *logFixture, file parse.File) *recordBuilder {
 	return f
 }
 
-// use makes a file the active definitions.
+// setDefinitions makes a file the active definitions.
 func (f *recordBuilder) use(file parse.File) {
 	f.Helper()
 	set, problems := parse.Files([]parse.File{file})
@@ -85,7 +85,7 @@ func (f *recordBuilder) ByDigest(digest string) (*workflows.Catalog, error) {
 	return f.cat, nil
 }
 
-// do applies an input to an aggregate and stores the record.
+// applyInput applies an input to an aggregate and stores the record.
 func (f *recordBuilder) do(agg, id string, in record.Input) {
 	f.Helper()
 	f.now += 1000
@@ -131,7 +131,7 @@ func (f *recordBuilder) do(agg, id string, in record.Input) {
 	f.states[id] = next
 }
 
-// near returns an ID in the same partition as the run "x".
+// idInSamePartition returns an ID in the same partition as the run "x".
 func near(agg, name string) string {
 	for i := 0; ; i++ {
 		if id := fmt.Sprintf("%s%d", name, i); events.Partition(agg, id) == events.Partition(record.Run, "x") {
@@ -257,7 +257,7 @@ func TestStoreTamperingIsDetected(t *testing.T) {
 	}
 }
 
-// flipped is a LOG with one flipped bit in one record.
+// bitFlipLog is a LOG with one corrupted bit in one record.
 type flipped struct {
 	journal.Journal
 	seq uint64

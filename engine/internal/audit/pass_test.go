@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// counting is a LOG that counts how often it is read.
+// countingLog is a LOG that counts how often it is read.
 type counting struct {
 	filteredLog
 	reads int

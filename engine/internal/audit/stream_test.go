@@ -63,7 +63,7 @@ func (s *server) stop() {
 	s.b = nil
 }
 
-// onServer returns a logFixture backed by real streams.
+// newServerFixture returns a logFixture backed by real streams.
 func onServer(t *testing.T, dir string) (*logFixture, *server) {
 	s := startServer(t, dir)
 	l := &logFixture{T: t, log: s.log, audit: Open(s.js), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
@@ -110,7 +110,7 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 		t.Errorf("partitions were stopped: %v", l.stopped)
 	}
 
-	// Compacted to its last record, the history of a run is the same.
+	// A run's history is unchanged after LOG is compacted to the run's last record.
 	want, err := History(t.Context(), s.log, l.audit, record.Run, "r1", time.Time{})
 	if err != nil || len(want) != 14 {
 		t.Fatalf("%d records, %v", len(want), err)

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// slow is a LOG that delays every read and tracks the total time.
+// slowLog is a LOG that delays every read and tracks the total time.
 type slow struct {
 	takes time.Duration
 	spent time.Duration

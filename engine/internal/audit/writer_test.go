@@ -51,7 +51,7 @@ func (l *logFixture) open() {
 	}
 }
 
-// add stores the next record of a run.
+// appendNext stores the next record of a run.
 func (l *logFixture) add(id string) *record.Record {
 	l.Helper()
 	r := &record.Record{Aggregate: record.Run, ID: id, V: 1, State: []byte(`{"x":1}`)}
@@ -62,7 +62,7 @@ func (l *logFixture) add(id string) *record.Record {
 	return r
 }
 
-// put stores a record as it is.
+// appendRecord stores a record unchanged.
 func (l *logFixture) put(r *record.Record) {
 	l.Helper()
 	data, err := r.Encode()
@@ -73,7 +73,7 @@ func (l *logFixture) put(r *record.Record) {
 	l.bytes(r.Aggregate, r.ID, string(data))
 }
 
-// bytes stores arbitrary data as a record.
+// appendRaw stores arbitrary data as a record.
 func (l *logFixture) bytes(aggregate, id, data string) {
 	l.Helper()
 	done := make(chan error, 1)
@@ -93,7 +93,7 @@ func (l *logFixture) writer(name string) *Writer {
 	return w
 }
 
-// run runs writers until the audit log has caught up with LOG.
+// runUntilCaughtUp runs writers until the audit log has caught up with LOG.
 func (l *logFixture) run(writers ...*Writer) {
 	l.Helper()
 	ctx, stop := context.WithCancel(l.Context())
@@ -196,7 +196,7 @@ func TestEveryRecordIsInTheAuditLogOnce(t *testing.T) {
 	for range 20 {
 		l.add("r1")
 	}
-	l.open() // another engine: owner records are entries too
+	l.open() // simulate another engine, whose owner records are audited too
 	l.run(l.writer("a"))
 	l.assertMatchesLog()
 	if len(l.stopped) > 0 {
@@ -516,7 +516,7 @@ func TestHistoryIncludesCompactedRecords(t *testing.T) {
 	}
 }
 
-// purged is a LOG in which only the last records of a subject are left.
+// purgedLog is a LOG in which only the last records of a subject are left.
 type purged struct {
 	journal.Journal
 	keep int
@@ -572,7 +572,7 @@ func (l *logFixture) writeLoss() {
 	work.Wait()
 }
 
-// levels is a log handler that records the level of each message.
+// levelRecorder is a log handler that records the level of each message.
 type levels struct {
 	slog.Handler
 	told chan slog.Level

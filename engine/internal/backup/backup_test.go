@@ -47,7 +47,7 @@ func streamsOf(t *testing.T, nc *nats.Conn) jetstream.JetStream {
 	return js
 }
 
-// messages returns all messages in a stream by sequence.
+// readStream returns the contents of a stream by sequence.
 func messages(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
 	t.Helper()
 	s, err := streamsOf(t, nc).Stream(t.Context(), stream)

@@ -56,7 +56,8 @@ func nextMsg(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	return m
 }
 
-// untilMarker sends a marker request as the bot and returns the messages before it.
+// collectUntilMarker sends a marker request as the bot and returns the messages
+// before it.
 func untilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before []*nats.Msg) {
 	t.Helper()
 	nc := connect(t, in.bot)
@@ -327,8 +328,8 @@ func TestPublisherCannotForgeAnotherSourcesEvent(t *testing.T) {
 	})
 }
 
-// Tasks of a kind that was declared later reach the workers of the pool, and
-// only those; a worker restricted to kinds gets no other.
+// Only workers in the pool can fetch tasks of a kind that is declared later. A
+// worker that is restricted to certain kinds cannot fetch any other kind.
 func TestDeclaredKindsReachTheirPoolOnly(t *testing.T) {
 	t.Parallel()
 	in := withStreams(t, embedded(t))

@@ -87,7 +87,7 @@ func TestStart_DirectoryInUse(t *testing.T) {
 	}
 }
 
-// Between fork and exec a child process has copies of all files.
+// Between fork and exec, a child process holds copies of all file descriptors.
 func TestUnlockDir_WhileChildHoldsDescriptor(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := lockDir(dir)

@@ -214,7 +214,8 @@ func TestLastUseIsThrottledAndSurvivesRestart(t *testing.T) {
 	}
 }
 
-// twoEngines returns the brokers of two engines that share an external NATS server.
+// startTwoBrokers returns the brokers of two engines that share an external NATS
+// server.
 func twoEngines(t *testing.T) (one, two *Broker) {
 	t.Helper()
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))

@@ -33,10 +33,10 @@ func externalLogins(url string) *External {
 		events.AccountWork: login("engine-work"), events.AccountNotify: login("engine-notify"), events.AccountExt: login("engine-ext")}}
 }
 
-// fill stores mib MiB on a subject and returns the first error.
+// publishMiB stores mib MiB on a subject and returns the first error.
 func fill(t *testing.T, js jetstream.JetStream, subject string, mib int) error {
 	t.Helper()
-	noise := make([]byte, 512<<10) // it cannot be compressed
+	noise := make([]byte, 512<<10) // random data does not compress
 	_, _ = rand.Read(noise)
 	for range 2 * mib {
 		if _, err := js.Publish(t.Context(), subject, noise, jetstream.WithRetryAttempts(0)); err != nil {

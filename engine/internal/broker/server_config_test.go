@@ -119,7 +119,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// confServer runs a plain server with the shipped configuration file.
+// startShippedServer runs a plain server with the shipped configuration file.
 func confServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	t.Helper()
 	s := startConf(t, prepare...)
@@ -129,7 +129,8 @@ func confServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	return s
 }
 
-// startConf is like confServer but does not wait for the server to be ready.
+// startShippedServerNoWait is like startShippedServer but does not wait for the
+// server to be ready.
 func startConf(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	t.Helper()
 	o, err := server.ProcessConfigFile(filepath.FromSlash("../../../deployments/nats.conf"))

@@ -127,7 +127,8 @@ func (e *engine) Stop(name string) {
 	}
 }
 
-// die simulates a kill. The engine's holdings remain until its lease expires.
+// crash simulates a kill. The engine's partitions stay assigned to it until its
+// lease expires.
 func (e *engine) die() {
 	e.kill()
 	<-e.ended
@@ -145,7 +146,8 @@ func (e *engine) die() {
 	}
 }
 
-// share counts what an engine holds according to its callbacks.
+// partitionCount returns how many partitions an engine holds according to its
+// callbacks.
 func (w *testCluster) share(name string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +159,8 @@ func (w *testCluster) share(name string) (n int) {
 	return n
 }
 
-// after advances time and checks that everything has exactly one holder among engines.
+// advanceAndCheck advances time and checks that every partition and singleton has
+// exactly one holder among engines.
 func (w *testCluster) after(d time.Duration, engines ...*engine) {
 	w.Helper()
 	time.Sleep(d)

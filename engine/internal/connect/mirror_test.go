@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// installation is a fake event log in which an event's position is its cursor.
+// fakeEventLog is a fake event log in which an event's position is its cursor.
 type installation struct {
 	mu     sync.Mutex
 	events []events.Event
@@ -60,7 +60,8 @@ func (in *installation) ask(ctx context.Context, verb string, request, result an
 	return nil
 }
 
-// board is a Mirror that records its updates. fail can make an update fail.
+// recordingMirror is a Mirror that records its updates. fail can make an update
+// fail.
 type board struct {
 	fail  func(n int, c connect.Change) error
 	again func(c connect.Change) time.Time
@@ -94,7 +95,7 @@ func (b *board) Update(_ context.Context, c connect.Change) (connect.Shown, erro
 	return s, nil
 }
 
-// run runs a mirror until it has received n updates.
+// runMirror runs a mirror until it has received n updates.
 func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int, meanwhile func()) (told []string) {
 	t.Helper()
 	b.told = make(chan string, 100)
@@ -121,7 +122,7 @@ func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int,
 	return told
 }
 
-// started waits until a mirror has found the end of the events.
+// waitForCursor waits until a mirror has found the end of the events.
 func started(t *testing.T, kv jetstream.KeyValue) {
 	t.Helper()
 	w, err := kv.Watch(t.Context(), "board.cursor")
@@ -229,7 +230,7 @@ func TestRun_ScheduledUpdate(t *testing.T) {
 	}
 }
 
-// vault stores secrets unencrypted.
+// plaintextVault stores secrets unencrypted.
 type vault map[string][]byte
 
 func (v vault) PutNamed(_ context.Context, name string, value []byte) error {

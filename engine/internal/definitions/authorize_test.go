@@ -18,7 +18,7 @@ const (
 	other    = "git+https://git.acme.example/other.git"
 )
 
-// acme is the contents of the platform's folder.
+// platformFiles is the contents of the platform's folder.
 var acme = []parse.File{document("acme.yaml", `kind: Roles
 metadata: {name: acme}
 spec:
@@ -35,7 +35,7 @@ func environment(name, labels string) parse.File {
 	return document(name+".yaml", "kind: Environment\nmetadata: {name: "+name+", labels: "+labels+"}\n")
 }
 
-// release is a workflow that enters an environment.
+// releaseWorkflowFile returns a workflow that enters an environment.
 func release(name, environment string) parse.File {
 	return document(name+".yaml", "kind: Workflow\nmetadata: {name: "+name+"}\nspec:\n  initial: a\n  states:\n    a: {task: command, with: {run: [make]}, environment: "+
 		environment+", next: z, onFail: z}\n    z: {final: succeeded}\n")
@@ -49,7 +49,7 @@ func channel(name string) parse.File {
 	return document(name+".yaml", "kind: Channel\nmetadata: {name: "+name+"}\nspec: {}\n")
 }
 
-// owned returns an installation that is owned by the platform's folder and also
+// newOwnedStore returns a store whose owner is the platform's folder and that also
 // watches the repositories.
 func owned(t *testing.T) *definitions.Store {
 	t.Helper()
@@ -62,7 +62,7 @@ func owned(t *testing.T) *definitions.Store {
 	return s
 }
 
-// by returns a user. The user "admin" is an administrator.
+// newPerson returns a user. The user "admin" is an administrator.
 func by(name string) *definitions.Person {
 	return &definitions.Person{Name: name, Roles: func(c *workflows.Catalog) []string { return rolesOf(c, name) }}
 }
@@ -74,7 +74,7 @@ func rolesOf(c *workflows.Catalog, name string) []string {
 	return c.RolesOf(name)
 }
 
-// hand applies files manually as the named user.
+// applyAsUser applies files manually as the named user.
 func hand(t *testing.T, s *definitions.Store, name string, files ...parse.File) *events.Applied {
 	t.Helper()
 	for i := range files {
@@ -96,22 +96,22 @@ func TestApply_RequiresPermission(t *testing.T) {
 		why  string // expected in the error; empty if the document is accepted
 	}{
 		{shop, release("shop-one", "shop-staging"), ""},
-		{shop, release("shop-two", "payroll"), shop + " may not bring Workflow shop-two: acme.yaml:11 allows definitions Channel/shop-*, Environment/shop-*, Workflow/shop-* and environments shop-* only, and it can enter payroll"},
+		{shop, release("shop-two", "payroll"), shop + " may not apply Workflow shop-two: acme.yaml:11 is limited to definitions Channel/shop-*, Environment/shop-*, Workflow/shop-* and environments shop-*, and the workflow can enter payroll"},
 		{shop, release("payroll-run", "shop-staging"), "(to allow it, add this permission to Roles: {sources: ['" + shop + "'], definitions: ['Workflow/payroll-run']})"},
 		{shop, channel("shop-chat"), ""},
 		{shop, environment("shop-test", "{tier: test}"), ""},
 		{shop, environment("shop-mine", "{team: payroll}"), "selects environments by one of its labels"},
-		{shop, roles("mine", steal), "only " + platform + ", which owns this installation, administrators and roles with all permissions (acme.yaml:7) may bring Roles"},
+		{shop, roles("mine", steal), "only " + platform + " (the installation's owner), administrators and roles with all permissions (acme.yaml:7) may apply Roles"},
 		{other, release("tidy", "payroll"), ""}, // no permission names this source
 		{other, channel("chat"), "no permission names it, so it may apply only Workflows, WorkflowTemplates and Scenarios"},
 		{other, roles("mine", steal), "move it to " + platform},
-		{"cleo", release("shop-three", "shop-staging"), "cleo may not bring Workflow shop-three"},
+		{"cleo", release("shop-three", "shop-staging"), "cleo may not apply Workflow shop-three"},
 		{"ana", release("shop-four", "payroll"), ""},
-		{"ana", release("pay", "payroll"), "ana may not bring Workflow pay: acme.yaml:9 allows workflows shop-* only"},
+		{"ana", release("pay", "payroll"), "ana may not apply Workflow pay: acme.yaml:9 is limited to workflows shop-*"},
 		{"ana", environment("finance", "{}"), "{roles: [lead], allow: [definitions.apply], definitions: ['Environment/finance']}"},
-		{"ana", roles("hers", steal), "ana may not bring Roles hers"},
+		{"ana", roles("hers", steal), "ana may not apply Roles hers"},
 		{"ben", environment("finance", "{team: shop}"), ""},
-		{"ben", roles("his", steal), "ben may not bring Roles his"},
+		{"ben", roles("his", steal), "ben may not apply Roles his"},
 		{"li", roles("hers", "{roles: {lead: {users: [li]}}}"), ""},
 		{"admin", roles("more", "{roles: {lead: {users: [li]}}}"), ""},
 	} {
@@ -142,7 +142,7 @@ func TestApply_UnclaimedPoolRequiresFullAccess(t *testing.T) {
 	for _, row := range []struct{ who, name, why string }{
 		{other, "tidy", "uses pool trusted, and no permission specifies which workflows that pool accepts"},
 		{shop, "shop-one", "{pools: [trusted], workflows: [shop-one]}"},
-		{"ana", "shop-two", "ana may not bring Workflow shop-two"},
+		{"ana", "shop-two", "ana may not apply Workflow shop-two"},
 		{"ben", "shop-three", ""},
 		{platform, "shop-four", ""},
 	} {
@@ -208,7 +208,7 @@ func TestNameOwner_DeactivatesRolesFromOtherSources(t *testing.T) {
 	hand(t, s, "max", roles("of-max", "{roles: {lead: {users: [max]}}}"))
 	eve := roles("eve", "{roles: {lead: {users: [eve]}}}")
 	eve.Author = "ben"
-	if _, err := s.Apply(t.Context(), definitions.Change{Source: platform, Files: []parse.File{eve}, Person: by("ben")}); err != nil { // a name proves nothing
+	if _, err := s.Apply(t.Context(), definitions.Change{Source: platform, Files: []parse.File{eve}, Person: by("ben")}); err != nil { // claiming the owner's source name must not grant its permissions
 		t.Fatal(err)
 	}
 	hand(t, s, "ben", document("ask.yaml", "kind: Workflow\nmetadata: {name: shop-ask}\nspec:\n  initial: a\n  states:\n"+
@@ -225,9 +225,9 @@ func TestNameOwner_DeactivatesRolesFromOtherSources(t *testing.T) {
 		return strings.Join(named.Changes, "\n")
 	}
 	told := name(platform, true)
-	for _, line := range []string{"mate is no longer lead: Roles shop-team stops counting", "ben is no longer king: Roles of-ben stops counting", "eve is no longer lead: Roles eve stops counting",
+	for _, line := range []string{"mate loses the role lead: Roles shop-team no longer applies", "ben loses the role king: Roles of-ben no longer applies", "eve loses the role lead: Roles eve no longer applies",
 		"ask.yaml:7:49: 3 people with the role lead must approve, but only ana and max have it (give the role to more people, or ask for fewer)",
-		"acme.yaml:9 no longer gives environment.hold and environment.free and definitions.apply and event.publish everywhere"} {
+		"acme.yaml:9 no longer grants environment.hold and environment.free and definitions.apply and event.publish everywhere"} {
 		if !strings.Contains(told+"\n", line+"\n") {
 			t.Errorf("not told %q, but\n%s", line, told)
 		}
@@ -296,7 +296,7 @@ func TestApply_EmittedEventsRequirePermission(t *testing.T) {
 	for _, row := range []struct{ who, name, why string }{
 		{other, "tidy", "no permission lets it send events of type com.acme.shop.released"},
 		{shop, "shop-one", "definitions: ['Workflow/shop-one', 'Event/com.acme.shop.released']}"},
-		{"ana", "shop-two", "ana may not bring Workflow shop-two"},
+		{"ana", "shop-two", "ana may not apply Workflow shop-two"},
 		{"ben", "shop-three", ""},
 		{"li", "shop-four", ""},
 	} {

@@ -254,7 +254,7 @@ func TestOwner_SharedByAllEngines(t *testing.T) {
 	}
 }
 
-// overtaken is a bucket that lets another engine write right after a key is read.
+// racingBucket is a bucket that lets another engine write right after a key is read.
 type overtaken struct {
 	jetstream.KeyValue
 	at string
@@ -291,7 +291,7 @@ func overtakenAt(t *testing.T, key string) {
 		t.Errorf("the slower engine knows %q as the owner, the next one %q", slow.Owner(), open(t, kv).Owner())
 	}
 
-	// Its own folder is not the first one any more, either.
+	// The slower engine must not claim ownership for its own folder either.
 	setOwner(t, open(t, kv), definitions.ByHand)
 	if _, err := slow.Refresh(t.Context()); err != nil {
 		t.Fatal(err)

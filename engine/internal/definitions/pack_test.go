@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-// stored returns the size of a bucket.
+// bucketBytes returns the size of a bucket.
 func stored(t *testing.T, kv jetstream.KeyValue) uint64 {
 	t.Helper()
 	status, err := kv.Status(t.Context())

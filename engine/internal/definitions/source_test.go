@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// from applies files as the full contents of a source.
+// applyFromSource applies files as the full contents of a source.
 func from(t *testing.T, s *definitions.Store, source string, files ...parse.File) *events.Applied {
 	t.Helper()
 	applied, err := s.Apply(t.Context(), definitions.Change{Source: source, Files: files, Prune: true})
@@ -23,7 +23,7 @@ func from(t *testing.T, s *definitions.Store, source string, files ...parse.File
 	return applied
 }
 
-// became returns the outcome for each definition that a change affected.
+// describeOutcomes returns the outcome for each definition that a change affected.
 func became(a *events.Applied) string {
 	var lines []string
 	for _, d := range a.Definitions {

@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// plain is a naive reference implementation of the index.
+// referenceIndex is a naive reference implementation of the index.
 type plain map[string]partition.Entry
 
 func (p plain) line(id string) index.Line {
@@ -115,7 +115,7 @@ func TestIndexMatchesReference(t *testing.T) {
 	})
 }
 
-// checkOne compares the results for one run, which may not exist.
+// checkRunLookups compares the results for one run, which may not exist.
 func checkOne(t *rapid.T, x *index.Index, want plain, id string) {
 	line, ok := x.Run(id)
 	if _, there := want[id]; ok != there || ok && line != want.line(id) {

@@ -18,13 +18,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// fakeDoer collects its inputs and responds with the result of answer.
+// fakeDoer collects its inputs and responds with the result of respond.
 type fakeDoer struct {
 	mu     sync.Mutex
 	got    []record.Input
 	answer func(in record.Input) events.Answer
 	enough func(got []record.Input) bool
-	done   chan struct{} // closed once enough returns true
+	done   chan struct{} // closed once isDone returns true
 	once   sync.Once
 }
 
@@ -87,14 +87,14 @@ func (w *fixture) publish(ids ...int) {
 	}
 }
 
-// run runs intake until the doer has been called n times. It returns the doer's inputs
-// and the arguments passed to Lost.
+// runForCalls runs intake until the doer has been called n times. It returns the
+// doer's inputs and the arguments passed to Lost.
 func (w *fixture) run(n int, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
 	return w.runUntil(func(got []record.Input) bool { return len(got) >= n }, answer)
 }
 
-// runUntil is like run but stops when enough returns true.
+// runUntil is like runForCalls but stops when enough returns true.
 func (w *fixture) runUntil(enough func(got []record.Input) bool, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
 	d := &fakeDoer{answer: answer, enough: enough, done: make(chan struct{})}

@@ -26,7 +26,7 @@ func TestJetStreamConformance(t *testing.T) {
 	}
 }
 
-// broker is a NATS server that keeps its port across restarts.
+// testServer is a NATS server that keeps its port across restarts.
 type broker struct {
 	t      testing.TB
 	sync   string

@@ -14,8 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// openDamaged returns a journal in which each record that contains one of what had a
-// bit flipped while the server was stopped.
+// openDamaged returns a journal in which each record that contains one of the
+// markers had a bit flipped while the server was stopped.
 func openDamaged(t *testing.T, records [][2]string, what ...string) journal.Journal {
 	t.Helper()
 	b := newBroker(t, journal.SyncAlways)
@@ -35,8 +35,8 @@ func openDamaged(t *testing.T, records [][2]string, what ...string) journal.Jour
 	return b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
 }
 
-// damage stops the server, flips a bit in each message that contains one of what, and
-// restarts it.
+// corruptMessages stops the server, flips a bit in each message that contains one of
+// the given strings, and restarts the server.
 func (b *broker) damage(t *testing.T, stream string, what ...string) {
 	t.Helper()
 	b.stop()

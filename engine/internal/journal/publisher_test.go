@@ -45,7 +45,7 @@ func closePublisher(t *testing.T, p journal.Publisher) {
 	}
 }
 
-// publish publishes msgs in one call and returns the result passed to each Done.
+// publishAndWait sends msgs in one call and returns the result passed to each Done.
 func publish(p journal.Publisher, msgs []journal.Message) (seqs []uint64, errs []error) {
 	seqs, errs = make([]uint64, len(msgs)), make([]error, len(msgs))
 	var wg sync.WaitGroup

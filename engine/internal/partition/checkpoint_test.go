@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// startOf is the input that starts a run of the workflow "job".
+// startInput returns the input that starts a run of the workflow "job".
 func startOf(id string) record.Input {
 	return record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true, Start: &record.Start{Run: id, Workflow: "job"}}
 }
@@ -141,7 +141,7 @@ func TestReusedSequenceStopsPartition(t *testing.T) {
 	}
 }
 
-// restore runs f as if there were no checkpoints.
+// withoutCheckpoints runs f as if there were no checkpoints.
 func restore(t *testing.T, m *memory.Store, f func()) {
 	t.Helper()
 	j := m.Open()
@@ -184,7 +184,7 @@ func appendModified(t *testing.T, m *memory.Store, id string, change func(fields
 	put(t, m, id, p)
 }
 
-// put stores bytes as a record of a run.
+// appendRaw stores bytes as a record of a run.
 func put(t *testing.T, m *memory.Store, id string, p []byte) {
 	t.Helper()
 	j := m.Open()

@@ -18,8 +18,8 @@ type fakeClocks struct {
 
 func newTimes() *fakeClocks { return &fakeClocks{wall: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)} }
 
-// pass advances time, step moves only the wall clock, and suspend simulates a system
-// suspend.
+// advance moves all clocks forward, stepWall moves only the wall clock, and suspend
+// simulates a system suspend.
 func (x *fakeClocks) pass(d time.Duration)    { x.change(d, d, 0) }
 func (x *fakeClocks) step(d time.Duration)    { x.change(d, 0, 0) }
 func (x *fakeClocks) suspend(d time.Duration) { x.change(d, 0, d) }
@@ -49,14 +49,14 @@ func (x *fakeClocks) tell(why string) {
 	x.told = append(x.told, why)
 }
 
-// realTime returns options that use the real wall clock.
+// realTimeOptions returns options that use the real wall clock.
 func (x *fakeClocks) realTime() Options {
 	o, begin := x.options(), time.Now()
 	o.Clock.Wall, o.Clock.Mono = time.Now, func() time.Duration { return time.Since(begin) }
 	return o
 }
 
-// after returns the logical time elapsed since begin.
+// elapsedSince returns the logical time elapsed since begin.
 func after(c *clock, begin int64) time.Duration {
 	return time.Duration(c.now()-begin) * time.Millisecond
 }

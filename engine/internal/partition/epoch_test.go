@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// cancelOf is the input that cancels a run.
+// cancelInput returns the input that cancels a run.
 func cancelOf() record.Input {
 	return record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}}
 }

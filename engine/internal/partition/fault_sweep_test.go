@@ -46,7 +46,7 @@ func TestSurvivesFaultAtEveryWrite(t *testing.T) {
 	}
 }
 
-// The same for reads.
+// Injects a fault at the nth read, for every n until no read is hit.
 func TestSurvivesFaultAtEveryRead(t *testing.T) {
 	for n := int64(1); ; n++ {
 		var count atomic.Int64
@@ -66,7 +66,7 @@ func TestSurvivesFaultAtEveryRead(t *testing.T) {
 	}
 }
 
-// failing is a journal whose reads can fail.
+// failingReadJournal is a journal whose reads can fail.
 type failing struct {
 	journal.Journal
 	fails func() error
@@ -93,8 +93,8 @@ func (f *failing) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
 	return f.Journal.LoadCheckpoints(ctx)
 }
 
-// scenario takes a partition, starts a run, releases the partition, takes it again and
-// finishes the run, retrying commands until their response is final.
+// runHandoverScenario takes a partition, starts a run, releases the partition, takes
+// it again and finishes the run, retrying commands until their response is final.
 func scenario(t *testing.T, m *memory.Store, j journal.Journal, what string) {
 	t.Helper()
 	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}

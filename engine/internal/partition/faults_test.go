@@ -101,7 +101,7 @@ func idInSamePartition(id string) string {
 	}
 }
 
-// unknownOnce makes the outcome of the next record of a run unknown.
+// injectFaultOnce injects a fault into the next write of a run's record.
 func unknownOnce(m *memory.Store, id string, fault memory.Fault) {
 	var once atomic.Bool
 	m.Inject(func(subject string, _ []byte) memory.Fault {

@@ -40,7 +40,7 @@ func TestRunningOwnerDetectsLostTail(t *testing.T) {
 	}
 }
 
-// await waits until ok returns true. ok is called with the node's lock held.
+// waitFor waits until ok returns true. ok is called with the node's lock held.
 func (n *node) await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(2 * time.Millisecond) {

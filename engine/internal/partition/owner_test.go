@@ -144,7 +144,7 @@ func (c *recordingPublisher) Close(context.Context) error { return nil }
 
 var _, signing, _ = ed25519.GenerateKey(nil)
 
-// holds wraps a condition on the published messages in the lock. The condition must
+// locked wraps a condition on the published messages in the lock. The condition must
 // not call the owner, which may be waiting to publish.
 func (c *recordingPublisher) holds(ok func() bool) func() bool {
 	return func() bool {
@@ -154,7 +154,7 @@ func (c *recordingPublisher) holds(ok func() bool) func() bool {
 	}
 }
 
-// until waits for a condition, which is checked after each stored record.
+// waitFor waits for a condition, which is checked after each stored record.
 func (c *recordingPublisher) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(20 * time.Second)
@@ -171,11 +171,11 @@ func (c *recordingPublisher) until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// fixture is an owner on a journal in memory.
+// fixture is an Owner backed by an in-memory journal.
 type fixture struct {
 	*partition.Owner
 	out   *recordingPublisher
-	index *index.Index // of the aggregates that have events
+	index *index.Index // set by tests that send events
 }
 
 func start(t *testing.T, m *memory.Store, instance string) *fixture {
@@ -184,7 +184,7 @@ func start(t *testing.T, m *memory.Store, instance string) *fixture {
 		Beat: time.Second, BeatOut: time.Minute})
 }
 
-// startWith starts an owner that publishes to a recordingPublisher.
+// startOwnerWith starts an owner that publishes to a recordingPublisher.
 func startWith(t *testing.T, o partition.Options) *fixture {
 	t.Helper()
 	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
@@ -288,8 +288,8 @@ func TestAnUnknownWorkflowIsNotFoundAndStoresNothing(t *testing.T) {
 	}
 }
 
-// The record is the ack: whatever becomes of the publish, the answer and the
-// store agree, and nothing is stored twice.
+// Whatever happens to a write, the response matches what is in the store, and
+// nothing is stored twice.
 func TestUnknownOutcomeIsResolvedWithoutDuplicates(t *testing.T) {
 	for name, fault := range map[string]memory.Fault{"stored": memory.UnknownStored, "lost": memory.UnknownLost, "late": memory.UnknownLate} {
 		t.Run(name, func(t *testing.T) {
@@ -317,7 +317,8 @@ func TestUnknownOutcomeIsResolvedWithoutDuplicates(t *testing.T) {
 	}
 }
 
-// verify checks that a run's records are 1..n, each naming the one before.
+// verifyChain checks that a run has want records with consecutive versions, each
+// linked to the previous one by its hash.
 func verify(t *testing.T, m *memory.Store, id string, want int) {
 	t.Helper()
 	list, err := m.Open().History(t.Context(), events.LogSubject(record.Run, id))
@@ -484,7 +485,7 @@ func TestNewerRecordFormatStopsOnlyItsPartition(t *testing.T) {
 	}
 }
 
-// newer stores a record in a future format.
+// appendFutureFormat stores a record in a future format.
 func newer(t *testing.T, m *memory.Store, id string) {
 	t.Helper()
 	j := m.Open()

@@ -24,7 +24,7 @@ func (f *fixture) startAndComplete(t *testing.T, id string) {
 	f.complete(t, id)
 }
 
-// complete finishes a run that is waiting for a worker.
+// completeRun finishes a run that is waiting for a worker.
 func (f *fixture) complete(t *testing.T, id string) {
 	t.Helper()
 	task := f.task(t, id, 1)
@@ -35,7 +35,7 @@ func (f *fixture) complete(t *testing.T, id string) {
 	f.untilDone(t, id, events.Succeeded)
 }
 
-// poison provides definitions that make the core panic.
+// panickingCatalogs provides definitions that make the core panic.
 type poison struct {
 	partition.Catalogs
 	on atomic.Bool

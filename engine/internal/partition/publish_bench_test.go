@@ -25,7 +25,7 @@ func (t ackPublisher) Publish(msgs ...journal.Message) {
 	}()
 }
 
-// BenchmarkCarryOut publishes the records of 256 finished tasks, each with a signed
+// BenchmarkDispatch publishes the records of 256 finished tasks, each with a signed
 // next task and three events.
 func BenchmarkCarryOut(b *testing.B) {
 	const n = 256

@@ -21,13 +21,13 @@ import (
 
 var public, private, _ = ed25519.GenerateKey(nil)
 
-// empty provides an empty set of definitions.
+// emptyCatalogs provides no definitions.
 type empty struct{}
 
 func (empty) Current() *workflows.Catalog                 { return &workflows.Catalog{} }
 func (empty) ByDigest(string) (*workflows.Catalog, error) { return &workflows.Catalog{}, nil }
 
-// rig is an owner whose records come from a test.
+// publishFixture is an Owner whose records are supplied by the test.
 type rig struct {
 	*Owner
 	t     *testing.T
@@ -49,7 +49,7 @@ func (r *rig) start() {
 	}
 }
 
-// of returns the partition of a run.
+// partitionFor returns a run's partition.
 func (r *rig) of(id string) *partition { return r.parts[events.Partition(record.Run, id)].Load() }
 
 func aRecord(id string, v int64) *record.Record {
@@ -58,7 +58,7 @@ func aRecord(id string, v int64) *record.Record {
 		Tasks:  []*events.Task{{ID: fmt.Sprintf("%s-%d", id, v), Run: id, Kind: "build", Pool: "default"}}}
 }
 
-// store appends a record and dispatches it unless crash is set.
+// storeRecord appends a record and dispatches it unless crash is set.
 func (r *rig) store(rec *record.Record, crash bool) uint64 {
 	r.t.Helper()
 	p := r.of(rec.ID)

@@ -13,8 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// stored returns the record of a state, in the current format or the older one without
-// summaries.
+// encodeEntry returns the record of a state, in the current format or the older one
+// without summaries.
 func stored(t *testing.T, agg, id string, state interface{ Summary() record.Summary }, old bool) journal.Entry {
 	t.Helper()
 	p, err := json.Marshal(state)

@@ -20,16 +20,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// node is an engine of a group: an owner on a store that all
-// of them share.
+// node is one engine in an engineGroup.
 type node struct {
 	*partition.Owner
 	mu     sync.Mutex
 	lost   map[int]int // how often a partition was reported lost
-	alarms []string    // of partitions that are stopped
+	alarms []string    // alarms about stopped partitions
 }
 
-// group is several engines on one store.
+// engineGroup is a set of engines that share a store.
 type group struct {
 	t     *testing.T
 	m     *memory.Store
@@ -39,8 +38,8 @@ type group struct {
 
 func newGroup(t *testing.T, m *memory.Store) *group { return &group{t: t, m: m} }
 
-// join adds an engine that owns nothing yet. What its aggregates send to
-// others reaches whoever owns them.
+// addEngine adds an engine that owns no partitions yet. Messages from its aggregates
+// are routed to the owner of their target.
 func (g *group) join(name string) *node {
 	g.t.Helper()
 	j := g.m.Open()
@@ -85,7 +84,7 @@ func span(from, to int) (vps []int) {
 	return vps
 }
 
-// try sends a command to each engine once.
+// sendOnce sends a command to each engine once.
 func (g *group) try(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	var a events.Answer
 	first := rand.IntN(len(g.nodes))
@@ -98,7 +97,7 @@ func (g *group) try(ctx context.Context, agg, id string, in record.Input) events
 	return a
 }
 
-// do retries a command until an engine has handled it.
+// sendUntilFinal retries a command until an engine has handled it.
 func (g *group) do(agg, id string, in record.Input) events.Answer {
 	for {
 		a := g.try(g.t.Context(), agg, id, in)
@@ -109,7 +108,7 @@ func (g *group) do(agg, id string, in record.Input) events.Answer {
 	}
 }
 
-// job takes a run of the workflow "job" from its start to its end.
+// completeJobRun starts a run and drives it to completion.
 func (g *group) job(id string) {
 	g.do(record.Run, id, record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: id, Workflow: "job"}})
@@ -122,7 +121,7 @@ func (g *group) job(id string) {
 	}
 }
 
-// taskOf returns the ID of the first task of a run.
+// firstTaskID returns the ID of the first task of a run.
 func (g *group) taskOf(id string) string {
 	for g.t.Context().Err() == nil {
 		for _, n := range g.nodes {
@@ -136,7 +135,7 @@ func (g *group) taskOf(id string) string {
 	return ""
 }
 
-// load keeps completing runs until wait is called, which returns their IDs.
+// generateLoad keeps completing runs until wait is called, which returns their IDs.
 func (g *group) load(lanes int) (wait func() []string) {
 	stop := make(chan struct{})
 	var mu sync.Mutex
@@ -165,7 +164,7 @@ func (g *group) load(lanes int) (wait func() []string) {
 	}
 }
 
-// published waits until the event of each run's end has been published.
+// waitForFinishEvents waits until each run's run.finished event is in the stream.
 func (g *group) published(ids []string) {
 	g.t.Helper()
 	deadline := time.Now().Add(30 * time.Second)

@@ -61,7 +61,7 @@ func (w *world) publish(js jetstream.JetStream, subject string, body []byte) err
 	return err
 }
 
-// task stores n tasks of a kind.
+// publishTasks stores n tasks of a kind.
 func (w *world) task(pool, kind string, n int) {
 	w.Helper()
 	if err := w.b.EnsureTaskConsumer(w.Context(), pool, kind); err != nil {
@@ -74,7 +74,7 @@ func (w *world) task(pool, kind string, n int) {
 	}
 }
 
-// take fetches the next n tasks of a kind.
+// fetchTasks fetches the next n tasks of a kind.
 func (w *world) take(pool, kind string, n int) (got []jetstream.Msg) {
 	w.Helper()
 	c, err := w.work.Consumer(w.Context(), events.StreamTasks, events.TaskConsumer(pool, kind))

@@ -22,7 +22,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// archive is a fixture with LOG, the audit log and a Records janitor.
+// recordsFixture is a fixture with LOG, the audit log and a Records janitor.
 type archive struct {
 	*world
 	js    jetstream.JetStream
@@ -76,8 +76,8 @@ func (a *archive) open() {
 	}
 }
 
-// run stores a run with the given number of records. If done is set, the last one ends
-// it.
+// storeRun stores the given number of records for id. If done is set, the last one
+// is final.
 func (a *archive) run(id string, records int, done bool) {
 	a.Helper()
 	var work sync.WaitGroup
@@ -103,7 +103,8 @@ func (a *archive) run(id string, records int, done bool) {
 	work.Wait()
 }
 
-// write copies LOG to the audit log, except for the given number of trailing probes.
+// copyToAuditLog copies LOG to the audit log, except for the given number of
+// trailing probes.
 func (a *archive) write(probes ...uint64) {
 	a.Helper()
 	last, err := a.log.Last(a.Context(), ">")
@@ -317,7 +318,7 @@ func TestUndispatchedRecordsAreRemovedLater(t *testing.T) {
 	}
 }
 
-// lose recreates LOG empty, to simulate a lost tail.
+// recreateLog replaces LOG with an empty stream, to simulate a lost tail.
 func (a *archive) lose() {
 	a.Helper()
 	if err := a.log.Close(a.Context()); err != nil {

@@ -52,16 +52,16 @@ spec:
   finally: [{task: make}]
 `
 
-// play drives a run's state machine in virtual time. Each record supplies both the
-// tasks that the relay publishes and the events that the mirror reads.
+// runDriver drives a run's state machine in virtual time. Each record supplies both
+// the tasks that the relay publishes and the events that the mirror reads.
 type play struct {
 	t         *testing.T
 	d         run.Definitions
 	s         *run.State
 	v, now    int64
 	trail     *trail
-	published []string // the contexts that workers get
-	content   string   // of the open approval
+	published []string // trace contexts sent to workers
+	content   string   // content digest of the open approval
 }
 
 func begin(t *testing.T) *play {
@@ -108,7 +108,7 @@ func (p *play) do(later time.Duration, in record.Input) {
 	}
 }
 
-// work simulates a worker that takes the waiting task and finishes it.
+// runTask simulates a worker that takes the waiting task and finishes it.
 func (p *play) work(waits, takes time.Duration, r events.Result) {
 	p.t.Helper()
 	for _, t := range p.s.Tasks {

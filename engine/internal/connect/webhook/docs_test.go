@@ -46,7 +46,7 @@ func TestThePageNamesEveryTypeAndField(t *testing.T) {
 	}
 }
 
-// sent returns the events of all recorded requests.
+// recordedEvents returns the events of all recorded requests.
 func sent(t *testing.T) (all []*events.Event) {
 	t.Helper()
 	for _, forge := range []string{connect.GitHub, connect.GitLab, connect.Gitea, connect.Bitbucket} {

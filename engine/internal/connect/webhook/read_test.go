@@ -20,7 +20,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// request parses a recorded request: headers, an empty line and the body.
+// parseRecordedRequest parses headers, an empty line and the body.
 func request(t *testing.T, recorded []byte) (http.Header, []byte) {
 	t.Helper()
 	r := bufio.NewReader(bytes.NewReader(recorded))

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/connect/forge"
 )
 
-// api is a fake provider with canned responses by method and path.
+// fakeAPI is a fake provider with canned responses by method and path.
 type api struct {
 	answers map[string]string // lists are JSON arrays
 	asked   []string
@@ -179,7 +179,7 @@ func TestCheck_TestsReachability(t *testing.T) {
 	}
 }
 
-// pinging returns a different delivery list after a ping.
+// pingAPI returns a different delivery list after a ping.
 type pinging struct {
 	*api
 	hook, after string

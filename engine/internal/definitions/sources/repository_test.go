@@ -90,7 +90,7 @@ func look(t *testing.T, r *Repository) *snapshot {
 	return snap
 }
 
-// shown formats a snapshot with one line per file.
+// formatSnapshot formats a snapshot with one line per file.
 func shown(s *snapshot) string {
 	var lines []string
 	for _, f := range s.Files {

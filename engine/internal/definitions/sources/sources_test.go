@@ -213,7 +213,7 @@ func TestFolder_OwnsItsDefinitions(t *testing.T) {
 	s.want("after a restart", s.names(), "four three")
 }
 
-// shown lists the definitions in an event, without their digests.
+// eventDefinitions lists the definitions in an event, without their digests.
 func shown(h *events.Happening) string {
 	var names []string
 	for _, d := range h.Definitions {

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// start is a Monday.
+// baseTime is a Monday.
 var start = time.Date(2026, 11, 2, 0, 0, 0, 0, time.UTC)
 
 func ms(after time.Duration) int64 { return start.Add(after).UnixMilli() }
@@ -47,7 +47,7 @@ func rolledBack(after time.Duration) func(*Run) {
 	}
 }
 
-// unknown gives the deployment an unknown result.
+// withUnknownResult marks the deployment's result as not known.
 func unknown(r *Run) {
 	d := &r.Deployments[0]
 	d.Live, d.Failed = 0, true
@@ -59,13 +59,13 @@ func in(environment string) func(*Run) {
 	return func(r *Run) { r.Deployments[0].Environment = environment }
 }
 
-// query covers two weeks and two environments.
+// testQuery covers two weeks and two environments.
 func query() Query {
 	return Query{From: start, To: start.AddDate(0, 0, 14), Zone: time.UTC, Reads: func(w string) bool { return w != "secret" }, Places: map[string]Place{
 		"staging": PlaceOf("staging", nil), "production": PlaceOf("production", map[string]string{"service": "shop"})}}
 }
 
-// counted is a summary of the metrics.
+// metricsSummary is a summary of the metrics.
 type counted struct {
 	Deployments, Failed, Rework int
 	Recovery                    []time.Duration // number and median

@@ -36,7 +36,7 @@ metadata: {name: production}
 spec: {target: {local: {}}}
 `
 
-// core drives a run's state machine, with one minute between inputs.
+// runDriver drives a run's state machine, with one minute between inputs.
 type core struct {
 	*testing.T
 	d      run.Definitions
@@ -126,7 +126,7 @@ func (c *core) read() Run {
 
 func minute(n int) int64 { return ms(time.Duration(n) * time.Minute) }
 
-// shop returns the deployment that every test starts.
+// shopDeployment returns the deployment that every test starts.
 func shop(d Deployment) []Deployment {
 	d.Environment, d.Artifact, d.Repository, d.Commit, d.Began = "production", "sha256:1", "shop.git", "c1", minute(4)
 	return []Deployment{d}

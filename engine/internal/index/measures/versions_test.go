@@ -14,7 +14,7 @@ import (
 
 func withID(id string) func(*Run) { return func(r *Run) { r.Deployments[0].ID = id } }
 
-// rollback is a rollback run that was requested for the deployment with an ID.
+// rollbackRun returns a run that reverts the deployment with the given ID.
 func rollback(artifact string, at time.Duration, reverts string, change ...func(*Run)) Run {
 	r := redeployRun(artifact, at, change...)
 	d := &r.Deployments[0]
