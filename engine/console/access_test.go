@@ -16,8 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// barriers are what would keep people with a screen reader or without a mouse from
-// using a page. Each page that a test shows is searched for them.
+// accessibilityProblems returns the problems that would keep screen reader or
+// keyboard users from using a page. assertPageShows runs it on every page.
 func barriers(page string) (found []string) {
 	root, err := html.Parse(strings.NewReader(page))
 	if err != nil {
@@ -103,7 +103,7 @@ func has(n *html.Node, key string) bool {
 	return slices.ContainsFunc(n.Attr, func(a html.Attribute) bool { return a.Key == key })
 }
 
-// text is what a screen reader reads of an element.
+// spokenText returns what a screen reader reads for an element.
 func text(n *html.Node) string {
 	if n.Type == html.TextNode {
 		return strings.TrimSpace(n.Data)
@@ -118,7 +118,8 @@ func text(n *html.Node) string {
 	return strings.TrimSpace(strings.Join(parts, " "))
 }
 
-// nameOf is how a screen reader calls an element. A placeholder is no name.
+// accessibleName returns the name that a screen reader announces for an element.
+// Placeholders do not count.
 func nameOf(n, root *html.Node, ids map[string]*html.Node) string {
 	if by := ids[attr(n, "aria-labelledby")]; by != nil {
 		return text(by)
@@ -145,8 +146,8 @@ var (
 	commentCSS = regexp.MustCompile(`(?s)/\*.*?\*/`)
 )
 
-// colours resolves a colour of the style sheet in light and in dark; ok is false for
-// what is none by itself, such as inherit.
+// resolveColor returns the RGB values of a CSS color in light and dark mode. ok is
+// false for values that are not concrete colors, such as inherit.
 func colours(tokens map[string]string, value string) (both [2][3]float64, ok bool) {
 	value = strings.TrimSpace(value)
 	if name, isVar := strings.CutPrefix(value, "var("); isVar {
@@ -170,7 +171,7 @@ func colours(tokens map[string]string, value string) (both [2][3]float64, ok boo
 	return both, true
 }
 
-// contrast is that of WCAG 2: from 1 to 21.
+// contrastRatio returns the WCAG 2 ratio between two colors, from 1 to 21.
 func contrast(a, b [3]float64) float64 {
 	light := func(c [3]float64) (sum float64) {
 		for i, part := range []float64{0.2126, 0.7152, 0.0722} {
@@ -190,7 +191,7 @@ func contrast(a, b [3]float64) float64 {
 
 func TestTextStandsOutInLightAndDark(t *testing.T) {
 	t.Parallel()
-	file, err := static.ReadFile("static/console.css")
+	file, err := staticFiles.ReadFile("static/console.css")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,10 +249,10 @@ func TestTextStandsOutInLightAndDark(t *testing.T) {
 			own[strings.TrimSpace(key)] = value
 		}
 		where, least := strings.TrimSpace(rule[1]), 4.5
-		if strings.HasSuffix(where, " .node") { // which has an icon
+		if strings.HasSuffix(where, " .node") { // icons need less contrast than text
 			least = 3
 		}
-		for _, state := range []string{"people", "work", "good", "bad", "still"} { // whose colours have short names
+		for _, state := range []string{"people", "work", "good", "bad", "still"} { // each status redefines the short color tokens
 			for name, value := range states[state] {
 				tokens[name] = value
 			}

@@ -10,25 +10,27 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// asked is a run that waits for the visitor, with what one needs to know to approve
-// it at once.
+// pendingApproval is a run that is waiting for the user, with the details needed to
+// approve it from the home page.
 type asked struct {
 	events.RunView
 	Approval *approval
 	Need     string
 	Said     string
 	Facts    []fact
-	Unusual  bool // one has to look before one approves
+	Unusual  bool // the user must open the run before approving it
 }
 
-// fact is something that is known of what is approved.
+// approvalFact is one line of information about the change to approve, such as its
+// test results.
 type fact struct{ Icon, Class, Text string }
 
-// mostDetailed is how many runs are shown with what is known of them.
+// maxDetailedApprovals is the maximum number of runs for which the home page loads
+// approval details.
 const mostDetailed = 12
 
-// details adds what is known of the runs that wait for the visitor. now are the
-// environments as they are.
+// loadPendingApprovals returns a pendingApproval for each run and fills in the
+// first ones concurrently. envs is the current state of all environments.
 func (v *visit) details(runs []events.RunView, now []events.EnvironmentView) []*asked {
 	all := make([]*asked, len(runs))
 	var asking sync.WaitGroup
@@ -45,7 +47,8 @@ func (v *visit) details(runs []events.RunView, now []events.EnvironmentView) []*
 	return all
 }
 
-// detail adds what is known of a run; what cannot be asked for leaves it as it is.
+// loadApprovalDetails fills in the approval, decisions and facts of a. It leaves a
+// unchanged if the run cannot be read.
 func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 	run, why := seen[events.RunView](v, events.VerbGet, a.ID), seen[events.WhyView](v, events.VerbWhy, a.ID)
 	if run == nil || why == nil {
@@ -66,7 +69,7 @@ func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 	var approved []string
 	for _, d := range a.Approval.Said {
 		if d.Decision != events.Approve && d.Decision != events.Defer || d.Stale {
-			a.Unusual = true // somebody wants changes, or has approved something else
+			a.Unusual = true // a user requested changes or approved different content
 			continue
 		}
 		approved = append(approved, d.By)
@@ -92,7 +95,7 @@ func (a *asked) add(bad bool, icon, text string) {
 	a.Facts = append(a.Facts, f)
 }
 
-// commits says what the run brings to where it goes.
+// addCommitFacts adds a summary of the changes that the run would deploy.
 func (a *asked) commits(v *visit, b *runBody) {
 	changes, _ := ask[events.Changes](v, events.VerbChanges, events.AskChanges{Run: a.ID})
 	for _, c := range changes.Changes {
@@ -121,8 +124,8 @@ func (a *asked) commits(v *visit, b *runBody) {
 	}
 }
 
-// found tells what tests and scans have found, compared with what runs now where
-// the run goes.
+// addCheckFacts adds the run's test and scan results. Scan findings are compared
+// with those of the version that is live in the target environment.
 func (a *asked) found(v *visit, b *runBody, now []events.EnvironmentView) {
 	is := resultsOf(&b.Run)
 	if is.tested {
@@ -153,15 +156,15 @@ func (a *asked) found(v *visit, b *runBody, now []events.EnvironmentView) {
 	a.add(true, "warn", text+": look before you approve")
 }
 
-// results are what the tests and scans of a run have found, from the outputs that
-// the shipped kinds of task share.
+// checkResults are the test and scan totals of a run, read from the outputs that the
+// built-in task kinds have in common.
 type results struct {
 	tested, scanned                bool
 	passed, failed, critical, high int
 }
 
 func resultsOf(r *events.RunView) (sum results) {
-	latest := map[string]map[string]any{} // a state that was visited again has other results
+	latest := map[string]map[string]any{} // only the last visit of each state counts
 	for _, s := range r.Path {
 		latest[s.State] = s.Outputs
 	}
@@ -179,11 +182,11 @@ func resultsOf(r *events.RunView) (sum results) {
 	return sum
 }
 
-// Soon reports whether the visitor has approved, and can still take that back.
+// Soon reports whether the user has approved and can still undo the approval.
 func (a *asked) Soon() bool { return a.Approval != nil && a.Approval.Mine != nil && a.Approval.Soon }
 
-// decideAtHome decides on a run from the first page, and comes back there. The
-// address remembers what was approved a moment ago, so that it can be taken back.
+// decideFromHome submits a decision from the home page and redirects back to it. The
+// URL lists the runs that were just approved, so that the page can offer Undo.
 func decideAtHome(v *visit) (string, error) {
 	if _, err := decide(v); err != nil {
 		return "", err

@@ -10,8 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// asking is an installation with a run that waits for marta. What its tests and
-// scans have found is outputs; with decided she has approved it a moment ago.
+// fakeWithPendingApproval returns a service with one run that is waiting for marta.
+// outputs are its test and scan results. If decided is true, she has just approved
+// it. Submitted decisions are stored in submitted.
 func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
 	r := events.RunView{ID: "r1", Title: "round totals", Status: "waiting", State: "approve", You: !decided, Short: "in other words",
 		Seats: []events.SeatView{{Role: "release-manager", Count: 2, Taken: 1}}, SeatsFor: []string{"production"},
@@ -24,7 +25,7 @@ func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
 	return fake{
 		events.VerbList: listed(map[string][]events.RunView{"waiting": {r}}),
 		events.VerbGet: func(body []byte) any {
-			if strings.Contains(string(body), "before") { // what runs in production
+			if strings.Contains(string(body), "before") { // the run that is live in production
 				return events.RunView{Path: []events.Step{{State: "scan", Outputs: map[string]any{"critical": 0, "high": 2}}}}
 			}
 			return r

@@ -21,36 +21,36 @@ import (
 	"github.com/penstock-cd/penstock/events/sheet"
 )
 
-// auditBody is the page of what was done outside of runs.
+// auditBody is the data for the audit log page, which lists actions outside of runs.
 type auditBody struct {
 	Entries []auditEntry // newest first
-	More    bool         // there are older ones in the period
+	More    bool         // the period has older entries
 	Asked   auditFilter
-	Reviews []events.ReviewView // that are due
+	Reviews []events.ReviewView // pending reviews of emergency overrides
 	Verdict verdict
-	Denied  string // why the visitor may not read the audit log
+	Denied  string // why the user cannot read the audit log
 }
 
-// auditFilter is what the address asks for.
+// auditFilter holds the filters from the URL's query string.
 type auditFilter struct {
 	Environment, By, Kind, From, To string
 	Weaker                          bool
-	Query                           template.URL // that asks for the same
+	Query                           template.URL // the same filters, encoded for links
 }
 
 func (f auditFilter) asks(from, to time.Time) events.ReadAudit {
 	return events.ReadAudit{Environment: f.Environment, By: f.By, Kind: f.Kind, From: from, To: to}
 }
 
-// auditEntry is an entry in words.
+// auditEntry is an audit log entry with its display text.
 type auditEntry struct {
 	events.AuditEntry
 	Did, About string
-	First      bool // of its message in the audit log, whose number is its address
+	First      bool // first entry of its audit log message; it gets the sequence number as its anchor
 }
 
-// mostEntries are shown at once. The log is read from its beginning, so that a page
-// of the last month, which is the one without a period, stays quick.
+// Limits of the audit log page. The log is read oldest first, so the default period
+// is only the last month to keep the page fast.
 const (
 	mostEntries = 500
 	auditDays   = 30
@@ -80,14 +80,14 @@ func auditLog(v *visit) page {
 	f, from, to := filterOf(v)
 	b := auditBody{Asked: f, Verdict: v.c.verified.last()}
 	b.read(v, f.asks(from, to))
-	if statusOf(v.refused) == http.StatusForbidden { // but who approves reviews broken glass
+	if statusOf(v.refused) == http.StatusForbidden { // approvers can review overrides without access to the log
 		b.Denied, v.refused = v.refused.Error(), nil
 	}
 	b.Reviews = need[events.Reviews](v, events.VerbReviews, events.ListReviews{}).Reviews
 	return page{Name: "audit", Title: "Audit", Command: "penstock audit log", Body: b}
 }
 
-// read reads the last entries of a period.
+// loadEntries loads the newest maxAuditEntries entries that match q.
 func (b *auditBody) read(v *visit, q events.ReadAudit) {
 	eachEntry(v, q, func(part []events.AuditEntry) {
 		for _, e := range part {
@@ -103,7 +103,7 @@ func (b *auditBody) read(v *visit, q events.ReadAudit) {
 	}
 }
 
-// eachEntry reads all entries of a period, part by part.
+// forEachAuditPage calls fn with each page of the entries that match q.
 func eachEntry(v *visit, q events.ReadAudit, take func([]events.AuditEntry)) {
 	for more := true; more; more = q.After != 0 {
 		part := need[events.AuditPage](v, events.VerbAuditLog, q)
@@ -112,7 +112,8 @@ func eachEntry(v *visit, q events.ReadAudit, take func([]events.AuditEntry)) {
 	}
 }
 
-// did are what entries say that somebody did; a verb that is not here stays as it is.
+// auditActionText maps a request verb to its past-tense description. Other verbs are
+// shown unchanged.
 var did = map[string]string{
 	events.VerbApply:       "changed definitions",
 	events.VerbOwner:       "named the owner of the installation",
@@ -146,7 +147,8 @@ func didOf(e events.AuditEntry) string {
 	return cmp.Or(did[e.Verb], e.Verb)
 }
 
-// aboutOf gives the fields of a request as text. Ids are for programs.
+// formatAuditFields formats the fields of a JSON request for display, omitting IDs
+// and digests.
 func aboutOf(what string) string {
 	var fields map[string]any
 	if json.Unmarshal([]byte(what), &fields) != nil {
@@ -173,7 +175,7 @@ func aboutOf(what string) string {
 	return strings.Join(parts, " · ")
 }
 
-// reviewGlass says that the visitor has looked at broken glass.
+// reviewOverride records the user's review of an emergency override.
 func reviewGlass(v *visit) (string, error) {
 	r := events.ReviewRun{ID: commandID(v), Run: v.PostFormValue("run"), Environment: v.PostFormValue("environment"), Comment: strings.TrimSpace(v.PostFormValue("comment"))}
 	if r.Comment == "" {
@@ -183,7 +185,7 @@ func reviewGlass(v *visit) (string, error) {
 	return "/audit", err
 }
 
-// definitionLogBody is the page of what became of definitions.
+// definitionLogBody is the data for the definition changes page.
 type definitionLogBody struct {
 	Changes []events.DefinitionChange // newest first
 	Asked   auditFilter
@@ -196,7 +198,8 @@ func definitionLog(v *visit) page {
 	return page{Name: "audit_definitions", Title: "Changes of definitions", Command: "penstock audit definitions", Body: b}
 }
 
-// definitionChanges reads all changes of a period, oldest first.
+// loadDefinitionChanges loads all definition changes that match the URL's filters,
+// oldest first.
 func definitionChanges(v *visit) definitionLogBody {
 	f, from, to := filterOf(v)
 	b := definitionLogBody{Asked: f, Name: strings.TrimSpace(v.URL.Query().Get("name"))}
@@ -209,8 +212,8 @@ func definitionChanges(v *visit) definitionLogBody {
 	return b
 }
 
-// sheet registers a table for spreadsheets: all that a page of the audit would
-// show, oldest first.
+// handleCSV registers a CSV download. It contains every row that matches the filters
+// of the corresponding audit page, oldest first.
 func (c *console) sheet(pattern, file string, write func(*visit, io.Writer) error) {
 	c.mux.HandleFunc(pattern, c.visited(func(w http.ResponseWriter, v *visit) {
 		var b bytes.Buffer
@@ -223,7 +226,7 @@ func (c *console) sheet(pattern, file string, write func(*visit, io.Writer) erro
 		}
 		w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 		w.Header().Set("Content-Disposition", "attachment; filename="+strconv.Quote(file))
-		_, _ = w.Write(b.Bytes()) // the client is gone if this fails
+		_, _ = w.Write(b.Bytes()) // fails only if the client has disconnected
 	}))
 }
 
@@ -238,16 +241,17 @@ func definitionSheet(v *visit, out io.Writer) error {
 	return sheet.Definitions(out, definitionChanges(v).Changes)
 }
 
-// verdict is what the last verification from here has found.
+// verification is the status and result of an audit verification that was started
+// from the console.
 type verdict struct {
-	By           string // who asked for it; empty where nobody has
+	By           string // the user who started it; empty if none has been started
 	Began, Ended time.Time
 	Report       events.AuditReport
-	Failed       string // why there is none
+	Failed       string // why there is no report
 }
 
-// verified keeps one verdict for all who may read the audit log: it takes long to
-// make, and is the same for everybody.
+// sharedVerification holds the latest verification. All readers of the audit log
+// share it, because it is slow and its result does not depend on the user.
 type verified struct {
 	sync.Mutex
 	verdict
@@ -259,11 +263,11 @@ func (o *verified) last() verdict {
 	return o.verdict
 }
 
-// longestVerdict is how long a verification may take.
+// verificationTimeout is the time limit for verifying the whole audit log.
 const longestVerdict = 12 * time.Hour
 
-// verifyAll begins a verification of everything, unless one is under way. It goes
-// on while nobody looks.
+// startVerification starts verifying all records in the background, unless a
+// verification is already running.
 func verifyAll(v *visit) (string, error) {
 	q := events.VerifyAudit{All: true, ID: rand.Text(), Wait: 1}
 	o := &v.c.verified
@@ -281,16 +285,16 @@ func verifyAll(v *visit) (string, error) {
 	return "/audit", nil
 }
 
-// verify waits for the end of a verification.
+// awaitVerification polls until the verification finishes and stores its result.
 func (c *console) verify(who service.Principal, q events.VerifyAudit) {
 	ctx, cancel := context.WithTimeout(context.Background(), longestVerdict)
 	defer cancel()
 	q.Wait = answerTimeout.Milliseconds()
-	body, _ := json.Marshal(q) // plain fields
+	body, _ := json.Marshal(q) // cannot fail: the fields are simple values
 	a := events.Answer{Status: events.StatusBusy}
 	for a.Status == events.StatusBusy && ctx.Err() == nil {
 		a = c.o.Service.Handle(ctx, who, events.VerbAuditVerify, body)
-		if a.Status == events.StatusBusy { // another one may be under way
+		if a.Status == events.StatusBusy { // another verification may be running
 			select {
 			case <-ctx.Done():
 			case <-time.After(time.Duration(a.RetryAfter) * time.Millisecond):

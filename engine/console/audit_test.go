@@ -100,7 +100,7 @@ func TestAVerificationGoesOnUntilItHasAVerdict(t *testing.T) {
 		t.Errorf("asked for %+v", q)
 	}
 	shows(t, open(h, "marta's", "/audit"), "is being verified", "marta began it")
-	send(h, "/audit/verify", nil) // there is one already
+	send(h, "/audit/verify", nil) // ignored: one is already running
 	over <- events.AuditReport{Problems: []string{"run r1: record 3 was changed"}}
 	for limit := time.Now().Add(time.Minute); ; {
 		w := open(h, "marta's", "/audit")

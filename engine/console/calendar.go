@@ -10,27 +10,29 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// calendar says when an environment is open, for some days from today on.
+// windowCalendar is a chart of an environment's deployment windows for the next
+// calendarDays days.
 type calendar struct {
 	Days  []calendarDay
 	Bars  []bar    // open, closed or frozen
-	Words []string // its windows as people say them
+	Words []string // a description of each window and freeze
 }
 
-// calendarDay is a day of the drawing.
+// calendarDay is the axis label of one day in the chart.
 type calendarDay struct {
 	X            float64
-	Letter, Date string // Date is empty except where it helps
+	Letter, Date string // Date is set only for today, Mondays and the first of a month
 }
 
-// Measures of the drawing.
+// Dimensions of the calendar chart.
 const (
 	calendarDays = 21
 	dayWidth     = 17.6
 	dayStep      = 19.1
 )
 
-// calendarOf looks at windows; nil where an environment has none.
+// newWindowCalendar builds the chart for w. It returns nil if there are no windows
+// or freezes.
 func calendarOf(w *workflows.Windows, now time.Time) *calendar {
 	if w == nil || len(w.Allow)+len(w.Freeze) == 0 {
 		return nil
@@ -38,7 +40,7 @@ func calendarOf(w *workflows.Windows, now time.Time) *calendar {
 	c := &calendar{Words: windowWords(w)}
 	zone, err := workflows.Zone(w.Timezone)
 	if err != nil {
-		return c // the engine says in the environment's state what is wrong
+		return c // the engine reports the invalid time zone in the environment's status
 	}
 	first := now.In(zone)
 	for i := range calendarDays {
@@ -54,7 +56,7 @@ func calendarOf(w *workflows.Windows, now time.Time) *calendar {
 	return c
 }
 
-// draw adds the parts of a day.
+// addDayBars adds a bar for each open, closed or frozen interval of one day.
 func (c *calendar) draw(w *workflows.Windows, x float64, from, to time.Time) {
 	whole := to.Sub(from).Hours()
 	for at := from; at.Before(to); {
@@ -74,7 +76,7 @@ func (c *calendar) draw(w *workflows.Windows, x float64, from, to time.Time) {
 	}
 }
 
-// windowWords says when an environment is open.
+// describeWindows returns one line of text for each deployment window and freeze.
 func windowWords(w *workflows.Windows) (lines []string) {
 	in := " UTC"
 	if w.Timezone != "" {

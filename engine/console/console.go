@@ -1,13 +1,13 @@
-// Package console is the web console: pages for people, made from templates on
-// the server. Each page asks the same service as the command line and the HTTP
-// API does, as the person who has signed in, so that it shows and does what that
-// person may see and do.
+// Package console implements the web console with server-rendered templates. Each
+// page calls the same service as the CLI and the HTTP API, on behalf of the
+// signed-in user, so the same permissions apply.
 //
-// A page is a function that gives a page value (page.go); its template is
-// pages/NAME.html. What stands between {{live …}} on a page is sent again while
-// it changes (live.go). What people do is a form; when it is refused, the page
-// comes back with the reason at the form (act). Everything works without
-// JavaScript; static/console.js adds live updates, keys and times of one's own.
+// A page is a function that returns a page value (page.go), and its template is
+// pages/NAME.html. Sections rendered with {{live …}} are sent again whenever they
+// change (live.go). Actions are HTML forms. If an action is rejected, the page is
+// shown again with the error next to the form (handleForm). Everything works without
+// JavaScript; static/console.js adds live updates, keyboard shortcuts and local
+// times.
 package console
 
 import (
@@ -33,7 +33,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Service answers requests; *service.Service is one.
+// Service handles API requests. *service.Service implements it.
 type Service interface {
 	Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer
 }
@@ -41,46 +41,49 @@ type Service interface {
 // Options configure the console.
 type Options struct {
 	Service Service
-	// Authenticate is asked at each request, and before each piece of a page that is live.
+	// Authenticate resolves a session token. It is called for each request and before
+	// each live update.
 	Authenticate func(token string) (events.Principal, bool)
-	// SignIn begins a session for who has a token, or the secret of a link, and
-	// gives the session's own secret. An error is for that person.
+	// SignIn exchanges a token, or the secret of a sign-in link, for a new session and
+	// returns the session's secret. Errors are shown to the user.
 	SignIn func(ctx context.Context, token, agent string) (secret string, err error)
-	// Login does so for somebody whom the OpenID provider proves, where there is one.
+	// Login is like SignIn for a user authenticated by the OpenID provider, if one is
+	// configured.
 	Login func(ctx context.Context, who service.Login, agent string) (secret string, err error)
-	// LoginCommand gives the command line of such a person a credential.
+	// LoginCommand issues a CLI credential to a user authenticated by the OpenID
+	// provider.
 	LoginCommand func(ctx context.Context, who service.Login, agent string) (bus.Credential, error)
 	OIDC         OIDC
-	URL          string // of the console, as browsers know it, where a proxy is in front
+	URL          string // the console's external URL, if it is behind a proxy
 	Version      string
 	Log          *slog.Logger
 }
 
-// answerTimeout is how long a page waits for an answer of the service.
+// serviceTimeout is how long a page waits for a response from the service.
 const answerTimeout = 30 * time.Second
 
 //go:embed static
-var static embed.FS
+var staticFiles embed.FS
 
-// console is the console. Its fields do not change once New returned, but for
-// what it has read.
+// console serves the web console. Only its caches and the latest verification change
+// after New returns.
 type console struct {
 	o      Options
 	mux    *http.ServeMux
-	assets string // changes with the files in static
+	assets string // hash of the static files, for cache busting
 	read   readings
 	logs   outlines
 
 	verified verified
-	provider *provider // nil without OpenID
+	provider *provider // nil if OpenID is not configured
 }
 
-// New gives the handler of all pages.
+// New returns the HTTP handler for the console.
 func New(o Options) http.Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	c := &console{o: o, mux: http.NewServeMux(), assets: digest(static), provider: newProvider(o.OIDC)}
+	c := &console{o: o, mux: http.NewServeMux(), assets: digest(staticFiles), provider: newProvider(o.OIDC)}
 	c.mux.Handle("GET /static/", gzhttp.GzipHandler(http.HandlerFunc(c.static)))
 	c.sessions()
 	c.routes()
@@ -95,7 +98,7 @@ func New(o Options) http.Handler {
 	})
 }
 
-// routes are all pages, and what can be done on them.
+// registerRoutes registers all pages and form handlers.
 func (c *console) routes() {
 	c.runPages()
 	c.page("GET /{$}", home)
@@ -135,20 +138,21 @@ func (c *console) routes() {
 	c.page("GET /", func(v *visit) page { return v.refuse(http.StatusNotFound, "there is no page at this address") })
 }
 
-// static sends a file that the pages need. Its address changes with the files.
+// serveStatic serves an embedded asset. Versioned URLs can be cached forever,
+// because the version changes with the files.
 func (c *console) static(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("v") {
 		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	}
-	http.FileServerFS(static).ServeHTTP(w, r)
+	http.FileServerFS(staticFiles).ServeHTTP(w, r)
 }
 
-// digest is a short name for what files hold.
+// hashFiles returns a short hash of the contents of all files.
 func digest(files fs.FS) string {
 	h := fnv.New64a()
 	_ = fs.WalkDir(files, ".", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
-			content, _ := fs.ReadFile(files, path) // embedded
+			content, _ := fs.ReadFile(files, path) // reading an embedded file cannot fail
 			_, _ = h.Write(content)
 		}
 		return err
@@ -156,15 +160,16 @@ func digest(files fs.FS) string {
 	return fmt.Sprintf("%x", h.Sum64())
 }
 
-// visit is one request of somebody who has signed in.
+// userRequest is an HTTP request from a signed-in user.
 type visit struct {
 	*http.Request
 	c       *console
 	who     service.Principal
-	refused error // why there is no page: see need
+	refused error // the first error that prevents rendering the page; see queryRequired
 }
 
-// ask asks the service as the visitor. The error is a *refusal.
+// queryService calls the service as the user and decodes the result. Errors are of
+// type *httpError.
 func ask[T any](v *visit, verb string, req any) (T, error) {
 	var result T
 	a, err := v.tell(verb, req)
@@ -177,8 +182,9 @@ func ask[T any](v *visit, verb string, req any) (T, error) {
 	return result, nil
 }
 
-// need is ask for what a page cannot do without. The first refusal stays with the
-// visit, and is shown instead of the page; what is needed after it is empty.
+// queryRequired is like queryService for data that the page cannot be rendered
+// without. It stores the first error in v, which is then shown instead of the page.
+// Later calls return the zero value.
 func need[T any](v *visit, verb string, req any) (result T) {
 	if v.refused == nil {
 		result, v.refused = ask[T](v, verb, req)
@@ -186,7 +192,8 @@ func need[T any](v *visit, verb string, req any) (result T) {
 	return result
 }
 
-// refuse gives the page that is none, and the reason.
+// abortPage records an error to show instead of the page, unless one is already
+// recorded, and returns an empty page.
 func (v *visit) refuse(status int, format string, args ...any) page {
 	if v.refused == nil {
 		v.refused = refuse(status, format, args...)
@@ -194,7 +201,8 @@ func (v *visit) refuse(status int, format string, args ...any) page {
 	return page{}
 }
 
-// tell is ask for a verb that changes something.
+// callService sends a request to the service as the user and returns the raw
+// response. Form handlers use it for commands.
 func (v *visit) tell(verb string, req any) (events.Answer, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -209,7 +217,7 @@ func (v *visit) tell(verb string, req any) (events.Answer, error) {
 	return a, &refusal{status: api.StatusOf(a), reason: cmp.Or(a.Reason, "the engine is busy; try again")}
 }
 
-// refusal is why something is not shown or done, with its HTTP status.
+// httpError is a user-facing error with its HTTP status code.
 type refusal struct {
 	status int
 	reason string
@@ -221,7 +229,7 @@ func refuse(status int, format string, args ...any) error {
 	return &refusal{status, fmt.Sprintf(format, args...)}
 }
 
-// sentence is a reason as a sentence of its own.
+// toSentence capitalizes s and adds a period if it has no final punctuation.
 func sentence(s string) string {
 	first, size := utf8.DecodeRuneInString(s)
 	if size == 0 {

@@ -13,7 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// fake answers each verb with what a test says, which may be a function of the request.
+// fakeService maps each verb to a canned response, or to a function that computes
+// one from the request body.
 type fake map[string]any
 
 func (f fake) Handle(_ context.Context, _ service.Principal, verb string, body []byte) events.Answer {
@@ -43,7 +44,7 @@ func pagesOf(f fake) http.Handler {
 	}})
 }
 
-// open asks for a page as somebody who has signed in with a token.
+// httpGet requests a page with the given session token.
 func open(h http.Handler, token, path string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest("GET", path, nil)
 	r.Header.Set("Accept", "text/html")
@@ -55,7 +56,7 @@ func open(h http.Handler, token, path string) *httptest.ResponseRecorder {
 	return w
 }
 
-// send sends a form as marta.
+// postForm submits a form as marta.
 func send(h http.Handler, path string, form url.Values) *httptest.ResponseRecorder {
 	r := httptest.NewRequest("POST", path, strings.NewReader(form.Encode()))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")

@@ -14,15 +14,15 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// definitionsBody is the page of what is in force.
+// definitionsBody is the data for the page that lists the active definitions.
 type definitionsBody struct {
 	Kinds   []definitionKind
 	Sources []events.DefinitionSource
-	Owner   string // the source that may bring every definition
-	Wide    int    // permissions that reach further than they say, as long as there is none
+	Owner   string // the source that can apply any definition
+	Wide    int    // number of permissions that are broader than they appear while there is no owner
 }
 
-// definitionKind is the definitions of a kind.
+// definitionGroup holds the definitions of one kind.
 type definitionKind struct {
 	Kind        string
 	Definitions []events.Definition
@@ -47,7 +47,8 @@ func definitions(v *visit) page {
 	return page{Name: "definitions", Title: "Definitions", Tab: "/workflows", Command: "penstock definitions", Body: b}
 }
 
-// definitionBody is the page of a definition as it is written, or once was.
+// definitionBody is the data for the page that shows the source of a current or past
+// definition.
 type definitionBody struct {
 	events.ShownDefinition
 	Lines []sourceLine
@@ -69,14 +70,15 @@ func definition(v *visit) page {
 	return page{Name: "definition", Title: of, Tab: "/workflows", Command: command, Body: definitionBody{d, linesOf(&doc)}}
 }
 
-// serverBody is the page of the engines and workers.
+// serverBody is the data for the server status page, which lists engines and
+// workers.
 type serverBody struct {
 	events.ServerInfo
 	Pools    []pool
-	Unserved []workflows.Problem // tasks that no worker would take
+	Unserved []workflows.Problem // tasks that no connected worker can run
 }
 
-// pool is the workers of a pool.
+// workerPool is a named group of workers and their slot usage.
 type pool struct {
 	Name        string
 	Workers     []events.WorkerInfo
@@ -99,11 +101,11 @@ func server(v *visit) page {
 	return page{Name: "server", Title: "Server", Command: "penstock status", Body: b}
 }
 
-// Trusted reports whether a worker takes the tasks that the engines sign.
+// Trusted reports whether a worker trusts the keys that the engines sign tasks with.
 func (b serverBody) Trusted(w events.WorkerInfo) bool { return w.Trusts(b.TaskKeys) }
 
-// unserved tells of tasks of workflows that no live worker would take; of one
-// workflow where only names it.
+// findUnservedTasks returns a problem for each task that no connected worker can
+// run. If only is not empty, it checks just those workflows.
 func (f *inForce) unserved(info *events.ServerInfo, only ...string) (found []workflows.Problem) {
 	serves := func(pool, kind, target string) bool {
 		return slices.ContainsFunc(info.Workers, func(w events.WorkerInfo) bool { return w.Pool == pool && w.Does(kind, target) })
@@ -116,17 +118,18 @@ func (f *inForce) unserved(info *events.ServerInfo, only ...string) (found []wor
 	return found
 }
 
-// inForce are the definitions that a visitor may read. Expressions in them are
-// text: the engine evaluates them.
+// activeDefinitions holds the parsed definitions that a user can read. Their
+// expressions are not compiled, because only the engine evaluates them.
 type inForce struct {
 	List []events.Definition
 	*workflows.Catalog
 	documents []parse.Document
-	answers   sync.Map // what was asked about them: see known
+	answers   sync.Map // see cachedQuery
 }
 
-// known asks the engine something once, as long as the same is in force: answers that
-// come from the audit log cost more than a page may.
+// cachedQuery returns the result of load and caches it under key until the active
+// definitions change. Queries that read the audit log are too slow to repeat on
+// every page load.
 func known[T any](f *inForce, question string, ask func() (T, error)) (T, error) {
 	if answer, ok := f.answers.Load(question); ok {
 		return answer.(T), nil
@@ -138,8 +141,8 @@ func known[T any](f *inForce, question string, ask func() (T, error)) (T, error)
 	return answer, err
 }
 
-// document gives a document as it was written; nil where the visitor may not read
-// it or there is none.
+// findDocument returns the source of a definition, or nil if it does not exist or
+// the user cannot read it.
 func (f *inForce) document(kind, name string) *parse.Document {
 	for i, d := range f.documents {
 		if d.Kind == kind && d.Name == name {
@@ -149,11 +152,11 @@ func (f *inForce) document(kind, name string) *parse.Document {
 	return nil
 }
 
-// mostRead is how many readings are kept.
+// maxCachedCatalogs is the maximum number of entries in a catalogCache.
 const mostRead = 16
 
-// readings are definitions that were read, by who reads and what is in force, so
-// that a page does not parse all files again.
+// catalogCache caches parsed definitions by user and catalog, so that a page load
+// does not parse every file again.
 type readings struct {
 	sync.Mutex
 	by map[string]*inForce
@@ -161,7 +164,7 @@ type readings struct {
 
 func (v *visit) inForce() *inForce {
 	list := need[events.Definitions](v, events.VerbDefinitions, nil)
-	text, _ := json.Marshal(list) // it came as JSON
+	text, _ := json.Marshal(list) // cannot fail: list was decoded from JSON
 	key := fmt.Sprintf("%+v %s", v.who, text)
 	kept := &v.c.read
 	kept.Lock()
@@ -170,10 +173,10 @@ func (v *visit) inForce() *inForce {
 	if f != nil {
 		return f
 	}
-	set, _ := parse.LookAt(v.documents(list.Catalog)) // /definitions shows problems
+	set, _ := parse.LookAt(v.documents(list.Catalog)) // problems are shown on /definitions
 	f = &inForce{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents}
 	if v.refused != nil {
-		return f // of nothing
+		return f // do not cache an incomplete result
 	}
 	kept.Lock()
 	defer kept.Unlock()
@@ -184,7 +187,7 @@ func (v *visit) inForce() *inForce {
 	return f
 }
 
-// documents reads a catalog as it was written.
+// fetchDocuments returns the source of every definition in a catalog.
 func (v *visit) documents(catalog string) (docs []parse.Document) {
 	for after := 0; ; {
 		page := need[events.DefinitionPage](v, events.VerbTexts, events.ReadDefinitions{Catalog: catalog, After: after})

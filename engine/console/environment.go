@@ -15,31 +15,31 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// environmentBody is the page of an environment.
+// environmentBody is the data for an environment's page.
 type environmentBody struct {
 	place
-	Last     *events.DeploymentView // what runs there
+	Last     *events.DeploymentView // the latest completed deployment
 	History  []pastDeployment
-	Older    bool // there are more
-	Reverted bool // what runs here ran before, and something else since
+	Older    bool // there are older deployments than those in History
+	Reverted bool // the live version is older than one that was deployed before it
 	Calendar *calendar
 	Rules    []placeRule
-	Holder   *events.RunView // the run that has the lock
-	Canary   []*metric       // what is measured of its deployment
-	// What the visitor may do.
+	Holder   *events.RunView // the run that holds the lock
+	Canary   []*metric       // the analysis metrics of that run's deployment
+	// The user's permissions.
 	Hold, Free, Retry right
 }
 
-// right is whether the visitor may do something, and the line that decides.
+// accessCheck is whether the user is allowed to perform an action, and why.
 type right struct {
 	May bool
 	Why string
 }
 
-// placeRule is a rule that holds in an environment.
+// environmentRule is a rule that a run must pass to enter an environment.
 type placeRule struct {
 	*workflows.Rule
-	Of string // the policy that has it; empty for the environment's own
+	Of string // the policy that defines it; empty if the environment does
 }
 
 func environment(v *visit) page {
@@ -57,21 +57,21 @@ func environment(v *visit) page {
 	}
 	if b.EnvironmentView.Holder != "" {
 		if b.Holder = seen[events.RunView](v, events.VerbGet, b.EnvironmentView.Holder); b.Holder != nil && defs.analyses(b.Holder.Workflow) {
-			b.Canary, _ = metricsOf(v, b.Holder) // the page tells enough without it
+			b.Canary, _ = metricsOf(v, b.Holder) // the page is still useful without the metrics
 		}
 	}
 	return page{Name: "environment", Title: name, Tab: "/environments", Command: "penstock history " + name, Body: b}
 }
 
-// analyses reports whether a workflow measures what it deploys. One that is not in
-// force any more may have done so.
+// mayHaveAnalysis reports whether a workflow has a rollout with analysis. It also
+// returns true for a workflow that is no longer defined.
 func (f *inForce) analyses(workflow string) bool {
 	w := f.Workflows[workflow]
 	return w == nil || slices.ContainsFunc(w.Ordered(), func(s *workflows.State) bool { d := s.Rollout(); return d != nil && len(d.Analysis) > 0 })
 }
 
-// seen asks about a run that a page is not about; nil where the visitor may not
-// read it or it is gone.
+// tryQueryRun queries a run that the page can be rendered without. It returns nil on
+// any error, such as a deleted run or a missing permission.
 func seen[T any](v *visit, verb, run string) *T {
 	r, err := ask[T](v, verb, events.GetRun{Run: run})
 	if err != nil {
@@ -90,7 +90,8 @@ func (v *visit) may(defs *inForce, action, thing string) right {
 	return right{a.Allowed != nil && *a.Allowed, a.Why}
 }
 
-// rules are those that runs have to keep to enter an environment.
+// rulesFor returns the requirements that a run must meet to enter e, including
+// those from policies.
 func (f *inForce) rules(e *workflows.Environment) (list []placeRule) {
 	add := func(rules []*workflows.Rule, of string) {
 		for _, r := range rules {
@@ -111,7 +112,8 @@ func (f *inForce) rules(e *workflows.Environment) (list []placeRule) {
 	return list
 }
 
-// outputBody is what the application in an environment has printed last.
+// outputBody is the data for the page that shows the recent output of an
+// environment's application.
 type outputBody struct {
 	Name  string
 	Lines []outputLine
@@ -129,8 +131,8 @@ func environmentOutput(v *visit) page {
 	return page{Name: "environment_output", Title: "Output of " + b.Name, Tab: "/environments", Command: "penstock logs --environment " + b.Name, Body: b}
 }
 
-// holds are how long an environment can be held by the form: nobody has to
-// know in which zone the server lives.
+// holdDurations are the options of the hold form. It offers durations instead of end
+// times so that users do not need to know the server's time zone.
 var holds = []struct {
 	Text string
 	time.Duration
@@ -173,7 +175,7 @@ func freeEnvironment(v *visit) (string, error) {
 	return environmentPath(name), err
 }
 
-// secretField is the beginning of the names of fields with secret inputs.
+// secretFieldPrefix is the name prefix of form fields that contain secret inputs.
 const secretField = "secret."
 
 func secretsOf(form url.Values) map[string]string {
@@ -186,8 +188,9 @@ func secretsOf(form url.Values) map[string]string {
 	return secrets
 }
 
-// askSecrets lets a form that comes back ask for the secret inputs that an answer
-// says are missing: their values are gone when a run has ended.
+// promptForSecrets updates a submitted form so that it asks for the secret inputs
+// that the response reports as missing. Secret values are discarded when a run ends,
+// so the user must enter them again.
 func askSecrets(form url.Values, a events.Answer) {
 	var needed events.SecretsNeeded
 	if json.Unmarshal(a.Result, &needed) == nil {
@@ -195,11 +198,11 @@ func askSecrets(form url.Values, a events.Answer) {
 	}
 	for name := range form {
 		if strings.HasPrefix(name, secretField) {
-			delete(form, name) // no page holds a secret
+			delete(form, name) // never send a secret back to the browser
 		}
 	}
 }
 
-// commandID is the id that a form was given, so that a second press is the same
-// command; forms in pieces that are live have none.
+// commandID returns the form's idempotency ID, so that submitting it twice sends the
+// same command. Forms in live fragments have no ID and get a random one.
 func commandID(v *visit) string { return cmp.Or(v.PostFormValue("id"), rand.Text()) }

@@ -21,7 +21,7 @@ const (
 // pastDeployment is a row of an environment's history.
 type pastDeployment struct {
 	events.DeploymentView
-	Restorable bool // the visitor can roll back to it
+	Restorable bool // the user can roll back to it
 }
 
 var deploymentLooks = map[string]look{
@@ -32,7 +32,7 @@ var deploymentLooks = map[string]look{
 	events.DeploymentFailed:     {"x", "Failed", "bad"},
 }
 
-// Look returns how the status is shown.
+// Look returns the badge for the deployment's status.
 func (d pastDeployment) Look() look {
 	return cmp.Or(deploymentLooks[d.Status], look{"flag", d.Status, "still"})
 }
@@ -65,7 +65,8 @@ func (d pastDeployment) Unmarked() []events.ArtifactView {
 	})
 }
 
-// readHistory reads the environment's deployments, and which of them the visitor can restore.
+// readHistory loads the environment's deployments and marks those that the user can
+// roll back to.
 func (b *environmentBody) readHistory(v *visit, defs *inForce) {
 	limit := someDeployments
 	if v.URL.Query().Has("all") {
@@ -90,7 +91,8 @@ func (b *environmentBody) readHistory(v *visit, defs *inForce) {
 	}
 }
 
-// mayRedeploy says whether the visitor may roll back to, or restart, a deployment of a workflow.
+// mayRedeploy checks whether the user can roll back to, or restart, a deployment of
+// a workflow.
 func (b *environmentBody) mayRedeploy(v *visit, defs *inForce, workflow string) right {
 	if e := b.Definition; e != nil && e.Spec.Rollback != nil && e.Spec.Rollback.Disabled {
 		return right{Why: cmp.Or(e.Spec.Rollback.Reason, "This environment does not allow rollbacks or restarts.")}
@@ -98,8 +100,8 @@ func (b *environmentBody) mayRedeploy(v *visit, defs *inForce, workflow string) 
 	return v.may(defs, workflows.ActRunRetry, workflow)
 }
 
-// reverted reports whether the live artifact was first deployed before another
-// one in the list, which is newest first.
+// isReverted reports whether the live artifact was first deployed before another one
+// in the list, which is newest first.
 func reverted(list []events.DeploymentView) bool {
 	if list[0].Kind == events.KindRollback {
 		return true

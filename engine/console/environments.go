@@ -12,25 +12,25 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// place is an environment, with what its definition says of it.
+// environmentInfo combines an environment's status with its definition.
 type place struct {
 	events.EnvironmentView
-	Service, Stage string                 // its labels
-	Definition     *workflows.Environment // nil when it is gone
+	Service, Stage string                 // values of the service and stage labels
+	Definition     *workflows.Environment // nil if the definition was deleted
 }
 
-// environmentsBody is the page of all environments: those that are labelled as a
-// grid, the others as a list.
+// environmentsBody is the data for the environments page. Environments with service
+// and stage labels form a grid, and the others a list.
 type environmentsBody struct {
 	Stages   []string
 	Services []serviceRow
 	Others   []place
 }
 
-// serviceRow is a service in each stage.
+// serviceRow is one service's row in the grid of environments.
 type serviceRow struct {
 	Name  string
-	Cells [][]place // by stage; a service can have several environments in one
+	Cells [][]place // by stage; a service can have several environments in a stage
 }
 
 func environments(v *visit) page {
@@ -61,7 +61,7 @@ func environments(v *visit) page {
 	return page{Name: "environments", Title: "Environments", Tab: "/environments", Command: "penstock environments", Body: b}
 }
 
-// placeOf adds what the definition says of an environment.
+// newEnvironmentInfo looks up the definition and labels of e.
 func placeOf(e events.EnvironmentView, defs *inForce) place {
 	p := place{EnvironmentView: e, Definition: defs.Environments[e.Name]}
 	if p.Definition != nil {
@@ -70,8 +70,7 @@ func placeOf(e events.EnvironmentView, defs *inForce) place {
 	return p
 }
 
-// order sorts stages as workflows go through them: behind a stage is what runs
-// reach later.
+// sortStages sorts stages by how early workflows and promotions reach them.
 func (f *inForce) order(stages []string) {
 	before := map[string]map[string]bool{}
 	passes := func(earlier, later string) {
@@ -112,13 +111,14 @@ func (f *inForce) order(stages []string) {
 	})
 }
 
-// Differences says how the environment differs from the ones that it promotes from.
+// Differences describes how the environment differs from the ones that it promotes
+// from.
 func (p place) Differences() []string { return render.Differences(p.Behind) }
 
 // LiveVersion describes the live artifacts.
 func (p place) LiveVersion() string { return render.Version(p.Live) }
 
-// Door says whether the environment lets runs in.
+// Door returns the badge that shows whether the environment accepts deployments.
 func (p place) Door() look {
 	switch {
 	case p.Undefined:
@@ -133,7 +133,7 @@ func (p place) Door() look {
 	return look{"clock", "Closed", "still"}
 }
 
-// Why says in words why the environment lets nothing in.
+// Why returns the reason that the environment is closed to deployments.
 func (p place) Why() string {
 	_, why, found := strings.Cut(p.Closed, ": ")
 	if !found {

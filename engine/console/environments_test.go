@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// defined gives a fake the definitions of a file.
+// withDefinitions makes documents the active definitions of f and returns f.
 func defined(f fake, documents ...events.DefinitionText) fake {
 	var list []events.Definition
 	for _, d := range documents {
@@ -27,7 +27,8 @@ func document(kind, name, rest string) events.DefinitionText {
 		Text: "apiVersion: penstock/v1\nkind: " + kind + "\n" + rest}
 }
 
-// shows checks that a page has texts in this order, and no barriers.
+// assertPageShows checks that a page is accessible and that its main element
+// contains texts in order.
 func shows(t *testing.T, w *httptest.ResponseRecorder, texts ...string) {
 	t.Helper()
 	for _, b := range barriers(w.Body.String()) {
@@ -91,7 +92,8 @@ func TestAnEnvironmentSaysWhatRanThereAndWhoMayEnter(t *testing.T) {
 	}
 }
 
-// keeps answers a request after it has kept it.
+// captureRequest returns a handler that decodes the request into request and reports
+// success.
 func keeps[T any](request *T) func([]byte) any {
 	return func(body []byte) any {
 		if err := json.Unmarshal(body, request); err != nil {

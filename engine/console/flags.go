@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// flags is the page of all feature flags, with their switches.
+// flagsPage lists every feature flag, with buttons to turn it off and on.
 func flags(v *visit) page {
 	return page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags", Body: need[events.Flags](v, events.VerbFlags, nil)}
 }

@@ -10,25 +10,26 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// homeBody is what the first page shows: first what waits for who looks.
+// homeBody is the data for the home page, which lists the user's pending approvals
+// first.
 type homeBody struct {
-	First  *firstBody // of an installation without runs
+	First  *firstBody // set if the installation has no runs yet
 	Asks   []*asked
-	More   int              // how many more wait for who looks
-	Query  string           // with which the page remembers what was approved a moment ago
-	Mine   []events.RunView // that go on
-	Going  []events.RunView // those of others
-	Failed []events.RunView // since yesterday
-	Last   *events.RunView  // the newest that has ended
+	More   int              // number of pending approvals that are not in Asks
+	Query  string           // query string that lists the runs that were just approved
+	Mine   []events.RunView // the user's active runs
+	Going  []events.RunView // other users' active runs
+	Failed []events.RunView // runs that failed since yesterday
+	Last   *events.RunView  // the newest finished run
 	Closed []place
-	Open   int // environments that let in what comes
+	Open   int // number of environments that accept deployments
 }
 
-// mostListed is how many runs of a status are looked through, and how many of those
-// that wait for who looks are shown.
+// maxHomeRuns limits both the runs that the home page loads per status and the
+// pending approvals that it shows.
 const mostListed = 50
 
-// mostGoing is how many runs of others the first page shows.
+// maxOtherRuns is the maximum number of other users' active runs on the home page.
 const mostGoing = 10
 
 func home(v *visit) page {
@@ -102,7 +103,8 @@ func home(v *visit) page {
 	return p
 }
 
-// title says whether something is to be done.
+// pageTitle summarizes the user's pending approvals or, if there are none, active
+// changes.
 func (b *homeBody) title(waits int) string {
 	switch {
 	case waits > 0:
@@ -113,7 +115,8 @@ func (b *homeBody) title(waits int) string {
 	return "Nothing waits for you"
 }
 
-// sooner orders runs by when they end by themselves, and then by their age.
+// compareByDeadline orders runs by expiration time. Runs that do not expire come
+// last, oldest first.
 func sooner(a, b events.RunView) int {
 	end := func(r events.RunView) time.Time {
 		if r.Until == nil {
@@ -124,12 +127,12 @@ func sooner(a, b events.RunView) int {
 	return end(a).Compare(end(b))
 }
 
-// asked gives all runs that wait for the visitor.
+// listPendingRuns returns all runs that are waiting for the user's decision.
 func (v *visit) asked() (all []events.RunView, err error) {
 	for q := (events.ListRuns{Status: run.StatusWaiting, Mine: true, Limit: 1000}); ; {
 		list, err := ask[events.RunList](v, events.VerbList, q)
 		for _, r := range list.Runs {
-			r.You = true // also where a list has not had the time to say it
+			r.You = true // the service may not have had time to set it
 			all = append(all, r)
 		}
 		if err != nil || list.Next == "" || list.Next == q.Cursor {
@@ -139,27 +142,27 @@ func (v *visit) asked() (all []events.RunView, err error) {
 	}
 }
 
-// waits counts the runs that wait for the visitor. A page is shown without it when
-// it cannot be known.
+// countPendingRuns returns the number of runs that are waiting for the user. It
+// ignores errors, because pages can be shown without the count.
 func (v *visit) waits() int {
 	all, _ := v.asked()
 	return len(all)
 }
 
-// wrote reports whether a run takes a change of the visitor's somewhere.
+// isOwnRun reports whether the user started the run or is an author of its change.
 func (v *visit) wrote(r events.RunView) bool {
 	return r.RequestedBy == v.who.Name || slices.Contains(r.Authors, v.who.Name)
 }
 
-// firstBody is what to do first in a new installation. The page notices by itself
-// what is done.
+// onboardingBody is the data for the setup checklist of a new installation. The page
+// updates as steps are completed.
 type firstBody struct {
 	Workflows []events.WorkflowView
 	Workers   []events.WorkerInfo
 }
 
-// firstRun says what is still to be done before there is a run; nil where there are
-// some that the visitor may not see.
+// loadOnboarding returns the setup checklist, or nil if the installation has runs
+// that the user cannot see.
 func firstRun(v *visit) *firstBody {
 	server := need[events.ServerInfo](v, events.VerbServer, nil)
 	if server.Runs > 0 {
@@ -168,7 +171,7 @@ func firstRun(v *visit) *firstBody {
 	return &firstBody{Workflows: need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}).Workflows, Workers: server.Workers}
 }
 
-// Done is how many of the four things are done.
+// Done describes how many of the four setup steps are complete.
 func (b *firstBody) Done() string {
 	n := 1
 	if len(b.Workflows) > 0 {
@@ -180,7 +183,7 @@ func (b *firstBody) Done() string {
 	return fmt.Sprintf("%s done. This page notices the rest by itself.", []string{"", "One of four things is", "Two of four things are", "Three of four things are"}[n])
 }
 
-// Kinds are those that the workers serve.
+// Kinds returns the task kinds that the connected workers support.
 func (b *firstBody) Kinds() (all []string) {
 	for _, w := range b.Workers {
 		all = append(all, w.Kinds...)
@@ -189,7 +192,7 @@ func (b *firstBody) Kinds() (all []string) {
 	return slices.Compact(all)
 }
 
-// Start are the workflows that the visitor may start.
+// Start returns the workflows that the user can start.
 func (b *firstBody) Start() []events.WorkflowView {
 	return slices.DeleteFunc(slices.Clone(b.Workflows), func(w events.WorkflowView) bool { return !w.Start })
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// listed answers run.list with the runs of a status.
+// listRunsByStatus returns a run.list handler that responds with the runs of the
+// requested status.
 func listed(runs map[string][]events.RunView) func([]byte) any {
 	return func(body []byte) any {
 		var q events.ListRuns
@@ -62,8 +63,8 @@ func TestWhatWaitsForMeComesFirstAndWhatEndsSoonestBeforeTheRest(t *testing.T) {
 	wants(t, open(h, "marta's", "/runs").Body.String(), "<title>(3) Runs", `<span class="count">3<`)
 }
 
-// TestWhatWaitsForMeIsFoundBehindNewerRuns has one that waits for marta behind many
-// that wait for others, on the second page of the search.
+// The run that is waiting for marta is on the second page of results, after many
+// that are waiting for other users.
 func TestWhatWaitsForMeIsFoundBehindNewerRuns(t *testing.T) {
 	t.Parallel()
 	f := fake{events.VerbList: func(body []byte) any {
@@ -94,7 +95,8 @@ func TestAnInstallationWithoutRunsSaysWhatToDoFirst(t *testing.T) {
 	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "Nothing waits for you", "Nothing failed")
 }
 
-// TestTheFirstPageIsLight has more runs than the page shows, which all wait for marta.
+// The home page and its assets stay small even with a full list of pending
+// approvals.
 func TestTheFirstPageIsLight(t *testing.T) {
 	t.Parallel()
 	var runs []events.RunView

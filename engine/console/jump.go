@@ -9,13 +9,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// hit is somewhere to jump to.
+// searchResult is a page, action or object that the search can link to.
 type hit struct {
 	To, Name, What string
-	also           string // other words by which it is found
+	also           string // additional text to match
 }
 
-// places are the pages, and what one does every day.
+// quickLinks are the main pages and common actions.
 var places = []hit{
 	{"/", "Home: what waits for you", "page", ""},
 	{"/runs/new", "Start a run", "action", ""},
@@ -27,8 +27,8 @@ var places = []hit{
 	{"/measures", "Measures: where the time goes", "page", ""},
 }
 
-// jump registers the search for a place to go to: as a page, and as the list that
-// the dialog shows while one types.
+// registerSearch registers the search page and the endpoint that returns results to
+// the search dialog as the user types.
 func (c *console) jump() {
 	c.page("GET /jump", func(v *visit) page {
 		return page{Name: "jump", Title: "Jump", Body: jumpBody{v.FormValue("q"), v.hits(v.FormValue("q"))}}
@@ -36,7 +36,7 @@ func (c *console) jump() {
 	c.mux.HandleFunc("GET /jump/hits", c.visited(func(w http.ResponseWriter, v *visit) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		if err := templates()["jump"].ExecuteTemplate(w, "hits", v.hits(v.FormValue("q"))); err != nil {
-			c.o.Log.Debug("the places to jump to were not sent", "error", err) // the client is gone
+			c.o.Log.Debug("the places to jump to were not sent", "error", err) // the client has disconnected
 		}
 	}))
 }
@@ -46,8 +46,8 @@ type jumpBody struct {
 	Hits  []hit
 }
 
-// hits are places that have all words that were typed. What may not be read, or
-// cannot be at the moment, is left out.
+// search returns the results that contain every word of the query. It omits anything
+// that the user cannot read or that fails to load.
 func (v *visit) hits(typed string) []hit {
 	words := strings.Fields(strings.ToLower(typed))
 	if len(words) == 0 {
@@ -57,7 +57,8 @@ func (v *visit) hits(typed string) []hit {
 	return append(found, find(words, 8, append(v.named(), places...))...)
 }
 
-// named are the environments and the workflows.
+// definitionResults returns a search result for each environment and workflow, and a
+// start action for each workflow that the user can start.
 func (v *visit) named() (all []hit) {
 	environments, _ := ask[events.Environments](v, events.VerbEnvironments, nil)
 	for _, e := range environments.Environments {
@@ -73,7 +74,7 @@ func (v *visit) named() (all []hit) {
 	return all
 }
 
-// find gives the first of some places that have all words.
+// filterResults returns up to limit candidates that contain all the words.
 func find(words []string, most int, in []hit) (found []hit) {
 	for _, h := range in {
 		text := strings.ToLower(h.Name + " " + h.What + " " + h.also)
@@ -84,8 +85,8 @@ func find(words []string, most int, in []hit) (found []hit) {
 	return found
 }
 
-// runHits are the run whose id begins as was typed, or the newest runs; older ones,
-// which take longer, where none of these fits.
+// runCandidates returns the run whose ID starts with the query or, failing that, the
+// newest runs. It uses the slower search of older runs only if none of those match.
 func (v *visit) runHits(words []string, typed string) []hit {
 	if id := strings.TrimSpace(typed); len(id) > 3 && !strings.ContainsAny(id, " /") {
 		if r, err := ask[events.RunView](v, events.VerbGet, events.GetRun{Run: id}); err == nil {
@@ -101,10 +102,10 @@ func (v *visit) runHits(words []string, typed string) []hit {
 	return hitsOf(list.Runs)
 }
 
-// mostNewest is how many of the newest runs are looked through.
+// maxRecentRuns is the number of recent runs that the search checks first.
 const mostNewest = 200
 
-// newest are the newest runs.
+// recentRunResults returns a search result for each of the most recent runs.
 func (v *visit) newest() []hit {
 	list, _ := ask[events.RunList](v, events.VerbList, events.ListRuns{Limit: mostNewest})
 	return hitsOf(list.Runs)

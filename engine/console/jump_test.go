@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// shop is an installation with a run, an environment and a workflow.
+// searchFixture is a service with a run, an environment and a workflow.
 var shop = fake{
 	events.VerbList:         events.RunList{Runs: []events.RunView{{ID: "v0x6vkp5", Title: "shop: <b>totals</b>", RequestedBy: "ana", Status: "running"}}},
 	events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop-production", Commit: "4f3f3a4"}}},

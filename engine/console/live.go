@@ -13,7 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A piece of a page begins and ends with what no text of users can hold.
+// Delimiters of a live fragment. User text is HTML-escaped, so it cannot contain
+// them.
 const (
 	pieceBegin = `<div class="live" id="live-`
 	pieceEnd   = `</div><!--live-->`
@@ -25,30 +26,31 @@ var (
 	comment = []byte(": the page is alive\n\n")
 )
 
-// Times of a page that is live.
+// Timing of live updates.
 const (
-	idle    = 15 * time.Second       // it is made again after this time without an event, too
-	calm    = 500 * time.Millisecond // between two times
-	costs   = 20                     // it is made again after this many times of what it took, so that readers do not keep the engine busy
-	patient = 30 * time.Second       // a browser that takes nothing for so long is gone
+	idle    = 15 * time.Second       // render again after this long even without an event
+	calm    = 500 * time.Millisecond // minimum time between renders
+	costs   = 20                     // wait this multiple of the last render time, to limit load on the engine
+	patient = 30 * time.Second       // disconnect a browser that does not read for this long
 )
 
-// change is a piece of a page that has changed, or its title, where it has no ID.
+// fragmentUpdate is the new content of a live fragment. If ID is empty, it is the
+// new page title.
 type change struct {
 	ID   string `json:"id,omitempty"`
 	V    string `json:"v,omitempty"`
 	HTML string `json:"html"`
 }
 
-// follow sends what changes on a page, as server-sent events, from the same
-// template that made it. At first it sends every piece: a browser that comes
-// back has missed nothing, and ignores what it has.
+// streamUpdates renders the page again after each event and sends the changed
+// fragments as server-sent events. It starts by sending every fragment, so a browser
+// that reconnects misses nothing. The browser ignores versions that it already has.
 func (c *console) follow(w http.ResponseWriter, v *visit, make maker) {
 	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // or nginx keeps events back
+	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx buffers the events
 	out := http.NewResponseController(w)
 	send := func(b []byte) bool {
-		_ = out.SetWriteDeadline(time.Now().Add(patient)) // not every writer can; then the server's timeouts hold
+		_ = out.SetWriteDeadline(time.Now().Add(patient)) // if unsupported, the server's timeouts apply
 		_, err := w.Write(b)
 		return err == nil && out.Flush() == nil
 	}
@@ -56,10 +58,10 @@ func (c *console) follow(w http.ResponseWriter, v *visit, make maker) {
 		if _, in := c.visitor(v.Request); !in {
 			return
 		}
-		// The cursor comes first, so that no event falls between it and the page.
+		// Read the cursor before rendering, so that no event is missed in between.
 		newest, err := ask[events.EventPage](v, events.VerbEvents, events.ReadEvents{End: true})
 		if err != nil {
-			return // the browser comes back
+			return // the browser reconnects
 		}
 		began := time.Now()
 		p, err := v.make(make)
@@ -81,7 +83,9 @@ func (c *console) follow(w http.ResponseWriter, v *visit, make maker) {
 	}
 }
 
-// changes are the pieces of a page that differ from those that were seen.
+// encodeUpdates returns a server-sent event for each fragment of a rendered page
+// whose version differs from the one in seen, and updates seen. If nothing changed,
+// it returns a keep-alive comment.
 func changes(text []byte, seen map[string]string) []byte {
 	var b bytes.Buffer
 	add := func(ch change) {
@@ -89,7 +93,7 @@ func changes(text []byte, seen map[string]string) []byte {
 			return
 		}
 		seen[ch.ID] = ch.V
-		data, _ := json.Marshal(ch) // strings only
+		data, _ := json.Marshal(ch) // cannot fail: all fields are strings
 		fmt.Fprintf(&b, "data: %s\n\n", data)
 	}
 	for _, m := range pieces.FindAllSubmatch(text, -1) {

@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events/render"
 )
 
-// look is how a state is shown: as icon, word and colour.
+// badge is the icon, label and CSS color class that display a status.
 type look struct{ Icon, Word, Class string }
 
 var outcomes = map[string]look{
@@ -40,7 +40,7 @@ var doings = map[string]look{
 	events.DoingStuck:    {"warn", "Stuck", "bad"},
 }
 
-// lookOf is how a run is shown.
+// runBadge returns the status badge of a run.
 func lookOf(r events.RunView) look {
 	switch {
 	case r.Status == run.StatusDone:
@@ -53,11 +53,11 @@ func lookOf(r events.RunView) look {
 	return cmp.Or(doings[r.Doing], doings[events.DoingWorking])
 }
 
-// reasonOf is why a run is where it is, in one line. Of an approval it says who is
-// needed.
+// statusReason returns a one-line explanation of a run's status. For an approval, it
+// names the roles that still have to approve.
 func reasonOf(r events.RunView) string {
 	if _, cause, ok := strings.Cut(r.Short, ": "); ok && r.Status == run.StatusDone {
-		return cause // its outcome is told beside it
+		return cause // the badge already shows the outcome
 	}
 	missing := seatsMissing(r.Seats)
 	if missing == "" {
@@ -70,7 +70,8 @@ func reasonOf(r events.RunView) string {
 	return reason
 }
 
-// seatsMissing is who is still needed by a quorum: "2 more release-managers".
+// describeMissingApprovers describes the approvals that a quorum still needs, such
+// as "2 more release-managers".
 func seatsMissing(seats []events.SeatView) string {
 	var missing []string
 	for _, s := range seats {
@@ -85,11 +86,13 @@ func seatsMissing(seats []events.SeatView) string {
 	return anded(missing, "and")
 }
 
-// mostPips is how long the small pipe of a run is.
+// maxProgressSegments is the maximum number of segments in a run's compact progress
+// bar.
 const mostPips = 12
 
-// pips are the parts of the small pipe of a run: "d" for a state that it has
-// passed, "n" for the one that it is in, nothing for one to come.
+// progressSegments returns the CSS class of each segment of a run's compact progress
+// bar: "d" for a completed state, "n" for the current one and "" for an upcoming
+// one.
 func pips(r events.RunView) []string {
 	if r.Steps < 1 {
 		return nil
@@ -107,7 +110,7 @@ func pips(r events.RunView) []string {
 	return all
 }
 
-// funcs are what templates can say beside what their data has.
+// templateFuncs are the functions available to all templates.
 var funcs = template.FuncMap{
 	"icon":     icon,
 	"since":    func(t time.Time) template.HTML { return counted("since", t) },
@@ -145,36 +148,40 @@ func plural(n int, one, many string) string {
 	return fmt.Sprint(n, " ", many)
 }
 
-// pair gives a template two things.
+// templateArgs passes two values to a template.
 type pair struct{ A, B any }
 
-// tab is a link of the navigation.
+// navTab is a link in the navigation bar.
 type tab struct {
 	To, Icon, Name string
 	Here           bool
-	Count          bool // it says how many runs wait, which is kept up to date
+	Count          bool // show a live count of pending approvals
 	Waits          int
 }
 
-// icon is one of the symbols in _icons.html.
+// iconHTML returns an SVG element for the named symbol in _icons.html.
 func icon(name string) template.HTML {
 	return template.HTML(`<svg class="i" aria-hidden="true"><use href="#i-` + template.HTMLEscapeString(name) + `"/></svg>`)
 }
 
-// counting is a time that the browser counts on.
+// relativeTimePattern matches a time element whose text the browser keeps up to
+// date.
 var counting = regexp.MustCompile(`(<time data-(?:since|until)="[^"]*">)[^<]*`)
 
-// counted is how long something is ago, or ahead.
+// relativeTimeHTML returns a time element that shows the time elapsed since t or
+// remaining until t. direction is "since" or "until".
 func counted(which string, t time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time data-%s="%s">%s</time>`, which, t.UTC().Format(time.RFC3339), took(time.Since(t).Abs())))
 }
 
-// clock is a time of the day, which the browser shows in its own zone.
+// localTimeHTML returns a time element that the browser converts to its own time
+// zone.
 func clock(t time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time data-at="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("2 Jan 15:04 UTC")))
 }
 
-// took is a duration as people say it; static/console.js counts on in the same words.
+// formatDuration formats d for display. static/console.js must use the same format
+// when it updates relative times.
 func took(d time.Duration) string {
 	s := int(d / time.Second)
 	switch {
@@ -188,8 +195,8 @@ func took(d time.Duration) string {
 	return fmt.Sprintf("%d days", s/86400)
 }
 
-// short is the beginning of a digest, a commit or the id of a run. An image has
-// its name before it.
+// shortID abbreviates a digest, commit or run ID to 8 characters. An image reference
+// keeps its name as a prefix.
 func short(id string) string {
 	image := ""
 	if digest := events.ArtifactDigest(id); digest != id {

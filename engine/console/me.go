@@ -8,17 +8,17 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// meBody is the page of who has signed in.
+// profileBody is the data for the signed-in user's profile page.
 type meBody struct {
-	Admin  bool // the credential is an administrator's
+	Admin  bool // the user signed in with an administrator credential
 	Roles  []string
-	Groups []string // that the login proved
+	Groups []string // groups reported by the identity provider
 	Grants []events.Grant
 }
 
 func me(v *visit) page {
 	access := need[events.Access](v, events.VerbAccess, events.AskAccess{Who: v.who.Name})
-	if statusOf(v.refused) == http.StatusNotFound { // no role names somebody new
+	if statusOf(v.refused) == http.StatusNotFound { // a new user has no role yet
 		v.refused = nil
 	}
 	b := meBody{Admin: v.who.Kind == bus.KindAdmin, Groups: v.who.Groups, Grants: access.Grants}

@@ -11,36 +11,37 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// measuresBody is the page that says how deployments go.
+// doraBody is the data for the DORA metrics page.
 type measuresBody struct {
 	events.Measures
 	Asked   events.ReadMeasures
 	Periods []period
 	Figures []figure
-	Spent   []bar // the way of a change, by what its time was spent on
-	Whole   int64 // seconds, of all of Spent
+	Spent   []bar // a change's time in each state, split into waiting and working
+	Whole   int64 // total of Spent, in seconds
 }
 
-// period is a choice of the time that is measured.
+// periodOption is a link that selects the time range to report on.
 type period struct {
 	Text, To string
 	Here     bool
 }
 
-// figure is one of the four figures, with its weeks.
+// doraMetric is one of the four DORA metrics, with its weekly chart.
 type figure struct {
 	Name, Value, Unit, Note string
 	Bars                    []figureBar
 }
 
-// figureBar is a week of a chart.
+// weekBar is one week's bar in a chart.
 type figureBar struct {
 	X, Y, W, H float64
 	Text       string
 	Last       bool
 }
 
-// weeks are the periods to choose from; the second is shown at first.
+// reportingPeriods are the periods that the user can choose from. The second is the
+// default.
 var weeks = []struct {
 	N    int
 	Text string
@@ -72,7 +73,7 @@ func measures(v *visit) page {
 	return page{Name: "measures", Title: "Measures", Tab: "/measures", Command: fmt.Sprintf("penstock dora --since %dw", chosen), Body: b}
 }
 
-// figuresOf words the figures of a period.
+// formatDORAMetrics formats the four DORA metrics of a period for display.
 func figuresOf(m *events.Measure) []figure {
 	rate := func(share float64) string { return fmt.Sprintf("%.0f", 100*share) }
 	lead := figure{Name: "From commit to live", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.LeadTime.Median) }, func(w *events.Measure) string { return spanText(w.LeadTime) })}
@@ -96,14 +97,14 @@ func figuresOf(m *events.Measure) []figure {
 			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return w.FailRate }, func(w *events.Measure) string { return rate(w.FailRate) + " %" })},
 		back,
 	}
-	if m.Few { // a rate of little says nothing
+	if m.Few { // a rate from so few deployments would mislead
 		failed := &all[2]
 		failed.Value, failed.Unit = "–", "too few to say"
 	}
 	return all
 }
 
-// spanFigure words how long something took.
+// formatSpanMetric returns the value, unit and note that display a duration metric.
 func spanFigure(s events.Span) (value, unit, note string) {
 	switch {
 	case s.Of == 0:
@@ -116,7 +117,8 @@ func spanFigure(s events.Span) (value, unit, note string) {
 
 func spanText(s events.Span) string { return spanOr(s, s.Median) }
 
-// spanOr is a time of a span in words, where there is any.
+// formatSpanValue formats seconds, a statistic of s. It returns a dash if s has no
+// samples.
 func spanOr(s events.Span, seconds int64) string {
 	if s.Of == 0 {
 		return "–"
@@ -124,7 +126,7 @@ func spanOr(s events.Span, seconds int64) string {
 	return took(time.Duration(seconds) * time.Second)
 }
 
-// Measures of a chart of weeks.
+// Dimensions of a weekly chart.
 const (
 	chartWidth, chartTop, chartHeight = 260.0, 12.0, 60.0
 )
@@ -136,7 +138,7 @@ func barsOf(weeks []events.Measure, value func(*events.Measure) float64, text fu
 	}
 	step := chartWidth / float64(max(len(weeks), 1))
 	for i := range weeks {
-		w, h := &weeks[i], 1.0 // a week without any shows that it is there
+		w, h := &weeks[i], 1.0 // an empty week still gets a visible bar
 		if most > 0 {
 			h = max(h, chartHeight*value(w)/most)
 		}
@@ -145,7 +147,8 @@ func barsOf(weeks []events.Measure, value func(*events.Measure) float64, text fu
 	return bars
 }
 
-// spend draws where the time of the changes went, in the order of their way.
+// buildTimeBreakdown fills in the chart of median time per state, in workflow order,
+// and sorts the waits longest first.
 func (b *measuresBody) spend() {
 	const width = 1000.0
 	type part struct {

@@ -20,22 +20,22 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// OIDC says which OpenID provider proves who people are.
+// OIDC configures the OpenID Connect provider that authenticates users.
 type OIDC struct {
 	Issuer, Client string
-	Secret         string   // of the client; empty for a public one
-	NameClaim      string   // what people are called by; email when empty
-	GroupsClaim    string   // groups when empty
-	Scopes         []string // openid, profile and email when empty
+	Secret         string   // the client secret; empty for a public client
+	NameClaim      string   // claim that holds the username; defaults to email
+	GroupsClaim    string   // defaults to groups
+	Scopes         []string // defaults to openid, profile and email
 }
 
-// provider asks an OpenID provider.
+// oidcProvider is a client for an OpenID Connect issuer.
 type provider struct {
 	OIDC
 	client *http.Client
 
 	mu    sync.Mutex
-	found *oidc.Provider // nil until the provider has answered once
+	found *oidc.Provider // nil until discovery succeeds
 }
 
 func newProvider(o OIDC) *provider {
@@ -49,14 +49,16 @@ func newProvider(o OIDC) *provider {
 	return &provider{OIDC: o, client: &http.Client{Timeout: 10 * time.Second}}
 }
 
-// find reads what the provider says of itself. It may start later than the engine.
+// discover fetches and caches the provider's discovery document. It runs on first
+// use, because the provider may start after the engine.
 func (p *provider) find() (*oidc.Provider, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.found != nil {
 		return p.found, nil
 	}
-	// The context is kept for reading keys, and so has no end.
+	// The provider keeps the context to fetch signing keys, so it must never be
+	// canceled.
 	found, err := oidc.NewProvider(oidc.ClientContext(context.Background(), p.client), p.Issuer)
 	if err != nil {
 		return nil, fmt.Errorf("the OpenID provider %s does not answer as one: %w", p.Issuer, err)
@@ -70,8 +72,9 @@ func (p *provider) config(found *oidc.Provider, back string) *oauth2.Config {
 	var says struct {
 		Methods []string `json:"token_endpoint_auth_methods_supported"`
 	}
-	_ = found.Claims(&says) // it was read before
-	// Trying one after the other would ask twice, and a code is good once.
+	_ = found.Claims(&says) // discovery has already parsed this document
+	// Auto-detecting the auth style could send two requests, and an authorization code
+	// is valid only once.
 	at.AuthStyle = oauth2.AuthStyleInHeader
 	if p.Secret == "" || len(says.Methods) > 0 && !slices.Contains(says.Methods, "client_secret_basic") {
 		at.AuthStyle = oauth2.AuthStyleInParams
@@ -79,19 +82,20 @@ func (p *provider) config(found *oidc.Provider, back string) *oauth2.Config {
 	return &oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: at, RedirectURL: back, Scopes: p.Scopes}
 }
 
-// attempt is a sign-in that is under way at the provider. The browser keeps it.
+// signInAttempt is an OpenID sign-in that is in progress. It is stored in a cookie.
 type attempt struct {
 	State, Nonce, Verifier, To string
 }
 
-// The provider sends people back to callback; attemptCookie holds the attempt.
+// The provider redirects users to callbackPath. attemptCookie stores the
+// signInAttempt for attemptTTL.
 const (
 	callback      = "/signin/callback"
 	attemptCookie = cookie + "-signin"
 	attemptLasts  = 10 * time.Minute
 )
 
-// base is the address of the console as the browser knows it.
+// baseURL returns the console's URL as the browser sees it.
 func (c *console) base(r *http.Request) string {
 	scheme := "http://"
 	if r.TLS != nil {
@@ -100,7 +104,8 @@ func (c *console) base(r *http.Request) string {
 	return strings.TrimSuffix(cmp.Or(c.o.URL, scheme+r.Host), "/")
 }
 
-// toProvider sends somebody to the provider.
+// redirectToProvider starts a sign-in by redirecting the user to the OpenID
+// provider.
 func (c *console) toProvider(w http.ResponseWriter, r *http.Request) {
 	found, err := c.provider.find()
 	if err != nil {
@@ -109,14 +114,14 @@ func (c *console) toProvider(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a := attempt{State: oauth2.GenerateVerifier(), Nonce: oauth2.GenerateVerifier(), Verifier: oauth2.GenerateVerifier(), To: ownPath(r.FormValue("to"))}
-	text, _ := json.Marshal(a) // strings only
+	text, _ := json.Marshal(a) // cannot fail: all fields are strings
 	base := c.base(r)
 	setCookie(w, strings.HasPrefix(base, "https:"), attemptCookie, base64.RawURLEncoding.EncodeToString(text), int(attemptLasts.Seconds()))
 	at := c.provider.config(found, base+callback).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
 	http.Redirect(w, r, at, http.StatusSeeOther)
 }
 
-// fromProvider signs somebody in whom the provider has sent back.
+// handleOIDCCallback completes a sign-in when the provider redirects the user back.
 func (c *console) fromProvider(w http.ResponseWriter, r *http.Request) {
 	https := strings.HasPrefix(c.base(r), "https:")
 	a, err := attemptOf(r)
@@ -144,7 +149,8 @@ func attemptOf(r *http.Request) (a attempt, err error) {
 	return a, nil
 }
 
-// prove finds out whom the provider has sent back.
+// exchangeCode redeems the callback's authorization code and returns the user's
+// identity.
 func (p *provider) prove(r *http.Request, a attempt, back string) (who service.Login, err error) {
 	if refused := r.FormValue("error"); refused != "" {
 		return who, fmt.Errorf("the OpenID provider refused: %s", cmp.Or(r.FormValue("error_description"), refused))
@@ -161,7 +167,8 @@ func (p *provider) prove(r *http.Request, a attempt, back string) (who service.L
 	return p.proved(ctx, found, token, a.Nonce)
 }
 
-// proved reads who it is out of the answer to a sign-in with this nonce.
+// verifyIDToken verifies the ID token and its nonce, and returns the user's
+// identity.
 func (p *provider) proved(ctx context.Context, found *oidc.Provider, token *oauth2.Token, nonce string) (who service.Login, err error) {
 	raw, _ := token.Extra("id_token").(string)
 	id, err := found.Verifier(&oidc.Config{ClientID: p.Client}).Verify(ctx, raw)
@@ -178,7 +185,7 @@ func (p *provider) proved(ctx context.Context, found *oidc.Provider, token *oaut
 	return p.login(id, claims)
 }
 
-// login reads the name and the groups out of what the provider claims.
+// loginFromClaims extracts the username and groups from the claims of an ID token.
 func (p *provider) login(id *oidc.IDToken, claims map[string]any) (who service.Login, err error) {
 	who = service.Login{Issuer: id.Issuer, Subject: id.Subject}
 	who.Name, _ = claims[p.NameClaim].(string)
@@ -201,7 +208,7 @@ func (p *provider) login(id *oidc.IDToken, claims map[string]any) (who service.L
 	return who, nil
 }
 
-// host is the name of the provider for people.
+// displayName returns the issuer's hostname, or "" if p is nil.
 func (p *provider) host() string {
 	if p == nil {
 		return ""
@@ -213,13 +220,13 @@ func (p *provider) host() string {
 	return u.Host
 }
 
-// The command line signs in by the device flow of the OpenID provider (RFC 8628).
-// It asks here as it would ask there: the client's secret stays with the engine,
-// and in the place of the provider's token there is a credential.
+// The CLI signs in with the OAuth device flow (RFC 8628). The console proxies the
+// flow to the OpenID provider, so the client secret stays on the engine, and the CLI
+// receives a Penstock credential instead of the provider's token.
 
 const deviceGrant = "urn:ietf:params:oauth:grant-type:device_code"
 
-// device begins a sign-in of the command line.
+// handleDeviceAuth starts a CLI sign-in.
 func (c *console) device(w http.ResponseWriter, r *http.Request) {
 	found, err := c.provider.find()
 	if err != nil {
@@ -243,7 +250,8 @@ func (c *console) device(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, http.StatusOK, begun)
 }
 
-// deviceToken gives a credential as soon as the person has signed in.
+// handleDeviceToken responds to the CLI's polling, and issues a credential once the
+// user has signed in.
 func (c *console) deviceToken(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	found, err := c.provider.find()
@@ -277,10 +285,10 @@ func (c *console) deviceToken(w http.ResponseWriter, r *http.Request) {
 func answerJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // the client is gone if this fails
+	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 }
 
-// notIssued answers with an error of RFC 6749, 5.2.
+// writeOAuthError writes an error response as defined in RFC 6749, section 5.2.
 func notIssued(w http.ResponseWriter, code string, why error) {
 	answerJSON(w, http.StatusBadRequest, map[string]string{"error": code, "error_description": why.Error()})
 }

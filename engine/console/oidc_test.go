@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/integration/openid"
 )
 
-// with goes to the provider and comes back.
+// signInWithOIDC completes a sign-in through p, which reports the given claims.
 func (b browser) with(p *openid.Provider, claims map[string]any) (*http.Response, string) {
 	b.h.Helper()
 	p.Is(claims)
@@ -24,7 +24,8 @@ func (b browser) with(p *openid.Provider, claims map[string]any) (*http.Response
 	return b.do("GET", back, nil)
 }
 
-// back is where the provider sends somebody.
+// fetchCallbackPath requests the provider's authorization URL and returns the path
+// that it redirects to.
 func (b browser) back(to string) string {
 	b.h.Helper()
 	resp, err := b.Get(to)
@@ -57,8 +58,8 @@ spec: {users: {li: {identities: ['oidc:li@acme.example']}, ana: {identities: ['o
 	for _, c := range []struct {
 		what   string
 		claims map[string]any
-		is     string // who is signed in
-		says   string // else
+		is     string // empty if the sign-in must fail
+		says   string
 	}{
 		{"somebody new", claims("kim-1", "kim@acme.example", "email_verified", true), "kim@acme.example", ""},
 		{"the same with a new address", claims("kim-1", "kim.lee@acme.example"), "kim@acme.example", ""},

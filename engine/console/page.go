@@ -19,41 +19,42 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// page is a page before it is written. Its template defines "main", which gets
-// the whole view.
+// page describes a page to render. Its template defines "main", which receives the
+// whole templateData.
 type page struct {
-	Name    string // of its template: pages/NAME.html
+	Name    string // template name, as in pages/NAME.html
 	Title   string
-	Tab     string // the address in the navigation that it belongs to
-	Command string // of penstock, that shows the same
-	Run     string // the run whose events change it; it may be any event where empty
-	Address string // that gives this page again, where that is another one than it was asked for at
+	Tab     string // path of the active navigation tab
+	Command string // the equivalent CLI command
+	Run     string // the run whose events trigger live updates; if empty, any event does
+	Address string // URL that reloads this page, if it differs from the request URL
 	Body    any
 
-	Waits   int // how many runs wait for who looks at it
+	Waits   int // number of runs waiting for the user's decision
 	status  int
 	request string
-	// Refused is why something was refused that was tried in the form At, and
-	// Form what was typed there.
+	// After a failed form submission, Refused is the error message, At names the form,
+	// and Form holds the submitted values.
 	Refused, At string
 	Form        url.Values
 }
 
-// view is what templates get.
+// templateData is the value passed to a page's template.
 type view struct {
 	page
 	Me      string
 	Now     time.Time
 	Assets  string
 	Version string
-	Request string // its id, which stands in the log of the engine, too
+	Request string // the request ID, which also appears in the engine's log
 }
 
-// maker makes a page for who asks. What it asks the service decides what is seen.
+// pageBuilder builds a page for a user. It calls the service as that user, so the
+// user's permissions determine the content.
 type maker func(*visit) page
 
-// page registers a page. Programs that ask for events at its address get what
-// changes on it.
+// handlePage registers a route. Requests that accept text/event-stream get live
+// updates instead of HTML.
 func (c *console) page(pattern string, make maker) {
 	show := gzhttp.GzipHandler(c.visited(func(w http.ResponseWriter, v *visit) {
 		p, err := v.make(make)
@@ -65,25 +66,26 @@ func (c *console) page(pattern string, make maker) {
 	follow := c.visited(func(w http.ResponseWriter, v *visit) { c.follow(w, v, make) })
 	c.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
-			follow(w, r) // compressed, events would wait for more of them
+			follow(w, r) // not compressed, because gzip would buffer the events
 			return
 		}
 		show.ServeHTTP(w, r)
 	})
 }
 
-// make makes a page, and counts what waits for the visitor.
+// buildPage calls build and adds the user's count of pending approvals.
 func (v *visit) make(make maker) (page, error) {
 	v.refused = nil
 	p := make(v)
-	if v.refused == nil && p.Tab != "/" { // which says it itself
+	if v.refused == nil && p.Tab != "/" { // the home page sets the count itself
 		p.Waits = v.waits()
 	}
 	return p, v.refused
 }
 
-// act registers what a form of a page does. It gives the address to go on at.
-// What is refused is shown on the page again, at the form that at names.
+// handleForm registers a form handler. If do succeeds, the browser is redirected to
+// the URL that it returns. Otherwise the page is rebuilt, with the error next to the
+// form named formName.
 func (c *console) act(pattern, at string, again maker, do func(*visit) (to string, err error)) {
 	c.mux.HandleFunc(pattern, c.visited(func(w http.ResponseWriter, v *visit) {
 		v.Body = http.MaxBytesReader(w, v.Body, maxForm)
@@ -105,7 +107,7 @@ func (c *console) act(pattern, at string, again maker, do func(*visit) (to strin
 	}))
 }
 
-// maxForm is how many bytes a form may have.
+// maxFormBytes is the maximum size of a form submission.
 const maxForm = 1 << 20
 
 func statusOf(err error) int {
@@ -115,7 +117,8 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// write sends a page as a whole, or an error when its template fails.
+// writePage renders p completely before sending it, so that a template failure
+// results in an error response.
 func (c *console) write(w http.ResponseWriter, me string, p page) {
 	p.request = w.Header().Get("X-Request-Id")
 	text, err := c.render(me, p)
@@ -128,7 +131,7 @@ func (c *console) write(w http.ResponseWriter, me string, p page) {
 	if p.status != 0 {
 		w.WriteHeader(p.status)
 	}
-	_, _ = w.Write(text) // the client is gone if this fails
+	_, _ = w.Write(text) // fails only if the client has disconnected
 }
 
 func (c *console) render(me string, p page) ([]byte, error) {
@@ -138,30 +141,30 @@ func (c *console) render(me string, p page) ([]byte, error) {
 }
 
 //go:embed all:pages
-var pages embed.FS
+var templateFiles embed.FS
 
-// templates are the pages by name, read when the first one is asked for: most
-// commands show none. Files that begin with an underscore have
-// what several pages use.
+// templates returns the page templates by name. They are parsed on first use,
+// because most commands never render a page. Files that start with an underscore are
+// shared by all pages.
 var templates = sync.OnceValue(readPages)
 
 func readPages() map[string]*template.Template {
 	all := map[string]*template.Template{}
-	names, err := fs.Glob(pages, "pages/[a-z]*.html")
+	names, err := fs.Glob(templateFiles, "pages/[a-z]*.html")
 	if err != nil {
-		panic(err) // the pattern is wrong
+		panic(err) // only a malformed pattern fails
 	}
 	for _, file := range names {
 		t := template.New("")
 		t.Funcs(funcs).Funcs(template.FuncMap{"live": func(name string, data any) (template.HTML, error) { return piece(t, name, data) }})
-		all[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(t.ParseFS(pages, "pages/_*.html", file))
+		all[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(t.ParseFS(templateFiles, "pages/_*.html", file))
 	}
 	return all
 }
 
-// piece is a part of a page that is sent again when it changes: the template of
-// that name. It stands in an element of the same id. What counts in a time
-// that goes on is when it began, not how long that is ago.
+// renderFragment renders the named template as a live fragment, wrapped in an
+// element with a matching ID and a content hash. The hash ignores the text of
+// relative times, so the passage of time alone causes no update.
 func piece(t *template.Template, name string, data any) (template.HTML, error) {
 	var b bytes.Buffer
 	if err := t.ExecuteTemplate(&b, name, data); err != nil {
@@ -173,30 +176,32 @@ func piece(t *template.Template, name string, data any) (template.HTML, error) {
 	return template.HTML(pieceBegin + name + `" data-v="` + mark + `">` + b.String() + pieceEnd), nil
 }
 
-// errorBody says what happened, what to do, and what may have been meant.
+// errorBody is the data for the error page: the error, a next step and a suggested
+// link.
 type errorBody struct {
 	What, Do string
 	Near     *hit
 }
 
-// todo is what to do about an error, by its status.
+// errorHints maps an HTTP status to the next step shown on the error page.
 var todo = map[int]string{
 	http.StatusNotFound:            "The link may have been cut, or it belongs to another server.",
 	http.StatusServiceUnavailable:  "Load the page again in a moment.",
 	http.StatusInternalServerError: "The log of the engine says more.",
 }
 
-// failed is the page that says why there is none.
+// errorPage returns the page that reports err.
 func failed(err error) page {
 	status := statusOf(err)
 	b := errorBody{What: sentence(err.Error()), Do: todo[status]}
-	if status == http.StatusForbidden { // the reason begins with somebody's name
+	if status == http.StatusForbidden { // the reason starts with a username, which must not be capitalized
 		b = errorBody{"You may not see this.", err.Error() + ".", nil}
 	}
 	return page{Name: "error", Title: http.StatusText(status), status: status, Body: b}
 }
 
-// failed is the same for somebody who asked for a page, and may have meant another.
+// errorPageWithSuggestion is like errorPage, but suggests a similar URL if the
+// requested one is unknown or invalid.
 func (v *visit) failed(err error) page {
 	p := failed(err)
 	if p.status == http.StatusNotFound || p.status == http.StatusUnprocessableEntity {
@@ -207,7 +212,8 @@ func (v *visit) failed(err error) page {
 	return p
 }
 
-// near is the page whose address is most like the one that was asked for.
+// suggestSimilar returns the run, environment or workflow whose URL is closest to
+// the requested one, or nil.
 func (v *visit) near() *hit {
 	part := strings.Split(strings.Trim(v.URL.Path, "/"), "/")
 	if len(part) < 2 {
@@ -235,7 +241,7 @@ func (v *visit) near() *hit {
 	if h, ok := names[workflows.Nearest(part[1], ids)]; ok {
 		return &h
 	}
-	for _, h := range all { // of an id that goes on wrongly, the newest that begins as it does
+	for _, h := range all { // fall back to the first result with the same four-character prefix
 		if len(part[1]) > 3 && strings.HasPrefix(h.To, "/"+part[0]+"/"+part[1][:4]) {
 			return &h
 		}

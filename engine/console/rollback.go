@@ -10,9 +10,10 @@ import (
 	"github.com/penstock-cd/penstock/events/render"
 )
 
-// rollbackBody is the page that summarizes a rollback and asks for confirmation.
+// rollbackBody is the data for the page that summarizes a rollback and asks for
+// confirmation.
 type rollbackBody struct {
-	Name    string // of the environment
+	Name    string // environment name
 	To      string // the requested deployment; empty for the previous version
 	Plan    events.RollbackPlan
 	Summary []render.Row
@@ -55,7 +56,7 @@ func restartEnvironment(v *visit) (string, error) {
 	return redeploy(v, events.VerbEnvRestart, req)
 }
 
-// redeploy requests a rollback or restart and returns the address of its run.
+// redeploy requests a rollback or restart and returns the URL of its run.
 func redeploy(v *visit, verb string, req any) (string, error) {
 	answer, err := v.tell(verb, req)
 	askSecrets(v.PostForm, answer)

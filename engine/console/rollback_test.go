@@ -14,7 +14,8 @@ var shopPlan = events.RollbackPlan{ID: "plan-1", Environment: "shop", MayHold: t
 	Commits: []events.Commit{{Commit: "2222", Subject: "raise <b>prices</b>"}}, Tasks: []events.EnvironmentTask{{Run: "r2", State: "migrate"}},
 	Approvals: []events.PlannedApproval{{Missing: []string{"1 more lead"}, Can: []string{"li"}}}}
 
-// startsRun records a request and responds with a new run.
+// captureRedeploy returns a handler that records a request and responds with a new
+// run.
 func startsRun[T any](request *T) func([]byte) any {
 	return func(body []byte) any {
 		keeps(request)(body)

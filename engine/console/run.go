@@ -13,25 +13,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// runBody is what the page of a run shows.
+// runBody is the data for a run's page.
 type runBody struct {
 	Run   events.RunView
 	Why   events.WhyView
 	Say   say
 	Way   []stop
 	Spent spent
-	// State is whose details are open: the one in the address, or where the run is.
+	// State is the selected state: the one in the URL, or else defaultState.
 	State    string
-	Shown    events.Step // the last visit of that state; empty where there was none
+	Shown    events.Step // the last visit to that state; zero if the run has not entered it
 	Approval *approval
 	Log      *logPage
 	Happened []told
 	Deeds    []deed
 	Drawing  template.HTML
-	Brings   []events.ChangeView // commits that come with what is approved
+	Brings   []events.ChangeView // the commits that the approval would deploy
 }
 
-// runPages registers the page of a run and what can be done on it.
+// registerRunRoutes registers the pages and form handlers for a run.
 func (c *console) runPages() {
 	c.page("GET /runs/{run}", runPage)
 	c.page("GET /runs/{run}/record", recordPage)
@@ -55,24 +55,24 @@ func runPage(v *visit) page {
 		}
 	}
 	if b.Approval = approvalOf(v, &b); b.Approval != nil {
-		changes, _ := ask[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // without them the digests say it
+		changes, _ := ask[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // optional: the page still shows the digests
 		b.Brings = slices.DeleteFunc(changes.Changes, func(c events.ChangeView) bool { return !slices.Contains(b.Approval.Environments, c.Environment) })
-	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // lines have a stream of their own
-		from, _ := strconv.Atoi(v.FormValue("from")) // the end where it is no number
+	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // log lines have their own stream
+		from, _ := strconv.Atoi(v.FormValue("from")) // 0 selects the end of the log
 		b.Log = &logPage{Run: b.Run.ID, State: b.State, Good: b.Shown.Outcome == events.Succeeded, Parts: partsOf(&b.Run, b.State)}
 		readLog(v, b.Log, from)
 	}
 	b.Happened = happenedIn(v, b.Run.ID)
 	b.Deeds = deedsOf(v, &b.Run)
 	if d, err := ask[events.Drawing](v, events.VerbDrawing, events.Draw{Run: b.Run.ID, Embedded: true, Links: "/runs/" + url.PathEscape(b.Run.ID) + "?state="}); err == nil {
-		b.Drawing = template.HTML(d.SVG) // the engine's own, in which names are text
+		b.Drawing = template.HTML(d.SVG) // safe: the engine generates the SVG and escapes names
 	}
 	return page{Name: "run", Title: b.Run.Title, Tab: "/runs", Command: "penstock why " + b.Run.ID, Run: b.Run.ID,
 		Address: b.Address(b.State), Body: b}
 }
 
-// Rolling reports whether the run is between two weights of a canary, of which
-// there may be measurements.
+// Rolling reports whether the run is between two canary steps, and so may have
+// metrics to show.
 func (b runBody) Rolling() bool {
 	return slices.ContainsFunc(b.Run.Waiting, func(w events.WaitReason) bool {
 		return w.Environment != "" && slices.Contains([]string{"analysis", "approval", "timer"}, w.What)
@@ -90,20 +90,20 @@ func (b runBody) Environment() string {
 	return ""
 }
 
-// Top is the state that is shown, also where only one of its branches is.
+// Top returns the selected state without its branch suffix.
 func (b runBody) Top() string {
 	top, _, _ := strings.Cut(b.State, ".")
 	return top
 }
 
-// Address is that of the page with the details of a state.
+// Address returns the URL of the run's page with the given state selected.
 func (b runBody) Address(state string) string { return runAddress(b.Run.ID, state) }
 
 func runAddress(run, state string) string {
 	return "/runs/" + url.PathEscape(run) + "?" + url.Values{"state": {state}}.Encode()
 }
 
-// Commit is the one that the run is about, as far as something named it.
+// Commit returns the run's commit from its outputs or inputs, or "" if it has none.
 func (b runBody) Commit() string {
 	for _, s := range b.Run.Path {
 		if c, _ := s.Outputs["commit"].(string); c != "" {
@@ -114,8 +114,8 @@ func (b runBody) Commit() string {
 	return c
 }
 
-// shownFirst is the state whose details a reader wants first: where the run is,
-// or where it went wrong, or what it did last.
+// defaultState returns the state to select when the URL names none: the latest one
+// that is active or has failed, or else the last one before the final state.
 func shownFirst(r *events.RunView) string {
 	last := r.State
 	for _, s := range slices.Backward(r.Path) {
@@ -132,25 +132,25 @@ func shownFirst(r *events.RunView) string {
 	return last
 }
 
-// told is an event of a run in words.
+// activityItem is an event in a run's activity list.
 type told struct {
 	At         time.Time
 	Tone, Icon string
 	Text       string
 
-	environment string // that the event is about
+	environment string // the environment that the event refers to
 }
 
-// interesting are the events that tell people how a run went.
+// activityEventTypes are the event types shown in a run's activity list.
 var interesting = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.RunHeard, events.RunEmitted, events.StateLeft, events.GateEvaluated, events.ApprovalRequested, events.ApprovalDecided, events.ApprovalRefused, events.ApprovalStale,
 	events.ApprovalEscalated, events.CommandRefused, events.EnvironmentClosed, events.EnvironmentDeployed, events.GlassBroken, events.GlassReviewed,
 	events.DeploymentStep, events.DeploymentJudged, events.DeploymentSkipped, events.DeploymentWarning, events.EffectUndone, events.ChildStarted}
 
-// happenedMost is how many events the page of a run tells; its record has all.
+// maxActivityItems limits the activity list. The record page has the full history.
 const happenedMost = 200
 
-// happenedIn tells what happened in a run, the newest first.
+// loadActivity returns the activity list of a run, newest first.
 func happenedIn(v *visit, id string) (all []told) {
 	got := need[events.EventPage](v, events.VerbEvents, events.ReadEvents{Run: id, Whole: true, Types: interesting, Limit: happenedMost})
 	for i := range got.Events {

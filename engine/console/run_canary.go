@@ -14,23 +14,24 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// metric is what the analysis of a deployment or release has measured by one of its metrics.
+// canaryMetric holds the samples of one analysis query of a deployment or flag
+// release.
 type metric struct {
 	State, Name string
-	Pass        string // the rule that samples have to hold
-	Users       bool   // it compares users with a flag and others, and no versions
+	Pass        string // the condition that a sample must meet
+	Users       bool   // compares users with and without a flag, instead of two versions
 	Samples     []sample
 }
 
-// sample is one measurement.
+// metricSample is one measurement of a canaryMetric.
 type sample struct {
 	At              time.Time
 	Value, Baseline *float64
-	Verdict         string // "passes", "fails" or "says nothing"
-	Why             string // it could not be taken
+	Verdict         string // verdictPassed, verdictFailed or verdictInconclusive
+	Why             string // why the sample could not be taken or evaluated
 }
 
-// canaryBody is the page of the samples of a run.
+// canaryBody is the data for the page that shows a run's canary metrics.
 type canaryBody struct {
 	Run     events.RunView
 	Metrics []*metric
@@ -45,7 +46,7 @@ func canaryPage(v *visit) page {
 	return page{Name: "canary", Title: "Measurements of " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, metrics}}
 }
 
-// metricsOf reads the samples that the record of a run holds.
+// loadCanaryMetrics reads all samples from a run's records.
 func metricsOf(v *visit, r *events.RunView) (all []*metric, err error) {
 	if !slices.ContainsFunc(r.Path, func(s events.Step) bool { return s.Kind == "deploy" || s.Kind == "release" }) {
 		return nil, nil
@@ -69,7 +70,8 @@ func metricsOf(v *visit, r *events.RunView) (all []*metric, err error) {
 	}
 }
 
-// measured adds the samples of a record. Those of a former visit of a state go.
+// appendSamples adds the samples in r to all. Entering a state again discards its
+// earlier samples.
 func measured(all []*metric, r *record.Record) []*metric {
 	for _, e := range r.Events {
 		dot := max(0, strings.LastIndex(e.Data.State, "."))
@@ -110,7 +112,7 @@ func (m *metric) add(r *record.Record, h events.Happening) {
 	}
 	switch {
 	case s.Why != "":
-	case fail, either && !pass: // without a rule for failures, what does not pass has failed
+	case fail, either && !pass: // without a fail rule, a sample that does not pass has failed
 		s.Verdict = "fails"
 	case pass:
 		s.Verdict = "passes"
@@ -126,10 +128,10 @@ func valueOf(v any) *float64 {
 	return &f
 }
 
-// Last is the latest sample, as text.
+// Last returns the formatted value of the latest sample.
 func (m *metric) Last() string { return m.Samples[len(m.Samples)-1].Text() }
 
-// Text is the value of a sample, with what the old version had.
+// Text returns the formatted value of the sample.
 func (s sample) Text() string {
 	if s.Value == nil {
 		return "no value"
@@ -137,7 +139,7 @@ func (s sample) Text() string {
 	return strconv.FormatFloat(*s.Value, 'g', 4, 64)
 }
 
-// Old is the value of the version before, as text.
+// Old returns the formatted baseline value, or "" if there is none.
 func (s sample) Old() string {
 	if s.Baseline == nil {
 		return ""
@@ -145,7 +147,7 @@ func (s sample) Old() string {
 	return sample{Value: s.Baseline}.Text()
 }
 
-// Words tell a chart to who does not see it.
+// Words returns a text alternative to the chart, for screen readers.
 func (m *metric) Words() string {
 	counts := map[string]int{}
 	for _, s := range m.Samples {
@@ -154,9 +156,9 @@ func (m *metric) Words() string {
 	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, plural(len(m.Samples), "sample", "samples"), counts["passes"], counts["fails"], m.Last())
 }
 
-// chart is a metric as lines in a box of 300 by 54.
+// lineChart is the SVG geometry of a metric in a 300 by 54 box.
 type chart struct {
-	Line, Old string // paths
+	Line, Old string // SVG paths of the values and the baseline
 	Limit     string
 	Points    []point
 }
@@ -166,10 +168,11 @@ type point struct {
 	Bad  bool
 }
 
-// bound is a rule that compares a sample with a number.
+// thresholdPattern matches a rule that compares a sample's value with a constant.
 var bound = regexp.MustCompile(`^\s*value\s*[<>]=?\s*([0-9.]+)\s*$`)
 
-// Chart draws the samples over time. Its lower edge is 0 unless one is below.
+// Chart plots the samples over time. The y-axis starts at 0 unless a value is
+// negative.
 func (m *metric) Chart() (c chart) {
 	low, high := 0.0, 0.0
 	limit := math.NaN()

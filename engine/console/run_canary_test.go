@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// sampled is the record of a sample.
+// sampleRecord returns a stored record for a finished sample task.
 func sampled(t *testing.T, v int64, h events.Happening, rules ...record.Decision) events.StoredRecord {
 	t.Helper()
 	h.Kind, h.State = "sample", "production.errors"

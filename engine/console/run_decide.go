@@ -12,23 +12,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// takeBack is how long an approval can be taken back before it counts.
+// undoWindow is how long a user can undo an approval before it takes effect.
 const takeBack = 10 * time.Second
 
-// approval is a decision of people, open or given, as its page shows it.
+// approvalPanel is the data for the panel that shows approvers and their
+// decisions, while a run is waiting for them and afterward.
 type approval struct {
 	events.WaitReason
 	Open    bool
-	Said    []events.DecisionView // the last word of each
-	You     bool                  // the visitor's approval would count now
-	Mine    *events.DecisionView  // what the visitor said last, where that stands
-	Others  []string              // who can decide for the visitor
-	Soon    bool                  // it counts in a moment
-	Shown   string                // Bound, as the form sends it back
-	Attempt string                // names the decision that the form would be: a second press is the same one
+	Said    []events.DecisionView // each user's latest decision
+	You     bool                  // the user can approve now
+	Mine    *events.DecisionView  // the user's latest decision, unless it is stale
+	Others  []string              // users that the decision can be delegated to
+	Soon    bool                  // Mine is deferred and has not taken effect yet
+	Shown   string                // Bound as JSON, which the form sends back
+	Attempt string                // idempotency ID, so that submitting the form twice makes one decision
 }
 
-// approvalOf is what the page shows of an approval; nil where the state is none.
+// newApprovalPanel returns the panel for the selected state, or nil if that state
+// has no approval.
 func approvalOf(v *visit, b *runBody) *approval {
 	a := &approval{}
 	visit := 0
@@ -51,7 +53,7 @@ func approvalOf(v *visit, b *runBody) *approval {
 			continue
 		}
 		if said++; visit == 0 && a.Since != nil && d.At.Before(*a.Since) {
-			continue // on an earlier step of a canary
+			continue // belongs to an earlier canary step
 		}
 		a.Said = append(slices.DeleteFunc(a.Said, func(old events.DecisionView) bool { return old.By == d.By }), d)
 	}
@@ -61,18 +63,19 @@ func approvalOf(v *visit, b *runBody) *approval {
 		a.Soon = a.Mine.From != nil && a.Mine.From.After(time.Now())
 	}
 	a.You = slices.Contains(a.Can, b.Why.You)
-	for _, p := range a.People { // they decide with the visitor's roles
+	for _, p := range a.People { // a delegate acts with the delegating user's roles
 		if p.User != "" && p.User != b.Why.You && (p.Can || p.Code == events.CannotRole || p.Code == events.CannotPermission) {
 			a.Others = append(a.Others, p.User)
 		}
 	}
-	bound, _ := json.Marshal(a.Bound) // texts only
+	bound, _ := json.Marshal(a.Bound) // cannot fail: a map of strings
 	a.Shown, a.Attempt = string(bound), fmt.Sprintf("%s-%d-%d", b.State, visit, said)
 	return a
 }
 
-// decide says of an approval what the form says. An approval counts after ten
-// seconds, so that it can be taken back until then.
+// submitDecision sends the decision in the form to the engine. An approval is
+// deferred by undoWindow so that it can be undone, unless the request would expire
+// first.
 func decide(v *visit) (string, error) {
 	d := events.Decide{ID: "console-" + v.PostFormValue("do") + "-" + v.PostFormValue("id"), Run: v.PathValue("run"), State: v.PostFormValue("state"),
 		Comment: strings.TrimSpace(v.PostFormValue("comment")), Content: v.PostFormValue("content")}
@@ -111,7 +114,8 @@ func decide(v *visit) (string, error) {
 	return to, err
 }
 
-// saidIn is a decision in words that follow who made it.
+// describeDecision returns the verb phrase that follows the user's name, such as
+// "requested changes".
 func saidIn(d events.DecisionView) string {
 	switch d.Decision {
 	case events.RequestChanges:
@@ -124,10 +128,11 @@ func saidIn(d events.DecisionView) string {
 	return d.Decision
 }
 
-// differences says what has changed since a form was shown.
+// describeBoundChanges lists the values that differ between shown, the JSON that the
+// form was rendered with, and current.
 func differences(shown string, now map[string]string) (changes []string) {
 	before := map[string]string{}
-	_ = json.Unmarshal([]byte(shown), &before) // then all of it is new
+	_ = json.Unmarshal([]byte(shown), &before) // on error, every value counts as new
 	all := maps.Clone(before)
 	maps.Copy(all, now)
 	for _, path := range sortedKeys(all) {

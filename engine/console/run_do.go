@@ -10,21 +10,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// deed is something that can be done with a run as a whole.
+// runAction is a button that acts on a whole run, such as Retry or Cancel.
 type deed struct {
 	Do, Name, Icon, Class string
-	Says                  string   // what it will do
-	Reason                bool     // it needs one
-	Choose                string   // the name of what is chosen among Among
-	Among                 []string // the first one is meant
-	Why                   string   // why the visitor may not; they may where it is empty
+	Says                  string   // explanation of the effect
+	Reason                bool     // a reason is required
+	Choose                string   // name of the form field that selects from Among
+	Among                 []string // the options; the first is the default
+	Why                   string   // why the user is not allowed to do it; empty if allowed
 	action                string
 }
 
-// deedsOf are what can be done with a run now.
+// availableActions returns the actions that apply to a run in its current state.
 func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 	entered := enteredStates(r)
-	held := slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "held" && w.Environment == "" }) // by a condition, and not by a window or a flag
+	held := slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "held" && w.Environment == "" }) // held by a condition, not by a window or a flag
 	if (r.Status == "done" && r.Outcome != events.Succeeded || held) && len(entered) > 0 {
 		deeds = append(deeds, deed{Do: "retry", Name: "Try again", Icon: "undo", Choose: "from", Among: entered, action: workflows.ActRunRetry,
 			Says: "The same run begins again at this state, as its workflow was when it started. People are asked again where they have to approve anew."})
@@ -51,7 +51,8 @@ func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 	if len(actions) == 0 {
 		return deeds
 	}
-	// Of a workflow that is no longer defined nobody can say this, but its runs still take commands.
+	// Ignore errors: the check fails for a deleted workflow, but its runs still accept
+	// commands.
 	may, _ := ask[events.Access](v, events.VerbAccess, events.AskAccess{Actions: sortedKeys(actions), Thing: r.Workflow})
 	for i := range deeds {
 		d := &deeds[i]
@@ -62,12 +63,13 @@ func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 	return deeds
 }
 
-// Barred are the deeds that the visitor may not do.
+// Barred returns the actions that the user is not allowed to perform.
 func (b runBody) Barred() []deed {
 	return slices.DeleteFunc(slices.Clone(b.Deeds), func(d deed) bool { return d.Why == "" })
 }
 
-// enteredStates are the states that a run can begin again at, the last one first.
+// enteredStates returns the states that a run can be retried from, most recent
+// first.
 func enteredStates(r *events.RunView) (names []string) {
 	for _, s := range slices.Backward(r.Path) {
 		if s.Kind != "final" && !slices.Contains(names, s.State) {
@@ -77,14 +79,14 @@ func enteredStates(r *events.RunView) (names []string) {
 	return names
 }
 
-// overridable returns the environments that a run waits to enter and that allow
-// break-glass access. If the visitor has that access to none of them, whyNot says
-// which role is missing; otherwise only those that the visitor can override are returned.
+// overridableEnvironments returns the environments that a run is waiting to enter
+// and that allow an emergency override. If the user can override any of them, it
+// returns only those. Otherwise whyNot names the missing role.
 func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
 	var waitsFor []string
 	for _, w := range r.Waiting {
 		switch w.What {
-		case "approval": // a canary's approval names its Environment, which the run has entered already
+		case "approval": // a canary's approval sets Environment, which the run has already entered
 			if w.Environment == "" {
 				waitsFor = append(waitsFor, w.Environments...)
 			}
@@ -117,7 +119,7 @@ func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
 	return denied, "This needs the role " + anded(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
 }
 
-// doRun does what a form asks to do with the run as a whole.
+// performRunAction sends the runAction selected in the form to the engine.
 func doRun(v *visit) (string, error) {
 	run, id, reason := v.PathValue("run"), "console-"+v.PostFormValue("id"), strings.TrimSpace(v.PostFormValue("reason"))
 	do := v.PostFormValue("do")

@@ -17,46 +17,46 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// logBytes is how much text a page of output has. What is longer goes on at the
-// next page.
+// logPageBytes is the maximum amount of output on one page.
 const logBytes = 64 << 10
 
-// logMost is how many chunks one request asks for.
+// maxLogChunks is the maximum number of output chunks to read per request.
 const logMost = 1000
 
-// logPage is a part of the output of a state: its end, or what begins at a line.
+// logPage is one page of a state's output: either its end, or the part that starts
+// at a given line.
 type logPage struct {
 	Run, State string
 	Lines      []logLine
-	From       bool // it begins at a line
-	Full       bool // there is more behind it
-	Done       bool // nothing more will come
-	Good       bool // the state has succeeded, so that nobody looks for errors
-	Error      int  // number of the first line that tells of an error
+	From       bool // the page starts at a requested line
+	Full       bool // more output follows this page
+	Done       bool // the output is complete
+	Good       bool // the state succeeded, so errors are not highlighted
+	Error      int  // number of the first line that looks like an error
 	Parts      []string
-	Removed    int // days after which output is removed, where it has been
+	Removed    int // retention in days, if the output has been deleted
 	at         mark
 }
 
 type logLine struct {
 	N        int
 	ID, Text string
-	Bad      bool // it tells of an error
+	Bad      bool // the line looks like an error
 }
 
-// mark is a place in the output of a state: its cursor, and the number of the line
-// before it.
+// logPosition is a position in a state's output: a read cursor and the number of the
+// preceding line.
 type mark struct {
 	after uint64
 	line  int
-	size  int // bytes before it
+	size  int // in bytes
 }
 
 func (p mark) String() string { return fmt.Sprintf("%d.%d", p.after, p.line) }
 
 func placeIn(text string) (p mark) {
 	cursor, number, _ := strings.Cut(text, ".")
-	p.after, _ = strconv.ParseUint(cursor, 10, 64) // what is no place is the beginning
+	p.after, _ = strconv.ParseUint(cursor, 10, 64) // invalid input selects the start of the log
 	if p.after > 0 {
 		p.line, _ = strconv.Atoi(number)
 	}
@@ -64,7 +64,8 @@ func placeIn(text string) (p mark) {
 	return p
 }
 
-// readLog reads the page of a log that begins at a line, or its end.
+// readLog fills p with the page that starts at line from, or with the last page if
+// from is 0.
 func readLog(v *visit, p *logPage, from int) {
 	o := outlineOf(v, p.Run, p.State)
 	p.From, p.Error, p.at = from > 0, o.err, o.before(from)
@@ -73,7 +74,7 @@ func readLog(v *visit, p *logPage, from int) {
 		more = p.read(v, 0)
 		p.cut(from)
 	}
-	if from == 0 && len(p.Lines) == 0 { // what is remembered of it may have been removed
+	if from == 0 && len(p.Lines) == 0 { // the output that was indexed may have been deleted
 		p.at = mark{}
 		more = p.read(v, 0)
 	}
@@ -81,8 +82,8 @@ func readLog(v *visit, p *logPage, from int) {
 	p.clean()
 }
 
-// read adds the lines that come next, and reports whether there may be more. It
-// waits for something new for so many milliseconds.
+// readMore appends the next lines and reports whether more may follow. It waits up
+// to waitMillis for new output.
 func (p *logPage) read(v *visit, wait int64) (more bool) {
 	out := need[events.Output](v, events.VerbOutput, events.ReadOutput{Run: p.Run, State: p.State, After: p.at.after, Limit: logMost, Wait: wait})
 	if v.refused != nil {
@@ -100,7 +101,8 @@ func (p *logPage) read(v *visit, wait int64) (more bool) {
 	return more
 }
 
-// clean makes of the lines, which are as programs print them, what a page shows.
+// formatLines prepares raw lines for display: it sets their IDs, strips control
+// characters and flags errors.
 func (p *logPage) clean() {
 	for i := range p.Lines {
 		l := &p.Lines[i]
@@ -109,7 +111,8 @@ func (p *logPage) clean() {
 	}
 }
 
-// cut leaves of the lines a page that begins at one, or the last ones.
+// trimToPage keeps one page of lines, starting at line from. If from is 0, it keeps
+// the last page.
 func (p *logPage) cut(from int) {
 	size := 0
 	if from > 0 {
@@ -130,7 +133,7 @@ func (p *logPage) cut(from int) {
 	}
 }
 
-// Earlier is the line that the page before this one begins at; 0 at the beginning.
+// Earlier returns the first line of the previous page, or 0 if there is none.
 func (p *logPage) Earlier() int {
 	if len(p.Lines) == 0 || p.Lines[0].N == 1 {
 		return 0
@@ -138,7 +141,7 @@ func (p *logPage) Earlier() int {
 	return max(1, p.Lines[0].N-len(p.Lines))
 }
 
-// Later is the line that the page behind this one begins at.
+// Later returns the first line of the next page.
 func (p *logPage) Later() int {
 	if len(p.Lines) == 0 {
 		return p.at.line + 1
@@ -146,10 +149,10 @@ func (p *logPage) Later() int {
 	return p.Lines[len(p.Lines)-1].N + 1
 }
 
-// linesBefore are shown above a line that an address names.
+// contextLines is the number of lines shown above a linked line.
 const linesBefore = 20
 
-// ToError is the address of the first line that tells of an error.
+// ToError returns the URL of the first line that looks like an error.
 func (p *logPage) ToError() string {
 	to := "#" + p.State + "-L" + strconv.Itoa(p.Error)
 	if slices.ContainsFunc(p.Lines, func(l logLine) bool { return l.N == p.Error }) {
@@ -158,26 +161,27 @@ func (p *logPage) ToError() string {
 	return p.To(max(1, p.Error-linesBefore)) + to
 }
 
-// To is the address of the page of output that begins at a line.
+// To returns the URL of the page of output that starts at line.
 func (p *logPage) To(line int) string {
 	return "/runs/" + url.PathEscape(p.Run) + "?" + url.Values{"state": {p.State}, "from": {strconv.Itoa(line)}}.Encode()
 }
 
-// Next is the place behind the page.
+// Next returns the encoded position that follows this page.
 func (p *logPage) Next() string { return p.at.String() }
 
-// Feed is where a browser asks for what comes after the page.
+// Feed returns the URL that the browser polls for new lines. The browser appends a
+// position to it.
 func (p *logPage) Feed() string {
 	return "/runs/" + url.PathEscape(p.Run) + "/lines?" + url.Values{"state": {p.State}}.Encode() + "&from="
 }
 
-// Whole is the address of the whole output as a file.
+// Whole returns the URL that downloads the complete output.
 func (p *logPage) Whole() string {
 	return "/runs/" + url.PathEscape(p.Run) + "/output?" + url.Values{"state": {p.State}}.Encode()
 }
 
-// lineText is a line of a program as text: without what only a terminal obeys, and
-// what was written over.
+// sanitizeLine removes escape sequences and control characters from a line of
+// output, along with text that a carriage return overwrote.
 func lineText(line string) string {
 	line = strings.TrimRight(line, "\r\n")
 	line = line[strings.LastIndexByte(line, '\r')+1:]
@@ -189,9 +193,9 @@ func lineText(line string) string {
 	}, events.Plain(line))
 }
 
-// logLines sends the lines behind a place as soon as there are some, for a page
-// that shows the end of a log. The header Penstock-Next says where to go on;
-// without it nothing more will come.
+// serveLogLines is the long-polling endpoint that returns the lines after a
+// position. The Penstock-Next header holds the next position, and is omitted once
+// the output is complete.
 func logLines(w http.ResponseWriter, v *visit) {
 	p := &logPage{Run: v.PathValue("run"), State: v.FormValue("state"), at: placeIn(v.FormValue("from"))}
 	if p.read(v, idle.Milliseconds()); v.refused != nil {
@@ -208,10 +212,10 @@ func logLines(w http.ResponseWriter, v *visit) {
 	if !p.Done {
 		w.Header().Set("Penstock-Next", p.Next())
 	}
-	_, _ = w.Write(b.Bytes()) // the browser asks again
+	_, _ = w.Write(b.Bytes()) // the browser retries on failure
 }
 
-// wholeLog sends all output of a state so far, as it was printed.
+// serveLogDownload sends a state's raw output so far as a file.
 func wholeLog(w http.ResponseWriter, v *visit) {
 	run, state := v.PathValue("run"), v.FormValue("state")
 	for after, begun := uint64(0), false; ; {
@@ -220,7 +224,7 @@ func wholeLog(w http.ResponseWriter, v *visit) {
 			http.Error(w, err.Error(), statusOf(err))
 			return
 		} else if err != nil {
-			panic(http.ErrAbortHandler) // or the file would look complete
+			panic(http.ErrAbortHandler) // otherwise the truncated file would look complete
 		}
 		if !begun {
 			begun = true
@@ -239,7 +243,8 @@ func wholeLog(w http.ResponseWriter, v *visit) {
 	}
 }
 
-// fileName is a text as the name of a file.
+// sanitizeFileName replaces characters that are unsafe in a file name with
+// underscores.
 func fileName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < 128 && (unicode.IsLetter(r) || unicode.IsDigit(r) || r == '-' || r == '.') {
@@ -249,7 +254,8 @@ func fileName(s string) string {
 	}, s)
 }
 
-// partsOf are the branches of a state, whose output can be read by itself.
+// branchPaths returns the paths of a state's branches, each of which has its own
+// output.
 func partsOf(r *events.RunView, state string) (parts []string) {
 	state, _, _ = strings.Cut(state, ".")
 	for _, s := range r.Path {
@@ -269,14 +275,15 @@ func partsOf(r *events.RunView, state string) (parts []string) {
 	return parts
 }
 
-// outline is what has been found in a log, so that a page of it is read from near
-// its beginning.
+// logIndex records positions in a log, so that a page can be read without scanning
+// from the start.
 type outline struct {
-	places []mark // in order; one request is enough to get from one to the next
-	err    int    // number of the first line that tells of an error
+	places []mark // ascending, and at most one request apart
+	err    int    // 0 if no line looks like an error
 }
 
-// before is a place that a page is read from: one that begins at a line, or the end.
+// startPosition returns the position to read from for the page that starts at line,
+// or for the last page if line is 0.
 func (o outline) before(line int) mark {
 	last := o.places[len(o.places)-1]
 	for _, p := range slices.Backward(o.places) {
@@ -287,7 +294,7 @@ func (o outline) before(line int) mark {
 	return mark{}
 }
 
-// mostOutlines is how many logs are remembered.
+// maxLogIndexes is the maximum number of entries in a logIndexCache.
 const mostOutlines = 1000
 
 type outlines struct {
@@ -295,11 +302,12 @@ type outlines struct {
 	of map[string]outline
 }
 
-// lookingInto is how long a page reads on in a log that is very long. The next one
-// goes on from there.
+// logScanBudget limits the time that one request spends scanning a long log. The
+// next request continues where it stopped.
 const lookingInto = time.Second
 
-// outlineOf goes through what has come of a log since it was looked at.
+// updateLogIndex extends the cached index of a log with any new output and returns
+// it.
 func outlineOf(v *visit, run, state string) outline {
 	kept, key := &v.c.logs, run+" "+state
 	kept.Lock()
@@ -322,7 +330,7 @@ func outlineOf(v *visit, run, state string) outline {
 		if last := len(o.places) - 1; last > 0 && p.at.size-o.places[last-1].size < logBytes {
 			o.places = o.places[:last]
 		}
-		o.places = append(slices.Clip(o.places), p.at) // others may read the same
+		o.places = append(slices.Clip(o.places), p.at) // copy, because other requests share the slice
 	}
 	if v.refused != nil {
 		return o
@@ -341,13 +349,13 @@ var (
 	noError = regexp.MustCompile(`(?i)\b(?:0|no|without) (?:error|fail)\w*|\b(?:error|fail)\w*\s*[:=]\s*0\b`)
 )
 
-// tellsError reports whether a line of output tells of an error, as far as programs
-// have words for that in common.
+// looksLikeError reports whether a line of output contains a common error keyword,
+// ignoring phrases such as "0 errors".
 func tellsError(line string) bool {
 	return anError.MatchString(line) && anError.MatchString(strings.Join(noError.Split(line, -1), ""))
 }
 
-// mayTellError is a quick look that leaves few lines for tellsError.
+// hasErrorSubstring is a cheap prefilter for looksLikeError.
 func mayTellError(line string) bool {
 	line = strings.ToLower(line)
 	return slices.ContainsFunc([]string{"err", "fail", "fatal", "panic", "exception", "traceback"}, func(word string) bool { return strings.Contains(line, word) })

@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// printed is a run whose build has printed so many chunks of 1 KB, line by line. The
-// line wrong tells of an error.
+// fakeLogService serves build output that consists of one 1 KB line per chunk. Line
+// number errorLine contains an error.
 type printed struct {
 	fake
 	chunks, wrong int
@@ -43,7 +43,7 @@ func (p printed) Handle(ctx context.Context, who service.Principal, verb string,
 
 func TestALongLogBeginsAtItsEndAndCanBeReadFromItsBeginning(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, readsALongLog) // however slow the machine is, no time passes: a page reads on for a second
+	synctest.Test(t, readsALongLog) // with a fake clock, logScanBudget cannot expire on a slow machine
 }
 
 func readsALongLog(t *testing.T) {
@@ -59,7 +59,7 @@ func readsALongLog(t *testing.T) {
 		shows(t, w, fmt.Sprintf(`href="#build-L%d" aria-label="line %[1]d">%[1]d</a>%[1]d `, line))
 		return w.Body.String()
 	}
-	// link is the address behind a word on a page.
+	// link returns the URL of the link with the given text.
 	link := func(page, word string) string {
 		t.Helper()
 		before, _, ok := strings.Cut(page, `">`+word+"<")

@@ -8,24 +8,24 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// recordBody is the record of a run in words, the newest first.
+// recordBody is the data for the page that lists a run's records, newest first.
 type recordBody struct {
 	Run     events.RunView
 	Verdict events.Verification
 	Records []events.RecordWhy
-	Older   string // address of the page of older ones
+	Older   string // URL of the next page of older records
 }
 
-// recordsShown is how many records stand on one page.
+// recordsPerPage is the page size of the record page.
 const recordsShown = 20
 
-// recordPage verifies a run for who asks, and tells its records.
+// recordPage verifies a run and shows its records.
 func recordPage(v *visit) page {
 	name := events.GetRun{Run: v.PathValue("run")}
 	b := recordBody{Run: need[events.WhyView](v, events.VerbWhy, name).Run}
 	to := "/runs/" + url.PathEscape(b.Run.ID) + "/record"
 	p := page{Name: "record", Title: "Record of " + b.Run.Title, Tab: "/runs", Command: "penstock audit verify " + b.Run.ID, Run: b.Run.ID}
-	if strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // the record is not told again while it is read
+	if strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // the page has no live fragments, so skip the verification
 		p.Body = b
 		return p
 	}

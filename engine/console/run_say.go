@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// say is the sentence that a page of a run begins with: why the run is where it
-// is, and who can end that.
+// statusBanner is the message at the top of a run's page. It explains the run's
+// status and who can unblock it.
 type say struct {
 	Tone, Icon string
 	Strong     string
@@ -44,7 +44,7 @@ func sayOf(b *runBody) say {
 			}
 		}
 		s.Strong += " " + whoCan(first.Can, b.Why.You)
-		if first.Environment != "" { // a step of a canary: which, what was measured, and what comes next
+		if first.Environment != "" { // for a canary step, add the step, its metrics and what comes next
 			s.More = append(s.More, waits(first))
 		}
 	case "task":
@@ -59,7 +59,7 @@ func sayOf(b *runBody) say {
 	case "paused":
 		s.Icon = "pause"
 	case "held", "pool":
-		if s.Tone, s.Icon = "bad", "warn"; first.What == "held" && first.Environment != "" { // by a window, or by a flag that is off
+		if s.Tone, s.Icon = "bad", "warn"; first.What == "held" && first.Environment != "" { // held by a window or by a flag that is off
 			s.Tone, s.Icon = "still", "pause"
 		}
 	}
@@ -69,7 +69,7 @@ func sayOf(b *runBody) say {
 	return s
 }
 
-// waits is what the state of a run waits for, as a sentence.
+// describeWait returns a sentence that says what a state is waiting for.
 func waits(w events.WaitReason) string {
 	if first, _, _ := strings.Cut(w.Summary, " "); slices.Contains([]string{"waits", "will", "has", "starts", "is"}, first) {
 		return sentence("state " + w.State + " " + w.Summary)
@@ -77,7 +77,8 @@ func waits(w events.WaitReason) string {
 	return sentence("state " + w.State + ": " + w.Summary)
 }
 
-// whoCan says who can approve, the visitor first.
+// describeApprovers returns a sentence that says who can approve. If the current
+// user can, it says only that.
 func whoCan(can []string, you string) string {
 	others := slices.DeleteFunc(slices.Clone(can), func(who string) bool { return who == you })
 	switch {
@@ -108,7 +109,7 @@ func sayEnded(b *runBody) say {
 	}
 	_, cause, _ := strings.Cut(b.Why.Short, ": ")
 	if name, _, _ := strings.Cut(cause, " "); slices.ContainsFunc(b.Run.Path, func(p events.Step) bool { return p.State == name }) {
-		cause = "state " + cause // names keep their letters
+		cause = "state " + cause // keeps the state name from being capitalized
 	}
 	if s.Strong = sentence(cause); s.Strong == "" {
 		s.Strong = sentence(b.Run.Outcome)
@@ -118,7 +119,7 @@ func sayEnded(b *runBody) say {
 	return s
 }
 
-// anded joins words as a sentence does: "a, b and c".
+// joinList joins words into a list such as "a, b and c".
 func anded(words []string, and string) string {
 	if n := len(words); n > 1 {
 		return strings.Join(words[:n-1], ", ") + " " + and + " " + words[n-1]
@@ -126,7 +127,8 @@ func anded(words []string, and string) string {
 	return strings.Join(words, "")
 }
 
-// fewer is the first of many words, and how many more there are.
+// truncateList returns the first limit words followed by "N more". It never replaces
+// just one word.
 func fewer(words []string, most int) []string {
 	if len(words) <= most+1 {
 		return words

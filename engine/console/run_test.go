@@ -12,10 +12,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// listener is a fake that keeps what it was asked.
+// recordingService is a fakeService that records its requests.
 type listener struct {
 	fake
-	heard map[string]json.RawMessage // by verb, the last one
+	heard map[string]json.RawMessage // the last request for each verb
 }
 
 func (l listener) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
@@ -23,7 +23,8 @@ func (l listener) Handle(ctx context.Context, who service.Principal, verb string
 	return l.fake.Handle(ctx, who, verb, body)
 }
 
-// waitingRun is a run whose approval waits for marta and others.
+// fakeWithWaitingRun returns a service with a run that is waiting for approval from
+// marta and li.
 func waitingRun() fake {
 	at := time.Now().Add(-time.Hour)
 	left := at.Add(time.Minute)
@@ -61,7 +62,7 @@ func TestACanaryThatAsksPeopleSaysWhatWasMeasuredAndWhatComesNext(t *testing.T) 
 		return events.DecisionView{State: "production", Visit: 1, By: by, Decision: events.Approve, At: at}
 	}
 	run := events.RunView{ID: "r1", Workflow: "shop", Status: "waiting", State: "production", StartedAt: at, Waiting: []events.WaitReason{w}, Path: []events.Step{{State: "production", Kind: "deploy", Visit: 1, EnteredAt: at}},
-		Decisions: []events.DecisionView{said("zoe", at.Add(time.Minute)), said("li", asked.Add(time.Minute))}} // zoe at an earlier step
+		Decisions: []events.DecisionView{said("zoe", at.Add(time.Minute)), said("li", asked.Add(time.Minute))}} // zoe approved an earlier step
 	page := open(pagesOf(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{You: "marta", Waiting: []events.WaitReason{w}}, events.VerbEvents: events.EventPage{}}), "marta's", "/runs/r1")
 	shows(t, page, "Needs 1 more sre. You can approve.", "step 4 of 5", "old version 0.003", "then weight 100", "/runs/r1/canary", "<b>li</b> approved", `value="production-0-2"`)
 	if strings.Contains(page.Body.String(), "<b>zoe</b>") {

@@ -9,25 +9,26 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// stop is a state on the way of a run, as the pipe shows it.
+// progressNode is a state in the progress diagram of a run.
 type stop struct {
 	State string
 	Class string // "done", "now people gate", "next"
 	Icon  string
 	Small []string
-	Since *time.Time // of where the run is
-	Is    string     // for who does not see the pipe
-	Fold  int        // how many states it stands for, where that is more than one
+	Since *time.Time // when the run entered the state; set only for the current one
+	Is    string     // status text for screen readers
+	Fold  int        // number of collapsed states that the node represents, or 0
 }
 
-// Most stops that a pipe shows before, and after, where the run is.
+// Limits on the nodes shown before and after the current state.
 const (
 	stopsBefore = 5
 	stopsAfter  = 4
 )
 
-// wayOf is the way that a run has taken, where it is, and what comes next. What it
-// did before it went back to a state is left out: the events tell it.
+// buildProgress returns the completed, current and upcoming states of a run. If the
+// run returned to an earlier state, the states in between are omitted; the activity
+// list still shows them.
 func wayOf(r *events.RunView) []stop {
 	var done []stop
 	for i, s := range r.Path {
@@ -53,7 +54,7 @@ func wayOf(r *events.RunView) []stop {
 	return append(done, next...)
 }
 
-// passed is a state that the run has entered.
+// enteredNode returns the node for a state that the run has entered.
 func passed(r *events.RunView, s events.Step, last bool) stop {
 	p := stop{State: s.State, Class: "done", Icon: "check", Is: "passed"}
 	if s.LeftAt != nil && s.Kind != "final" {
@@ -62,7 +63,7 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
 		p.Class, p.Icon, p.Is = "now bad", "x", s.Outcome
-		if s.Outcome == events.Superseded { // nothing went wrong
+		if s.Outcome == events.Superseded { // not a failure
 			p.Class, p.Icon = "now still", "slash"
 		}
 		p.Small = append([]string{s.Outcome}, p.Small...)
@@ -106,7 +107,7 @@ func iconOf(kind string) string {
 	return "work"
 }
 
-// approvedBy names who approved at a visit of a state.
+// approvedBy returns the users who approved during one visit to a state.
 func approvedBy(r *events.RunView, s events.Step) (who []string) {
 	for _, d := range r.Decisions {
 		if d.State == s.State && d.Visit == s.Visit && (d.Decision == events.Approve || d.Decision == events.Defer) && !slices.Contains(who, d.By) {
@@ -116,8 +117,8 @@ func approvedBy(r *events.RunView, s events.Step) (who []string) {
 	return who
 }
 
-// factsOf are the results that people look for, from the outputs that the shipped
-// kinds of task share: "212 tests, 0 critical".
+// summarizeChecks summarizes the test and scan results in the outputs of the
+// built-in task kinds, such as "212 tests, 0 critical".
 func factsOf(outputs map[string]any) string {
 	var facts []string
 	for _, o := range withBranches(outputs) {
@@ -135,7 +136,8 @@ func factsOf(outputs map[string]any) string {
 	return strings.Join(facts, ", ")
 }
 
-// withBranches are the outputs of a state, and those of its branches.
+// withBranchOutputs returns a state's outputs followed by those of each of its
+// branches.
 func withBranches(outputs map[string]any) []map[string]any {
 	all := []map[string]any{outputs}
 	for _, name := range sortedKeys(outputs) {
@@ -146,15 +148,16 @@ func withBranches(outputs map[string]any) []map[string]any {
 	return all
 }
 
-// spent shows where the time of a run went: bars on a line of 1000.
+// timeBreakdown is a chart of how long a run was in each state. It is 1000 units
+// wide.
 type spent struct {
 	Bars  []bar
-	Work  time.Duration // what machines took
-	Wait  time.Duration // what people took
-	Words string        // for who does not see the bars
+	Work  time.Duration // time in all states other than approvals
+	Wait  time.Duration // time waiting for approvals
+	Words string        // text alternative for screen readers
 }
 
-// bar is a part of a line of time.
+// timelineBar is one segment of a horizontal time chart.
 type bar struct {
 	X, W        float64
 	Class, Text string

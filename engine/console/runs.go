@@ -8,25 +8,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// runsBody is a page of runs, newest first.
+// runsBody is the data for one page of the run list, newest first.
 type runsBody struct {
 	Runs         []events.RunView
-	Next         string // address of the page of older ones
-	First        string // and of the newest; empty there
+	Next         string // URL of the next page of older runs
+	First        string // URL of the first page; empty on that page
 	Asked        events.ListRuns
 	Chips        []chip
 	Workflows    []string
 	Environments []string
 }
 
-// chip is a filter to press.
+// filterChip is a one-click filter above the run list.
 type chip struct {
 	look
 	To   string
 	Here bool
 }
 
-// runsPage lists runs. Its address says which, in the words of the API.
+// runsPage lists runs. Its query parameters are the same as the API's.
 func runsPage(v *visit) page {
 	q := v.URL.Query()
 	b := runsBody{Asked: events.ListRuns{Workflow: q.Get("workflow"), Status: q.Get("status"), Mine: q.Get("mine") == "true", By: strings.TrimSpace(q.Get("by")),
@@ -51,7 +51,7 @@ func runsPage(v *visit) page {
 	return page{Name: "runs", Title: "Runs", Tab: "/runs", Command: command(b.Asked), Body: b}
 }
 
-// chips are the filters that people want most.
+// buildFilterChips returns a filterChip for each common filter.
 func chips(q url.Values, asked events.ListRuns, me string) (all []chip) {
 	for _, c := range []struct {
 		look
@@ -62,13 +62,13 @@ func chips(q url.Values, asked events.ListRuns, me string) (all []chip) {
 	}
 	by := me
 	if asked.By == me {
-		by = "" // pressed again it lets all in
+		by = "" // a second click clears the filter
 	}
 	return append(all, chip{look{"commit", "Yours", "still"}, with(q, "by", by), asked.By == me})
 }
 
-// with is the address of the list with other filters: names and values. It begins at
-// the newest run.
+// runsURL returns the URL of the first page of the run list for query q, after
+// applying the name-value pairs in overrides. An empty value removes a filter.
 func with(q url.Values, change ...string) string {
 	to := url.Values{}
 	for key, values := range q {
@@ -87,7 +87,7 @@ func with(q url.Values, change ...string) string {
 	return "/runs?" + to.Encode()
 }
 
-// command shows the same list in a terminal.
+// runsCommand returns the CLI invocation that lists the same runs.
 func command(q events.ListRuns) string {
 	line := "penstock runs"
 	if q.Workflow != "" {
@@ -104,7 +104,7 @@ func command(q events.ListRuns) string {
 	return line
 }
 
-// quoted is a word as a shell takes it.
+// shellQuote quotes word for a POSIX shell, if necessary.
 func quoted(word string) string {
 	if strings.Trim(word, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@") == "" {
 		return word

@@ -15,7 +15,7 @@ func TestTheAddressOfTheListSaysWhichRuns(t *testing.T) {
 		if err := json.Unmarshal(body, &q); err != nil {
 			return err
 		}
-		if q.Workflow != "" { // and not the count of what waits
+		if q.Workflow != "" { // ignore the query that counts pending approvals
 			asked = q
 		}
 		return events.RunList{Runs: []events.RunView{{ID: "r7", Title: "mail: fewer retries", Status: "done", Outcome: "superseded"}}, Next: "r7"}

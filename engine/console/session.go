@@ -11,14 +11,14 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// The cookie holds the secret of a session. Behind https it has the name that
-// browsers take from this host alone.
+// The session's secret is stored under the name sessionCookie. Over HTTPS the name
+// gets hostPrefix, so that browsers accept it only from this host.
 const (
 	cookie     = "penstock"
 	hostPrefix = "__Host-"
 )
 
-// sessions registers signing in and out.
+// registerSessionRoutes registers the sign-in and sign-out handlers.
 func (c *console) sessions() {
 	c.mux.HandleFunc("GET /signin", func(w http.ResponseWriter, r *http.Request) { c.signInPage(w, r, "", 0) })
 	c.mux.HandleFunc("POST /signin", c.signIn)
@@ -31,7 +31,8 @@ func (c *console) sessions() {
 	}
 }
 
-// signInBody is what the page says: where to go on, and the OpenID provider, if any.
+// signInBody is the data for the sign-in page: the path to return to and the OpenID
+// provider, if any.
 type signInBody struct{ To, Provider string }
 
 func (c *console) signInPage(w http.ResponseWriter, r *http.Request, refused string, status int) {
@@ -49,12 +50,12 @@ func (c *console) signIn(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, ownPath(r.PostFormValue("to")), http.StatusSeeOther)
 }
 
-// signOut ends the session, in the engine and in the browser.
+// signOut ends the session in the engine and clears the cookie.
 func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 	if who, ok := c.visitor(r); ok {
 		v := &visit{Request: r, c: c, who: who}
 		if _, err := v.tell(events.VerbEndSession, events.EndSession{Session: events.SessionID(cookieOf(r, cookie))}); err != nil && statusOf(err) != http.StatusNotFound {
-			c.write(w, who.Name, failed(err)) // or somebody would go away who is signed in still
+			c.write(w, who.Name, failed(err)) // otherwise the user would leave while still signed in
 			return
 		}
 	}
@@ -70,13 +71,14 @@ func setCookie(w http.ResponseWriter, secure bool, name, value string, maxAge in
 	http.SetCookie(w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: maxAge, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: secure})
 }
 
-// secure reports whether the browser uses https, which it says itself of a form
-// when a proxy does not.
+// isHTTPS reports whether the browser used HTTPS. Behind a proxy that terminates
+// TLS, it relies on the Origin header of a form submission.
 func secure(r *http.Request) bool {
 	return r.TLS != nil || strings.HasPrefix(r.Header.Get("Origin"), "https://")
 }
 
-// cookieOf is the value of a cookie, if the request has it.
+// cookieValue returns the value of the named cookie, with or without hostPrefix, or
+// "".
 func cookieOf(r *http.Request, name string) string {
 	for _, name := range []string{hostPrefix + name, name} {
 		if got, err := r.Cookie(name); err == nil {
@@ -86,23 +88,24 @@ func cookieOf(r *http.Request, name string) string {
 	return ""
 }
 
-// maxAgent is how much is kept of what a browser calls itself.
+// maxUserAgentBytes is the length at which the User-Agent header is truncated.
 const maxAgent = 200
 
-// agent is what the browser calls itself.
+// userAgent returns the request's User-Agent header as truncated, valid UTF-8.
 func agent(r *http.Request) string {
 	text := strings.ToValidUTF8(r.UserAgent(), "")
 	return strings.ToValidUTF8(text[:min(len(text), maxAgent)], "")
 }
 
-// visitor is who has signed in; only people use the console.
+// authenticate returns the signed-in principal. Only users and administrators can
+// use the console.
 func (c *console) visitor(r *http.Request) (service.Principal, bool) {
 	token := cookieOf(r, cookie)
 	p, ok := c.o.Authenticate(token)
 	return service.Principal{Kind: p.Kind, Name: p.Name, Via: "console"}, ok && token != "" && slices.Contains([]string{bus.KindUser, bus.KindAdmin}, p.Kind)
 }
 
-// visited lets in who has signed in, and asks others to.
+// requireSignIn calls handler for signed-in users and asks all others to sign in.
 func (c *console) visited(answer func(http.ResponseWriter, *visit)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		who, ok := c.visitor(r)
@@ -119,7 +122,8 @@ func (c *console) visited(answer func(http.ResponseWriter, *visit)) http.Handler
 	}
 }
 
-// ownPath is where to go on after signing in: never to another server.
+// safeRedirectPath returns to if it is a path on this server, and "/" otherwise. It
+// prevents open redirects after sign-in.
 func ownPath(to string) string {
 	u, err := url.Parse(to)
 	if err != nil || u.IsAbs() || u.Host != "" || !strings.HasPrefix(u.Path, "/") || strings.HasPrefix(u.Path, "//") || strings.Contains(to, `\`) {

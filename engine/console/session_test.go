@@ -28,10 +28,10 @@ spec:
   permissions: [{roles: [managers, leads], allow: [run.read]}]
 `
 
-// house is an engine with an administrator.
+// testServer is a running engine with an administrator connection.
 type house struct {
 	*testing.T
-	at    string // where it listens
+	at    string
 	own   *bus.Credential
 	admin *bus.Conn
 }
@@ -74,14 +74,14 @@ func (h *house) add(name string) *bus.Credential {
 	return &c
 }
 
-// browser keeps cookies and follows no redirect.
+// testBrowser is an HTTP client that keeps cookies and does not follow redirects.
 type browser struct {
 	*http.Client
 	h *house
 }
 
 func (h *house) browser() browser {
-	jar, _ := cookiejar.New(nil) // which never fails
+	jar, _ := cookiejar.New(nil) // cookiejar.New never fails
 	return browser{&http.Client{Jar: jar, Timeout: time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, h}
 }
 
@@ -175,7 +175,8 @@ func TestPeopleSignInAndOut(t *testing.T) {
 	h.told("marta session.begin applied", "marta session.begin applied", "admin session.begin applied", "marta session.end applied", " session.begin error")
 }
 
-// told waits until the audit log has these entries about sessions, in this order.
+// waitForSessionAudit waits until the audit log has exactly these session entries,
+// in order.
 func (h *house) told(want ...string) {
 	h.Helper()
 	var got []string
@@ -214,7 +215,8 @@ func TestALinkSignsInWithoutAToken(t *testing.T) {
 	}
 }
 
-// A proxy that ends TLS may say nothing of it, and call the engine by another name.
+// A proxy that terminates TLS may add no forwarding headers and may rewrite the Host
+// header.
 func TestOnlyPagesOfTheConsoleSendItsForms(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t, engine.Options{URL: "https://penstock.acme.example"})

@@ -17,20 +17,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// startBody is the form that starts a run, or the workflows to choose from.
+// startBody is the data for the page that starts a run: either a workflow's form or
+// the list of workflows to choose from.
 type startBody struct {
 	Choice   []events.WorkflowView
 	Workflow *events.WorkflowView
 	Fields   []*field
-	ID       string // of this form: to send it twice starts one run
+	ID       string // idempotency ID, so that submitting the form twice starts one run
 	Again    *events.RunView
 }
 
-// inputName begins the name of each field of the form that is an input.
+// inputFieldPrefix is the name prefix of form fields that contain workflow inputs.
 const inputName = "in."
 
-// startForm shows the form for a workflow. The address may fill it in: with inputs
-// (in.NAME=VALUE), or with those of a run (again=ID).
+// startPage shows the form that starts a workflow. The URL can prefill it with
+// values (in.NAME=VALUE) or with the inputs of an earlier run (again=ID).
 func startForm(v *visit) page {
 	name, b := v.FormValue("workflow"), startBody{ID: cmp.Or(v.PostFormValue("id"), rand.Text())}
 	if id := v.FormValue("again"); id != "" {
@@ -52,7 +53,7 @@ func startForm(v *visit) page {
 	return page{Name: "start", Title: "Start " + name, Tab: "/runs", Address: "/runs/new?workflow=" + url.QueryEscape(name), Body: b}
 }
 
-// start starts the run that the form describes, and goes on to it.
+// startRun starts a run from the submitted form and returns its URL.
 func start(v *visit) (string, error) {
 	name := v.PostFormValue("workflow")
 	if name == "" {
@@ -63,7 +64,7 @@ func start(v *visit) (string, error) {
 		return "", err
 	}
 	inputs, wrong := map[string]any{}, 0
-	said := fnv.New64a() // who goes back and changes something wants another run
+	said := fnv.New64a() // resubmitting with different inputs must start a new run
 	for _, in := range list.Workflows[0].Inputs {
 		f := newField(in, nil, v)
 		if f.Problem != "" {
@@ -86,17 +87,17 @@ func start(v *visit) (string, error) {
 	return "/runs/" + url.PathEscape(r.ID), nil
 }
 
-// field is an input of a workflow as the form shows it.
+// inputField is the form control for one workflow input.
 type field struct {
 	events.InputView
-	Value   string // as one types it; never that of a secret
-	Problem string // with what was typed
+	Value   string // the text in the field; always empty for a secret
+	Problem string // validation error
 	secret  string
-	absent  bool // the form was sent without it
+	absent  bool // the submitted form did not include the field
 }
 
-// newField fills a field with what was typed, with the input of a run, or with its
-// default. What was typed is checked as the engine will do it.
+// newInputField fills a field from the submitted form, an earlier run or the input's
+// default, in that order. It validates submitted values as the engine would.
 func newField(in events.InputView, again *events.RunView, v *visit) *field {
 	f := &field{InputView: in}
 	typed, ok := v.Form[inputName+in.Name]
@@ -104,7 +105,7 @@ func newField(in events.InputView, again *events.RunView, v *visit) *field {
 	switch {
 	case ok && in.Secret:
 		f.secret = typed[len(typed)-1]
-	case ok: // of a box to tick comes "false" first, and "true" where it is ticked
+	case ok: // a checkbox submits "false", followed by "true" if it is checked
 		f.Value = strings.ReplaceAll(typed[len(typed)-1], "\r\n", "\n")
 	case in.Secret:
 	case again != nil && again.Inputs[in.Name] != nil:
@@ -118,7 +119,7 @@ func newField(in events.InputView, again *events.RunView, v *visit) *field {
 	return f
 }
 
-// Kind is what the field looks like.
+// Kind returns the type of form control to render.
 func (f *field) Kind() string {
 	switch {
 	case f.Secret:
@@ -135,10 +136,10 @@ func (f *field) Kind() string {
 	return "text"
 }
 
-// Required reports whether the field may not stay empty.
+// Required reports whether the field must have a value.
 func (f *field) Required() bool { return f.Default == nil }
 
-// Hint is how to write a value, where its type asks for a form of its own.
+// Hint returns help text for types that need a specific format.
 func (f *field) Hint() string {
 	switch {
 	case f.Secret:
@@ -157,8 +158,8 @@ func (f *field) Hint() string {
 	return ""
 }
 
-// Match is the pattern as browsers check it: against the whole text, where the engine
-// looks for it in the text.
+// Match returns the value of the HTML pattern attribute. Browsers match the whole
+// value, but the engine accepts a match anywhere in it.
 func (f *field) Match() string {
 	if f.Pattern == "" {
 		return ""
@@ -166,7 +167,7 @@ func (f *field) Match() string {
 	return ".*(?:" + f.Pattern + ").*"
 }
 
-// Choices are the values of an enum, as text.
+// Choices returns the formatted values of an enum.
 func (f *field) Choices() (all []string) {
 	for _, v := range f.Enum {
 		all = append(all, f.text(v))
@@ -174,7 +175,7 @@ func (f *field) Choices() (all []string) {
 	return all
 }
 
-// text is a value as one types it.
+// formatValue formats v as a user would type it into the field.
 func (f *field) text(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -197,12 +198,13 @@ func (f *field) text(v any) string {
 }
 
 func jsonText(v any) string {
-	b, _ := json.Marshal(v) // it came as JSON
+	b, _ := json.Marshal(v) // cannot fail: v was decoded from JSON
 	return string(b)
 }
 
-// given is what the engine gets; it takes the default of what stays empty, unless that
-// is a text, which may well be empty.
+// submittedValue returns the value to send to the engine, if any. An empty field is
+// omitted so that its default applies, except for an optional free-form string,
+// which can be empty.
 func (f *field) given() (any, bool) {
 	switch {
 	case f.Secret:
@@ -221,7 +223,8 @@ func (f *field) given() (any, bool) {
 	return f.Value, true
 }
 
-// problem is why the engine would refuse what was typed, in its words.
+// validate returns the error message that the engine would give for the submitted
+// value, or "" if it is valid.
 func (f *field) problem() string {
 	value, given := f.given()
 	if !given {

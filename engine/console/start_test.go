@@ -20,7 +20,8 @@ var release = events.WorkflowView{Name: "release", Start: true, Inputs: []events
 	{Name: "key", Type: "string", Secret: true},
 }}
 
-// starter takes the starts of a form for release.
+// fakeRecordingStarts returns a service that offers releaseWorkflow and appends each
+// start request to starts.
 func starter(starts *[]events.StartRun) fake {
 	return fake{
 		events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{release}},

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// workflowRow is a workflow in the list.
+// workflowRow is a row in the list of workflows.
 type workflowRow struct {
 	events.WorkflowView
 	To []string // the environments that it deploys to
@@ -39,7 +39,7 @@ func workflowList(v *visit) page {
 	return page{Name: "workflows", Title: "Workflows", Tab: "/workflows", Command: "penstock definitions workflow", Body: rows}
 }
 
-// workflowBody is the page of a workflow.
+// workflowBody is the data for a workflow's page.
 type workflowBody struct {
 	events.WorkflowView
 	Drawing template.HTML
@@ -49,29 +49,29 @@ type workflowBody struct {
 	lastChange
 	Runs []events.RunView
 
-	Problems []workflows.Problem // tasks that no worker would take
+	Problems []workflows.Problem // tasks that no connected worker can run
 }
 
-// lastChange is how a workflow came to be as it is.
+// workflowChange describes the most recent change to a workflow's definition.
 type lastChange struct {
-	Last    *events.DefinitionVersion // since when it is, and by whom
-	Meaning []events.Meaning          // where the visitor may read that
+	Last    *events.DefinitionVersion // when the current version was applied, and by whom
+	Meaning []events.Meaning          // the effects of the change, if the user can read them
 }
 
-// stateText is a state as it is written.
+// stateSource is the YAML source of one state.
 type stateText struct {
 	Name, Text string
 	Line       int
-	Page       string // on which it stands, where that is another one
+	Page       string // URL of the template that defines the state; empty if the workflow does
 }
 
-// sourceLine is a line of a file.
+// sourceLine is a numbered line of a definition file.
 type sourceLine struct {
 	Number int
 	Text   string
 }
 
-// someRuns are listed on the page of a workflow.
+// maxWorkflowRuns is the number of recent runs listed on a workflow's page.
 const someRuns = 8
 
 func workflow(v *visit) page {
@@ -87,7 +87,7 @@ func workflow(v *visit) page {
 	b.Problems = defs.unserved(&info, name)
 	b.Runs = need[events.RunList](v, events.VerbList, events.ListRuns{Workflow: name, Limit: someRuns}).Runs
 	b.lastChange, _ = known(defs, "change "+name, func() (lastChange, error) { return v.lastChange(name), v.refused })
-	if b.Last == nil || b.Last.Since == nil { // the audit log does not have it yet
+	if b.Last == nil || b.Last.Since == nil { // not in the audit log yet, so do not cache it
 		defs.answers.Delete("change " + name)
 	}
 	return page{Name: "workflow", Title: name, Tab: "/workflows", Command: "penstock show " + name, Body: b}
@@ -105,11 +105,11 @@ func (v *visit) lastChange(name string) (b lastChange) {
 	log, err := ask[events.DefinitionLog](v, events.VerbAuditDefinitions, events.ReadDefinitionLog{Kind: workflows.KindWorkflow, Name: name,
 		From: *b.Last.Since, To: b.Last.Since.Add(time.Millisecond)})
 	if err != nil {
-		return b // it is for those who may read all runs
+		return b // the audit log requires permission to read all runs
 	}
 	own := workflows.KindWorkflow + " " + name
 	for _, c := range log.Changes {
-		for _, m := range c.Meaning { // of all that was changed at once
+		for _, m := range c.Meaning { // a change can cover several definitions
 			if strings.HasPrefix(m.Text, own+":") || strings.HasPrefix(m.Text, own+",") {
 				b.Meaning = append(b.Meaning, m)
 			}
@@ -118,7 +118,7 @@ func (v *visit) lastChange(name string) (b lastChange) {
 	return b
 }
 
-// linesOf gives the lines of a document, with their numbers in its file.
+// sourceLines returns the lines of a document, numbered as in its file.
 func linesOf(doc *parse.Document) (lines []sourceLine) {
 	first := cmp.Or(doc.Origin.Pos.Line, 1)
 	for i, text := range strings.Split(strings.TrimRight(string(doc.Source), "\n"), "\n") {
@@ -127,8 +127,8 @@ func linesOf(doc *parse.Document) (lines []sourceLine) {
 	return lines
 }
 
-// statesOf cuts the states out of the text of a workflow, and of the templates that
-// it extends.
+// stateSources extracts the source of each state from a workflow and the templates
+// that it extends.
 func (f *inForce) statesOf(w *workflows.Workflow, doc *parse.Document) (states []stateText) {
 	docs, pages := []*parse.Document{doc}, []string{""}
 	templates, _ := f.Extended(w)
@@ -149,8 +149,8 @@ func (f *inForce) statesOf(w *workflows.Workflow, doc *parse.Document) (states [
 	return states
 }
 
-// block is the text of the first of some lines and of those that belong to it,
-// which are indented further.
+// indentedBlock returns the first line and the more deeply indented lines that
+// follow it, with the first line's indentation removed.
 func block(lines []sourceLine) string {
 	indent := func(s string) int { return len(s) - len(strings.TrimLeft(s, " ")) }
 	own := indent(lines[0].Text)
