@@ -1,5 +1,6 @@
-// Package channels tells channels of the runs that they are about, whatever the
-// workflows of these notify, and makes digests.
+// Package channels notifies each channel about the runs that match its spec.about
+// filters, regardless of the notifications that their workflows define. It also
+// sends digests.
 package channels
 
 import (
@@ -22,24 +23,24 @@ import (
 
 // Options configure a Mirror.
 type Options struct {
-	Catalog func() *workflows.Catalog // definitions in force
+	Catalog func() *workflows.Catalog // returns the active definitions
 	State   func(ctx context.Context, run string) (*run.State, error)
 	Ask     connect.Ask
-	// Tell has a run send a notification, and Post sends one that is about no run.
-	// A repeat with the same key is the same one.
+	// Tell makes a run send a notification, and Post sends one that belongs to no run.
+	// Both are idempotent per key.
 	Tell func(ctx context.Context, run, key string, tell record.Tell) error
 	Post func(ctx context.Context, key, title string, tell record.Tell) error
-	News jetstream.KeyValue      // what digests are to tell
-	Link func(run string) string // the page of a run, or "" where nobody knows the server's address
-	Skip string                  // a workflow whose runs are no news: they carry messages
+	News jetstream.KeyValue      // stores the pending items and progress of digests
+	Link func(run string) string // returns a run's URL, or "" if the server's URL is unknown
+	Skip string                  // the workflow that only delivers messages; its runs are ignored
 	Now  func() time.Time
 	Log  *slog.Logger
 }
 
-// Mirror is a connect.Mirror.
+// Mirror is a connect.Mirror that sends channel notifications and digests.
 type Mirror struct{ Options }
 
-// New makes one.
+// New returns a Mirror with the given options.
 func New(o Options) *Mirror {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -52,14 +53,15 @@ func (m *Mirror) Shows(e *events.Event) bool {
 	return e.Type == events.RunFinished || e.Type == events.ApprovalRequested || e.Type == events.NotificationCollected
 }
 
-// moment is something that a channel is to hear of a run.
+// notification is a message about a run that is due to be sent to a channel.
 type moment struct {
 	channel string
-	key     string // the same for the same moment
+	key     string // identifies the occasion, for deduplication
 	tell    record.Tell
 }
 
-// Update implements connect.Mirror. It remembers the keys of what was told.
+// Update implements connect.Mirror. It stores the keys of the notifications that it
+// has sent, so that each is sent once.
 func (m *Mirror) Update(ctx context.Context, c connect.Change) (shown connect.Shown, err error) {
 	st, err := m.State(ctx, c.Run.ID)
 	if err != nil || st == nil || st.Workflow == m.Skip {
@@ -102,7 +104,8 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (shown connect.Sh
 	return shown, err
 }
 
-// moments finds what channels are to hear of a run now, and when to look again.
+// dueNotifications returns the notifications that are due for a run now, and the
+// time at which the next one is due, if any.
 func (m *Mirror) moments(cat *workflows.Catalog, st *run.State, news []events.Event) (found []moment, again time.Time) {
 	ended := st.Done() && slices.ContainsFunc(news, func(e events.Event) bool { return e.Type == events.RunFinished })
 	add := func(channel, key string, tell record.Tell) {
@@ -143,7 +146,8 @@ func (m *Mirror) moments(cat *workflows.Catalog, st *run.State, news []events.Ev
 	return found, again
 }
 
-// about gives the labels of a run's workflow, and the environments that it concerns.
+// runLabelsAndEnvironments returns the labels of a run's workflow and the
+// environments that the run involves.
 func about(cat *workflows.Catalog, st *run.State) (labels map[string]string, concerns []*workflows.Environment) {
 	labels = st.Labels
 	if w := cat.Workflows[st.Workflow]; w != nil {

@@ -51,7 +51,8 @@ metadata: {name: daily}
 spec: {about: [{outcomes: [failed, succeeded]}, {outcomes: [expired], urgent: true}], digest: {at: '09:00'}}
 `
 
-// office has runs, and notes what is told.
+// mirrorFixture is a Mirror with fake runs and a fake clock. It records the
+// notifications that are sent.
 type office struct {
 	*Mirror
 	runs map[string]*run.State
@@ -88,7 +89,8 @@ func newOffice(t *testing.T) *office {
 	return o
 }
 
-// happens updates a run after events, and gives what was told.
+// updateRun calls Update with events of the given types and returns its result and
+// the notifications that it sent.
 func (o *office) happens(t *testing.T, st *run.State, before connect.Shown, types ...string) (connect.Shown, []string) {
 	t.Helper()
 	o.runs[st.ID], o.told = st, nil
@@ -146,7 +148,7 @@ func TestADigestTellsOnceOfAllThatHappened(t *testing.T) {
 		}
 		return o.told
 	}
-	want(t, digests()) // its first look
+	want(t, digests()) // the first call only records the start time
 	o.happens(t, &run.State{ID: "r1", Title: "one", Workflow: "x", Phase: "done", Outcome: "succeeded"}, connect.Shown{}, events.RunFinished)
 	o.happens(t, &run.State{ID: "r2", Title: "two", Workflow: "x", Phase: "done", Outcome: "failed"}, connect.Shown{}, events.RunFinished)
 	o.happens(t, &run.State{ID: "r3", Title: "three", Workflow: "x", Phase: "running"}, connect.Shown{}, events.NotificationCollected)
@@ -156,7 +158,7 @@ func TestADigestTellsOnceOfAllThatHappened(t *testing.T) {
 	}
 	want(t, digests())
 
-	o.now = o.now.Add(48 * time.Hour) // nobody was there at nine on the first day
+	o.now = o.now.Add(48 * time.Hour) // no engine was running at 09:00 on the first day
 	o.runs["r3"].Outcome = "rejected"
 	o.fail = fmt.Errorf("away")
 	want(t, digests())
@@ -166,7 +168,7 @@ func TestADigestTellsOnceOfAllThatHappened(t *testing.T) {
 	want(t, digests(), fmt.Sprintf("Digest of daily daily: digest %d false %s", due().Unix(), text))
 	want(t, digests())
 	o.now = o.now.Add(24 * time.Hour)
-	want(t, digests()) // nothing has happened
+	want(t, digests()) // no new runs
 
 	o.happens(t, &run.State{ID: "r5", Workflow: "x", Phase: "done", Outcome: "failed"}, connect.Shown{}, events.RunFinished)
 	cat := o.Catalog()

@@ -19,19 +19,20 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// item is a run that the next digest of a channel tells of.
+// digestItem is a run to report in a channel's next digest.
 type item struct {
 	Run     string    `json:"run"`
 	Title   string    `json:"title"`
-	Outcome string    `json:"outcome,omitempty"` // none of a run that had not ended
-	Short   string    `json:"short,omitempty"`   // why it ended so, or what it waited for
+	Outcome string    `json:"outcome,omitempty"` // empty if the run had not finished
+	Short   string    `json:"short,omitempty"`   // why the run ended, or what it was waiting for
 	At      time.Time `json:"at"`
 
 	revision uint64
 }
 
-// digest says up to where a channel has got digests. One with Runs is about to be
-// sent, or was sent just now: these are the revisions of its items.
+// digestState records the due time of a channel's latest summary. Runs is set only
+// while that summary is being sent, and maps each run to the revision of its
+// digestItem.
 type digest struct {
 	At    time.Time         `json:"at"`
 	Since time.Time         `json:"since,omitzero"`
@@ -46,7 +47,7 @@ const (
 	digestLayout = "Mon 2 Jan 15:04 MST"
 )
 
-// collect notes a run for the next digest of a channel.
+// addToDigest stores a run for the next digest of a channel.
 func (m *Mirror) collect(ctx context.Context, channel string, r *events.RunView) error {
 	p, err := json.Marshal(item{Run: r.ID, Title: r.Title, Outcome: r.Outcome, Short: r.Short, At: m.Now()})
 	if err == nil {
@@ -55,8 +56,8 @@ func (m *Mirror) collect(ctx context.Context, channel string, r *events.RunView)
 	return err
 }
 
-// Digests sends digests when their times have come, until ctx ends. One that was
-// due while no engine ran is sent at once.
+// Digests sends digests when they are due, until ctx is canceled. A digest that
+// became due while no engine was running is sent immediately.
 func (m *Mirror) Digests(ctx context.Context) {
 	if err := m.forget(ctx); err != nil && ctx.Err() == nil {
 		m.Log.Warn("cannot remove what was collected for channels without a digest", "error", err)
@@ -74,7 +75,7 @@ func (m *Mirror) Digests(ctx context.Context) {
 				continue
 			}
 			if err := m.digest(ctx, ch, due); err != nil {
-				if !errors.Is(err, context.Canceled) { // else the engine stops
+				if !errors.Is(err, context.Canceled) { // cancellation means that the engine is shutting down
 					m.Log.Warn("cannot send the digest of a channel; retrying", "channel", name, "error", err)
 				}
 				continue
@@ -89,13 +90,14 @@ func (m *Mirror) Digests(ctx context.Context) {
 	}
 }
 
-// digest sends the digest of a channel that was due at a time, unless it was sent.
+// sendDigestIfDue sends the channel's summary for the given due time, unless it has
+// already been sent.
 func (m *Mirror) digest(ctx context.Context, ch *workflows.Channel, due time.Time) error {
 	name := ch.Metadata.Name
 	var d digest
 	e, err := m.News.Get(ctx, sentPrefix+events.Token(name))
 	switch {
-	case errors.Is(err, jetstream.ErrKeyNotFound): // what happened before it had a digest is no news
+	case errors.Is(err, jetstream.ErrKeyNotFound): // a new digest starts from now
 		return m.note(ctx, name, digest{At: due})
 	case err != nil:
 		return err
@@ -133,7 +135,7 @@ func (m *Mirror) note(ctx context.Context, channel string, d digest) error {
 	return err
 }
 
-// news gives what was collected for a channel.
+// loadDigestItems returns the pending items of a channel.
 func (m *Mirror) news(ctx context.Context, channel string) (all []*item, err error) {
 	err = connect.Entries(ctx, m.News, newsPrefix+events.Token(channel)+".*", func(e jetstream.KeyValueEntry) error {
 		i := &item{revision: e.Revision()}
@@ -143,7 +145,8 @@ func (m *Mirror) news(ctx context.Context, channel string) (all []*item, err err
 	return all, err
 }
 
-// send sends a digest, and forgets what it tells. What has happened since stays.
+// postDigest posts a digest and deletes the items that it reported. Items that were
+// added or updated in the meantime are kept.
 func (m *Mirror) send(ctx context.Context, ch *workflows.Channel, d digest, news []*item) error {
 	news = slices.DeleteFunc(news, func(i *item) bool { return d.Runs[i.Run] == 0 })
 	if len(news) == 0 {
@@ -168,7 +171,8 @@ func (m *Mirror) send(ctx context.Context, ch *workflows.Channel, d digest, news
 	return nil
 }
 
-// refresh brings a run up to date that had not ended when it was collected.
+// refreshItem updates the status of a run that had not finished when it was
+// collected.
 func (m *Mirror) refresh(ctx context.Context, i *item) error {
 	if i.Outcome != "" {
 		return nil
@@ -184,8 +188,8 @@ func (m *Mirror) refresh(ctx context.Context, i *item) error {
 	return err
 }
 
-// written is the text of a digest: how many runs there are of each outcome, and
-// the runs, those first that need somebody.
+// formatDigest returns the text of a digest: the number of runs per outcome,
+// followed by the runs, with unfinished and unsuccessful ones first.
 func (m *Mirror) written(d *workflows.Digest, since time.Time, news []*item) string {
 	order := append([]string{""}, workflows.RunOutcomes()[1:]...)
 	order = append(order, workflows.RunOutcomes()[0])
@@ -216,7 +220,8 @@ func (m *Mirror) written(d *workflows.Digest, since time.Time, news []*item) str
 	return fmt.Sprintf("Runs since %s: %s\n%s", since.Format(digestLayout), strings.Join(counts, ", "), strings.Join(lines, "\n"))
 }
 
-// forget removes what is left of channels that have no digest any more.
+// deleteOrphanedDigests deletes the stored data of channels that no longer have a
+// digest.
 func (m *Mirror) forget(ctx context.Context) error {
 	keep := map[string]bool{}
 	for name, ch := range m.Catalog().Channels {

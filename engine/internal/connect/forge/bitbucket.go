@@ -11,11 +11,11 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// cloud shows runs in Bitbucket Cloud.
+// bitbucketCloud is the provider for Bitbucket Cloud.
 type cloud struct{ *Client }
 
 const (
-	cloudKey      = 40 // characters of the key of a status
+	cloudKey      = 40 // in characters
 	bitbucketText = 255
 )
 
@@ -28,15 +28,16 @@ func (b cloud) status(ctx context.Context, at commit, r *report) error {
 		"url": cmp.Or(r.link, "https://bitbucket.org/"+at.Path+"/commits/"+at.SHA)}, nil, "commit/%s/statuses/build", at.SHA)
 }
 
-// deployment does nothing: only pipelines of Bitbucket Cloud make deployments.
+// updateDeployment does nothing, because only Bitbucket Pipelines can create
+// deployments in Bitbucket Cloud.
 func (cloud) deployment(context.Context, commit, *report, *place) error { return nil }
 
-// request finds one where the app Pull Request Commit Links is installed.
+// findMergeRequest works only if the Pull Request Commit Links app is installed.
 func (b cloud) request(ctx context.Context, at commit) (int64, error) {
 	return orNone(b.first(ctx, at, "id", "commit/%s/pullrequests", at.SHA))
 }
 
-// orNone takes a commit that a forge does not know for one without a merge request.
+// ignoreNotFound treats a 404 response as a commit without a merge request.
 func orNone(id int64, err error) (int64, error) {
 	if forgeapi.StatusOf(err) == http.StatusNotFound {
 		return 0, nil
@@ -49,7 +50,7 @@ func (cloud) thread() thread {
 		body: func(c comment) object { return object{"content": object{"raw": c.text}} }}
 }
 
-// dataCenter shows runs in Bitbucket Data Center.
+// bitbucketDataCenter is the provider for Bitbucket Data Center.
 type dataCenter struct{ *Client }
 
 func (b dataCenter) link(at commit, r *report) string {
@@ -62,8 +63,8 @@ func (b dataCenter) status(ctx context.Context, at commit, r *report) error {
 		"state": dataCenterStatus[r.phase], "description": cut(r.reason, bitbucketText), "url": b.link(at, r)}, nil, "commits/%s/builds", at.SHA)
 }
 
-// deployment is known by its key, its environment and its number, which are those
-// of the run.
+// updateDeployment is idempotent, because Bitbucket identifies deployments by key,
+// environment and sequence number, which all come from the run.
 func (b dataCenter) deployment(ctx context.Context, at commit, r *report, p *place) error {
 	return b.send(ctx, at, http.MethodPost, object{
 		"key": r.name, "deploymentSequenceNumber": r.started.UnixMilli(), "displayName": cut(r.title, bitbucketText), "description": cut(r.reason, bitbucketText),

@@ -1,5 +1,5 @@
-// Package forge shows in forges, GitHub, GitLab, Gitea, Forgejo and Bitbucket, where
-// a change runs.
+// Package forge publishes run status to Git providers (forges): GitHub, GitLab,
+// Gitea, Forgejo and Bitbucket.
 package forge
 
 import (
@@ -12,20 +12,20 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Client is that of a connection.
+// Client calls the Git provider API of one connection.
 type Client struct{ *forgeapi.Client }
 
-// Error is a refusal of a forge.
+// Error is an error response from a Git provider.
 type Error = forgeapi.Error
 
-// New gives a client of the API of a connection's forge.
+// New returns an API client for a connection's Git provider.
 func New(c connect.Connection) (*Client, error) {
 	api, err := forgeapi.New(forgeapi.Options{Name: "connection " + c.Name, Kind: c.Kind, URL: c.URL,
 		Token: func() (string, error) { return c.Secret(connect.SecretToken) }})
 	return &Client{api}, err
 }
 
-// send is Do below the repository of a commit.
+// doInRepo calls Do with a path relative to the commit's repository.
 func (c *Client) send(ctx context.Context, at commit, method string, in, out any, format string, args ...any) error {
 	path, err := c.Repository(ctx, at.Path)
 	if err != nil {
@@ -34,7 +34,8 @@ func (c *Client) send(ctx context.Context, at commit, method string, in, out any
 	return c.Do(ctx, method, path+"/"+fmt.Sprintf(format, args...), in, out)
 }
 
-// each is Pages below the repository of a commit, until more says no.
+// listInRepo calls fn for every item of a paginated list in the commit's repository,
+// until fn returns false.
 func (c *Client) each(ctx context.Context, at commit, more func(forgeapi.Payload) bool, format string, args ...any) error {
 	path, err := c.Repository(ctx, at.Path)
 	if err != nil {
@@ -47,7 +48,8 @@ func (c *Client) each(ctx context.Context, at commit, more func(forgeapi.Payload
 	})
 }
 
-// first gives a number of the first item of a list.
+// firstItemInt returns an integer field of the item at the head of a list, or 0
+// if the list is empty.
 func (c *Client) first(ctx context.Context, at commit, number, format string, args ...any) (n int64, err error) {
 	err = c.each(ctx, at, func(p forgeapi.Payload) bool { n = p.Int(number); return false }, format, args...)
 	return n, err
@@ -55,7 +57,8 @@ func (c *Client) first(ctx context.Context, at commit, number, format string, ar
 
 type object map[string]any
 
-// filled is an object without the texts that are empty: they are no addresses.
+// omitEmpty deletes the empty strings from o, because providers reject them as
+// invalid URLs. It returns o.
 func (o object) filled() object {
 	maps.DeleteFunc(o, func(_ string, v any) bool { return v == "" })
 	return o

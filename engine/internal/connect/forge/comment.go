@@ -17,17 +17,17 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// said is what is remembered of the comment.
+// commentState is the stored state of a run's merge request comment.
 type said struct {
-	Request int64  `json:"request,omitempty"` // the merge request
-	Looked  phase  `json:"looked,omitempty"`  // when it was looked for in vain
+	Request int64  `json:"request,omitempty"` // merge request number
+	Looked  phase  `json:"looked,omitempty"`  // the run's phase at the last lookup that found no merge request
 	Comment int64  `json:"comment,omitempty"`
-	Text    string `json:"text,omitempty"` // digest of the part about this run
-	Gone    bool   `json:"gone,omitempty"` // somebody has deleted the comment
+	Text    string `json:"text,omitempty"` // hash of this run's section
+	Gone    bool   `json:"gone,omitempty"` // a user deleted the comment
 }
 
-// comment tells in the merge request that has brought the commit where that runs,
-// what waits for whom and what has failed. One comment tells it of all workflows.
+// publishComment reports on the commit's merge request where the commit is deployed,
+// who has to approve it and what has failed. All workflows share a single note.
 func (m *Mirror) comment(ctx context.Context, s *memory, r *report, view *events.RunView) error {
 	text := m.about(s, r, view)
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:16]
@@ -36,7 +36,7 @@ func (m *Mirror) comment(ctx context.Context, s *memory, r *report, view *events
 	}
 	if s.Said.Request == 0 {
 		if s.Said.Looked != "" && (s.Said.Looked.final() || !r.phase.final()) {
-			return nil // it is looked for when the run begins to matter, and at its end
+			return nil // look up only twice: when the run first deserves a comment, and when it ends
 		}
 		var err error
 		if s.Said.Request, err = m.forge.request(ctx, *s.At); err != nil {
@@ -57,8 +57,8 @@ func (m *Mirror) comment(ctx context.Context, s *memory, r *report, view *events
 	return err
 }
 
-// noRequest remembers that there is no merge request, where a forge says so by
-// refusing a commit that it does not know.
+// handleLookupError records a rejected merge request lookup so that it is not
+// repeated. It returns nil if the provider does not know the commit.
 func (m *Mirror) noRequest(s *memory, r *report, err error) error {
 	if _, refused := errors.AsType[*connect.Refused](err); refused {
 		s.Said.Looked = r.phase
@@ -75,13 +75,13 @@ func (m *Mirror) turn(s *memory) *sync.Mutex {
 	return &m.turns[h.Sum32()%uint32(len(m.turns))]
 }
 
-// worthTelling reports whether people should get a comment: one that goes on as it
-// should is no news.
+// deservesComment reports whether a run is waiting, has failed or has finished a
+// deployment. Other runs get no comment.
 func worthTelling(s *memory, r *report) bool {
 	return r.phase == waiting || r.phase == failed || slices.ContainsFunc(s.Places, func(p *place) bool { return p.Phase == succeeded || p.Phase == failed })
 }
 
-// say puts the part about this run into the comment.
+// writeSection creates or updates this run's section of the comment.
 func (m *Mirror) say(ctx context.Context, s *memory, r *report, text string) error {
 	mark := m.mark(s)
 	c, err := m.ours(ctx, s, mark)
@@ -93,12 +93,12 @@ func (m *Mirror) say(ctx context.Context, s *memory, r *report, text string) err
 		return nil
 	}
 	name := r.name
-	if s.Below { // one run may start many of a workflow, which their titles tell apart
+	if s.Below { // a parent can start many runs of one workflow, so distinguish them by title
 		name += fmt.Sprintf("/%x", sha256.Sum256([]byte(r.title)))[:9]
 	}
 	if c.text = merge(c.text, mark, part{name, r.run, r.started.Unix(), text}); c.text == "" {
 		s.Said.Comment = c.id
-		return nil // a later run of the workflow has told how it does
+		return nil // a newer run of the workflow owns the section
 	}
 	id, err := m.client.write(ctx, *s.At, m.forge.thread(), s.Said.Request, c)
 	if c.id != 0 && forgeapi.StatusOf(err) == http.StatusNotFound {
@@ -111,7 +111,8 @@ func (m *Mirror) say(ctx context.Context, s *memory, r *report, text string) err
 	return err
 }
 
-// ours gives the comment as it is; its id is 0 where there is none.
+// findOwnComment returns Penstock's comment on the merge request. Its ID is 0 if
+// there is none.
 func (m *Mirror) ours(ctx context.Context, s *memory, mark string) (found comment, err error) {
 	if s.Said.Comment != 0 {
 		found, err = m.client.read(ctx, *s.At, m.forge.thread(), s.Said.Request, s.Said.Comment)
@@ -121,7 +122,7 @@ func (m *Mirror) ours(ctx context.Context, s *memory, mark string) (found commen
 		return found, err
 	}
 	err = m.client.comments(ctx, *s.At, m.forge.thread(), s.Said.Request, func(c comment) bool {
-		if strings.HasPrefix(c.text, mark) && (found.id == 0 || c.id < found.id) { // a later one is a copy
+		if strings.HasPrefix(c.text, mark) && (found.id == 0 || c.id < found.id) { // later ones are copies
 			found = c
 		}
 		return true
@@ -129,8 +130,8 @@ func (m *Mirror) ours(ctx context.Context, s *memory, mark string) (found commen
 	return found, err
 }
 
-// mark is the first line of the comment, which nobody sees. Nobody else can know it
-// before the comment is there.
+// commentMarker returns the invisible first line that identifies Penstock's comment.
+// It is an HMAC, so other users cannot forge it before the comment exists.
 func (m *Mirror) mark(s *memory) string {
 	sum := hmac.New(sha256.New, m.key)
 	fmt.Fprintf(sum, "%s %d", s.At.Path, s.Said.Request)

@@ -43,8 +43,8 @@ metadata: {name: production}
 spec: {target: {local: {}}}
 `
 
-// until waits until the forge has shown a line that begins so, and gives all that
-// it has shown by then.
+// waitForLine waits for a published line that starts with the given prefix, and
+// returns all lines published so far.
 func (f *fake) until(t *testing.T, line string) (all []string) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
@@ -57,8 +57,8 @@ func (f *fake) until(t *testing.T, line string) (all []string) {
 	return nil
 }
 
-// out lets the forge be away until back is called, which waits for somebody to
-// notice.
+// startOutage makes every request fail. The returned function waits for a request to
+// fail and then ends the outage.
 func (f *fake) out() (back func()) {
 	asked := make(chan struct{}, 100)
 	f.mu.Lock()
@@ -99,7 +99,7 @@ func TestARunOfARealEngineShowsInItsForge(t *testing.T) {
 	deploy(t, ask)
 
 	inputs := map[string]any{"commit": sha, "repository": f.URL + "/acme/checkout.git"}
-	for i := 0; len(f.since()) == 0; i++ { // what happens is news once the engine speaks to the forge
+	for i := 0; len(f.since()) == 0; i++ { // runs are published only once the mirror has started
 		ask(events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "probe", Inputs: inputs}, nil)
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -133,7 +133,7 @@ func TestARunOfARealEngineShowsInItsForge(t *testing.T) {
 	}
 }
 
-// deploy runs a worker that deploys nothing and says that it has.
+// startFakeDeployWorker starts a worker that reports every deployment as successful.
 func deploy(t *testing.T, ask func(verb string, request, result any)) {
 	t.Helper()
 	var cred bus.Credential

@@ -5,7 +5,7 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// At sends a mirror in Bitbucket Cloud to another root.
+// SetCloudAPIRoot points a Bitbucket Cloud mirror at a different API root.
 func At(m connect.Mirror, root string) {
 	api, err := forgeapi.New(forgeapi.Options{Kind: forgeapi.Bitbucket, API: root, Token: func() (string, error) { return "", nil }})
 	if err != nil {

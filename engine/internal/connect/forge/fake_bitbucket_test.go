@@ -10,7 +10,8 @@ func values(items ...any) fields {
 	return fields{"values": append([]any{}, items...), "isLastPage": true}
 }
 
-// newCloud is Bitbucket Cloud. Statuses with one key take each other's place.
+// newFakeBitbucketCloud returns a fake Bitbucket Cloud. A status replaces an earlier
+// one with the same key.
 func newCloud(t *testing.T) *fake {
 	return newFake(t, "/2.0/repositories/acme/checkout", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 		handle("POST /commit/{sha}/statuses/build", func(_ *http.Request, in fields) (int, any) {
@@ -29,7 +30,7 @@ func newCloud(t *testing.T) *fake {
 			return 201, fields{}
 		})
 		handle("GET /commit/{sha}/pullrequests", func(*http.Request, fields) (int, any) {
-			if !f.merged { // or the app is not installed
+			if !f.merged { // the response is the same if the app is not installed
 				return 404, fields{"type": "error", "error": fields{"message": "Resource not found"}}
 			}
 			return 200, values(fields{"id": 7})
@@ -56,7 +57,8 @@ func newCloud(t *testing.T) *fake {
 	})
 }
 
-// newDataCenter is Bitbucket Data Center. It answers a status with 204 and no body.
+// newFakeDataCenter returns a fake Bitbucket Data Center. It responds to a status
+// with 204 and no body.
 func newDataCenter(t *testing.T) *fake {
 	return newFake(t, "/rest/api/latest/projects/acme/repos/checkout", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 		wrong := fields{"errors": []fields{{"context": "state", "message": "A valid state is required.", "exceptionName": nil}}}

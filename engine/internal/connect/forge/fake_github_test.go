@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// newGitHub is a GitHub Enterprise Server. The repository was called acme/old.
+// newFakeGitHub returns a fake GitHub Enterprise Server whose repository was renamed
+// from acme/old.
 func newGitHub(t *testing.T) *fake {
 	return newFake(t, "/api/v3", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 		handle("GET /repos/acme/old/{rest...}", func(r *http.Request, _ fields) (int, any) { return http.StatusMovedPermanently, renamed(r) })
@@ -62,7 +63,7 @@ func renamed(r *http.Request) moved {
 	return moved("/api/v3/repos/acme/checkout/" + r.PathValue("rest") + "?" + r.URL.RawQuery)
 }
 
-// gitHubLike is what GitHub and Gitea have in common.
+// registerGitHubRoutes registers the routes that GitHub and Gitea have in common.
 func gitHubLike(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 	handle("POST /repos/acme/checkout/statuses/{sha}", func(r *http.Request, in fields) (int, any) {
 		wrong := func(field, message string) (int, any) {
@@ -102,7 +103,8 @@ func gitHubLike(f *fake, handle func(string, func(*http.Request, fields) (int, a
 	}
 }
 
-// newGitea is a Gitea or Forgejo, which knows merged pull requests only.
+// newFakeGitea returns a fake Gitea or Forgejo, which finds only merged pull
+// requests by commit.
 func newGitea(t *testing.T) *fake {
 	return newFake(t, "/api/v1", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 		gitHubLike(f, handle)
@@ -115,14 +117,15 @@ func newGitea(t *testing.T) *fake {
 	})
 }
 
-// gone removes the comments, as a person may.
+// deleteComments deletes all comments, as a user might.
 func (f *fake) gone() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.remarks = nil
 }
 
-// body is the whole text of the only comment.
+// onlyCommentBody returns the text of the comment, and fails the test unless there
+// is exactly one.
 func (f *fake) body(t *testing.T) string {
 	t.Helper()
 	f.mu.Lock()

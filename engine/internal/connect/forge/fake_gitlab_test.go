@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// newGitLab is a GitLab. What is written needs the number of the project, as after
-// it has moved. Statuses and deployments change as its state machines let them.
+// newFakeGitLab returns a fake GitLab. Writes require the numeric project ID, as
+// they do after a project has moved. Statuses and deployments follow GitLab's state
+// machines.
 func newGitLab(t *testing.T) *fake {
 	return newFake(t, "/api/v4", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
 		handle("GET /projects/acme%2Fcheckout", func(*http.Request, fields) (int, any) { return 200, fields{"id": 9} })

@@ -15,28 +15,29 @@ import (
 
 const sha = "1f2e3d4c5b6a79880123456789abcdef01234567"
 
-// fake is a forge with the repository acme/checkout, which has the commit sha. It
-// answers as the documentation of its kind says, and notes what it shows.
+// fakeForge is a Git provider with the repository acme/checkout, which contains
+// commitSHA. It responds as the real provider's documentation specifies, and records
+// what is published.
 type fake struct {
 	*httptest.Server
 	mu       sync.Mutex
 	shown    []string // "status penstock/release pending: …"
 	requests int
-	fail     func(w http.ResponseWriter, r *http.Request) bool // may answer in its place
-	lose     func(r *http.Request) bool                        // says whether an answer is lost on its way
+	fail     func(w http.ResponseWriter, r *http.Request) bool // returns true if it handled the request
+	lose     func(r *http.Request) bool                        // reports whether to process a request but fail its response
 
 	statuses int
-	state    string // of the latest status
-	link     string // of the status of the workflow release
+	state    string // of the latest commit status
+	link     string // target URL of the release workflow's status
 	places   []*fakePlace
 	remarks  []*fakeRemark
-	merged   bool // merge request 7 has brought the commit
+	merged   bool // merge request 7 introduced the commit
 }
 
 type fakePlace struct {
 	id                 int
 	environment, state string
-	of                 any // what the client has given it to be known by
+	of                 any // what the client uses to recognize it: a payload or a creation time
 }
 
 type fakeRemark struct {
@@ -47,7 +48,7 @@ type fakeRemark struct {
 
 type fields = map[string]any
 
-// newFake serves routes below a root, which has no / at its end.
+// newFakeForge serves routes under root, which must not end with a slash.
 func newFake(t *testing.T, root string, routes func(f *fake, handle func(pattern string, answer func(r *http.Request, in fields) (int, any)))) *fake {
 	f, mux := &fake{merged: true}, http.NewServeMux()
 	routes(f, func(pattern string, answer func(*http.Request, fields) (int, any)) {
@@ -94,10 +95,10 @@ func newFake(t *testing.T, root string, routes func(f *fake, handle func(pattern
 	return f
 }
 
-// moved is the answer of a repository that has another name.
+// redirectResponse is the new location of a renamed repository.
 type moved string
 
-// linked is a list whose pages are linked in a header.
+// paginatedList is a list response that is paginated with the Link header.
 type linked []any
 
 func (l linked) page(w http.ResponseWriter, r *http.Request) any {
@@ -121,12 +122,12 @@ func listOf[T any](items []T) (l linked) {
 	return l
 }
 
-// show notes what people see.
+// recordPublished records a line that users of the provider would see.
 func (f *fake) show(format string, args ...any) {
 	f.shown = append(f.shown, strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
 
-// since gives what was shown since the last call.
+// takePublished returns and clears the recorded lines.
 func (f *fake) since() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -152,7 +153,8 @@ func (f *fake) remark(id string) *fakeRemark {
 	return nil
 }
 
-// say makes a comment or changes one. Only what is after the marks is noted.
+// saveComment updates r, or creates a comment if r is nil. It records the text
+// without the marker lines.
 func (f *fake) say(r *fakeRemark, text string) *fakeRemark {
 	verb := "changes"
 	if r == nil {
@@ -170,5 +172,5 @@ func text(in fields, name string) string {
 	return s
 }
 
-// tooLong reports whether a text has more than n characters.
+// tooLong reports whether a string field has more than n characters.
 func tooLong(in fields, name string, n int) bool { return utf8.RuneCountInString(text(in, name)) > n }

@@ -5,54 +5,54 @@ import (
 	"time"
 )
 
-// forge is what a kind of forge can show.
+// provider publishes run status through the API of one kind of Git host.
 type forge interface {
-	// status shows how a run does at its commit.
+	// setCommitStatus reports the state of a run on its commit.
 	status(ctx context.Context, at commit, r *report) error
-	// deployment shows what a run does in an environment. A repetition makes no
-	// second deployment.
+	// updateDeployment reports the progress of a run in an environment. It is
+	// idempotent.
 	deployment(ctx context.Context, at commit, r *report, p *place) error
-	// request gives the merge request that has brought a commit; 0 for none.
+	// findMergeRequest returns the number of the MR that introduced a commit, or 0.
 	request(ctx context.Context, at commit) (int64, error)
-	// thread says where it has the comments of merge requests.
+	// commentAPI describes the endpoints for merge request comments.
 	thread() thread
 }
 
-// commit is one in a repository of the forge.
+// commitRef identifies a revision in a repository on the Git provider.
 type commit struct {
-	Path   string `json:"path"` // of the repository
+	Path   string `json:"path"` // repository path
 	SHA    string `json:"sha"`
 	Branch string `json:"branch,omitempty"`
 	Tag    string `json:"tag,omitempty"`
 }
 
-// report is what is shown of a run.
+// runReport is the information about a run to publish.
 type report struct {
 	run     string
 	started time.Time
-	name    string // of the status
+	name    string // context of the commit status
 	title   string
 	phase   phase
-	reason  string // in one line
-	link    string // to the run; empty where the server has no address
-	earlier int64  // what status has noted before
-	note    int64  // what status wants to know next time
+	reason  string // one line
+	link    string // the run's URL; empty if the server's URL is unknown
+	earlier int64  // GitLab only: the pipeline of the previous status
+	note    int64  // GitLab only: set by setCommitStatus for the next call
 }
 
-// place is an environment that a run deploys to.
+// deploymentState tracks a run's deployment to one environment.
 type place struct {
 	Name  string    `json:"name"`
-	Path  string    `json:"path,omitempty"` // of the state that deploys there
+	Path  string    `json:"path,omitempty"` // path of the workflow state that deploys
 	Phase phase     `json:"phase"`
 	URL   string    `json:"url,omitempty"`
-	At    time.Time `json:"at,omitzero"`  // when it had succeeded there
-	ID    int64     `json:"id,omitempty"` // of the forge's deployment
+	At    time.Time `json:"at,omitzero"`  // when the deployment succeeded
+	ID    int64     `json:"id,omitempty"` // the provider's deployment ID
 	Told  phase     `json:"told,omitempty"`
 }
 
-// comment is one on a merge request.
+// requestComment is a note on a merge request.
 type comment struct {
 	id      int64
 	text    string
-	version int // of Bitbucket Data Center
+	version int // Bitbucket Data Center requires it for updates
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// gitHub shows runs in GitHub, on a server of one's own as well.
+// gitHub is the provider for GitHub and GitHub Enterprise Server.
 type gitHub struct{ *Client }
 
-const gitHubText = 140 // characters of a description
+const gitHubText = 140 // in characters
 
 func (g gitHub) status(ctx context.Context, at commit, r *report) error {
 	return g.send(ctx, at, http.MethodPost, object{
@@ -29,7 +29,8 @@ func (g gitHub) deployment(ctx context.Context, at commit, r *report, p *place) 
 		"state": gitHubDeployment[p.Phase], "description": cut(r.reason, gitHubText), "log_url": r.link, "environment_url": p.URL}.filled(), nil, "deployments/%d/statuses", p.ID)
 }
 
-// deploymentOf finds the deployment of a run, or makes it.
+// findOrCreateDeployment returns the ID of the run's deployment, creating it if
+// necessary.
 func (g gitHub) deploymentOf(ctx context.Context, at commit, r *report, p *place) (id int64, err error) {
 	query := url.Values{"sha": {at.SHA}, "environment": {p.Name}}
 	err = g.each(ctx, at, func(d forgeapi.Payload) bool {
@@ -44,7 +45,7 @@ func (g gitHub) deploymentOf(ctx context.Context, at commit, r *report, p *place
 	var made forgeapi.Payload
 	err = g.send(ctx, at, http.MethodPost, object{
 		"ref": at.SHA, "environment": p.Name, "description": cut(r.title, gitHubText), "payload": object{"run": r.run},
-		"auto_merge": false, "required_contexts": []string{}}, &made, "deployments") // else GitHub merges, or waits for statuses
+		"auto_merge": false, "required_contexts": []string{}}, &made, "deployments") // by default, GitHub merges the default branch and requires passing statuses
 	return made.Int("id"), err
 }
 
@@ -65,10 +66,11 @@ func (gitHub) thread() thread {
 
 func inBody(c comment) object { return object{"body": c.text} }
 
-// gitea shows runs in Gitea and Forgejo, whose API is nearly GitHub's.
+// gitea is the provider for Gitea and Forgejo, whose API is almost the same as
+// GitHub's.
 type gitea struct{ gitHub }
 
-// deployment does nothing: Gitea has no deployments.
+// updateDeployment does nothing, because Gitea has no deployments.
 func (gitea) deployment(context.Context, commit, *report, *place) error { return nil }
 
 func (g gitea) request(ctx context.Context, at commit) (int64, error) {

@@ -11,16 +11,17 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// gitLab shows runs in GitLab.
+// gitLab is the provider for GitLab.
 type gitLab struct{ *Client }
 
-const gitLabText = 255 // characters of a description
+const gitLabText = 255 // in characters
 
-// status keeps to the pipeline of the first status: GitLab would put later ones
-// into a newer pipeline of the same commit, and the old one would run for ever.
+// setCommitStatus keeps using the pipeline of its first call. Otherwise GitLab
+// would add later statuses to a newer pipeline of the same commit, and the old
+// pipeline would run forever.
 func (g gitLab) status(ctx context.Context, at commit, r *report) error {
 	in := object{"state": gitLabStatus[r.phase], "name": r.name, "description": cut(r.reason, gitLabText), "target_url": r.link}
-	if !r.phase.final() { // until the next state GitLab keeps the text, and the reason may not last so long
+	if !r.phase.final() { // GitLab keeps the description until the state changes, so the reason could go stale
 		in["description"] = cut(r.title, gitLabText)
 	}
 	if r.earlier != 0 {
@@ -29,7 +30,7 @@ func (g gitLab) status(ctx context.Context, at commit, r *report) error {
 	var made forgeapi.Payload
 	err := g.send(ctx, at, http.MethodPost, in.filled(), &made, "statuses/%s", at.SHA)
 	if r.note = made.Int("pipeline_id"); err != nil && strings.Contains(err.Error(), "Cannot transition status") {
-		r.note, err = r.earlier, nil // it is in that state, or past it
+		r.note, err = r.earlier, nil // the status is already in or past that state
 	}
 	return err
 }
@@ -37,9 +38,9 @@ func (g gitLab) status(ctx context.Context, at commit, r *report) error {
 func (g gitLab) deployment(ctx context.Context, at commit, r *report, p *place) error {
 	status := gitLabDeployment[p.Phase]
 	if status == "" || p.ID == 0 && (p.Phase == cancelled || p.Phase == undone) || p.ID != 0 && p.Phase == working {
-		return nil // what has ended does not run again there, and may end otherwise
+		return nil // GitLab cannot return a finished deployment to running, but its outcome can still change
 	}
-	var d forgeapi.Payload // of GitLab's deployment
+	var d forgeapi.Payload // GitLab's deployment
 	var err error
 	if p.ID == 0 {
 		if d, err = g.deploymentOf(ctx, at, r, p); err != nil {
@@ -62,15 +63,15 @@ func (g gitLab) deployment(ctx context.Context, at commit, r *report, p *place) 
 	return g.send(ctx, at, http.MethodPut, object{"external_url": p.URL}, nil, "environments/%d", environment)
 }
 
-// deploymentOf finds a deployment of the commit that was made since the run has
-// begun, and by no job of GitLab.
+// findDeployment returns a deployment of the commit that was created after the run
+// started, and not by a GitLab CI job. It returns nil if there is none.
 func (g gitLab) deploymentOf(ctx context.Context, at commit, r *report, p *place) (found forgeapi.Payload, err error) {
 	query := url.Values{"environment": {p.Name}, "order_by": {"id"}, "sort": {"desc"}}
 	err = g.each(ctx, at, func(d forgeapi.Payload) bool {
 		if made, err := time.Parse(time.RFC3339, d.Text("created_at")); err != nil || made.Before(r.started) {
 			return false
 		}
-		if d.Text("sha") == at.SHA && d["deployable"] == nil { // else a job of GitLab has made it
+		if d.Text("sha") == at.SHA && d["deployable"] == nil { // deployable is set for deployments by CI jobs
 			found = d
 		}
 		return found == nil

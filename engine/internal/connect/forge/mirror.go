@@ -18,40 +18,44 @@ import (
 )
 
 const (
-	// maxStatuses is how many statuses a run writes before only its end is told:
-	// GitHub takes 1,000 for a commit and a name, and runs of one workflow share them.
+	// maxStatuses is the number of commit statuses after which a run publishes only its
+	// final status. GitHub allows 1,000 per commit and context, and all runs of a
+	// workflow share that limit.
 	maxStatuses = 300
-	// textEvery is how often another reason alone is told.
+	// reasonUpdateInterval is the minimum time between statuses that differ only in
+	// their reason.
 	textEvery = 30 * time.Second
-	// offFor is how long nothing is asked of a repository that refuses it.
+	// deniedBackoff is how long a feature is skipped for a repository after a 403 or 404
+	// response.
 	offFor = time.Hour
 )
 
-// Mirror shows runs in a forge: as statuses of their commits, as deployments, and
-// in a comment on the merge request that has brought the commit.
+// Mirror publishes runs to a Git provider as commit statuses, deployments and a
+// comment on the merge request that introduced the commit.
 type Mirror struct {
 	o      Options
 	name   string // of the connection
-	quiet  bool   // it writes no comments
-	key    []byte // makes the marks of its comments
+	quiet  bool   // do not write comments
+	key    []byte // HMAC key for comment markers
 	client *Client
 	forge  forge
 	latest latest
-	turns  [64]sync.Mutex // of merge requests, whose comments several runs write
+	turns  [64]sync.Mutex // striped by merge request, because several runs write to one comment
 
 	mu  sync.Mutex
-	off map[string]time.Time // until when: by what is refused, and the repository
+	off map[string]time.Time // by feature and repository
 }
 
-// Options say what all mirrors of forges need.
+// Options configure the mirrors for all Git providers.
 type Options struct {
 	Connections []connect.Connection
-	Link        func(run string) string // gives the address of a run; "" where there is none
+	Link        func(run string) string // returns a run's URL, or "" if it is unknown
 	Ask         connect.Ask
 	Log         *slog.Logger
 }
 
-// Mirrors makes one for each connection to a forge that has a token, by its name.
+// Mirrors returns a mirror for each Git provider connection that has a token, by
+// connection name.
 func Mirrors(o Options) map[string]connect.Mirror {
 	o.Connections = slices.DeleteFunc(slices.Clone(o.Connections), func(c connect.Connection) bool {
 		return !forgeapi.IsForge(c.Kind) || c.Secrets[connect.SecretToken] == ""
@@ -63,33 +67,33 @@ func Mirrors(o Options) map[string]connect.Mirror {
 			o.Log.Warn("runs are not shown in a forge", "error", err)
 			continue
 		}
-		key, _ := c.Secret(connect.SecretWebhook) // without one the marks are the same everywhere
+		key, _ := c.Secret(connect.SecretWebhook) // without a secret, the markers are the same on every server
 		all[c.Name] = &Mirror{o: o, name: c.Name, quiet: c.NoComments, key: []byte(key), client: client, forge: forgeOf(client), off: map[string]time.Time{}}
 	}
 	return all
 }
 
-// Shows reports whether an event changes what is shown.
+// Shows reports whether an event can change the published status.
 func (m *Mirror) Shows(e *events.Event) bool { return slices.Contains(shows, e.Type) }
 
-// memory is what is remembered of a run.
+// publishedState is what a Mirror stores about a run between updates.
 type memory struct {
 	At     *commit   `json:"at,omitempty"`
-	Below  bool      `json:"below,omitempty"` // the run that waits for it shows at the same commit
+	Below  bool      `json:"below,omitempty"` // the parent run reports on the same commit
 	Places places    `json:"places,omitempty"`
-	Phase  phase     `json:"phase,omitempty"` // of the status
+	Phase  phase     `json:"phase,omitempty"` // of the last commit status
 	Reason string    `json:"reason,omitempty"`
-	Sent   int       `json:"sent,omitempty"` // statuses
+	Sent   int       `json:"sent,omitempty"` // number of commit statuses sent
 	SentAt time.Time `json:"sentAt,omitzero"`
-	Note   int64     `json:"note,omitempty"` // of forge.status
+	Note   int64     `json:"note,omitempty"` // GitLab pipeline ID; see runReport
 	Said   said      `json:"said,omitzero"`
 }
 
-// Update shows a run as it is now.
+// Update publishes the current state of a run.
 func (m *Mirror) Update(ctx context.Context, c connect.Change) (connect.Shown, error) {
 	var s memory
 	if c.Before != nil && json.Unmarshal(c.Before, &s) != nil {
-		s = memory{} // of a later version; what it has made is found again
+		s = memory{} // written by a newer version; existing deployments and comments are found again
 	}
 	s.Places.follow(c.Run, c.News)
 	if s.At == nil {
@@ -110,7 +114,8 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (connect.Shown, e
 	return connect.Shown{Memory: p, Again: again}, errors.Join(err, wrong)
 }
 
-// locate gives the commit of a run, if this connection is the one that shows it.
+// resolveCommit returns a run's commit, or nil if this connection is not responsible
+// for its repository.
 func (m *Mirror) locate(s *events.RunSource) *commit {
 	if s == nil {
 		return nil
@@ -122,7 +127,7 @@ func (m *Mirror) locate(s *events.RunSource) *commit {
 	return &commit{path, s.Commit, s.Branch, s.Tag}
 }
 
-// look finds out whether the run that waits for this one shows at the same commit.
+// checkParentCommit sets s.Below if the parent run reports on the same commit.
 func (m *Mirror) look(ctx context.Context, s *memory, parent string) error {
 	if s.At == nil || parent == "" {
 		return nil
@@ -157,7 +162,8 @@ func (m *Mirror) show(ctx context.Context, s *memory, r *events.RunView) (again 
 	return again, together(errs)
 }
 
-// together is an error that is repeated if one of them is worth it.
+// firstRetryableOrJoin returns the first retryable error in errs, or else all of
+// them joined.
 func together(errs []error) error {
 	for _, err := range errs {
 		if _, refused := errors.AsType[*connect.Refused](err); err != nil && !refused {
@@ -167,8 +173,8 @@ func together(errs []error) error {
 	return errors.Join(errs...)
 }
 
-// try shows a part, unless the repository has refused that lately: a token may
-// well have no right to it.
+// publishUnlessDenied calls publish unless the repository recently denied that
+// feature. Tokens often lack the permission for one feature only.
 func (m *Mirror) try(what, repository string, show func() error) error {
 	key := what + " " + repository
 	m.mu.Lock()
@@ -189,12 +195,13 @@ func (m *Mirror) try(what, repository string, show func() error) error {
 	return fmt.Errorf("%s of %s: %w", what, repository, err)
 }
 
-// status shows the state of a run at its commit.
+// publishStatus updates the run's check on its commit. If the update is throttled,
+// it returns the time to try again.
 func (m *Mirror) status(ctx context.Context, s *memory, r *report) (again time.Time, err error) {
 	reason := cut(r.reason, gitHubText)
 	same := s.Phase == r.phase
 	switch due := s.SentAt.Add(textEvery); {
-	case s.Below: // it is a part of what that run does
+	case s.Below: // the parent's status covers this run
 		return again, nil
 	case same && s.Reason == reason, !m.latest.is(s.At, r):
 		return again, nil
@@ -211,7 +218,7 @@ func (m *Mirror) status(ctx context.Context, s *memory, r *report) (again time.T
 	return again, err
 }
 
-// deployments shows what a run does in environments.
+// publishDeployments publishes each deployment whose phase has changed.
 func (m *Mirror) deployments(ctx context.Context, s *memory, r *report) error {
 	var errs []error
 	for _, p := range s.Places {
@@ -228,14 +235,14 @@ func (m *Mirror) deployments(ctx context.Context, s *memory, r *report) error {
 	return errors.Join(errs...)
 }
 
-// latest knows the latest run of a workflow for each commit: an older one must not
-// hide how that does.
+// latestRunTracker remembers the newest run of each workflow for each commit, so
+// that an older run cannot overwrite its status.
 type latest struct {
 	mu   sync.Mutex
 	runs map[string]*report
 }
 
-// maxLatest is how many commits are known.
+// maxTrackedRuns is the number of entries at which a latestRunTracker is cleared.
 const maxLatest = 10_000
 
 func (l *latest) is(at *commit, r *report) bool {

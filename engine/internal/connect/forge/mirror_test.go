@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// kinds are all forges, each with its fake.
+// providerCases lists every supported Git provider with its fake.
 var kinds = []struct {
 	name, kind string
 	fake       func(*testing.T) *fake
@@ -29,7 +29,7 @@ var kinds = []struct {
 	{"Bitbucket Data Center", connect.Bitbucket, newDataCenter},
 }
 
-// life is a run that a mirror is told of.
+// mirroredRun is a fake run whose changes a test passes to a mirror.
 type life struct {
 	*testing.T
 	mirror connect.Mirror
@@ -69,7 +69,7 @@ func event(typ string, h events.Happening) events.Event {
 	return events.Event{Type: typ, Time: at, Data: data}
 }
 
-// tell tells the mirror how the run is now, and what has happened.
+// update passes the run's new status and events to the mirror.
 func (l *life) tell(status, short string, news ...events.Event) error {
 	l.Helper()
 	l.run.Status, l.run.Short = status, short
@@ -92,21 +92,21 @@ func (l *life) told(status, short string, news ...events.Event) {
 	}
 }
 
-// ends lets the run end.
+// finish completes the run with the given outcome.
 func (l *life) ends(outcome, short string, news ...events.Event) {
 	l.Helper()
 	l.run.Outcome, l.run.EndedAt, l.run.Waiting, l.run.Ahead = outcome, &at, nil, nil
 	l.told("done", short, append(news, event(events.RunFinished, events.Happening{Outcome: outcome}))...)
 }
 
-// asks lets the run wait for people who let it into production.
+// requestApproval makes the run wait for approval to deploy to production.
 func (l *life) asks() {
 	l.run.Ahead = []events.StateAhead{{State: "production", Kind: "deploy"}, {State: "done", Kind: "final"}}
 	l.run.Waiting = []events.WaitReason{{What: "approval", Can: []string{"marta", "li"}}}
 	l.told("waiting", "approve waits for approval of production: 1 of release-manager", event(events.ApprovalRequested, events.Happening{State: "approve", Environments: []string{"production"}}))
 }
 
-// deploys lets the run begin to deploy.
+// startDeployment makes the run start deploying to production.
 func (l *life) deploys() {
 	l.run.Ahead, l.run.Waiting, l.run.Path = nil, nil, []events.Step{{State: "production", Kind: "deploy"}}
 	l.told("running", "production the deploy task runs on w1", event(events.EnvironmentQueued, events.Happening{State: "production", Environment: "production"}),
@@ -130,7 +130,7 @@ func TestEachForgeShowsTheLifeOfARun(t *testing.T) {
 			"penstock/release pending: approve waits for approval of production: 1 of release-manager", asked,
 			"penstock/release pending: production the deploy task runs on w1", going,
 			"penstock/release success: succeeded in state done", there},
-		"GitLab": { // where a status that runs cannot wait again, nor change its text
+		"GitLab": { // a running status cannot return to pending or change its description
 			"penstock/release running: release 1f2e", asked,
 			"deployment 10 of main to production running", going,
 			"penstock/release success: succeeded in state done", "deployment 10 to production success", "environment https://shop.example", there},
@@ -165,7 +165,7 @@ func TestEachForgeShowsTheLifeOfARun(t *testing.T) {
 			if f.requests != asked {
 				t.Errorf("a state that is shown has cost %d requests", f.requests-asked)
 			}
-			l.memory = nil // as after a crash before it was stored
+			l.memory = nil // simulates a crash before the state was stored
 			l.ends(events.Succeeded, "succeeded in state done", deployed)
 			if body := f.body(t); strings.Count(body, "release 1f2e") != 1 || len(f.places) > 1 {
 				t.Errorf("a repetition has made %d deployments and the comment %s", len(f.places), body)
@@ -277,7 +277,7 @@ func TestAMissingRightKeepsTheRestFromNothing(t *testing.T) {
 		t.Errorf("it says %v", err)
 	}
 	asked := f.requests
-	l.ends(events.Succeeded, "succeeded in state done") // says nothing more of it, and asks for it no more
+	l.ends(events.Succeeded, "succeeded in state done") // deployments are now skipped, without an error
 	if got := f.since(); len(got) != 4 || f.requests-asked != 3 {
 		t.Errorf("with %d requests it has shown %q", f.requests-asked, got)
 	}
@@ -292,7 +292,7 @@ func TestRunsOfOneCommitShareAComment(t *testing.T) {
 	second.run.ID, second.run.Workflow, second.run.Title = "r2", "docs", "docs 1f2e"
 	first.asks()
 	second.asks()
-	again := newLife(t, connect.GitHub, f) // of the same workflow, and later
+	again := newLife(t, connect.GitHub, f) // a newer run of the same workflow
 	again.run.ID, again.run.StartedAt = "r3", time.Now()
 	again.ends(events.Failed, "failed in state stopped: no luck")
 	first.ends(events.Cancelled, "cancelled in state stopped")

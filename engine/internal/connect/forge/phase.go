@@ -9,16 +9,17 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// phase is what forges tell apart of a run, or of what it does in an environment.
+// phase is the state of a run or a deployment, reduced to the values that Git
+// providers distinguish.
 type phase string
 
 const (
-	waiting   phase = "waiting" // for people, or before an environment
+	waiting   phase = "waiting" // for approval, or to enter an environment
 	working   phase = "working"
 	succeeded phase = "succeeded"
 	failed    phase = "failed"
 	cancelled phase = "cancelled"
-	undone    phase = "undone" // of an environment: it was there and is not any more
+	undone    phase = "undone" // deployments only
 )
 
 func (p phase) final() bool { return p != waiting && p != working }
@@ -33,7 +34,7 @@ func phaseOf(r *events.RunView) phase {
 	return ended(r.Outcome)
 }
 
-// ended is the phase of what has come to an outcome.
+// outcomePhase returns the phase that corresponds to an outcome.
 func ended(outcome string) phase {
 	switch outcome {
 	case events.Succeeded:
@@ -44,10 +45,10 @@ func ended(outcome string) phase {
 	return failed
 }
 
-// words are those of a service for phases.
+// stateNames maps phases to a provider's state values.
 type words map[phase]string
 
-// Words of commit statuses.
+// Commit status states, by provider.
 var (
 	gitHubStatus     = words{waiting: "pending", working: "pending", succeeded: "success", failed: "failure", cancelled: "error"}
 	gitLabStatus     = words{waiting: "pending", working: "running", succeeded: "success", failed: "failed", cancelled: "canceled"}
@@ -55,14 +56,15 @@ var (
 	dataCenterStatus = words{waiting: "INPROGRESS", working: "INPROGRESS", succeeded: "SUCCESSFUL", failed: "FAILED", cancelled: "CANCELLED"}
 )
 
-// Words of deployments. GitLab has none for one that waits.
+// Deployment states, by provider. GitLab has no state for a waiting deployment.
 var (
 	gitHubDeployment     = words{waiting: "queued", working: "in_progress", succeeded: "success", failed: "failure", cancelled: "error", undone: "inactive"}
 	gitLabDeployment     = words{working: "running", succeeded: "success", failed: "failed", cancelled: "canceled", undone: "canceled"}
 	dataCenterDeployment = words{waiting: "PENDING", working: "IN_PROGRESS", succeeded: "SUCCESSFUL", failed: "FAILED", cancelled: "CANCELLED", undone: "ROLLED_BACK"}
 )
 
-// cut shortens a text to n characters, at the end of a word where one is near.
+// truncateLine returns text as one line of at most n characters, breaking at a word
+// boundary if one is close.
 func cut(text string, n int) string {
 	text = forgeapi.Line(text, 10*n)
 	if utf8.RuneCountInString(text) <= n {
@@ -75,7 +77,7 @@ func cut(text string, n int) string {
 	return strings.TrimRight(short, " ,;:") + "…"
 }
 
-// forgeOf gives what speaks the API of a client's forge.
+// newProvider returns the provider implementation for a client.
 func forgeOf(c *Client) forge {
 	switch {
 	case c.Kind() == connect.GitHub:

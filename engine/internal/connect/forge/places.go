@@ -9,10 +9,10 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// places are the environments that a run deploys to.
+// deploymentList holds a run's deployments, sorted by environment name.
 type places []*place
 
-// of gives the place with a name, and makes it where it is missing.
+// getOrAdd returns the deployment to the named environment, adding it if necessary.
 func (ps *places) of(name string) *place {
 	i, found := slices.BinarySearchFunc(*ps, name, func(p *place, name string) int { return cmp.Compare(p.Name, name) })
 	if !found {
@@ -21,7 +21,8 @@ func (ps *places) of(name string) *place {
 	return (*ps)[i]
 }
 
-// at gives the place where a state deploys; nil for none.
+// findByState returns the deployment that the state with the given path performs, or
+// nil.
 func (ps places) at(path string) *place {
 	if i := slices.IndexFunc(ps, func(p *place) bool { return p.Path == path }); i >= 0 {
 		return ps[i]
@@ -29,19 +30,20 @@ func (ps places) at(path string) *place {
 	return nil
 }
 
-// shows are the events that change what is shown of a run.
+// statusEventTypes are the event types that can change a run's published status.
 var shows = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.KeyQueued, events.KeyGranted, events.StateEntered, events.TaskQueued, events.TaskFinished,
 	events.ApprovalRequested, events.ApprovalDecided, events.ApprovalStale, events.ApprovalClosed,
 	events.EnvironmentQueued, events.EnvironmentGranted, events.EnvironmentDeployed, events.EnvironmentClosed, events.EnvironmentOpened, events.EffectUndone}
 
-// follow takes what has happened to a run. It may be told the same again.
+// applyEvents updates the deployments from a run's events. It is safe to apply the
+// same events again.
 func (ps *places) follow(r *events.RunView, news []events.Event) {
 	deploys := deploying(r, news)
 	for i := range news {
 		h, err := events.DecodeHappening(&news[i])
 		if err != nil {
-			continue // written by a later version
+			continue // written by a newer version
 		}
 		switch news[i].Type {
 		case events.ApprovalRequested:
@@ -77,7 +79,8 @@ func (ps *places) follow(r *events.RunView, news []events.Event) {
 	}
 }
 
-// end closes what a run has left open. What it never began is nobody's failure.
+// closeUnfinished gives unfinished deployments the phase of the run's outcome. If
+// the run succeeded without them, they are canceled.
 func (ps places) end(outcome string) {
 	for _, p := range ps {
 		switch {
@@ -90,8 +93,8 @@ func (ps places) end(outcome string) {
 	}
 }
 
-// deploying gives the states that deploy. The lock of an environment is taken for
-// other work, too.
+// deployStates returns the set of states that deploy. Holding an environment's lock
+// is not enough, because other tasks take it too.
 func deploying(r *events.RunView, news []events.Event) map[string]bool {
 	found := map[string]bool{}
 	for _, t := range r.Tasks {
@@ -108,14 +111,15 @@ func deploying(r *events.RunView, news []events.Event) map[string]bool {
 	return found
 }
 
-// leadsToDeployment reports whether a run is before a state that may deploy.
+// leadsToDeployment reports whether an upcoming state of the run may deploy.
 func leadsToDeployment(r *events.RunView) bool {
 	return slices.ContainsFunc(r.Ahead, func(s events.StateAhead) bool {
 		return slices.Contains([]string{"deploy", "forEach", "parallel"}, s.Kind)
 	})
 }
 
-// webAddress is what can stand in a link.
+// safeLinkURL returns text if it is an HTTP URL that is safe in a Markdown link, and
+// "" otherwise.
 func webAddress(text string) string {
 	if !strings.HasPrefix(text, "https://") && !strings.HasPrefix(text, "http://") || strings.ContainsAny(text, " \t\r\n<>\"'`()[]|\\") {
 		return ""

@@ -7,8 +7,9 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// chosen gives the connection that shows runs of a repository, and its path there:
-// of several to one forge the one that has made its webhook, else the first.
+// selectConnection returns the connection that publishes a repository's runs, and
+// the repository's path on that provider. If several match, it prefers the one that
+// created the repository's webhook, and then the first.
 func chosen(all []connect.Connection, repository string) (name, path string) {
 	for i := range all {
 		p, fits := forgeapi.Path(all[i].Kind, all[i].URL, repository)

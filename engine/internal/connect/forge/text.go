@@ -10,23 +10,25 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// part is what a comment says of a workflow: of its latest run for the commit.
+// commentSection is one workflow's section of a comment. It describes the workflow's
+// latest run for the commit.
 type part struct {
 	name    string
 	run     string
-	started int64 // seconds since 1970
+	started int64 // Unix seconds
 	text    string
 }
 
-// Each part begins with a line that nobody sees.
+// sectionMarker begins the invisible first line of each section.
 const partMark = "[//]: # (run "
 
 func (p part) String() string {
 	return fmt.Sprintf("%s%s %d %s)\n\n%s\n", partMark, p.name, p.started, p.run, p.text)
 }
 
-// merge puts a part into a comment, which begins with mark. It gives "" where the
-// comment has a part of a later run.
+// mergeSection adds or replaces a section in the comment old and returns the new
+// text, which begins with mark. It returns "" if the comment already has a section
+// from a newer run of the workflow.
 func merge(old, mark string, p part) string {
 	var parts []part
 	for i, text := range strings.Split(strings.ReplaceAll(old, "\r\n", "\n"), partMark) {
@@ -51,7 +53,7 @@ func merge(old, mark string, p part) string {
 	return strings.TrimSpace(text)
 }
 
-// about is the part about a run, in Markdown.
+// formatSection returns a run's section of the comment, in Markdown.
 func (m *Mirror) about(s *memory, r *report, view *events.RunView) string {
 	title := "**" + plain(r.title) + "**"
 	if r.link != "" {
@@ -66,9 +68,9 @@ func (m *Mirror) about(s *memory, r *report, view *events.RunView) string {
 	return text
 }
 
-// now says how a run does.
+// describeRunStatus returns the status of a run, in Markdown.
 func now(r *report, view *events.RunView) string {
-	if r.phase == working { // what it does changes too often for a comment
+	if r.phase == working { // the details change too often for a comment
 		return "under way"
 	}
 	text := plain(r.reason)
@@ -80,7 +82,7 @@ func now(r *report, view *events.RunView) string {
 	return text
 }
 
-// maxNames is how many people are named.
+// maxNames is the maximum number of approvers that a comment lists.
 const maxNames = 5
 
 func listed(names []string) string {
@@ -90,7 +92,8 @@ func listed(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// text says what a run has done in an environment.
+// describe returns a line of Markdown about the deployment, or "" if there is
+// nothing to report.
 func (p *place) text() string {
 	name := "**" + plain(p.Name) + "**"
 	if p.URL != "" && p.Phase == succeeded {
@@ -109,13 +112,13 @@ func (p *place) text() string {
 	return ""
 }
 
-// plain makes text of users plain text in Markdown: no markup, and nothing that a
-// forge takes for a person, an issue or a command.
+// escapeMarkdown escapes user text so that a provider interprets none of it as
+// markup, a mention, an issue reference or a command.
 func plain(text string) string {
 	var b strings.Builder
 	for _, r := range strings.ReplaceAll(forgeapi.Line(text, 600), "://", ":\u200b//") {
 		switch {
-		case strings.ContainsRune("@#!&~%$", r): // a forge looks for what follows after it has read the markup
+		case strings.ContainsRune("@#!&~%$", r): // providers detect references after rendering, so an entity alone is not enough
 			fmt.Fprintf(&b, "&#%d;\u200b", r)
 		case strings.ContainsRune("\\`*_[]<>|^", r):
 			fmt.Fprintf(&b, "&#%d;", r)

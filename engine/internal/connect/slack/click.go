@@ -17,19 +17,21 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// answerIn is how long somebody waits for an answer at most.
+// responseTimeout is the time limit for responding to a click or a command.
 const answerIn = 20 * time.Second
 
-// person is somebody who does something in Slack. Only they see the answer.
+// userSession handles one click or command from a Slack user. Its responses are
+// visible only to that user.
 type person struct {
 	*App
-	name  string      // of a user of Roles
-	ask   connect.Ask // as this user
-	reply string      // address that takes the answer
+	name  string      // as defined in Roles
+	ask   connect.Ask // with this user's permissions
+	reply string      // Slack accepts the response here
 }
 
-// who finds the user whom Slack proves by the ids of a workspace and a person. A
-// name or an e-mail address proves nobody. Nil means that the person was told why.
+// authenticate maps a Slack workspace ID and user ID to a Penstock user. Display
+// names and email addresses are never trusted. If there is no match, it sends the
+// Slack user an explanation and returns nil.
 func (a *App) who(ctx context.Context, team, id, reply string) *person {
 	p := &person{App: a, reply: reply}
 	identity := "slack:" + team + "/" + id
@@ -47,15 +49,16 @@ func (a *App) who(ctx context.Context, team, id, reply string) *person {
 	return nil
 }
 
-// acting gives somebody who was told that Slack has their click the time for an
-// answer, and a little of it when ctx ends.
+// responseContext returns a context for handling an acknowledged click or command.
+// It expires after responseTimeout, or after a short grace period if ctx is
+// canceled.
 func acting(ctx context.Context) (context.Context, context.CancelFunc) {
 	act, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerIn)
 	context.AfterFunc(ctx, func() { time.AfterFunc(answerIn/10, cancel) })
 	return act, cancel
 }
 
-// patient repeats a request as long as the engine is busy.
+// retryWhileBusy wraps ask so that it retries as long as the engine is busy.
 func (a *App) patient(ask connect.Ask) connect.Ask {
 	return func(ctx context.Context, verb string, request, result any) error {
 		for {
@@ -67,10 +70,11 @@ func (a *App) patient(ask connect.Ask) connect.Ask {
 	}
 }
 
-// say answers in private.
+// respondText sends an ephemeral text response.
 func (p *person) say(ctx context.Context, text string) { p.show(ctx, message{text: text}, false) }
 
-// show answers in private, in place of an earlier private answer if it replaces that.
+// respond sends an ephemeral response, optionally replacing the message that was
+// clicked.
 func (p *person) show(ctx context.Context, m message, replaces bool) {
 	w := &slack.WebhookMessage{Text: m.text, ResponseType: slack.ResponseTypeEphemeral, ReplaceOriginal: replaces}
 	if len(m.blocks) > 0 {
@@ -81,7 +85,7 @@ func (p *person) show(ctx context.Context, m message, replaces bool) {
 	}
 }
 
-// refused says in private that something does not count, and why.
+// respondError tells the user privately why a request failed.
 func (p *person) refused(ctx context.Context, err error) {
 	if refusal, ok := errors.AsType[*bus.Refusal](err); ok && refusal.Status != events.StatusBusy {
 		p.say(ctx, "Nothing was done: "+escape(refusal.Reason, maxText/2))
@@ -91,7 +95,7 @@ func (p *person) refused(ctx context.Context, err error) {
 	p.say(ctx, "Penstock does not answer at the moment. Try again in a minute; pressing twice does no harm.")
 }
 
-// interacted acts on a button or a dialog.
+// handleInteraction handles a button click or a dialog submission.
 func (a *App) interacted(ctx context.Context, payload []byte) {
 	ctx, cancel := acting(ctx)
 	defer cancel()
@@ -100,7 +104,7 @@ func (a *App) interacted(ctx context.Context, payload []byte) {
 		a.o.Log.Warn("Slack tells of a click that cannot be read", "error", err)
 		return
 	}
-	team := cmp.Or(c.User.TeamID, c.Team.ID) // of a shared channel that of the person counts
+	team := cmp.Or(c.User.TeamID, c.Team.ID) // in a shared channel, use the user's own workspace
 	switch {
 	case c.Type == slack.InteractionTypeViewSubmission && c.View.CallbackID == doReject:
 		a.rejected(ctx, team, &c)
@@ -115,8 +119,8 @@ func (a *App) interacted(ctx context.Context, payload []byte) {
 	}
 }
 
-// pressed acts on a button. Slack may tell twice of the same click, which the
-// engine knows by its id.
+// handleButton handles a button click. Slack may deliver a click twice, so the
+// command ID is derived from the click and the engine deduplicates it.
 func (p *person) pressed(ctx context.Context, c *slack.InteractionCallback, action *slack.BlockAction) {
 	id := fmt.Sprintf("slack-%s-%s", cmp.Or(c.Container.MessageTs, c.Message.Timestamp), action.ActionTs)
 	private := c.Container.IsEphemeral
@@ -135,8 +139,9 @@ func (p *person) pressed(ctx context.Context, c *slack.InteractionCallback, acti
 	}
 }
 
-// decide passes a decision on. It names what the message has shown, so the engine
-// refuses it when something else waits by now.
+// submitDecision sends a decision to the engine. It includes the digest of the
+// content that the message showed, so the engine rejects it if the content has
+// changed.
 func (p *person) decide(ctx context.Context, d events.Decide, of about, private bool) {
 	d.Run, d.State, d.Content = of.Run, of.State, of.Content
 	if err := p.ask(ctx, events.VerbDecide, d, nil); err != nil {
@@ -145,19 +150,20 @@ func (p *person) decide(ctx context.Context, d events.Decide, of about, private 
 	}
 	run := events.RunView{ID: of.Run, Title: of.Run}
 	text := ""
-	if err := p.ask(ctx, events.VerbGet, events.GetRun{Run: of.Run}, &run); err == nil { // else it counts all the same
+	if err := p.ask(ctx, events.VerbGet, events.GetRun{Run: of.Run}, &run); err == nil { // the decision was recorded even if this fails
 		text = "\n" + state(&run)
 	}
 	p.show(ctx, message{text: fmt.Sprintf("You have %s %s.%s", d.Decision, link(p.o.Link(run.ID), plain(run.Title)), text)}, private)
 }
 
-// hidden is what a dialog keeps.
+// dialogMetadata is the private metadata of the rejection dialog.
 type hidden struct {
-	Of    string `json:"of"` // about
+	Of    string `json:"of"` // a JSON-encoded approvalTarget
 	Reply string `json:"reply"`
 }
 
-// asksWhy opens a dialog: those who wrote the change will read the reason.
+// openRejectDialog asks for the reason for a rejection, which the authors of the
+// change will see.
 func (p *person) asksWhy(ctx context.Context, trigger, of string) {
 	input := slack.NewPlainTextInputBlockElement(words("The migration is missing"), "comment").WithMultiline(true).WithMaxLength(2000)
 	dialog := slack.ModalViewRequest{Type: slack.VTModal, CallbackID: doReject, Title: words("Reject"), Submit: words("Reject"), Close: words("Back"),
@@ -172,7 +178,7 @@ func (p *person) asksWhy(ctx context.Context, trigger, of string) {
 	}
 }
 
-// rejected acts on that dialog.
+// handleRejectDialog handles the submission of the rejection dialog.
 func (a *App) rejected(ctx context.Context, team string, c *slack.InteractionCallback) {
 	var kept hidden
 	var of about

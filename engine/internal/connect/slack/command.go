@@ -18,7 +18,7 @@ const help = "`/penstock why RUN` says what a run waits for, or why it ended\n" 
 	"`/penstock rollback ENVIRONMENT` shows what a rollback would do, with a button\n" +
 	"Only you see the answers."
 
-// commanded acts on the command /penstock.
+// handleCommand handles the /penstock slash command.
 func (a *App) commanded(ctx context.Context, payload []byte) {
 	ctx, cancel := acting(ctx)
 	defer cancel()
@@ -53,7 +53,7 @@ func (a *App) commanded(ctx context.Context, payload []byte) {
 	}
 }
 
-// why shows a run as its message does, without buttons.
+// showRun responds with a run's status message, without its buttons.
 func (p *person) why(ctx context.Context, run string) error {
 	if run == "" {
 		return p.list(ctx, events.ListRuns{Limit: 10}, "There are no runs that you may read.")
@@ -70,7 +70,8 @@ func (p *person) why(ctx context.Context, run string) error {
 	return nil
 }
 
-// approve shows what would be approved. It never approves by itself.
+// showApproval responds with a pending approval and its buttons. Only a click on a
+// button submits the decision.
 func (p *person) approve(ctx context.Context, run, comment string) error {
 	if run == "" {
 		var mine events.RunList
@@ -113,7 +114,8 @@ func (p *person) list(ctx context.Context, q events.ListRuns, none string) error
 	return nil
 }
 
-// told lists runs below a title.
+// respondWithRuns responds with a list of runs under an optional title, or with
+// emptyText if there are no runs.
 func (p *person) told(ctx context.Context, runs []events.RunView, none, title string) {
 	var all []string
 	if title != "" {

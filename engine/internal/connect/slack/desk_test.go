@@ -21,13 +21,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// desk is an engine with one run, which waits for two people. Ana wrote the change.
+// fakeEngine has one run, which needs two approvals. Ana is the author of the
+// change.
 type desk struct {
 	mu        sync.Mutex
 	run       events.RunView
 	content   string
 	made      []events.Decide
-	by        map[string]string // id of a decision → who made it
+	by        map[string]string // decision ID → user
 	plan      events.RollbackPlan
 	rollbacks []events.RollbackEnvironment
 	log       []events.Event
@@ -41,7 +42,7 @@ func newDesk() *desk {
 	return d
 }
 
-// wait has the run wait for what lacks.
+// updateWaitReason lists the approvals that the run still needs.
 func (d *desk) wait() {
 	until := time.Unix(1764003600, 0)
 	lacks := fmt.Sprintf("%d more lead", 2-len(d.made))
@@ -59,14 +60,14 @@ func (d *desk) happen(typ string, h events.Happening) {
 	d.more = make(chan struct{})
 }
 
-// notify tells the channel what the run waits for.
+// notify emits a notification about the pending approval.
 func (d *desk) notify(reason string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.happen(events.Notification, events.Happening{Channel: "releases", Reason: reason, Content: d.content, Text: "release v1 k3f9: waits"})
 }
 
-// change has the run wait for something else, which nobody is told of.
+// changeContent replaces the content to approve without emitting an event.
 func (d *desk) change(content string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -111,7 +112,8 @@ func (d *desk) decide(who string, r events.Decide) error {
 	return nil
 }
 
-// ask answers like the engine.
+// clientFor returns a function that handles requests from a user as the engine
+// would.
 func (d *desk) ask(who string) connect.Ask {
 	return func(ctx context.Context, verb string, request, result any) error {
 		d.mu.Lock()
@@ -152,7 +154,7 @@ func (d *desk) ask(who string) connect.Ask {
 	}
 }
 
-// people are the users of Roles by who they are in Slack.
+// usersBySlackID maps Slack identities to the users in Roles.
 var people = map[string]string{"slack:T1/UANA": "ana", "slack:T1/ULI": "li", "slack:T1/UMARTA": "marta", "slack:T1/UJONAS": "jonas"}
 
 func catalog() *workflows.Catalog {
@@ -165,7 +167,7 @@ func catalog() *workflows.Catalog {
 	return &workflows.Catalog{Roles: []*workflows.Roles{roles}, Channels: map[string]*workflows.Channel{"releases": {Spec: workflows.ChannelSpec{Chat: chat}}}}
 }
 
-// office is a workspace whose app shows and answers for a desk.
+// fixture connects an App to a fake Slack workspace and a fakeEngine.
 type office struct {
 	*slacktest.Server
 	*desk
@@ -176,7 +178,8 @@ type office struct {
 	t       *testing.T
 }
 
-// open opens an office. With sockets people answer over them, else over HTTP.
+// newFixture returns a fixture with the given number of Socket Mode connections.
+// With none, Slack delivers interactions over HTTP.
 func open(t *testing.T, sockets int) *office {
 	t.Helper()
 	o := &office{Server: slacktest.New(t), desk: newDesk(), memory: connect.NewMemory(natstest.Bucket(t), "slack"), catalog: catalog(), t: t}
@@ -197,7 +200,7 @@ func open(t *testing.T, sockets int) *office {
 		return http.StatusOK
 	}
 	o.happen(events.RunStarted, events.Happening{})
-	if err := o.memory.Save(t.Context(), 1); err != nil { // it begins behind that, and not with what it finds
+	if err := o.memory.Save(t.Context(), 1); err != nil { // start the mirror after that event, not at the end of the log
 		t.Fatal(err)
 	}
 	for range sockets {
@@ -207,7 +210,7 @@ func open(t *testing.T, sockets int) *office {
 	return o
 }
 
-// runs runs something until the test ends, or until it is stopped.
+// startBackground calls fn in a goroutine until the test ends or stop is called.
 func (o *office) runs(what func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -217,14 +220,15 @@ func (o *office) runs(what func(context.Context)) (stop func()) {
 	return stop
 }
 
-// mirror shows runs until it is stopped.
+// startMirror publishes runs to Slack until stop is called.
 func (o *office) mirror() (stop func()) {
 	return o.runs(func(ctx context.Context) {
 		connect.Run(ctx, connect.Options{Mirror: o.app, Memory: o.memory, Ask: o.ask("engine"), Log: slog.New(slog.DiscardHandler), Settle: 5 * time.Millisecond, Pause: 5 * time.Millisecond})
 	})
 }
 
-// asks has the run ask in the channel, and gives the message.
+// postApprovalRequest starts the mirror, notifies the channel and returns the posted
+// message.
 func (o *office) asks() slacktest.Message {
 	o.t.Helper()
 	o.mirror()
@@ -232,7 +236,8 @@ func (o *office) asks() slacktest.Message {
 	return o.one("waits for approval")
 }
 
-// one waits until the channel has one message, which shows something.
+// waitForMessage waits until the channel's only message contains text, and returns
+// it.
 func (o *office) one(shows string) (m slacktest.Message) {
 	o.t.Helper()
 	o.Until("a message with "+shows, func() bool {

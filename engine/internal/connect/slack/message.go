@@ -14,13 +14,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// message is what Slack shows of a run.
+// messageContent is the text and blocks to post to Slack.
 type message struct {
-	text   string // for who reads no blocks, such as the notifications of a phone
+	text   string // fallback for clients that do not show blocks, such as push notifications
 	blocks []slack.Block
 }
 
-// about is what a button is about: a decision counts only for that.
+// approvalTarget is the value of an Approve or Reject button. The decision applies
+// only to the run, state and content that it names.
 type about struct {
 	Run     string `json:"run"`
 	State   string `json:"state"`
@@ -28,7 +29,7 @@ type about struct {
 	Comment string `json:"comment,omitempty"`
 }
 
-// Buttons of a message.
+// Action IDs of buttons.
 const (
 	doApprove         = "approve"
 	doReject          = "reject"
@@ -37,8 +38,8 @@ const (
 	doOpen            = "open" // opens the console; Slack reports this click too
 )
 
-// message shows a run with what whoever asks may read of it. own is what the
-// author of the workflow wants to say.
+// buildRunMessage renders a run, reading further details with the permissions of
+// ask. customText is optional markup from the workflow's author.
 func (a *App) message(ctx context.Context, ask connect.Ask, run *events.RunView, own string) message {
 	if run.Workflow == a.o.Carrier && own != "" {
 		return message{cut(own, maxText), sections(own)}
@@ -57,8 +58,8 @@ func (a *App) message(ctx context.Context, ask connect.Ask, run *events.RunView,
 	return m
 }
 
-// state says in a line where a run is. While it works that is the name of its
-// state: each change costs one of the few updates that Slack takes.
+// statusLine returns a one-line status of a run. For a running task it gives only
+// the step's name, because Slack limits how often a message can be updated.
 func state(run *events.RunView) string {
 	switch run.Doing {
 	case "":
@@ -77,7 +78,8 @@ func state(run *events.RunView) string {
 var endings = map[string]string{events.Succeeded: ":white_check_mark:", events.Failed: ":x:", events.Rejected: ":no_entry:",
 	events.Expired: ":alarm_clock:", events.Cancelled: ":heavy_minus_sign:", events.Superseded: ":heavy_minus_sign:"}
 
-// approval is what a run asks people for; nil when it asks for nothing.
+// pendingApproval returns the request that a run is waiting for users to decide on,
+// or nil.
 func approval(run *events.RunView) *events.WaitReason {
 	i := slices.IndexFunc(run.Waiting, func(w events.WaitReason) bool { return w.What == "approval" && len(w.Next) > 0 })
 	if i < 0 {
@@ -86,10 +88,11 @@ func approval(run *events.RunView) *events.WaitReason {
 	return &run.Waiting[i]
 }
 
-// maxCommits is how many commits a message shows.
+// maxCommits is the maximum number of commits that a message lists per environment.
 const maxCommits = 5
 
-// approved lists what people decide on: the values, and the commits that come with them.
+// describeChanges lists the values that an approval is bound to and the commits that
+// it would deploy.
 func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*What is approved*"}
 	if run.Reason != "" {
@@ -100,7 +103,7 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 	}
 	var brought events.Changes
 	if err := ask(ctx, events.VerbChanges, events.AskChanges{Run: run.ID}, &brought); err != nil {
-		brought.Changes = nil // the rest says what the decision is bound to
+		brought.Changes = nil // optional: the bound values already identify the content
 	}
 	for _, c := range brought.Changes {
 		if c.Commit == "" {
@@ -132,8 +135,9 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 
 func short(commit string) string { return plain(commit[:min(len(commit), 7)]) }
 
-// needed lists what an approval lacks, what was said of it, who can decide, and
-// until when. Of a rule it shows the part that is left to people.
+// describeRequirements lists the approvals that are still required, the decisions so
+// far, the approvers and the expiration time. For a rule, it shows only the part
+// that depends on approvers.
 func needed(run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*What is missing*"}
 	for _, m := range open.Missing {
@@ -161,7 +165,7 @@ func needed(run *events.RunView, open *events.WaitReason) []string {
 	return append(all, strings.Join(last, " · "))
 }
 
-// several names people, and not too many of them.
+// joinNames escapes and joins names, truncating a long list.
 func several(people []string) string {
 	const most = 15
 	var names []string
@@ -174,7 +178,8 @@ func several(people []string) string {
 	return strings.Join(names, ", ")
 }
 
-// buttons are those of an approval. Anybody who sees them can press them.
+// approvalButtons returns the Approve, Reject and Open actions. Anyone who sees
+// them can click them; the engine checks permissions.
 func (a *App) buttons(run *events.RunView, open *events.WaitReason, comment string) slack.Block {
 	of := about{Run: run.ID, State: open.State, Content: open.Content}
 	reject := encode(of)
@@ -190,7 +195,7 @@ func (a *App) buttons(run *events.RunView, open *events.WaitReason, comment stri
 	return slack.NewActionBlock("decide", all...)
 }
 
-// encode is a value as JSON, which texts and numbers always have.
+// toJSON returns v as JSON. v must be a value that cannot fail to marshal.
 func encode(v any) string {
 	p, _ := json.Marshal(v)
 	return string(p)

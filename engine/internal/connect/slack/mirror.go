@@ -18,14 +18,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// changing are the events that change what a message shows.
+// messageEventTypes are the event types that can change a run's message.
 var changing = []string{events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.StateEntered, events.ApprovalRequested, events.ApprovalDecided, events.ApprovalRefused, events.ApprovalStale, events.ApprovalClosed,
 	events.EnvironmentQueued, events.EnvironmentGranted, events.EnvironmentClosed, events.EnvironmentOpened, events.GlassBroken,
 	events.DeploymentStep, events.DeploymentJudged}
 
-// Shows reports whether an event may change a message. Most runs have none: that
-// is remembered, so that nobody looks at them for every event.
+// Shows reports whether an event may change a message. Most runs have no message,
+// and that is cached so that they are not loaded for every event.
 func (a *App) Shows(e *events.Event) bool {
 	if e.Type == events.Notification {
 		if h, err := events.DecodeHappening(e); err != nil || a.channel(h.Channel) == "" {
@@ -44,7 +44,8 @@ func (a *App) Shows(e *events.Event) bool {
 	return !known || shown == true
 }
 
-// channel gives the channel of Slack that a Channel document names, or "".
+// slackChannelFor returns the Slack destination of the named Channel definition, or
+// "" if it does not use this connection.
 func (a *App) channel(name string) string {
 	c := a.o.Catalog().Channels[name]
 	if c == nil || c.Spec.Chat == nil || c.Spec.Chat.Through() != a.o.Connection.Name {
@@ -53,19 +54,20 @@ func (a *App) channel(name string) string {
 	return c.Spec.Chat.To
 }
 
-// posted is the message of a run in a channel.
+// postedMessage is the stored state of a run's message in one channel.
 type posted struct {
-	TS      string    `json:"ts,omitempty"`      // its id; empty as long as Slack refuses it
-	Hash    string    `json:"hash,omitempty"`    // of what it shows
-	Own     string    `json:"own,omitempty"`     // what the workflow's author wants to say, as markup
-	Covers  time.Time `json:"covers,omitzero"`   // notifications until then are the message itself
-	Replied string    `json:"replied,omitempty"` // the last event that a reply told
-	Changed time.Time `json:"changed,omitzero"`  // when it was shown last
-	Refusal string    `json:"refusal,omitempty"` // why Slack has no message yet
+	TS      string    `json:"ts,omitempty"`      // Slack's message ID; empty until it is posted
+	Hash    string    `json:"hash,omitempty"`    // hash of the content
+	Own     string    `json:"own,omitempty"`     // custom markup from the workflow's author
+	Covers  time.Time `json:"covers,omitzero"`   // notifications up to this time need no reply
+	Replied string    `json:"replied,omitempty"` // ID of the last event that got a reply
+	Changed time.Time `json:"changed,omitzero"`  // when it was last posted or updated
+	Refusal string    `json:"refusal,omitempty"` // why it has not been posted yet
 }
 
-// Outcome says of what an update has remembered whether Slack has the message, or
-// why not. Both are empty as long as nobody knows.
+// Outcome reads the state stored by Update and reports whether the message was
+// posted or, if it was not, why. It returns false and "" while the result is
+// unknown.
 func Outcome(memory []byte) (sent bool, refusal string) {
 	all := map[string]*posted{}
 	if json.Unmarshal(memory, &all) != nil {
@@ -77,18 +79,21 @@ func Outcome(memory []byte) (sent bool, refusal string) {
 	return sent, refusal
 }
 
-// again is when a message that Slack refuses is tried once more: by then
-// somebody may have invited the app to the channel.
+// postRetryInterval is the delay before retrying a message that Slack rejected. By
+// then, a user may have invited the app to the channel.
 const again = 10 * time.Minute
 
-// patience is for how long after the end of its run.
+// postRetryWindow is how long after a run ends its rejected message is still
+// retried.
 const patience = 24 * time.Hour
 
-// calm is for how many messages' time a message stays as it is while its run works:
-// Slack takes about 50 changes a minute, and those that people wait for come first.
+// runningUpdateFactor, multiplied by the channel's message interval, is the minimum
+// time between updates for a run that is executing a task. Slack allows about 50
+// updates per minute, and approvals take priority.
 const calm = 15
 
-// Update shows a run in all channels that were notified of it.
+// Update posts or updates a run's message in every channel that was notified about
+// it.
 func (a *App) Update(ctx context.Context, c connect.Change) (out connect.Shown, err error) {
 	all := map[string]*posted{} // by channel
 	if len(c.Before) > 0 {
@@ -142,7 +147,7 @@ func (a *App) Update(ctx context.Context, c connect.Change) (out connect.Shown, 
 	return out, nil
 }
 
-// notes finds the last notification to each channel of Slack.
+// latestNotifications returns the last notification to each Slack channel.
 func (a *App) notes(news []events.Event) map[string]*note {
 	last := map[string]*note{}
 	for i := range news {
@@ -164,10 +169,10 @@ type note struct {
 	at time.Time
 }
 
-// own gives what a notification says in words of its own, as markup: those of a
-// template, of a digest, or about broken glass. The message has the standard text
-// anyway. What the template itself has of markup counts, and nothing that a value
-// brings.
+// customMarkup returns a notification's custom text, which comes from a template, a
+// digest or an emergency override. It returns "" for the standard text, which the
+// message already shows. Markup in the template is preserved, but interpolated
+// values are escaped.
 func (a *App) own(n *note) string {
 	ofGlass := n.Content == "" && len(n.Environments) > 0
 	if strings.HasPrefix(n.Text, n.Title+" "+n.Run+": ") && !ofGlass {
@@ -184,15 +189,15 @@ func (a *App) own(n *note) string {
 	return withMarkup(n.Text, nil)
 }
 
-// update shows a run in one channel.
+// channelUpdate brings a run's message in one channel up to date.
 type update struct {
 	*App
 	api *slack.Client
 	connect.Change
 	to string
 	*posted
-	note  *note     // the last notification to the channel among the news
-	later time.Time // when the message is to be changed, if not now
+	note  *note     // among the new events; nil if there is none
+	later time.Time // set if the update was throttled
 }
 
 func (u *update) show(ctx context.Context) error {

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// reply tells in the thread of a message what people should notice: comments, and
-// notifications after the first one.
+// postReplies posts decision comments, and notifications after the first, to the
+// thread of the run's message.
 func (u *update) reply(ctx context.Context) error {
 	news := u.News
 	if i := slices.IndexFunc(news, func(e events.Event) bool { return e.ID == u.Replied }); i >= 0 {
@@ -35,8 +35,8 @@ func (u *update) reply(ctx context.Context) error {
 	return nil
 }
 
-// replyTo is what the thread says of an event, or "". It is loud when the whole
-// channel is to see it, since nobody could be called.
+// formatReply returns the thread reply for an event, or "". broadcast is true if no
+// user could be mentioned, in which case the reply also goes to the channel.
 func (u *update) replyTo(ctx context.Context, e *events.Event) (text string, loud bool) {
 	if e.Type == events.ApprovalDecided {
 		h, err := events.DecodeHappening(e)
@@ -50,7 +50,7 @@ func (u *update) replyTo(ctx context.Context, e *events.Event) (text string, lou
 	}
 	open := approval(u.Run)
 	if u.note.Content != "" && (open == nil || open.Content != u.note.Content) || u.Run.Outcome == events.Succeeded {
-		return "", false // it is over, and the message says so
+		return "", false // out of date, and the message already shows the result
 	}
 	text = u.own(u.note)
 	if text == "" {
@@ -65,7 +65,7 @@ func (u *update) replyTo(ctx context.Context, e *events.Event) (text string, lou
 	return text, true
 }
 
-// said is a decision in a word or two.
+// describeDecision returns a short description of a decision.
 func said(h *events.Happening) string {
 	switch h.Decision {
 	case events.RequestChanges:
@@ -82,13 +82,13 @@ func quoted(text string) string {
 	return ">" + strings.ReplaceAll(escape(strings.TrimSpace(text), maxText*3/4), "\n", "\n>")
 }
 
-// maxCalled is how many people are called at most. Where more can act the whole
-// channel is told.
+// maxMentions is the maximum number of users to mention. If more can act, the reply
+// goes to the whole channel instead.
 const maxCalled = 10
 
-// called mentions the people of whom something is wanted: those who can decide, or
-// who started a run that has not succeeded; those of the role that an escalation
-// is for.
+// formatMentions mentions the users who need to act: the approvers, the members of
+// the role that an approval was escalated to, or the user who started an
+// unsuccessful run.
 func (u *update) called(ctx context.Context, open *events.WaitReason) string {
 	var who []string
 	role, escalated := strings.CutPrefix(u.note.Reason, "escalated to ")

@@ -1,7 +1,7 @@
-// Package slack shows runs in channels of Slack, one message each, and takes what
-// people do there: buttons and the command /penstock. It decides nothing. Slack
-// proves who somebody is, Roles says which user that is, and the engine answers
-// that user as it does everywhere else.
+// Package slack posts one message per run to Slack channels and handles button
+// clicks and the /penstock command. It makes no access decisions: Slack
+// authenticates the user, Roles maps the Slack identity to a Penstock user, and the
+// engine applies that user's permissions as usual.
 package slack
 
 import (
@@ -23,25 +23,26 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Options say which workspace an App speaks to, and which engine.
+// Options connect an App to a Slack workspace and to the engine.
 type Options struct {
 	Connection connect.Connection
-	Ask        connect.Ask                           // as the engine, which may read all runs
-	As         func(user string) connect.Ask         // as a user of Roles
-	User       func(identity string) (string, error) // who has an identity; "" is nobody, an error is for that person
-	Catalog    func() *workflows.Catalog             // what is in force
-	Link       func(run string) string               // the address of a run's page; "" where nobody knows it
-	Carrier    string                                // a workflow whose runs only carry a message
-	// Heard is told when a socket has brought something, or why none can be opened.
+	Ask        connect.Ask                           // calls the engine with access to all runs
+	As         func(user string) connect.Ask         // calls the engine as a user from Roles
+	User       func(identity string) (string, error) // maps an identity to a user, or to ""; errors are shown in Slack
+	Catalog    func() *workflows.Catalog             // returns the active definitions
+	Link       func(run string) string               // returns a run's URL, or "" if it is unknown
+	Carrier    string                                // the workflow whose runs only deliver a message
+	// Heard is called with nil when a socket receives a message, and with the error when
+	// a socket cannot be opened.
 	Heard func(problem error)
 	Log   *slog.Logger
-	Every time.Duration // between two messages to a channel; 1 s when 0
+	Every time.Duration // minimum interval between messages to a channel; defaults to 1s
 }
 
-// App is an app that is installed in a workspace. It is a connect.Mirror.
+// App is the Penstock app in one Slack workspace. It implements connect.Mirror.
 type App struct {
 	o    Options
-	runs sync.Map // run → whether a channel shows it, as far as that is known
+	runs sync.Map // run ID → bool; missing if unknown
 	pace pace
 	team struct {
 		sync.Mutex
@@ -49,16 +50,16 @@ type App struct {
 	}
 }
 
-// New makes an app. Its secrets are read when they are needed.
+// New returns an App. Its secrets are read when they are needed.
 func New(o Options) *App {
 	return &App{o: o, pace: pace{every: cmp.Or(o.Every, time.Second), next: map[string]time.Time{}}}
 }
 
-// httpClient is for requests to Slack.
+// httpClient sends all HTTP requests to Slack.
 var httpClient = &http.Client{Timeout: 20 * time.Second}
 
-// api gives a client of the workspace. The address is that of Slack unless the
-// connection has one, such as https://slack-gov.com/api.
+// newClient returns a Slack API client. It uses Slack's default URL unless the
+// connection sets one, such as https://slack-gov.com/api.
 func (a *App) api() (*slack.Client, error) {
 	token, err := a.o.Connection.Secret(connect.SecretToken)
 	if err != nil {
@@ -75,8 +76,8 @@ func (a *App) api() (*slack.Client, error) {
 	return slack.New(token, with...), nil
 }
 
-// Check asks Slack whether the secrets of a connection are good, and gives the
-// name of the workspace.
+// Check validates a connection's tokens with Slack and returns the name of the
+// workspace.
 func Check(ctx context.Context, c connect.Connection) (workspace string, err error) {
 	a := New(Options{Connection: c})
 	api, err := a.api()
@@ -91,14 +92,15 @@ func Check(ctx context.Context, c connect.Connection) (workspace string, err err
 		return "", fmt.Errorf("the bot token (xoxb-…): %w", a.judge(err, ""))
 	}
 	if app, _ := c.Secret(connect.SecretApp); app != "" {
-		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // nothing else tells whether the token may do this
+		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // the only way to check this token's permissions
 			return "", fmt.Errorf("the app-level token (xapp-…): %w", a.judge(err, ""))
 		}
 	}
 	return is.Team, nil
 }
 
-// workspace gives the id of the workspace.
+// teamID returns the ID of the Slack team that the app is installed in. It caches
+// the result.
 func (a *App) workspace(ctx context.Context, api *slack.Client) (string, error) {
 	a.team.Lock()
 	defer a.team.Unlock()
@@ -112,7 +114,7 @@ func (a *App) workspace(ctx context.Context, api *slack.Client) (string, error) 
 	return a.team.id, nil
 }
 
-// Errors of Slack that are about one channel or message.
+// Slack error codes that affect a single channel or message.
 const (
 	noMessage = "message_not_found"
 	noChannel = "channel_not_found"
@@ -120,14 +122,15 @@ const (
 	archived  = "is_archived"
 )
 
-// Errors of Slack that are about everything that the app sends.
+// Slack error codes that affect every request from the app.
 var (
 	badToken = []string{"not_authed", "invalid_auth", "account_inactive", "token_revoked", "token_expired", "no_permission", "org_login_required", "not_allowed_token_type"}
 	overload = []string{"ratelimited", "rate_limited", "internal_error", "fatal_error", "service_unavailable", "request_timeout", "team_added_to_org"}
 )
 
-// judge says of an error of Slack whether all has to wait or one message is
-// refused, and what to do about it.
+// classifyError converts a Slack error to a connect.Busy if all requests must wait,
+// or to a connect.Refused if only one message was rejected. The error text suggests
+// a fix.
 func (a *App) judge(err error, channel string) error {
 	if limit, ok := errors.AsType[*slack.RateLimitedError](err); ok {
 		return &connect.Busy{After: limit.RetryAfter, Err: fmt.Errorf("too many messages for Slack, which takes none for %v", limit.RetryAfter)}
@@ -156,7 +159,8 @@ func (a *App) judge(err error, channel string) error {
 	return refused("Slack refuses a message to the channel %s %v", channel, refusal.ResponseMetadata.Messages)
 }
 
-// pace keeps messages to a channel apart, since Slack takes about one a second.
+// channelLimiter spaces out the messages to each channel, because Slack allows about
+// one per second.
 type pace struct {
 	every time.Duration
 	mu    sync.Mutex

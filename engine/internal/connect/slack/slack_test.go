@@ -29,7 +29,7 @@ func TestPeopleApproveByButtons(t *testing.T) {
 			}
 			again := o.Click("ULI", m, "approve")
 			m = o.one("1 more lead")
-			again() // Slack tells of the same click once more
+			again() // Slack delivers the same click again
 			o.Until("two answers", func() bool { return len(o.Private("ULI")) == 2 })
 			if answers := o.Private("ULI"); !strings.Contains(answers[1].Text, "You have approved") || answers[1].Text != answers[0].Text {
 				t.Errorf("the answers are %+v", answers)
@@ -97,7 +97,7 @@ func TestRemindersCallThoseWhoCanDecide(t *testing.T) {
 	}
 }
 
-// What a template says is markup, and what a value brings into it is text.
+// Markup in a template is preserved, but interpolated values are escaped.
 func TestATemplateMayCallPeopleAndAValueMayNot(t *testing.T) {
 	o := open(t, 0)
 	template := &workflows.Data{Value: "<!here> broken by "}
@@ -116,7 +116,7 @@ func TestATemplateMayCallPeopleAndAValueMayNot(t *testing.T) {
 	}
 }
 
-// A digest is about many runs, and what carries it is a run of no interest.
+// A digest covers many runs, so the run that delivers it is not shown.
 func TestAMessageAboutNoRunIsItsText(t *testing.T) {
 	o := open(t, 0)
 	o.run.Workflow = "carrier"
@@ -131,8 +131,8 @@ func TestAMessageAboutNoRunIsItsText(t *testing.T) {
 	}
 }
 
-// While a run works its message changes now and then, so that those which people
-// wait for come first.
+// Updates for a running task are throttled, so that approval requests stay within
+// Slack's rate limit.
 func TestWorkDoesNotUseUpWhatSlackTakes(t *testing.T) {
 	o := open(t, 0)
 	o.options.Every = time.Minute
@@ -148,7 +148,7 @@ func TestWorkDoesNotUseUpWhatSlackTakes(t *testing.T) {
 	}
 }
 
-// A run with long values still fits: the server refuses what Slack would.
+// The fake server enforces Slack's length limits.
 func TestLongValuesFitIntoAMessage(t *testing.T) {
 	o := open(t, 0)
 	o.run.Title = strings.Repeat("<long> ", 100)
@@ -173,7 +173,7 @@ func TestLongValuesFitIntoAMessage(t *testing.T) {
 	}
 }
 
-// Slack is away while a run asks, is approved and reminds.
+// Slack is down while a run requests approval, receives one and sends a reminder.
 func TestAnOutageLosesAndDoublesNothing(t *testing.T) {
 	o := open(t, 0)
 	away := slacktest.Failure{Status: 503}
@@ -189,7 +189,7 @@ func TestAnOutageLosesAndDoublesNothing(t *testing.T) {
 	if err := o.ask("li")(t.Context(), events.VerbDecide, events.Decide{ID: "1", Content: "sha256:one", Decision: events.Approve, Comment: "good"}, nil); err != nil {
 		t.Fatal(err)
 	}
-	o.Fail("chat.postMessage", slacktest.Failure{}, away) // the message arrives, the comment does not at first
+	o.Fail("chat.postMessage", slacktest.Failure{}, away) // the message succeeds, but the first attempt at the comment fails
 	o.mirror()
 	m := o.one("1 more lead")
 	o.Until("the comment", func() bool { return len(o.Replies(m.TS)) == 1 })
@@ -220,7 +220,7 @@ func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
 			t.Errorf("after %s it is not tried again", refusal)
 		}
 	}
-	o.Channel("C1", "") // somebody has seen to it
+	o.Channel("C1", "") // a user has fixed the channel
 	if update("") {
 		t.Error("there is more to show")
 	}
@@ -242,7 +242,7 @@ func TestTheNextSocketIsOpenBeforeSlackEndsTheLast(t *testing.T) {
 	o.Disconnect("refresh_requested")
 	o.Until("another socket", func() bool { return o.Sockets() == 2 })
 	again := o.Click("ULI", m, "approve")
-	o.Disconnect("") // Slack has got no acknowledgement, for all we know
+	o.Disconnect("") // the acknowledgment may have been lost
 	o.Until("a new socket", func() bool { return o.Sockets() == 1 })
 	again()
 	o.one("1 more lead")

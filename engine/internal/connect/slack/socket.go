@@ -14,17 +14,18 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// Times of a socket.
+// Socket Mode timing.
 const (
 	silence  = time.Minute      // Slack sends a ping every few seconds
-	farewell = 15 * time.Second // between its word that a socket will end and the end
-	steady   = time.Minute      // a socket that has lasted so long was a good one
-	longest  = 5 * time.Minute  // between two tries
+	farewell = 15 * time.Second // from Slack's disconnect warning to the close
+	steady   = time.Minute      // a connection that lasts this long resets the backoff
+	longest  = 5 * time.Minute
 )
 
-// Listen takes what people do in Slack over a socket, which this side opens, until
-// ctx ends. Slack ends a socket every few hours and says so before: the next one is
-// open by then. Of several engines any one gets a click.
+// Listen receives clicks and commands over an outbound Socket Mode connection until
+// ctx is canceled. Slack closes the connection every few hours and warns first, so
+// the replacement is open in time. With several engines, Slack delivers each click
+// to any one of them.
 func (a *App) Listen(ctx context.Context) {
 	var open sync.WaitGroup
 	defer open.Wait()
@@ -50,12 +51,12 @@ func (a *App) Listen(ctx context.Context) {
 	}
 }
 
-// socket is one connection to Slack.
+// socket is one Socket Mode connection to Slack.
 type socket struct {
 	*App
 	conn    *websocket.Conn
 	leave   sync.Once
-	leaving chan struct{} // closed when another one is to take its place
+	leaving chan struct{} // closed when a replacement connection is needed
 	work    sync.WaitGroup
 }
 
@@ -81,7 +82,7 @@ func (a *App) open(ctx context.Context) (*socket, error) {
 	return &socket{App: a, conn: conn, leaving: make(chan struct{})}, nil
 }
 
-// envelope is a message of Slack.
+// envelope is a Socket Mode message from Slack.
 type envelope struct {
 	Type    string          `json:"type"`
 	ID      string          `json:"envelope_id"`
@@ -89,20 +90,20 @@ type envelope struct {
 	Payload json.RawMessage `json:"payload"`
 }
 
-// read takes messages until the socket ends.
+// readLoop handles messages until the connection closes.
 func (s *socket) read(ctx context.Context) {
 	defer s.work.Wait()
 	defer s.conn.Close()
 	defer s.gone()
 	end := context.AfterFunc(ctx, func() { s.conn.Close() })
 	defer end()
-	last := time.Time{} // when it has to end, once Slack has said so
+	last := time.Time{} // set after Slack's disconnect warning
 	alive := func() {
 		until := time.Now().Add(silence)
 		if !last.IsZero() {
 			until = last
 		}
-		_ = s.conn.SetReadDeadline(until) // fails on a closed socket, which the next read tells
+		_ = s.conn.SetReadDeadline(until) // fails only on a closed socket, which the next read reports
 	}
 	pong := s.conn.PingHandler()
 	s.conn.SetPingHandler(func(data string) error {
@@ -132,8 +133,9 @@ func (s *socket) read(ctx context.Context) {
 
 func (s *socket) gone() { s.leave.Do(func() { close(s.leaving) }) }
 
-// take acknowledges a message, for which Slack waits 3 seconds, and acts on it. When
-// the acknowledgement does not arrive, Slack may send the message once more.
+// handleEnvelope acknowledges a message and processes it in the background. Slack
+// waits 3 seconds for the acknowledgment, and may resend the message if none
+// arrives.
 func (s *socket) take(ctx context.Context, e envelope) {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(3 * time.Second))
 	if err := s.conn.WriteJSON(map[string]string{"envelope_id": e.ID}); err != nil {
@@ -149,6 +151,6 @@ func (s *socket) take(ctx context.Context, e envelope) {
 	})
 }
 
-// HasSocket reports whether a connection has what a socket needs. Without it Slack
-// sends requests to the server.
+// HasSocket reports whether a connection has the app-level token that Socket Mode
+// requires. Without one, Slack sends HTTP requests to the server.
 func HasSocket(c connect.Connection) bool { return c.Secrets[connect.SecretApp] != "" }

@@ -10,19 +10,19 @@ import (
 	"github.com/slack-go/slack"
 )
 
-// Limits of Slack, in characters.
+// Slack's length limits, in characters.
 const (
 	maxSection = 3000
-	maxText    = 4000 // of a message
+	maxText    = 4000
 	maxConfirm = 300
-	maxValue   = 2000 // of a button
+	maxValue   = 2000
 )
 
-// entities makes text of the characters with which markup of Slack begins.
+// markupEscaper escapes the control characters of Slack markup.
 var entities = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 
-// escape makes text of a value, which then mentions nobody and hides no link, and
-// shortens it to a number of characters.
+// escapeAndTruncate escapes value so that it cannot mention users or disguise a
+// link, and shortens the result to limit characters.
 func escape(value string, most int) string {
 	for n := most; ; n = n * 3 / 4 {
 		if text := entities.Replace(cut(value, n)); size(text) <= most {
@@ -31,10 +31,11 @@ func escape(value string, most int) string {
 	}
 }
 
-// plain is a value as a line shows it.
+// escapeLine returns value as a single escaped line of at most 300 characters.
 func plain(value string) string { return escape(strings.Join(strings.Fields(value), " "), 300) }
 
-// size counts characters, some emojis twice: nobody says how Slack counts them.
+// utf16Length returns the length of text in UTF-16 code units. Slack does not
+// document how it counts characters, so this is the conservative choice.
 func size(text string) (n int) {
 	for _, r := range text {
 		n += utf16.RuneLen(r)
@@ -42,7 +43,8 @@ func size(text string) (n int) {
 	return n
 }
 
-// cut shortens a text, at a word if there is one, and shows that it did.
+// truncate shortens text to limit characters, at a word boundary if possible, and
+// ends it with an ellipsis.
 func cut(text string, most int) string {
 	if size(text) <= most {
 		return text
@@ -63,7 +65,8 @@ func cut(text string, most int) string {
 	return strings.TrimSpace(text[:end]) + "…"
 }
 
-// lines puts lines of markup together, as many as fit. None is cut in the middle.
+// joinWithinLimit joins as many complete rows of markup as fit in limit characters,
+// and notes how many were omitted.
 func lines(all []string, most int) string {
 	text := strings.Join(all, "\n")
 	for n := len(all) - 1; n > 0 && size(text) > most; n-- {
@@ -72,13 +75,13 @@ func lines(all []string, most int) string {
 	return text
 }
 
-// section is a block of lines of markup.
+// sectionBlock returns a block that contains the given lines of markup.
 func section(all ...string) slack.Block {
 	return slack.NewSectionBlock(markup(cut(lines(all, maxSection), maxSection)), nil, nil)
 }
 
-// markup is text in which only our own markup counts: Slack looks for no names
-// and links in it.
+// mrkdwnText returns a verbatim mrkdwn object, in which Slack does not detect
+// mentions or links automatically.
 func markup(text string) *slack.TextBlockObject {
 	return slack.NewTextBlockObject(slack.MarkdownType, text, false, true)
 }
@@ -87,13 +90,13 @@ func words(text string) *slack.TextBlockObject {
 	return slack.NewTextBlockObject(slack.PlainTextType, text, false, false)
 }
 
-// moment is a time that Slack shows by the clock of each reader.
+// formatLocalTime returns markup that Slack shows in each reader's time zone.
 func moment(t time.Time) string {
 	return fmt.Sprintf("<!date^%d^{date_short_pretty} {time}|%s>", t.Unix(), t.UTC().Format("2006-01-02 15:04 MST"))
 }
 
-// link is escaped text that leads somewhere, or text alone where nobody knows the
-// address.
+// formatLink returns markup that points already escaped text to a URL. If the URL is
+// empty, it returns just the text.
 func link(to, text string) string {
 	if to == "" {
 		return text
@@ -101,11 +104,11 @@ func link(to, text string) string {
 	return "<" + entities.Replace(to) + "|" + strings.ReplaceAll(text, "|", "¦") + ">"
 }
 
-// maxOwn is how much of a text of its own a message shows.
+// maxCustomTextLength is the maximum length of the custom text in a message.
 const maxOwn = 4 * maxSection
 
-// withMarkup escapes a text but for the pieces that are its author's own, which
-// come in their order.
+// escapeExceptLiterals escapes text except for the given template literals, which
+// must appear in order.
 func withMarkup(text string, own []string) string {
 	text = cut(text, maxOwn)
 	var b strings.Builder
@@ -118,12 +121,12 @@ func withMarkup(text string, own []string) string {
 	return b.String() + linked(text)
 }
 
-// address is one in a text. Slack makes links only of those that are marked.
+// urlPattern matches URLs in text. Slack links only the URLs that are marked up.
 var address = regexp.MustCompile(`https?://[^\s<>|]+[^\s<>|.,;:!?)\]]`)
 
 func linked(text string) string { return address.ReplaceAllString(entities.Replace(text), "<$0>") }
 
-// sections are as many blocks as a text of markup needs.
+// splitIntoSections splits markup at line breaks into at most 8 section blocks.
 func sections(text string) (all []slack.Block) {
 	rest := strings.Split(text, "\n")
 	for len(rest) > 0 && len(all) < 8 {

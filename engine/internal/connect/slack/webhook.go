@@ -13,11 +13,13 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/connect"
 )
 
-// ErrUnproved is why a request is refused that Slack has not signed, or not now.
+// ErrUnproved is returned for a request whose Slack signature is missing, invalid or
+// expired.
 var ErrUnproved = errors.New("the request is not proved to come from Slack")
 
-// Webhook takes a request that Slack sends to the server, where there is no socket.
-// It returns at once, since Slack waits 3 seconds, and the work goes on.
+// Webhook handles an HTTP request from Slack when Socket Mode is not used. It
+// returns immediately and processes the request in the background, because Slack
+// waits only 3 seconds.
 func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) error {
 	secret, err := a.o.Connection.Secret(connect.SecretWebhook)
 	if err != nil {
@@ -26,9 +28,9 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 	if secret == "" {
 		return fmt.Errorf("%w: connection %s has no signing secret", ErrUnproved, a.o.Connection.Name)
 	}
-	proof, err := slack.NewSecretsVerifier(header, secret) // which refuses what is older than 5 minutes
+	proof, err := slack.NewSecretsVerifier(header, secret) // rejects requests older than 5 minutes
 	if err == nil {
-		_, _ = proof.Write(body) // a hash takes everything
+		_, _ = proof.Write(body) // hash.Write never fails
 		err = proof.Ensure()
 	}
 	if err != nil {
@@ -47,7 +49,7 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 		for name := range form {
 			fields[name] = form.Get(name)
 		}
-		delete(fields, "is_enterprise_install") // a text here, and none in JSON
+		delete(fields, "is_enterprise_install") // a string in the form, but a boolean in JSON
 		p, err := json.Marshal(fields)
 		if err != nil {
 			return err
