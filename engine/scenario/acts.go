@@ -17,19 +17,20 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Runs of before the scenario.
+// IDs of the other runs that a scenario simulates.
 const (
 	earlierRun = "earlier"
 	anotherRun = "another"
 	thirdRun   = "third"
 )
 
-// begin makes the situation and starts the run; false when that is refused.
+// startRun sets up the initial state and starts the main run. It returns false if
+// the start is rejected.
 func (w *world) begin() bool {
 	for _, name := range sortedKeys(w.spec.Environments) {
 		w.situation(name, w.spec.Environments[name])
 	}
-	w.story = nil // what was before is not told
+	w.story = nil // setup is not part of the timeline
 	for i, p := range w.spec.People {
 		w.at(p.At.D(), byPerson, func() { w.act(i, p) })
 	}
@@ -50,7 +51,8 @@ func (w *world) begin() bool {
 	return true
 }
 
-// refuseStart tells that the run is not started.
+// recordStartFailure records that the run did not start. That fails the scenario
+// unless it was expected.
 func (w *world) refuseStart(path, reason string) {
 	w.why = reason
 	w.note("", "the run is not started: %s", reason)
@@ -59,8 +61,8 @@ func (w *world) refuseStart(path, reason string) {
 	}
 }
 
-// startInput is the start of the run: by a person, by an event of which nothing
-// is known, or by the trigger of one that is.
+// startInput returns the input that starts the run on behalf of a user, a
+// placeholder event or the scenario's trigger event.
 func (w *world) startInput() (record.Input, error) {
 	by := w.spec.Facts.RequestedBy
 	start := &record.Start{Run: runID, Workflow: w.spec.Workflow, Inputs: record.Values{}}
@@ -85,13 +87,14 @@ func (w *world) startInput() (record.Input, error) {
 	return record.Input{ID: "start", Kind: record.InStart, By: by, Start: start}, nil
 }
 
-// maskOf gives the same mask in every world.
+// secretMask returns a deterministic mask for a secret input.
 func maskOf(input, value string) string {
 	sum := sha256.Sum256([]byte(input + "\x00" + value))
 	return run.Mask(hex.EncodeToString(sum[:16]))
 }
 
-// triggered lets an event start the run, as its aggregate decides.
+// triggerStartInput evaluates the workflow's triggers for the scenario's event and
+// returns the resulting start input.
 func (w *world) triggered() (record.Input, error) {
 	ev, raw, err := w.event("trigger", w.spec.Trigger)
 	if err != nil {
@@ -119,7 +122,8 @@ func (w *world) triggered() (record.Input, error) {
 	return in, nil
 }
 
-// key lets another run have the concurrency key before this one, or want it.
+// simulateKeyContention makes another run hold the concurrency lock before the main
+// run starts, or request it later.
 func (w *world) key(in record.Input) {
 	wf := w.cat.Workflows[w.spec.Workflow]
 	if w.spec.Key == nil || wf == nil {
@@ -127,7 +131,7 @@ func (w *world) key(in record.Input) {
 	}
 	defs := run.Definitions{Workflow: wf, Kinds: w.cat.Kinds, Now: w.cat}
 	in.Deployed = w.liveVersions(defs, nil)
-	t := run.Step(defs, nil, 1, in, w.now) // only to see its key
+	t := run.Step(defs, nil, 1, in, w.now) // a dry run to compute the key
 	if t.State == nil || t.State.Key == nil {
 		return
 	}
@@ -156,8 +160,8 @@ func (w *world) key(in record.Input) {
 	}
 }
 
-// situation brings an environment to where the scenario begins: what was
-// deployed there, who has its lock, what keeps others out.
+// setUpEnvironment puts an environment in its initial state: earlier deployments,
+// flag state, lock and holds.
 func (w *world) situation(name string, s *workflows.Situation) {
 	a := w.actor(record.Environment, w.cat.Known(name))
 	before := earlierVersions(s)
@@ -190,8 +194,8 @@ func (w *world) situation(name string, s *workflows.Situation) {
 	}
 }
 
-// lock gives an environment to a run of before, whatever its windows say, and
-// tells the number of the grant.
+// acquireLock grants an environment to a simulated run, ignoring its deployment
+// windows, and returns the grant number.
 func (w *world) lock(a *actor, id string) int64 {
 	w.give(a, record.Input{ID: "request/" + id, Kind: record.InEnvRequest, By: "run:" + id, Request: &record.EnvRequest{Run: id, Glass: true}})
 	if e, ok := a.state.(*env.Environment); ok && e.Holder != nil && e.Holder.Run == id {
@@ -200,7 +204,7 @@ func (w *world) lock(a *actor, id string) int64 {
 	return 0
 }
 
-// hold keeps everything out of an environment.
+// applyHold blocks deployments to an environment.
 func (w *world) hold(a *actor, i int, h *workflows.Hold) {
 	id := fmt.Sprint("hold", i+1)
 	hold := &events.HoldEnvironment{ID: id, Environment: a.id, Reason: h.Reason}
@@ -213,13 +217,14 @@ func (w *world) hold(a *actor, i int, h *workflows.Hold) {
 	}
 }
 
-// act lets a person do something, and looks whether that was to be.
+// performUserAction applies a user's action and checks that it is accepted or
+// rejected as expected.
 func (w *world) act(i int, p *workflows.PersonAct) {
 	at := fmt.Sprintf("spec.people[%d]", i)
 	a, in, what := w.input(i, p)
 	told := len(w.story)
 	answer := w.give(a, in)
-	if len(w.story) == told { // the core tells itself what it records
+	if len(w.story) == told { // a recorded action already has its own event
 		w.note(a.path, "%s %s: %s", p.User, what, join(answer.Status, answer.Reason))
 	}
 	refused := answer.Status != events.StatusApplied && answer.Status != events.StatusAlready
@@ -232,7 +237,8 @@ func (w *world) act(i int, p *workflows.PersonAct) {
 	}
 }
 
-// input gives what a person does as an input, to whom, and in words.
+// userActionInput returns the target aggregate, the engine command and a description
+// for a user's action.
 func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, string) {
 	id := fmt.Sprint("act", i+1)
 	a := w.actor(record.Run, runID)
@@ -284,7 +290,8 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 	return a, in, what
 }
 
-// again gives the secret inputs of a run once more.
+// secretInputMasks returns the masks of a run's secret inputs, which a retry must
+// supply.
 func (w *world) again(a *actor) map[string]string {
 	given := map[string]string{}
 	if a.run() == nil {
@@ -298,7 +305,8 @@ func (w *world) again(a *actor) map[string]string {
 	return given
 }
 
-// runAt finds the run that a path leads into, and the rest of the path.
+// resolveRunPath returns the innermost run that contains a state path, and the path
+// relative to that run.
 func (w *world) runAt(path string) (*actor, string) {
 	best := w.actor(record.Run, runID)
 	for _, a := range w.actors {
@@ -309,7 +317,8 @@ func (w *world) runAt(path string) (*actor, string) {
 	return best, strings.TrimPrefix(path, best.path)
 }
 
-// shown is the digest of what people see when they look at a run's approval.
+// pendingContentDigest returns the content digest of the approval that is pending in
+// state, or "".
 func (w *world) shown(a *actor, state string) string {
 	if s := a.run(); s != nil && s.Open != nil && s.Open.State == state {
 		return s.Open.Content
@@ -317,14 +326,15 @@ func (w *world) shown(a *actor, state string) string {
 	return ""
 }
 
-// event makes an event of what the scenario says of it.
+// buildEvent converts a scenario's entry to a validated CloudEvent and its JSON
+// encoding.
 func (w *world) event(id string, e *workflows.EventAct) (events.Event, []byte, error) {
 	ev := events.Event{ID: id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: time.UnixMilli(w.now).UTC()}
 	if ev.Source == "" {
 		ev.Source = "scenario"
 	}
 	if e.Data != nil {
-		ev.Data, _ = json.Marshal(e.Data) // what YAML holds has a form in JSON
+		ev.Data, _ = json.Marshal(e.Data) // values from YAML can always be encoded as JSON
 	}
 	raw, err := json.Marshal(ev)
 	if err == nil {
@@ -333,7 +343,7 @@ func (w *world) event(id string, e *workflows.EventAct) (events.Event, []byte, e
 	return ev, raw, err
 }
 
-// arrive lets an event come in.
+// deliverEvent sends an event to every run that is listening for it.
 func (w *world) arrive(i int, e *workflows.EventAct) {
 	ev, raw, err := w.event(fmt.Sprint("event", i+1), e)
 	if err != nil {

@@ -2,26 +2,26 @@ package scenario
 
 import "strings"
 
-// branch is a part of a rule that decides, and an expression that tells of an
-// evaluation of the rule whether it did.
+// ruleBranch is a clause that can determine the result of a rule, with a probe
+// expression that is true when it does.
 type branch struct {
 	clause string
-	value  bool // what it is when it decides
+	value  bool // the clause's value when it determines the result
 	probe  string
 }
 
-// branches gives those of a rule. Of a && b, each clause decides where those
-// before it hold and it does not; of a || b, where those before it do not and
-// it does; of a ? b : c, a decides both ways. What stands within one of these,
-// or within the body of a quantifier, decides where it is looked at.
+// findBranches returns the clauses that can determine the result of a rule. In a &&
+// b, a clause does so if it is the first false one, and in a || b if it is the first
+// true one. In a ? b : c, a does so with either value. A nested clause, including
+// one in the body of a quantifier, counts only when it is evaluated.
 func branches(source string) []branch {
 	var out []branch
 	walkBranches(readExpression(source), nil, func(s string) string { return s }, &out)
 	return out
 }
 
-// walkBranches collects branches. path are the conditions under which e is
-// looked at; within makes a probe of the whole out of one of this place.
+// walkBranches appends the branches of e to out. path holds the conditions under
+// which e is evaluated. within converts a probe for e to a probe for the whole rule.
 func walkBranches(e expression, path []string, within func(string) string, out *[]branch) {
 	e = e.bare()
 	also := func(more ...string) []string { return append(path[:len(path):len(path)], more...) }

@@ -15,17 +15,19 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// seen is what a world came through.
+// executionTrace records the states, transitions and rule decisions that a
+// simulation exercised.
 type seen struct {
 	states    map[string]bool // "workflow/state"
-	arms      map[string]bool // "workflow/state/key" of transitions that were taken
+	arms      map[string]bool // "workflow/state/key"
 	decisions []record.Decision
 }
 
-// add notes what a step of a run came through; prev is its state before.
+// recordStep adds what one step of a run exercised. prev is the run's state before
+// the step.
 func (s *seen) add(d run.Definitions, prev *run.State, t *run.Transition) {
 	name := d.Workflow.Metadata.Name
-	leaving := prev != nil && prev.Leaving != nil // the way was decided before
+	leaving := prev != nil && prev.Leaving != nil // the transition was chosen in an earlier step
 	for _, e := range t.Events {
 		at := name + "/" + e.Data.State + "/"
 		st := d.Workflow.Spec.States[e.Data.State]
@@ -46,8 +48,9 @@ func (s *seen) add(d run.Definitions, prev *run.State, t *run.Transition) {
 	s.decisions = append(s.decisions, t.Decisions...)
 }
 
-// armTaken names the arm by which a state was left, "" for none: the first one
-// that takes the outcome and whose condition held in the same step.
+// takenTransitionKey returns the key of the transition by which a state was left, or
+// "". That is the first one that matches the outcome and whose condition was true in
+// the same step.
 func armTaken(st *workflows.State, left events.Happening, decisions []record.Decision) string {
 	if st == nil || left.To == "" {
 		return ""
@@ -60,7 +63,8 @@ func armTaken(st *workflows.State, left events.Happening, decisions []record.Dec
 	return ""
 }
 
-// eventArm names the arm that an event has taken, "" for none.
+// takenEventTransitionKey returns the key of the transition that an event triggered,
+// or "".
 func eventArm(st *workflows.State, heard events.Happening, decisions []record.Decision) string {
 	if st == nil || heard.To == "" || heard.Cause == nil {
 		return ""
@@ -73,27 +77,28 @@ func eventArm(st *workflows.State, heard events.Happening, decisions []record.De
 	return ""
 }
 
-// armKey names an arm as it stands in the file: "next", "transitions[1]".
+// transitionKey returns a transition's key in the definition file, such as "next" or
+// "transitions[1]".
 func armKey(arm *workflows.Transition, i int) string {
 	return cmp.Or(arm.Key, "transitions["+strconv.Itoa(i)+"]")
 }
 
 func eventKey(i int) string { return "events[" + strconv.Itoa(i) + "]" }
 
-// held reports whether the condition of an arm was true.
+// conditionWasTrue reports whether a transition's condition evaluated to true.
 func held(decisions []record.Decision, state, key string) bool {
 	want := workflows.Join("spec.states", state) + "." + key + ".when"
 	return slices.ContainsFunc(decisions, func(d record.Decision) bool { return d.Rule == want && d.Value == true })
 }
 
-// Sorts of what can be covered.
+// Kinds of coverage item, used in Item.Sort.
 const (
 	SortState      = "state"
 	SortTransition = "transition"
 	SortRule       = "rule"
 )
 
-// Coverage is how much of a workflow its scenarios came through.
+// Coverage records which parts of a workflow its scenarios exercised.
 type Coverage struct {
 	Workflow  string
 	Scenarios int
@@ -102,8 +107,8 @@ type Coverage struct {
 	rules map[string]*rule
 }
 
-// Item is something that a scenario can come through: a state, a transition,
-// or one way in which a rule can be decided.
+// Item is a unit of coverage: a state, a transition, or one way in which a rule can
+// be decided.
 type Item struct {
 	Sort    string
 	Name    string // "approve", "approve → stopped (onFail)", "spec.….when: false because of a clause"
@@ -113,7 +118,7 @@ type Item struct {
 	key string
 }
 
-// rule is an expression that decides, with its items.
+// ruleCoverage holds the coverage items of one boolean expression.
 type rule struct {
 	of, path string
 	expr     *workflows.Expr
@@ -126,10 +131,9 @@ type probe struct {
 	program workflows.Program
 }
 
-// NewCoverage lists what of a workflow can be covered: its states, its
-// transitions, its rules, and the rules of the environments that it names.
-// Triggers and invariants are not looked at: a scenario does not come through
-// them.
+// NewCoverage returns empty coverage for a workflow's states, transitions and rules,
+// and the rules of the environments that it references. Triggers and invariants are
+// excluded, because scenarios do not exercise them.
 func NewCoverage(c *workflows.Catalog, name string) *Coverage {
 	wf := c.Workflows[name]
 	cov := &Coverage{Workflow: name, rules: map[string]*rule{}}
@@ -167,10 +171,11 @@ func (c *Coverage) item(sort, key, name string, pos workflows.Pos) *Item {
 	return it
 }
 
-// notRules are keys whose expression is no condition that a run comes through.
+// nonRuleKeys are the YAML keys whose expressions are not conditions that a run
+// evaluates.
 var notRules = []string{"in", "until", "never", "triggers"}
 
-// ruleIn finds the rules in a definition, whatever its shape.
+// addRulesIn adds every rule in a definition of any kind.
 func (c *Coverage) ruleIn(of string, v reflect.Value, path string) {
 	eachExpr(v, path, func(path string, e *workflows.Expr) {
 		if e.Program != nil {
@@ -179,7 +184,7 @@ func (c *Coverage) ruleIn(of string, v reflect.Value, path string) {
 	})
 }
 
-// rule adds the items of a rule, once.
+// addRule adds the coverage items of an expression, unless it already has them.
 func (c *Coverage) rule(of, path string, e *workflows.Expr) {
 	key := of + " " + path
 	if c.rules[key] != nil {
@@ -201,13 +206,13 @@ func (c *Coverage) rule(of, path string, e *workflows.Expr) {
 	for _, b := range branches(e.Source) {
 		program, err := compiler.Compile(b.probe)
 		if err != nil {
-			continue // what cannot be asked is not counted
+			continue // a branch whose probe does not compile is not counted
 		}
 		r.probes = append(r.probes, &probe{c.item(SortRule, key, fmt.Sprintf("%s: %s decides when it is %v", name, oneLine(b.clause), b.value), e.Pos), program})
 	}
 }
 
-// Add adds what a result came through.
+// Add marks the items that a result exercised as covered.
 func (c *Coverage) Add(r *Result) {
 	c.Scenarios++
 	for _, it := range c.Items {
@@ -235,8 +240,8 @@ func (c *Coverage) Add(r *Result) {
 	}
 }
 
-// ruleOf finds the rule that a decision is about. Where the core calls it by
-// another path than the file, the source and the document tell which it is.
+// findRule returns the rule that a decision evaluated, or nil. If the engine's path
+// for it differs from the path in the file, it matches by document and source.
 func (c *Coverage) ruleOf(d record.Decision) *rule {
 	if r := c.rules[d.Of+" "+d.Rule]; r != nil {
 		return r
@@ -254,7 +259,7 @@ func (c *Coverage) ruleOf(d record.Decision) *rule {
 	return best
 }
 
-// common is the length of what two paths have in common at their beginning.
+// commonPrefixLen returns the length of the longest prefix that a and b share.
 func common(a, b string) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n] == b[n] {
@@ -263,8 +268,8 @@ func common(a, b string) int {
 	return n
 }
 
-// Count tells how many items of a sort are covered, of how many; an empty sort
-// is all of them.
+// Count returns the covered and total number of items of one kind, or of all kinds
+// if sort is empty.
 func (c *Coverage) Count(sort string) (covered, all int) {
 	for _, it := range c.Items {
 		if sort == "" || it.Sort == sort {
@@ -277,8 +282,7 @@ func (c *Coverage) Count(sort string) (covered, all int) {
 	return covered, all
 }
 
-// eachExpr visits the expressions of a definition that decide something, with
-// their paths.
+// walkExprs calls visit for each rule expression in a definition, with its path.
 func eachExpr(v reflect.Value, path string, visit func(path string, e *workflows.Expr)) {
 	eachPart(v, path, func(path string, v reflect.Value) {
 		if e, ok := v.Addr().Interface().(*workflows.Expr); ok {
@@ -287,8 +291,8 @@ func eachExpr(v reflect.Value, path string, visit func(path string, e *workflows
 	})
 }
 
-// eachPart visits all that pointers in a definition lead to, and the structs in
-// it, in a fixed order and with their paths.
+// walkStructs calls visit for each struct reachable from a definition, with its
+// path, in a deterministic order.
 func eachPart(v reflect.Value, path string, visit func(path string, v reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -327,8 +331,8 @@ func eachPart(v reflect.Value, path string, visit func(path string, v reflect.Va
 	}
 }
 
-// environmentsOf names the environments that a workflow speaks of, by name or
-// by labels, sorted.
+// referencedEnvironments returns the sorted names of the environments that a
+// workflow references by name or by label.
 func environmentsOf(c *workflows.Catalog, wf *workflows.Workflow) []string {
 	named := map[string]bool{}
 	for _, st := range wf.Spec.States {
@@ -355,7 +359,7 @@ func environmentsOf(c *workflows.Catalog, wf *workflows.Workflow) []string {
 	return slices.DeleteFunc(sortedKeys(named), func(name string) bool { return c.Environments[name] == nil })
 }
 
-// shortPath is a path for people, without what stands in all of them.
+// shortPath removes the common "spec.states." prefix from a path, for display.
 func shortPath(path string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(path, "spec."), "states.")
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// expect compares the end of a world with what was expected.
+// checkExpectations adds a failure to r for each expectation that the result does
+// not meet.
 func (w *world) expect(r *Result) {
 	if w.main().run() == nil {
-		return // why not is told already
+		return // recordStartFailure has already handled this
 	}
 	x := w.spec.Expect
 	add := func(path, text string, want, got []string) {
@@ -62,7 +63,8 @@ func (w *world) expect(r *Result) {
 	}
 }
 
-// says reports whether the file has a key below expect: a time of 0s is one.
+// hasExpectation reports whether the file sets a key under expect. It distinguishes
+// 0s from an omitted time.
 func (w *world) says(path string) bool {
 	_, ok := w.doc.Origin.Places["spec.expect."+path]
 	return ok
@@ -75,7 +77,7 @@ func outcomeText(r *Result) string {
 	return r.Outcome
 }
 
-// expectEffects compares what workers began.
+// checkEffects compares the tasks that workers started with the expected ones.
 func (w *world) expectEffects(r *Result, want []*workflows.EffectExpected, add func(path, text string, want, got []string)) {
 	same := len(want) == len(r.Effects)
 	var wanted, got []string
@@ -83,7 +85,7 @@ func (w *world) expectEffects(r *Result, want []*workflows.EffectExpected, add f
 		timed := e.At > 0 || w.says(fmt.Sprintf("effects[%d].at", i))
 		line := effectText(e.Task, e.Kind, e.At.D(), timed, e.With)
 		if i < len(r.Effects) && effectHolds(e, timed, r.Effects[i]) {
-			got = append(got, line) // what is not asked for does not differ
+			got = append(got, line) // fields that are not expected must not show up in the diff
 		} else {
 			same = false
 			if i < len(r.Effects) {
@@ -104,7 +106,7 @@ func effectHolds(want *workflows.EffectExpected, timed bool, got Effect) bool {
 	return want.Task == got.Task && (want.Kind == "" || want.Kind == got.Kind) && (!timed || sameTime(want.At.D(), got.At)) && holds(want.With, got.With)
 }
 
-// effectAs shows of an effect what was asked for.
+// formatEffectLike formats only the fields of got that want specifies.
 func effectAs(want *workflows.EffectExpected, timed bool, got Effect) string {
 	kind, with := "", map[string]any{}
 	if want.Kind != "" {
@@ -132,7 +134,8 @@ func effectText(task, kind string, at time.Duration, timed bool, with map[string
 	return s
 }
 
-// sameTime compares to the second, unless want is more exact.
+// sameTime compares two durations to the nearest second, unless want has a fraction
+// of a second.
 func sameTime(want, got time.Duration) bool {
 	if want%time.Second == 0 {
 		got = got.Round(time.Second)
@@ -140,7 +143,7 @@ func sameTime(want, got time.Duration) bool {
 	return want == got
 }
 
-// holds reports whether got is want, and perhaps more where want is a map.
+// matchesSubset reports whether got equals want, allowing extra keys in maps.
 func holds(want, got any) bool {
 	want, got = plain(want), plain(got)
 	w, isMap := want.(map[string]any)
@@ -159,7 +162,8 @@ func holds(want, got any) bool {
 	return true
 }
 
-// plain gives whole numbers one type.
+// normalizeValue converts v to a canonical form, in which all integers have the same
+// type.
 func plain(v any) any {
 	if values, ok := v.(record.Values); ok {
 		v = map[string]any(values)
@@ -178,7 +182,7 @@ func valueText(v any) string {
 	return strings.TrimSpace(string(p))
 }
 
-// join is "a: b", or the one that is there.
+// joinWithColon returns "a: b", or just one of them if the other is empty.
 func join(a, b string) string {
 	if a == "" || b == "" {
 		return a + b

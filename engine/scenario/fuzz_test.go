@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// FuzzScenario: a scenario that is accepted can be played, comes to an end,
-// and can be looked at on its way.
+// FuzzScenario checks that every valid scenario terminates, and can be stopped
+// partway and measured for coverage.
 func FuzzScenario(f *testing.F) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {
@@ -63,8 +63,8 @@ func FuzzScenario(f *testing.F) {
 	})
 }
 
-// TestAnyScenarioEndsOrWaitsForSomething: whatever a scenario holds, its run
-// ends, or the result names what it waits for.
+// With any task results, user actions and environment states, the run either
+// finishes or reports what it is waiting for.
 func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
 	var catalogs []*workflows.Catalog
 	names, err := filepath.Glob("testdata/*.txtar")

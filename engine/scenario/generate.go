@@ -13,29 +13,29 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Bounds of a search.
+// Limits of the search.
 const (
-	maxPlays   = 4_000 // scenarios that are tried for one workflow
-	maxQueued  = 400   // that are worth to go on from
-	maxLiteral = 6     // values that are tried for one output or input
+	maxPlays   = 4_000 // scenarios to try per workflow
+	maxQueued  = 400   // candidates waiting to be explored
+	maxLiteral = 6     // values to try per output or input
 )
 
-// Generated is a scenario that takes transitions, or enters states, which no
-// other one does.
+// Generated is a scenario that covers transitions or states that no other scenario
+// covers.
 type Generated struct {
 	Scenario *workflows.Scenario
-	Covers   []string // names of items
+	Covers   []string // names of the coverage items
 }
 
-// Generate looks for scenarios that take the transitions of a workflow which
-// those of list do not take. It changes one thing at a time of scenarios that
-// it knows (what a task answers, who decides what, an event, an input, a fact)
-// and goes on from what leads somewhere new. Each scenario that it gives was
-// played, and expects what came of it. The search is bounded, so that it may
-// miss a transition; it gives the same for ever.
+// Generate searches for scenarios that cover the transitions of a workflow that list
+// does not cover. It changes one thing at a time in known scenarios (a task result,
+// a decision, an event, an input or a fact) and continues from those that reach
+// something new. Each returned scenario has been simulated and expects the result
+// that it produced. The search is deterministic and bounded, so it may miss a
+// transition.
 //
-// each calls a function for 0 … n-1 and may do so at the same time; nil is one
-// after the other.
+// each calls do for 0 to n-1, possibly concurrently. If each is nil, the calls are
+// sequential.
 func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, each func(n int, do func(i int))) []Generated {
 	wf := c.Workflows[name]
 	if wf == nil {
@@ -75,15 +75,15 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 	plain := &workflows.Scenario{Spec: workflows.ScenarioSpec{Workflow: name, Inputs: plainInputs(wf), Facts: workflows.Facts{Authors: []string{"author"}}}}
 	plain.Spec.Facts.Branch, plain.Spec.Facts.Tag = g.text("branch"), g.text("tag")
 	first := []*workflows.Scenario{plain}
-	if attested := g.attested(); len(attested) > 0 { // without them nobody is asked
+	if attested := g.attested(); len(attested) > 0 { // without attestations, the run never requests approval
 		first = append([]*workflows.Scenario{with(plain, func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })}, plain)
 	}
-	if len(c.ReadsDeployed(wf)) > 0 { // in an empty environment most reads fail
+	if len(c.ReadsDeployed(wf)) > 0 { // most reads of an empty environment fail
 		first = append([]*workflows.Scenario{with(first[0], g.withLiveVersions)}, first...)
 	}
 	g.try(first)
 	for len(g.queue) > 0 && g.plays < maxPlays && slices.ContainsFunc(g.items, func(it *Item) bool { return !g.covered[it.key] }) {
-		i := slices.IndexFunc(g.queue, func(c candidate) bool { return c.fresh }) // what covered something first
+		i := slices.IndexFunc(g.queue, func(c candidate) bool { return c.fresh }) // prefer candidates that added coverage
 		next := g.queue[max(i, 0)].scenario
 		g.queue = slices.Delete(g.queue, max(i, 0), max(i, 0)+1)
 		g.try(g.neighbours(next))
@@ -91,32 +91,32 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 	return g.found
 }
 
-// search is the state of a search.
+// generator holds the state of Generate.
 type search struct {
 	each    func(n int, do func(i int))
 	cat     *workflows.Catalog
 	wf      *workflows.Workflow
-	words   map[string][]any // by the last part of a name: literals that rules compare it with
+	words   map[string][]any // literals that rules compare each field name with
 	items   []*Item
-	covered map[string]bool // keys of items
-	paths   map[string]bool // that were seen
-	names   map[string]bool // of scenarios
+	covered map[string]bool // by item key
+	paths   map[string]bool
+	names   map[string]bool // scenario names
 	users   map[string]bool
-	tried   map[string]bool // changes, each with the way that leads to its place
+	tried   map[string]bool // keyed by the change and the path that leads to it
 	queue   []candidate
 	found   []Generated
 	plays   int
 }
 
-// candidate is a scenario to go on from.
+// candidate is a scenario whose variations are still to be explored.
 type candidate struct {
 	scenario *workflows.Scenario
-	fresh    bool // it took what none had taken
+	fresh    bool // it covered a new item
 }
 
 func took(r *Result, it *Item) bool { return r.seen.states[it.key] || r.seen.arms[it.key] }
 
-// cover notes what a result takes, and gives what is new.
+// markCovered records the items that r covers and returns the new ones.
 func (g *search) cover(r *Result) []*Item {
 	var fresh []*Item
 	for _, it := range g.items {
@@ -128,8 +128,8 @@ func (g *search) cover(r *Result) []*Item {
 	return fresh
 }
 
-// try plays scenarios and keeps those that lead somewhere new. A whole world is
-// left of each one, so few are played at a time.
+// evaluate simulates scenarios and keeps those that reach something new. It works in
+// batches to limit memory, because each result retains its whole simulation.
 func (g *search) try(list []*workflows.Scenario) {
 	for part := range slices.Chunk(list, 64) {
 		g.tryPart(part)
@@ -160,7 +160,8 @@ func (g *search) tryPart(list []*workflows.Scenario) {
 	}
 }
 
-// keep makes a scenario as small as it can be and lets it expect what comes.
+// addGenerated minimizes and names a scenario, sets its expectations from its result
+// and adds it to the output.
 func (g *search) keep(s *workflows.Scenario, fresh []*Item) {
 	s = g.shrink(s, fresh)
 	var names []string
@@ -188,7 +189,8 @@ func (g *search) keep(s *workflows.Scenario, fresh []*Item) {
 	}
 }
 
-// shrink leaves out what is not needed to take the items, and what is refused.
+// shrink removes everything from a scenario that is not needed to cover items, and
+// marks the remaining actions that are rejected as expected to be.
 func (g *search) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenario {
 	less := func(change func(*workflows.ScenarioSpec)) {
 		smaller := with(s, change)
@@ -229,8 +231,8 @@ func (g *search) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenari
 	})
 }
 
-// with is a copy of a scenario with a change; the lists and maps of the copy
-// may be changed, not what they hold.
+// modifiedCopy returns a shallow copy of s after applying change. change can modify
+// the copy's slices and maps, but not their elements.
 func with(s *workflows.Scenario, change func(*workflows.ScenarioSpec)) *workflows.Scenario {
 	out := new(*s)
 	out.Origin = workflows.Origin{}
@@ -250,7 +252,7 @@ func cloned[V any](m map[string]V) map[string]V {
 	return maps.Clone(m)
 }
 
-// neighbours are the scenarios that differ from one in one thing.
+// neighbors returns the scenarios that differ from s by one change.
 func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
 	r := Play(g.cat, s)
 	var out []*workflows.Scenario
@@ -281,7 +283,7 @@ func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
 				g.decisions(s, path, m.At, add)
 			}
 		case events.StateEntered:
-			if m.Event.Data.Kind != "" { // its task is published with it
+			if m.Event.Data.Kind != "" { // the event also queues the state's task
 				g.answers(s, r, path, m.Event.Data.Kind, once, add)
 			}
 			way += " " + path
@@ -303,8 +305,8 @@ func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
 	return out
 }
 
-// answers tries what a task could answer, and what after its answer when it is
-// asked more than once.
+// varyTaskResults adds a variation for each result that a task could return. If the
+// task runs more than once, it also varies the result of the next attempt.
 func (g *search) answers(s *workflows.Scenario, r *Result, path, kind string, once func(string) bool, add func(func(*workflows.ScenarioSpec))) {
 	ends := []*workflows.TaskAnswer{{}, {Fails: &workflows.TaskFailure{Code: "failed"}}, {Fails: &workflows.TaskFailure{Code: "failed", Retryable: true}},
 		{TimesOut: true}, {NeverStarts: true}, {WorkerLost: true}, {After: workflows.Duration(time.Hour)}}
@@ -334,7 +336,7 @@ func (g *search) answers(s *workflows.Scenario, r *Result, path, kind string, on
 			continue
 		}
 		add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = []*workflows.TaskAnswer{a} })
-		if len(had) == 1 && had[0].Fails == nil && a.Outputs != nil { // one more output beside those it has
+		if len(had) == 1 && had[0].Fails == nil && a.Outputs != nil { // also combine it with the existing outputs
 			both := new(*had[0])
 			both.Outputs = cloned(had[0].Outputs)
 			maps.Copy(both.Outputs, a.Outputs)
@@ -346,7 +348,8 @@ func (g *search) answers(s *workflows.Scenario, r *Result, path, kind string, on
 	}
 }
 
-// values are what an output or input could be that rules speak of by its name.
+// candidateValues returns what to try for an output or input, based on the rules
+// that reference its name. It returns nil if none does.
 func (g *search) values(name string, t workflows.Type) []any {
 	literals, spoken := g.words[name]
 	if !spoken {
@@ -386,8 +389,8 @@ func (g *search) values(name string, t workflows.Type) []any {
 	return out
 }
 
-// decisions tries what people could decide on an approval: all who can approve
-// it, one rejects it, nobody does anything.
+// varyDecisions adds variations of an approval: no response, approval or rejection
+// by one or all eligible users, and cancellation.
 func (g *search) decisions(s *workflows.Scenario, path string, at time.Duration, add func(func(*workflows.ScenarioSpec))) {
 	var can []string
 	for _, reason := range PlayUntil(g.cat, s, at).Waiting {
@@ -426,7 +429,7 @@ func (g *search) decisions(s *workflows.Scenario, path string, at time.Duration,
 	}
 }
 
-// together lets all that is done in a state fail.
+// failAllBranches adds a variation in which every task of a state fails.
 func (g *search) together(r *Result, state string, add func(func(*workflows.ScenarioSpec))) {
 	var paths []string
 	for _, e := range r.Effects {
@@ -443,8 +446,8 @@ func (g *search) together(r *Result, state string, add func(func(*workflows.Scen
 	}
 }
 
-// situations tries what environments ask for: that an artifact succeeded
-// somewhere before, and attestations.
+// satisfyEnvironments adds variations that meet the requirements of environments: an
+// earlier success of the artifact, and attestations.
 func (g *search) situations(s *workflows.Scenario, r *Result, add func(func(*workflows.ScenarioSpec))) {
 	proofs := r.end.main().run().Proofs
 	missing := map[string][]string{} // by environment; a deployment may need several artifacts at once
@@ -464,7 +467,8 @@ func (g *search) situations(s *workflows.Scenario, r *Result, add func(func(*wor
 	}
 }
 
-// text is the first text that rules compare a name with, or "".
+// firstStringLiteral returns the first string that rules compare the named field
+// with, or "".
 func (g *search) text(name string) string {
 	for _, v := range g.words[name] {
 		if s, ok := v.(string); ok {
@@ -474,7 +478,8 @@ func (g *search) text(name string) string {
 	return ""
 }
 
-// attested are attestations for which the rules of environments probably hold.
+// guessAttestations returns attestations that are likely to satisfy the rules of the
+// workflow's environments.
 func (g *search) attested() []map[string]any {
 	var attested []map[string]any
 	for _, env := range environmentsOf(g.cat, g.wf) {
@@ -493,7 +498,7 @@ func (g *search) attested() []map[string]any {
 	return attested
 }
 
-// fieldsFor makes a map for which a condition over its fields probably holds.
+// guessFields returns field values that are likely to satisfy a condition.
 func fieldsFor(words []token) map[string]any {
 	out := map[string]any{}
 	for i := 1; i+2 < len(words); i++ {
@@ -507,8 +512,8 @@ func fieldsFor(words []token) map[string]any {
 	return out
 }
 
-// wanted is the value for which a comparison holds whose operator stands at i;
-// a name that is compared with nothing is wanted to be true.
+// satisfyingValue returns a value that satisfies the comparison whose operator is at
+// index i. For a name that is not compared with anything, it returns true.
 func wanted(words []token, i int) (any, bool) {
 	if i >= len(words) || words[i].is("&&") || words[i].is("||") || words[i].is(")") {
 		return true, true
@@ -523,7 +528,8 @@ func wanted(words []token, i int) (any, bool) {
 	return v, ok
 }
 
-// arrivals tries the events that a state listens for, while it is busy.
+// varyEvents adds a variation for each event that a state listens for, delivered
+// while the state is active.
 func (g *search) arrivals(s *workflows.Scenario, path string, m Moment, add func(func(*workflows.ScenarioSpec))) {
 	wf := g.wf
 	if m.Run != "" {
@@ -555,7 +561,8 @@ func (g *search) arrivals(s *workflows.Scenario, path string, m Moment, add func
 	}
 }
 
-// inputs tries other inputs, where rules speak of them or only some are allowed.
+// varyInputs adds variations of each input that is an enum or that a rule
+// references.
 func (g *search) inputs(_ *workflows.Scenario, add func(func(*workflows.ScenarioSpec))) {
 	for _, name := range sortedKeys(g.wf.Spec.Inputs) {
 		in := g.wf.Spec.Inputs[name]
@@ -569,8 +576,8 @@ func (g *search) inputs(_ *workflows.Scenario, add func(func(*workflows.Scenario
 	}
 }
 
-// wordsOf collects, for each name that the rules of a workflow speak of, the
-// literals that stand in the same rule.
+// collectLiterals maps each field name in the rules of a workflow and its
+// environments to the literals that appear in the same rule.
 func wordsOf(c *workflows.Catalog, wf *workflows.Workflow) map[string][]any {
 	out := map[string][]any{}
 	visit := func(_ string, e *workflows.Expr) {
@@ -594,7 +601,8 @@ func wordsOf(c *workflows.Catalog, wf *workflows.Workflow) map[string][]any {
 	return out
 }
 
-// literal reads a number or a simple text.
+// parseLiteral returns the value of a number token or of a string token without
+// escapes.
 func literal(t token) (any, bool) {
 	switch t.kind {
 	case 'n':
@@ -611,8 +619,8 @@ func literal(t token) (any, bool) {
 	return nil, false
 }
 
-// dataFor makes data of an event for which a condition probably holds: what it
-// compares with a literal is that literal.
+// guessEventData returns event data that is likely to satisfy a condition, by
+// setting each field to the literal that it is compared with.
 func dataFor(when *workflows.Expr) map[string]any {
 	if when == nil {
 		return nil
@@ -635,8 +643,8 @@ func dataFor(when *workflows.Expr) map[string]any {
 	return data
 }
 
-// put puts a value where a path leads; over says that it takes the place of
-// what is there.
+// setNested sets the value at a path of keys, creating maps as needed. It replaces
+// an existing value only if overwrite is true.
 func put(into *map[string]any, path []string, v any, over bool) {
 	if *into == nil {
 		*into = map[string]any{}
@@ -658,8 +666,8 @@ func put(into *map[string]any, path []string, v any, over bool) {
 	}
 }
 
-// readOf lists what a workflow reads of the data of the event that a state
-// waits for.
+// eventDataRefs returns the paths that a workflow reads from the data of the event
+// that a state waits for.
 func readOf(wf *workflows.Workflow, state string) [][]string {
 	var out [][]string
 	see := func(refs [][]string) {

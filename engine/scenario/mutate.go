@@ -12,27 +12,28 @@ import (
 )
 
 // Mutant is a small change to the rules of a workflow, or of an environment or
-// a policy that it meets. A scenario that fails with it has noticed it.
+// policy that applies to it. A scenario detects the mutant if it fails with the
+// change.
 type Mutant struct {
 	Pos     workflows.Pos
 	What    string // "approve.approval.quorum[0].count: 2 → 1"
 	catalog func() *workflows.Catalog
 }
 
-// Catalog gives the definitions with the change.
+// Catalog returns the definitions with the change applied.
 func (m *Mutant) Catalog() *workflows.Catalog { return m.catalog() }
 
-// Noticed reports whether one of the scenarios fails with the change.
+// Noticed reports whether any of the scenarios fails with the change applied.
 func (m *Mutant) Noticed(list []*workflows.Scenario) bool {
 	c := m.Catalog()
 	return slices.ContainsFunc(list, func(s *workflows.Scenario) bool { return !Play(c, s).Passed() })
 }
 
-// Mutants lists changes to what decides in a workflow: a number in a rule a
-// little larger or smaller, another comparison, a clause of a rule left out, a
-// rule, a seat of a quorum, an exclusion, a window, an end of one or a freeze
-// taken away. What makes only a warning is left alone, and what an approval
-// binds: only a content that changes while people decide could tell.
+// Mutants returns the mutations of a workflow's rules. Each one changes a number or
+// a comparison, or removes a clause, a rule, a quorum entry, an exclusion, a
+// deployment window, one end of a window, or a freeze. Warnings are not mutated.
+// Neither are the values that an approval binds, because only content that changes
+// during the approval could detect that.
 func Mutants(c *workflows.Catalog, name string) []*Mutant {
 	wf := c.Workflows[name]
 	if wf == nil {
@@ -74,7 +75,7 @@ func withEntry[V any](m map[string]V, key string, v V) map[string]V {
 	return out
 }
 
-// mutate lists the changes to one document.
+// mutateDocument returns the mutants of one definition.
 func mutate[T any](doc *T, origin *workflows.Origin, prefix string, catalog func(*T) *workflows.Catalog) []*Mutant {
 	var out []*Mutant
 	add := func(pos workflows.Pos, path, what string, change func(reflect.Value)) {
@@ -122,18 +123,18 @@ func mutate[T any](doc *T, origin *workflows.Origin, prefix string, catalog func
 	return out
 }
 
-// partChange is a change to a part of a definition that is no expression.
+// fieldMutation is a change to a field of a definition that is not an expression.
 type partChange struct {
 	key, what string
 	change    func(reflect.Value)
 }
 
-// changed is a change to a part of type T.
+// newFieldMutation returns a fieldMutation for a struct of type T.
 func changed[T any](key, what string, change func(*T)) partChange {
 	return partChange{key, what, func(v reflect.Value) { change(v.Addr().Interface().(*T)) }}
 }
 
-// partChanges lists those of one part.
+// fieldMutations returns the mutations of one struct in a definition.
 func partChanges(v reflect.Value) []partChange {
 	switch part := v.Addr().Interface().(type) {
 	case *workflows.Seat:
@@ -161,7 +162,7 @@ func partChanges(v reflect.Value) []partChange {
 	case *workflows.Windows:
 		out := without("allow", part.Allow, func(w *workflows.Windows) *[]*workflows.AllowWindow { return &w.Allow })
 		return append(out, without("freeze", part.Freeze, func(w *workflows.Windows) *[]*workflows.FreezeWindow { return &w.Freeze })...)
-	case *workflows.AllowWindow: // what makes it larger: all days, or one that begins or ends with the day
+	case *workflows.AllowWindow: // widen the window to all days, or to the start or end of the day
 		var out []partChange
 		if len(part.Days) > 0 {
 			out = append(out, changed("days", "taken away", func(w *workflows.AllowWindow) { w.Days = nil }))
@@ -174,7 +175,8 @@ func partChanges(v reflect.Value) []partChange {
 	return nil
 }
 
-// counted lists the changes of a number: one more, and one less where it is above least.
+// countMutations returns mutations that increment a number and, if it is above
+// minimum, decrement it.
 func counted[T any](key string, n, least int, in func(*T) *int) []partChange {
 	out := []partChange{changed(key, fmt.Sprintf("%d → %d", n, n+1), func(of *T) { *in(of)++ })}
 	if n > least {
@@ -183,7 +185,8 @@ func counted[T any](key string, n, least int, in func(*T) *int) []partChange {
 	return out
 }
 
-// emptied is the change that takes a value away, where there is one.
+// clearMutations returns a mutation that clears a field, or nil if the field is
+// already empty.
 func emptied[T any, V comparable](key string, value V, name string, in func(*T) *V) []partChange {
 	var none V
 	if value == none {
@@ -192,7 +195,8 @@ func emptied[T any, V comparable](key string, value V, name string, in func(*T) 
 	return []partChange{changed(key, name+"taken away", func(of *T) { *in(of) = none })}
 }
 
-// without lists the changes that take one element of a list away.
+// removalMutations returns one mutation per element of a list, each of which removes
+// that element.
 func without[T, E any](key string, list []E, in func(*T) *[]E) []partChange {
 	var out []partChange
 	for i := range list {
@@ -204,7 +208,8 @@ func without[T, E any](key string, list []E, in func(*T) *[]E) []partChange {
 	return out
 }
 
-// nameOf is the name of an element, and a space.
+// elementLabel returns the name of a list element followed by a space, or "" if it
+// has no name.
 func nameOf(v any) string {
 	switch x := v.(type) {
 	case string:
@@ -219,13 +224,14 @@ func nameOf(v any) string {
 	return ""
 }
 
-// variant is a changed expression.
+// exprMutation is the source of a mutated expression and a description of the
+// change.
 type variant struct{ source, what string }
 
-// others are what a word of an expression is changed to.
+// operatorMutations maps each comparison operator to its replacement.
 var others = map[string]string{"<": "<=", "<=": "<", ">": ">=", ">=": ">", "==": "!=", "!=": "=="}
 
-// variants lists the small changes of an expression.
+// exprMutations returns the mutations of an expression.
 func variants(source string) []variant {
 	e := readExpression(source)
 	var out []variant
@@ -253,8 +259,8 @@ func variants(source string) []variant {
 	return out
 }
 
-// numbersBeside are numbers a little smaller and larger: one for whole ones,
-// half and double for fractions.
+// nearbyNumbers returns replacements for a numeric literal: one less and one more
+// for an integer, and half and double for a float.
 func numbersBeside(text string) []string {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		if n > 0 {
@@ -279,7 +285,8 @@ func numbersBeside(text string) []string {
 	return []string{write(f / 2), write(f * 2)}
 }
 
-// clauses gives where the operands of the && or || at i begin and end.
+// operandBounds returns the token range that spans both operands of the && or || at
+// index i.
 func (e expression) clauses(i int) (left, right int) {
 	ends := func(t token) bool {
 		return t.is("?") || t.is(":") || t.is(",") || t.is("||") || t.is("&&")
@@ -301,8 +308,8 @@ func (e expression) clauses(i int) (left, right int) {
 	return left, right
 }
 
-// clone copies a definition so deep that its parts and expressions may be
-// changed; what stays as it is, is shared.
+// cloneDefinition copies a definition deeply enough that its structs and expressions
+// can be mutated. Values that are never mutated are shared.
 func clone(v reflect.Value) reflect.Value {
 	switch v.Kind() {
 	case reflect.Pointer:

@@ -11,7 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/scenario"
 )
 
-// entering deploys to the environment live what it has built.
+// buildAndDeployYAML is a workflow that builds an artifact and deploys it to the
+// environment "live".
 const entering = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
@@ -26,7 +27,7 @@ spec:
 ---
 `
 
-// example gives the YAML example of docs/language.md that has a text.
+// findDocsExample returns the YAML block in docs/language.md that contains text.
 func example(t *testing.T, text string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/language.md")
@@ -49,7 +50,7 @@ func TestTheExampleOfThePageLetsOnlyMainAndReleaseTagsIn(t *testing.T) {
 		"facts: {tag: v1.2}":                  "outcome: succeeded",
 		"facts: {branch: topic}":              "waits: live",
 		"facts: {branch: topic, tag: latest}": "waits: live",
-		"facts: {}":                           "waits: live", // nobody says where it is from
+		"facts: {}":                           "waits: live", // the branch and tag are unknown
 		"facts: {branch: main}\n  inputs: {repository: 'https://elsewhere.example/shop.git'}": "waits: live",
 	} {
 		text := entering + example(t, "artifact.branch") + "---\napiVersion: penstock/v1\nkind: Scenario\nmetadata: {name: s}\nspec:\n  workflow: release\n  " +

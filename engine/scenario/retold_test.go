@@ -10,10 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// TestRetoldPipelinesDoWhatTheirScenariosSay plays the scenarios of
-// testdata/retold/KIND/NAME.yaml: public pipelines of other systems, retold in
-// the language of Penstock. Each file is whole, has no problem and no warning,
-// and credits what it retells.
+// TestPortedPipelines runs the scenarios in testdata/retold/KIND/NAME.yaml, which
+// are public pipelines from other systems ported to Penstock. Each file must be
+// self-contained, have no errors or warnings, and credit its source.
 func TestRetoldPipelinesDoWhatTheirScenariosSay(t *testing.T) {
 	names, err := filepath.Glob("testdata/retold/*/*.yaml")
 	if err != nil || len(names) == 0 {

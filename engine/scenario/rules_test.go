@@ -13,7 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// ruled is a workflow with one rule: the gate that expr is.
+// gateWorkflow returns a workflow whose only rule is the gate expr, and one scenario
+// per answer. An answer has the form "test outputs|scan outputs", with a leading "!"
+// if the run must fail.
 func ruled(t testing.TB, expr string, answers ...string) (*workflows.Catalog, []*workflows.Scenario) {
 	t.Helper()
 	text := `-- flow.yaml --
@@ -53,7 +55,8 @@ spec:
 	return c, c.Scenarios
 }
 
-// rules lists what is covered of the rules, with a plus, and what is not.
+// ruleCoverageLines lists the rule coverage items, prefixed with "+" if covered and
+// "-" if not.
 func rules(c *workflows.Catalog, list []*workflows.Scenario) []string {
 	cov := scenario.NewCoverage(c, "flow")
 	for _, s := range list {
@@ -154,8 +157,8 @@ func TestAMutantIsOneChangeOfARule(t *testing.T) {
 	}
 }
 
-// TestWhatAnEnvironmentForbidsIsTakenAwayOneByOne: its windows, its freezes and
-// how often a metric may be bad are rules like those that are written in CEL.
+// Deployment windows, freezes and a metric's failure limit are mutated just like CEL
+// rules.
 func TestWhatAnEnvironmentForbidsIsTakenAwayOneByOne(t *testing.T) {
 	c := catalog(t, txtar.Parse([]byte(`-- flow.yaml --
 apiVersion: penstock/v1
@@ -224,8 +227,8 @@ spec:
 	}
 }
 
-// TestEveryTransitionOfEveryFeatureIsFound: from no scenario at all, a search
-// finds ones that take every transition of every workflow in testdata.
+// Starting with no scenarios, Generate must cover every transition of every workflow
+// in testdata.
 func TestEveryTransitionOfEveryFeatureIsFound(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// plainInputs gives the inputs that a workflow must have.
+// placeholderInputs returns a valid value for each required input of a workflow.
 func plainInputs(wf *workflows.Workflow) map[string]any {
 	out := map[string]any{}
 	for name, in := range wf.Spec.Inputs {
@@ -24,7 +24,7 @@ func plainInputs(wf *workflows.Workflow) map[string]any {
 	return out
 }
 
-// fitting gives a text that a pattern matches, as short as can be.
+// matchingString returns a short string that matches a regular expression.
 func fitting(pattern string) string {
 	re, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
@@ -35,7 +35,7 @@ func fitting(pattern string) string {
 	return b.String()
 }
 
-const maxSample = 2_000 // bytes
+const maxSample = 2_000
 
 func sample(b *strings.Builder, re *syntax.Regexp, depth int) {
 	if depth > 100 || b.Len() > maxSample {

@@ -1,74 +1,72 @@
-// Package scenario plays scenarios: tests of a workflow on the real core, in
-// virtual time.
+// Package scenario runs scenarios: tests of a workflow that use the real engine core
+// in virtual time.
 //
 //	Play(definitions, scenario) → result
 //
-// It is as pure as the core: no clock, no input or output, no goroutine, no
-// random number. Time is a number that jumps from one thing to the next, so a
-// day of waiting takes microseconds, and the same scenario gives the same
-// result for ever.
+// Like the core, the package is pure: it uses no clock, I/O, goroutines or
+// randomness. Virtual time jumps from one event to the next, so a day of waiting
+// takes microseconds, and a scenario always has the same result.
 //
-// # The world
+// # Simulation
 //
-// A world is small: one run with the runs that it starts, and the
-// environments, concurrency keys and events that it talks to. Each of them is
-// the aggregate that the engine has (packages run and env), stepped with the
-// inputs that the engine would give it. Nothing here knows what a state does:
-// what the core publishes is answered, what it sends to others is delivered
-// and answered at once, what it waits for comes when its deadline does.
+// A simulation contains one run, its child runs, and the environments, concurrency
+// keys and events that they use. Each is the engine's real aggregate (packages run
+// and env) and receives the inputs that the engine would give it. This package knows
+// nothing about what states do. It responds to the tasks that the core publishes,
+// delivers and answers its messages immediately, and fires its timers at their
+// deadlines.
 //
-// The clock starts at spec.start, and all times of a scenario count from
-// there. What happens at the same moment happens in this order: reports of
-// workers, events, people and holds, deadlines; of two of a sort the one that
-// stands first.
+// The clock starts at spec.start, and all times in a scenario are relative to that.
+// Simultaneous things happen in this order: worker reports, events, user actions and
+// holds, and deadlines. Within each group, they happen in the order listed.
 //
 // # Workers
 //
-// There is always a worker that takes a task at once. What it answers stands
-// under spec.tasks at the path of the work: "build", "verify.test" for a
-// branch, "rollout.eu" for a member, "undo.production", "finally.1"; for a run
-// that another one starts the path of the state that waits for it, a dot, and
-// the path in there. The answers of a path are used in order, one for each
-// attempt or question what became of one; each is used as often as its times
-// says, and the last one repeats.
+// A worker is always available and takes each task immediately. Its results are
+// listed in spec.tasks under the task's path: "build", "verify.test" for a branch,
+// "rollout.eu" for a member, "undo.production" or "finally.1". In a child run, the
+// path is that of the parent's waiting state, a dot, and the path within the child.
+// The results for a path are used in order, one for each attempt or status query.
+// Each is repeated as often as its times field says, and the last one repeats
+// indefinitely.
 //
-//   - A task without an answer succeeds at once.
-//   - Outputs that a successful answer leaves out get plausible values: an
-//     input of the same name, else the text "path.name" for a string, 0, false,
-//     an empty list or map for the others; an optional one is left out. A
-//     deployment knows what was deployed before, and the baseline of a sample
-//     is its value. An output that is given as null is not there.
-//   - after is how long it works. One that would work longer than its timeout
-//     ends itself at the timeout, timed out, as timesOut does.
-//   - neverStarts: no worker takes it. workerLost: one takes it and is not
-//     heard of again; when that is found out is for the engine to say.
-//   - A worker that is told to stop has stopped at once, and a deployment that
-//     is stopped or runs out of time has been undone, as workers promise.
-//   - Notifications are delivered.
+//   - A task without a listed result succeeds immediately.
+//   - Outputs that a successful result omits get placeholder values: the input of
+//     the same name if there is one, or else "path.name" for a string and 0,
+//     false, or an empty list or map for other types. Optional outputs stay unset.
+//     A deployment reports the previously deployed artifact, and a sample's
+//     baseline equals its value. An output set to null is absent.
+//   - after is the task's duration. A task that would exceed its timeout times out
+//     at the timeout, as with timesOut.
+//   - With neverStarts, no worker takes the task. With workerLost, a worker takes
+//     it and stops responding, and the engine determines when that is detected.
+//   - A worker that is told to stop does so immediately. A deployment that is
+//     stopped or times out is rolled back, as real workers guarantee.
+//   - Notifications are always delivered.
 //
-// The first report of a worker to a run carries facts.authors and
-// facts.attestations, if they are given: until then, or without them, nobody
-// knows who wrote the change. A name that is no user's is one nevertheless.
+// The first worker report to a run includes facts.authors and facts.attestations, if
+// they are set. Before that, or without them, the authors of the change are unknown.
+// An author who is not in Roles is treated as a user anyway.
 //
-// # People and events
+// # Users and events
 //
-// A person decides on what is shown at that moment. An act is expected to be
-// accepted unless it says expect: refused; what is refused makes no difference
-// to the run, as ever.
+// A user decides on the content that is pending at that time. An action is expected
+// to be accepted unless it has expect: refused. As in the engine, a rejected action
+// does not affect the run.
 //
-// The run is started by facts.requestedBy, who needs the permission; without
-// it, or with "event:<source>", an event has started it. With trigger it is an
-// event that stands in the scenario, and a trigger of the workflow decides.
+// facts.requestedBy starts the run and needs the permission to do so. If it is empty
+// or "event:<source>", an event starts the run. If trigger is set, it is the
+// starting event, and the workflow's triggers decide whether it starts a run.
 //
-// # The end
+// # Termination
 //
-// A world goes on until its run has ended and nothing is under way, or until
-// nothing more can happen: then the run waits, and the result says for what. It
-// is also left when a thousand deadlines in a row have moved nothing, which is
-// how reminders of an approval that never expires look.
+// A simulation ends when its run has finished and nothing is in progress, or when
+// nothing more can happen. In the second case, the result says what the run is
+// waiting for. It also ends after 1,000 consecutive deadlines without progress, as
+// happens with reminders for an approval that never expires.
 //
-// Expectations that are left out may be anything. Times are compared to the
-// second, where they are given in whole seconds.
+// Omitted expectations match anything. Times given in whole seconds are compared to
+// the nearest second.
 package scenario
 
 import (
@@ -81,40 +79,39 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Bounds of a world.
+// Limits of a simulation.
 const (
-	maxInputs = 20_000 // given to its aggregates
-	maxIdle   = 1_000  // deadlines in a row that move nothing
+	maxInputs = 20_000 // inputs to all aggregates
+	maxIdle   = 1_000  // consecutive deadlines without progress
 	maxRuns   = 1_000
 )
 
-// firstMonday is when a scenario starts that does not say: a Monday morning.
+// defaultStartTime is a Monday morning, used if a scenario does not set spec.start.
 var firstMonday = time.Date(2026, 1, 5, 9, 0, 0, 0, time.UTC)
 
-// Result is what came of a scenario.
+// Result is the outcome of simulating a scenario.
 type Result struct {
 	Scenario *workflows.Scenario
-	Failures []Failure // what is not as expected; none: it has passed
+	Failures []Failure // unmet expectations; empty if the scenario passed
 	Story    []Moment
 
 	Path     []string // states that the run entered
-	Outcome  string   // "" while it has not ended
-	At       string   // the state it is in, or ended in
+	Outcome  string   // empty if the run has not finished
+	At       string   // the current or final state
 	Took     time.Duration
 	Outputs  record.Values
-	Waiting  []events.WaitReason // what it waits for, when it has not ended
+	Waiting  []events.WaitReason // what an unfinished run is waiting for
 	Effects  []Effect
-	Notified map[string]int // notifications by channel
+	Notified map[string]int // number of notifications per channel
 
 	seen seen
 	end  *world
 }
 
-// Passed reports whether everything came as expected.
+// Passed reports whether all expectations were met.
 func (r *Result) Passed() bool { return len(r.Failures) == 0 }
 
-// Failure is an expectation that was not met. Want and Got are lines of which
-// some differ.
+// Failure is an expectation that was not met. Want and Got are the lines to compare.
 type Failure struct {
 	Pos  workflows.Pos
 	Text string
@@ -122,27 +119,28 @@ type Failure struct {
 	Got  []string
 }
 
-// Moment is something that happened in a world.
+// Moment is an entry in the timeline of a simulation.
 type Moment struct {
-	At    time.Duration // after the start
-	Run   string        // the path of a run that another one started; "" is the run itself
+	At    time.Duration // relative to the start
+	Run   string        // path of a child run; empty for the main run
 	Event record.Emitted
-	Text  string // of what makes no event: what a person did, what a worker does not do
+	Text  string // describes something that has no event, such as a lost worker
 }
 
-// Effect is an attempt that a worker began.
+// Effect is a task attempt that a worker started.
 type Effect struct {
-	Task string // path
+	Task string // the task's path
 	Kind string
-	At   time.Duration // after the start
+	At   time.Duration // relative to the start
 	With map[string]any
 }
 
-// Play plays a scenario with the definitions of a catalog.
+// Play simulates a scenario with the definitions in a catalog and checks its
+// expectations.
 func Play(c *workflows.Catalog, s *workflows.Scenario) *Result { return PlayUntil(c, s, -1) }
 
-// PlayUntil plays a scenario up to a time after its start; what is expected of
-// its end is not looked at then. A negative time is its end.
+// PlayUntil simulates a scenario up to a time after its start, without checking
+// spec.expect. If until is negative, it is the same as Play.
 func PlayUntil(c *workflows.Catalog, s *workflows.Scenario, until time.Duration) *Result {
 	w := newWorld(c, s)
 	w.until = until
@@ -156,8 +154,8 @@ func PlayUntil(c *workflows.Catalog, s *workflows.Scenario, until time.Duration)
 	return r
 }
 
-// Evaluate gives the value of an expression on what the run knows at the end
-// of the result. It errs when there is no run: then it was not started.
+// Evaluate evaluates an expression against the run's state at the end of the
+// simulation. It returns an error if the run did not start.
 func (r *Result) Evaluate(p workflows.Program, environment string) (events.Evaluation, error) {
 	a := r.end.main()
 	if a.run() == nil {

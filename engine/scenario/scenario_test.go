@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "write what came of the scenarios anew")
 
-// catalog reads the YAML files of an archive.
+// parseCatalog parses the YAML files in an archive.
 func catalog(t testing.TB, ar *txtar.Archive) *workflows.Catalog {
 	t.Helper()
 	var files []parse.File
@@ -37,8 +37,9 @@ func catalog(t testing.TB, ar *txtar.Archive) *workflows.Catalog {
 	return set.Catalog()
 }
 
-// TestScenarios plays the scenarios of each testdata/*.txtar and compares what
-// came of them. The name of a file is the promise that it shows.
+// TestScenarios runs the scenarios in each testdata/*.txtar and compares their
+// transcripts with the archive's result file. Each archive is named for the behavior
+// that it tests.
 func TestScenarios(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -74,7 +75,7 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// tell writes down what came of a scenario.
+// writeTranscript writes the outcome, failures and timeline of a scenario.
 func tell(b *strings.Builder, r *scenario.Result) {
 	end := r.Outcome
 	if end == "" {
@@ -101,8 +102,8 @@ func tell(b *strings.Builder, r *scenario.Result) {
 	}
 }
 
-// told is a moment in a line: what happened, not the words of the core for it,
-// which its own transcripts hold.
+// formatMoment formats a timeline entry as one line. It uses the event's fields
+// instead of the engine's wording, which the engine's own tests cover.
 func told(m scenario.Moment) string {
 	if m.Text != "" {
 		return m.Text
@@ -125,7 +126,7 @@ func told(m scenario.Moment) string {
 	return s
 }
 
-// archive is a testdata file.
+// loadArchive reads the named txtar file from testdata.
 func archive(t testing.TB, name string) *txtar.Archive {
 	t.Helper()
 	ar, err := txtar.ParseFile(filepath.Join("testdata", name+".txtar"))

@@ -5,17 +5,18 @@ import (
 	"strings"
 )
 
-// token is a word of an expression.
+// token is a lexical element of a CEL expression.
 type token struct {
-	kind byte // 'n' number, 's' text, 'i' name, 'o' operator
+	kind byte // 'n' number, 's' string, 'i' identifier, 'o' operator
 	text string
-	at   int // byte of the source
+	at   int // in bytes, from the start of the source
 }
 
-// operators of more than one character, longer ones first.
+// multiCharOperators are the tokens of more than one punctuation character, longest
+// first.
 var operators = []string{"&&", "||", "<=", ">=", "==", "!=", ".?", "[?", "{?"}
 
-// tokens splits an expression that is known to compile.
+// tokenize splits an expression that is known to compile.
 func tokens(source string) []token {
 	var out []token
 	for i := 0; i < len(source); {
@@ -37,7 +38,7 @@ func tokens(source string) []token {
 	return out
 }
 
-// wordAt gives the sort and the length of the first word of a text.
+// scanToken returns the kind and length of the first token in s.
 func wordAt(s string) (byte, int) {
 	if n := textLength(s); n > 0 {
 		return 's', n
@@ -70,7 +71,8 @@ func isWord(c byte) bool {
 	return c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c >= 0x80
 }
 
-// textLength is the length of the text literal that s begins with, 0 for none.
+// stringLiteralLength returns the length of the string literal at the start of s, or
+// 0 if there is none.
 func textLength(s string) int {
 	prefix := 0
 	for prefix < len(s) && prefix < 2 && strings.IndexByte("rRbB", s[prefix]) >= 0 {
@@ -94,7 +96,8 @@ func textLength(s string) int {
 	return len(s)
 }
 
-// depth is how much deeper it is behind a token.
+// nestingDelta returns 1 for an opening bracket, -1 for a closing bracket and 0 for
+// any other token.
 func (t token) depth() int {
 	if t.kind != 'o' {
 		return 0
@@ -110,7 +113,7 @@ func (t token) depth() int {
 
 func (t token) is(text string) bool { return t.kind == 'o' && t.text == text }
 
-// expression is a source, or a part of it.
+// expression is a range of tokens in a CEL source string.
 type expression struct {
 	source string
 	words  []token
@@ -118,7 +121,7 @@ type expression struct {
 
 func readExpression(source string) expression { return expression{source, tokens(source)} }
 
-// text is the part as it stands in the source.
+// sourceText returns the substring of the source that e covers.
 func (e expression) text() string {
 	if len(e.words) == 0 {
 		return ""
@@ -129,7 +132,8 @@ func (e expression) text() string {
 
 func (e expression) part(from, to int) expression { return expression{e.source, e.words[from:to]} }
 
-// split splits at an operator that stands outside all brackets.
+// splitTopLevel divides e at each occurrence of operator that is outside all
+// brackets.
 func (e expression) split(operator string) []expression {
 	var parts []expression
 	level, from := 0, 0
@@ -143,7 +147,7 @@ func (e expression) split(operator string) []expression {
 	return append(parts, e.part(from, len(e.words)))
 }
 
-// bare is the expression without the brackets around all of it.
+// trimParens removes the parentheses that enclose all of e.
 func (e expression) bare() expression {
 	for len(e.words) >= 2 && e.words[0].is("(") && e.closing(0) == len(e.words)-1 {
 		e = e.part(1, len(e.words)-1)
@@ -151,7 +155,7 @@ func (e expression) bare() expression {
 	return e
 }
 
-// closing is the index of the word that closes the bracket at i.
+// matchingBracket returns the index of the token that closes the bracket at i.
 func (e expression) closing(i int) int {
 	level := 0
 	for j := i; j < len(e.words); j++ {
@@ -162,7 +166,8 @@ func (e expression) closing(i int) int {
 	return len(e.words)
 }
 
-// choice splits condition ? one : other; false when it is none.
+// splitTernary splits "condition ? ifTrue : ifFalse". ok is false if e is not a
+// conditional expression.
 func (e expression) choice() (condition, one, other expression, ok bool) {
 	level, open, mark := 0, 0, -1
 	for i, t := range e.words {
@@ -183,15 +188,16 @@ func (e expression) choice() (condition, one, other expression, ok bool) {
 	return e, e, e, false
 }
 
-// quantifiers look at the elements of a list one by one.
+// quantifierMacros are the CEL macros that evaluate a predicate for each element of
+// a list.
 var quantifiers = []string{"all", "exists", "exists_one", "existsOne", "filter"}
 
-// quantifier is list.exists(element, body).
+// quantifier is a macro call of the form list.exists(names, body).
 type quantifier struct {
 	list, names, body expression
 }
 
-// quantified finds the quantifiers in an expression, not those within one.
+// findQuantifiers returns the outermost quantifiers in e.
 func (e expression) quantified() []quantifier {
 	var out []quantifier
 	for i := 1; i+2 < len(e.words); i++ {
@@ -214,7 +220,8 @@ func (e expression) quantified() []quantifier {
 	return out
 }
 
-// operand is the index at which the operand begins that ends before i.
+// operandStart returns the index of the first token of the term that ends just
+// before i.
 func (e expression) operand(i int) int {
 	for i > 0 {
 		t := e.words[i-1]
@@ -233,7 +240,7 @@ func (e expression) operand(i int) int {
 			return i
 		}
 		if i > 0 && e.words[i-1].kind != 'o' && e.words[i].kind == 'i' {
-			return i // two names side by side: in, for one
+			return i // two adjacent identifiers, such as "in list"
 		}
 	}
 	return i

@@ -30,7 +30,8 @@ func earlierVersions(s *workflows.Situation) (versions [][]record.Artifact) {
 	return versions
 }
 
-// deployEarlier has the nth run before the scenario deploy a version to an environment.
+// deployEarlier simulates the nth deployment to an environment before the scenario
+// starts.
 func (w *world) deployEarlier(a *actor, n int, artifacts []record.Artifact, ancestry map[string]events.CommitAncestry) {
 	id := fmt.Sprint(earlierRun, n)
 	grant := w.lock(a, id)
@@ -42,7 +43,8 @@ func (w *world) deployEarlier(a *actor, n int, artifacts []record.Artifact, ance
 		Deployed: &record.Deployment{Run: id, Artifact: artifacts[0].Ref, Source: artifacts[0].Source, Grant: grant, At: w.now}}})
 }
 
-// environment returns the state of an environment, or nil if nothing has happened in it.
+// environment returns the state of an environment, or nil if it has received no
+// input.
 func (w *world) environment(name string) *env.Environment {
 	a := w.byName[[2]string{record.Environment, w.cat.Known(name)}]
 	if a == nil {
@@ -62,8 +64,8 @@ func (w *world) liveVersions(d run.Definitions, s *run.State) map[string]record.
 	return versions
 }
 
-// withLiveVersions fills every environment that the workflow reads with deployed(),
-// including the named artifacts that it reads.
+// withLiveVersions gives a live version to every environment that the workflow reads
+// with deployed(), including the named artifacts that it reads.
 func (g *search) withLiveVersions(spec *workflows.ScenarioSpec) {
 	for _, wf := range append(g.cat.StartedBy(g.wf), g.wf) {
 		for _, ref := range wf.Reads {
@@ -84,7 +86,8 @@ func (g *search) withLiveVersions(spec *workflows.ScenarioSpec) {
 	}
 }
 
-// editSituation replaces the situation of an environment with a copy, and returns it.
+// editSituation replaces the initial state of an environment with a copy that is
+// safe to modify, and returns the copy.
 func editSituation(spec *workflows.ScenarioSpec, environment string) *workflows.Situation {
 	s := &workflows.Situation{}
 	if shared := spec.Environments[environment]; shared != nil {

@@ -58,7 +58,8 @@ func TestGenerate_FillsEnvironments(t *testing.T) {
 	}
 }
 
-// starter returns the definitions of a starter workflow and its first scenario that succeeds.
+// loadStarter returns the definitions of a built-in workflow and its first scenario
+// that succeeds.
 func starter(t *testing.T, name string) (*workflows.Catalog, *workflows.Scenario) {
 	t.Helper()
 	found, _ := library.Named(name)

@@ -11,18 +11,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// worker is who takes all tasks.
+// workerID identifies the simulated process that takes all tasks.
 const worker = "worker"
 
-// attempt is a task that a worker has.
+// taskAttempt is a task that the simulated worker is running.
 type attempt struct {
 	run    *actor
 	task   *events.Task
 	answer *workflows.TaskAnswer
-	silent bool // its worker is not heard of any more
+	silent bool // the worker is lost or has already been told to stop
 }
 
-// take begins an attempt and plans its end.
+// startAttempt starts a task and schedules its result.
 func (w *world) take(a *actor, task *events.Task) {
 	answer := w.nextAnswer(a, task)
 	path := a.path + task.State
@@ -43,7 +43,7 @@ func (w *world) take(a *actor, task *events.Task) {
 	w.supervise(a)
 }
 
-// work plans how an attempt ends.
+// scheduleResult schedules the end of an attempt.
 func (w *world) work(t *attempt) {
 	task, answer, path := t.task, t.answer, t.path()
 	timeout := time.Duration(task.Timeout) * time.Millisecond
@@ -74,7 +74,8 @@ func (w *world) work(t *attempt) {
 	}
 }
 
-// notice reports whether a task is a notification, which nothing waits for.
+// isNotificationTask reports whether a task delivers a notification, which the run
+// does not wait for.
 func notice(a *actor, task *events.Task) bool {
 	for _, t := range a.run().Tasks {
 		if t.ID == task.ID {
@@ -88,8 +89,8 @@ func attemptInput(kind, task string, r *events.Result) record.Input {
 	return record.Input{ID: kind + "/" + task, Kind: kind, By: "worker:" + worker, Attempt: &record.Attempt{Task: task, Worker: worker, Result: r, Secrets: true}}
 }
 
-// stopped is the result of a worker that stopped before it was through. One
-// that deploys has taken back what it did.
+// interruptedResult returns the result of a task that did not finish. An interrupted
+// deployment is reported as rolled back.
 func stopped(task *events.Task, outcome, code, message string) events.Result {
 	r := events.Result{Outcome: outcome, Error: &events.TaskError{Code: code, Message: message}, Facts: map[string]any{}}
 	if task.Kind == "deploy" {
@@ -98,8 +99,8 @@ func stopped(task *events.Task, outcome, code, message string) events.Result {
 	return r
 }
 
-// report reports the end of an attempt; the first one of a run tells what the
-// scenario says of the change.
+// finishAttempt sends an attempt's result to its run. The first result of a run also
+// carries the scenario's authors and attestations.
 func (w *world) report(t *attempt, r events.Result) {
 	if w.attempts[t.task.ID] != t {
 		return
@@ -118,7 +119,8 @@ func (w *world) report(t *attempt, r events.Result) {
 	w.give(t.run, attemptInput(record.InAttemptFinish, t.task.ID, &r))
 }
 
-// facts adds what the scenario says of the change to what a worker has found.
+// withScenarioFacts returns a copy of found with the scenario's authors and
+// attestations added.
 func (w *world) facts(found map[string]any) map[string]any {
 	out := cloned(found)
 	if authors := w.spec.Facts.Authors; authors != nil {
@@ -134,7 +136,7 @@ func (w *world) facts(found map[string]any) map[string]any {
 	return out
 }
 
-// lost tells that the worker of an attempt has not been heard of for too long.
+// reportWorkerLost tells the run that an attempt's heartbeat has timed out.
 func (w *world) lost(t *attempt) {
 	if w.attempts[t.task.ID] != t {
 		return
@@ -143,7 +145,7 @@ func (w *world) lost(t *attempt) {
 	w.give(t.run, record.Input{ID: "lost/" + t.task.ID, Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: t.task.ID, Worker: worker}})
 }
 
-// supervise lets workers stop whose attempts are not wanted any more.
+// stopUnwantedAttempts cancels or discards the attempts that a run no longer needs.
 func (w *world) supervise(a *actor) {
 	for _, id := range sortedKeys(w.attempts) {
 		t := w.attempts[id]
@@ -152,7 +154,7 @@ func (w *world) supervise(a *actor) {
 		}
 		switch verdict := a.run().Verdict(id, worker); {
 		case verdict == events.Cancel && !t.silent:
-			t.silent = true // it is told once
+			t.silent = true // cancel only once
 			w.plan(w.now, byWorker, func() { w.report(t, stopped(t.task, events.Cancelled, "cancelled", "it was told to stop")) })
 		case verdict == events.Stale:
 			delete(w.attempts, id)
@@ -160,7 +162,7 @@ func (w *world) supervise(a *actor) {
 	}
 }
 
-// nextAnswer takes the next answer of a task's path.
+// nextAnswer consumes and returns the next scripted result for a task's path.
 func (w *world) nextAnswer(a *actor, task *events.Task) *workflows.TaskAnswer {
 	path := a.path + task.State
 	answers := w.spec.Tasks[path]
@@ -177,10 +179,11 @@ func (w *world) nextAnswer(a *actor, task *events.Task) *workflows.TaskAnswer {
 	return answers[len(answers)-1]
 }
 
-// outputs are those of the answer, and plausible ones for what it leaves out.
+// buildOutputs returns the values from an attempt's scripted result, with
+// placeholders for the omitted ones.
 func (w *world) outputs(t *attempt) map[string]any {
 	out := map[string]any{}
-	blanked := map[string]string{} // as workers do
+	blanked := map[string]string{} // real workers redact secrets too
 	for mask := range w.secrets {
 		blanked[mask] = "***"
 	}
@@ -196,8 +199,8 @@ func (w *world) outputs(t *attempt) map[string]any {
 	if e := t.task.Environment; e != nil && t.task.Kind == "deploy" {
 		out["url"], out["previous"] = "https://"+e.Name+".example", w.deployed(e.Name)
 	}
-	if image, _ := with["image"].(string); image != "" && kind != nil && kind.Origin.Digest == "" { // a shipped one
-		out["digest"] = cmp.Or(t.answer.Outputs["digest"], any("sha256:"+record.Hash([]byte(image)))) // a tag names the same image each time
+	if image, _ := with["image"].(string); image != "" && kind != nil && kind.Origin.Digest == "" { // a built-in task kind
+		out["digest"] = cmp.Or(t.answer.Outputs["digest"], any("sha256:"+record.Hash([]byte(image)))) // a tag always resolves to the same digest
 		out["image"], out["tag"] = resolved(image, out["digest"])
 	}
 	for name, v := range t.answer.Outputs {
@@ -209,7 +212,7 @@ func (w *world) outputs(t *attempt) map[string]any {
 	return out
 }
 
-// resolved is an image by its digest, and the tag that it was named by.
+// pinImage returns the image reference by digest, and its original tag.
 func resolved(image string, digest any) (byDigest, tag string) {
 	name, _, _ := strings.Cut(image, "@")
 	if i := strings.LastIndexByte(name, ':'); i > strings.LastIndexByte(name, '/') {
@@ -218,7 +221,7 @@ func resolved(image string, digest any) (byDigest, tag string) {
 	return fmt.Sprint(name, "@", digest), tag
 }
 
-// deployed is the artifact that an environment has, as far as it knows.
+// liveArtifact returns the artifact that an environment is running, or "".
 func (w *world) deployed(name string) string {
 	if e := w.environment(name); e != nil && e.Deployed != nil {
 		return e.Deployed.Artifact
@@ -226,10 +229,11 @@ func (w *world) deployed(name string) string {
 	return ""
 }
 
-// path is where the work stands, from the scenario's run on.
+// path returns the task's path relative to the main run.
 func (t *attempt) path() string { return t.run.path + t.task.State }
 
-// plausible is a value for an output that the scenario does not give.
+// placeholderValue returns a value of type t for an output or input that the
+// scenario does not set.
 func plausible(path, name string, t workflows.Type, with map[string]any) any {
 	if v, ok := with[name]; ok {
 		if same, err := t.Conform(v); err == nil {

@@ -16,32 +16,31 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// runID is the run of every scenario.
+// mainRunID is the ID of the run under test in every scenario.
 const runID = "scenario"
 
-// world is all there is while a scenario is played. Times are milliseconds
-// since 1970.
+// simulation holds all state while a scenario runs. Times are Unix milliseconds.
 type world struct {
 	cat    *workflows.Catalog
 	doc    *workflows.Scenario
 	spec   *workflows.ScenarioSpec
 	start  int64
 	now    int64
-	until  time.Duration // negative: to the end
+	until  time.Duration // when to stop; negative runs to the end
 	actors []*actor
 	byName map[[2]string]*actor
-	jobs   []job // by time, rank and order
+	jobs   []job // sorted by time, priority and sequence number
 	seq    int
-	inputs int // given so far
-	idle   int // deadlines in a row that moved nothing
+	inputs int
+	idle   int // consecutive deadlines without progress
 
-	secrets  map[string]string // values of secret inputs by their masks
-	answers  map[string]int    // by path: how many were used
+	secrets  map[string]string // secret input values by mask
+	answers  map[string]int    // by task path
 	attempts map[string]*attempt
-	told     map[*actor]bool // runs that know what the scenario says of the change
+	told     map[*actor]bool // runs that have received the scenario's facts
 
-	why         string       // the run was not started
-	refusedActs map[int]bool // by index of spec.people
+	why         string       // why the run did not start
+	refusedActs map[int]bool // by index in spec.people
 
 	failures []Failure
 	story    []Moment
@@ -51,25 +50,25 @@ type world struct {
 	seen     seen
 }
 
-// actor is an aggregate of the world.
+// aggregate is a run, environment or concurrency key in a simulation.
 type actor struct {
 	typ, id string
-	path    string // of a run that another one started: the path of the work that it is, and a dot
+	path    string // for a child run, the parent's state path followed by a dot
 	defs    run.Definitions
 	state   any // *run.State, *env.Environment, …; nil before the first input
 	v       int64
-	deaf    int64 // a deadline at which it had nothing to do
+	deaf    int64 // a deadline whose timer changed nothing, so it is not fired again
 }
 
-// job is something that will happen.
+// scheduledJob is a function to call at a virtual time.
 type job struct {
 	at   int64
-	rank int // of things at the same time, the lower one first
+	rank int // among simultaneous jobs, lower runs first
 	seq  int
 	do   func()
 }
 
-// Ranks of jobs.
+// Priorities of simultaneous jobs.
 const (
 	byWorker = iota
 	byEvent
@@ -88,7 +87,7 @@ func newWorld(c *workflows.Catalog, s *workflows.Scenario) *world {
 	return w
 }
 
-// withAuthors lets names of authors be those of users.
+// withAuthors returns a catalog in which every author's Git identity maps to a user.
 func withAuthors(c *workflows.Catalog, authors []string) *workflows.Catalog {
 	users := map[string]*workflows.User{}
 	for _, name := range authors {
@@ -108,7 +107,7 @@ func withAuthors(c *workflows.Catalog, authors []string) *workflows.Catalog {
 	return &extended
 }
 
-// at plans something for a time after the start.
+// scheduleAfterStart schedules do for a time relative to the start of the scenario.
 func (w *world) at(after time.Duration, rank int, do func()) {
 	w.plan(w.start+after.Milliseconds(), rank, do)
 }
@@ -122,7 +121,7 @@ func (w *world) plan(at int64, rank int, do func()) {
 	w.jobs = slices.Insert(w.jobs, i, j)
 }
 
-// main is the run that the scenario is about; nil when it was not started.
+// mainRun returns the aggregate of the run under test, or nil if there is none.
 func (w *world) main() *actor { return w.byName[[2]string{record.Run, runID}] }
 
 func (a *actor) run() *run.State {
@@ -133,7 +132,8 @@ func (a *actor) run() *run.State {
 	return s
 }
 
-// actor finds an aggregate, or makes one that has no state yet.
+// getOrCreateAggregate returns the aggregate with the given type and ID. A new one
+// has no state yet.
 func (w *world) actor(typ, id string) *actor {
 	name := [2]string{typ, id}
 	a := w.byName[name]
@@ -145,7 +145,8 @@ func (w *world) actor(typ, id string) *actor {
 	return a
 }
 
-// play lets things happen until there are no more.
+// runToCompletion processes jobs and deadlines in order until none remain or a limit
+// is reached.
 func (w *world) play() {
 	for w.inputs < maxInputs {
 		a, due := w.nextDeadline()
@@ -177,13 +178,13 @@ func (w *world) play() {
 	w.fail("", "it does not come to an end: %d inputs were given", maxInputs)
 }
 
-// over reports whether the run has ended and nothing of it is under way.
+// mainRunIdle reports whether the main run has finished and has nothing in progress.
 func (w *world) over() bool {
 	s := w.main().run()
 	return s == nil || s.Idle()
 }
 
-// nextDeadline finds the aggregate that wants a timer first.
+// nextDeadline returns the aggregate with the earliest deadline, and that deadline.
 func (w *world) nextDeadline() (*actor, int64) {
 	var first *actor
 	var at int64
@@ -199,8 +200,8 @@ func (w *world) nextDeadline() (*actor, int64) {
 	return first, at
 }
 
-// give gives an aggregate an input, carries out what it decided, and delivers
-// what it and others send to each other until nothing is left to deliver.
+// sendInput applies an input to an aggregate and then delivers all resulting
+// messages between aggregates.
 func (w *world) give(a *actor, in record.Input) record.Answer {
 	answer := w.step(a, in)
 	for w.inputs < maxInputs && w.deliver() {
@@ -208,7 +209,7 @@ func (w *world) give(a *actor, in record.Input) record.Answer {
 	return answer
 }
 
-// step lets an aggregate decide.
+// applyInput passes one input to an aggregate and records the result.
 func (w *world) step(a *actor, in record.Input) record.Answer {
 	w.inputs++
 	var state any
@@ -244,7 +245,7 @@ func (w *world) step(a *actor, in record.Input) record.Answer {
 func (w *world) stepRun(a *actor, in record.Input) record.Answer {
 	if a.defs.Workflow == nil {
 		if in.Kind != record.InStart {
-			// a run of before the scenario: it takes what it is told
+			// Other simulated runs have no state and accept every message.
 			return record.Answer{Status: events.StatusApplied}
 		}
 		wf := w.cat.Workflows[in.Start.Workflow]
@@ -257,7 +258,7 @@ func (w *world) stepRun(a *actor, in record.Input) record.Answer {
 		}
 	}
 	prev := a.run()
-	if in.Start != nil { // as the engine starts it
+	if in.Start != nil { // set the fields that the engine sets
 		in.Start = new(*in.Start)
 		in.Start.Core, in.Start.Quotes = run.CoreVersion, true
 	}
@@ -277,8 +278,8 @@ func (w *world) stepRun(a *actor, in record.Input) record.Answer {
 	return t.Answer
 }
 
-// deliver delivers the first message that somebody wants to send, with its
-// answer; false when there is none.
+// deliverNextMessage delivers the first pending outbox message and its response. It
+// returns false if there is none.
 func (w *world) deliver() bool {
 	for _, a := range w.actors {
 		var out []record.Send
@@ -305,11 +306,12 @@ func (w *world) deliver() bool {
 	return false
 }
 
-// tell adds to the story.
+// recordEvents adds events to the timeline, and updates the state path and the
+// notification counts.
 func (w *world) tell(path string, emitted []record.Emitted) {
 	for _, e := range emitted {
 		if ofNotice(e) {
-			continue // the notification itself is told
+			continue // the notification has its own event
 		}
 		w.story = append(w.story, Moment{At: w.elapsed(), Run: strings.TrimSuffix(path, "."), Event: e})
 		switch e.Type {
@@ -319,35 +321,34 @@ func (w *world) tell(path string, emitted []record.Emitted) {
 				w.path = append(w.path, e.Data.State)
 			}
 		case events.Notification, events.NotificationCollected:
-			if e.Data.Reason == "" { // how often people are reminded is no promise of the workflow
+			if e.Data.Reason == "" { // reminders are not counted, because workflows do not guarantee their number
 				w.notified[e.Data.Channel]++
 			}
 		}
 	}
 }
 
-// ofNotice reports whether an event is about the task that delivers a
-// notification.
+// isNotificationTaskEvent reports whether an event belongs to the task that delivers
+// a notification.
 func ofNotice(e record.Emitted) bool {
 	n, ok := strings.CutPrefix(e.Data.State, "notify.")
 	_, err := strconv.Atoi(n)
 	return ok && err == nil && e.Data.Kind == "notify"
 }
 
-// note adds to the story what makes no event.
+// addNote adds a timeline entry for something that has no event.
 func (w *world) note(path, format string, args ...any) {
 	w.story = append(w.story, Moment{At: w.elapsed(), Run: strings.TrimSuffix(path, "."), Text: fmt.Sprintf(format, args...)})
 }
 
 func (w *world) elapsed() time.Duration { return time.Duration(w.now-w.start) * time.Millisecond }
 
-// fail notes that something is not as it should be; path is that of a key of
-// the scenario.
+// addFailure records a failure at the given YAML path of the scenario.
 func (w *world) fail(path, format string, args ...any) {
 	w.failures = append(w.failures, Failure{Pos: w.doc.Origin.Place(path), Text: fmt.Sprintf(format, args...)})
 }
 
-// result sums up.
+// buildResult summarizes the current state of the simulation.
 func (w *world) result() *Result {
 	r := &Result{Scenario: w.doc, Story: w.story, Path: w.path, Effects: w.effects, Notified: w.notified, Took: w.elapsed(),
 		seen: w.seen, end: w}
