@@ -65,7 +65,7 @@ func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 	}
 	w := a.Approval.WaitReason
 	a.Unusual = len(b.Run.Glass) > 0 || w.Content == ""
-	a.Said = "Nobody has decided yet."
+	a.Said = "No decisions yet."
 	var approved []string
 	for _, d := range a.Approval.Said {
 		if d.Decision != events.Approve && d.Decision != events.Defer || d.Stale {
@@ -103,7 +103,7 @@ func (a *asked) commits(v *visit, b *runBody) {
 			continue
 		}
 		if c.Back {
-			a.add(true, "undo", "goes back to an earlier commit")
+			a.add(true, "undo", "rolls back to an earlier commit")
 			return
 		}
 		var authors []string
@@ -138,22 +138,22 @@ func (a *asked) found(v *visit, b *runBody, now []events.EnvironmentView) {
 	}
 	grave := is.critical + is.high
 	if grave == 0 {
-		a.add(false, "check", "no high findings")
+		a.add(false, "check", "no high-severity findings")
 		return
 	}
-	text := plural(grave, "high finding", "high findings")
+	text := plural(grave, "high-severity finding", "high-severity findings")
 	for _, e := range now {
 		if !slices.Contains(a.Approval.Environments, e.Name) || e.Run == "" {
 			continue
 		}
 		if r, err := ask[events.RunView](v, events.VerbGet, events.GetRun{Run: e.Run}); err == nil {
 			if was := resultsOf(&r); was.scanned && is.critical <= was.critical && is.high <= was.high {
-				a.add(false, "check", text+", as in "+e.Name+" now")
+				a.add(false, "check", text+", no more than in "+e.Name)
 				return
 			}
 		}
 	}
-	a.add(true, "warn", text+": look before you approve")
+	a.add(true, "warn", text+": review before approving")
 }
 
 // checkResults are the test and scan totals of a run, read from the outputs that the

@@ -51,12 +51,12 @@ func TestOnlyWhatHasNothingUnusualIsApprovedAtHome(t *testing.T) {
 	}{
 		{map[string]any{"passed": 212, "failed": 0}, true, "212 tests"},
 		{map[string]any{"passed": 211, "failed": 1}, false, "1 of 212 tests failed"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2}}, true, "2 high findings, as in production now"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 3}}, false, "3 high findings: look before you approve"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high findings"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2}}, true, "2 high-severity findings, no more than in production"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 3}}, false, "3 high-severity findings: review before approving"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high-severity findings"},
 	} {
 		body := open(pagesOf(asking(c.outputs, false, nil)), "marta's", "/").Body.String()
-		wants(t, body, c.fact, "Needs 1 more release-manager for production.", "2 commits by ana and kofi", `href="/runs/r1">Look`)
+		wants(t, body, c.fact, "Needs 1 more release-manager for production.", "2 commits by ana and kofi", `href="/runs/r1">Review`)
 		if strings.Contains(body, `value="approve"`) != c.approve {
 			t.Errorf("%s: Approve is there: %v", c.fact, !c.approve)
 		}
@@ -73,14 +73,14 @@ func TestAnApprovalAtHomeCanBeTakenBackThere(t *testing.T) {
 	}
 	h := pagesOf(asking(nil, true, &said))
 	body := open(h, "marta's", "/?approved=r1").Body.String()
-	wants(t, body, "Take it back", `action="/asked/r1?approved=r1"`, "Nothing waits for you")
+	wants(t, body, ">Undo<", `action="/asked/r1?approved=r1"`, "No pending approvals")
 	form.Set("do", "withdraw")
 	if w := send(h, "/asked/r1?approved=r1", form); w.Header().Get("Location") != "/" || said.Decision != events.Withdraw {
 		t.Errorf("to %s, said %+v", w.Header().Get("Location"), said)
 	}
 	form.Set("do", "approve")
 	form.Set("content", "sha256:2")
-	if w := send(pagesOf(asking(nil, false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "not what you saw") {
+	if w := send(pagesOf(asking(nil, false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "changed after you loaded the page") {
 		t.Errorf("something else than was shown: %d %s", w.Code, w.Body)
 	}
 }

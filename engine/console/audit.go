@@ -179,7 +179,7 @@ func aboutOf(what string) string {
 func reviewGlass(v *visit) (string, error) {
 	r := events.ReviewRun{ID: commandID(v), Run: v.PostFormValue("run"), Environment: v.PostFormValue("environment"), Comment: strings.TrimSpace(v.PostFormValue("comment"))}
 	if r.Comment == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a review says in a few words what you found")
+		return "", refuse(http.StatusUnprocessableEntity, "a review needs a comment that describes your findings")
 	}
 	_, err := v.tell(events.VerbReview, r)
 	return "/audit", err
@@ -195,7 +195,7 @@ type definitionLogBody struct {
 func definitionLog(v *visit) page {
 	b := definitionChanges(v)
 	slices.Reverse(b.Changes)
-	return page{Name: "audit_definitions", Title: "Changes of definitions", Command: "penstock audit definitions", Body: b}
+	return page{Name: "audit_definitions", Title: "Definition changes", Command: "penstock audit definitions", Body: b}
 }
 
 // loadDefinitionChanges loads all definition changes that match the URL's filters,

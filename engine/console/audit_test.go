@@ -20,7 +20,7 @@ func TestTheAuditLogIsReadInWordsNewestFirst(t *testing.T) {
 		{Seq: 2, By: "ana", Verb: events.VerbEnvHold, Status: events.StatusError, Code: events.CodeDenied, Reason: "li may", Count: 3}}}
 	h := pagesOf(fake{events.VerbAuditLog: func(body []byte) any { keeps(&q)(body); return log }})
 	w := open(h, "marta's", "/audit?environment=shop&by=ana&from=2026-10-01&to=2026-10-31")
-	shows(t, w, "Nobody has verified", "ana", "was refused environment.hold, 3 times", "li may", "admin", "made a credential", "kind: user · name: ana")
+	shows(t, w, "No verification has been run", "ana", "was refused environment.hold, 3 times", "li may", "admin", "made a credential", "kind: user · name: ana")
 	if q.Environment != "shop" || q.By != "ana" || !q.From.Equal(time.Date(2026, 10, 1, 0, 0, 0, 0, time.UTC)) || !q.To.Equal(time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC)) {
 		t.Errorf("asked for %+v", q)
 	}
@@ -74,8 +74,8 @@ func TestWhoMayNotReadTheAuditLogSeesWhyAndReviewsAllTheSame(t *testing.T) {
 	h := pagesOf(fake{events.VerbAuditLog: events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "li may (people.yaml:3)"},
 		events.VerbReviews: events.Reviews{Reviews: []events.ReviewView{{Run: "r1", Title: "the fix", GlassView: events.GlassView{Environment: "shop", By: "ana", Reason: "it is down"}}}},
 		events.VerbReview:  keeps(&review)})
-	shows(t, open(h, "marta's", "/audit"), "You may not read the audit log", "li may (people.yaml:3)", "1 break-glass access waits", "ana broke the glass", "it is down")
-	shows(t, send(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}}), "A review says in a few words")
+	shows(t, open(h, "marta's", "/audit"), "You do not have access to the audit log", "li may (people.yaml:3)", "1 emergency override needs review", "ana used an emergency override", "it is down")
+	shows(t, send(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}}), "A review needs a comment")
 	if w := send(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}, "comment": {"it was right"}}); w.Code != 303 || review.Run != "r1" || review.Environment != "shop" || review.Comment != "it was right" {
 		t.Errorf("%d %+v", w.Code, review)
 	}
@@ -99,13 +99,13 @@ func TestAVerificationGoesOnUntilItHasAVerdict(t *testing.T) {
 	if q := <-asked; !q.All || q.ID == "" {
 		t.Errorf("asked for %+v", q)
 	}
-	shows(t, open(h, "marta's", "/audit"), "is being verified", "marta began it")
+	shows(t, open(h, "marta's", "/audit"), "Verification in progress", "marta started it")
 	send(h, "/audit/verify", nil) // ignored: one is already running
 	over <- events.AuditReport{Problems: []string{"run r1: record 3 was changed"}}
 	for limit := time.Now().Add(time.Minute); ; {
 		w := open(h, "marta's", "/audit")
-		if !strings.Contains(w.Body.String(), "is being verified") || time.Now().After(limit) {
-			shows(t, w, "The record is not what it was: 1 problem", "run r1: record 3 was changed")
+		if !strings.Contains(w.Body.String(), "Verification in progress") || time.Now().After(limit) {
+			shows(t, w, "Verification failed: 1 problem", "run r1: record 3 was changed")
 			return
 		}
 	}
@@ -116,5 +116,5 @@ func TestOnesOwnPageSaysWhatOneMayDo(t *testing.T) {
 	grants := []events.Grant{{Who: "marta", May: []string{"run.read", "run.approve"}, For: "workflows shop-*", Roles: []string{"release-manager"}, File: "people.yaml", Line: 3}}
 	shows(t, open(pagesOf(fake{events.VerbAccess: events.Access{Grants: grants}}), "marta's", "/me"), "release-manager", "Sign out", "run.read, run.approve", "workflows shop-*", "people.yaml:3")
 	unknown := events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "no role names marta"}
-	shows(t, open(pagesOf(fake{events.VerbAccess: unknown}), "marta's", "/me"), "Sign out", "names you")
+	shows(t, open(pagesOf(fake{events.VerbAccess: unknown}), "marta's", "/me"), "Sign out", "You have no role yet")
 }

@@ -95,7 +95,7 @@ func windowWords(w *workflows.Windows) (lines []string) {
 	for _, f := range w.Freeze {
 		when := "from " + f.From + " to " + f.To
 		if f.RRule != "" {
-			when = "by " + f.RRule + " for " + f.For.String()
+			when = "on schedule " + f.RRule + " for " + f.For.String()
 			if f.From != "" {
 				when += " from " + f.From
 			}

@@ -135,7 +135,7 @@ func (c *console) routes() {
 	c.act("POST /environments/{name}/restart", "restart", environment, restartEnvironment)
 	c.act("POST /environments/{name}/mark", "mark", environment, markArtifact)
 	c.act("POST /environments/{name}/unmark", "unmark", environment, unmarkArtifact)
-	c.page("GET /", func(v *visit) page { return v.refuse(http.StatusNotFound, "there is no page at this address") })
+	c.page("GET /", func(v *visit) page { return v.refuse(http.StatusNotFound, "page not found") })
 }
 
 // serveStatic serves an embedded asset. Versioned URLs can be cached forever,
@@ -177,7 +177,7 @@ func ask[T any](v *visit, verb string, req any) (T, error) {
 		return result, err
 	}
 	if err := events.DecodeJSON(a.Result, &result); err != nil {
-		return result, refuse(http.StatusInternalServerError, "the engine's answer to %s cannot be read: %v", verb, err)
+		return result, refuse(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
 	}
 	return result, nil
 }

@@ -58,7 +58,7 @@ func definition(v *visit) page {
 	q := events.ShowDefinition{Kind: v.PathValue("kind"), Name: v.PathValue("name"), Digest: v.URL.Query().Get("digest")}
 	d := need[events.ShownDefinition](v, events.VerbShowDefinition, q)
 	if d.Kind == "" {
-		return v.refuse(http.StatusNotFound, "there is no %s %s", q.Kind, q.Name)
+		return v.refuse(http.StatusNotFound, "%s %s not found", q.Kind, q.Name)
 	}
 	slices.Reverse(d.Versions) // newest first
 	doc := documentOf(d.DefinitionText)

@@ -47,7 +47,7 @@ func environment(v *visit) page {
 	name := defs.Called(v.PathValue("name"))
 	i := slices.IndexFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == name })
 	if i < 0 {
-		return v.refuse(http.StatusNotFound, "there is no environment %s", name)
+		return v.refuse(http.StatusNotFound, "environment %s not found", name)
 	}
 	b := environmentBody{place: place{EnvironmentView: list.Environments[i], Definition: defs.Environments[name]}}
 	b.readHistory(v, defs)
@@ -137,11 +137,11 @@ var holds = []struct {
 	Text string
 	time.Duration
 }{
-	{"until somebody lifts it", 0},
-	{"for an hour", time.Hour},
+	{"until lifted", 0},
+	{"for 1 hour", time.Hour},
 	{"for 4 hours", 4 * time.Hour},
-	{"for a day", 24 * time.Hour},
-	{"for a week", 7 * 24 * time.Hour},
+	{"for 1 day", 24 * time.Hour},
+	{"for 1 week", 7 * 24 * time.Hour},
 }
 
 func environmentPath(name string) string { return "/environments/" + url.PathEscape(name) }
@@ -150,12 +150,12 @@ func holdEnvironment(v *visit) (string, error) {
 	name := v.PathValue("name")
 	h := events.HoldEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))}
 	if h.Reason == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a hold needs a reason, which waiting runs show")
+		return "", refuse(http.StatusUnprocessableEntity, "a hold needs a reason, which is shown on waiting runs")
 	}
 	if lasts := v.PostFormValue("for"); lasts != "" && lasts != "0s" {
 		d, err := time.ParseDuration(lasts)
 		if err != nil || d <= 0 {
-			return "", refuse(http.StatusUnprocessableEntity, "%q is no time that a hold can last", lasts)
+			return "", refuse(http.StatusUnprocessableEntity, "invalid hold duration %q", lasts)
 		}
 		h.Until = time.Now().Add(d).UTC()
 	}

@@ -122,7 +122,7 @@ func (p place) LiveVersion() string { return render.Version(p.Live) }
 func (p place) Door() look {
 	switch {
 	case p.Undefined:
-		return look{"warn", "Its definition is gone", "still"}
+		return look{"warn", "Definition deleted", "still"}
 	case p.Open:
 		return look{"check", "Open", "good"}
 	case len(p.Holds) > 0:

@@ -52,8 +52,8 @@ func TestEnvironmentsAreAGridByTheirLabels(t *testing.T) {
 		document("Environment", "a-prod", "metadata: {name: a-prod, labels: {service: a, stage: production}}\nspec: {promotesFrom: a-test}"),
 		document("Environment", "a-test", "metadata: {name: a-test, labels: {service: a, stage: testing}}\nspec: {}"),
 		document("Environment", "plain", "metadata: {name: plain}\nspec: {}"))
-	shows(t, open(pagesOf(f), "marta's", "/environments"), "<b>testing</b>", "<b>production</b>", `href="/environments/a-test"`, "Held", "upgrade", `href="/environments/a-prod"`, "new prices", "ana", "Others", `href="/environments/plain"`, "Not as deployed", "nothing runs")
-	shows(t, open(pagesOf(fake{}), "marta's", "/environments"), "There are no environments")
+	shows(t, open(pagesOf(f), "marta's", "/environments"), "<b>testing</b>", "<b>production</b>", `href="/environments/a-test"`, "Held", "upgrade", `href="/environments/a-prod"`, "new prices", "ana", "Other environments", `href="/environments/plain"`, "Drift detected", "nothing runs")
+	shows(t, open(pagesOf(fake{}), "marta's", "/environments"), "No environments yet")
 }
 
 func atShop(more fake) fake {
@@ -76,14 +76,14 @@ func atShop(more fake) fake {
 func TestAnEnvironmentSaysWhatRanThereAndWhoMayEnter(t *testing.T) {
 	t.Parallel()
 	w := open(pagesOf(atShop(nil)), "marta's", "/environments/shop")
-	shows(t, w, "Not as deployed: 1 of 2 instances healthy", "An earlier version runs here", "A restart is due", "3 commits behind staging",
+	shows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
 		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2 h 0 min", "/rollback?to=d2", "Mark as bad…",
-		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You may hold it", "people.yaml:3")
+		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and lift holds", "people.yaml:3")
 	if n := strings.Count(w.Body.String(), "/rollback?to="); n != 1 {
 		t.Errorf("%d rollbacks are offered, but the other versions are live or marked", n)
 	}
 	denied := open(pagesOf(atShop(fake{events.VerbAccess: events.Access{Allowed: new(false), Why: "li may"}})), "marta's", "/environments/shop")
-	shows(t, denied, "You may not hold it", "li may")
+	shows(t, denied, "You cannot place and lift holds", "li may")
 	if strings.Contains(denied.Body.String(), "<form method=\"post\" action=\"/environments") || strings.Contains(denied.Body.String(), "/rollback") {
 		t.Error("it offers what is not allowed")
 	}
@@ -106,7 +106,7 @@ func keeps[T any](request *T) func([]byte) any {
 func TestAnEnvironmentWhoseDefinitionIsGoneSaysSo(t *testing.T) {
 	t.Parallel()
 	f := atShop(fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "old", Artifact: "sha256:aa", Run: "r3", Open: true, Undefined: true}}}})
-	shows(t, open(pagesOf(f), "marta's", "/environments/old"), "Its definition is gone")
+	shows(t, open(pagesOf(f), "marta's", "/environments/old"), "Definition deleted")
 }
 
 func TestAHoldHasAReasonAndAnEnd(t *testing.T) {

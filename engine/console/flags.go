@@ -14,7 +14,7 @@ func flags(v *visit) page {
 
 func flagOff(v *visit) (string, error) {
 	if strings.TrimSpace(v.PostFormValue("reason")) == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a flag that is switched off needs a reason, for those who want to release it")
+		return "", refuse(http.StatusUnprocessableEntity, "turning off a flag needs a reason, which is shown to users who try to release it")
 	}
 	return switchFlag(v, events.VerbFlagOff)
 }

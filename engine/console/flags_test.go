@@ -19,8 +19,8 @@ func TestFlagsAreSwitchedWhereTheyAreShown(t *testing.T) {
 			{Environment: "production", Share: 25, Holder: "r3", Off: &events.FlagOff{By: "ana", Reason: "payments fail", At: at}, May: []string{"on"}},
 			{Environment: "staging", Share: 50, Holder: "r2", May: []string{"off"}}}}}},
 		events.VerbFlagOff: func(body []byte) any { asked = string(body); return events.Answer{Status: events.StatusApplied} }}
-	shows(t, open(pagesOf(f), "marta's", "/flags"), "banner", "Everybody has got on everywhere", "100 %", `href="/runs/r1"`, "checkout", "Users who get new", "Switched off", "ana", "payments fail", `href="/runs/r3"`, "Its release waits", "Switch on…", "Give 25 % of the users in production new again?", "50 %", "A run releases it", "Give everybody in staging old?", "&lt;beta&gt;")
-	shows(t, open(pagesOf(fake{}), "marta's", "/flags"), "There are no feature flags")
+	shows(t, open(pagesOf(f), "marta's", "/flags"), "banner", "Everybody has got on everywhere", "100%", `href="/runs/r1"`, "checkout", "Users who get new", "Turned off", "ana", "payments fail", `href="/runs/r3"`, "Release paused", "Turn on…", "Turn on checkout for 25% of users in production?", "<code>new</code>", "50%", "Release in progress", "Turn off checkout for all users in staging?", "<code>old</code>", "&lt;beta&gt;")
+	shows(t, open(pagesOf(fake{}), "marta's", "/flags"), "No feature flags yet")
 	if w := send(pagesOf(f), "/flags/checkout/off", url.Values{"environment": {"staging"}}); w.Code != 422 || !strings.Contains(w.Body.String(), "needs a reason") || asked != "" {
 		t.Errorf("without a reason: %d, asked %s", w.Code, asked)
 	}

@@ -108,11 +108,11 @@ func home(v *visit) page {
 func (b *homeBody) title(waits int) string {
 	switch {
 	case waits > 0:
-		return plural(waits, "change waits for you", "changes wait for you")
+		return plural(waits, "change needs your approval", "changes need your approval")
 	case len(b.Mine) > 0:
-		return plural(len(b.Mine), "of your changes is on its way", "of your changes are on their way")
+		return plural(len(b.Mine), "of your changes is in progress", "of your changes are in progress")
 	}
-	return "Nothing waits for you"
+	return "No pending approvals"
 }
 
 // compareByDeadline orders runs by expiration time. Runs that do not expire come
@@ -180,7 +180,7 @@ func (b *firstBody) Done() string {
 	if len(b.Workers) > 0 {
 		n++
 	}
-	return fmt.Sprintf("%s done. This page notices the rest by itself.", []string{"", "One of four things is", "Two of four things are", "Three of four things are"}[n])
+	return fmt.Sprintf("%d of 4 steps complete. This page updates automatically.", n)
 }
 
 // Kinds returns the task kinds that the connected workers support.

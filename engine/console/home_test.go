@@ -48,9 +48,9 @@ func TestWhatWaitsForMeComesFirstAndWhatEndsSoonestBeforeTheRest(t *testing.T) {
 		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "staging", Open: true}, {Name: "production", Closed: "frozen: year end"}}},
 	})
 	body := open(h, "marta's", "/").Body.String()
-	wants(t, body, "<title>3 changes wait for you · Penstock", `<span class="count">3<`, ">1 test failed<", "year end", "Frozen", `aria-label="state 2 of 3"`)
+	wants(t, body, "<title>3 changes need your approval · Penstock", `<span class="count">3<`, ">1 test failed<", "year end", "Frozen", `aria-label="state 2 of 3"`)
 	at := -1
-	for _, text := range []string{">soon<", ">later<", ">whenever<", ">Your changes<", ">written by marta<", ">Others, now<", ">of others<"} {
+	for _, text := range []string{">soon<", ">later<", ">whenever<", ">Your changes<", ">written by marta<", ">Other active runs<", ">of others<"} {
 		next := strings.Index(body, text)
 		if next <= at {
 			t.Errorf("%s is missing, or comes too early", text)
@@ -80,19 +80,19 @@ func TestWhatWaitsForMeIsFoundBehindNewerRuns(t *testing.T) {
 		}
 		return events.RunList{Runs: []events.RunView{{ID: "r9", Title: "of others", Status: q.Status}}, Next: "r9"}
 	}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "<title>1 change waits for you", ">an old one<")
+	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "<title>1 change needs your approval", ">an old one<")
 	wants(t, open(pagesOf(f), "marta's", "/runs").Body.String(), "<title>(1) Runs")
 }
 
 func TestAnInstallationWithoutRunsSaysWhatToDoFirst(t *testing.T) {
 	t.Parallel()
 	f := fake{events.VerbServer: events.ServerInfo{}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "One of four things is done", "penstock init", "penstock worker")
+	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "1 of 4 steps complete", "penstock init", "penstock worker")
 	f = fake{events.VerbServer: events.ServerInfo{Workers: []events.WorkerInfo{{Hello: events.Hello{Kinds: []string{"build"}}}}},
 		events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{{Name: "release", Start: true}}}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "Three of four things are done", "/runs/new?workflow=release")
+	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "3 of 4 steps complete", "/runs/new?workflow=release")
 	f[events.VerbServer] = events.ServerInfo{Runs: 4}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "Nothing waits for you", "Nothing failed")
+	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "No pending approvals", "No failed runs")
 }
 
 // The home page and its assets stay small even with a full list of pending

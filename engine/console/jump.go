@@ -17,26 +17,26 @@ type hit struct {
 
 // quickLinks are the main pages and common actions.
 var places = []hit{
-	{"/", "Home: what waits for you", "page", ""},
+	{"/", "Home: your pending approvals", "page", ""},
 	{"/runs/new", "Start a run", "action", ""},
-	{"/runs?status=waiting", "Runs that need people", "list", ""},
-	{"/runs?status=failed", "Runs that failed", "list", ""},
+	{"/runs?status=waiting", "Runs waiting for approval", "list", ""},
+	{"/runs?status=failed", "Failed runs", "list", ""},
 	{"/runs", "All runs", "list", ""},
-	{"/environments", "Environments: what is where", "page", ""},
+	{"/environments", "Environments: deployed versions", "page", ""},
 	{"/workflows", "Workflows", "page", ""},
-	{"/measures", "Measures: where the time goes", "page", ""},
+	{"/measures", "DORA metrics", "page", ""},
 }
 
 // registerSearch registers the search page and the endpoint that returns results to
 // the search dialog as the user types.
 func (c *console) jump() {
 	c.page("GET /jump", func(v *visit) page {
-		return page{Name: "jump", Title: "Jump", Body: jumpBody{v.FormValue("q"), v.hits(v.FormValue("q"))}}
+		return page{Name: "jump", Title: "Search", Body: jumpBody{v.FormValue("q"), v.hits(v.FormValue("q"))}}
 	})
 	c.mux.HandleFunc("GET /jump/hits", c.visited(func(w http.ResponseWriter, v *visit) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		if err := templates()["jump"].ExecuteTemplate(w, "hits", v.hits(v.FormValue("q"))); err != nil {
-			c.o.Log.Debug("the places to jump to were not sent", "error", err) // the client has disconnected
+			c.o.Log.Debug("cannot send search results", "error", err) // the client has disconnected
 		}
 	}))
 }

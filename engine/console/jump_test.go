@@ -39,7 +39,7 @@ func TestOneJumpsToWhateverHasAllWords(t *testing.T) {
 			t.Errorf("%q finds\n%s", typed, body)
 		}
 	}
-	if body := open(h, "marta's", "/jump?q=no+such+thing").Body.String(); !strings.Contains(body, "Nothing has all of these words") {
+	if body := open(h, "marta's", "/jump?q=no+such+thing").Body.String(); !strings.Contains(body, "No results match all of these words") {
 		t.Errorf("the page without a script: %s", body)
 	}
 }

@@ -52,7 +52,7 @@ func measures(v *visit) page {
 	if text := q.Get("weeks"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > 520 {
-			return v.refuse(http.StatusUnprocessableEntity, "%q is no number of weeks up to 520", text)
+			return v.refuse(http.StatusUnprocessableEntity, "invalid number of weeks %q: must be between 1 and 520", text)
 		}
 		chosen = n
 	}
@@ -70,36 +70,36 @@ func measures(v *visit) page {
 	}
 	b.Figures = figuresOf(&b.Total)
 	b.spend()
-	return page{Name: "measures", Title: "Measures", Tab: "/measures", Command: fmt.Sprintf("penstock dora --since %dw", chosen), Body: b}
+	return page{Name: "measures", Title: "DORA metrics", Tab: "/measures", Command: fmt.Sprintf("penstock dora --since %dw", chosen), Body: b}
 }
 
 // formatDORAMetrics formats the four DORA metrics of a period for display.
 func figuresOf(m *events.Measure) []figure {
 	rate := func(share float64) string { return fmt.Sprintf("%.0f", 100*share) }
-	lead := figure{Name: "From commit to live", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.LeadTime.Median) }, func(w *events.Measure) string { return spanText(w.LeadTime) })}
+	lead := figure{Name: "Lead time", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.LeadTime.Median) }, func(w *events.Measure) string { return spanText(w.LeadTime) })}
 	lead.Value, lead.Unit, lead.Note = spanFigure(m.LeadTime)
 	if m.FromStart > 0 {
-		lead.Note = fmt.Sprintf("%d of %d begin with their run: nobody knows when the commit was made", m.FromStart, m.LeadTime.Of)
+		lead.Note = fmt.Sprintf("%d of %d are measured from the start of the run, because the commit time is unknown", m.FromStart, m.LeadTime.Of)
 	}
 	if m.UntimedCommits > 0 {
 		lead.Note = fmt.Sprintf("Covers %d of %d commits. No build reported the times of the others.", m.LeadTime.Of, m.LeadTime.Of+m.UntimedCommits)
 	}
-	back := figure{Name: "Until it worked again", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Recovery.Median) }, func(w *events.Measure) string { return spanText(w.Recovery) })}
+	back := figure{Name: "Time to restore", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Recovery.Median) }, func(w *events.Measure) string { return spanText(w.Recovery) })}
 	back.Value, back.Unit, back.Note = spanFigure(m.Recovery)
 	if m.Recovery.Of == 0 {
-		back.Note = "nothing had to be repaired"
+		back.Note = "no failures to recover from"
 	}
 	all := []figure{
-		{Name: "Deployments", Value: fmt.Sprintf("%.1f", m.PerWeek), Unit: "a week", Note: fmt.Sprint(m.Deployments, " in all"),
+		{Name: "Deployment frequency", Value: fmt.Sprintf("%.1f", m.PerWeek), Unit: "per week", Note: fmt.Sprint(m.Deployments, " in total"),
 			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Deployments) }, func(w *events.Measure) string { return fmt.Sprint(w.Deployments) })},
 		lead,
-		{Name: "Changes that failed", Value: rate(m.FailRate), Unit: "%", Note: fmt.Sprintf("%d of %d; %d repaired something (rework)", m.Failed, m.Deployments, m.Rework),
-			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return w.FailRate }, func(w *events.Measure) string { return rate(w.FailRate) + " %" })},
+		{Name: "Change failure rate", Value: rate(m.FailRate), Unit: "%", Note: fmt.Sprintf("%d of %d failed; %d counted as rework", m.Failed, m.Deployments, m.Rework),
+			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return w.FailRate }, func(w *events.Measure) string { return rate(w.FailRate) + "%" })},
 		back,
 	}
 	if m.Few { // a rate from so few deployments would mislead
 		failed := &all[2]
-		failed.Value, failed.Unit = "–", "too few to say"
+		failed.Value, failed.Unit = "–", "not enough data"
 	}
 	return all
 }
@@ -110,9 +110,9 @@ func spanFigure(s events.Span) (value, unit, note string) {
 	case s.Of == 0:
 		return "–", "", ""
 	case s.Few:
-		return "–", "too few to say", fmt.Sprint("only ", s.Of)
+		return "–", "not enough data", "only " + plural(s.Of, "sample", "samples")
 	}
-	return spanText(s), "median", "the slowest tenth took " + took(time.Duration(s.Slow)*time.Second) + " and more"
+	return spanText(s), "median", "p90: " + took(time.Duration(s.Slow)*time.Second)
 }
 
 func spanText(s events.Span) string { return spanOr(s, s.Median) }
@@ -157,7 +157,7 @@ func (b *measuresBody) spend() {
 	}
 	var parts []part
 	for _, t := range b.Time {
-		for _, p := range []part{{"f-people", "waits for people", t.People.Median}, {"f-still", "waits for its turn", t.Queue.Median}, {"f-water", "works", t.Tasks.Median}} {
+		for _, p := range []part{{"f-people", "waiting for approval", t.People.Median}, {"f-still", "queued", t.Queue.Median}, {"f-water", "running", t.Tasks.Median}} {
 			if p.seconds > 0 {
 				p.text = fmt.Sprintf("%s %s: %s, %s", t.Workflow, t.State, took(time.Duration(p.seconds)*time.Second), p.text)
 				parts = append(parts, p)

@@ -16,14 +16,14 @@ func TestMeasuresAreWordedAndDrawnByWeek(t *testing.T) {
 		Time: []events.TimeSpent{{Workflow: "release", State: "ask", People: events.Span{Of: 9, Median: 300}, Tasks: events.Span{Of: 9, Median: 100}}}}
 	h := pagesOf(fake{events.VerbMeasures: func(body []byte) any { keeps(&q)(body); return m }})
 	w := open(h, "marta's", "/measures?weeks=4&service=shop")
-	shows(t, w, "service shop", `aria-current="true">4 weeks`, "2.0", `height="60.0"`, "2026-W50: 20", `height="12.0"`, "2 h 0 min", "12", "3 of 24", "too few to say", "release ask: 5 min, waits for people", "shop")
+	shows(t, w, "service shop", `aria-current="true">4 weeks`, "2.0", `height="60.0"`, "2026-W50: 20", `height="12.0"`, "2 h 0 min", "12", "3 of 24", "not enough data", "release ask: 5 min, waiting for approval", "shop")
 	if q.Service != "shop" || q.By != "week" || q.From.IsZero() {
 		t.Errorf("asked for %+v", q)
 	}
 	if w := open(h, "marta's", "/measures?weeks=many"); w.Code != 422 {
 		t.Errorf("no number of weeks: %d", w.Code)
 	}
-	if w := open(pagesOf(fake{}), "marta's", "/measures"); !strings.Contains(w.Body.String(), "There is nothing to measure yet") {
+	if w := open(pagesOf(fake{}), "marta's", "/measures"); !strings.Contains(w.Body.String(), "No metrics yet") {
 		t.Error(w.Body)
 	}
 }

@@ -61,7 +61,7 @@ func (p *provider) find() (*oidc.Provider, error) {
 	// canceled.
 	found, err := oidc.NewProvider(oidc.ClientContext(context.Background(), p.client), p.Issuer)
 	if err != nil {
-		return nil, fmt.Errorf("the OpenID provider %s does not answer as one: %w", p.Issuer, err)
+		return nil, fmt.Errorf("discovery failed for OpenID provider %s: %w", p.Issuer, err)
 	}
 	p.found = found
 	return found, nil
@@ -109,7 +109,7 @@ func (c *console) base(r *http.Request) string {
 func (c *console) toProvider(w http.ResponseWriter, r *http.Request) {
 	found, err := c.provider.find()
 	if err != nil {
-		c.o.Log.Error("nobody can sign in with OpenID", "error", err)
+		c.o.Log.Error("OpenID sign-in is unavailable", "error", err)
 		c.signInPage(w, r, sentence(err.Error()), http.StatusBadGateway)
 		return
 	}
@@ -141,7 +141,7 @@ func (c *console) fromProvider(w http.ResponseWriter, r *http.Request) {
 }
 
 func attemptOf(r *http.Request) (a attempt, err error) {
-	again := errors.New("this sign-in was not begun in this browser, or more than ten minutes ago; begin again")
+	again := errors.New("this sign-in was started in another browser or more than 10 minutes ago; sign in again")
 	text, err := base64.RawURLEncoding.DecodeString(cookieOf(r, attemptCookie))
 	if err != nil || json.Unmarshal(text, &a) != nil || a.State == "" || subtle.ConstantTimeCompare([]byte(a.State), []byte(r.FormValue("state"))) != 1 {
 		return a, again
@@ -153,7 +153,7 @@ func attemptOf(r *http.Request) (a attempt, err error) {
 // identity.
 func (p *provider) prove(r *http.Request, a attempt, back string) (who service.Login, err error) {
 	if refused := r.FormValue("error"); refused != "" {
-		return who, fmt.Errorf("the OpenID provider refused: %s", cmp.Or(r.FormValue("error_description"), refused))
+		return who, fmt.Errorf("the OpenID provider denied the sign-in: %s", cmp.Or(r.FormValue("error_description"), refused))
 	}
 	found, err := p.find()
 	if err != nil {
@@ -162,7 +162,7 @@ func (p *provider) prove(r *http.Request, a attempt, back string) (who service.L
 	ctx := oidc.ClientContext(r.Context(), p.client)
 	token, err := p.config(found, back).Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(a.Verifier))
 	if err != nil {
-		return who, fmt.Errorf("the OpenID provider does not take the sign-in: %w", err)
+		return who, fmt.Errorf("cannot exchange the authorization code with the OpenID provider: %w", err)
 	}
 	return p.proved(ctx, found, token, a.Nonce)
 }
@@ -173,14 +173,14 @@ func (p *provider) proved(ctx context.Context, found *oidc.Provider, token *oaut
 	raw, _ := token.Extra("id_token").(string)
 	id, err := found.Verifier(&oidc.Config{ClientID: p.Client}).Verify(ctx, raw)
 	if err != nil {
-		return who, fmt.Errorf("the OpenID provider does not prove who this is: %w", err)
+		return who, fmt.Errorf("cannot verify the OpenID provider's ID token: %w", err)
 	}
 	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(nonce)) != 1 {
-		return who, errors.New("the answer of the OpenID provider is for another sign-in; begin again")
+		return who, errors.New("the OpenID provider's response belongs to another sign-in; sign in again")
 	}
 	var claims map[string]any
 	if err := id.Claims(&claims); err != nil {
-		return who, fmt.Errorf("the OpenID provider does not prove who this is: %w", err)
+		return who, fmt.Errorf("cannot read the claims in the OpenID provider's ID token: %w", err)
 	}
 	return p.login(id, claims)
 }
@@ -190,10 +190,10 @@ func (p *provider) login(id *oidc.IDToken, claims map[string]any) (who service.L
 	who = service.Login{Issuer: id.Issuer, Subject: id.Subject}
 	who.Name, _ = claims[p.NameClaim].(string)
 	if who.Name == "" {
-		return who, fmt.Errorf("the OpenID provider gives no %q for this person; an administrator can have it do so, or choose another claim with --oidc-username-claim", p.NameClaim)
+		return who, fmt.Errorf("the OpenID provider returned no %q claim for this user; ask an administrator to add it or to choose another claim with --oidc-username-claim", p.NameClaim)
 	}
 	if verified, said := claims["email_verified"]; p.NameClaim == "email" && said && fmt.Sprint(verified) != "true" {
-		return who, fmt.Errorf("the OpenID provider has not verified the address %s", who.Name)
+		return who, fmt.Errorf("the OpenID provider has not verified the email address %s", who.Name)
 	}
 	switch groups := claims[p.GroupsClaim].(type) {
 	case string:
@@ -235,7 +235,7 @@ func (c *console) device(w http.ResponseWriter, r *http.Request) {
 	}
 	config := c.provider.config(found, "")
 	if config.Endpoint.DeviceAuthURL == "" {
-		notIssued(w, "unsupported_grant_type", errors.New("the OpenID provider has no device flow, so the command line needs a credential of its own: penstock auth user add NAME"))
+		notIssued(w, "unsupported_grant_type", errors.New("the OpenID provider does not support the device flow; create a CLI credential with penstock auth user add NAME"))
 		return
 	}
 	var more []oauth2.AuthCodeOption

@@ -61,17 +61,17 @@ spec: {users: {li: {identities: ['oidc:li@acme.example']}, ana: {identities: ['o
 		is     string // empty if the sign-in must fail
 		says   string
 	}{
-		{"somebody new", claims("kim-1", "kim@acme.example", "email_verified", true), "kim@acme.example", ""},
-		{"the same with a new address", claims("kim-1", "kim.lee@acme.example"), "kim@acme.example", ""},
-		{"another person who got the address", claims("kim-2", "kim@acme.example"), "", "somebody else here"},
-		{"who is called like a credential", claims("x-1", "marta"), "", "somebody else here"},
-		{"who is called like an administrator", claims("x-2", "admin"), "", "is an administrator"},
-		{"whom Roles name", claims("li-1", "li@acme.example"), "li", ""},
+		{"new user", claims("kim-1", "kim@acme.example", "email_verified", true), "kim@acme.example", ""},
+		{"same user with a new email address", claims("kim-1", "kim.lee@acme.example"), "kim@acme.example", ""},
+		{"different user with a reused email address", claims("kim-2", "kim@acme.example"), "", "somebody else here"},
+		{"name of an existing credential", claims("x-1", "marta"), "", "somebody else here"},
+		{"name of an administrator", claims("x-2", "admin"), "", "is an administrator"},
+		{"email address listed in Roles", claims("li-1", "li@acme.example"), "li", ""},
 		{"another account with that name", claims("li-2", "li@acme.example"), "", "oidc:li-2"},
-		{"the very account that Roles name", claims("ana-2", "whoever@acme.example"), "ana", ""},
-		{"an address that nobody has verified", claims("y", "y@acme.example", "email_verified", false), "", "not verified"},
-		{"nobody", map[string]any{"sub": "z"}, "", "--oidc-username-claim"},
-		{"a name that the engine gives", claims("e", "event:git"), "", "must have no"},
+		{"subject listed in Roles", claims("ana-2", "whoever@acme.example"), "ana", ""},
+		{"unverified email address", claims("y", "y@acme.example", "email_verified", false), "", "not verified"},
+		{"missing name claim", map[string]any{"sub": "z"}, "", "--oidc-username-claim"},
+		{"name reserved for the engine", claims("e", "event:git"), "", "must have no"},
 	} {
 		b := h.browser()
 		resp, body := b.with(p, c.claims)

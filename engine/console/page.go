@@ -90,7 +90,7 @@ func (c *console) act(pattern, at string, again maker, do func(*visit) (to strin
 	c.mux.HandleFunc(pattern, c.visited(func(w http.ResponseWriter, v *visit) {
 		v.Body = http.MaxBytesReader(w, v.Body, maxForm)
 		if err := v.ParseForm(); err != nil {
-			c.write(w, v.who.Name, failed(refuse(http.StatusBadRequest, "the form cannot be read: %v", err)))
+			c.write(w, v.who.Name, failed(refuse(http.StatusBadRequest, "cannot parse the form: %v", err)))
 			return
 		}
 		to, err := do(v)
@@ -123,8 +123,8 @@ func (c *console) write(w http.ResponseWriter, me string, p page) {
 	p.request = w.Header().Get("X-Request-Id")
 	text, err := c.render(me, p)
 	if err != nil {
-		c.o.Log.Error("a page of the console cannot be made", "page", p.Name, "error", err)
-		http.Error(w, "The page cannot be made; the log of the engine says why.", http.StatusInternalServerError)
+		c.o.Log.Error("cannot render console page", "page", p.Name, "error", err)
+		http.Error(w, "Cannot render the page. See the engine's log for details.", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -185,9 +185,9 @@ type errorBody struct {
 
 // errorHints maps an HTTP status to the next step shown on the error page.
 var todo = map[int]string{
-	http.StatusNotFound:            "The link may have been cut, or it belongs to another server.",
-	http.StatusServiceUnavailable:  "Load the page again in a moment.",
-	http.StatusInternalServerError: "The log of the engine says more.",
+	http.StatusNotFound:            "The link may be incomplete or belong to another server.",
+	http.StatusServiceUnavailable:  "Reload the page in a moment.",
+	http.StatusInternalServerError: "See the engine's log for details.",
 }
 
 // errorPage returns the page that reports err.
@@ -195,7 +195,7 @@ func failed(err error) page {
 	status := statusOf(err)
 	b := errorBody{What: sentence(err.Error()), Do: todo[status]}
 	if status == http.StatusForbidden { // the reason starts with a username, which must not be capitalized
-		b = errorBody{"You may not see this.", err.Error() + ".", nil}
+		b = errorBody{"You do not have access to this page.", err.Error() + ".", nil}
 	}
 	return page{Name: "error", Title: http.StatusText(status), status: status, Body: b}
 }

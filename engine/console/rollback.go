@@ -65,7 +65,7 @@ func redeploy(v *visit, verb string, req any) (string, error) {
 	}
 	var started events.Redeployment
 	if err := events.DecodeJSON(answer.Result, &started); err != nil {
-		return "", refuse(http.StatusInternalServerError, "the response to %s cannot be read: %v", verb, err)
+		return "", refuse(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
 	}
 	return "/runs/" + url.PathEscape(started.Run.ID), nil
 }

@@ -100,7 +100,7 @@ func TestRunPage_OffersBreakGlassWhileAnApprovalWaits(t *testing.T) {
 	const warning = "This is a downgrade: it removes 3 commits"
 	run := events.RunView{ID: "r9", Title: "roll back shop", Workflow: "release", Status: "waiting", State: "approve", Redeploy: events.KindRollback, Reason: "wrong prices", Waiting: []events.WaitReason{
 		{State: "approve", What: "approval", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "lead", Count: 1}}, Warnings: []string{warning}}}}
-	for role, want := range map[string]string{"oncall": `value="glass"`, "developer": "This needs the role oncall."} {
+	for role, want := range map[string]string{"oncall": `value="glass"`, "developer": "Requires the role oncall."} {
 		f := defined(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbMe: events.Me{Roles: []string{role}}},
 			document("Environment", "shop", "metadata: {name: shop}\nspec: {breakGlass: {roles: [oncall]}}"))
 		shows(t, open(pagesOf(f), "marta's", "/runs/r9"), want, "wrong prices", warning)

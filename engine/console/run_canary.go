@@ -31,6 +31,16 @@ type sample struct {
 	Why             string // why the sample could not be taken or evaluated
 }
 
+// Values of metricSample.Verdict.
+const (
+	verdictPassed       = "passed"
+	verdictFailed       = "failed"
+	verdictInconclusive = "inconclusive"
+)
+
+// Failed reports whether the sample counts as a failure of the analysis.
+func (s sample) Failed() bool { return s.Verdict == verdictFailed }
+
 // canaryBody is the data for the page that shows a run's canary metrics.
 type canaryBody struct {
 	Run     events.RunView
@@ -43,7 +53,7 @@ func canaryPage(v *visit) page {
 	if v.refused == nil {
 		v.refused = err
 	}
-	return page{Name: "canary", Title: "Measurements of " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, metrics}}
+	return page{Name: "canary", Title: "Canary metrics for " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, metrics}}
 }
 
 // loadCanaryMetrics reads all samples from a run's records.
@@ -91,7 +101,7 @@ func measured(all []*metric, r *record.Record) []*metric {
 }
 
 func (m *metric) add(r *record.Record, h events.Happening) {
-	s := sample{At: time.UnixMilli(r.T).UTC(), Value: valueOf(h.Outputs["value"]), Baseline: valueOf(h.Outputs["baseline"]), Verdict: "says nothing"}
+	s := sample{At: time.UnixMilli(r.T).UTC(), Value: valueOf(h.Outputs["value"]), Baseline: valueOf(h.Outputs["baseline"]), Verdict: verdictInconclusive}
 	if h.Error != nil {
 		s.Why = h.Error.Message
 	}
@@ -113,9 +123,9 @@ func (m *metric) add(r *record.Record, h events.Happening) {
 	switch {
 	case s.Why != "":
 	case fail, either && !pass: // without a fail rule, a sample that does not pass has failed
-		s.Verdict = "fails"
+		s.Verdict = verdictFailed
 	case pass:
-		s.Verdict = "passes"
+		s.Verdict = verdictPassed
 	}
 	m.Samples = append(m.Samples, s)
 }
@@ -153,7 +163,7 @@ func (m *metric) Words() string {
 	for _, s := range m.Samples {
 		counts[s.Verdict]++
 	}
-	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, plural(len(m.Samples), "sample", "samples"), counts["passes"], counts["fails"], m.Last())
+	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, plural(len(m.Samples), "sample", "samples"), counts[verdictPassed], counts[verdictFailed], m.Last())
 }
 
 // lineChart is the SVG geometry of a metric in a 300 by 54 box.
@@ -203,7 +213,7 @@ func (m *metric) Chart() (c chart) {
 		}
 		if s.Value != nil {
 			c.Line = next(c.Line, x, y(*s.Value))
-			c.Points = append(c.Points, point{x, y(*s.Value), s.Verdict == "fails"})
+			c.Points = append(c.Points, point{x, y(*s.Value), s.Failed()})
 		}
 	}
 	return c

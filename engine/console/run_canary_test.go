@@ -27,7 +27,7 @@ func TestTheReleaseOfAFlagComparesUsers(t *testing.T) {
 		Waiting: []events.WaitReason{{State: "production", What: "analysis", Environment: "new-checkout@production", Summary: "25 % of users get new-checkout in production; step 2 of 3: analyze for 1h"}}}
 	h := pagesOf(atShop(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbRecords: events.Records{
 		Records: []events.StoredRecord{sampled(t, 1, events.Happening{Outcome: events.Succeeded, Outputs: map[string]any{"value": 0.1, "baseline": 0.2}}, with)}}}))
-	shows(t, open(h, "marta's", "/runs/r9/canary"), `<th scope="col">With the flag</th><th scope="col">Without it</th>`, "passes")
+	shows(t, open(h, "marta's", "/runs/r9/canary"), `<th scope="col">Flag on</th><th scope="col">Flag off</th>`, "<td>passed")
 	shows(t, open(h, "marta's", "/runs/r9"), "25 % of users get new-checkout in production")
 }
 
@@ -56,8 +56,8 @@ func TestACanaryIsDrawnFromTheSamplesInItsRecord(t *testing.T) {
 		w := open(h, "marta's", path)
 		shows(t, w, "errors: 0.004", "value &lt; 0.01", "5 samples, of which 2 passed and 1 failed",
 			`<path class="limit" d="M0 51.5h300"/>`, `<path class="line" d="M0.0 53.8L75.0 4.0L`, `<th scope="col">Old version</th>`, "0.002", "&lt;no&gt; answer")
-		if n := strings.Count(w.Body.String(), "says nothing"); n != 2 {
-			t.Errorf("%s: %d samples say nothing", path, n)
+		if n := strings.Count(w.Body.String(), "inconclusive"); n != 2 {
+			t.Errorf("%s: %d samples are inconclusive", path, n)
 		}
 	}
 }

@@ -97,17 +97,17 @@ func decide(v *visit) (string, error) {
 	case "reject", "changes":
 		d.Decision = map[string]string{"reject": events.Reject, "changes": events.RequestChanges}[do]
 		if d.Comment == "" {
-			return "", refuse(http.StatusUnprocessableEntity, "say why in the comment: those who wrote the change will read it")
+			return "", refuse(http.StatusUnprocessableEntity, "enter a comment that explains your decision to the authors of the change")
 		}
 	case "delegate":
 		d.Decision, d.To, d.Content = events.Delegate, v.PostFormValue("to"), ""
 	case "withdraw":
 		d.Decision, d.Content = events.Withdraw, ""
 	default:
-		return "", refuse(http.StatusBadRequest, "there is no decision %q", do)
+		return "", refuse(http.StatusBadRequest, "unknown decision %q", do)
 	}
 	if d.Content != "" && open.Content != "" && d.Content != open.Content {
-		return "", refuse(http.StatusConflict, "nothing was decided, because what waits is not what you saw: %s. Look again, and decide on this",
+		return "", refuse(http.StatusConflict, "your decision was not recorded, because the request changed after you loaded the page: %s. Review it and decide again",
 			strings.Join(differences(v.PostFormValue("shown"), open.Bound), "; "))
 	}
 	_, err = v.tell(events.VerbDecide, d)
@@ -119,9 +119,9 @@ func decide(v *visit) (string, error) {
 func saidIn(d events.DecisionView) string {
 	switch d.Decision {
 	case events.RequestChanges:
-		return "asked for changes"
+		return "requested changes"
 	case events.Delegate:
-		return "lets " + d.To + " decide"
+		return "delegated to " + d.To
 	case events.Defer:
 		return events.Approve
 	}
@@ -137,18 +137,18 @@ func differences(shown string, now map[string]string) (changes []string) {
 	maps.Copy(all, now)
 	for _, path := range sortedKeys(all) {
 		if was, is := before[path], now[path]; was != is {
-			changes = append(changes, fmt.Sprintf("%s was %s and is %s", path, orNothing(was), orNothing(is)))
+			changes = append(changes, fmt.Sprintf("%s changed from %s to %s", path, orNothing(was), orNothing(is)))
 		}
 	}
 	if len(changes) == 0 {
-		return []string{"it has changed"}
+		return []string{"its content is different"}
 	}
 	return changes
 }
 
 func orNothing(text string) string {
 	if text == "" {
-		return "nothing"
+		return "(none)"
 	}
 	return text
 }

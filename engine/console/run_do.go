@@ -26,21 +26,21 @@ func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 	entered := enteredStates(r)
 	held := slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "held" && w.Environment == "" }) // held by a condition, not by a window or a flag
 	if (r.Status == "done" && r.Outcome != events.Succeeded || held) && len(entered) > 0 {
-		deeds = append(deeds, deed{Do: "retry", Name: "Try again", Icon: "undo", Choose: "from", Among: entered, action: workflows.ActRunRetry,
-			Says: "The same run begins again at this state, as its workflow was when it started. People are asked again where they have to approve anew."})
+		deeds = append(deeds, deed{Do: "retry", Name: "Retry", Icon: "undo", Choose: "from", Among: entered, action: workflows.ActRunRetry,
+			Says: "Restarts this run from the selected state, with the workflow version that it started with. Approvals that no longer apply are requested again."})
 	}
 	if r.Status != "done" {
 		if glass, why := overridable(v, r); len(glass) > 0 {
-			deeds = append(deeds, deed{Do: "glass", Name: "Break the glass", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: why,
-				Says: "This run passes the rules, windows and holds of the environment. That is recorded for good, and somebody else has to review it."})
+			deeds = append(deeds, deed{Do: "glass", Name: "Emergency override", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: why,
+				Says: "Lets this run bypass the environment's rules, deployment windows and holds. The override is recorded permanently, and another user must review it."})
 		}
 		if slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "paused" }) {
-			deeds = append(deeds, deed{Do: "resume", Name: "Resume", Icon: "play", action: workflows.ActRunPause, Says: "The run goes on where it was paused."})
+			deeds = append(deeds, deed{Do: "resume", Name: "Resume", Icon: "play", action: workflows.ActRunPause, Says: "Continues the run from where it was paused."})
 		} else {
-			deeds = append(deeds, deed{Do: "pause", Name: "Pause", Icon: "pause", action: workflows.ActRunPause, Says: "Nothing new begins until somebody resumes the run. What a worker does now goes on."})
+			deeds = append(deeds, deed{Do: "pause", Name: "Pause", Icon: "pause", action: workflows.ActRunPause, Says: "No new tasks start until the run is resumed. Running tasks continue."})
 		}
 		deeds = append(deeds, deed{Do: "cancel", Name: "Cancel", Icon: "x", Class: "no", Reason: true, action: workflows.ActRunCancel,
-			Says: "The run ends, and what it left unfinished in an environment is undone. This cannot be taken back."})
+			Says: "Ends the run and rolls back its unfinished changes to environments. This cannot be undone."})
 	}
 	actions := map[string]bool{}
 	for _, d := range deeds {
@@ -57,7 +57,7 @@ func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
 	for i := range deeds {
 		d := &deeds[i]
 		if why, barred := may.Cannot[d.action]; barred {
-			d.Why = sentence("you may not: " + why)
+			d.Why = sentence("permission denied: " + why)
 		}
 	}
 	return deeds
@@ -116,7 +116,7 @@ func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
 	case err != nil:
 		return denied, sentence(err.Error())
 	}
-	return denied, "This needs the role " + anded(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
+	return denied, "Requires the role " + anded(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
 }
 
 // performRunAction sends the runAction selected in the form to the engine.
@@ -124,7 +124,7 @@ func doRun(v *visit) (string, error) {
 	run, id, reason := v.PathValue("run"), "console-"+v.PostFormValue("id"), strings.TrimSpace(v.PostFormValue("reason"))
 	do := v.PostFormValue("do")
 	if reason == "" && (do == "cancel" || do == "glass") {
-		return "", refuse(http.StatusUnprocessableEntity, "say why: it stands in the record of the run")
+		return "", refuse(http.StatusUnprocessableEntity, "enter a reason, which is saved in the run's record")
 	}
 	var err error
 	switch do {
@@ -141,7 +141,7 @@ func doRun(v *visit) (string, error) {
 	case "glass":
 		_, err = v.tell(events.VerbBreakGlass, events.BreakGlass{ID: id, Run: run, Environment: v.PostFormValue("environment"), Reason: reason})
 	default:
-		err = refuse(http.StatusBadRequest, "nothing can be done that is called %q", do)
+		err = refuse(http.StatusBadRequest, "unknown action %q", do)
 	}
 	return "/runs/" + url.PathEscape(run), err
 }

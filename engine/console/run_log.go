@@ -205,7 +205,7 @@ func logLines(w http.ResponseWriter, v *visit) {
 	p.clean()
 	var b bytes.Buffer
 	if err := templates()["run"].ExecuteTemplate(&b, "lines", p); err != nil {
-		http.Error(w, "the lines cannot be made", http.StatusInternalServerError)
+		http.Error(w, "cannot render the log lines", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")

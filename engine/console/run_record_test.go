@@ -13,7 +13,7 @@ func TestTheRecordOfARunSaysFirstWhetherItIsWhole(t *testing.T) {
 		events.VerbWhy: events.WhyView{Run: events.RunView{ID: "r1", Title: "shop", Records: 1},
 			At: &events.RecordWhy{Record: 1, Cause: "li decided: approved: <fine>", Happened: []string{"the run goes on"}, Decisions: []events.RuleReason{{Name: "four eyes", Of: "Environment/shop", Source: "a > 1", Value: true}}}},
 	}
-	shows(t, open(pagesOf(f), "marta's", "/runs/r1/record"), "Whole and unchanged", "2 decisions", "a6fcbcaf", "li decided: approved: &lt;fine&gt;", "the run goes on", "a &gt; 1 → true")
+	shows(t, open(pagesOf(f), "marta's", "/runs/r1/record"), "Verified: 3 records are intact", "2 decisions", "a6fcbcaf", "li decided: approved: &lt;fine&gt;", "the run goes on", "a &gt; 1 → true")
 	f[events.VerbVerify] = events.Verification{Problems: []string{"record 2 is missing"}}
-	shows(t, open(pagesOf(f), "marta's", "/runs/r1/record"), "The record is not what it was", "record 2 is missing")
+	shows(t, open(pagesOf(f), "marta's", "/runs/r1/record"), "Verification failed", "record 2 is missing")
 }

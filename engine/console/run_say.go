@@ -28,7 +28,7 @@ func sayOf(b *runBody) say {
 		reasons = append([]events.WaitReason{reasons[i]}, slices.Delete(slices.Clone(reasons), i, i+1)...)
 	}
 	if len(reasons) == 0 {
-		return say{Tone: "work", Icon: "work", Strong: "State " + b.Run.State + " goes on."}
+		return say{Tone: "work", Icon: "work", Strong: "State " + b.Run.State + " is still running."}
 	}
 	first := reasons[0]
 	s := say{Tone: "still", Icon: "clock", Strong: waits(first), Until: first.Until}
@@ -85,15 +85,15 @@ func whoCan(can []string, you string) string {
 	case len(others) < len(can):
 		return "You can approve."
 	case len(others) == 0:
-		return "Nobody can approve it now."
+		return "No eligible approvers are available."
 	}
-	return sentence("it can be approved by " + anded(fewer(others, 4), "or"))
+	return sentence("eligible approvers: " + anded(fewer(others, 4), "and"))
 }
 
 func sayEnded(b *runBody) say {
 	s := say{Tone: "good", Icon: "check", Strong: "Succeeded."}
 	if b.Run.EndedAt != nil {
-		s.More = []string{"It took " + took(b.Run.EndedAt.Sub(b.Run.StartedAt)) + "."}
+		s.More = []string{"Finished in " + took(b.Run.EndedAt.Sub(b.Run.StartedAt)) + "."}
 	}
 	for _, line := range b.Why.Ended {
 		if strings.Contains(line, run.StaysLocked) {

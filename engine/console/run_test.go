@@ -48,8 +48,8 @@ func TestARunSaysFirstWhatItWaitsForAndThenItsWay(t *testing.T) {
 	if w.Code != 200 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	shows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Needs 2 more leads. You can approve.", ">build</b>", "212 tests", "is here", ">production</b>", "not yet",
-		"Who decides", "2 more lead", `value="approve"`, "ana wrote this change", "build.digest", "sha256:b", "What happened")
+	shows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Needs 2 more leads. You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
+		"Approvers", "2 more lead", `value="approve"`, "ana wrote this change", "build.digest", "sha256:b", "Activity")
 }
 
 func TestACanaryThatAsksPeopleSaysWhatWasMeasuredAndWhatComesNext(t *testing.T) {
@@ -77,7 +77,7 @@ func TestWhoCannotApproveGetsNoButtonAndTheReason(t *testing.T) {
 	why.You = "ana"
 	f[events.VerbWhy] = why
 	w := open(pagesOf(f), "marta's", "/runs/r1")
-	shows(t, w, "It can be approved by li or marta.", "ana wrote this change")
+	shows(t, w, "Eligible approvers: li and marta.", "ana wrote this change")
 	if strings.Contains(w.Body.String(), `value="approve"`) {
 		t.Error("there is a button to approve")
 	}
@@ -107,7 +107,7 @@ func TestAnApprovalCountsAfterTenSecondsAndOnlyForWhatWasShown(t *testing.T) {
 	if w.Code != 409 || l.heard[events.VerbDecide] != nil {
 		t.Errorf("%d, decided %s", w.Code, l.heard[events.VerbDecide])
 	}
-	shows(t, w, "Who decides", "Nothing was decided", "build.digest was sha256:a and is sha256:b", " fine ", `value="approve"`)
+	shows(t, w, "Approvers", "Your decision was not recorded", "build.digest changed from sha256:a to sha256:b", " fine ", `value="approve"`)
 }
 
 func TestARejectionNeedsAReason(t *testing.T) {
@@ -116,7 +116,7 @@ func TestARejectionNeedsAReason(t *testing.T) {
 	if w.Code != 422 {
 		t.Errorf("%d", w.Code)
 	}
-	shows(t, w, `role="alert"`, "Say why in the comment")
+	shows(t, w, `role="alert"`, "Enter a comment that explains")
 }
 
 func TestAnApprovalCanBeLeftToSomebodyElseOrAskForChanges(t *testing.T) {
@@ -155,7 +155,7 @@ func TestWhatCanBeDoneIsOfferedToWhoMayAndExplainedToOthers(t *testing.T) {
 		return events.Access{Cannot: map[string]string{"run.cancel": "only li may"}}
 	}
 	w = open(pagesOf(f), "marta's", "/runs/r1")
-	shows(t, w, "What you may not do", "Cancel", "only li may")
+	shows(t, w, "Unavailable actions", "Cancel", "only li may")
 	if strings.Contains(w.Body.String(), `value="cancel"`) {
 		t.Error("there is a button to cancel")
 	}
@@ -214,5 +214,5 @@ func TestARunThatHasEndedShowsWhereItsTimeWent(t *testing.T) {
 	end := r.Path[1].EnteredAt.Add(3 * time.Minute)
 	r.Status, r.Outcome, r.EndedAt, r.Path[1].LeftAt, r.Path[1].Outcome = "done", "succeeded", &end, &end, "succeeded"
 	f[events.VerbGet] = r
-	shows(t, open(pagesOf(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1 min", `class="f-people" x="250.0" width="748.0"`, "1 min working", "3 min waiting for people")
+	shows(t, open(pagesOf(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1 min", `class="f-people" x="250.0" width="748.0"`, "1 min running", "3 min waiting for approval")
 }

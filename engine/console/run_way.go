@@ -39,24 +39,24 @@ func wayOf(r *events.RunView) []stop {
 	}
 	var next []stop
 	for _, a := range r.Ahead {
-		n := stop{State: a.State, Class: "next", Icon: iconOf(a.Kind), Is: "not yet"}
+		n := stop{State: a.State, Class: "next", Icon: iconOf(a.Kind), Is: "not started"}
 		if a.Kind == "approval" {
 			n.Class += " gate"
 		}
 		next = append(next, n)
 	}
 	if more := len(done) - stopsBefore - 1; more > 1 {
-		done = append([]stop{{Class: "done", Fold: more, Is: "passed"}}, done[more:]...)
+		done = append([]stop{{Class: "done", Fold: more, Is: "completed"}}, done[more:]...)
 	}
 	if more := len(next) - stopsAfter; more > 1 {
-		next = slices.Concat(next[:stopsAfter-1], []stop{{Class: "next", Fold: more, Is: "not yet"}}, next[len(next)-1:])
+		next = slices.Concat(next[:stopsAfter-1], []stop{{Class: "next", Fold: more, Is: "not started"}}, next[len(next)-1:])
 	}
 	return append(done, next...)
 }
 
 // enteredNode returns the node for a state that the run has entered.
 func passed(r *events.RunView, s events.Step, last bool) stop {
-	p := stop{State: s.State, Class: "done", Icon: "check", Is: "passed"}
+	p := stop{State: s.State, Class: "done", Icon: "check", Is: "completed"}
 	if s.LeftAt != nil && s.Kind != "final" {
 		p.Small = append(p.Small, took(s.LeftAt.Sub(s.EnteredAt)))
 	}
@@ -68,12 +68,12 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 		}
 		p.Small = append([]string{s.Outcome}, p.Small...)
 	case s.Kind == "final":
-		p.Icon, p.Is = "flag", "the end"
+		p.Icon, p.Is = "flag", "final state"
 		if r.Outcome != events.Succeeded {
 			p.Class = "next"
 		}
 	case last && r.Status != "done":
-		p.Icon, p.Is, p.Since = iconOf(s.Kind), "is here", &s.EnteredAt
+		p.Icon, p.Is, p.Since = iconOf(s.Kind), "current state", &s.EnteredAt
 		p.Class = "now work"
 		if r.Status == "waiting" {
 			p.Class = "now people"

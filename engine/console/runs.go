@@ -56,8 +56,8 @@ func chips(q url.Values, asked events.ListRuns, me string) (all []chip) {
 	for _, c := range []struct {
 		look
 		status, mine string
-	}{{look{Word: "All"}, "", ""}, {look{"person", "Need you", "people"}, "", "true"}, {look{"person", "Need people", "people"}, "waiting", ""},
-		{look{"work", "Going on", "work"}, "running", ""}, {outcomes[events.Failed], events.Failed, ""}, {outcomes[events.Succeeded], events.Succeeded, ""}} {
+	}{{look{Word: "All"}, "", ""}, {look{"person", "Needs you", "people"}, "", "true"}, {look{"person", "Needs approval", "people"}, "waiting", ""},
+		{look{"work", "Running", "work"}, "running", ""}, {outcomes[events.Failed], events.Failed, ""}, {outcomes[events.Succeeded], events.Succeeded, ""}} {
 		all = append(all, chip{c.look, with(q, "status", c.status, "mine", c.mine), c.status == asked.Status && (c.mine != "") == asked.Mine})
 	}
 	by := me

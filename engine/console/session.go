@@ -117,7 +117,7 @@ func (c *console) visited(answer func(http.ResponseWriter, *visit)) http.Handler
 		case r.Method == http.MethodGet:
 			http.Redirect(w, r, "/signin?to="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
 		default:
-			c.signInPage(w, r, "You are not signed in any more, and nothing was done.", http.StatusUnauthorized)
+			c.signInPage(w, r, "Your session has ended, so nothing was changed. Sign in and try again.", http.StatusUnauthorized)
 		}
 	}
 }

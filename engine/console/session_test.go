@@ -226,12 +226,12 @@ func TestOnlyPagesOfTheConsoleSendItsForms(t *testing.T) {
 		header []string
 		ok     bool
 	}{
-		"a proxy that changes the name":      {own, true},
-		"a proxy that keeps the name":        {append([]string{"Host", "penstock.acme.example"}, own...), true},
-		"a browser that says more":           {append([]string{"Sec-Fetch-Site", "same-origin"}, own...), true},
-		"a page of another origin":           {[]string{"Origin", "https://evil.example"}, false},
-		"such a page, in a browser of today": {[]string{"Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site"}, false},
-		"a page of a neighbour":              {[]string{"Origin", "https://blog.acme.example", "Sec-Fetch-Site", "same-site"}, false},
+		"proxy rewrites the host":               {own, true},
+		"proxy preserves the host":              {append([]string{"Host", "penstock.acme.example"}, own...), true},
+		"same origin with Sec-Fetch-Site":       {append([]string{"Sec-Fetch-Site", "same-origin"}, own...), true},
+		"cross-origin page":                     {[]string{"Origin", "https://evil.example"}, false},
+		"cross-origin page with Sec-Fetch-Site": {[]string{"Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site"}, false},
+		"page on a sibling subdomain":           {[]string{"Origin", "https://blog.acme.example", "Sec-Fetch-Site", "same-site"}, false},
 	} {
 		resp := h.browser().signIn(cred.Token, c.header...)
 		if (resp.StatusCode == http.StatusSeeOther) != c.ok {

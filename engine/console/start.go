@@ -78,7 +78,7 @@ func start(v *visit) (string, error) {
 		}
 	}
 	if wrong > 0 && list.Workflows[0].Start {
-		return "", refuse(http.StatusUnprocessableEntity, "nothing was started: see what is marked below")
+		return "", refuse(http.StatusUnprocessableEntity, "the run was not started. Fix the errors below")
 	}
 	r, err := ask[events.RunView](v, events.VerbStart, events.StartRun{ID: fmt.Sprintf("%.60s-%x", v.PostFormValue("id"), said.Sum64()), Workflow: name, Inputs: inputs})
 	if err != nil {
@@ -143,17 +143,17 @@ func (f *field) Required() bool { return f.Default == nil }
 func (f *field) Hint() string {
 	switch {
 	case f.Secret:
-		return "Secret: only the tasks of the run see it."
+		return "Secret: visible only to the run's tasks."
 	case f.Kind() == "choice":
 		return ""
 	case f.Type == "list(string)":
-		return "One a line."
+		return "One item per line."
 	case f.Type == "duration":
-		return "Such as 90s, 15m or 1h30m."
+		return "For example, 90s, 15m or 1h30m."
 	case f.Type == "timestamp":
-		return "Such as 2026-05-04T09:30:00Z."
+		return "For example, 2026-05-04T09:30:00Z."
 	case f.Kind() == "long":
-		return "JSON of the type " + f.Type + "."
+		return "JSON of type " + f.Type + "."
 	}
 	return ""
 }
@@ -229,7 +229,7 @@ func (f *field) problem() string {
 	value, given := f.given()
 	if !given {
 		if f.Required() {
-			return "This is needed."
+			return "This field is required."
 		}
 		return ""
 	}

@@ -90,7 +90,7 @@ func TestWhatIsWrongIsSaidAtTheField(t *testing.T) {
 	if w.Code != 422 || len(starts) != 0 {
 		t.Errorf("%d, started %v", w.Code, starts)
 	}
-	wants(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "where int is declared", "This is needed.", `name="id" value="f1"`)
+	wants(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "where int is declared", "This field is required.", `name="id" value="f1"`)
 }
 
 func TestWhoMayNotStartIsToldWhy(t *testing.T) {
@@ -98,7 +98,7 @@ func TestWhoMayNotStartIsToldWhy(t *testing.T) {
 	barred := release
 	barred.Start, barred.WhyNot = false, "ana may: people.yaml:3"
 	body := open(pagesOf(fake{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred}}}), "marta's", "/runs/new?workflow=release").Body.String()
-	wants(t, body, "You may not start it", "ana may: people.yaml:3.")
+	wants(t, body, "You cannot start this workflow", "ana may: people.yaml:3.")
 	if strings.Contains(body, "in.commit") {
 		t.Error("there is a form")
 	}

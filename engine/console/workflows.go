@@ -79,7 +79,7 @@ func workflow(v *visit) page {
 	list, defs := need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name}), v.inForce()
 	w, doc := defs.Workflows[name], defs.document(workflows.KindWorkflow, name)
 	if len(list.Workflows) == 0 || w == nil || doc == nil {
-		return v.refuse(http.StatusNotFound, "there is no workflow %s", name)
+		return v.refuse(http.StatusNotFound, "workflow %s not found", name)
 	}
 	b := workflowBody{WorkflowView: list.Workflows[0], Origin: doc.Origin, Lines: linesOf(doc), States: defs.statesOf(w, doc)}
 	b.Drawing = template.HTML(graph.SVGIn(w, graph.Trace{}, graph.Frame{Embedded: true, Link: func(state string) string { return "#s-" + state }}))

@@ -17,7 +17,7 @@ func TestAWorkflowShowsItsStatesAsTheyAreWritten(t *testing.T) {
 			{Text: "Workflow release, ask: quorum lowered", Weaker: true}, {Text: "Workflow releases: added"}}}}}},
 		document("Workflow", "release", "metadata: {name: release}\nspec:\n  initial: ask\n  states:\n    ask:\n      approval: {quorum: [{role: lead, count: 1}]}\n\n      next: done\n    done: {final: succeeded}\n"))
 	w := open(pagesOf(f), "marta's", "/workflows/release")
-	shows(t, w, "to &lt;production&gt;", "/runs/new?workflow=release", "#s-ask", `id="s-ask"`, "#L16", "ask:\n  approval: {quorum", "\n  next: done</pre>", "Weaker:", "quorum lowered", `id="L10"`, `id="L16"`)
+	shows(t, w, "to &lt;production&gt;", "/runs/new?workflow=release", "#s-ask", `id="s-ask"`, "#L16", "ask:\n  approval: {quorum", "\n  next: done</pre>", "Weakens controls:", "quorum lowered", `id="L10"`, `id="L16"`)
 	if strings.Contains(w.Body.String(), "Workflow releases") {
 		t.Error("it tells what became of another workflow")
 	}

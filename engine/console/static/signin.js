@@ -1,4 +1,4 @@
-// A link of penstock ui has its secret behind #, which no server is sent and no log has.
+// A sign-in link from `penstock ui` has its secret in the URL fragment, which is never sent to a server or logged.
 (() => {
   const secret = location.hash.slice(1), token = document.getElementById('token')
   if (!secret || !token) return
