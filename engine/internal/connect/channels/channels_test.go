@@ -165,7 +165,7 @@ func TestADigestTellsOnceOfAllThatHappened(t *testing.T) {
 	o.fail = nil
 	text := "Runs since Wed 23 Dec 09:00 UTC: 1 failed, 1 rejected, 1 succeeded\n" +
 		"two: ended failed https://p.example/runs/r2\nthree: since then rejected https://p.example/runs/r3\none: ended succeeded https://p.example/runs/r1"
-	want(t, digests(), fmt.Sprintf("Digest of daily daily: digest %d false %s", due().Unix(), text))
+	want(t, digests(), fmt.Sprintf("Digest for daily daily: digest %d false %s", due().Unix(), text))
 	want(t, digests())
 	o.now = o.now.Add(24 * time.Hour)
 	want(t, digests()) // no new runs

@@ -60,7 +60,7 @@ func (m *Mirror) collect(ctx context.Context, channel string, r *events.RunView)
 // became due while no engine was running is sent immediately.
 func (m *Mirror) Digests(ctx context.Context) {
 	if err := m.forget(ctx); err != nil && ctx.Err() == nil {
-		m.Log.Warn("cannot remove what was collected for channels without a digest", "error", err)
+		m.Log.Warn("cannot delete digest data of channels that no longer have a digest", "error", err)
 	}
 	sent := map[string]time.Time{}
 	tick := time.NewTicker(lookEvery)
@@ -76,7 +76,7 @@ func (m *Mirror) Digests(ctx context.Context) {
 			}
 			if err := m.digest(ctx, ch, due); err != nil {
 				if !errors.Is(err, context.Canceled) { // cancellation means that the engine is shutting down
-					m.Log.Warn("cannot send the digest of a channel; retrying", "channel", name, "error", err)
+					m.Log.Warn("cannot send channel digest; retrying", "channel", name, "error", err)
 				}
 				continue
 			}
@@ -159,7 +159,7 @@ func (m *Mirror) send(ctx context.Context, ch *workflows.Channel, d digest, news
 	}
 	name := ch.Metadata.Name
 	tell := record.Tell{Channel: name, Text: m.written(ch.Spec.Digest, d.Since, news)}
-	if err := m.Post(ctx, fmt.Sprintf("digest %d", d.At.Unix()), "Digest of "+name, tell); err != nil {
+	if err := m.Post(ctx, fmt.Sprintf("digest %d", d.At.Unix()), "Digest for "+name, tell); err != nil {
 		return err
 	}
 	for _, i := range news {
@@ -205,11 +205,11 @@ func (m *Mirror) written(d *workflows.Digest, since time.Time, news []*item) str
 			}
 		}
 		if n > 0 {
-			counts = append(counts, fmt.Sprintf("%d %s", n, cmp.Or(outcome, "not ended")))
+			counts = append(counts, fmt.Sprintf("%d %s", n, cmp.Or(outcome, "in progress")))
 		}
 	}
 	for _, i := range news[:min(len(news), mostLines)] {
-		lines = append(lines, strings.Join(strings.Fields(i.Title+": "+cmp.Or(i.Short, i.Outcome, "not ended")), " ")+" "+cmp.Or(m.Link(i.Run), "("+i.Run+")"))
+		lines = append(lines, strings.Join(strings.Fields(i.Title+": "+cmp.Or(i.Short, i.Outcome, "in progress")), " ")+" "+cmp.Or(m.Link(i.Run), "("+i.Run+")"))
 	}
 	if more := len(news) - mostLines; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))

@@ -64,7 +64,7 @@ func Mirrors(o Options) map[string]connect.Mirror {
 	for _, c := range o.Connections {
 		client, err := New(c)
 		if err != nil {
-			o.Log.Warn("runs are not shown in a forge", "error", err)
+			o.Log.Warn("cannot publish runs to Git provider", "error", err)
 			continue
 		}
 		key, _ := c.Secret(connect.SecretWebhook) // without a secret, the markers are the same on every server
@@ -192,7 +192,7 @@ func (m *Mirror) try(what, repository string, show func() error) error {
 		m.off[key] = time.Now().Add(offFor)
 		m.mu.Unlock()
 	}
-	return fmt.Errorf("%s of %s: %w", what, repository, err)
+	return fmt.Errorf("cannot update %s of %s: %w", what, repository, err)
 }
 
 // publishStatus updates the run's check on its commit. If the update is throttled,

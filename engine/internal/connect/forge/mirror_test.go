@@ -116,9 +116,9 @@ func (l *life) deploys() {
 var deployed = event(events.EnvironmentDeployed, events.Happening{State: "production", Environment: "production", URL: "https://shop.example"})
 
 func TestEachForgeShowsTheLifeOfARun(t *testing.T) {
-	const asked = "says [**release 1f2e**](https://penstock.example/runs/r1): approve waits for approval of production: 1 of release-manager. Can approve: marta, li"
-	const going = "changes [**release 1f2e**](https://penstock.example/runs/r1): under way / - is being deployed to **production**"
-	const there = "changes [**release 1f2e**](https://penstock.example/runs/r1): succeeded in state done / - runs in [**production**](https://shop.example) since 2026-12-24 10:04 UTC"
+	const asked = "says [**release 1f2e**](https://penstock.example/runs/r1): approve waits for approval of production: 1 of release-manager. Approvers: marta, li"
+	const going = "changes [**release 1f2e**](https://penstock.example/runs/r1): in progress / - Deploying to **production**"
+	const there = "changes [**release 1f2e**](https://penstock.example/runs/r1): succeeded in state done / - Live in [**production**](https://shop.example) since 2026-12-24 10:04 UTC"
 	want := map[string][]string{
 		"GitHub": {
 			"penstock/release pending: build the build task runs on w1",
@@ -213,7 +213,7 @@ func TestWhatIsTakenBackIsNotThereAnyMore(t *testing.T) {
 	l.told("running", "verify the test task runs on w1", deployed)
 	l.ends(events.Failed, "failed in state stopped: gate: 2 tests failed", event(events.EffectUndone, events.Happening{State: "production", Environment: "production"}))
 	got := f.since()
-	if want := "deployment 10 to production inactive"; !slices.Contains(got, want) || !strings.Contains(got[len(got)-1], "failed in state stopped: gate: 2 tests failed / - was taken back from **production**") {
+	if want := "deployment 10 to production inactive"; !slices.Contains(got, want) || !strings.Contains(got[len(got)-1], "failed in state stopped: gate: 2 tests failed / - Rolled back in **production**") {
 		t.Errorf("it has shown %q", got)
 	}
 }
@@ -246,7 +246,7 @@ func TestAnOutageIsWaitedForAndMakesNothingTwice(t *testing.T) {
 			t.Fatalf("an outage is %v", err)
 		}
 	}
-	if len(f.places) != 1 || f.places[0].state != "success" || !strings.Contains(f.body(t), "runs in") {
+	if len(f.places) != 1 || f.places[0].state != "success" || !strings.Contains(f.body(t), "Live in") {
 		t.Errorf("after the outage there are %d deployments: %q", len(f.places), f.since())
 	}
 }

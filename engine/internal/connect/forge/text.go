@@ -71,12 +71,12 @@ func (m *Mirror) about(s *memory, r *report, view *events.RunView) string {
 // describeRunStatus returns the status of a run, in Markdown.
 func now(r *report, view *events.RunView) string {
 	if r.phase == working { // the details change too often for a comment
-		return "under way"
+		return "in progress"
 	}
 	text := plain(r.reason)
 	for _, w := range view.Waiting {
 		if w.What == "approval" && len(w.Can) > 0 {
-			text += ". Can approve: " + plain(listed(w.Can))
+			text += ". Approvers: " + plain(listed(w.Can))
 		}
 	}
 	return text
@@ -101,13 +101,13 @@ func (p *place) text() string {
 	}
 	switch p.Phase {
 	case working:
-		return "is being deployed to " + name
+		return "Deploying to " + name
 	case succeeded:
-		return "runs in " + name + " since " + p.At.UTC().Format("2006-01-02 15:04 MST")
+		return "Live in " + name + " since " + p.At.UTC().Format("2006-01-02 15:04 MST")
 	case failed:
-		return "the deployment to " + name + " has failed"
+		return "Deployment to " + name + " failed"
 	case undone:
-		return "was taken back from " + name
+		return "Rolled back in " + name
 	}
 	return ""
 }

@@ -40,7 +40,7 @@ func (a *App) who(ctx context.Context, team, id, reply string) *person {
 	case err != nil:
 		p.say(ctx, plain(err.Error()))
 	case name == "":
-		p.say(ctx, "Penstock does not know who you are. Ask an administrator to add this line to `users` in Roles, with your name there:\n```"+
+		p.say(ctx, "Your Slack account is not linked to a Penstock user. Ask an administrator to add this entry, with your username, to `users` in Roles:\n```"+
 			entities.Replace(fmt.Sprintf("YOUR-NAME: {identities: ['%s']}", identity))+"```")
 	default:
 		p.name, p.ask = name, a.patient(a.o.As(name))
@@ -81,18 +81,18 @@ func (p *person) show(ctx context.Context, m message, replaces bool) {
 		w.Blocks = &slack.Blocks{BlockSet: m.blocks}
 	}
 	if err := slack.PostWebhookCustomHTTPContext(ctx, p.reply, httpClient, w); err != nil {
-		p.o.Log.Warn("somebody in Slack has got no answer", "user", p.name, "error", err)
+		p.o.Log.Warn("cannot send response to Slack user", "user", p.name, "error", err)
 	}
 }
 
 // respondError tells the user privately why a request failed.
 func (p *person) refused(ctx context.Context, err error) {
 	if refusal, ok := errors.AsType[*bus.Refusal](err); ok && refusal.Status != events.StatusBusy {
-		p.say(ctx, "Nothing was done: "+escape(refusal.Reason, maxText/2))
+		p.say(ctx, "Request failed: "+escape(refusal.Reason, maxText/2))
 		return
 	}
-	p.o.Log.Warn("cannot answer somebody in Slack", "user", p.name, "error", err)
-	p.say(ctx, "Penstock does not answer at the moment. Try again in a minute; pressing twice does no harm.")
+	p.o.Log.Warn("cannot handle request from Slack user", "user", p.name, "error", err)
+	p.say(ctx, "Penstock is not responding. Try again in a minute; it is safe to click again.")
 }
 
 // handleInteraction handles a button click or a dialog submission.
@@ -101,7 +101,7 @@ func (a *App) interacted(ctx context.Context, payload []byte) {
 	defer cancel()
 	var c slack.InteractionCallback
 	if err := json.Unmarshal(payload, &c); err != nil {
-		a.o.Log.Warn("Slack tells of a click that cannot be read", "error", err)
+		a.o.Log.Warn("cannot decode Slack interaction", "error", err)
 		return
 	}
 	team := cmp.Or(c.User.TeamID, c.Team.ID) // in a shared channel, use the user's own workspace
@@ -132,7 +132,7 @@ func (p *person) pressed(ctx context.Context, c *slack.InteractionCallback, acti
 	case doApprove:
 		var of about
 		if err := json.Unmarshal([]byte(action.Value), &of); err != nil {
-			p.say(ctx, "This button is of another version of Penstock. /penstock approve shows a new one.")
+			p.say(ctx, "This button is from another version of Penstock. Use /penstock approve to get a new one.")
 			return
 		}
 		p.decide(ctx, events.Decide{ID: id, Decision: events.Approve, Comment: of.Comment}, of, private)
@@ -153,7 +153,7 @@ func (p *person) decide(ctx context.Context, d events.Decide, of about, private 
 	if err := p.ask(ctx, events.VerbGet, events.GetRun{Run: of.Run}, &run); err == nil { // the decision was recorded even if this fails
 		text = "\n" + state(&run)
 	}
-	p.show(ctx, message{text: fmt.Sprintf("You have %s %s.%s", d.Decision, link(p.o.Link(run.ID), plain(run.Title)), text)}, private)
+	p.show(ctx, message{text: fmt.Sprintf("You %s %s.%s", d.Decision, link(p.o.Link(run.ID), plain(run.Title)), text)}, private)
 }
 
 // dialogMetadata is the private metadata of the rejection dialog.
@@ -166,15 +166,15 @@ type hidden struct {
 // change will see.
 func (p *person) asksWhy(ctx context.Context, trigger, of string) {
 	input := slack.NewPlainTextInputBlockElement(words("The migration is missing"), "comment").WithMultiline(true).WithMaxLength(2000)
-	dialog := slack.ModalViewRequest{Type: slack.VTModal, CallbackID: doReject, Title: words("Reject"), Submit: words("Reject"), Close: words("Back"),
-		PrivateMetadata: encode(hidden{of, p.reply}), Blocks: slack.Blocks{BlockSet: []slack.Block{slack.NewInputBlock("why", words("Why?"), nil, input)}}}
+	dialog := slack.ModalViewRequest{Type: slack.VTModal, CallbackID: doReject, Title: words("Reject"), Submit: words("Reject"), Close: words("Cancel"),
+		PrivateMetadata: encode(hidden{of, p.reply}), Blocks: slack.Blocks{BlockSet: []slack.Block{slack.NewInputBlock("why", words("Reason"), nil, input)}}}
 	api, err := p.api()
 	if err == nil {
 		_, err = api.OpenViewContext(ctx, trigger, dialog)
 	}
 	if err != nil {
-		p.o.Log.Warn("cannot open a dialog in Slack", "error", err)
-		p.say(ctx, "Slack has not opened the dialog for the reason. Press the button again.")
+		p.o.Log.Warn("cannot open Slack dialog", "error", err)
+		p.say(ctx, "Slack did not open the rejection dialog. Click the button again.")
 	}
 }
 
@@ -183,13 +183,13 @@ func (a *App) rejected(ctx context.Context, team string, c *slack.InteractionCal
 	var kept hidden
 	var of about
 	if err := errors.Join(json.Unmarshal([]byte(c.View.PrivateMetadata), &kept), json.Unmarshal([]byte(kept.Of), &of)); err != nil || c.View.State == nil {
-		a.o.Log.Warn("Slack tells of a dialog that cannot be read", "error", err)
+		a.o.Log.Warn("cannot decode Slack dialog submission", "error", err)
 		return
 	}
 	if p := a.who(ctx, team, c.User.ID, kept.Reply); p != nil {
 		comment := strings.TrimSpace(c.View.State.Values["why"]["comment"].Value)
 		if comment == "" {
-			p.say(ctx, "Nothing was rejected: say why. Those who wrote the change will read it.")
+			p.say(ctx, "The rejection was not recorded. Enter a reason for the authors of the change.")
 			return
 		}
 		p.decide(ctx, events.Decide{ID: "slack-" + c.View.ID, Decision: events.Reject, Comment: comment}, of, false)

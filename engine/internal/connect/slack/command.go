@@ -12,11 +12,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const help = "`/penstock why RUN` says what a run waits for, or why it ended\n" +
-	"`/penstock approve [RUN] [COMMENT]` shows what waits for you, with a button\n" +
+const help = "`/penstock why RUN` shows what a run is waiting for, or why it ended\n" +
+	"`/penstock approve [RUN] [COMMENT]` shows a pending approval, with a button to approve it\n" +
 	"`/penstock runs` lists the newest runs\n" +
 	"`/penstock rollback ENVIRONMENT` shows what a rollback would do, with a button\n" +
-	"Only you see the answers."
+	"Responses are visible only to you."
 
 // handleCommand handles the /penstock slash command.
 func (a *App) commanded(ctx context.Context, payload []byte) {
@@ -24,7 +24,7 @@ func (a *App) commanded(ctx context.Context, payload []byte) {
 	defer cancel()
 	var c slack.SlashCommand
 	if err := json.Unmarshal(payload, &c); err != nil {
-		a.o.Log.Warn("Slack tells of a command that cannot be read", "error", err)
+		a.o.Log.Warn("cannot decode Slack command", "error", err)
 		return
 	}
 	p := a.who(ctx, c.TeamID, c.UserID, c.ResponseURL)
@@ -42,11 +42,11 @@ func (a *App) commanded(ctx context.Context, payload []byte) {
 	case "approve":
 		err = p.approve(ctx, of, strings.TrimSpace(rest))
 	case "runs":
-		err = p.list(ctx, events.ListRuns{Limit: 10}, "There are no runs that you may read.")
+		err = p.list(ctx, events.ListRuns{Limit: 10}, "No runs found that you have access to.")
 	case "rollback":
 		err = p.showRollback(ctx, of)
 	default:
-		p.say(ctx, fmt.Sprintf("There is no command “%s”.\n%s", plain(verb), help))
+		p.say(ctx, fmt.Sprintf("Unknown command “%s”.\n%s", plain(verb), help))
 	}
 	if err != nil {
 		p.refused(ctx, err)
@@ -56,7 +56,7 @@ func (a *App) commanded(ctx context.Context, payload []byte) {
 // showRun responds with a run's status message, without its buttons.
 func (p *person) why(ctx context.Context, run string) error {
 	if run == "" {
-		return p.list(ctx, events.ListRuns{Limit: 10}, "There are no runs that you may read.")
+		return p.list(ctx, events.ListRuns{Limit: 10}, "No runs found that you have access to.")
 	}
 	var view events.RunView
 	if err := p.ask(ctx, events.VerbGet, events.GetRun{Run: run}, &view); err != nil {
@@ -79,7 +79,7 @@ func (p *person) approve(ctx context.Context, run, comment string) error {
 			return err
 		}
 		if len(mine.Runs) != 1 {
-			p.told(ctx, mine.Runs, "Nothing waits for you.", "`/penstock approve RUN` shows one of these:")
+			p.told(ctx, mine.Runs, "You have no pending approvals.", "Use `/penstock approve RUN` to review one of these runs:")
 			return nil
 		}
 		run = mine.Runs[0].ID
@@ -90,7 +90,7 @@ func (p *person) approve(ctx context.Context, run, comment string) error {
 	}
 	open := approval(&view)
 	if open == nil {
-		p.say(ctx, fmt.Sprintf("%s waits for no approval.\n%s", link(p.o.Link(view.ID), plain(view.Title)), state(&view)))
+		p.say(ctx, fmt.Sprintf("%s is not waiting for approval.\n%s", link(p.o.Link(view.ID), plain(view.Title)), state(&view)))
 		return nil
 	}
 	if len(encode(about{view.ID, open.State, open.Content, comment})) > maxValue {
@@ -125,7 +125,7 @@ func (p *person) told(ctx context.Context, runs []events.RunView, none, title st
 		r := &runs[i]
 		line := fmt.Sprintf("• *%s* %s %s", link(p.o.Link(r.ID), plain(r.Title)), plain(r.ID), state(r))
 		if r.You {
-			line += " *It waits for you.*"
+			line += " *Needs your approval.*"
 		}
 		all = append(all, line)
 	}
@@ -133,5 +133,5 @@ func (p *person) told(ctx context.Context, runs []events.RunView, none, title st
 		p.say(ctx, none)
 		return
 	}
-	p.show(ctx, message{text: cmp.Or(title, "The newest runs"), blocks: []slack.Block{section(all...)}}, false)
+	p.show(ctx, message{text: cmp.Or(title, "Recent runs"), blocks: []slack.Block{section(all...)}}, false)
 }

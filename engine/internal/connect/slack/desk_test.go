@@ -233,7 +233,7 @@ func (o *office) asks() slacktest.Message {
 	o.t.Helper()
 	o.mirror()
 	o.notify("")
-	return o.one("waits for approval")
+	return o.one("waiting for approval")
 }
 
 // waitForMessage waits until the channel's only message contains text, and returns

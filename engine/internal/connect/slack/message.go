@@ -65,12 +65,12 @@ func state(run *events.RunView) string {
 	case "":
 		return endings[run.Outcome] + " " + plain(run.Short)
 	case events.DoingWorking:
-		return ":gear: works in " + plain(run.State)
+		return ":gear: running " + plain(run.State)
 	case events.DoingPeople:
 		if len(run.SeatsFor) > 0 {
-			return ":raised_hand: waits for approval of " + several(run.SeatsFor)
+			return ":raised_hand: waiting for approval of " + several(run.SeatsFor)
 		}
-		return ":raised_hand: waits for approval"
+		return ":raised_hand: waiting for approval"
 	}
 	return ":hourglass: " + plain(run.Short)
 }
@@ -94,7 +94,7 @@ const maxCommits = 5
 // describeChanges lists the values that an approval is bound to and the commits that
 // it would deploy.
 func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView, open *events.WaitReason) []string {
-	all := []string{"*What is approved*"}
+	all := []string{"*Changes*"}
 	if run.Reason != "" {
 		all = append(all, fmt.Sprintf("• %s requested a %s: %s", plain(run.RequestedBy), plain(run.Redeploy), plain(run.Reason)))
 	}
@@ -109,12 +109,12 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 		if c.Commit == "" {
 			continue
 		}
-		line := fmt.Sprintf("• %s gets commit %s", plain(c.Environment), short(c.Commit))
+		line := fmt.Sprintf("• %s will get commit %s", plain(c.Environment), short(c.Commit))
 		if c.Deployed != "" {
 			line += " instead of " + short(c.Deployed)
 		}
 		if c.Back {
-			line += ", which is older"
+			line += " (a downgrade)"
 		}
 		all = append(all, line)
 		for _, one := range c.Commits[:min(len(c.Commits), maxCommits)] {
@@ -125,7 +125,7 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 		}
 	}
 	if len(all) == 1 {
-		all = append(all, "• that the run continues")
+		all = append(all, "• Continue the run")
 	}
 	for _, warning := range open.Warnings {
 		all = append(all, ":warning: "+plain(warning))
@@ -139,7 +139,7 @@ func short(commit string) string { return plain(commit[:min(len(commit), 7)]) }
 // far, the approvers and the expiration time. For a rule, it shows only the part
 // that depends on approvers.
 func needed(run *events.RunView, open *events.WaitReason) []string {
-	all := []string{"*What is missing*"}
+	all := []string{"*Still required*"}
 	for _, m := range open.Missing {
 		for _, r := range open.Rules {
 			if r.Value != true && r.Residual != "" {
@@ -149,16 +149,16 @@ func needed(run *events.RunView, open *events.WaitReason) []string {
 		all = append(all, "• "+plain(m))
 	}
 	if len(open.Have) > 0 {
-		all = append(all, "*What was said*")
+		all = append(all, "*Decisions*")
 	}
 	for _, h := range open.Have {
 		all = append(all, "• "+plain(h))
 	}
-	who := "nobody at the moment"
+	who := "none available"
 	if len(open.Can) > 0 {
 		who = several(open.Can)
 	}
-	last := []string{"Can decide: " + who, "requested by " + plain(run.RequestedBy)}
+	last := []string{"Approvers: " + who, "requested by " + plain(run.RequestedBy)}
 	if open.Until != nil {
 		last = append(last, "expires "+moment(*open.Until))
 	}
@@ -184,7 +184,7 @@ func (a *App) buttons(run *events.RunView, open *events.WaitReason, comment stri
 	of := about{Run: run.ID, State: open.State, Content: open.Content}
 	reject := encode(of)
 	of.Comment = comment
-	sure := slack.NewConfirmationBlockObject(words("Approve?"), words(cut("You approve what this message shows of "+run.Title+".", maxConfirm)), words("Approve"), words("Back"))
+	sure := slack.NewConfirmationBlockObject(words("Approve?"), words(cut("Approve the changes shown in this message for "+run.Title+".", maxConfirm)), words("Approve"), words("Cancel"))
 	all := []slack.BlockElement{
 		slack.NewButtonBlockElement(doApprove, encode(of), words("Approve")).WithStyle(slack.StylePrimary).WithConfirm(sure),
 		slack.NewButtonBlockElement(doReject, reject, words("Reject…")).WithStyle(slack.StyleDanger),

@@ -71,7 +71,7 @@ func said(h *events.Happening) string {
 	case events.RequestChanges:
 		return "requested changes"
 	case events.Delegate:
-		return "lets " + h.To + " decide"
+		return "delegated to " + h.To
 	case events.NameAuthors:
 		return "named the authors"
 	}

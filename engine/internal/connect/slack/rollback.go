@@ -79,7 +79,7 @@ func rollbackButtons(plan *events.RollbackPlan) slack.Block {
 	effect := "This deploys an earlier version to " + plan.Environment + "."
 	buttons := []slack.BlockElement{button(doRollback, "Roll back", effect)}
 	if plan.MayHold {
-		buttons = append(buttons, button(doRollbackAndHold, "Roll back and hold", effect+" Nothing else enters until someone lifts the hold."))
+		buttons = append(buttons, button(doRollbackAndHold, "Roll back and hold", effect+" Other deployments are blocked until the hold is lifted."))
 	}
 	return slack.NewActionBlock("back", buttons...)
 }
@@ -99,7 +99,7 @@ func (p *person) startRollback(ctx context.Context, id, value string, hold bool)
 		return
 	}
 	run := plain(started.Run.ID)
-	all := []string{fmt.Sprintf("Run %s rolls back %s to %s.", link(p.o.Link(started.Run.ID), run), plain(b.Environment), plain(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
+	all := []string{fmt.Sprintf("Run %s is rolling back %s to %s.", link(p.o.Link(started.Run.ID), run), plain(b.Environment), plain(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
 	if hold {
 		all = append(all, fmt.Sprintf("The environment is held. To lift the hold, run `penstock environments unhold %s`.", plain(b.Environment)))
 	}

@@ -59,7 +59,7 @@ func New(o Options) *App {
 var httpClient = &http.Client{Timeout: 20 * time.Second}
 
 // newClient returns a Slack API client. It uses Slack's default URL unless the
-// connection sets one, such as https://slack-gov.com/api.
+// connection sets one, such as the one for slack-gov.com.
 func (a *App) api() (*slack.Client, error) {
 	token, err := a.o.Connection.Secret(connect.SecretToken)
 	if err != nil {
@@ -85,15 +85,15 @@ func Check(ctx context.Context, c connect.Connection) (workspace string, err err
 		return "", err
 	}
 	if token, _ := c.Secret(connect.SecretToken); strings.HasPrefix(token, "xapp-") {
-		return "", errors.New("the bot token begins with xoxb-, and xapp- is that of an app: they may be interchanged")
+		return "", errors.New("the bot token must start with xoxb-, but starts with xapp-; the bot and app-level tokens may be swapped")
 	}
 	is, err := api.AuthTestContext(ctx)
 	if err != nil {
-		return "", fmt.Errorf("the bot token (xoxb-…): %w", a.judge(err, ""))
+		return "", fmt.Errorf("cannot verify the bot token (xoxb-…): %w", a.judge(err, ""))
 	}
 	if app, _ := c.Secret(connect.SecretApp); app != "" {
 		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // the only way to check this token's permissions
-			return "", fmt.Errorf("the app-level token (xapp-…): %w", a.judge(err, ""))
+			return "", fmt.Errorf("cannot verify the app-level token (xapp-…): %w", a.judge(err, ""))
 		}
 	}
 	return is.Team, nil
@@ -133,30 +133,30 @@ var (
 // a fix.
 func (a *App) judge(err error, channel string) error {
 	if limit, ok := errors.AsType[*slack.RateLimitedError](err); ok {
-		return &connect.Busy{After: limit.RetryAfter, Err: fmt.Errorf("too many messages for Slack, which takes none for %v", limit.RetryAfter)}
+		return &connect.Busy{After: limit.RetryAfter, Err: fmt.Errorf("rate limited by Slack for %v", limit.RetryAfter)}
 	}
 	refusal, ok := errors.AsType[slack.SlackErrorResponse](err)
 	if !ok {
-		return &connect.Busy{Err: fmt.Errorf("no answer from Slack: %w", err)}
+		return &connect.Busy{Err: fmt.Errorf("cannot reach Slack: %w", err)}
 	}
 	refused := func(format string, args ...any) error {
 		return &connect.Refused{Err: fmt.Errorf(format+" (%w)", append(args, err)...)}
 	}
 	switch code := refusal.Err; {
 	case code == "missing_scope":
-		return &connect.Busy{Err: fmt.Errorf("the app lacks the scope %s: add it on the page of the app at Slack, and install the app again", refusal.Needed)}
+		return &connect.Busy{Err: fmt.Errorf("the app is missing the scope %s; add it in the app's Slack settings and reinstall the app", refusal.Needed)}
 	case slices.Contains(badToken, code):
-		return &connect.Busy{Err: fmt.Errorf("the token is not accepted by Slack (%w): get a new one from the page of the app, and store it with penstock connect slack", err)}
+		return &connect.Busy{Err: fmt.Errorf("the token was rejected by Slack (%w); get a new one from the app's Slack settings and save it with penstock connect slack", err)}
 	case slices.Contains(overload, code):
-		return &connect.Busy{Err: fmt.Errorf("an outage at Slack: %w", err)}
+		return &connect.Busy{Err: fmt.Errorf("temporary Slack error: %w", err)}
 	case code == noMember, code == noChannel:
-		return refused("the app is not in the channel %s, or there is none: type /invite @Penstock there", channel)
+		return refused("channel %s does not exist or the app is not a member; run /invite @Penstock in the channel", channel)
 	case code == archived:
-		return refused("the channel %s is archived: name another one in the Channel document", channel)
+		return refused("channel %s is archived; choose another one in the Channel definition", channel)
 	case code == noMessage:
-		return refused("the message of the run was deleted in the channel %s: the next notification makes a new one", channel)
+		return refused("the run's message in channel %s was deleted; the next notification posts a new one", channel)
 	}
-	return refused("Slack refuses a message to the channel %s %v", channel, refusal.ResponseMetadata.Messages)
+	return refused("Slack rejected a message to channel %s %v", channel, refusal.ResponseMetadata.Messages)
 }
 
 // channelLimiter spaces out the messages to each channel, because Slack allows about

@@ -31,7 +31,7 @@ func TestPeopleApproveByButtons(t *testing.T) {
 			m = o.one("1 more lead")
 			again() // Slack delivers the same click again
 			o.Until("two answers", func() bool { return len(o.Private("ULI")) == 2 })
-			if answers := o.Private("ULI"); !strings.Contains(answers[1].Text, "You have approved") || answers[1].Text != answers[0].Text {
+			if answers := o.Private("ULI"); !strings.Contains(answers[1].Text, "You approved") || answers[1].Text != answers[0].Text {
 				t.Errorf("the answers are %+v", answers)
 			}
 			o.Click("UMARTA", m, "approve")
@@ -61,8 +61,8 @@ func TestWhatDoesNotCountIsRefusedInPrivate(t *testing.T) {
 	o.change("sha256:two")
 	refused("ULI", "approve", "the content has changed since you looked")
 	o.Until("the message shows what waits now", func() bool { return o.Messages("C1")[0].Edits == 1 })
-	m = o.one("waits")
-	refused("ULI", "approve", "You have approved")
+	m = o.one("waiting")
+	refused("ULI", "approve", "You approved")
 	refused("ULI", "approve", "a person counts once")
 	if len(o.made) != 1 {
 		t.Errorf("decided was %+v", o.made)
@@ -92,7 +92,7 @@ func TestRemindersCallThoseWhoCanDecide(t *testing.T) {
 			t.Errorf("%s: %+v", c.reason, r)
 		}
 	}
-	if m = o.one("waits"); m.Edits != 0 {
+	if m = o.one("waiting"); m.Edits != 0 {
 		t.Errorf("the message was changed %d times", m.Edits)
 	}
 }
@@ -104,14 +104,14 @@ func TestATemplateMayCallPeopleAndAValueMayNot(t *testing.T) {
 	o.catalog.Channels["releases"].Spec.Templates = map[string]*workflows.Data{"broken": template}
 	o.happen(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by <!channel>"})
 	shown, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log})
-	if m := o.one("waits"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
+	if m := o.one("waiting"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
 		t.Errorf("%v; it shows %s", err, m.Shown())
 	}
 	o.happen(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by ana"})
 	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log[len(o.log)-1:], Before: shown.Memory}); err != nil {
 		t.Fatal(err)
 	}
-	if r := o.Replies(o.one("waits").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
+	if r := o.Replies(o.one("waiting").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
 		t.Errorf("the thread has %+v", r)
 	}
 }
@@ -126,7 +126,7 @@ func TestAMessageAboutNoRunIsItsText(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := o.one("2 failed\ncheckout: failed &lt;!here&gt; <https://penstock.example/runs/1?a=1&amp;b=2>\n")
-	if strings.Contains(m.Shown(), "waits") || len(m.Blocks) < 3 {
+	if strings.Contains(m.Shown(), "waiting") || len(m.Blocks) < 3 {
 		t.Errorf("%d blocks show %s", len(m.Blocks), m.Shown())
 	}
 }
@@ -143,7 +143,7 @@ func TestWorkDoesNotUseUpWhatSlackTakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.run.Doing, o.run.State, o.run.Waiting = events.DoingWorking, "build", nil
-	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.one("waits").Edits != 0 {
+	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.one("waiting").Edits != 0 {
 		t.Errorf("%v; it is shown again at %v", err, shown.Again)
 	}
 }
@@ -182,7 +182,7 @@ func TestAnOutageLosesAndDoublesNothing(t *testing.T) {
 	o.notify("")
 	o.Until("four tries", func() bool { return o.Calls("chat.postMessage") >= 4 })
 	stop()
-	if s, err := o.memory.Status(t.Context()); err != nil || !strings.Contains(s.Error, "no answer from Slack") {
+	if s, err := o.memory.Status(t.Context()); err != nil || !strings.Contains(s.Error, "cannot reach Slack") {
 		t.Errorf("the status is %+v, %v", s, err)
 	}
 	o.notify(events.Reminder)
@@ -214,7 +214,7 @@ func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
 		c.Before, c.News = shown.Memory, nil
 		return !shown.Again.IsZero()
 	}
-	for refusal, want := range map[string]string{"not_in_channel": "/invite @Penstock", "channel_not_found": "/invite @Penstock", "is_archived": "name another one"} {
+	for refusal, want := range map[string]string{"not_in_channel": "/invite @Penstock", "channel_not_found": "/invite @Penstock", "is_archived": "choose another one"} {
 		o.Channel("C1", refusal)
 		if !update(want) {
 			t.Errorf("after %s it is not tried again", refusal)
@@ -224,7 +224,7 @@ func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
 	if update("") {
 		t.Error("there is more to show")
 	}
-	o.Delete(o.one("waits").TS)
+	o.Delete(o.one("waiting").TS)
 	o.change("sha256:two")
 	if update("was deleted") {
 		t.Error("a message that somebody has deleted is made again")
@@ -233,7 +233,7 @@ func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
 	o.notify(events.Reminder)
 	c.News = o.log[len(o.log)-1:]
 	update("")
-	o.one("waits")
+	o.one("waiting")
 }
 
 func TestTheNextSocketIsOpenBeforeSlackEndsTheLast(t *testing.T) {
@@ -256,7 +256,7 @@ func TestCommandsAnswerInPrivate(t *testing.T) {
 	for name, sockets := range map[string]int{"socket": 1, "http": 0} {
 		t.Run(name, func(t *testing.T) {
 			o := open(t, sockets)
-			for command, want := range map[string]string{"": "/penstock approve", "help": "/penstock approve", "dance <!here>": "There is no command “dance”", "why k3f9": "2 more lead",
+			for command, want := range map[string]string{"": "/penstock approve", "help": "/penstock approve", "dance <!here>": "Unknown command “dance”", "why k3f9": "2 more lead",
 				"why nothing": "there is no run nothing", "runs": "release v1", "rollback": "Which environment?"} {
 				if m := o.Command("ULI", command); !strings.Contains(m.Shown(), want) || m.Has("approve") {
 					t.Errorf("%q is answered %+v", command, m)
@@ -268,7 +268,7 @@ func TestCommandsAnswerInPrivate(t *testing.T) {
 			}
 			n := len(o.Private("ULI"))
 			o.Click("ULI", m, "approve")
-			if a := o.Answer("ULI", n); !strings.Contains(a.Text, "You have approved") || o.made[0].Comment != "looks good" {
+			if a := o.Answer("ULI", n); !strings.Contains(a.Text, "You approved") || o.made[0].Comment != "looks good" {
 				t.Errorf("it is answered %+v; decided was %+v", a, o.made)
 			}
 			if m := o.Command("USTRANGER", "runs"); !strings.Contains(m.Text, "slack:T1/USTRANGER") || strings.Contains(m.Text, "release") {

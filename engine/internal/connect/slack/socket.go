@@ -40,7 +40,7 @@ func (a *App) Listen(ctx context.Context) {
 			}
 		} else if ctx.Err() == nil {
 			a.o.Heard(err)
-			a.o.Log.Warn("cannot open a socket to Slack, so buttons and commands may not work; retrying", "error", err)
+			a.o.Log.Warn("cannot connect to Slack in Socket Mode, so buttons and commands may not work; retrying", "error", err)
 		}
 		if err == nil && time.Since(began) >= steady {
 			pause = 0
@@ -76,7 +76,7 @@ func (a *App) open(ctx context.Context) (*socket, error) {
 		answer.Body.Close()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the socket that Slack offers: %w", err)
+		return nil, fmt.Errorf("cannot open the WebSocket to Slack: %w", err)
 	}
 	conn.SetReadLimit(1 << 20)
 	return &socket{App: a, conn: conn, leaving: make(chan struct{})}, nil
@@ -115,7 +115,7 @@ func (s *socket) read(ctx context.Context) {
 		var e envelope
 		if err := s.conn.ReadJSON(&e); err != nil {
 			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-				s.o.Log.Warn("Slack has sent something that cannot be read", "error", wrong)
+				s.o.Log.Warn("cannot decode Slack message", "error", wrong)
 				continue
 			}
 			return
@@ -139,7 +139,7 @@ func (s *socket) gone() { s.leave.Do(func() { close(s.leaving) }) }
 func (s *socket) take(ctx context.Context, e envelope) {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(3 * time.Second))
 	if err := s.conn.WriteJSON(map[string]string{"envelope_id": e.ID}); err != nil {
-		s.o.Log.Warn("Slack may say that a click has failed, though it counts", "error", err)
+		s.o.Log.Warn("cannot acknowledge Slack message; Slack may report a failure although the action is processed", "error", err)
 	}
 	s.work.Go(func() {
 		switch e.Type {

@@ -15,7 +15,7 @@ import (
 
 // ErrUnproved is returned for a request whose Slack signature is missing, invalid or
 // expired.
-var ErrUnproved = errors.New("the request is not proved to come from Slack")
+var ErrUnproved = errors.New("cannot verify the request's Slack signature")
 
 // Webhook handles an HTTP request from Slack when Socket Mode is not used. It
 // returns immediately and processes the request in the background, because Slack
@@ -38,7 +38,7 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 	}
 	form, err := url.ParseQuery(string(body))
 	if err != nil {
-		return fmt.Errorf("the request is no form: %w", err)
+		return fmt.Errorf("cannot parse the request as a form: %w", err)
 	}
 	ctx = context.WithoutCancel(ctx)
 	switch {
