@@ -55,9 +55,9 @@ func (w *world) begin() bool {
 // unless it was expected.
 func (w *world) refuseStart(path, reason string) {
 	w.why = reason
-	w.note("", "the run is not started: %s", reason)
+	w.note("", "the run did not start: %s", reason)
 	if !w.spec.Expect.NotStarted {
-		w.fail(path, "the run is not started: %s", reason)
+		w.fail(path, "the run did not start: %s", reason)
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *world) key(in record.Input) {
 	if d := w.spec.Key.LockedFor; d > 0 {
 		ask()
 		w.at(d.D(), byEvent, func() {
-			w.note("", "another run gives the key %s back", a.id)
+			w.note("", "another run releases the key %s", a.id)
 			back := claim
 			if k, ok := a.state.(*env.Key); ok && k.Holder != nil {
 				back.Grant = k.Holder.Grant
@@ -153,7 +153,7 @@ func (w *world) key(in record.Input) {
 	}
 	if d := w.spec.Key.WantedAt; d > 0 {
 		w.at(d.D(), byEvent, func() {
-			w.note("", "another run asks for the key %s", a.id)
+			w.note("", "another run requests the key %s", a.id)
 			claim.Run = thirdRun
 			ask()
 		})
@@ -181,7 +181,7 @@ func (w *world) situation(name string, s *workflows.Situation) {
 	if s.LockedFor > 0 {
 		grant = w.lock(a, anotherRun)
 		w.at(s.LockedFor.D(), byEvent, func() {
-			w.note("", "another run gives %s back", name)
+			w.note("", "another run unlocks %s", name)
 			w.give(a, record.Input{ID: "release/another", Kind: record.InEnvRelease, By: "run:" + anotherRun, Release: &record.EnvRelease{Run: anotherRun, Grant: grant}})
 		})
 	}
@@ -213,7 +213,7 @@ func (w *world) hold(a *actor, i int, h *workflows.Hold) {
 	}
 	answer := w.give(a, record.Input{ID: id, Kind: record.InEnvHold, By: "scenario", Admin: true, Hold: hold})
 	if answer.Status != events.StatusApplied {
-		w.fail(workflows.Join("spec.environments", a.id), "the hold is refused: %s", answer.Reason)
+		w.fail(workflows.Join("spec.environments", a.id), "cannot hold the environment: %s", answer.Reason)
 	}
 }
 
@@ -231,9 +231,9 @@ func (w *world) act(i int, p *workflows.PersonAct) {
 	w.refusedActs[i] = refused
 	switch {
 	case refused && p.Expect != "refused":
-		w.fail(at, "%s %s at %s: it is refused, not accepted: %s", p.User, what, workflows.ShortDuration(p.At.D()), answer.Reason)
+		w.fail(at, "%s %s at %s: expected to be accepted, but was refused: %s", p.User, what, workflows.ShortDuration(p.At.D()), answer.Reason)
 	case !refused && p.Expect == "refused":
-		w.fail(at, "%s %s at %s: it is accepted, not refused", p.User, what, workflows.ShortDuration(p.At.D()))
+		w.fail(at, "%s %s at %s: expected to be refused, but was accepted", p.User, what, workflows.ShortDuration(p.At.D()))
 	}
 }
 
@@ -263,11 +263,11 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 			reason = "scenario"
 		}
 		in.Kind, in.Glass = record.InBreakGlass, &events.BreakGlass{ID: id, Run: a.id, Environment: p.BreaksGlass, Reason: reason}
-		return a, in, "uses break-glass access to " + p.BreaksGlass
+		return a, in, "uses an emergency override for " + p.BreaksGlass
 	case p.SwitchesOff != "", p.SwitchesOn != "":
-		what, place := "switches on ", p.SwitchesOn
+		what, place := "turns on ", p.SwitchesOn
 		if in.Kind = record.InFlagOn; p.SwitchesOff != "" {
-			in.Kind, what, place = record.InFlagOff, "switches off ", p.SwitchesOff
+			in.Kind, what, place = record.InFlagOff, "turns off ", p.SwitchesOff
 		}
 		in.Hold = &events.HoldEnvironment{ID: id, Environment: place, Reason: p.Comment}
 		return w.actor(record.Environment, w.cat.Known(place)), in, what + place
@@ -275,7 +275,7 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 	d := &events.Decide{ID: id, Comment: p.Comment, To: p.To}
 	var state, what string
 	for _, c := range []struct{ verb, state, decision string }{{"approves", p.Approves, events.Approve}, {"rejects", p.Rejects, events.Reject},
-		{"requests changes of", p.RequestsChanges, events.RequestChanges}, {"withdraws from", p.Withdraws, events.Withdraw},
+		{"requests changes at", p.RequestsChanges, events.RequestChanges}, {"withdraws from", p.Withdraws, events.Withdraw},
 		{"delegates", p.Delegates, events.Delegate}, {"escalates", p.Escalates, events.Escalate}} {
 		if c.state != "" {
 			state, d.Decision, what = c.state, c.decision, c.verb+" "+c.state
@@ -347,7 +347,7 @@ func (w *world) event(id string, e *workflows.EventAct) (events.Event, []byte, e
 func (w *world) arrive(i int, e *workflows.EventAct) {
 	ev, raw, err := w.event(fmt.Sprint("event", i+1), e)
 	if err != nil {
-		w.fail(fmt.Sprintf("spec.events[%d]", i), "this is no event: %v", err)
+		w.fail(fmt.Sprintf("spec.events[%d]", i), "invalid event: %v", err)
 		return
 	}
 	w.note("", "event %s arrives", e.Type)

@@ -208,7 +208,7 @@ func (c *Coverage) rule(of, path string, e *workflows.Expr) {
 		if err != nil {
 			continue // a branch whose probe does not compile is not counted
 		}
-		r.probes = append(r.probes, &probe{c.item(SortRule, key, fmt.Sprintf("%s: %s decides when it is %v", name, oneLine(b.clause), b.value), e.Pos), program})
+		r.probes = append(r.probes, &probe{c.item(SortRule, key, fmt.Sprintf("%s: %s determines the result when %v", name, oneLine(b.clause), b.value), e.Pos), program})
 	}
 }
 

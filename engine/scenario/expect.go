@@ -24,38 +24,38 @@ func (w *world) expect(r *Result) {
 		r.Failures = append(r.Failures, Failure{Pos: w.doc.Origin.Place("spec.expect." + path), Text: text, Want: want, Got: got})
 	}
 	if x.NotStarted {
-		add("notStarted", "the run is started", nil, nil)
+		add("notStarted", "the run started unexpectedly", nil, nil)
 	}
 	if x.Path != nil && !slices.Equal(x.Path, r.Path) {
-		add("path", "the run took another path", x.Path, r.Path)
+		add("path", "unexpected path", x.Path, r.Path)
 	}
 	if x.Outcome != "" && x.Outcome != r.Outcome {
-		add("outcome", "the outcome is another one", []string{x.Outcome}, []string{outcomeText(r)})
+		add("outcome", "unexpected outcome", []string{x.Outcome}, []string{outcomeText(r)})
 	}
 	if x.Waits != "" && (r.Outcome != "" || x.Waits != r.At) {
-		add("waits", "the run does not wait there", []string{"waits in " + x.Waits}, []string{outcomeText(r)})
+		add("waits", "the run is not waiting in the expected state", []string{"waiting in " + x.Waits}, []string{outcomeText(r)})
 	}
 	if (x.Ends > 0 || w.says("ends")) && (r.Outcome == "" || !sameTime(x.Ends.D(), r.Took)) {
 		got := workflows.ShortDuration(r.Took)
 		if r.Outcome == "" {
-			got = "it has not ended"
+			got = "not finished"
 		}
-		add("ends", "the run ends at another time", []string{workflows.ShortDuration(x.Ends.D())}, []string{got})
+		add("ends", "unexpected end time", []string{workflows.ShortDuration(x.Ends.D())}, []string{got})
 	}
 	for _, name := range sortedKeys(x.Outputs) {
 		if want, got := x.Outputs[name], r.Outputs[name]; !holds(want, got) {
-			add("outputs."+name, "the output "+name+" is another one", []string{valueText(want)}, []string{valueText(got)})
+			add("outputs."+name, "unexpected value for output "+name, []string{valueText(want)}, []string{valueText(got)})
 		}
 	}
 	for i, n := range x.Notified {
 		if got := r.Notified[n.Channel]; got != n.Times {
-			add(fmt.Sprintf("notified[%d]", i), "channel "+n.Channel+" was told more or less often", []string{fmt.Sprint(n.Times)}, []string{fmt.Sprint(got)})
+			add(fmt.Sprintf("notified[%d]", i), "unexpected number of notifications to channel "+n.Channel, []string{fmt.Sprint(n.Times)}, []string{fmt.Sprint(got)})
 		}
 	}
 	for _, place := range sortedKeys(x.Flags) {
 		e, _ := w.actor(record.Environment, w.cat.Known(place)).state.(*env.Environment)
 		if want, got := x.Flags[place], e.Users(w.cat, place); want != got {
-			add("flags."+place, "another share of the users has "+place, []string{fmt.Sprint(want, " %")}, []string{fmt.Sprint(got, " %")})
+			add("flags."+place, "unexpected percentage of users for "+place, []string{fmt.Sprint(want, "%")}, []string{fmt.Sprint(got, "%")})
 		}
 	}
 	if x.Effects != nil {
@@ -72,7 +72,7 @@ func (w *world) says(path string) bool {
 
 func outcomeText(r *Result) string {
 	if r.Outcome == "" {
-		return "it has not ended and waits in " + r.At
+		return "still waiting in " + r.At
 	}
 	return r.Outcome
 }
@@ -98,7 +98,7 @@ func (w *world) expectEffects(r *Result, want []*workflows.EffectExpected, add f
 		got = append(got, effectText(e.Task, e.Kind, e.At, e.At > 0, nil))
 	}
 	if !same {
-		add("effects", "workers began something else", wanted, got)
+		add("effects", "workers started different tasks than expected", wanted, got)
 	}
 }
 
@@ -177,7 +177,7 @@ func valueText(v any) string {
 	}
 	p, err := json.Marshal(v)
 	if err != nil || v == nil {
-		return "nothing"
+		return "(none)"
 	}
 	return strings.TrimSpace(string(p))
 }

@@ -102,7 +102,7 @@ func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
 			t.Fatalf("it is in %s and waits for nothing", r.At)
 		}
 		for _, f := range r.Failures {
-			if strings.Contains(f.Text, "does not come to an end") {
+			if strings.Contains(f.Text, "the scenario did not finish after") {
 				t.Fatal(f.Text)
 			}
 		}

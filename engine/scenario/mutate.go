@@ -156,7 +156,7 @@ func partChanges(v reflect.Value) []partChange {
 	case *workflows.EnvironmentSpec:
 		out := without("require", part.Require, func(e *workflows.EnvironmentSpec) *[]*workflows.Rule { return &e.Require })
 		if p := part.Promotes(); p != nil {
-			out = append(out, changed("promotesFrom", strings.Join(p.Environments, ", ")+" taken away", func(e *workflows.EnvironmentSpec) { e.PromotesFrom, e.Promotion = "", nil }))
+			out = append(out, changed("promotesFrom", strings.Join(p.Environments, ", ")+" removed", func(e *workflows.EnvironmentSpec) { e.PromotesFrom, e.Promotion = "", nil }))
 		}
 		return out
 	case *workflows.Windows:
@@ -165,7 +165,7 @@ func partChanges(v reflect.Value) []partChange {
 	case *workflows.AllowWindow: // widen the window to all days, or to the start or end of the day
 		var out []partChange
 		if len(part.Days) > 0 {
-			out = append(out, changed("days", "taken away", func(w *workflows.AllowWindow) { w.Days = nil }))
+			out = append(out, changed("days", "removed", func(w *workflows.AllowWindow) { w.Days = nil }))
 		}
 		out = append(out, emptied("from", part.From, part.From+" ", func(w *workflows.AllowWindow) *string { return &w.From })...)
 		return append(out, emptied("to", part.To, part.To+" ", func(w *workflows.AllowWindow) *string { return &w.To })...)
@@ -192,7 +192,7 @@ func emptied[T any, V comparable](key string, value V, name string, in func(*T) 
 	if value == none {
 		return nil
 	}
-	return []partChange{changed(key, name+"taken away", func(of *T) { *in(of) = none })}
+	return []partChange{changed(key, name+"removed", func(of *T) { *in(of) = none })}
 }
 
 // removalMutations returns one mutation per element of a list, each of which removes
@@ -200,7 +200,7 @@ func emptied[T any, V comparable](key string, value V, name string, in func(*T) 
 func without[T, E any](key string, list []E, in func(*T) *[]E) []partChange {
 	var out []partChange
 	for i := range list {
-		out = append(out, changed(index(key, i), nameOf(list[i])+"taken away", func(of *T) {
+		out = append(out, changed(index(key, i), nameOf(list[i])+"removed", func(of *T) {
 			l := in(of)
 			*l = slices.Delete(slices.Clone(*l), i, i+1)
 		}))
@@ -248,12 +248,12 @@ func variants(source string) []variant {
 		case t.kind == 'o' && others[t.text] != "":
 			put(t.at, end, others[t.text], t.text+" → "+others[t.text])
 		case t.is("!") && (i+1 == len(e.words) || !e.words[i+1].is("=")):
-			put(t.at, end, "", "! left out")
+			put(t.at, end, "", "! removed")
 		case t.is("&&"), t.is("||"):
 			left, right := e.clauses(i)
-			put(e.words[left].at, e.words[i+1].at, "", e.part(left, i).text()+" "+t.text+" left out")
+			put(e.words[left].at, e.words[i+1].at, "", e.part(left, i).text()+" "+t.text+" removed")
 			last := e.words[right-1]
-			put(e.words[i-1].at+len(e.words[i-1].text), last.at+len(last.text), "", t.text+" "+e.part(i+1, right).text()+" left out")
+			put(e.words[i-1].at+len(e.words[i-1].text), last.at+len(last.text), "", t.text+" "+e.part(i+1, right).text()+" removed")
 		}
 	}
 	return out

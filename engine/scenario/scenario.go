@@ -159,7 +159,7 @@ func PlayUntil(c *workflows.Catalog, s *workflows.Scenario, until time.Duration)
 func (r *Result) Evaluate(p workflows.Program, environment string) (events.Evaluation, error) {
 	a := r.end.main()
 	if a.run() == nil {
-		return events.Evaluation{}, errors.New("the run is not started: " + r.end.why)
+		return events.Evaluation{}, errors.New("the run did not start: " + r.end.why)
 	}
 	s := run.WithLiveVersions(a.run(), p, func(name string) record.Values { return r.end.environment(name).Scope() })
 	return run.Evaluation(run.Inspect(a.defs, s, p, environment, r.end.now)), nil

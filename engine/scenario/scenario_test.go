@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write what came of the scenarios anew")
+var update = flag.Bool("update", false, "rewrite the expected results in testdata")
 
 // parseCatalog parses the YAML files in an archive.
 func catalog(t testing.TB, ar *txtar.Archive) *workflows.Catalog {
@@ -83,7 +83,7 @@ func tell(b *strings.Builder, r *scenario.Result) {
 	}
 	fmt.Fprintf(b, "%s: %s after %v\n", r.Scenario.Metadata.Name, end, r.Took)
 	for _, f := range r.Failures {
-		text, _, _ := strings.Cut(f.Text, "accepted:")
+		text, _, _ := strings.Cut(f.Text, ", but was refused:")
 		fmt.Fprintf(b, "  not as expected: %s: %s", f.Pos, text)
 		if f.Want != nil || f.Got != nil {
 			fmt.Fprintf(b, ": want %q, got %q", f.Want, f.Got)

@@ -27,7 +27,7 @@ func (w *world) take(a *actor, task *events.Task) {
 	answer := w.nextAnswer(a, task)
 	path := a.path + task.State
 	if answer.NeverStarts {
-		w.note(a.path, "no worker takes %s", path)
+		w.note(a.path, "no worker picks up %s", path)
 		return
 	}
 	t := &attempt{run: a, task: task, answer: answer, silent: answer.WorkerLost}
@@ -50,11 +50,11 @@ func (w *world) work(t *attempt) {
 	after := answer.After.D()
 	switch {
 	case answer.WorkerLost:
-		w.note(t.run.path, "the worker of %s is not heard of any more", path)
+		w.note(t.run.path, "the worker running %s stops responding", path)
 		w.plan(w.now+task.HeartbeatTimeout, byWorker, func() { w.lost(t) })
 	case timeout > 0 && (answer.TimesOut || after >= timeout):
 		w.plan(w.now+timeout.Milliseconds(), byWorker, func() {
-			w.report(t, stopped(task, events.TimedOut, events.CodeTimeout, "it exceeded its timeout"))
+			w.report(t, stopped(task, events.TimedOut, events.CodeTimeout, "the task exceeded its timeout"))
 		})
 	case answer.TimesOut:
 		w.fail("spec.tasks", "%s has no timeout, so it cannot time out", path)
@@ -155,7 +155,7 @@ func (w *world) supervise(a *actor) {
 		switch verdict := a.run().Verdict(id, worker); {
 		case verdict == events.Cancel && !t.silent:
 			t.silent = true // cancel only once
-			w.plan(w.now, byWorker, func() { w.report(t, stopped(t.task, events.Cancelled, "cancelled", "it was told to stop")) })
+			w.plan(w.now, byWorker, func() { w.report(t, stopped(t.task, events.Cancelled, "cancelled", "the task was canceled")) })
 		case verdict == events.Stale:
 			delete(w.attempts, id)
 		}

@@ -175,7 +175,7 @@ func (w *world) play() {
 			a.deaf = due
 		}
 	}
-	w.fail("", "it does not come to an end: %d inputs were given", maxInputs)
+	w.fail("", "the scenario did not finish after %d inputs", maxInputs)
 }
 
 // mainRunIdle reports whether the main run has finished and has nothing in progress.
@@ -233,7 +233,7 @@ func (w *world) step(a *actor, in record.Input) record.Answer {
 		}
 		emitted, answer = t.Events, t.Answer
 	default:
-		return record.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no " + a.typ + " in a scenario"}
+		return record.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "scenarios do not support aggregates of type " + a.typ}
 	}
 	if state != nil {
 		a.state, a.v, a.deaf = state, a.v+1, 0
@@ -250,7 +250,7 @@ func (w *world) stepRun(a *actor, in record.Input) record.Answer {
 		}
 		wf := w.cat.Workflows[in.Start.Workflow]
 		if wf == nil {
-			return record.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: fmt.Sprintf("there is no workflow %q", in.Start.Workflow)}
+			return record.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: fmt.Sprintf("workflow %q not found", in.Start.Workflow)}
 		}
 		a.defs = run.Definitions{Workflow: wf, Kinds: w.cat.Kinds, Now: w.cat}
 		if p := in.Start.Parent; p != nil {
@@ -295,7 +295,7 @@ func (w *world) deliver() bool {
 			continue
 		}
 		m := out[0]
-		answer := record.Answer{Status: events.StatusError, Reason: "a scenario has at most so many runs"}
+		answer := record.Answer{Status: events.StatusError, Reason: fmt.Sprintf("the scenario exceeds the limit of %d runs", maxRuns)}
 		if len(w.actors) < maxRuns || w.byName[[2]string{m.To, m.ID}] != nil {
 			answer = w.step(w.actor(m.To, m.ID), m.Input)
 		}
