@@ -27,8 +27,8 @@ func TestRetoldPipelinesDoWhatTheirScenariosSay(t *testing.T) {
 				t.Fatal(err)
 			}
 			comment, _, _ := strings.Cut(string(content), "\napiVersion:")
-			if !strings.HasPrefix(comment, "# ") || !strings.Contains(comment, "\n# Retells ") {
-				t.Error("it does not begin with what it does and what it retells")
+			if !strings.HasPrefix(comment, "# ") || !strings.Contains(comment, "\n# Ported from ") {
+				t.Error("the file does not start with a description and its source")
 			}
 			set, problems := parse.Files([]parse.File{{Name: file, Content: content}})
 			if len(problems) > 0 {

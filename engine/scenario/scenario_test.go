@@ -137,7 +137,7 @@ func archive(t testing.TB, name string) *txtar.Archive {
 }
 
 func TestTheSameScenarioGivesTheSameForEver(t *testing.T) {
-	c := catalog(t, archive(t, "workers-answer-as-the-scenario-says"))
+	c := catalog(t, archive(t, "task-results"))
 	for _, s := range c.Scenarios {
 		var a, b strings.Builder
 		tell(&a, scenario.Play(c, s))
@@ -149,7 +149,7 @@ func TestTheSameScenarioGivesTheSameForEver(t *testing.T) {
 }
 
 func TestAWorldCanBeLookedAtOnItsWay(t *testing.T) {
-	c := catalog(t, archive(t, "people-decide-on-what-they-are-shown"))
+	c := catalog(t, archive(t, "approval-binding"))
 	for _, x := range []struct {
 		at   time.Duration
 		want string

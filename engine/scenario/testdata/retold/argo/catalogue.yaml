@@ -1,5 +1,5 @@
-# Loads the weekly release of a public data set, converts its tables side by side, and publishes what has changed. One load at a time.
-# Retells an Argo CronWorkflow: orchestration/templates/cron-workflow.yaml of DataBiosphere/clinvar-ingest.
+# Loads the weekly release of a public data set, converts its tables in parallel, and publishes the changes. Only one load runs at a time.
+# Ported from an Argo CronWorkflow: orchestration/templates/cron-workflow.yaml in DataBiosphere/clinvar-ingest.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: catalogue}
@@ -12,7 +12,7 @@ spec:
     load:
       task: load
       with: {archive: '${{ inputs.archive }}'}
-      retryOn: [{codes: [not_there], attempts: 12, backoff: 30m, max: 30m}] # it is often late
+      retryOn: [{codes: [not_there], attempts: 12, backoff: 30m, max: 30m}] # the release is often late
       transitions:
         - {when: outcome == "succeeded" && load.known, to: nothingNew}
         - {when: outcome == "succeeded", to: tables}

@@ -1,5 +1,5 @@
-# Runs a long test against a database in a namespace of its own, and deletes the namespace whatever comes of the test.
-# Retells an Argo workflow with an exit handler: run/lib/argo.jsonnet of pingcap/tipocket.
+# Runs a long test against a database in a dedicated namespace, and deletes the namespace regardless of the result.
+# Ported from an Argo workflow with an exit handler: run/lib/argo.jsonnet in pingcap/tipocket.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: chaos}

@@ -1,5 +1,5 @@
-# Deploys to a trial environment, then asks a person, who says yes or no and, in the comment, how many instances production gets.
-# Retells an Argo workflow that takes parameters while it is suspended: examples/Intermediate-parameters.yaml of argoproj/argo-workflows.
+# Deploys to a trial environment, then requests approval. The approver's comment sets the number of production instances.
+# Ported from an Argo workflow that takes parameters while it is suspended: examples/Intermediate-parameters.yaml in argoproj/argo-workflows.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: choice}
@@ -19,7 +19,7 @@ spec:
         expires: 1d
       next: production
       onReject: kept
-      onExpire: kept # no answer is a no
+      onExpire: kept # no response counts as a rejection
     production:
       deploy:
         environment: production

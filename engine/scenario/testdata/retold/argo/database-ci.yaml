@@ -1,5 +1,5 @@
-# Builds a database and tests it: unit tests beside the build, then coverage beside a test of the new server with its clients.
-# Retells an Argo workflow for continuous integration: examples/influxdb-ci.yaml of argoproj/argo-workflows.
+# Builds and tests a database: unit tests in parallel with the build, then coverage in parallel with a client test of the new server.
+# Ported from an Argo workflow for continuous integration: examples/influxdb-ci.yaml in argoproj/argo-workflows.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: database-ci}

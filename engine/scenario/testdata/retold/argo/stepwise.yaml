@@ -1,5 +1,5 @@
-# Deploys an application to one environment after the other, each only when the smoke tests of the one before have passed. Drafts stay in the first one.
-# Retells an Argo workflow that promotes after each deployment: post-sync of alphagov/govuk-helm-charts.
+# Deploys an application to each environment in turn, after the smoke tests of the previous one pass. Drafts stay in the first environment.
+# Ported from an Argo workflow that promotes after each deployment: post-sync in alphagov/govuk-helm-charts.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: stepwise}
@@ -23,7 +23,7 @@ spec:
       environment: integration
       with: {run: [./smoke, '${{ integration.url }}', '${{ inputs.application }}']}
       retry: {attempts: 4, when: 'true'}
-      retryOn: [{codes: [test_failed], attempts: 1}] # only what is no answer is asked again
+      retryOn: [{codes: [test_failed], attempts: 1}] # retry infrastructure errors, but not test failures
       transitions:
         - {when: 'outcome == "succeeded" && inputs.application.startsWith("draft-")', to: drafted}
         - {when: outcome == "succeeded", to: staging}

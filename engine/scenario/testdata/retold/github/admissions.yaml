@@ -1,5 +1,5 @@
-# Tests one image in every combination of suite and feature flags, then deploys it to QA and staging together, to production, and last to the sandbox of partners.
-# Retells a GitHub Actions deployment: .github/workflows/build-and-deploy.yml of DFE-Digital/apply-for-teacher-training.
+# Tests one image with every combination of suite and feature flags, then deploys it to QA and staging in parallel, to production, and finally to the partner sandbox.
+# Ported from a GitHub Actions deployment: .github/workflows/build-and-deploy.yml in DFE-Digital/apply-for-teacher-training.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: admissions}

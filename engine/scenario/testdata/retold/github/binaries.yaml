@@ -1,5 +1,5 @@
-# Drafts a release for a version tag, builds it on every platform, and publishes the draft when a maintainer has seen all files.
-# Retells a GitHub Actions release with a build matrix: .github/workflows/release.yml of BurntSushi/ripgrep.
+# Drafts a release for a version tag, builds it on every platform, and publishes the draft after a maintainer has reviewed all files.
+# Ported from a GitHub Actions release with a build matrix: .github/workflows/release.yml in BurntSushi/ripgrep.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: binaries}

@@ -1,5 +1,5 @@
-# Builds one image for many services and tells them which of them the change touches. Each releases itself, and none waits for another. An extra image may fail.
-# Retells a GitHub Actions deployment that fans out: .github/workflows/container-images-cd.yml of PostHog/posthog.
+# Builds one image for many services and notifies those that the change affects. Each service releases independently. An extra image is allowed to fail.
+# Ported from a GitHub Actions deployment that fans out: .github/workflows/container-images-cd.yml in PostHog/posthog.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: platform}
@@ -8,7 +8,7 @@ spec:
   inputs:
     commit: {type: string, pattern: '^[0-9a-f]{40}$'}
     repository: {type: string, default: 'https://git.acme.example/platform.git'}
-  concurrency: {key: 'platform ${{ inputs.commit }}'} # a commit is built once, different ones at the same time
+  concurrency: {key: 'platform ${{ inputs.commit }}'} # one build per commit; different commits run in parallel
   initial: image
   states:
     image:

@@ -1,5 +1,5 @@
-# Builds a site from the latest text and translations every night or by hand, uploads it, and updates its functions and its search.
-# Retells a scheduled GitHub Actions deployment: .github/workflows/prod-build.yml of mdn/yari.
+# Builds a site from the latest content and translations, nightly or on demand, uploads it, and updates its functions and search index.
+# Ported from a scheduled GitHub Actions deployment: .github/workflows/prod-build.yml in mdn/yari.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: handbook}

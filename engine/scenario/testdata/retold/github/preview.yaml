@@ -1,5 +1,5 @@
-# Takes the pages that the tests of a pull request have built, shows them at an address of their own, and comments on their flaws.
-# Retells a GitHub Actions deployment of another workflow's artifact: .github/workflows/pr-review-companion.yml of mdn/content.
+# Publishes the pages that a pull request's tests built at a preview URL, and comments on their flaws.
+# Ported from a GitHub Actions deployment of another workflow's artifact: .github/workflows/pr-review-companion.yml in mdn/content.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: preview}

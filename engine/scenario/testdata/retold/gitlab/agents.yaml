@@ -1,5 +1,5 @@
-# Builds the images of an agent every night, starts the rollout that another team owns, waits for it and tells what is new. The image for Windows may be missing.
-# Retells a GitLab CI pipeline that triggers another project: .gitlab/deploy/internal_kubernetes_deploy of DataDog/datadog-agent.
+# Builds an agent's images every night, starts a rollout that another team owns, waits for it and announces the changes. The Windows image is optional.
+# Ported from a GitLab CI pipeline that triggers another project: .gitlab/deploy/internal_kubernetes_deploy in DataDog/datadog-agent.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: agents}

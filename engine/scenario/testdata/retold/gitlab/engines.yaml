@@ -1,5 +1,5 @@
-# Tests an installer with the engines that most people use, then with one that may fail, and with the rare ones only if a maintainer asks for it.
-# Retells a GitLab CI matrix with allowed failures and manual jobs: .gitlab-ci/molecule.yml of kubernetes-sigs/kubespray.
+# Tests an installer with the most common engines, then with one that is allowed to fail, and with the rare ones only at a maintainer's request.
+# Ported from a GitLab CI matrix with allowed failures and manual jobs: .gitlab-ci/molecule.yml in kubernetes-sigs/kubespray.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: engines}
@@ -19,7 +19,7 @@ spec:
       task: command
       pool: metal
       with: {run: [./molecule, crio], repository: '${{ inputs.repository }}', commit: '${{ inputs.commit }}'}
-      transitions: [{to: ask}] # it may fail
+      transitions: [{to: ask}] # allowed to fail
     ask:
       approval: {quorum: [{role: maintainer, count: 1}], expires: 1h, message: test the rare engines too?}
       next: rare

@@ -1,5 +1,5 @@
-# Deploys what is on the main branch to a tenth of the instances, then to a quarter, a half and all, five minutes apart. A deploy freeze holds it back.
-# Retells a GitLab CI template, the timed rollout of Auto DevOps: lib/gitlab/ci/templates/Jobs/Deploy.gitlab-ci.yml of gitlabhq/gitlabhq.
+# Deploys the main branch to 10%, 25%, 50% and 100% of the instances, five minutes apart. A deploy freeze delays it.
+# Ported from a GitLab CI template, the timed rollout of Auto DevOps: lib/gitlab/ci/templates/Jobs/Deploy.gitlab-ci.yml in gitlabhq/gitlabhq.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: gradual}

@@ -1,5 +1,5 @@
-# Protects production: only the main branch, one run at a time, an approval by somebody else, and no release at the end of the year. A newer commit replaces one that waits.
-# Retells what GitLab CI offers for safe deployments: doc/ci/environments/deployment_safety.md of gitlabhq/gitlabhq.
+# Protects production: main branch only, one run at a time, approval by another user, and a year-end freeze. A newer commit supersedes a waiting one.
+# Ported from the deployment safety features of GitLab CI: doc/ci/environments/deployment_safety.md in gitlabhq/gitlabhq.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: guarded}

@@ -1,5 +1,5 @@
-# Gives each merge request an application of its own to try out, tests it, and takes it away after the merge, on request or after two days.
-# Retells GitLab CI review apps: .gitlab/ci/review-apps/main.gitlab-ci.yml of gitlabhq/gitlabhq.
+# Deploys a review app for each merge request, tests it, and deletes it after the merge, on request or after two days.
+# Ported from GitLab CI review apps: .gitlab/ci/review-apps/main.gitlab-ci.yml in gitlabhq/gitlabhq.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: review}
@@ -25,7 +25,7 @@ spec:
       with: {run: [./qa, 'https://request-${{ inputs.request }}.review.acme.example']}
       retry: {attempts: 2, when: 'true'}
       next: open
-      onFail: open # people want to see what is wrong
+      onFail: open # keep the app running for debugging
     open:
       wait: {event: com.acme.request.closed, when: event.data.request == inputs.request, timeout: 48h}
       events: [{event: com.acme.request.pushed, when: event.data.request == inputs.request, to: replaced}]

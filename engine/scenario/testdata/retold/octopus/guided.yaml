@@ -1,5 +1,5 @@
-# Updates web servers one after the other. If one fails, a person says retry, skip or, by a rejection, stop. The others go on serving.
-# Retells an Octopus Deploy rolling deployment with guided failures: deployments/patterns/rolling-deployments of OctopusDeploy/docs.
+# Updates web servers one at a time. If one fails, a user chooses to retry, to skip or, by rejecting, to stop. The other servers keep serving.
+# Ported from an Octopus Deploy rolling deployment with guided failures: deployments/patterns/rolling-deployments in OctopusDeploy/docs.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: guided}

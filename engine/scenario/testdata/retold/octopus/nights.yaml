@@ -1,5 +1,5 @@
-# Deploys to Australia first and then to America and Europe together, to each region in its own night.
-# Retells an Octopus Deploy deployment to several regions, scheduled for times of low usage: deployments/patterns/multi-region-deployment-pattern of OctopusDeploy/docs.
+# Deploys to Australia first and then to America and Europe in parallel, each during its local night.
+# Ported from an Octopus Deploy deployment to several regions, scheduled for times of low usage: deployments/patterns/multi-region-deployment-pattern in OctopusDeploy/docs.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: nights}

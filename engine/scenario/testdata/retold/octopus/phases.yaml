@@ -1,5 +1,5 @@
-# Promotes a release through development, two test environments and staging to production. A hotfix takes the same road from staging on.
-# Retells two Octopus Deploy lifecycles: releases/lifecycles of OctopusDeploy/docs.
+# Promotes a release through development, two test environments and staging to production. A hotfix starts at staging.
+# Ported from two Octopus Deploy lifecycles: releases/lifecycles in OctopusDeploy/docs.
 apiVersion: penstock/v1
 kind: WorkflowTemplate
 metadata: {name: phases}

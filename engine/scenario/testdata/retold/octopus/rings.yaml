@@ -1,5 +1,5 @@
-# Takes a release to the branches of a shop that try new versions first, and after two quiet days to all others. A branch that is closed for stocktaking follows later.
-# Retells Octopus Deploy tenants with release rings: tenants/guides/multi-tenant-region of OctopusDeploy/docs.
+# Deploys a release to the early-adopter stores of a retail chain, and to all others after two days without problems. A store that is closed for inventory follows later.
+# Ported from Octopus Deploy tenants with release rings: tenants/guides/multi-tenant-region in OctopusDeploy/docs.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: rings}

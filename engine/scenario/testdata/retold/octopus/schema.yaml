@@ -1,5 +1,5 @@
-# Shows what a release would change in a database. A change of the schema waits for a database administrator, all others go on by themselves.
-# Retells an Octopus Deploy process with automatic approvals: deployments/databases/common-patterns/automatic-approvals of OctopusDeploy/docs.
+# Previews a release's database changes. Schema changes need a database administrator's approval, and all others continue automatically.
+# Ported from an Octopus Deploy process with automatic approvals: deployments/databases/common-patterns/automatic-approvals in OctopusDeploy/docs.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: schema}

@@ -1,5 +1,5 @@
-# Releases a new image during working hours, and then a person looks at it. The old version comes back if the person rejects the new one or does not look within two hours.
-# Retells a Spinnaker pipeline with a manual judgment, an execution window and an automatic rollback: the codelab Safe Deployments of spinnaker/spinnaker.github.io.
+# Releases a new image during working hours and then requests a review. It rolls back if the reviewer rejects the image or does not respond within two hours.
+# Ported from a Spinnaker pipeline with a manual judgment, an execution window and an automatic rollback: the codelab Safe Deployments in spinnaker/spinnaker.github.io.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: judged}
@@ -19,7 +19,7 @@ spec:
     judge:
       approval: {quorum: [{role: tester, count: 1}], binds: [production], expires: 2h, message: 'look at ${{ production.url }}'}
       next: released
-      onFail: rollback # a rejection, or nobody looked
+      onFail: rollback # rejected or expired
     rollback: {compensate: [production], next: turnedBack, onFail: stuck}
     released: {final: succeeded}
     turnedBack: {final: failed, message: the old version is back}

@@ -1,5 +1,5 @@
-# Takes to production what runs in the development cluster now, and keeps the old version beside it until the new one has proved itself.
-# Retells a Spinnaker pipeline that finds its image in a cluster: lab 3 of spinnaker/workshops.
+# Promotes the version that is live in the development cluster to production, and keeps the old version running until the new one is verified.
+# Ported from a Spinnaker pipeline that finds its image in a cluster: lab 3 in spinnaker/workshops.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: promoted}

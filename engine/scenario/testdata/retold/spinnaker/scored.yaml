@@ -1,5 +1,5 @@
-# Gives a tenth of the traffic to a new version and compares it with the old one. A poor score undoes it, a middling one is for people, and so is the first release, which has nothing to compare with.
-# Retells a Spinnaker pipeline with canary analysis: src/foremast/templates/pipeline/pipeline_kubernetes_canary.json.j2 of foremast/foremast.
+# Sends 10% of the traffic to a new version and compares it with the old one. A poor score rolls it back. A marginal score needs approval, as does the first release, which has no baseline.
+# Ported from a Spinnaker pipeline with canary analysis: src/foremast/templates/pipeline/pipeline_kubernetes_canary.json.j2 in foremast/foremast.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: scored}

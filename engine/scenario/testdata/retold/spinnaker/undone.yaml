@@ -1,5 +1,5 @@
-# Rolls out the two parts of an application together and watches them for a quarter of an hour. If a part fails or an alert fires, both go back.
-# Retells a Spinnaker pipeline with an Undo Rollout stage: the guide to automated rollbacks of spinnaker/spinnaker.github.io.
+# Rolls out two components of an application together and monitors them for 15 minutes. If one fails or an alert fires, both are rolled back.
+# Ported from a Spinnaker pipeline with an Undo Rollout stage: the guide to automated rollbacks in spinnaker/spinnaker.github.io.
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: undone}

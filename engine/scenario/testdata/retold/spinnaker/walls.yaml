@@ -1,5 +1,5 @@
-# Many small applications share one road from a merge to production. Each says no more than its name, and one of them waits for its team.
-# Retells generated Spinnaker pipelines: showks-canvas of cloudnativedaysjp/showks-spinnaker-pipelines.
+# Many small applications share one pipeline from merge to production. Each sets only its name, and one also needs its team's approval.
+# Ported from generated Spinnaker pipelines: showks-canvas in cloudnativedaysjp/showks-spinnaker-pipelines.
 apiVersion: penstock/v1
 kind: WorkflowTemplate
 metadata: {name: wall}
