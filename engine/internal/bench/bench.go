@@ -1,17 +1,16 @@
-// Package bench measures Penstock against the floor: the fastest bare loop
-// known that stores the same messages, in the same streams and accounts, with
-// the same durability, and hands out the same tasks, with no engine in it.
+// Package bench measures Penstock against a baseline, called the floor: the fastest
+// known bare loop that stores the same messages in the same streams and accounts,
+// with the same durability, and dispatches the same tasks, without an engine.
 //
-// What B1 to B3 count is the task round trip: a task is published, fetched by a
-// worker, which begins at once, its finish is recorded, and with that record
-// the next task is made. Both sides run on an embedded server of their
-// own in this process, in turns, so that what else the machine does concerns
-// both. A side that stores other messages than the other is an error, not a
-// number.
+// B1 to B3 measure task round trips. In one round trip, a task is published, a
+// worker fetches and immediately starts it, and its completion is recorded, which
+// creates the next task. Each side runs on its own embedded server in this process.
+// The sides alternate, so background load affects both. If they store different
+// messages, the benchmark fails.
 //
-// B4 to B8 measure how Penstock behaves with much of something, beside whatever
-// does the least that anybody would have to do. They have a NATS server and
-// engines in processes of their own.
+// B4 to B8 measure Penstock at scale, against the minimum work that any
+// implementation would have to do. They run the NATS server and the engines in
+// separate processes.
 package bench
 
 import (
@@ -32,95 +31,96 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Kind is the kind of the tasks that are done.
+// Kind is the task kind that the benchmarks use.
 const Kind = "bench"
 
-// Options say what to measure. The zero value of a field is its default.
+// Options configures a benchmark run. A zero field selects its default.
 type Options struct {
-	// Dir is where the data of both sides goes, on the disk that is to be
-	// measured. Required; the caller removes it.
+	// Dir is the data directory of both sides, on the disk under test. It is required,
+	// and the caller removes it.
 	Dir string
-	// Work does tasks of Kind that comes on conn, so many at a time as
-	// slots, until ctx ends. Its handler does nothing. Required.
+	// Work runs a worker on conn that handles up to slots tasks of Kind concurrently,
+	// with a no-op handler, until ctx is canceled. It is required.
 	Work func(ctx context.Context, conn *bus.Conn, slots int) error
-	// Process makes the command that runs Serve, or another command of
-	// this program, in a process of its own. Required for B4 and more.
+	// Process returns a command that runs Serve, or another subcommand of this program,
+	// in a child process. It is required for B4 and later.
 	Process func(ctx context.Context, args ...string) *exec.Cmd
-	// Deployments measures B9, deployments under load, in a folder below Dir;
-	// nil leaves it out.
+	// Deployments measures B9, deployments under load, in a subdirectory of Dir. If it
+	// is nil, B9 is skipped.
 	Deployments func(ctx context.Context, dir string) ([]Result, error)
 	// Rollbacks measures B10, rollbacks under load, in the same way.
 	Rollbacks func(ctx context.Context, dir string) ([]Result, error)
-	// Only are the ids of what to measure, B1 to B11; all of them when empty.
+	// Only lists the benchmarks to run, B1 to B11. Empty means all.
 	Only []string
-	// InFlight are numbers of runs in flight, for B1 and B2; 100 and 1000.
+	// InFlight lists the numbers of concurrent runs for B1 and B2. The default is 100
+	// and 1000.
 	InFlight []int
-	// Span is how long a side is measured at a time; 2 s.
+	// Span is the duration of one measurement of one side. The default is 2s.
 	Span time.Duration
-	// Rounds is how often each side is measured; 3.
+	// Rounds is the number of measurements of each side. The default is 3.
 	Rounds int
-	// Trips is how many task round trips a round of B3 has; 250.
+	// Trips is the number of task round trips in a round of B3. The default is 250.
 	Trips int
-	// Runs is how many runs wait in B4; 100,000. In B5 they are 10,000 at most.
+	// Runs is the number of waiting runs in B4. The default is 100,000. B5 uses at most
+	// 10,000.
 	Runs int
-	// Progress is told, in a line, what is measured now; may be nil.
+	// Progress, if not nil, receives a one-line description of each step.
 	Progress func(line string)
 	Log      *slog.Logger
 
 	start Start
 }
 
-// Report is what was measured and where.
+// Report holds the benchmark results and describes the machine.
 type Report struct {
 	Version string   `json:"version"`
 	Cores   int      `json:"cores"`
-	Load    string   `json:"load,omitempty"` // the system's load averages before, where it tells them
-	PerRun  Counts   `json:"perRun"`         // messages that a run stores, on both sides
-	Bytes   int      `json:"bytesPerRun"`    // of these messages, without headers
-	Span    float64  `json:"seconds"`        // that a side is measured at a time
+	Load    string   `json:"load,omitempty"` // system load averages at the start, if available
+	PerRun  Counts   `json:"perRun"`         // messages stored per run, on both sides
+	Bytes   int      `json:"bytesPerRun"`    // size of those messages, excluding headers
+	Span    float64  `json:"seconds"`        // duration of one measurement of one side
 	Rounds  int      `json:"rounds"`
 	Results []Result `json:"results"`
 }
 
-// Result is one number and the floor's beside it.
+// Result is one measured value and its baseline, Floor.
 type Result struct {
 	ID    string  `json:"id"`
 	What  string  `json:"what"`
 	Value float64 `json:"value"`
 	Unit  string  `json:"unit"`
-	Floor float64 `json:"floor"` // 0 where there is none
+	Floor float64 `json:"floor"` // 0 if there is no baseline
 	Ratio float64 `json:"ratio"` // Value/Floor
-	// FloorIs says what the floor is, where it is not the bare loop that
-	// stores and hands out the same.
+	// FloorIs describes the baseline if it is not the bare loop.
 	FloorIs string `json:"floorIs,omitempty"`
 	Note    string `json:"note,omitempty"`
-	// CPU and FloorCPU are microseconds of processor time for each round
-	// trip, workers and the NATS server included; 0 where they are not known.
+	// CPU and FloorCPU are the CPU microseconds per round trip, including workers and
+	// the NATS server, or 0 if unknown.
 	CPU      float64 `json:"cpuMicros,omitempty"`
 	FloorCPU float64 `json:"floorCpuMicros,omitempty"`
 	Target   string  `json:"target"`
 	Met      bool    `json:"met"`
 }
 
-// ids are what Bench can measure.
+// benchmarkIDs lists all benchmarks, in report order.
 var ids = []string{"B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "B10", "B11"}
 
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir == "" || o.Work == nil {
-		return o, errors.New("bench: a directory and a worker are needed")
+		return o, errors.New("bench: Options.Dir and Options.Work are required")
 	}
 	for _, id := range o.Only {
 		if !slices.Contains(ids, id) {
-			return o, fmt.Errorf("bench: there is no %q; there are %s", id, strings.Join(ids, ", "))
+			return o, fmt.Errorf("bench: unknown benchmark %q; valid benchmarks are %s", id, strings.Join(ids, ", "))
 		}
 	}
 	for _, n := range o.InFlight {
 		if n < 1 || n > 10_000 {
-			return o, fmt.Errorf("bench: %d runs in flight: must be from 1 to 10000", n)
+			return o, fmt.Errorf("bench: invalid number of runs in flight %d: must be from 1 to 10000", n)
 		}
 	}
 	if o.Span < 0 || o.Span > time.Minute {
-		return o, fmt.Errorf("bench: %v: must be at most a minute", o.Span)
+		return o, fmt.Errorf("bench: invalid duration %v: must be at most a minute", o.Span)
 	}
 	if len(o.Only) == 0 {
 		o.Only = ids
@@ -129,7 +129,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.InFlight = []int{100, 1000}
 	}
 	if o.Runs < 0 || o.Runs > 10_000_000 {
-		return o, fmt.Errorf("bench: %d runs that wait: must be from 1 to 10000000", o.Runs)
+		return o, fmt.Errorf("bench: invalid number of waiting runs %d: must be from 1 to 10000000", o.Runs)
 	}
 	o.Runs = cmp.Or(o.Runs, 100_000)
 	o.Span, o.Rounds, o.Trips = cmp.Or(o.Span, 2*time.Second), cmp.Or(o.Rounds, 3), cmp.Or(o.Trips, 250)
@@ -142,7 +142,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Run measures a version of Penstock and the floor in turns and gives the medians.
+// Run alternately measures Penstock and the floor, and reports the medians.
 func Run(ctx context.Context, start Start, version string, o Options) (*Report, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -171,7 +171,7 @@ func Run(ctx context.Context, start Start, version string, o Options) (*Report, 
 	return r, nil
 }
 
-// alone measures one of B4 to B11, in a folder of its own.
+// runStandalone runs one of B4 to B11 in its own directory.
 func (o Options) alone(ctx context.Context, id string) ([]Result, error) {
 	measure := map[string]func(context.Context, Options, string) ([]Result, error){
 		"B4": measureIdle, "B5": measureTakeover, "B6": measureHistory, "B7": measureStart, "B8": measureFiles, "B11": measureScale}[id]
@@ -181,17 +181,17 @@ func (o Options) alone(ctx context.Context, id string) ([]Result, error) {
 	case id == "B10" && o.Rollbacks != nil:
 		return o.Rollbacks(ctx, filepath.Join(o.Dir, "rollbacks"))
 	case measure == nil:
-		return nil, nil // B1 to B3 go together
+		return nil, nil // B1 to B3 run together in measureRoundTrips
 	}
 	dir := filepath.Join(o.Dir, id)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) // a million runs are gigabytes
+	defer os.RemoveAll(dir) // a million runs take up gigabytes
 	return measure(ctx, o, dir)
 }
 
-// loadAverage is what Linux says of it, "" elsewhere.
+// loadAverage returns the system load averages on Linux, and "" elsewhere.
 func loadAverage() string {
 	p, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
@@ -200,12 +200,12 @@ func loadAverage() string {
 	return strings.Join(strings.Fields(string(p))[:3], " ")
 }
 
-// atMost is a result that must not be above target.
+// resultWithLimit returns a result that meets its target if value is at most target.
 func atMost(id, what, unit string, value, target float64, shown string) Result {
 	return Result{ID: id, What: what, Unit: unit, Value: value, Target: "≤ " + shown, Met: value <= target}
 }
 
-// beside puts the floor beside a value.
+// withBaseline returns r with its baseline and ratio set.
 func (r Result) beside(floor float64, what string) Result {
 	r.Floor, r.FloorIs = floor, what
 	if floor > 0 {
@@ -214,7 +214,7 @@ func (r Result) beside(floor float64, what string) Result {
 	return r
 }
 
-// medianOf does something several times and gives the median of its seconds.
+// medianSeconds calls do repeatedly and returns the median duration in seconds.
 func medianOf(times int, do func() (time.Duration, error)) (float64, error) {
 	var took []time.Duration
 	for range times {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// everybody stands beside the workflows and scenarios of Workflows and Scenarios.
+// rolesYAML is the Roles definition that Workflows and Scenarios write.
 const everybody = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
@@ -21,7 +21,7 @@ spec:
     - {roles: [release-manager], allow: [run.start, run.approve, run.cancel], workflows: ['*']}
 `
 
-// workflow is one of middle size, by its name.
+// workflowFormat is a medium-sized definition. Its format argument is the name.
 const workflow = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: %s}
@@ -89,7 +89,7 @@ func write(dir, name, text string) error {
 	return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)
 }
 
-// Workflows writes n files, each with a workflow.
+// Workflows writes n workflow files to dir.
 func Workflows(dir string, n int) error {
 	for i := range n {
 		if err := write(dir, fmt.Sprintf("workflow%04d.yaml", i), fmt.Sprintf(workflow, fmt.Sprintf("release-%d", i))); err != nil {
@@ -99,7 +99,7 @@ func Workflows(dir string, n int) error {
 	return write(dir, "people.yaml", everybody)
 }
 
-// Scenarios writes n files, each with a test, and twenty workflows for them.
+// Scenarios writes n scenario files to dir, and the 20 workflows that they test.
 func Scenarios(dir string, n int) error {
 	const workflows = 20
 	for i := range n {
@@ -110,8 +110,8 @@ func Scenarios(dir string, n int) error {
 	return Workflows(dir, workflows)
 }
 
-// Digest reads the files of a folder and hashes them: nothing that looks at
-// them all can be faster.
+// Digest times reading and hashing the files in dir, which is a lower bound for any
+// command that processes them all.
 func Digest(dir string) (took time.Duration, err error) {
 	began := time.Now()
 	files, err := os.ReadDir(dir)
@@ -139,8 +139,8 @@ const (
 	checks    = 3
 )
 
-// measureFiles measures penstock check and penstock test, beside a reading of
-// the same files that hashes them.
+// measureFiles times penstock check and penstock test against reading and hashing
+// the same files.
 func measureFiles(ctx context.Context, o Options, dir string) (results []Result, err error) {
 	for _, c := range []struct {
 		command, what string

@@ -21,7 +21,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// Definitions are those of runs that wait for an approval, for thirty days.
+// Definitions defines a workflow whose runs wait 30 days for an approval.
 const Definitions = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
@@ -45,16 +45,16 @@ spec:
     stopped: {final: rejected}
 `
 
-// Filled is what Fill has stored.
+// Filled summarizes what Fill stored.
 type Filled struct {
 	Runs  int
-	Bytes int64 // of the records
-	State int   // bytes of the state of one
+	Bytes int64 // total size of the records
+	State int   // size of one run's state, in bytes
 }
 
-// Fill stores the records of n runs that wait for an approval, whose states
-// have size bytes, as an engine does: decided by the core, below fences. It
-// leaves checkpoints that say that all of it was carried out.
+// Fill stores n runs that are waiting for an approval, each with size bytes of
+// state. Like an engine, it computes the records with the core and writes them
+// behind fences. It then writes checkpoints that mark them all as processed.
 func Fill(ctx context.Context, j journal.Journal, n, size int) (Filled, error) {
 	f, err := newFilling(j, size)
 	if err != nil {
@@ -89,14 +89,14 @@ func Fill(ctx context.Context, j journal.Journal, n, size int) (Filled, error) {
 	return Filled{n, f.bytes, f.state}, j.Checkpoint(ctx, f.checkpoints())
 }
 
-// filling is a Fill under way.
+// filler holds the state of one call to Fill.
 type filling struct {
 	j        journal.Journal
 	d        run.Definitions
-	note     int // length of the note of each run
+	note     int // length of each run's note input
 	state    int
 	started  int64
-	turns    chan struct{} // bounds what is on its way
+	turns    chan struct{} // limits the appends in flight
 	underWay sync.WaitGroup
 
 	mu    sync.Mutex
@@ -108,12 +108,12 @@ type filling struct {
 func newFilling(j journal.Journal, size int) (*filling, error) {
 	set, problems := parse.Files([]parse.File{{Name: "bench.yaml", Content: []byte(Definitions)}})
 	if len(problems) > 0 {
-		return nil, fmt.Errorf("the definitions: %s", problems[0].Message)
+		return nil, fmt.Errorf("invalid benchmark definitions: %s", problems[0].Message)
 	}
 	cat := set.Catalog()
 	f := &filling{j: j, d: run.Definitions{Workflow: cat.Workflows["waits"], Kinds: workflows.ShippedKinds(), Now: cat},
 		started: time.Now().UnixMilli(), turns: make(chan struct{}, 20_000), last: map[int]partition.Checkpoint{}}
-	for range 2 { // a part of the note stands in the state twice
+	for range 2 { // part of the note appears twice in the state
 		r, err := f.record(0)
 		if err != nil {
 			return nil, err
@@ -128,7 +128,7 @@ func newFilling(j journal.Journal, size int) (*filling, error) {
 	return f, nil
 }
 
-// note is a text that a store cannot compress, another one for each number.
+// randomNote returns an incompressible string, seeded by number.
 func note(number, length int) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 	text := make([]byte, length)
@@ -139,14 +139,15 @@ func note(number, length int) string {
 	return string(text)
 }
 
-// record makes the record with which the run of a number begins to wait.
+// buildStartRecord returns the first entry in the log of the run with the given
+// number.
 func (f *filling) record(number int) (*record.Record, error) {
 	id := record.Derive("bench", "waits", number)
 	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": note(number, f.note)}}}
 	at := f.started + int64(number)/50
 	t := run.Step(f.d, nil, 1, in, at)
 	if !t.Record || t.State.Status() != run.StatusWaiting {
-		return nil, fmt.Errorf("a run does not wait for its approval: %s %s", t.Answer.Code, t.Answer.Reason)
+		return nil, fmt.Errorf("run is not waiting for approval: %s %s", t.Answer.Code, t.Answer.Reason)
 	}
 	state, err := json.Marshal(t.State)
 	return &record.Record{Aggregate: record.Run, ID: id, V: 1, T: at, Summary: new(t.State.Summary()), Catalog: f.d.Now.Digest, Engine: "bench", Core: run.CoreVersion,
@@ -203,17 +204,16 @@ func (f *filling) failed() bool {
 func (f *filling) checkpoints() map[int][]byte {
 	stored := map[int][]byte{}
 	for vp, c := range f.last {
-		stored[vp], _ = json.Marshal(c) // numbers and a text always encode
+		stored[vp], _ = json.Marshal(c) // numbers and strings always encode
 	}
 	return stored
 }
 
-// Read reads the last record of each of so many aggregates, as fast as one
-// client can, and does nothing with it: nothing that knows the runs of this
-// stream can be ready sooner.
+// Read times reading and discarding the last record of each aggregate, as fast as
+// one client can. This is a lower bound for an engine's startup time.
 func Read(ctx context.Context, js jetstream.JetStream, aggregates int) (took time.Duration, err error) {
 	began := time.Now()
-	making, cancel := context.WithTimeout(ctx, 2*time.Minute) // the server looks for the last of each before it answers
+	making, cancel := context.WithTimeout(ctx, 2*time.Minute) // the server finds the last message of every subject before it responds
 	defer cancel()
 	c, err := js.CreateConsumer(making, events.StreamLog, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy,
 		DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: journal.AllRecords, MemoryStorage: true, InactiveThreshold: time.Minute})
@@ -221,7 +221,7 @@ func Read(ctx context.Context, js jetstream.JetStream, aggregates int) (took tim
 		return 0, err
 	}
 	if got := int(c.CachedInfo().NumPending); got != aggregates {
-		return 0, fmt.Errorf("%d aggregates are to be read, %d are there", aggregates, got)
+		return 0, fmt.Errorf("expected %d aggregates, found %d", aggregates, got)
 	}
 	read, done := 0, make(chan struct{})
 	reading, err := c.Consume(func(jetstream.Msg) {

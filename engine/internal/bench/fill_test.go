@@ -73,7 +73,7 @@ func TestFilesThatAreWrittenAreGood(t *testing.T) {
 }
 
 func TestAProcessThatSaysNothingIsNotWaitedForForEver(t *testing.T) {
-	silent, err := exec.LookPath("cat") // which says what it is told, and it is told nothing
+	silent, err := exec.LookPath("cat") // cat prints nothing until it gets input
 	if err != nil {
 		t.Skip(err)
 	}
@@ -82,7 +82,7 @@ func TestAProcessThatSaysNothingIsNotWaitedForForEver(t *testing.T) {
 		t.Fatal(err)
 	}
 	var said any
-	if err := p.Hear(time.Millisecond, &said); err == nil || !strings.Contains(err.Error(), "said nothing for 1ms") {
+	if err := p.Hear(time.Millisecond, &said); err == nil || !strings.Contains(err.Error(), "printed nothing for 1ms") {
 		t.Errorf("%v, %v", said, err)
 	}
 	p.Kill()

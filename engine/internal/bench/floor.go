@@ -21,9 +21,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Floor is the bare loop. Its owner is a function that answers requests when
-// the record is stored; it decides nothing, encodes nothing and keeps of a run
-// how many records it has. Its worker has no goroutine for a task.
+// Floor is the baseline: a bare loop without an engine. Its partition owner responds
+// to a request as soon as the record is stored. It makes no decisions, encodes
+// nothing, and tracks only each run's record count. Its worker does not start a
+// goroutine per task.
 type Floor struct {
 	b      *broker.Broker
 	kind   string
@@ -37,20 +38,20 @@ type Floor struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
-	behind atomic.Int64 // messages that are published and not stored
+	behind atomic.Int64 // messages published but not yet stored
 	next   atomic.Uint64
 	mu     sync.Mutex
 	runs   map[string]*floorRun
-	moved  map[int]uint64 // by partition, since its last checkpoint
+	moved  map[int]uint64 // last sequence of each partition written since its last checkpoint
 }
 
 type floorRun struct {
 	id, log, task string
 	vp            int
-	stored        atomic.Int32 // records
+	stored        atomic.Int32
 }
 
-// NewFloor starts a server in dir and takes its partitions over.
+// NewFloor starts a NATS server in dir and takes ownership of all partitions.
 func NewFloor(ctx context.Context, dir, sync, kind string, shape *Shape, log *slog.Logger) (f *Floor, err error) {
 	f = &Floor{kind: kind, shape: shape, runs: map[string]*floorRun{}, moved: map[int]uint64{}}
 	f.b, err = broker.Start(ctx, broker.Options{Dir: dir, Listen: broker.ListenNot, Sync: sync, Log: log})
@@ -114,9 +115,9 @@ func (f *Floor) open(ctx context.Context, sync string) error {
 	return nil
 }
 
-// syncTasks has tasks on disk before a worker gets them, as everything else. An
-// engine can do without that; the floor stays what it was, so that figures of
-// different versions compare.
+// makeTaskStreamDurable recreates the task stream so that tasks are synced to disk
+// before a worker receives them. An engine does not need this, but the floor keeps
+// it so that results stay comparable across versions.
 func (f *Floor) syncTasks(ctx context.Context) error {
 	js, err := jetstream.New(f.b.Work)
 	if err == nil {
@@ -138,10 +139,10 @@ func publisher(ctx context.Context, nc *nats.Conn, stream string, o journal.Opti
 	return journal.NewPublisher(ctx, js, stream, o)
 }
 
-// unchained is LOG for the writer of the audit log: the engine's own, since who
-// reads the records in order and stores them again can hardly do less. Copied
-// records do not follow each other by their hashes, so they go by the names of
-// owner records, of which nobody asks that.
+// unchainedSource presents the LOG stream to the audit writer. The floor reuses the
+// engine's writer, which does little more than read records in order and store them
+// again. The floor's copied records have no valid hash chain, so they are presented
+// as owner records, whose chain is not verified.
 type unchained struct{ *journal.Log }
 
 // From implements audit.Source.
@@ -179,7 +180,8 @@ func (f *Floor) Start(context.Context) error {
 	return nil
 }
 
-// store appends a run's record n, counted from 0, and publishes what it makes.
+// appendRecord appends a run's nth record (zero-based) and publishes its tasks and
+// events.
 func (f *Floor) store(r *floorRun, n int32, then func()) {
 	st := f.shape.steps[n]
 	f.log.Append(r.vp, r.log, f.shape.as(r.id, st.record), func(seq uint64, err error) {
@@ -221,14 +223,14 @@ func (f *Floor) publish(r *floorRun, p journal.Publisher, list []journal.Message
 
 var applied = []byte(`{"status":"applied","record":10}`)
 
-// answer takes the finish of a task.
+// handleFinish handles a worker's request to finish a task.
 func (f *Floor) answer(m *nats.Msg) {
 	id := runOf(m.Data)
 	f.mu.Lock()
 	r := f.runs[id]
 	f.mu.Unlock()
 	if r == nil {
-		f.told(Event{Err: fmt.Errorf("request %s for run %q, which there is not", m.Subject, id)})
+		f.told(Event{Err: fmt.Errorf("request %s refers to unknown run %q", m.Subject, id)})
 		return
 	}
 	n := r.stored.Load()
@@ -246,7 +248,7 @@ func (f *Floor) answer(m *nats.Msg) {
 	})
 }
 
-// checkpoints stores every second how far each partition has come.
+// checkpointLoop saves each partition's progress once a second.
 func (f *Floor) checkpoints(ctx context.Context) {
 	for wait(ctx, time.Second) == nil {
 		f.mu.Lock()
@@ -271,7 +273,7 @@ func (f *Floor) Behind() int64 { return f.behind.Load() }
 // Stored implements Side.
 func (f *Floor) Stored(ctx context.Context) (Counts, error) { return Since(ctx, f.b, f.base) }
 
-// Since counts what a server has stored more than base.
+// Since returns the number of messages that b has stored, minus base.
 func Since(ctx context.Context, b *broker.Broker, base Counts) (Counts, error) {
 	c, err := stored(ctx, b)
 	return Counts{c.Records - base.Records, c.Tasks - base.Tasks, c.Events - base.Events}, err

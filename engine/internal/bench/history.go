@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A run that goes round and round, with a task in each round.
+// loopDefinitions defines a workflow that loops, running one task per state.
 const loopDefinitions = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: round, description: does nothing}
@@ -34,16 +34,16 @@ spec:
 const (
 	longHistory  = 10_000
 	shortHistory = 10
-	loops        = 8  // runs that go round at the same time
-	roundSteps   = 60 // records of each in a measurement
-	roundTimes   = 15 // measurements of each kind, in turns
+	loops        = 8  // number of concurrent looping runs
+	roundSteps   = 60 // records that each run adds in one measurement
+	roundTimes   = 15 // number of alternating measurements of each history length
 )
 
-// looper drives runs round, as fast as an engine in this process lets it.
+// loopDriver advances looping runs as fast as an in-process engine allows.
 type looper struct{ *Engine }
 
-// measureHistory measures how fast runs go on that have gone on for long,
-// beside runs that have just begun.
+// measureHistory compares the transition rate of runs with a long history to that of
+// new runs.
 func measureHistory(ctx context.Context, o Options, dir string) (results []Result, err error) {
 	e, err := o.startIn(ctx, dir, broker.SyncLazy, loopDefinitions, nil)
 	if err != nil {
@@ -51,7 +51,7 @@ func measureHistory(ctx context.Context, o Options, dir string) (results []Resul
 	}
 	defer func() { err = errors.Join(err, e.Stop()) }()
 	l := looper{e}
-	o.Progress(fmt.Sprintf("B6: %d runs are made %d records long", loops, longHistory))
+	o.Progress(fmt.Sprintf("B6: advancing %d runs to %d records each", loops, longHistory))
 	old, err := l.runs(ctx, "old", longHistory)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,8 @@ func measureHistory(ctx context.Context, o Options, dir string) (results []Resul
 	return []Result{r}, nil
 }
 
-// runs starts runs and has each make so many records.
+// startRuns starts loopRuns workflow executions and advances each by the given
+// number of records.
 func (l looper) runs(ctx context.Context, name string, records int64) ([]string, error) {
 	var ids []string
 	for i := range loops {
@@ -103,15 +104,16 @@ func (l looper) all(ids []string, do func(id string) error) error {
 	return errors.Join(errs...)
 }
 
-// rate has runs go on, and gives how many records they make in a second.
+// measureRate advances the runs and returns the number of records written per
+// second.
 func (l looper) rate(ctx context.Context, ids []string) (float64, error) {
 	began := time.Now()
 	err := l.all(ids, func(id string) error { return l.turn(ctx, id, roundSteps) })
 	return float64(len(ids)*roundSteps) / time.Since(began).Seconds(), err
 }
 
-// turn has a run make that many more records: the task that it waits for is
-// begun, or is done.
+// advanceRun adds records to a run by alternately starting and finishing its current
+// task.
 func (l looper) turn(ctx context.Context, id string, records int64) error {
 	for range records {
 		state, _, err := l.Partition.State(ctx, record.Run, id)
@@ -120,7 +122,7 @@ func (l looper) turn(ctx context.Context, id string, records int64) error {
 		}
 		s, ok := state.(*run.State)
 		if !ok || s == nil || len(s.Tasks) == 0 {
-			return fmt.Errorf("run %s is not there", id)
+			return fmt.Errorf("run %s not found or has no task", id)
 		}
 		t := s.Tasks[0]
 		in := record.Input{Kind: record.InAttemptStart, By: "worker:bench", Attempt: &record.Attempt{Task: t.ID, Worker: "bench", Pool: t.Pool}}
@@ -129,7 +131,7 @@ func (l looper) turn(ctx context.Context, id string, records int64) error {
 		}
 		in.ID = t.ID + "/" + in.Kind
 		if a := l.Partition.Do(ctx, record.Run, id, in); a.Status != events.StatusApplied {
-			return fmt.Errorf("run %s does not go on: %s %s %s", id, a.Status, a.Code, a.Reason)
+			return fmt.Errorf("cannot advance run %s: %s %s %s", id, a.Status, a.Code, a.Reason)
 		}
 	}
 	return nil

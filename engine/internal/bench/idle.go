@@ -16,14 +16,15 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 )
 
-// millionSteps is how many runs are started while others wait.
+// latencySamples is the number of runs started to measure start latency while other
+// runs wait.
 const millionSteps = 500
 
-// stateSize is how many bytes the states of idle runs have.
+// stateSize is the size of an idle run's state, in bytes.
 const stateSize = 1024
 
-// measureIdle starts an engine, in a process of its own, on a store with no
-// run and on one with many that wait for an approval.
+// measureIdle starts an engine in a child process, first on an empty store and then
+// on one with many runs waiting for an approval.
 func measureIdle(ctx context.Context, o Options, dir string) (results []Result, err error) {
 	s, err := o.startStore(ctx, filepath.Join(dir, "nats"), true)
 	if err != nil {
@@ -35,13 +36,13 @@ func measureIdle(ctx context.Context, o Options, dir string) (results []Result, 
 	if err != nil {
 		return nil, err
 	}
-	o.Progress(fmt.Sprintf("B4: %d runs that wait for an approval are stored", o.Runs))
+	o.Progress(fmt.Sprintf("B4: storing %d runs that are waiting for an approval", o.Runs))
 	filled, err := fillStore(ctx, s, filepath.Join(dir, "filling"), journal.SyncLazy, o.Runs)
 	if err != nil {
 		return nil, err
 	}
-	there := o.Runs + millionSteps // those of the engine before are there too
-	o.Progress(fmt.Sprintf("B4: an engine with %d runs, between two readings", o.Runs))
+	there := o.Runs + millionSteps // includes the runs that the first engine started
+	o.Progress(fmt.Sprintf("B4: an engine with %d runs, between two baseline reads", o.Runs))
 	before, err := readStore(ctx, s, filepath.Join(dir, "reading"), there)
 	if err != nil {
 		return nil, err
@@ -56,30 +57,31 @@ func measureIdle(ctx context.Context, o Options, dir string) (results []Result, 
 	}
 	what := fmt.Sprintf("%d runs waiting for an approval", o.Runs)
 	each := float64(full.Live-empty.Live) / float64(there)
-	memory := atMost("B4", what+": engine memory for each, with its timer", "B", each, 160, "100 B and 60 B for the timer")
-	memory.Note = fmt.Sprintf("states of %d bytes, records of %d; resident after the start %d MB, of an engine without runs %d MB",
+	memory := atMost("B4", what+": engine memory per run, including its timer", "B", each, 160, "100 B plus 60 B for the timer")
+	memory.Note = fmt.Sprintf("%d bytes per state, %d per record; resident memory after startup is %d MB, or %d MB without runs",
 		filled.State, filled.Bytes/int64(o.Runs), full.resident>>20, empty.resident>>20)
-	ready := atMost("B4", what+": from the start of the process to ready", "s", full.ready.Seconds(), 15, "15 s").
-		beside(min(before, after).Seconds(), "bare ordered reading of the last record of each")
-	ready.Note = fmt.Sprintf("without runs %.2f s; the reading took %.2f s before and %.2f s after it", empty.ready.Seconds(), before.Seconds(), after.Seconds())
+	ready := atMost("B4", what+": time from process start to ready", "s", full.ready.Seconds(), 15, "15 s").
+		beside(min(before, after).Seconds(), "an ordered read of each run's last record")
+	ready.Note = fmt.Sprintf("%.2f s without runs; the baseline read took %.2f s before and %.2f s after", empty.ready.Seconds(), before.Seconds(), after.Seconds())
 	const most = 1.5
-	step := Result{ID: "B4", What: fmt.Sprintf("one run started while %d wait, p99", o.Runs), Unit: "ms", Target: fmt.Sprintf("ratio ≤ %g", most),
-		Value: milliseconds(full.P99), Note: fmt.Sprintf("the median is %.2f ms, and %.2f ms while none waits", milliseconds(full.Median), milliseconds(empty.Median))}.
-		beside(milliseconds(empty.P99), "the same while no other run waits")
+	step := Result{ID: "B4", What: fmt.Sprintf("time to start a run with %d runs waiting, p99", o.Runs), Unit: "ms", Target: fmt.Sprintf("ratio ≤ %g", most),
+		Value: milliseconds(full.P99), Note: fmt.Sprintf("the median is %.2f ms, or %.2f ms with no runs waiting", milliseconds(full.Median), milliseconds(empty.Median))}.
+		beside(milliseconds(empty.P99), "the same with no runs waiting")
 	step.Met = step.Ratio <= most
 	return []Result{memory, ready, step}, nil
 }
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
 
-// idle is an engine that has nothing to do.
+// idleStats holds the measurements of an engine that has no work to do.
 type idle struct {
-	ready    time.Duration // from the start of its process
+	ready    time.Duration // from process start to ready
 	resident int64
 	engineSays
 }
 
-// startIdle starts an engine that must find so many runs, measures it and stops it.
+// measureIdleEngine starts an engine, checks that it loaded the given number of
+// runs, measures it, and stops it.
 func (o Options) startIdle(ctx context.Context, s *store, dir string, runs int) (found idle, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return found, err
@@ -103,7 +105,7 @@ func (o Options) startIdle(ctx context.Context, s *store, dir string, runs int) 
 	}
 	found.ready = time.Since(began)
 	if found.Runs != runs || found.Waiting != runs {
-		return found, fmt.Errorf("the engine knows %d runs, of which %d wait; there are %d", found.Runs, found.Waiting, runs)
+		return found, fmt.Errorf("the engine loaded %d runs (%d waiting), expected %d", found.Runs, found.Waiting, runs)
 	}
 	if err := p.Hear(readyIn, &found.engineSays); err != nil {
 		return found, err
@@ -113,21 +115,21 @@ func (o Options) startIdle(ctx context.Context, s *store, dir string, runs int) 
 	return found, err
 }
 
-// fillStore stores runs, and brings them into the audit log.
+// fillStore stores waiting runs and copies them to the audit log.
 func fillStore(ctx context.Context, s *store, dir, sync string, runs int) (filled Filled, err error) {
 	err = s.inLog(ctx, dir, sync, func(js jetstream.JetStream, j journal.Journal) error {
 		if filled, err = Fill(ctx, j, runs, stateSize); err != nil {
-			return fmt.Errorf("runs are stored: %w", err)
+			return fmt.Errorf("cannot store runs: %w", err)
 		}
 		return audited(ctx, js, j)
 	})
 	return filled, err
 }
 
-// audited brings what the log has into the audit log.
+// copyToAuditLog copies every record in j to the audit log.
 func audited(ctx context.Context, js jetstream.JetStream, j journal.Journal) error {
 	last, err := j.Last(ctx, journal.AllRecords)
-	for tries := 1; err != nil && tries < 10 && ctx.Err() == nil; tries++ { // the server may be busy with what it was given
+	for tries := 1; err != nil && tries < 10 && ctx.Err() == nil; tries++ { // the server may still be busy with the writes
 		last, err = j.Last(ctx, journal.AllRecords)
 	}
 	if err != nil {
@@ -145,20 +147,20 @@ func audited(ctx context.Context, js jetstream.JetStream, j journal.Journal) err
 	return err
 }
 
-// readStore reads the last record of each run as fast as that can be done.
+// readStore times the fastest possible read of each run's last record.
 func readStore(ctx context.Context, s *store, dir string, runs int) (took time.Duration, err error) {
 	err = s.inLog(ctx, dir, journal.SyncLazy, func(js jetstream.JetStream, _ journal.Journal) error {
-		runtime.GC() // not of what was done before
+		runtime.GC() // keep earlier garbage out of the measurement
 		took, err = Read(ctx, js, runs)
 		return err
 	})
 	if err != nil {
-		err = fmt.Errorf("runs are read: %w", err)
+		err = fmt.Errorf("cannot read runs: %w", err)
 	}
 	return took, err
 }
 
-// inLog connects this process to the store's log.
+// withJournal connects to the server, opens its journal, and calls do.
 func (s *store) inLog(ctx context.Context, dir, sync string, do func(jetstream.JetStream, journal.Journal) error) (err error) {
 	b, err := s.broker(ctx, dir)
 	if err != nil {

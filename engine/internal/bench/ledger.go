@@ -15,27 +15,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Do has a command carried out by whoever owns the partition of a run.
+// Do sends a command to the owner of an aggregate's partition and returns the
+// response.
 type Do func(ctx context.Context, agg, id string, in record.Input) events.Answer
 
-// Load gives commands to engines, and keeps a ledger of what was acknowledged:
-// runs of the workflow of Definitions are started, and cancelled.
+// Load is a load generator that starts and cancels runs of the workflow in
+// Definitions. It keeps a ledger of the acknowledged commands.
 type Load struct {
 	do   Do
 	next atomic.Int64
 
 	mu        sync.Mutex
-	started   map[string]bool // acknowledged; true when the cancelling was too
+	started   map[string]bool // runs whose start was acknowledged; true if the cancellation was too
 	inputs    int
 	ending    atomic.Bool
 	work      sync.WaitGroup
 	exhausted error
 }
 
-// NewLoad makes a Load that does nothing yet.
+// NewLoad returns an idle Load that sends its commands through do.
 func NewLoad(do Do) *Load { return &Load{do: do, started: map[string]bool{}} }
 
-// Begin has so many at a time start runs and cancel them, until End.
+// Begin starts the given number of goroutines, which start and cancel runs until End
+// is called.
 func (l *Load) Begin(ctx context.Context, at int) {
 	for range at {
 		l.work.Go(func() {
@@ -51,9 +53,9 @@ func (l *Load) Begin(ctx context.Context, at int) {
 	}
 }
 
-// End ends the load when what is under way is answered: the record is compared
-// with the ledger when nothing changes it any more. The error says what had no
-// answer for too long.
+// End stops the load and waits for commands in flight, so that the log is stable
+// when it is compared with the ledger. It returns the errors of commands that failed
+// or timed out.
 func (l *Load) End() error {
 	l.ending.Store(true)
 	l.work.Wait()
@@ -71,13 +73,13 @@ func (l *Load) round(ctx context.Context) error {
 	return l.acked(ctx, id, in, true)
 }
 
-// Start starts a run and enters it in the ledger.
+// Start starts a run and adds it to the ledger.
 func (l *Load) Start(ctx context.Context, id string) error {
 	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": "x"}}}
 	return l.acked(ctx, id, in, false)
 }
 
-// acked repeats a command, with the same id, until it is acknowledged.
+// sendUntilAcked retries a command with the same ID until it is acknowledged.
 func (l *Load) acked(ctx context.Context, id string, in record.Input, ends bool) error {
 	deadline := time.Now().Add(patience)
 	for {
@@ -97,16 +99,16 @@ func (l *Load) acked(ctx context.Context, id string, in record.Input, ends bool)
 	}
 }
 
-// Inputs is how many were acknowledged.
+// Inputs returns the number of acknowledged commands.
 func (l *Load) Inputs() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.inputs
 }
 
-// Lost gives the acknowledged inputs of which the record knows nothing: runs
-// that are not there, and those that were cancelled and have not ended. Of
-// runs beside those of the ledger it gives how many are there.
+// Lost returns the acknowledged commands that are missing from the log: runs that do
+// not exist, and canceled runs that have not ended. others is the number of stored
+// runs that are not in the ledger.
 func (l *Load) Lost(ctx context.Context, j journal.Journal) (lost []string, others int, err error) {
 	last := map[string]record.Summary{}
 	err = j.LastPerSubject(ctx, []string{journal.AllRecords}, func(e journal.Entry) error {
@@ -131,8 +133,8 @@ func (l *Load) Lost(ctx context.Context, j journal.Journal) (lost []string, othe
 	return lost, len(last), err
 }
 
-// Everywhere starts a run in each partition, all at once, and gives how long
-// it took until the last of them was acknowledged.
+// Everywhere concurrently starts one run in every partition and returns the time
+// until the last one is acknowledged.
 func (l *Load) Everywhere(ctx context.Context) (time.Duration, error) {
 	ids := map[int]string{}
 	for len(ids) < events.Partitions {

@@ -20,18 +20,18 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Start starts an engine in this process and returns when that is ready. Package
-// engine has it, which this one cannot import.
+// Start starts an in-process engine and returns when it is ready. The implementation
+// is in package engine, which this package cannot import.
 type Start func(ctx context.Context, s Setup) (*Engine, error)
 
-// Setup says how an engine is started. It has no HTTP.
+// Setup configures an engine for a benchmark. The engine does not serve HTTP.
 type Setup struct {
-	Dir       string // of its data
-	External  string // file of its NATS server; the embedded one, which does not listen, when empty
+	Dir       string // data directory
+	External  string // config file of an external NATS server; empty means an embedded server with no listener
 	Sync      string
-	Workflows string // folder of definitions
+	Workflows string // directory of definitions
 	Log       *slog.Logger
-	Observe   func(partition.Entry) // is told of every state as it is stored; may be nil
+	Observe   func(partition.Entry) // if not nil, called with each state as it is stored
 }
 
 // Engine is a running engine.
@@ -41,19 +41,19 @@ type Engine struct {
 	Do        Do
 	Info      func() events.ServerInfo
 	Counts    func() (runs, waiting int)
-	Behind    func() int64 // messages that records have made and that are not stored
+	Behind    func() int64 // number of messages that records produced but that are not yet stored
 	Keeper    cluster.Keeper
-	Done      <-chan error // why it has ended
+	Done      <-chan error // receives the engine's exit error
 	Cancel    context.CancelFunc
 }
 
-// Stop ends the engine and gives the error with which it ended.
+// Stop stops the engine and returns its exit error.
 func (e *Engine) Stop() error {
 	e.Cancel()
 	return <-e.Done
 }
 
-// startIn starts an engine with definitions in a folder.
+// startEngine writes the definitions to dir and starts an engine there.
 func (o Options) startIn(ctx context.Context, dir, sync, definitions string, observe func(partition.Entry)) (*Engine, error) {
 	defs, err := writeDefinitions(dir, definitions)
 	if err != nil {
@@ -62,7 +62,8 @@ func (o Options) startIn(ctx context.Context, dir, sync, definitions string, obs
 	return o.start(ctx, Setup{Dir: filepath.Join(dir, "data"), Sync: sync, Workflows: defs, Log: o.Log, Observe: observe})
 }
 
-// writeDefinitions gives the folder that definitions are in.
+// writeDefinitions writes text to a subdirectory of dir and returns that
+// subdirectory.
 func writeDefinitions(dir, text string) (string, error) {
 	defs := filepath.Join(dir, "definitions")
 	if err := os.MkdirAll(defs, 0o700); err != nil {
@@ -75,13 +76,13 @@ func writeDefinitions(dir, text string) (string, error) {
 func (e *Engine) startRun(ctx context.Context, id, workflow string) error {
 	a := e.Partition.Do(ctx, record.Run, id, record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: workflow}})
 	if a.Status != events.StatusApplied {
-		return fmt.Errorf("a run was not started: %s %s %s", a.Status, a.Code, a.Reason)
+		return fmt.Errorf("cannot start run: %s %s %s", a.Status, a.Code, a.Reason)
 	}
 	return nil
 }
 
-// penstock is the side of Penstock: a whole engine, to which workers come over
-// the bus. Runs are started, and watched, inside the process.
+// engineSide is the Side that measures a complete engine. Workers connect over the
+// bus; runs are started and observed in process.
 type penstock struct {
 	*Engine
 	o    Options
@@ -118,7 +119,8 @@ func newPenstock(ctx context.Context, o Options, dir, sync string) (p *penstock,
 	return p, nil
 }
 
-// shape makes one run and reads what it stored; counting begins after it.
+// captureShape executes one run and returns the messages that it stored. Stored does
+// not count this run.
 func (p *penstock) shape(ctx context.Context) (*Shape, error) {
 	ended := make(chan Event, 1)
 	p.Watch(func(e Event) {
@@ -148,7 +150,7 @@ func (p *penstock) shape(ctx context.Context) (*Shape, error) {
 		p.base, err = Since(ctx, p.Broker, Counts{})
 		return shape, err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the first run did not end: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("the first run did not finish: %w", context.Cause(ctx))
 	}
 }
 
@@ -169,7 +171,7 @@ func (p *penstock) observe(e partition.Entry) {
 	n := len(s.Ended)
 	switch {
 	case s.Done() && s.Outcome != events.Succeeded:
-		(*told)(Event{Err: fmt.Errorf("run %s ended %s", s.ID, s.Outcome)})
+		(*told)(Event{Err: fmt.Errorf("run %s ended with outcome %s", s.ID, s.Outcome)})
 	case e.V == 1:
 		(*told)(Event{Run: s.ID})
 	case n > 0 && s.Ended[n-1].V == e.V:

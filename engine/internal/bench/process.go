@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Process is another process.
+// Process is a child process that reports its status as JSON on stdout.
 type Process struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
@@ -23,7 +23,7 @@ type Process struct {
 	errs  *tail
 }
 
-// StartProcess starts a process.
+// StartProcess starts cmd with pipes for its input and output.
 func StartProcess(cmd *exec.Cmd) (*Process, error) {
 	p := &Process{cmd: cmd, errs: &tail{}}
 	in, err := cmd.StdinPipe()
@@ -41,31 +41,30 @@ func StartProcess(cmd *exec.Cmd) (*Process, error) {
 	return p, nil
 }
 
-// Hear reads the next thing that the process prints, which is JSON. A process
-// that prints nothing for that long is killed.
+// Hear decodes the next JSON value that the process prints into v. It kills the
+// process if nothing arrives before the timeout.
 func (p *Process) Hear(within time.Duration, v any) error {
 	late := time.AfterFunc(within, func() { p.cmd.Process.Kill() })
 	err := p.said.Decode(v)
 	switch silent := !late.Stop(); {
 	case err != nil && silent:
-		return fmt.Errorf("process %d said nothing for %v and was killed: %w: %s", p.cmd.Process.Pid, within, err, p.errs)
+		return fmt.Errorf("process %d printed nothing for %v and was killed: %w: %s", p.cmd.Process.Pid, within, err, p.errs)
 	case err != nil:
-		return fmt.Errorf("process %d says nothing more: %w: %s", p.cmd.Process.Pid, err, p.errs)
+		return fmt.Errorf("cannot read the output of process %d: %w: %s", p.cmd.Process.Pid, err, p.errs)
 	}
 	return nil
 }
 
-// Stop asks the process to end, as its closed input and a signal do, and
-// waits for it.
+// Stop closes the process's stdin, interrupts it, and waits for it to exit.
 func (p *Process) Stop() error {
 	p.stdin.Close()
-	_ = p.cmd.Process.Signal(os.Interrupt) // there is none on Windows
+	_ = p.cmd.Process.Signal(os.Interrupt) // not supported on Windows
 	patience := time.AfterFunc(time.Minute, func() { p.cmd.Process.Kill() })
 	defer patience.Stop()
 	io.Copy(io.Discard, p.out)
 	err := p.cmd.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.String() == "signal: interrupt" {
-		return nil // it was at its end already, and did not heed signals any more
+		return nil // it was already exiting and had stopped handling signals
 	}
 	if err != nil {
 		return fmt.Errorf("process %d: %w: %s", p.cmd.Process.Pid, err, p.errs)
@@ -73,15 +72,15 @@ func (p *Process) Stop() error {
 	return nil
 }
 
-// Kill ends the process as a crash does, and waits until it is gone.
+// Kill kills the process, simulating a crash, and waits for it to exit.
 func (p *Process) Kill() {
 	p.cmd.Process.Kill()
 	io.Copy(io.Discard, p.out)
 	_ = p.cmd.Wait() // it was killed
 }
 
-// Resident is how much memory the process has, in bytes; 0 where the system
-// does not tell.
+// Resident returns the process's resident memory in bytes, or 0 if it is
+// unavailable.
 func (p *Process) Resident() int64 {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
 	if err != nil {
@@ -98,8 +97,8 @@ func (p *Process) Resident() int64 {
 	return 0
 }
 
-// untilClosed gives a context that ends with ctx, or when in ends: with it a
-// child does not outlive its parent.
+// cancelOnEOF returns a context that is canceled with ctx or when in is closed, so
+// that a child process does not outlive its parent.
 func untilClosed(ctx context.Context, in io.Reader) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
@@ -109,7 +108,7 @@ func untilClosed(ctx context.Context, in io.Reader) (context.Context, context.Ca
 	return ctx, cancel
 }
 
-// tail keeps the end of what is written to it.
+// tailBuffer keeps the last 4 KiB written to it.
 type tail struct {
 	mu   sync.Mutex
 	text []byte

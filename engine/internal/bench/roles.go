@@ -16,18 +16,19 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// Processes that Run starts, by the first argument of Serve.
+// Roles of the child processes that Run starts. See Serve.
 const (
 	processNATS   = "nats"
 	processEngine = "engine"
 )
 
-// readyIn is how long such a process may take until it says that it is ready,
-// or anything after that: with a million runs it takes its time.
+// statusTimeout limits the wait for each status message from a child process.
+// Loading a million runs is slow.
 const readyIn = 15 * time.Minute
 
-// Serve is another process of a benchmark: what to run, with options in
-// JSON, until ctx or in ends. It says on out how far it is.
+// Serve is the entry point of a benchmark's child process. It runs the given role
+// with JSON-encoded options until ctx is canceled or in is closed, and writes status
+// messages to out.
 func Serve(ctx context.Context, start Start, role, options string, in io.Reader, out io.Writer) error {
 	ctx, cancel := untilClosed(ctx, in)
 	defer cancel()
@@ -40,7 +41,7 @@ func Serve(ctx context.Context, start Start, role, options string, in io.Reader,
 	case processEngine:
 		process = &engineProcess{start: start}
 	default:
-		return fmt.Errorf("bench: there is no process %q", role)
+		return fmt.Errorf("bench: unknown process role %q", role)
 	}
 	if err := json.Unmarshal([]byte(options), process); err != nil {
 		return err
@@ -48,27 +49,29 @@ func Serve(ctx context.Context, start Start, role, options string, in io.Reader,
 	return process.run(ctx, out)
 }
 
-// engineProcess is an engine on a NATS server that runs apart.
+// engineProcess configures a child process that runs an engine on an external NATS
+// server.
 type engineProcess struct {
 	Dir      string `json:"dir"`
-	External string `json:"external"` // path
+	External string `json:"external"` // path of the NATS config file
 	Lazy     bool   `json:"lazy"`
-	// Steps is how many runs it starts, one after the other, when it is ready.
+	// Steps is the number of runs to start sequentially once the engine is ready.
 	Steps int `json:"steps,omitempty"`
-	// Engines is how many there will be; this one then says when it has its share.
+	// Engines is the expected cluster size. If it is set, the engine reports when it
+	// owns its share of the partitions.
 	Engines   int    `json:"engines,omitempty"`
-	Workflows string `json:"workflows,omitempty"` // folder of definitions
+	Workflows string `json:"workflows,omitempty"` // directory of definitions
 
 	start Start
 }
 
-// engineSays is what an engineProcess says, each time with more: how many runs it
-// knows when it answers, then its memory, how long it takes to start a run, and how
-// many partitions it has.
+// engineStatus is the status message of an engineProcess. Each message adds to the
+// previous one: first the run counts, then memory use, then start latency, then the
+// number of owned partitions.
 type engineSays struct {
 	Runs    int           `json:"runs"`
 	Waiting int           `json:"waiting"`
-	Live    int64         `json:"live,omitempty"` // bytes of the heap that are in use
+	Live    int64         `json:"live,omitempty"` // heap bytes in use
 	Median  time.Duration `json:"median,omitempty"`
 	P99     time.Duration `json:"p99,omitempty"`
 	Held    int           `json:"held,omitempty"`
@@ -89,7 +92,7 @@ func (o *engineProcess) run(ctx context.Context, out io.Writer) error {
 	all.Runs, all.Waiting = e.Counts()
 	err = say.Encode(all)
 	runtime.GC()
-	runtime.GC() // what finalizers and pools had held
+	runtime.GC() // the second cycle frees what finalizers and pools held
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	all.Live = int64(m.HeapAlloc)
@@ -104,7 +107,8 @@ func (o *engineProcess) run(ctx context.Context, out io.Writer) error {
 	return errors.Join(err, <-e.Done)
 }
 
-// steps starts runs, one after the other.
+// measureStartLatency starts runs sequentially and records the median and p99
+// latency in status.
 func (o *engineProcess) steps(ctx context.Context, e *Engine, all *engineSays) error {
 	load := NewLoad(e.Do)
 	var took []time.Duration
@@ -120,23 +124,23 @@ func (o *engineProcess) steps(ctx context.Context, e *Engine, all *engineSays) e
 	return nil
 }
 
-// share waits until all engines are there and this one has its share of the
-// partitions, which is not the same for each, and says how large it is.
+// waitForPartitions waits until all engines have joined and this one owns the
+// partitions assigned to it. It returns their number, which varies by engine.
 func (o *engineProcess) share(ctx context.Context, e *Engine) int {
 	for ctx.Err() == nil {
 		held, members := e.Keeper.Held().Partitions, e.Keeper.Members()
 		if len(members) == o.Engines && held == cluster.Desired(e.Info().Instance, members).Partitions {
 			return held.Len()
 		}
-		_ = wait(ctx, 50*time.Millisecond) // its end ends the loop
+		_ = wait(ctx, 50*time.Millisecond) // the loop condition checks ctx
 	}
 	return 0
 }
 
-// apart starts a process of Serve.
+// startChild starts a child process that runs Serve.
 func (o Options) apart(ctx context.Context, role string, options any) (*Process, error) {
 	if o.Process == nil {
-		return nil, errors.New("bench: a way to start processes is needed")
+		return nil, errors.New("bench: Options.Process is required")
 	}
 	p, err := json.Marshal(options)
 	if err != nil {

@@ -11,83 +11,85 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 )
 
-// Tasks is how many tasks a run has, one after the other.
+// Tasks is the number of sequential tasks in a run.
 const Tasks = 5
 
-// Side is what is measured. Its runs go on by themselves once started.
+// Side is a system under test: Penstock or the floor. Once started, its runs proceed
+// automatically.
 type Side interface {
-	// Start starts a run; it may return before that is stored.
+	// Start starts a run. It may return before the run is stored.
 	Start(ctx context.Context) error
-	// Watch says who is told what happens to runs. It is called before
-	// anything is started, and the function must not block.
+	// Watch registers the callback for run events. It is called before any run starts.
+	// The callback must not block.
 	Watch(told func(Event))
-	// Serve does tasks, as many at a time as slots, until stop is called.
+	// Serve starts a worker that handles up to slots tasks concurrently until stop is
+	// called.
 	Serve(slots int) (stop func() error, err error)
-	// Behind is how many messages were made by what is stored, and are not
-	// stored themselves.
+	// Behind returns the number of messages that stored records have produced but that
+	// are not yet stored themselves.
 	Behind() int64
-	// Stored counts what has been stored since the side was made.
+	// Stored counts the messages stored since the side was created.
 	Stored(ctx context.Context) (Counts, error)
 }
 
-// Event is something that was stored.
+// Event reports that a step of a run was stored.
 type Event struct {
 	Run  string
-	Task int   // how many tasks of the run have finished; 0: it was started
+	Task int   // number of finished tasks; 0 when the run starts
 	Last bool  // the run has ended
-	Err  error // it ended as it should not have; nothing else is set
+	Err  error // an unexpected failure; no other field is set
 }
 
-// Counts are numbers of messages.
+// Counts holds the number of stored messages of each type.
 type Counts struct {
 	Records uint64 `json:"records"`
 	Tasks   uint64 `json:"tasks"`
 	Events  uint64 `json:"events"`
 }
 
-// Times gives the counts of so many runs.
+// Times returns c multiplied by runs.
 func (c Counts) Times(runs uint64) Counts {
 	return Counts{runs * c.Records, runs * c.Tasks, runs * c.Events}
 }
 
-// allowed is how many messages for each run in flight a side may be behind, and
-// still begin new runs: about as many as a round trip makes. A side that put
-// off what nobody waits for would measure only half of its work, and the side
-// that comes next would pay for the other half.
+// maxBacklogPerRun is the number of unstored messages per run in flight above which
+// a side starts no new runs. It is roughly what one round trip produces. Without a
+// limit, a side could defer background work: it would be measured on only half of
+// its work, and the next side would pay for the rest.
 const allowed = 5
 
-// patience is how long the runs in flight may take to end, and how long a command
-// may be without a final answer.
+// completionTimeout limits the wait for runs in flight to finish, and for a command
+// to get a final response.
 const patience = 2 * time.Minute
 
-// Runner keeps runs of one side in flight and notes what happens to them.
+// Runner keeps a side's runs in flight and tracks their progress.
 type Runner struct {
 	side  Side
 	trips atomic.Int64
-	runs  atomic.Uint64 // that were started
+	runs  atomic.Uint64 // number of runs started
 
 	mu      sync.Mutex
-	open    map[string]time.Time // when the last thing happened to the run
+	open    map[string]time.Time // by run ID
 	flying  int
-	owed    int  // runs that begin as soon as the side is less far behind
-	going   bool // a run that ends is followed by the next
-	keep    bool // note how long trips take
+	owed    int  // runs to start once the backlog shrinks
+	going   bool // start a new run whenever one ends
+	keep    bool
 	took    []time.Duration
 	fault   error
-	changed chan struct{} // gets a value when a run has ended
+	changed chan struct{} // signaled when a run ends or fails
 }
 
-// NewRunner gives the only runner of a side.
+// NewRunner returns a runner for side. A side can have only one.
 func NewRunner(side Side) *Runner {
 	r := &Runner{side: side, open: map[string]time.Time{}, changed: make(chan struct{}, 1)}
 	side.Watch(r.told)
 	return r
 }
 
-// Runs counts the runs that were started.
+// Runs returns the number of runs started.
 func (r *Runner) Runs() uint64 { return r.runs.Load() }
 
-// Trips counts the task round trips that were made.
+// Trips returns the number of completed task round trips.
 func (r *Runner) Trips() int64 { return r.trips.Load() }
 
 func (r *Runner) told(e Event) {
@@ -121,7 +123,7 @@ func (r *Runner) told(e Event) {
 	r.signal()
 }
 
-// follow begins the runs that are owed, unless the side is too far behind.
+// startPendingRuns replaces finished runs, unless the side's backlog is too large.
 func (r *Runner) follow() {
 	behind := r.side.Behind()
 	r.mu.Lock()
@@ -162,15 +164,15 @@ func (r *Runner) fail(err error) {
 	r.signal()
 }
 
-// Rate is what a side does.
+// Rate is the throughput of a side.
 type Rate struct {
 	PerSecond float64       // task round trips
-	CPU       time.Duration // of this process, for each; 0 where it is not known
+	CPU       time.Duration // CPU time of this process per round trip, or 0 if unknown
 }
 
-// Throughput keeps inFlight runs going and measures over span, which begins
-// after warm, and not before there was a round trip for each of the runs. It
-// goes on until there is one to be counted, and returns when all runs have
+// Throughput keeps inFlight runs going and measures their rate over span. The warmup
+// lasts for warm, and at least for inFlight round trips. The measurement is extended
+// until it includes at least one round trip. Throughput returns after all runs have
 // ended.
 func (r *Runner) Throughput(ctx context.Context, inFlight int, warm, span time.Duration) (rate Rate, err error) {
 	r.mu.Lock()
@@ -196,8 +198,8 @@ func (r *Runner) Throughput(ctx context.Context, inFlight int, warm, span time.D
 	return rate, errors.Join(err, r.ended(ctx))
 }
 
-// keepFollowing begins runs that are owed also while nothing happens to others,
-// until end is called.
+// startRefillLoop polls for pending runs until end is called, so that they start
+// even when no events arrive.
 func (r *Runner) keepFollowing() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
@@ -213,7 +215,7 @@ func (r *Runner) keepFollowing() (end func()) {
 	}
 }
 
-// reached waits for d, and then until so many round trips were made.
+// waitForTrips waits for d, and then until the round trip count reaches trips.
 func (r *Runner) reached(ctx context.Context, d time.Duration, trips int64) error {
 	if err := wait(ctx, d); err != nil {
 		return err
@@ -224,7 +226,7 @@ func (r *Runner) reached(ctx context.Context, d time.Duration, trips int64) erro
 			return err
 		}
 		if time.Now().After(limit) {
-			return fmt.Errorf("only %d round trips were made in %v", r.trips.Load(), patience)
+			return fmt.Errorf("only %d round trips completed in %v", r.trips.Load(), patience)
 		}
 		if err := wait(ctx, time.Millisecond); err != nil {
 			return err
@@ -233,15 +235,15 @@ func (r *Runner) reached(ctx context.Context, d time.Duration, trips int64) erro
 	return nil
 }
 
-// broken gives the first error that the side told of.
+// firstError returns the first error that the side reported.
 func (r *Runner) broken() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.fault
 }
 
-// Latency makes runs one after the other and gives how long each task round
-// trip took.
+// Latency executes runs sequentially and returns the duration of each task round
+// trip.
 func (r *Runner) Latency(ctx context.Context, runs int) ([]time.Duration, error) {
 	r.mu.Lock()
 	r.keep, r.took = true, nil
@@ -265,7 +267,7 @@ func (r *Runner) Latency(ctx context.Context, runs int) ([]time.Duration, error)
 	return r.took, nil
 }
 
-// ended waits until no run is in flight any more.
+// waitForRuns waits until no runs are in flight.
 func (r *Runner) ended(ctx context.Context) error {
 	limit := time.NewTimer(patience)
 	defer limit.Stop()
@@ -284,13 +286,13 @@ func (r *Runner) ended(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-limit.C:
-			return fmt.Errorf("%d runs did not end within %v", flying, patience)
+			return fmt.Errorf("%d runs did not finish within %v", flying, patience)
 		}
 	}
 }
 
-// Check waits until the side has stored what so many runs make, and is an
-// error when it stores anything else.
+// Check waits until the side has stored perRun messages for every run started. It
+// returns an error if the counts differ.
 func (r *Runner) Check(ctx context.Context, perRun Counts) error {
 	want := perRun.Times(r.Runs())
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
@@ -308,7 +310,7 @@ func (r *Runner) Check(ctx context.Context, perRun Counts) error {
 		}
 		more := got.Records > want.Records || got.Tasks > want.Tasks || got.Events > want.Events
 		if more || wait(ctx, 50*time.Millisecond) != nil {
-			return fmt.Errorf("%d runs stored %+v, and not %+v", r.Runs(), got, want)
+			return fmt.Errorf("%d runs stored %+v, expected %+v", r.Runs(), got, want)
 		}
 	}
 }

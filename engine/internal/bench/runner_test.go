@@ -13,15 +13,15 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/bench"
 )
 
-// fake is a side whose runs do their tasks at once and store extra messages.
+// fakeSide is a Side whose runs finish their tasks immediately.
 type fake struct {
 	told  func(bench.Event)
 	runs  atomic.Uint64
 	extra uint64
 	fails bool
-	empty uint64 // so many runs end without a task
+	empty uint64 // number of runs that end without a task
 	ended atomic.Uint64
-	held  atomic.Int64 // how many messages it is behind
+	held  atomic.Int64 // value that Behind returns
 	asked atomic.Uint64
 }
 
@@ -77,7 +77,7 @@ func TestThroughputCountsTripsAndEndsAllRuns(t *testing.T) {
 }
 
 func TestASideThatIsFarBehindBeginsNoMoreRunsUntilItIsNot(t *testing.T) {
-	f := &fake{empty: 7} // so that it goes on until others have begun
+	f := &fake{empty: 7} // Throughput cannot return until more runs have started
 	f.held.Store(1_000_000)
 	done := make(chan error, 1)
 	go func() {
@@ -99,7 +99,7 @@ func TestASideThatIsFarBehindBeginsNoMoreRunsUntilItIsNot(t *testing.T) {
 	}
 }
 
-// until waits for ok.
+// waitUntil blocks while ok returns false.
 func until(t *testing.T, ok func() bool) {
 	t.Helper()
 	for t.Context().Err() == nil && !ok() {

@@ -13,7 +13,7 @@ import (
 const (
 	manyServices  = 500
 	maxScaleRatio = 1.5
-	scaleRepeats  = 5 // of a request that changes nothing, for each sampled service
+	scaleRepeats  = 5 // repetitions of a read-only request per sampled service
 )
 
 // scaleRequest is a request about one service whose cost must not depend on the others.
@@ -49,7 +49,7 @@ var scaleRequests = []scaleRequest{
 	}},
 }
 
-// expect keeps a wrong response from being measured as a fast one.
+// checkCount keeps a wrong response from being measured as a fast one.
 func expect(err error, what string, got, want int) error {
 	if err == nil && got != want {
 		return fmt.Errorf("%s: got %d, want %d", what, got, want)
@@ -61,8 +61,8 @@ func measureScale(ctx context.Context, o Options, dir string) ([]Result, error) 
 	return compareSizes(ctx, o, dir, manyServices)
 }
 
-// compareSizes times requests in an installation and in one with a tenth of its
-// services and runs, in turns.
+// compareSizes times requests alternately in an installation and in one with a tenth
+// of its services and runs.
 func compareSizes(ctx context.Context, o Options, dir string, services int) (results []Result, err error) {
 	var sides []*installation
 	for _, n := range []int{services, services / 10} {

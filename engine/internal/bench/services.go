@@ -19,8 +19,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// serviceDefinitions are those of one service. A run builds a commit, deploys it to
-// staging, and promotes it to production unless it is told not to.
+// serviceDefinitions defines one service. A run builds a commit, deploys it to
+// staging, and promotes it to production if the promote input is true.
 const serviceDefinitions = `apiVersion: penstock/v1
 kind: Environment
 metadata: {name: NAME-staging}
@@ -121,12 +121,12 @@ func (in *installation) close() error {
 	return in.Stop()
 }
 
-// release completes the run for the nth commit of a service.
+// runRelease completes the run for the nth commit of a service.
 func (in *installation) release(ctx context.Context, service, n int) error {
 	id, commit := record.Derive("bench", "release", service, n), commitOf(service, n)
 	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromoted}}
 	if a := in.Partition.Do(ctx, record.Run, id, record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: start}); a.Status != events.StatusApplied {
-		return fmt.Errorf("a run did not start: %s %s %s", a.Status, a.Code, a.Reason)
+		return fmt.Errorf("cannot start run: %s %s %s", a.Status, a.Code, a.Reason)
 	}
 	ancestry := events.CommitAncestry{Depth: n + 1}
 	for earlier := n - 1; earlier >= 0; earlier-- {
@@ -142,7 +142,8 @@ func (in *installation) release(ctx context.Context, service, n int) error {
 		Facts:   map[string]any{"commit": commit, "branch": "main", events.FactAncestry: ancestry}}})
 }
 
-// complete plays the workers of a run until it has succeeded. results are by task kind.
+// completeRun simulates workers until the run succeeds. results is keyed by task
+// kind.
 func (in *installation) complete(ctx context.Context, id string, results map[string]events.Result) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -151,12 +152,12 @@ func (in *installation) complete(ctx context.Context, id string, results map[str
 		s, _ := state.(*run.State)
 		switch {
 		case err != nil || s == nil:
-			return errors.Join(fmt.Errorf("run %s cannot be read", id), err)
+			return errors.Join(fmt.Errorf("cannot read run %s", id), err)
 		case s.Done() && s.Outcome == events.Succeeded:
 			return nil
 		case s.Done():
-			return fmt.Errorf("run %s ended %s", id, s.Outcome)
-		case len(s.Tasks) == 0 || s.Tasks[0].ID == "": // it waits for a lock
+			return fmt.Errorf("run %s ended with outcome %s", id, s.Outcome)
+		case len(s.Tasks) == 0 || s.Tasks[0].ID == "": // the run is waiting for a lock
 			if err := wait(ctx, time.Millisecond); err != nil {
 				return fmt.Errorf("run %s is stuck: %w", id, err)
 			}
@@ -169,7 +170,7 @@ func (in *installation) complete(ctx context.Context, id string, results map[str
 		}
 		input.ID = t.ID + "/" + input.Kind
 		if a := in.Partition.Do(ctx, record.Run, id, input); a.Status != events.StatusApplied {
-			return fmt.Errorf("run %s does not continue: %s %s %s", id, a.Status, a.Code, a.Reason)
+			return fmt.Errorf("cannot advance run %s: %s %s %s", id, a.Status, a.Code, a.Reason)
 		}
 	}
 }

@@ -18,17 +18,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Shape is what one run stores: for each of its records the record itself and
-// what is published because of it. It is taken from a run that Penstock made,
-// so that the floor stores the same.
+// Shape is a template of the messages that one run stores: each record, with the
+// tasks and events that it publishes. It is captured from a real run so that the
+// floor stores the same data.
 type Shape struct {
-	id    string // of the run, which stands in the messages
+	id    string // ID of the captured run, which appears in the messages
 	steps []step
 }
 
 type step struct {
 	record []byte
-	tasks  []journal.Message // their subjects are the floor's
+	tasks  []journal.Message // the floor replaces their subjects
 	events []journal.Message
 }
 
@@ -42,7 +42,7 @@ func (s *Shape) PerRun() (c Counts) {
 	return c
 }
 
-// Bytes is how much a run stores, headers aside.
+// Bytes returns the total size of a run's messages, excluding headers.
 func (s *Shape) Bytes() (n int) {
 	for _, st := range s.steps {
 		n += len(st.record)
@@ -55,8 +55,8 @@ func (s *Shape) Bytes() (n int) {
 	return n
 }
 
-// ReadShape reads all that the run, which has ended, made Penstock store. It
-// waits for what is still on its way.
+// ReadShape reads all messages that a finished run stored, waiting for any that are
+// still in flight.
 func ReadShape(ctx context.Context, b *broker.Broker, run string) (*Shape, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -81,8 +81,8 @@ func ReadShape(ctx context.Context, b *broker.Broker, run string) (*Shape, error
 	return s, s.read(ctx, b.Notify, events.StreamOut, "penstock.out.>", outs, eventRecord, func(st *step) *[]journal.Message { return &st.events })
 }
 
-// read gives each step what the stream holds of it, n messages in all. which
-// tells the run of a message and the version of its record.
+// collectMessages reads n messages of the run from stream and adds each to its step.
+// locate returns a message's run ID and record version.
 func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, n int, which func([]byte) (string, int64, error), list func(*step) *[]journal.Message) error {
 	return each(ctx, nc, stream, filter, func(m jetstream.Msg) (bool, error) {
 		run, v, err := which(m.Data())
@@ -90,7 +90,7 @@ func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, 
 			return true, err
 		}
 		if v < 1 || v > int64(len(s.steps)) {
-			return false, fmt.Errorf("a message of stream %s belongs to record %d, of %d", stream, v, len(s.steps))
+			return false, fmt.Errorf("a message in stream %s refers to record %d, but the run has %d records", stream, v, len(s.steps))
 		}
 		msgs := list(&s.steps[v-1])
 		*msgs = append(*msgs, journal.Message{Subject: m.Subject(), Header: unbatched(m.Headers()), Data: m.Data()})
@@ -99,8 +99,8 @@ func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, 
 	})
 }
 
-// unbatched leaves out the headers of the batch in which a message was stored.
-// The server would refuse a copy that has them.
+// stripBatchHeaders removes the atomic batch headers from h, because the server
+// would reject a copy that has them.
 func unbatched(h nats.Header) nats.Header {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Nats-Batch-") })
 	return h
@@ -122,7 +122,8 @@ func eventRecord(p []byte) (string, int64, error) {
 	return h.Run, h.Record, err
 }
 
-// each reads a stream from its beginning until more says no.
+// scanStream calls visit for the messages of a stream, from the start, until it
+// returns false.
 func each(ctx context.Context, nc *nats.Conn, stream, filter string, more func(jetstream.Msg) (bool, error)) error {
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -148,8 +149,8 @@ func each(ctx context.Context, nc *nats.Conn, stream, filter string, more func(j
 	}
 }
 
-// as gives p with the id of another run, of the same length, in the place of
-// the one that the shape was taken from.
+// withRunID returns a copy of p in which id replaces the captured run's ID. The two
+// IDs must have the same length.
 func (s *Shape) as(id string, p []byte) []byte {
 	p = bytes.Clone(p)
 	for rest := p; ; {

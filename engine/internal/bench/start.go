@@ -12,12 +12,11 @@ import (
 
 const (
 	coldStarts = 5
-	settling   = 2 * time.Second // after which a process that has started is idle
+	settling   = 2 * time.Second // time for a newly started process to become idle
 )
 
-// measureStart measures how long penstock server takes until it answers, with
-// everything still to be made, and what memory it has when nothing is done;
-// and the same of a NATS server alone.
+// measureStart measures the cold start time and idle memory of penstock server, with
+// an empty data directory, against a bare NATS server.
 func measureStart(ctx context.Context, o Options, dir string) ([]Result, error) {
 	var resident, bare int64
 	n := 0
@@ -46,15 +45,16 @@ func measureStart(ctx context.Context, o Options, dir string) ([]Result, error) 
 		return nil, err
 	}
 	const mb = 1 << 20
-	results := []Result{atMost("B7", "server ready from a cold start, all to be made", "s", ready, 0.5, "0.5 s").beside(floor, "nats-server alone, with nothing to make")}
+	results := []Result{atMost("B7", "server ready from a cold start with no data", "s", ready, 0.5, "0.5 s").beside(floor, "nats-server alone, with no streams to create")}
 	if resident == 0 {
-		return results, nil // the system does not tell
+		return results, nil // resident memory is not available on this system
 	}
 	return append(results, atMost("B7", "resident memory of the idle server", "MB", float64(resident)/mb, 80, "80 MB").
 		beside(float64(bare)/mb, "nats-server alone")), nil
 }
 
-// coldStart starts a process and waits for what it says first.
+// timeColdStart starts a process and returns the time until its first status
+// message.
 func coldStart(settle bool, resident *int64, start func() (*Process, error)) (took time.Duration, err error) {
 	began := time.Now()
 	p, err := start()

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Median gives the middle of values, the mean of the two middle ones of an
-// even number, and 0 of none.
+// Median returns the median of values, or 0 if there are none. For an even count, it
+// is the mean of the two middle values.
 func Median[T ~int64 | ~float64](values []T) T {
 	if len(values) == 0 {
 		return 0
@@ -20,8 +20,7 @@ func Median[T ~int64 | ~float64](values []T) T {
 	return (s[mid-1] + s[mid]) / 2
 }
 
-// Quantile gives the smallest of values that at least the part q, above 0 and
-// at most 1, of them does not exceed.
+// Quantile returns the nearest-rank q-quantile of values, for 0 < q <= 1.
 func Quantile[T cmp.Ordered](values []T, q float64) (v T) {
 	if len(values) == 0 {
 		return v

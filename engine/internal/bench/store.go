@@ -17,14 +17,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// serverOptions say what NATS server to run.
+// serverOptions configures a child process that runs a NATS server.
 type serverOptions struct {
 	Dir      string `json:"dir"`
 	Lazy     bool   `json:"lazy"`     // sync every two minutes
-	Password string `json:"password"` // of the engine's users
+	Password string `json:"password"` // shared by the engine's users
 }
 
-// conf has the accounts that the engine works in, and its users.
+// natsConfigFormat is the server configuration, with the engine's accounts and
+// users.
 const conf = `
 server_name: "bench"
 listen: "127.0.0.1:-1"
@@ -38,11 +39,11 @@ accounts {
 }
 `
 
-// users are those of conf, by account.
+// userByAccount lists the user names in natsConfigFormat.
 var users = map[string]string{events.AccountEngine: "engine", events.AccountWork: "engine-work",
 	events.AccountNotify: "engine-notify", events.AccountExt: "engine-ext"}
 
-// logins are the engine's users on the server.
+// logins returns the engine's credentials for each account.
 func (o serverOptions) logins() map[string]broker.Login {
 	logins := map[string]broker.Login{}
 	for account, user := range users {
@@ -51,8 +52,8 @@ func (o serverOptions) logins() map[string]broker.Login {
 	return logins
 }
 
-// run runs the server until ctx ends. When it is ready it says its address in a
-// line.
+// run runs the server until ctx is canceled. Once the server is ready, it prints its
+// address as a line of JSON.
 func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 	sync := "always"
 	if o.Lazy {
@@ -64,17 +65,17 @@ func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 	}
 	options, err := server.ProcessConfigFile(file)
 	if err != nil {
-		return fmt.Errorf("the NATS server's configuration: %w", err)
+		return fmt.Errorf("invalid NATS server configuration: %w", err)
 	}
 	options.NoLog, options.NoSigs = true, true
 	s, err := server.NewServer(options)
 	if err != nil {
-		return fmt.Errorf("the NATS server: %w", err)
+		return fmt.Errorf("cannot create the NATS server: %w", err)
 	}
 	go s.Start()
 	defer func() { s.Shutdown(); s.WaitForShutdown() }()
 	if !s.ReadyForConnections(time.Minute) {
-		return errors.New("the NATS server does not get ready")
+		return errors.New("timed out waiting for the NATS server to start")
 	}
 	if err := json.NewEncoder(out).Encode(address{s.ClientURL()}); err != nil {
 		return err
@@ -83,17 +84,17 @@ func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// address is where a server is.
+// serverAddress is the status message of a NATS child process.
 type address struct {
 	URL string `json:"url"`
 }
 
-// newServer gives the options of a server of one's own.
+// newServerOptions returns options with a random password.
 func newServer(dir string, lazy bool) serverOptions {
-	return serverOptions{Dir: dir, Lazy: lazy, Password: "p" + rand.Text()} // what begins with a digit may be taken for a number
+	return serverOptions{Dir: dir, Lazy: lazy, Password: "p" + rand.Text()} // a value that starts with a digit could be parsed as a number
 }
 
-// store is a NATS server in a process of its own.
+// natsProcess is a NATS server running in a child process.
 type store struct {
 	*Process
 	url    string
@@ -112,12 +113,13 @@ func (o Options) startStore(ctx context.Context, dir string, lazy bool) (*store,
 	var at address
 	if err := p.Hear(readyIn, &at); err != nil {
 		p.Kill()
-		return nil, fmt.Errorf("the NATS server: %w", err)
+		return nil, fmt.Errorf("cannot start the NATS server: %w", err)
 	}
 	return &store{p, at.URL, options.logins()}, nil
 }
 
-// external writes the file by which an engine finds the store.
+// writeExternalConfig writes the file that points an engine at this server and
+// returns its path.
 func (s *store) external(dir string) (string, error) {
 	p, err := json.Marshal(broker.External{URL: s.url, Accounts: s.logins})
 	if err != nil {
@@ -127,7 +129,7 @@ func (s *store) external(dir string) (string, error) {
 	return path, os.WriteFile(path, p, 0o600)
 }
 
-// broker connects this process to the store.
+// connect connects this process to the server.
 func (s *store) broker(ctx context.Context, dir string) (*broker.Broker, error) {
 	return broker.Start(ctx, broker.Options{Dir: dir, External: &broker.External{URL: s.url, Accounts: s.logins}})
 }

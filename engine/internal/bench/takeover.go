@@ -20,18 +20,18 @@ import (
 
 const (
 	takeoverEngines = 3
-	takeoverRuns    = 10_000          // that wait meanwhile
-	takeoverLoad    = 16              // commands at a time
-	takeoverBefore  = 3 * time.Second // of load, before one is killed
-	shareIn         = 2 * time.Minute // until an engine is ready, and then until it has its share
-	lookIn          = 2 * time.Minute // until the record is compared with the ledger
+	takeoverRuns    = 10_000          // runs that wait throughout the benchmark
+	takeoverLoad    = 16              // commands in flight
+	takeoverBefore  = 3 * time.Second // duration of the load before an engine is killed
+	shareIn         = 2 * time.Minute // for an engine to become ready, and again to acquire its partitions
+	lookIn          = 2 * time.Minute // for comparing the log with the ledger
 	takeoverIn      = 15 * time.Minute
 )
 
-// measureTakeover kills one of three engines while commands come, and measures
-// how long it takes until every partition answers again.
+// measureTakeover kills one of three engines under load and measures the time until
+// every partition responds again.
 func measureTakeover(ctx context.Context, o Options, dir string) (results []Result, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, takeoverIn, fmt.Errorf("it has not ended within %v", takeoverIn))
+	ctx, cancel := context.WithTimeoutCause(ctx, takeoverIn, fmt.Errorf("timed out after %v", takeoverIn))
 	defer cancel()
 	s, err := o.startStore(ctx, filepath.Join(dir, "nats"), false)
 	if err != nil {
@@ -39,11 +39,11 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
 	runs := min(o.Runs, takeoverRuns)
-	o.Progress(fmt.Sprintf("B5: %d runs that wait for an approval are stored", runs))
+	o.Progress(fmt.Sprintf("B5: storing %d runs that are waiting for an approval", runs))
 	if _, err := fillStore(ctx, s, filepath.Join(dir, "filling"), journal.SyncAlways, runs); err != nil {
 		return nil, err
 	}
-	o.Progress(fmt.Sprintf("B5: %d engines share the partitions", takeoverEngines))
+	o.Progress(fmt.Sprintf("B5: distributing the partitions across %d engines", takeoverEngines))
 	engines, err := o.startShare(ctx, s, dir)
 	defer func() {
 		for _, p := range engines {
@@ -61,7 +61,7 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 	peers := cluster.NewPeers(cluster.PeerOptions{Conn: b.Engine, Instance: "bench", Owner: ownsNothing{}})
 	defer peers.Close()
 	load := NewLoad(peers.Do)
-	o.Progress("B5: one of the engines is killed while commands come")
+	o.Progress("B5: killing one engine under load")
 	last := len(engines) - 1
 	victim := engines[last]
 	engines = engines[:last]
@@ -74,15 +74,15 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 		return nil, err
 	}
 	what := fmt.Sprintf("one of %d engines, %d runs waiting, kill -9 under load", takeoverEngines, runs)
-	takeover := atMost("B5", "takeover after kill -9: until every partition answers", "s", took.Seconds(), 10, "10 s")
+	takeover := atMost("B5", "takeover after kill -9: until every partition responds", "s", took.Seconds(), 10, "10 s")
 	takeover.Note = what
 	acked := atMost("B5", "acked inputs lost", "", float64(len(lost)), 0, "0")
 	acked.Note = strings.Join(append([]string{fmt.Sprintf("%d inputs were acknowledged", load.Inputs())}, lost[:min(len(lost), 10)]...), "; ")
 	return []Result{takeover, acked}, nil
 }
 
-// startShare starts engines and waits until each has its share of the
-// partitions. The first of them puts the definitions in force.
+// startEngines starts the engines and waits until each owns its share of the
+// partitions. The first engine applies the definitions.
 func (o Options) startShare(ctx context.Context, s *store, dir string) (engines []*Process, err error) {
 	defs, err := writeDefinitions(dir, Definitions)
 	if err != nil {
@@ -102,7 +102,7 @@ func (o Options) startShare(ctx context.Context, s *store, dir string) (engines 
 			return engines, err
 		}
 		engines = append(engines, p)
-		var ready engineSays // and then its memory
+		var ready engineSays // the second message reports memory use
 		if err := errors.Join(p.Hear(shareIn, &ready), p.Hear(shareIn, &ready)); err != nil {
 			return engines, err
 		}
@@ -115,8 +115,8 @@ func (o Options) startShare(ctx context.Context, s *store, dir string) (engines 
 	return engines, nil
 }
 
-// killUnderLoad kills an engine while commands come, and gives how long it
-// takes until every partition has answered a command that was given after it.
+// killUnderLoad kills an engine under load and returns the time until every
+// partition has responded to a command sent after the kill.
 func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.Duration, err error) {
 	if _, err := load.Everywhere(ctx); err != nil {
 		victim.Kill()
@@ -124,7 +124,7 @@ func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.
 	}
 	load.Begin(ctx, takeoverLoad)
 	defer func() { err = errors.Join(err, load.End()) }()
-	_ = wait(ctx, takeoverBefore) // its end ends the commands, too
+	_ = wait(ctx, takeoverBefore) // cancellation also stops the commands
 	killed := time.Now()
 	victim.Kill()
 	if _, err := load.Everywhere(ctx); err != nil {
@@ -133,10 +133,10 @@ func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.
 	return time.Since(killed), nil
 }
 
-// lostInputs compares the ledger with what is stored. The runs that waited
-// all the time must be there too.
+// lostInputs returns the acknowledged commands that are missing from the log. It
+// also checks that the waiting runs still exist.
 func lostInputs(ctx context.Context, b *broker.Broker, load *Load, runs int) ([]string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, lookIn, fmt.Errorf("the record was not read within %v", lookIn))
+	ctx, cancel := context.WithTimeoutCause(ctx, lookIn, fmt.Errorf("timed out reading the log after %v", lookIn))
 	defer cancel()
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
@@ -152,12 +152,12 @@ func lostInputs(ctx context.Context, b *broker.Broker, load *Load, runs int) ([]
 		err = cause
 	}
 	if err == nil && others < runs {
-		err = fmt.Errorf("%d runs waited, %d of them are there", runs, others)
+		err = fmt.Errorf("expected %d waiting runs, found %d", runs, others)
 	}
 	return lost, err
 }
 
-// ownsNothing is the owner of a process that only asks others.
+// noopOwner owns no partitions, so every command is forwarded to another engine.
 type ownsNothing struct{}
 
 func (ownsNothing) Owns(int) bool                  { return false }
@@ -173,5 +173,5 @@ func (ownsNothing) Heartbeat(context.Context, events.HeartbeatRequest) events.An
 	return events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner}
 }
 func (ownsNothing) State(context.Context, string, string) (any, int64, error) {
-	return nil, 0, errors.New("nothing is owned here")
+	return nil, 0, errors.New("this process owns no partitions")
 }

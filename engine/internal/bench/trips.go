@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// pair are both sides at work.
+// comparison holds the two running sides of a round-trip benchmark.
 type pair struct {
 	o        Options
 	penstock *penstock
 	floor    *Floor
-	runners  [2]*Runner // of Penstock and of the floor
+	runners  [2]*Runner // indexed by penstockSide and floorSide
 	perRun   Counts
 }
 
-// measureSync measures everything that is measured with one way to sync.
+// measureRoundTrips runs the benchmarks in ids, which all use the given sync mode.
 func measureSync(ctx context.Context, o Options, r *Report, sync string, ids []string) (err error) {
 	p := &pair{o: o}
 	defer func() { err = errors.Join(err, p.close()) }()
@@ -57,17 +57,17 @@ func measureSync(ctx context.Context, o Options, r *Report, sync string, ids []s
 	return nil
 }
 
-// The sides, in the order of pair.runners.
+// Indexes into comparison.runners.
 const (
 	penstockSide = iota
 	floorSide
 )
 
-// sideNames are the sides' names, for people and as labels in profiles.
+// sideNames holds the names used in messages and profile labels.
 var sideNames = [2]string{"penstock", "floor"}
 
-// onSide has all that do does, and the goroutines that it begins, stand in a
-// profile under the label side.
+// withProfileLabel calls do with the pprof label "side" set. Goroutines that do
+// starts inherit the label.
 func onSide(ctx context.Context, side int, do func(ctx context.Context)) {
 	pprof.Do(ctx, pprof.Labels("side", sideNames[side]), do)
 }
@@ -84,8 +84,8 @@ func (p *pair) close() (err error) {
 	return err
 }
 
-// serving has workers on both sides while do runs, and then compares what
-// both have stored.
+// withWorkers calls do with a worker running on each side, and then checks that both
+// sides stored the expected messages.
 func (p *pair) serving(ctx context.Context, slots int, do func() error) (err error) {
 	for i, side := range []Side{p.penstock, p.floor} {
 		var stop func() error
@@ -106,8 +106,8 @@ func (p *pair) serving(ctx context.Context, slots int, do func() error) (err err
 	return nil
 }
 
-// throughput measures round trips per second for each number of runs in
-// flight. least is the target at a thousand of them.
+// measureThroughput measures round trips per second for each number of runs in
+// flight. minRate is the target for 1,000 runs in flight.
 func (p *pair) throughput(ctx context.Context, r *Report, id, what string, least float64) error {
 	for _, n := range p.o.InFlight {
 		var got, cpu [2][]float64
@@ -118,7 +118,7 @@ func (p *pair) throughput(ctx context.Context, r *Report, id, what string, least
 					var v Rate
 					var err error
 					onSide(ctx, i, func(ctx context.Context) { v, err = runner.Throughput(ctx, n, p.o.Span/4, p.o.Span) })
-					if err == nil { // the other side is not to store what this one has left
+					if err == nil { // drain this side's backlog so that it does not slow down the other
 						err = runner.Check(ctx, p.perRun)
 					}
 					if err != nil {
@@ -144,7 +144,7 @@ func (p *pair) throughput(ctx context.Context, r *Report, id, what string, least
 	return nil
 }
 
-// latency measures how long a round trip takes when nothing else is done.
+// measureLatency measures the duration of a round trip on an idle system.
 func (p *pair) latency(ctx context.Context, r *Report) error {
 	quantiles := []float64{0.5, 0.99}
 	var got [2][2][]float64 // by quantile, by side

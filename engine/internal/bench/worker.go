@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	fetchers = 2   // so that one request for tasks waits while the other's come
-	fetchMax = 500 // tasks asked for at a time
+	fetchers = 2   // one fetch is pending while the other's tasks arrive
+	fetchMax = 500 // tasks per fetch
 )
 
-// floorWorker does tasks, which begin at once: it reports the finish and
-// acknowledges when that is answered, all by callbacks on one connection.
+// floorWorker reports each task as finished immediately and acknowledges it when the
+// response arrives. It uses only callbacks, on one connection.
 type floorWorker struct {
 	f      *Floor
 	nc     *nats.Conn
@@ -33,10 +33,10 @@ type floorWorker struct {
 	next   atomic.Uint64
 
 	mu      sync.Mutex
-	waiting map[string]jetstream.Msg // for the finish to be recorded
+	waiting map[string]jetstream.Msg // tasks whose completion is not yet recorded, by reply token
 }
 
-// request is a body with a place for the run's id.
+// requestTemplate is an encoded message with a placeholder for the run ID.
 type request struct {
 	subject string
 	body    []byte
@@ -78,7 +78,7 @@ var runKey = []byte(`"run":"`)
 
 func runAt(p []byte) int { return bytes.Index(p, runKey) + len(runKey) }
 
-// runOf gives the run that a task or request is about.
+// extractRunID returns the run ID in an encoded task or request.
 func runOf(p []byte) string {
 	p = p[runAt(p):]
 	return string(p[:max(0, bytes.IndexByte(p, '"'))])
@@ -119,7 +119,7 @@ func (w *floorWorker) fetch(ctx context.Context, c jetstream.Consumer, n int) {
 	}
 }
 
-// do reports the finish of a task.
+// finishTask reports a task as finished.
 func (w *floorWorker) do(ctx context.Context, m jetstream.Msg) {
 	token := itoa(w.next.Add(1))
 	w.mu.Lock()
@@ -134,7 +134,7 @@ func (w *floorWorker) ask(r request, run, token string) error {
 	return w.nc.PublishMsg(&nats.Msg{Subject: r.subject, Reply: w.inbox + token, Data: body})
 }
 
-// answered acknowledges a task whose finish is recorded.
+// handleResponse acknowledges a task once its completion is recorded.
 func (w *floorWorker) answered(m *nats.Msg) {
 	token := m.Subject[len(w.inbox):]
 	w.mu.Lock()
@@ -143,7 +143,7 @@ func (w *floorWorker) answered(m *nats.Msg) {
 	w.mu.Unlock()
 	ctx := context.Background()
 	if len(m.Data) == 0 || task == nil {
-		w.fail(ctx, errors.New("the floor's owner did not answer"))
+		w.fail(ctx, errors.New("no response from the floor's partition owner"))
 		return
 	}
 	w.fail(ctx, task.Ack())
