@@ -18,8 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// naive is the configuration that suggests itself and that nobody must use:
-// one account with JetStream, where a subject is thought to prove who wrote.
+// singleAccountConfig is the obvious but insecure setup: one account with JetStream,
+// which relies on the subject to prove who published a message.
 const naive = `accounts { A {
 	jetstream: enabled
 	users: [
@@ -35,7 +35,8 @@ func naiveServer(t *testing.T, cfg jetstream.StreamConfig) (s *server.Server, in
 	return s, stream(t, jetStream(t, as(t, s, "engine")), cfg)
 }
 
-// lastOn waits for a message on a subject and gives it as the leader has it.
+// waitForLastMessage waits for a message on a subject and returns it, as read from
+// the leader.
 func lastOn(t *testing.T, s *server.Server, stream, subject string) (m struct{ Data, Header []byte }) {
 	t.Helper()
 	engine := as(t, s, "engine")
@@ -54,8 +55,8 @@ func lastOn(t *testing.T, s *server.Server, stream, subject string) (m struct{ D
 	return m
 }
 
-// T1. The server does not check the permission to publish on a reply subject,
-// and JetStream answers as somebody who may do everything.
+// T1. The server does not check publish permissions on a reply subject, and
+// JetStream responds with full privileges.
 func TestDirectGetStoresAForgedMessageOnAnothersSubject(t *testing.T) {
 	s, in := naiveServer(t, jetstream.StreamConfig{Name: "IN", Subjects: []string{"in.>"}, AllowDirect: true})
 	mallory := as(t, s, "mallory")
@@ -65,7 +66,7 @@ func TestDirectGetStoresAForgedMessageOnAnothersSubject(t *testing.T) {
 	if m := lastOn(t, s, "IN", "in.approve.bob.run1"); string(m.Data) != forged || len(m.Header) > 0 {
 		t.Errorf("on bob's subject: %q with the header %q", m.Data, m.Header)
 	}
-	// The control: directly, she may not.
+	// Control: mallory cannot publish there directly.
 	check(t, mallory.Publish("in.approve.bob.control", []byte(forged)))
 	check(t, mallory.Flush())
 	if n := stored(t, in, "in.approve.bob.control"); n != 0 {
@@ -73,7 +74,7 @@ func TestDirectGetStoresAForgedMessageOnAnothersSubject(t *testing.T) {
 	}
 }
 
-// T1b. So does the answer to a publish.
+// T1b. A publish acknowledgment can be redirected in the same way.
 func TestAcknowledgementIsStoredOnAnothersSubject(t *testing.T) {
 	s, _ := naiveServer(t, jetstream.StreamConfig{Name: "IN", Subjects: []string{"in.>"}})
 	check(t, as(t, s, "mallory").PublishRequest("in.evt.mallory.1", "in.approve.bob.run2", []byte("x")))
@@ -82,8 +83,8 @@ func TestAcknowledgementIsStoredOnAnothersSubject(t *testing.T) {
 	}
 }
 
-// T1c. What a consumer delivers keeps its own subject: it can be put into its
-// stream again, but not on the subject of another.
+// T1c. A delivered message keeps its subject, so it can be fed back into its stream,
+// but not onto another user's subject.
 func TestConsumerReinjectsOnItsOwnSubjectOnly(t *testing.T) {
 	s, in := naiveServer(t, jetstream.StreamConfig{Name: "IN", Subjects: []string{"in.>"}})
 	_, err := in.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c1", FilterSubject: "in.evt.mallory.>", AckPolicy: jetstream.AckExplicitPolicy})
@@ -102,7 +103,7 @@ func TestConsumerReinjectsOnItsOwnSubjectOnly(t *testing.T) {
 	}
 }
 
-// T2. The target of a message schedule is not checked.
+// T2. The server does not check permissions on the target of a message schedule.
 func TestScheduleStoresOnAnothersSubject(t *testing.T) {
 	t.Parallel()
 	s, _ := naiveServer(t, jetstream.StreamConfig{Name: "IN2", Subjects: []string{"in2.>"}, AllowMsgSchedules: true})
@@ -116,7 +117,7 @@ func TestScheduleStoresOnAnothersSubject(t *testing.T) {
 	}
 }
 
-// T3. Message schedules turn roll-up on, with which any publisher wipes the stream.
+// T3. Message schedules enable rollups, which let any publisher wipe the stream.
 func TestSchedulesLetAnyPublisherWipeTheStream(t *testing.T) {
 	s, in := naiveServer(t, jetstream.StreamConfig{Name: "IN2", Subjects: []string{"in2.>"}, AllowMsgSchedules: true, DenyPurge: false})
 	publish(t, jetStream(t, as(t, s, "engine")), "in2.approve.bob.run9", "precious")
@@ -130,7 +131,8 @@ func TestSchedulesLetAnyPublisherWipeTheStream(t *testing.T) {
 	}
 }
 
-// T4. Duplicates are recognised by the id alone, whoever used it first.
+// T4. Duplicates are detected by message ID alone, regardless of who used the ID
+// first.
 func TestDuplicateIDMakesAnothersMessageVanish(t *testing.T) {
 	s, in := naiveServer(t, jetstream.StreamConfig{Name: "IN", Subjects: []string{"in.>"}})
 	publish(t, jetStream(t, as(t, s, "mallory")), "in.evt.mallory.1", "x", jetstream.WithMsgID("approve-run7"))
@@ -140,8 +142,8 @@ func TestDuplicateIDMakesAnothersMessageVanish(t *testing.T) {
 	}
 }
 
-// T2 and T3 against what is shipped: no stream takes schedules or roll-ups
-// from those who may publish to it.
+// T2 and T3 against the shipped configuration: no stream accepts schedules or
+// rollups from its publishers.
 func TestShippedStreamsTakeNeitherSchedulesNorRollups(t *testing.T) {
 	t.Parallel()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot})
@@ -169,8 +171,8 @@ func TestShippedStreamsTakeNeitherSchedulesNorRollups(t *testing.T) {
 	}
 }
 
-// services are accounts as Penstock has them: people without JetStream reach
-// the engine through an import.
+// multiAccountConfig mirrors Penstock's accounts: users have no JetStream and reach
+// the engine through a service import.
 const services = `accounts {
 	ENGINE {
 		users: [ { user: engine, password: p } ]
@@ -192,7 +194,8 @@ type requestInfo struct {
 	Kind    string `json:"kind"`
 }
 
-// api starts a server with services and gives what reaches the engine.
+// startMultiAccountServer starts a server with multiAccountConfig and subscribes to
+// the requests that reach the engine.
 func api(t *testing.T, share string) (*server.Server, *nats.Conn, *nats.Subscription) {
 	t.Helper()
 	s := start(t, configured(t, fmt.Sprintf(services, share)))
@@ -216,7 +219,7 @@ func nextOf(t *testing.T, sub *nats.Subscription) (*nats.Msg, *requestInfo) {
 	return m, &i
 }
 
-// P1. Across accounts the server says who asks.
+// P1. The server identifies the requester when a request crosses accounts.
 func TestServerNamesWhoAsksAcrossAccounts(t *testing.T) {
 	s, _, sub := api(t, ", share: true")
 	check(t, as(t, s, "alice").Publish("penstock.api.alice.echo", nil))
@@ -225,8 +228,8 @@ func TestServerNamesWhoAsksAcrossAccounts(t *testing.T) {
 	}
 }
 
-// P2. What somebody claims to be is overwritten. Without share there is only
-// the account in its place.
+// P2. The server overwrites a client-supplied identity header. Without share, the
+// replacement contains only the account.
 func TestServerOverwritesWhatTheAskerClaims(t *testing.T) {
 	for share, want := range map[string]requestInfo{
 		", share: true": {"USERS", "alice", "Client"},
@@ -240,8 +243,8 @@ func TestServerOverwritesWhatTheAskerClaims(t *testing.T) {
 	}
 }
 
-// The user in the server's word is no proof: a client that logs in with a
-// password may name any key. Account and kind are the server's own.
+// The user in Nats-Request-Info cannot be trusted, because a client that logs in
+// with a password can claim any nkey. The account and kind are set by the server.
 func TestUserInTheServersWordCanBeForged(t *testing.T) {
 	s, _, sub := api(t, ", share: true")
 	conn, err := net.Dial("tcp", s.Addr().String())
@@ -254,8 +257,8 @@ func TestUserInTheServersWordCanBeForged(t *testing.T) {
 	}
 }
 
-// P3, P4. Nobody reaches the API below another's subject: not directly, and
-// not by having the engine answer there.
+// P3, P4. A user cannot reach the API on another user's subject, either directly or
+// by making the engine reply there.
 func TestNobodyReachesTheAPIBelowAnothersSubject(t *testing.T) {
 	s, engine, sub := api(t, ", share: true")
 	alice := as(t, s, "alice")
@@ -266,7 +269,7 @@ func TestNobodyReachesTheAPIBelowAnothersSubject(t *testing.T) {
 		t.Fatalf("a request arrives on %s", m.Subject)
 	}
 	check(t, m.Respond(m.Data))
-	// What comes after the answer comes last.
+	// The marker is sent after the response, so it must arrive last.
 	check(t, engine.Flush())
 	check(t, alice.Publish("penstock.api.alice.marker", nil))
 	if m, _ := nextOf(t, sub); m.Subject != "penstock.api.alice.marker" {
@@ -274,7 +277,7 @@ func TestNobodyReachesTheAPIBelowAnothersSubject(t *testing.T) {
 	}
 }
 
-// In an account without JetStream nothing answers that could be misused so.
+// An account without JetStream has no privileged responder to abuse in this way.
 func TestAccountWithoutJetStreamHasNoDeputy(t *testing.T) {
 	s, _, _ := api(t, ", share: true")
 	reply, err := as(t, s, "carol").Request("$JS.API.INFO", nil, patience)

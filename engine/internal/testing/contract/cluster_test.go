@@ -12,7 +12,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// three are three servers with the stream LOG, three times stored.
+// startReplicatedLog starts a 3-node cluster with the stream LOG replicated on each
+// node.
 func three(t *testing.T, sync bool) ([]*server.Server, *nats.Conn, jetstream.Stream) {
 	t.Helper()
 	servers := newCluster(t, 3, func(o *server.Options) { o.SyncAlways = sync })
@@ -28,8 +29,8 @@ func three(t *testing.T, sync bool) ([]*server.Server, *nats.Conn, jetstream.Str
 	return servers, nc, stream(t, jetStream(t, nc), cfg)
 }
 
-// Probe 6. In a cluster a batch costs what a single message costs, and when
-// the stream's leader leaves another one takes over within a moment.
+// Probe 6. In a cluster, a batch costs about as much as a single message, and a new
+// stream leader takes over quickly when the old one stops.
 func TestClusterGoesOnWithoutTheStreamsLeader(t *testing.T) {
 	t.Parallel()
 	for _, sync := range []bool{false, true} {
@@ -76,8 +77,9 @@ func TestClusterGoesOnWithoutTheStreamsLeader(t *testing.T) {
 	}
 }
 
-// inTurn sends again what is refused because the message before it is in
-// process: the server acknowledges a message a moment before it forgets it.
+// retryWhileInFlight resends a message that was rejected because the previous one is
+// still in flight. The server acknowledges a message just before it clears that
+// state.
 func inTurn(send func() pubAck) pubAck {
 	a := send()
 	for from := time.Now(); a.code() == stillInFlight && time.Since(from) < patience; {
@@ -86,9 +88,9 @@ func inTurn(send func() pubAck) pubAck {
 	return a
 }
 
-// In a cluster a message is refused with 10164 while another one under the
-// same fence is in process, which says nothing about who owns the partition.
-// One commit at a time, as the journal keeps it, is taken.
+// A cluster rejects a message with 10164 while another one under the same fence is
+// in flight, which says nothing about partition ownership. One commit at a time, as
+// the journal sends them, is accepted.
 func TestClusterTakesOneCommitUnderAFenceAtATime(t *testing.T) {
 	t.Parallel()
 	_, nc, s := three(t, false)
@@ -111,7 +113,7 @@ func TestClusterTakesOneCommitUnderAFenceAtATime(t *testing.T) {
 	if codes[0] == 0 || codes[stillInFlight] == 0 || codes[0]+codes[stillInFlight] != n {
 		t.Errorf("pipelined under one fence: %v, want some stored and the others refused with %d", codes, stillInFlight)
 	}
-	holds(t, s, codes[0], "log.7.>") // as many as were acknowledged
+	holds(t, s, codes[0], "log.7.>") // exactly the acknowledged messages
 	for i := range 20 {
 		a := inTurn(func() pubAck {
 			return batch(t, nc, fmt.Sprint("one-", i), fenced("log.7.batch.1", 7, fence), fenced("log.7.batch.2", 7, fence))
@@ -132,8 +134,8 @@ func TestClusterTakesOneCommitUnderAFenceAtATime(t *testing.T) {
 	}
 }
 
-// The leader has every acknowledged message; it is asked, not a follower that
-// may lag.
+// Reads go to the leader, which has every acknowledged message, rather than to a
+// follower that may lag.
 func TestLeaderGivesEveryAcknowledgedMessage(t *testing.T) {
 	t.Parallel()
 	_, nc, _ := three(t, false)

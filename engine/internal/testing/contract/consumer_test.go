@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// T6. An acknowledgement that the server confirms is no fence: the holder of
-// a task that was given to another is told the same.
+// T6. A confirmed acknowledgment is not a fence: it also succeeds for a worker whose
+// task was redelivered to another.
 func TestConfirmedAcknowledgementIsNoFence(t *testing.T) {
 	t.Parallel()
 	_, js, s := logServer(t)
@@ -21,7 +21,7 @@ func TestConfirmedAcknowledgementIsNoFence(t *testing.T) {
 	publish(t, js, "log.a", "task")
 	first, err := cons.Next(jetstream.FetchMaxWait(patience))
 	check(t, err)
-	second, err := cons.Next(jetstream.FetchMaxWait(patience)) // comes when AckWait is over
+	second, err := cons.Next(jetstream.FetchMaxWait(patience)) // redelivered after AckWait
 	check(t, err)
 	for _, m := range []jetstream.Msg{first, second} {
 		if err := m.DoubleAck(t.Context()); err != nil {
@@ -30,9 +30,9 @@ func TestConfirmedAcknowledgementIsNoFence(t *testing.T) {
 	}
 }
 
-// Tasks: a Limits stream, a durable consumer, Fetch. An acknowledged task is
-// not delivered again and stays in the stream; the floor of a filtered
-// consumer moves with its own tasks only.
+// Tasks use a Limits stream, a durable consumer, and Fetch. An acknowledged task is
+// not redelivered but stays in the stream. A filtered consumer's ack floor advances
+// only with its own tasks.
 func TestFetchOnALimitsStreamDeliversUntilAcknowledged(t *testing.T) {
 	o := options(t.TempDir())
 	server := start(t, o)
@@ -68,7 +68,7 @@ func TestFetchOnALimitsStreamDeliversUntilAcknowledged(t *testing.T) {
 	if n := stored(t, s, "log.>"); n != 10 || info.AckFloor.Stream != 6 || info.NumAckPending != 4 || other.AckFloor.Stream != 0 {
 		t.Errorf("%d tasks are stored, floor %d with %d pending; the idle one's floor is %d", n, info.AckFloor.Stream, info.NumAckPending, other.AckFloor.Stream)
 	}
-	// A clean restart keeps what was acknowledged.
+	// A clean restart keeps the acknowledgments.
 	s2, err := jetStream(t, connect(t, restart(t, server, o))).Stream(t.Context(), "LOG")
 	check(t, err)
 	again, err := s2.Consumer(t.Context(), "build")
@@ -94,8 +94,8 @@ func fetch(t *testing.T, c jetstream.Consumer, n int) (all []jetstream.Msg) {
 	return all
 }
 
-// Fact 14: a loop of Fetch does not stall with thousands of tasks in flight
-// (Consume does now and then, which is why nothing here uses it).
+// Fact 14: a Fetch loop does not stall with thousands of tasks in flight. Consume
+// occasionally does, so it is not used for tasks.
 func TestFetchDoesNotStallUnderLoad(t *testing.T) {
 	t.Parallel()
 	nc, js, s := logServer(t)
@@ -128,9 +128,9 @@ func TestFetchDoesNotStallUnderLoad(t *testing.T) {
 	}
 }
 
-// Reading in order: what a consumer without acknowledgements delivers is
-// numbered without a gap, and a server that was restarted has forgotten it,
-// so a reader notices and begins anew behind what it has.
+// A consumer without acknowledgments numbers its deliveries consecutively and does
+// not survive a server restart. A reader can therefore detect a gap and resume after
+// its last message.
 func TestConsumerOfAReaderIsNumberedAndForgottenAtARestart(t *testing.T) {
 	o := options(t.TempDir())
 	server := start(t, o)
@@ -156,8 +156,8 @@ func TestConsumerOfAReaderIsNumberedAndForgottenAtARestart(t *testing.T) {
 	}
 }
 
-// The client's own ordered consumer: a gap in the numbers, as after a restart,
-// makes it begin anew behind what it gave out, without a hole or a repeat.
+// After a gap, such as a restart causes, the client's ordered consumer resumes after
+// its last delivered message, without skipping or repeating any.
 func TestOrderedConsumerGoesOnWithoutAGap(t *testing.T) {
 	o := options(t.TempDir())
 	o.Port = -1
@@ -188,7 +188,7 @@ func TestOrderedConsumerGoesOnWithoutAGap(t *testing.T) {
 		})
 	}
 	until(20)
-	// Its consumer is taken away: the next one begins where it was.
+	// Delete the server-side consumer. Its replacement resumes at the same position.
 	s, err := js.Stream(t.Context(), "LOG")
 	check(t, err)
 	for name := range s.ConsumerNames(t.Context()).Name() {
@@ -200,9 +200,8 @@ func TestOrderedConsumerGoesOnWithoutAGap(t *testing.T) {
 	until(40)
 }
 
-// Loading: the last message of each subject, by rising sequence, is what
-// DeliverLastPerSubject gives; a message that replaces one already given
-// comes as well.
+// Loading relies on DeliverLastPerSubject returning the last message of each subject
+// in sequence order, followed by any newer messages.
 func TestLastPerSubjectGivesTheLastOfEachInOrder(t *testing.T) {
 	_, js, s := logServer(t)
 	for i := range 40 {
@@ -238,9 +237,9 @@ func TestLastPerSubjectGivesTheLastOfEachInOrder(t *testing.T) {
 	}
 }
 
-// A message of the list that was taken for a request which ends before it is
-// given is given to nobody. The journal begins anew when a request was not
-// answered in full. When this fails, the server has mended it.
+// If a pull request ends before the message selected for it is delivered, that
+// message is skipped. The journal therefore restarts a read whose request was not
+// fully served. If this test fails, the server bug has been fixed.
 func TestLastPerSubjectPassesOverWhatARequestDidNotGet(t *testing.T) {
 	_, js, s := logServer(t)
 	for i := range 3 {
@@ -261,7 +260,7 @@ func TestLastPerSubjectPassesOverWhatARequestDidNotGet(t *testing.T) {
 	}
 }
 
-// RePublish tells what was stored, with its sequence, to who listens.
+// RePublish sends subscribers each stored message with its sequence.
 func TestRepublishCarriesTheSequence(t *testing.T) {
 	nc, js, _ := logServer(t)
 	stream(t, js, jetstream.StreamConfig{Name: "OUT", Subjects: []string{"out.>"}, RePublish: &jetstream.RePublish{Source: "out.>", Destination: "live.>"}})

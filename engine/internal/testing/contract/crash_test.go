@@ -23,7 +23,8 @@ func init() {
 	roles["publishes lazily"] = func(dir string) error { return publishes(dir, false) }
 }
 
-// bare starts a server in a process that is no test.
+// startChildServer starts a server in a child process, where no testing.T is
+// available.
 func bare(dir string, sync bool) (*nats.Conn, jetstream.JetStream, error) {
 	o := options(dir)
 	o.DontListen, o.SyncAlways = true, sync
@@ -43,8 +44,8 @@ func bare(dir string, sync bool) (*nats.Conn, jetstream.JetStream, error) {
 	return nc, js, err
 }
 
-// acknowledges publishes five tasks, has the server confirm their
-// acknowledgements, publishes one atomic batch of three, and kills itself.
+// ackThenCrash publishes five tasks, acks them with confirmation, publishes an
+// atomic batch of three, and kills its process.
 func acknowledges(dir string) error {
 	nc, js, err := bare(dir, false)
 	if err != nil {
@@ -91,7 +92,7 @@ func acknowledges(dir string) error {
 	return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 }
 
-// killed gives the store of a server that was killed after acknowledges.
+// crashedStoreDir returns the store directory that ackThenCrash leaves behind.
 func killed(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -103,7 +104,7 @@ func killed(t *testing.T) (dir string) {
 	return dir
 }
 
-// opened starts a server on a store and gives its stream.
+// reopenStore starts a server on dir and returns its LOG stream.
 func opened(t *testing.T, dir string) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
 	js := jetStream(t, connect(t, start(t, options(dir))))
@@ -112,11 +113,11 @@ func opened(t *testing.T, dir string) (jetstream.JetStream, jetstream.Stream) {
 	return js, s
 }
 
-// Probe 4. A killed server keeps every message that it acknowledged. What was
-// acknowledged to it by a consumer, and confirmed, it may have forgotten.
+// Probe 4. A killed server keeps every message that it acknowledged, but may lose
+// consumer acknowledgments, even confirmed ones.
 func TestKilledServerKeepsMessagesAndForgetsConfirmedAcknowledgements(t *testing.T) {
 	t.Parallel()
-	for range 20 { // it writes them ten times a second: mostly the kill comes first
+	for range 20 { // acks are flushed ten times a second, so the kill usually comes first
 		_, s := opened(t, killed(t))
 		if n := stored(t, s, "log.a"); n != 8 {
 			t.Fatalf("%d messages are stored, want 8", n)
@@ -130,8 +131,8 @@ func TestKilledServerKeepsMessagesAndForgetsConfirmedAcknowledgements(t *testing
 	t.Error("20 killed servers kept every confirmed acknowledgement: they seem to be durable now")
 }
 
-// Probe 4, cut. Without a sync before the answer, a power cut may leave a
-// part of an acknowledged batch; then its sequences are used again.
+// Probe 4, power cut. If the server responds before it syncs, a power cut can leave
+// part of an acknowledged batch, and the lost sequences are reused.
 func TestLostTailTearsABatchAndReusesItsSequences(t *testing.T) {
 	t.Parallel()
 	dir := killed(t)
@@ -156,13 +157,14 @@ func TestLostTailTearsABatchAndReusesItsSequences(t *testing.T) {
 	}
 }
 
-// recordLength is that of the record at the beginning of p, in a block that
-// is neither compressed nor encrypted.
+// recordLength returns the length of the first record in p, a block that is neither
+// compressed nor encrypted.
 func recordLength(p []byte) int { return int(binary.LittleEndian.Uint32(p) &^ (1 << 31)) }
 
 const acknowledgements = 20
 
-// publishes publishes singles and batches, and says when each is answered.
+// publishAndPrintAcks sends single messages and batches, and prints a line for each
+// acknowledgment.
 func publishes(dir string, sync bool) error {
 	nc, js, err := bare(dir, sync)
 	if err != nil {
@@ -199,8 +201,8 @@ var (
 	answered = regexp.MustCompile(`write\(1<[^>]*>, "acknowledged <message-(\d+)>`)
 )
 
-// Durable by default: with SyncAlways the message has been synced before the
-// server answers, single or batch; without it, it has not.
+// With SyncAlways, the server syncs a message or batch before it acknowledges it.
+// Without SyncAlways, it does not.
 func TestSyncAlwaysSyncsBeforeItAnswers(t *testing.T) {
 	t.Parallel()
 	for role, want := range map[string]int{"publishes always": acknowledgements, "publishes lazily": 0} {
@@ -210,8 +212,8 @@ func TestSyncAlwaysSyncsBeforeItAnswers(t *testing.T) {
 	}
 }
 
-// syncedBeforeAnswer counts the messages that had been synced when they were
-// acknowledged, by the system calls of the server.
+// countSyncedBeforeAck traces the server's system calls and counts the messages that
+// were synced before they were acknowledged.
 func syncedBeforeAnswer(t *testing.T, role string) (n int) {
 	t.Helper()
 	if out, err := exec.Command("strace", "-f", "-o", os.DevNull, "true").CombinedOutput(); err != nil {
@@ -226,7 +228,7 @@ func syncedBeforeAnswer(t *testing.T, role string) (n int) {
 	p, err := os.ReadFile(trace)
 	check(t, err)
 	dirty, durable, answers := map[string]bool{}, map[string]bool{}, 0
-	syncing := map[string]bool{} // threads that are within a sync of the block
+	syncing := map[string]bool{} // threads that are currently syncing the block
 	for line := range strings.Lines(string(p)) {
 		thread, call, _ := strings.Cut(line, " ")
 		switch {

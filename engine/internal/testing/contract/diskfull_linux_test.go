@@ -13,7 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// smallDisk is a disk of 24 MB of which ballast can be removed.
+// mountSmallDisk mounts a 24 MB tmpfs with a ballast file that a test can remove to
+// free space.
 func smallDisk(t *testing.T) (dir, ballast string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -26,7 +27,8 @@ func smallDisk(t *testing.T) (dir, ballast string) {
 	return dir, ballast
 }
 
-// diskServer is a server with two streams whose limits are above the disk.
+// startServerOnDisk starts a server with two streams that have no size limit of
+// their own.
 func diskServer(t *testing.T, dir string, maxStore int64) (*server.Options, *server.Server, *nats.Conn) {
 	t.Helper()
 	o := options(filepath.Join(dir, "store"))
@@ -39,7 +41,8 @@ func diskServer(t *testing.T, dir string, maxStore int64) (*server.Options, *ser
 	return o, s, nc
 }
 
-// store publishes and says what became of it; no answer is an error.
+// tryPublish publishes 64 KiB and reports whether it was stored. It returns an error
+// if there is no response.
 func store(t *testing.T, nc *nats.Conn, subject string, wait time.Duration) (stored bool, err error) {
 	t.Helper()
 	reply, err := nc.Request(subject, make([]byte, 64<<10), wait)
@@ -49,9 +52,9 @@ func store(t *testing.T, nc *nats.Conn, subject string, wait time.Duration) (sto
 	return parse(t, reply.Data).code() == 0, nil
 }
 
-// Probe 7. A full disk freezes the stream that meets it: publishes are not
-// answered, and freeing space does not help. Others go on; a restart heals it.
-// Nothing acknowledged is lost.
+// Probe 7. A stream that hits a full disk freezes: publishes get no response, even
+// after space is freed. Other streams keep working, and a restart fixes it. No
+// acknowledged message is lost.
 func TestFullDiskFreezesAStreamUntilARestart(t *testing.T) {
 	t.Parallel()
 	dir, ballast := smallDisk(t)
@@ -88,8 +91,8 @@ func TestFullDiskFreezesAStreamUntilARestart(t *testing.T) {
 	}
 }
 
-// Probe 7, shipped. A limit below the size of the disk refuses in time, and
-// with a code.
+// Probe 7, as shipped. With a store limit below the disk size, the server rejects
+// writes with an error code before the disk fills.
 func TestStoreLimitBelowTheDiskRefusesInsteadOfFreezing(t *testing.T) {
 	t.Parallel()
 	dir, _ := smallDisk(t)

@@ -1,69 +1,69 @@
-// Package contract holds tests of the NATS server that Penstock is built
-// with: each pins one behaviour that the design leans on, or defends against.
-// Run them at every new version of nats-server or nats.go:
+// Package contract tests the NATS server that Penstock is built with. Each test
+// pins one behavior that the design relies on or defends against. Run them on
+// every upgrade of nats-server or nats.go:
 //
 //	go get github.com/nats-io/nats-server/v2@… && make contract
 //
-// A test that fails here is a finding, not a flake: what changed has to be
-// understood before the version is taken. There is no code here but tests.
+// A failure here is a finding, not a flake: understand what changed before you
+// accept the new version. The package contains only tests.
 //
-// Who wrote what (an account with JetStream proves no author; where a
-// configuration is shipped that makes up for it, the test of that is named):
+// Authorship. In an account with JetStream, a subject does not prove who
+// published a message. The right column names the tests of the shipped defenses:
 //
-//	T1   TestDirectGetStoresAForgedMessageOnAnothersSubject   broker.TestWorkerCannotImpersonateWorkerThroughJetStream
-//	T1b  TestAcknowledgementIsStoredOnAnothersSubject         broker.TestForgedTaskIsNeverTaken, broker.TestPublisherCannotForgeAnotherSourcesEvent
-//	T1c  TestConsumerReinjectsOnItsOwnSubjectOnly             broker.TestWorkerCannotImpersonateWorkerThroughJetStream
-//	T2   TestScheduleStoresOnAnothersSubject                  TestShippedStreamsTakeNeitherSchedulesNorRollups
-//	T3   TestSchedulesLetAnyPublisherWipeTheStream            TestShippedStreamsTakeNeitherSchedulesNorRollups, broker.TestWorkerCannotWipeArtifacts
-//	T4   TestDuplicateIDMakesAnothersMessageVanish            broker.TestPoisonedDuplicateWindowLosesNoEvent
-//	P1   TestServerNamesWhoAsksAcrossAccounts                 broker.TestRequesterIdentityCannotBeForged
-//	P2   TestServerOverwritesWhatTheAskerClaims               broker.TestRequesterIdentityCannotBeForged
-//	     TestUserInTheServersWordCanBeForged                  (so the author is the subject's token)
-//	P3,4 TestNobodyReachesTheAPIBelowAnothersSubject          broker.TestCannotRequestAsAnotherPrincipal
-//	     TestAccountWithoutJetStreamHasNoDeputy
+//	T1   TestDirectGet_ForgesMessageOnOtherUsersSubject    broker.TestWorkerCannotImpersonateWorkerThroughJetStream
+//	T1b  TestPubAck_IsStoredOnOtherUsersSubject            broker.TestForgedTaskIsNeverTaken, broker.TestPublisherCannotForgeAnotherSourcesEvent
+//	T1c  TestConsumer_ReinjectsOnlyOnOriginalSubject       broker.TestWorkerCannotImpersonateWorkerThroughJetStream
+//	T2   TestSchedule_StoresOnOtherUsersSubject            TestShippedStreams_RejectSchedulesAndRollups
+//	T3   TestSchedule_LetsAnyPublisherWipeStream           TestShippedStreams_RejectSchedulesAndRollups, broker.TestWorkerCannotWipeArtifacts
+//	T4   TestDuplicateID_SuppressesOtherUsersMessage       broker.TestPoisonedDuplicateWindowLosesNoEvent
+//	P1   TestRequestInfo_IdentifiesRequester               broker.TestRequesterIdentityCannotBeForged
+//	P2   TestRequestInfo_OverwritesClientHeader            broker.TestRequesterIdentityCannotBeForged
+//	     TestRequestInfo_UserCanBeForged                   (so the author is taken from the subject)
+//	P3,4 TestAPI_UnreachableOnOtherUsersSubject            broker.TestCannotRequestAsAnotherPrincipal
+//	     TestAccountWithoutJetStream_HasNoConfusedDeputy
 //
-// Conditions and batches (the fence, the record, the audit log, leases):
+// Conditions and batches (fences, records, the audit log, and leases):
 //
-//	     TestFenceRefusesEverySingleOfAFormerOwner
-//	     TestFenceRefusesTheWholeBatchOfAFormerOwner
-//	T8   TestBatchIsStoredAsAWholeOrNotAtAll
-//	     TestBatchWithoutItsEndLeavesNothing
-//	     TestExpectedLastSequenceMakesATotalOrder
-//	     TestPurgeKeepsTheLastRecordAndForgetsAWholeSubject
-//	     TestDenyPurgeCannotBeTakenBack
-//	     TestKeyIsReplacedByWhoKnowsItOnly
+//	     TestFence_RejectsFormerOwnersMessages
+//	     TestFence_RejectsFormerOwnersBatch
+//	T8   TestBatch_IsAtomic
+//	     TestBatch_IncompleteStoresNothing
+//	     TestExpectedLastSequence_EnforcesTotalOrder
+//	     TestPurge_KeepsLastRecordOrResetsSubject
+//	     TestDenyPurge_IsIrreversible
+//	     TestKeyValue_UpdateRequiresCurrentRevision
 //
 // Reading and tasks:
 //
-//	T6   TestConfirmedAcknowledgementIsNoFence
-//	     TestFetchOnALimitsStreamDeliversUntilAcknowledged
-//	     TestFetchDoesNotStallUnderLoad
-//	     TestConsumerOfAReaderIsNumberedAndForgottenAtARestart
-//	     TestOrderedConsumerGoesOnWithoutAGap
-//	     TestLastPerSubjectGivesTheLastOfEachInOrder
-//	     TestLastPerSubjectPassesOverWhatARequestDidNotGet
-//	     TestRepublishCarriesTheSequence
+//	T6   TestDoubleAck_IsNotAFence
+//	     TestFetch_RedeliversUntilAcked
+//	     TestFetch_DoesNotStallUnderLoad
+//	     TestEphemeralConsumer_IsSequentialAndLostOnRestart
+//	     TestOrderedConsumer_ResumesWithoutGap
+//	     TestLastPerSubject_DeliversInOrder
+//	     TestLastPerSubject_SkipsUndeliveredMessage
+//	     TestRepublish_IncludesSequence
 //
-// What is durable, and what a full or killed server does:
+// Durability, and the behavior of a full or killed server:
 //
-//	     TestSyncAlwaysSyncsBeforeItAnswers
-//	T5   TestDuplicateWindowForgetsAcknowledgedMessagesAtARestart
-//	T7   TestLameDuckModeOfAServerThatDoesNotListenDoesNothing
-//	     TestLimitsRefuseWithACodeAndStoreNothing
-//	p4   TestKilledServerKeepsMessagesAndForgetsConfirmedAcknowledgements
-//	p4   TestLostTailTearsABatchAndReusesItsSequences
-//	p7   TestFullDiskFreezesAStreamUntilARestart
-//	p7   TestStoreLimitBelowTheDiskRefusesInsteadOfFreezing
+//	     TestSyncAlways_SyncsBeforeAck
+//	T5   TestDuplicateWindow_ForgetsAckedMessagesOnRestart
+//	T7   TestLameDuckMode_NoOpWithoutListener
+//	     TestLimits_RejectWithCodeAndStoreNothing
+//	p4   TestKilledServer_KeepsMessagesButLosesConsumerAcks
+//	p4   TestLostTail_TearsBatchAndReusesSequences
+//	p7   TestFullDisk_FreezesStreamUntilRestart
+//	p7   TestStoreLimit_RejectsInsteadOfFreezing
 //
-// A cluster:
+// Clustering:
 //
-//	p6   TestClusterGoesOnWithoutTheStreamsLeader
-//	     TestClusterTakesOneCommitUnderAFenceAtATime
-//	     TestLeaderGivesEveryAcknowledgedMessage
-//	     TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence
-//	     TestFormerLeaderRefusesWhatTheNewOneStores
+//	p6   TestCluster_SurvivesStreamLeaderLoss
+//	     TestCluster_AcceptsOneCommitPerFenceAtATime
+//	     TestLeader_ReturnsEveryAckedMessage
+//	     TestIsolatedLeader_AcceptsOneMessagePerFence
+//	     TestFormerLeader_RejectsMessageThatNewLeaderStores
 //
-// The speed of the server, which is probe 5, is what penstock bench measures
-// as its floor. That the journal, the publisher and the reader make the best
-// of all this is tested beside them.
+// Probe 5, the server's speed, is the floor that penstock bench measures. How the
+// journal, the publisher, and the reader handle these behaviors is tested in
+// their own packages.
 package contract

@@ -14,7 +14,7 @@ var (
 	named    = regexp.MustCompile(`\b(?:(broker)\.)?(Test\w+)`)
 )
 
-// The package comment lists every test, and none that there is not.
+// The package comment must list every test, and only tests that exist.
 func TestPackageCommentListsTheContract(t *testing.T) {
 	mine, brokers := testsIn(t, "."), testsIn(t, "../../broker")
 	p, err := os.ReadFile("doc.go")

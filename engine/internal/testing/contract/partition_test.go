@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-// link is the way from one server to another. While it is held nothing comes
-// through and nothing is lost, as where packets are dropped and sent again.
+// link is a TCP proxy from one server to another. While it is paused, data is
+// delayed but not lost, as when dropped packets are retransmitted.
 type link struct {
 	to string
 
@@ -62,7 +62,7 @@ func (l *link) copy(to, from net.Conn) {
 	var mu sync.Mutex
 	var waiting []byte
 	arrived, over := make(chan struct{}, 1), make(chan struct{})
-	go func() { // the sender is never kept waiting
+	go func() { // buffer the data so that the sender never blocks
 		defer close(over)
 		p := make([]byte, 64<<10)
 		for {
@@ -107,8 +107,8 @@ func (l *link) hold(held bool) {
 	l.more.Broadcast()
 }
 
-// apart are three servers with the stream LOG, three times stored, and the
-// links between them.
+// proxiedCluster is three servers connected through pausable links, with the stream
+// LOG replicated on each.
 type apart struct {
 	t       *testing.T
 	servers []*server.Server
@@ -124,8 +124,8 @@ func newApart(t *testing.T) *apart {
 	for i, port := range ports {
 		o := options(t.TempDir())
 		o.ServerName = fmt.Sprint("s", i)
-		// One connection for all that goes from one to the other, and no way
-		// around the links: what servers tell each other of the third leads nowhere.
+		// Use one connection per route, and advertise an unreachable address so that gossip
+		// cannot bypass the links.
 		o.Cluster = server.ClusterOpts{Name: "apart", Host: "127.0.0.1", Port: port, PoolSize: -1, Advertise: "127.0.0.1:1"}
 		for j, other := range ports {
 			if i == j {
@@ -146,13 +146,13 @@ func newApart(t *testing.T) *apart {
 	return a
 }
 
-// hold holds or lets go what passes between two servers.
+// setLinkPaused pauses or resumes traffic between two servers.
 func (a *apart) hold(i, j int, held bool) {
 	a.links[[2]int{i, j}].hold(held)
 	a.links[[2]int{j, i}].hold(held)
 }
 
-// cut holds or lets go all that passes between a server and the others.
+// setIsolated pauses or resumes all traffic between a server and the others.
 func (a *apart) cut(i int, held bool) {
 	a.hold(i, (i+1)%3, held)
 	a.hold(i, (i+2)%3, held)
@@ -160,7 +160,8 @@ func (a *apart) cut(i int, held bool) {
 
 func (a *apart) leads(i int) bool { return a.servers[i].JetStreamIsStreamLeader("$G", "LOG") }
 
-// leader gives the server that leads LOG, other than one that may still think that it does.
+// waitForLeader returns the server that leads LOG, ignoring except, which may still
+// believe that it does.
 func (a *apart) leader(but int) (leader int) {
 	a.t.Helper()
 	eventually(a.t, "LOG has a leader", func() error {
@@ -175,8 +176,8 @@ func (a *apart) leader(but int) (leader int) {
 	return leader
 }
 
-// send publishes a message, or several as a batch, by way of a server. The
-// answers come to the inbox that it gives.
+// send publishes a message, or several as a batch, through a server. It returns the
+// subscription that receives the responses.
 func (a *apart) send(by int, msgs ...*nats.Msg) *nats.Subscription {
 	a.t.Helper()
 	nc := a.conns[by]
@@ -207,10 +208,10 @@ func (a *apart) answer(sub *nats.Subscription) pubAck {
 	return parse(a.t, m.Data)
 }
 
-// A leader that is cut off from the others takes a message and does not answer,
-// and refuses everything else under the same condition with 10164 from then on,
-// the same message above all. When the others are back in time, what it took is
-// stored. What it refused is not.
+// An isolated leader accepts one message without responding. It then rejects
+// everything under the same condition with 10164, including a retry of that message.
+// If the other servers return in time, the accepted message is stored and the
+// rejected ones are not.
 func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 	if testing.Short() {
 		t.Skip("three servers")
@@ -232,9 +233,9 @@ func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 			t.Errorf("%s: the answer is %d, want %d", what, code, stillInFlight)
 		}
 	}
-	// An owner record without a condition is taken, as often as it is sent.
+	// An unconditional owner record is accepted every time.
 	free := []*nats.Subscription{a.send(l, message("own.2", "me")), a.send(l, message("own.2", "me"))}
-	last := a.answer(a.send(l, fenced("log.1.run.refused", 1, own[1]))) // it is through
+	last := a.answer(a.send(l, fenced("log.1.run.refused", 1, own[1]))) // this response shows that the earlier messages have arrived
 	for _, sub := range append(free, one, two) {
 		if n, _, err := sub.Pending(); err != nil || n > 0 || last.code() != stillInFlight {
 			t.Errorf("it was answered: %d, %v, %+v", n, err, last)
@@ -243,7 +244,7 @@ func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 	a.cut(l, false)
 	a.settled()
 	kept := 1
-	if !a.leads(l) { // the machine is so slow that another one leads
+	if !a.leads(l) { // the machine was slow enough for another server to be elected
 		t.Log("another server leads: what was taken is lost")
 		kept = 0
 	}
@@ -252,11 +253,11 @@ func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 	}
 }
 
-// A refusal is one server's word. While a leader that was cut off has not heard
-// yet that another one leads, both get what is published by way of a third. The
-// former one refuses it, with 10164 when it has something in process, or with
-// 10071 when the owner record has been renewed without it, and the other one
-// stores it. Who is told first of the refusal knows nothing.
+// A rejection comes from only one server. Until an isolated leader learns that it
+// was replaced, both leaders receive messages published through the third server.
+// The former leader rejects them, with 10164 if it has a message in flight or 10071
+// if the owner record was renewed without it, while the new leader stores them. A
+// client that sees the rejection first cannot know the outcome.
 func TestFormerLeaderRefusesWhatTheNewOneStores(t *testing.T) {
 	if testing.Short() {
 		t.Skip("three servers, and an election")
@@ -279,7 +280,7 @@ func twoLeaders(t *testing.T) bool {
 	a.send(former, fenced("log.2.run.lost", 2, own[2]), fenced("log.2.run.lost", 2, own[2]))
 	leader := a.leader(former)
 	third := 3 - former - leader
-	for _, vp := range []int{3, 4} { // the former leader hears nothing of it
+	for _, vp := range []int{3, 4} { // the former leader does not see these writes
 		own[vp] = a.answer(a.send(leader, expects(fmt.Sprint("own.", vp), own[vp]))).Seq
 	}
 	a.hold(third, leader, true)
@@ -318,7 +319,8 @@ func twoLeaders(t *testing.T) bool {
 	return true
 }
 
-// owned stores owner records of the partitions 1 to n, and gives the leader.
+// writeOwnerRecords stores owner records for partitions 1 to n, and returns their
+// sequences and the leader.
 func (a *apart) owned(n int) (own map[int]uint64, leader int) {
 	own = map[int]uint64{}
 	for vp := 1; vp <= n; vp++ {
@@ -328,7 +330,7 @@ func (a *apart) owned(n int) (own map[int]uint64, leader int) {
 	return own, a.leader(-1)
 }
 
-// settled waits until messages are stored by way of every server.
+// waitUntilWritable waits until a message can be stored through every server.
 func (a *apart) settled() {
 	a.t.Helper()
 	for _, nc := range a.conns {

@@ -15,7 +15,8 @@ const (
 	stillInFlight     = 10164
 )
 
-// logServer is a server with a stream as the record has it: LOG on log.> and own.*.
+// startLogServer starts a server with a stream like the journal's: LOG, on log.> and
+// own.*.
 func logServer(t *testing.T) (*nats.Conn, jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
 	nc := connect(t, start(t, options(t.TempDir())))
@@ -25,18 +26,20 @@ func logServer(t *testing.T) (*nats.Conn, jetstream.JetStream, jetstream.Stream)
 
 var logStream = jetstream.StreamConfig{Name: "LOG", Subjects: []string{"log.>", "own.*"}, AllowAtomicPublish: true, DenyDelete: true, Discard: jetstream.DiscardNew}
 
-// fenced is a message under the fence of a partition, the owner record at seq.
+// fencedMessage returns a message that is stored only if the partition's last owner
+// record is at seq.
 func fenced(subject string, vp int, seq uint64) *nats.Msg {
 	return message(subject, subject, "Nats-Expected-Last-Subject-Sequence", strconv.FormatUint(seq, 10), "Nats-Expected-Last-Subject-Sequence-Subject", fmt.Sprintf("own.%d", vp))
 }
 
-// expects is a message that is stored only when its own subject ends at seq.
+// conditionalMessage returns a message that is stored only if the last one on its
+// subject is at seq.
 func expects(subject string, seq uint64) *nats.Msg {
 	return message(subject, subject, "Nats-Expected-Last-Subject-Sequence", strconv.FormatUint(seq, 10))
 }
 
-// The fence: a condition on another subject, the owner record. Any number of
-// messages may be on their way under one, and none gets in under a stale one.
+// A fence is a condition on another subject, the owner record. Any number of
+// messages can be in flight under one fence, and none is stored under a stale one.
 func TestFenceRefusesEverySingleOfAFormerOwner(t *testing.T) {
 	nc, js, s := logServer(t)
 	mine := publish(t, js, "own.7", "me").Sequence
@@ -69,8 +72,8 @@ func TestFenceRefusesEverySingleOfAFormerOwner(t *testing.T) {
 	}
 }
 
-// In a batch the fence may stand on every message. One stale fence refuses
-// the batch as a whole.
+// Every message in a batch can carry a fence. One stale fence rejects the whole
+// batch.
 func TestFenceRefusesTheWholeBatchOfAFormerOwner(t *testing.T) {
 	nc, js, s := logServer(t)
 	one, two := publish(t, js, "own.1", "me").Sequence, publish(t, js, "own.2", "me").Sequence
@@ -92,7 +95,8 @@ func TestFenceRefusesTheWholeBatchOfAFormerOwner(t *testing.T) {
 	}
 }
 
-// T8. Atomic batches are all or nothing, and what they take as conditions.
+// T8. Atomic batches are all or nothing. The table covers the conditions that they
+// support.
 func TestBatchIsStoredAsAWholeOrNotAtAll(t *testing.T) {
 	t.Parallel()
 	nc, js, s := logServer(t)
@@ -132,7 +136,7 @@ func TestBatchIsStoredAsAWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
-// A batch that was never committed leaves nothing.
+// An uncommitted batch stores nothing.
 func TestBatchWithoutItsEndLeavesNothing(t *testing.T) {
 	nc, _, s := logServer(t)
 	for i := range 3 {
@@ -142,14 +146,14 @@ func TestBatchWithoutItsEndLeavesNothing(t *testing.T) {
 	if n := stored(t, s, "log.torn"); n != 0 {
 		t.Errorf("%d messages are stored", n)
 	}
-	// The last of a batch whose middle is missing.
+	// Commit a batch whose earlier messages are missing.
 	a := ask(t, nc, message("log.torn", "", "Nats-Batch-Id", "other", "Nats-Batch-Sequence", "3", "Nats-Batch-Commit", "1"))
 	if a.code() != 10176 || stored(t, s, "log.torn") != 0 {
 		t.Errorf("a batch of which only the end came: %+v", a)
 	}
 }
 
-// The audit log's order: one condition on the whole stream.
+// The audit log is ordered by one condition on the whole stream.
 func TestExpectedLastSequenceMakesATotalOrder(t *testing.T) {
 	_, js, _ := logServer(t)
 	one := publish(t, js, "log.a", "1", jetstream.WithExpectLastSequence(0)).Sequence
@@ -160,8 +164,8 @@ func TestExpectedLastSequenceMakesATotalOrder(t *testing.T) {
 	}
 }
 
-// A purge keeps the last record, with its sequence. After a purge of all, the
-// subject is as new: an expected sequence of 0 succeeds again.
+// A purge can keep a subject's last record and its sequence. After a full purge, the
+// subject looks new, so an expected sequence of 0 succeeds again.
 func TestPurgeKeepsTheLastRecordAndForgetsAWholeSubject(t *testing.T) {
 	nc, js, s := logServer(t)
 	for range 5 {
@@ -187,7 +191,7 @@ func TestPurgeKeepsTheLastRecordAndForgetsAWholeSubject(t *testing.T) {
 	}
 }
 
-// DenyPurge holds for every purge, and cannot be taken back.
+// DenyPurge blocks every purge and cannot be turned off.
 func TestDenyPurgeCannotBeTakenBack(t *testing.T) {
 	_, js, _ := logServer(t)
 	cfg := jetstream.StreamConfig{Name: "AUDIT", Subjects: []string{"audit.*"}, DenyDelete: true, DenyPurge: true}
@@ -205,7 +209,8 @@ func TestDenyPurgeCannotBeTakenBack(t *testing.T) {
 	}
 }
 
-// Leases: a value is replaced only by who knows the present one.
+// Leases rely on a value being replaced only by a client that knows its current
+// revision.
 func TestKeyIsReplacedByWhoKnowsItOnly(t *testing.T) {
 	_, js, _ := logServer(t)
 	kv, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "LIVE", History: 1})
@@ -226,8 +231,8 @@ func TestKeyIsReplacedByWhoKnowsItOnly(t *testing.T) {
 	}
 }
 
-// T5. What has been acknowledged and removed is forgotten by the duplicate
-// window at a restart.
+// T5. After a restart, the duplicate window no longer covers messages that were
+// acknowledged and removed.
 func TestDuplicateWindowForgetsAcknowledgedMessagesAtARestart(t *testing.T) {
 	o := options(t.TempDir())
 	s := start(t, o)
@@ -248,8 +253,8 @@ func TestDuplicateWindowForgetsAcknowledgedMessagesAtARestart(t *testing.T) {
 	}
 }
 
-// What the server answers when it takes no more: each code means that nothing
-// was stored, and that it may be tried again.
+// Each of the server's limit errors means that nothing was stored and that the
+// publish can be retried.
 func TestLimitsRefuseWithACodeAndStoreNothing(t *testing.T) {
 	o := options(t.TempDir())
 	o.JetStreamMaxStore = 1 << 20
@@ -283,7 +288,7 @@ func TestLimitsRefuseWithACodeAndStoreNothing(t *testing.T) {
 	}
 }
 
-// fill publishes to a subject until that is refused.
+// publishUntilFull publishes to a subject until the server rejects a message.
 func fill(nc *nats.Conn, subject string, size int) error {
 	for range 10_000 {
 		reply, err := nc.Request(subject, make([]byte, size), patience)
@@ -297,7 +302,8 @@ func fill(nc *nats.Conn, subject string, size int) error {
 	return fmt.Errorf("%s never became full", subject)
 }
 
-// T7. A server that does not listen cannot be asked to leave gently: it stays.
+// T7. A server without a listener ignores a graceful shutdown request and keeps
+// running.
 func TestLameDuckModeOfAServerThatDoesNotListenDoesNothing(t *testing.T) {
 	o := options(t.TempDir())
 	o.DontListen = true

@@ -24,12 +24,12 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/natstest"
 )
 
-// patience is how long anything may take on a busy machine before a test
-// gives up. It says nothing about how long it should take.
+// testTimeout is how long a test waits for anything on a busy machine. It is not a
+// performance expectation.
 const patience = 100 * time.Second
 
-// roles are what this test binary does when it is started as a process that
-// may be killed.
+// childRoles holds the functions that this test binary can run as a killable child
+// process.
 var roles = map[string]func(dir string) error{}
 
 const roleVariable, dirVariable = "PENSTOCK_CONTRACT_ROLE", "PENSTOCK_CONTRACT_DIR"
@@ -43,13 +43,14 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	flag.Parse()
-	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue { // clusters wait more than they compute
-		_ = n.Value.Set(strconv.Itoa(4 * runtime.GOMAXPROCS(0))) // it is a number
+	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue { // cluster tests mostly wait
+		_ = n.Value.Set(strconv.Itoa(4 * runtime.GOMAXPROCS(0))) // a number is always valid
 	}
 	os.Exit(m.Run())
 }
 
-// child is this test binary in a role; what it prints comes line by line.
+// startChild runs this test binary with the given role and returns a scanner for its
+// output.
 func child(t *testing.T, role, dir string, in ...string) (lines *bufio.Scanner, wait func()) {
 	t.Helper()
 	self, err := os.Executable()
@@ -61,11 +62,11 @@ func child(t *testing.T, role, dir string, in ...string) (lines *bufio.Scanner, 
 	out, err := cmd.StdoutPipe()
 	check(t, err)
 	check(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it may be gone already
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it may have exited already
 	return bufio.NewScanner(out), func() { _ = cmd.Wait() }
 }
 
-// options are those of a server in this process, on a port that nobody else has.
+// serverOptions configures an in-process server on a random port.
 func options(dir string) *server.Options {
 	return &server.Options{Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: dir, NoSigs: true, NoLog: true}
 }
@@ -87,7 +88,7 @@ func stop(s *server.Server) {
 	s.WaitForShutdown()
 }
 
-// restart stops a server and starts another one on what it has stored.
+// restartServer stops a server and starts a new one on the same store.
 func restart(t testing.TB, s *server.Server, o *server.Options) *server.Server {
 	t.Helper()
 	stop(s)
@@ -103,13 +104,13 @@ func connect(t testing.TB, s *server.Server, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// as connects as a user of a configuration below; all have the same password.
+// connectAs logs in with a test user's name. All test users have the same password.
 func as(t testing.TB, s *server.Server, user string) *nats.Conn {
 	t.Helper()
 	return connect(t, s, nats.UserInfo(user, "p"))
 }
 
-// configured are options with accounts and users.
+// optionsFromConfig returns server options with the accounts and users in conf.
 func configured(t testing.TB, conf string) *server.Options {
 	t.Helper()
 	o := options(t.TempDir())
@@ -141,7 +142,7 @@ func publish(t testing.TB, js jetstream.JetStream, subject, body string, opts ..
 	return ack
 }
 
-// message is one with headers, given as name and value in turn.
+// newMessage builds a nats.Msg. headers alternates names and values.
 func message(subject, body string, headers ...string) *nats.Msg {
 	m := nats.NewMsg(subject)
 	m.Data = []byte(body)
@@ -151,7 +152,7 @@ func message(subject, body string, headers ...string) *nats.Msg {
 	return m
 }
 
-// pubAck is the server's answer to a publish, as it stands on the wire.
+// pubAck is the wire format of the server's response to a publish.
 type pubAck struct {
 	Seq       uint64 `json:"seq"`
 	Batch     string `json:"batch"`
@@ -164,7 +165,7 @@ type pubAck struct {
 	} `json:"error"`
 }
 
-// code is the server's error code, 0 when it stored what was sent.
+// code returns the server's error code, or 0 if the message was stored.
 func (a pubAck) code() int {
 	if a.Error == nil {
 		return 0
@@ -175,7 +176,7 @@ func (a pubAck) code() int {
 func ask(t testing.TB, nc *nats.Conn, m *nats.Msg) pubAck {
 	t.Helper()
 	reply, err := nc.RequestMsg(m, patience)
-	// In a cluster it takes a moment until every server knows who answers.
+	// In a cluster, subscription interest takes a moment to reach every server.
 	for from := time.Now(); errors.Is(err, nats.ErrNoResponders) && time.Since(from) < patience; {
 		time.Sleep(10 * time.Millisecond)
 		reply, err = nc.RequestMsg(m, patience)
@@ -193,7 +194,7 @@ func parse(t testing.TB, p []byte) pubAck {
 	return a
 }
 
-// batch publishes messages as one atomic batch.
+// publishBatch sends msgs atomically and returns the response.
 func batch(t testing.TB, nc *nats.Conn, id string, msgs ...*nats.Msg) pubAck {
 	t.Helper()
 	for i, m := range msgs {
@@ -208,7 +209,7 @@ func batch(t testing.TB, nc *nats.Conn, id string, msgs ...*nats.Msg) pubAck {
 	return ask(t, nc, last)
 }
 
-// getLast asks a stream's leader for the last message of a subject.
+// getLast requests a subject's last message from the stream leader.
 func getLast(t testing.TB, nc *nats.Conn, stream, subject string, answer any) {
 	t.Helper()
 	reply, err := nc.Request("$JS.API.STREAM.MSG.GET."+stream, fmt.Appendf(nil, `{"last_by_subj":%q}`, subject), patience)
@@ -216,7 +217,7 @@ func getLast(t testing.TB, nc *nats.Conn, stream, subject string, answer any) {
 	check(t, json.Unmarshal(reply.Data, answer))
 }
 
-// stored is how many messages of a stream match a filter.
+// countMessages returns the number of messages in a stream that match a filter.
 func stored(t testing.TB, s jetstream.Stream, filter string) int {
 	t.Helper()
 	info, err := s.Info(t.Context(), jetstream.WithSubjectFilter(filter))
@@ -228,8 +229,8 @@ func stored(t testing.TB, s jetstream.Stream, filter string) int {
 	return n
 }
 
-// holds waits until the stream of a cluster holds so many messages: a server that
-// has led it, or follows, may answer first and be behind.
+// waitForMessageCount waits until a replicated stream has want matching messages. A
+// follower or former leader may respond first with stale data.
 func holds(t testing.TB, s jetstream.Stream, want int, filters ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d messages are stored on %v", want, filters), func() error {
@@ -251,7 +252,7 @@ func apiCode(err error) int {
 	return 0
 }
 
-// eventually asks until there is no error.
+// eventually calls try until it returns nil.
 func eventually(t testing.TB, what string, is func() error) {
 	t.Helper()
 	var err error
@@ -275,7 +276,7 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// newCluster starts n servers that know each other.
+// newCluster starts n servers with routes to each other.
 func newCluster(t *testing.T, n int, change func(*server.Options)) []*server.Server {
 	t.Helper()
 	var routes []*url.URL
@@ -297,8 +298,8 @@ func newCluster(t *testing.T, n int, change func(*server.Options)) []*server.Ser
 	return servers
 }
 
-// required says that this machine lacks what a test needs: the test is
-// skipped, and fails where $PENSTOCK_REQUIRE names it.
+// skipMissingDependency skips a test because the machine lacks a dependency. The
+// test fails instead if $PENSTOCK_REQUIRE names the dependency.
 func required(t *testing.T, what, why string) {
 	t.Helper()
 	if slices.Contains(strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ","), what) {
@@ -307,7 +308,7 @@ func required(t *testing.T, what, why string) {
 	t.Skipf("needs %s: %s", what, why)
 }
 
-// contextFor is for processes that are no test.
+// childContext returns a context for child processes, which have no testing.T.
 func contextFor() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), patience)
 }

@@ -17,7 +17,7 @@ import (
 
 // Client is a connection to the server.
 type Client struct {
-	jetstream.JetStream // nil: what is not overridden is not modelled
+	jetstream.JetStream // nil, so calling an unimplemented method panics
 
 	s    *Server
 	name string
@@ -26,7 +26,7 @@ type Client struct {
 	mu        sync.Mutex
 	closed    bool
 	down      bool
-	life      int // counts connections: answers to an earlier one are lost
+	life      int // incremented on disconnect; responses to earlier generations are dropped
 	inboxes   int
 	listeners map[string]*listener
 	lost      map[chan nats.Status]bool
@@ -38,7 +38,7 @@ type batchOnItsWay struct {
 	sent []time.Time
 }
 
-// Client gives one more connection; its name stands in all its events.
+// Client returns a new connection. The name appears in all of its events.
 func (s *Server) Client(name string) *Client {
 	c := &Client{s: s, name: name, gone: make(chan struct{}), listeners: map[string]*listener{}, lost: map[chan nats.Status]bool{},
 		open: map[string]*batchOnItsWay{}}
@@ -48,8 +48,8 @@ func (s *Server) Client(name string) *Client {
 	return c
 }
 
-// Close cuts the connection for ever, as the end of the process does. What the
-// client has sent and has not arrived may still arrive.
+// Close closes the connection permanently, as a process exit does. Requests that
+// were already sent may still arrive.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,8 +64,8 @@ func (c *Client) Close() {
 	c.tellLost(nats.CLOSED)
 }
 
-// Disconnect interrupts the connection: answers on their way are lost.
-// Reconnect mends it.
+// Disconnect interrupts the connection until Reconnect. Responses in flight are
+// lost.
 func (c *Client) Disconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +78,7 @@ func (c *Client) Disconnect() {
 	c.tellLost(nats.RECONNECTING)
 }
 
-// Reconnect mends an interrupted connection.
+// Reconnect restores an interrupted connection.
 func (c *Client) Reconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +94,7 @@ func (c *Client) tellLost(s nats.Status) {
 	}
 }
 
-// refusing says why nothing can be sent.
+// connectionError returns the reason that the client cannot send, or nil.
 func (c *Client) refusing() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +119,7 @@ func (c *Client) Connected() bool { return c.refusing() == nil }
 // MaxPayload implements journal.Transport.
 func (c *Client) MaxPayload() int64 { return 1 << 20 }
 
-// listener calls a function with what comes, one after the other.
+// listener queues messages and passes them to a handler one at a time.
 type listener struct {
 	mu    sync.Mutex
 	more  *sync.Cond
@@ -179,7 +179,7 @@ func (c *Client) Listen(fn nats.MsgHandler) (string, func(), error) {
 	}, nil
 }
 
-// reply gives an answer to whoever listens for it.
+// dispatchReply passes a response to the listener for its inbox.
 func (c *Client) reply(m *nats.Msg) {
 	c.mu.Lock()
 	l := c.listeners[m.Subject[:strings.LastIndexByte(m.Subject, '.')+1]]
@@ -202,8 +202,8 @@ func (c *Client) Interrupted() (<-chan nats.Status, func()) {
 	}
 }
 
-// Send implements journal.Transport. The messages of a batch travel together
-// with the one that commits it.
+// Send implements journal.Transport. A batch's messages are held back and sent
+// together with the commit message.
 func (c *Client) Send(m *nats.Msg) error {
 	if err := c.refusing(); err != nil {
 		return err
@@ -243,7 +243,7 @@ func clone(h nats.Header) nats.Header {
 	return out
 }
 
-// describe says what messages are, in the same words for the same ones.
+// fingerprint returns a deterministic description of msgs.
 func describe(msgs []*message) string {
 	h := fnv.New64a()
 	for _, m := range msgs {
@@ -253,7 +253,7 @@ func describe(msgs []*message) string {
 	return fmt.Sprintf("%s +%d %x", msgs[0].subject, len(msgs)-1, h.Sum64())
 }
 
-// submit puts messages on their way.
+// submit hands a publish request to the Net.
 func (c *Client) submit(verb, reply string, msgs []*message, sent []time.Time) {
 	s := c.s
 	s.mu.Lock()
@@ -287,7 +287,8 @@ func (c *Client) submit(verb, reply string, msgs []*message, sent []time.Time) {
 	}})
 }
 
-// arrive carries out a publish and gives the answer; nil when there is none.
+// handlePublish executes a publish and returns the response, or nil if there is
+// none.
 func (s *Server) arrive(verb string, msgs []*message, sent []time.Time, f Fate) *nats.Msg {
 	s.mu.Lock()
 	defer s.unlock()
@@ -316,13 +317,13 @@ func (s *Server) arrive(verb string, msgs []*message, sent []time.Time, f Fate) 
 	return &nats.Msg{Data: data}
 }
 
-// defaultWait is how long a request waits for its answer.
+// defaultRequestTimeout applies to requests whose context has no deadline.
 const defaultWait = 5 * time.Second
 
-// errUnanswered says that the server does not answer.
+// errNoResponse means that the server does not respond to a request.
 var errUnanswered = errors.New("no answer")
 
-// call asks the server something and waits for the answer.
+// roundTrip sends a request that runs do on the server, and waits for the response.
 func call[T any](ctx context.Context, c *Client, stream, verb, what string, do func(*Server, *stream, Fate) (T, error)) (T, error) {
 	if _, limited := ctx.Deadline(); !limited {
 		var cancel context.CancelFunc
@@ -392,9 +393,9 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 	}
 }
 
-// moment is the moment that somebody takes to notice that his time is over: it
-// differs from one to the other, so that no two notice at the same instant and
-// who is first does not depend on the scheduler.
+// timeoutJitter returns a small, deterministic delay derived from keys. It keeps two
+// timeouts from firing at the same instant, so that their order does not depend on
+// the scheduler.
 func moment(about ...string) time.Duration {
 	h := fnv.New64a()
 	for _, a := range about {
@@ -403,7 +404,7 @@ func moment(about ...string) time.Duration {
 	return time.Duration(1 + h.Sum64()%99_999)
 }
 
-// API implements journal.Transport for reading the last message of a subject.
+// API implements journal.Transport for the stream info and get message requests.
 func (c *Client) API(ctx context.Context, name string, body []byte) ([]byte, error) {
 	if in, ok := strings.CutPrefix(name, "STREAM.INFO."); ok {
 		return c.streamInfo(ctx, in, body)
@@ -437,7 +438,7 @@ func (c *Client) API(ctx context.Context, name string, body []byte) ([]byte, err
 	return encode(answer, err)
 }
 
-// streamInfo answers what a stream is, with the subjects that are asked for.
+// streamInfo handles STREAM.INFO, including its subject filter.
 func (c *Client) streamInfo(ctx context.Context, name string, body []byte) ([]byte, error) {
 	var q struct {
 		Filter string `json:"subjects_filter"`
@@ -448,7 +449,7 @@ func (c *Client) streamInfo(ctx context.Context, name string, body []byte) ([]by
 	}
 	answer, err := call(ctx, c, name, "stream.info", q.Filter, func(s *Server, st *stream, _ Fate) (any, error) {
 		info := s.state(st, q.Filter)
-		if q.Offset > 0 { // all were in the first answer
+		if q.Offset > 0 { // the first page contains all subjects
 			info.State.Subjects = nil
 		}
 		return info, nil
@@ -456,7 +457,7 @@ func (c *Client) streamInfo(ctx context.Context, name string, body []byte) ([]by
 	return encode(answer, err)
 }
 
-// encode gives an answer as the server sends it.
+// encodeResponse returns a result or API error in the server's wire format.
 func encode(answer any, err error) ([]byte, error) {
 	if refused := new(jetstream.APIError); errors.As(err, &refused) {
 		answer, err = map[string]any{"error": Refusal{refused.Code, int(refused.ErrorCode), refused.Description}}, nil
@@ -467,7 +468,8 @@ func encode(answer any, err error) ([]byte, error) {
 	return json.Marshal(answer)
 }
 
-// nextOf gives the first message of matching subjects from a sequence on.
+// nextMatching returns the first message at or after seq whose subject matches
+// filter.
 func (st *stream) nextOf(filter string, seq uint64) *message {
 	for _, m := range st.msgs {
 		if m.seq >= seq && Matches(filter, m.subject) {
@@ -499,8 +501,8 @@ func (c *Client) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.
 	return &jetstream.PubAck{Stream: a.Stream, Sequence: a.Seq, Duplicate: a.Duplicate}, nil
 }
 
-// PublishBatch sends messages as one atomic batch, or a single one by itself,
-// and gives the sequence of the last.
+// PublishBatch publishes msgs as one atomic batch, or a single message without batch
+// headers, and returns the last sequence.
 func (c *Client) PublishBatch(ctx context.Context, msgs ...*nats.Msg) (uint64, error) {
 	list, sent := make([]*message, len(msgs)), make([]time.Time, len(msgs))
 	for i, m := range msgs {
@@ -525,7 +527,7 @@ func (c *Client) PublishBatch(ctx context.Context, msgs ...*nats.Msg) (uint64, e
 	return a.Seq, nil
 }
 
-// request publishes and waits for the answer.
+// publishAndWait publishes msgs and waits for the acknowledgment.
 func (c *Client) request(ctx context.Context, verb string, msgs []*message, sent []time.Time) (ack, error) {
 	name := ""
 	c.s.mu.Lock()

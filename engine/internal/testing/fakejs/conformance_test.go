@@ -22,14 +22,14 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/fakejs"
 )
 
-// world is a server, real or fake, that a script is run on. What the script
-// sees is written down; both worlds must write the same.
+// testServer is a real or fake server on which a script runs. It records the
+// script's observations, which must be identical for both.
 type world struct {
 	t       *testing.T
 	js      jetstream.JetStream
 	wire    journal.Transport
 	restart func()
-	cut     func(stream string, last uint64) // power: what was stored behind a sequence is lost
+	cut     func(stream string, last uint64) // loses all messages after the sequence last
 	lines   []string
 
 	inbox   string
@@ -37,7 +37,7 @@ type world struct {
 }
 
 const (
-	batchTimeout = 3 * time.Second // a busy machine stores a batch within it
+	batchTimeout = 3 * time.Second // long enough for a busy machine to store a batch
 	patience     = 20 * time.Second
 )
 
@@ -50,7 +50,7 @@ func (w *world) say(format string, args ...any) {
 	w.lines = append(w.lines, fmt.Sprintf(format, args...))
 }
 
-// name says which error it is, in words that both worlds share.
+// normalizeError describes err in the same words for the real and the fake server.
 func name(err error) string {
 	refused := new(jetstream.APIError)
 	switch {
@@ -77,7 +77,7 @@ func (w *world) stream(cfg jetstream.StreamConfig) jetstream.Stream {
 	return s
 }
 
-// listen begins to take answers to what send sends.
+// listenForResponses subscribes to the responses to send and sendBatch.
 func (w *world) listen() {
 	w.t.Helper()
 	w.answers = make(chan *nats.Msg, 100)
@@ -89,7 +89,7 @@ func (w *world) listen() {
 	w.t.Cleanup(stop)
 }
 
-// msg is a message with headers in pairs.
+// newMsg builds a message. headers alternates names and values.
 func msg(subject, data string, headers ...string) *nats.Msg {
 	m := nats.NewMsg(subject)
 	m.Data = []byte(data)
@@ -104,7 +104,7 @@ const (
 	expectOn = "Nats-Expected-Last-Subject-Sequence-Subject"
 )
 
-// send sends a message as the journal does and says what is answered.
+// send publishes a message as the journal does and records the response.
 func (w *world) send(m *nats.Msg) {
 	w.t.Helper()
 	w.sendAll("", m)
@@ -112,7 +112,7 @@ func (w *world) send(m *nats.Msg) {
 
 var batches atomic.Int64
 
-// batch sends messages as an atomic batch and says what is answered.
+// sendBatch publishes messages atomically and records the response.
 func (w *world) batch(msgs ...*nats.Msg) {
 	w.t.Helper()
 	id := fmt.Sprintf("b%d", batches.Add(1))
@@ -164,7 +164,7 @@ func answered(m *nats.Msg) string {
 	return fmt.Sprintf("seq %d count %d duplicate %v", a.Seq, a.Count, a.Duplicate)
 }
 
-// lies says what lies in a stream.
+// recordStreamState records a stream's message count, sequence range, and subjects.
 func (w *world) lies(s jetstream.Stream) {
 	w.t.Helper()
 	info, err := s.Info(w.t.Context(), jetstream.WithSubjectFilter(">"))
@@ -175,7 +175,7 @@ func (w *world) lies(s jetstream.Stream) {
 	w.say("%d messages from %d to %d, subjects %v", st.Msgs, st.FirstSeq, st.LastSeq, st.Subjects)
 }
 
-// fetch says what a consumer gives; it waits for n messages.
+// fetch waits for n messages from a consumer and records them.
 func (w *world) fetch(c jetstream.Consumer, n int) (msgs []jetstream.Msg) {
 	w.t.Helper()
 	b, err := c.Fetch(n, jetstream.FetchMaxWait(patience))
@@ -187,8 +187,8 @@ func (w *world) fetch(c jetstream.Consumer, n int) (msgs []jetstream.Msg) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		// How many are left is not compared: a consumer hears of a message after
-		// its publisher does, and the real server's count is too low until then.
+		// NumPending is not compared. The real server updates a consumer after it responds
+		// to the publisher, so its count can be too low.
 		w.say("given %s %q: stream %d, consumer %d, time %d", m.Subject(), m.Data(), meta.Sequence.Stream, meta.Sequence.Consumer, meta.NumDelivered)
 		msgs = append(msgs, m)
 	}
@@ -196,7 +196,7 @@ func (w *world) fetch(c jetstream.Consumer, n int) (msgs []jetstream.Msg) {
 	return msgs
 }
 
-// nothing says what a consumer gives at once.
+// fetchNoWait records how many messages a consumer delivers immediately.
 func (w *world) nothing(c jetstream.Consumer) {
 	b, err := c.FetchNoWait(10)
 	if err != nil {
@@ -207,7 +207,7 @@ func (w *world) nothing(c jetstream.Consumer) {
 		n++
 	}
 	w.say("at once: %d", n)
-	// The real server keeps the request while as many messages are out as may be.
+	// The real server keeps the request pending while MaxAckPending is reached.
 	w.until(c, "the request is forgotten", func(info *jetstream.ConsumerInfo) bool { return info.NumWaiting == 0 })
 }
 
@@ -221,7 +221,8 @@ func (w *world) is(c jetstream.Consumer) {
 	w.say("consumer: delivered %d, floor %d, to be acknowledged %d, to come %d", info.Delivered.Stream, info.AckFloor.Stream, info.NumAckPending, info.NumPending)
 }
 
-// until waits until the server has taken what nobody answers.
+// waitForConsumer polls a consumer's state, to wait for operations that have no
+// response.
 func (w *world) until(c jetstream.Consumer, what string, ok func(*jetstream.ConsumerInfo) bool) {
 	w.t.Helper()
 	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
@@ -279,7 +280,7 @@ func real(t *testing.T) *world {
 		open()
 	}
 	w.cut = func(stream string, last uint64) {
-		copied := t.TempDir() // of what is on disk while the server runs: it ends no file in good order
+		copied := t.TempDir() // copy the files while the server runs, so that none is closed cleanly
 		if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 			t.Fatal(err)
 		}
@@ -291,9 +292,9 @@ func real(t *testing.T) *world {
 	return w
 }
 
-// cutBehind ends a block of messages behind the message with a sequence. A
-// record in it begins with its length, of which a bit says that headers
-// follow, and its sequence.
+// truncateBlockAfter truncates a block file after the message with sequence last.
+// Each record starts with its length, whose top bit indicates headers, and its
+// sequence.
 func cutBehind(t *testing.T, block string, last uint64) {
 	t.Helper()
 	p, err := os.ReadFile(block)
@@ -330,7 +331,7 @@ func fake(t *testing.T) *world {
 	return w
 }
 
-// Whatever a script sees on the real server, it sees on the fake one.
+// Every script must observe the same results on the real and the fake server.
 func TestTheFakeServerDoesWhatTheRealOneDoes(t *testing.T) {
 	for _, script := range scripts {
 		t.Run(script.name, func(t *testing.T) {
@@ -348,7 +349,7 @@ func TestTheFakeServerDoesWhatTheRealOneDoes(t *testing.T) {
 	}
 }
 
-// A difference between the two servers is noticed.
+// The scripts must detect a deliberately broken fake.
 func TestADifferenceFromTheRealServerIsNoticed(t *testing.T) {
 	for name, broken := range map[string]fakejs.Broken{"expectations": {Expectations: true}, "atomic": {Atomic: true}, "dedupe": {Dedupe: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -492,7 +493,7 @@ func batchAbandoned(w *world) {
 		}
 	}
 	w.lies(s)
-	time.Sleep(2 * batchTimeout) // the server's own clock is what this is about
+	time.Sleep(2 * batchTimeout) // the server's real batch timeout is under test
 	w.sendAll("too late ", msg("a.x", "3", append(head(3), "Nats-Batch-Commit", "1")...))
 	w.lies(s)
 	w.send(msg("a.x", "4"))
@@ -638,7 +639,7 @@ func text(m *jetstream.RawStreamMsg) string {
 	return fmt.Sprintf("%s %d %q", m.Subject, m.Sequence, m.Data)
 }
 
-// last asks the leader as the journal does.
+// getLast requests a message from the leader, as the journal does.
 func (w *world) last(stream, q string) string {
 	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
 	defer cancel()
@@ -665,7 +666,7 @@ func (w *world) last(stream, q string) string {
 	return fmt.Sprintf("%s %d %q", a.Message.Subject, a.Message.Seq, a.Message.Data)
 }
 
-// workers makes a stream of tasks with a durable consumer.
+// createTaskQueue creates a stream with n tasks and a durable consumer.
 func (w *world) workers(cfg jetstream.ConsumerConfig, n int) (jetstream.Stream, jetstream.Consumer) {
 	s := w.stream(plain("T", "t.>"))
 	cfg.Durable, cfg.AckPolicy = "workers", jetstream.AckExplicitPolicy
@@ -682,10 +683,10 @@ func (w *world) workers(cfg jetstream.ConsumerConfig, n int) (jetstream.Stream, 
 func acknowledging(w *world) {
 	_, c := w.workers(jetstream.ConsumerConfig{AckWait: time.Minute, MaxAckPending: 3}, 5)
 	msgs := w.fetch(c, 3)
-	w.nothing(c) // no more than may be out
+	w.nothing(c) // MaxAckPending is reached
 	w.is(c)
 	w.say("ack: %v", msgs[1].DoubleAck(w.t.Context()))
-	w.is(c) // the floor stays below the first
+	w.is(c) // the ack floor stays below the first message
 	w.say("ack: %v", msgs[0].DoubleAck(w.t.Context()))
 	w.is(c)
 	w.say("ack again: %v", msgs[0].DoubleAck(w.t.Context()))
@@ -709,14 +710,14 @@ func acknowledging(w *world) {
 func doubleAck(w *world) {
 	_, c := w.workers(jetstream.ConsumerConfig{AckWait: 300 * time.Millisecond}, 1)
 	first := w.fetch(c, 1)
-	then := w.fetch(c, 1) // when the first holder's time is over
+	then := w.fetch(c, 1) // redelivered after AckWait
 	w.say("first holder: %v", first[0].DoubleAck(w.t.Context()))
 	w.say("second holder: %v", then[0].DoubleAck(w.t.Context()))
 	w.is(c)
 	w.nothing(c)
 }
 
-// What was given before comes again after newer ones, which breaks their order.
+// scriptRedeliveryOrder shows that redelivered messages arrive after newer ones.
 func redeliveryOrder(w *world) {
 	_, c := w.workers(jetstream.ConsumerConfig{AckWait: 3 * time.Second}, 3)
 	w.fetch(c, 2)
@@ -784,12 +785,13 @@ func restart(w *world) {
 		w.t.Fatal(err)
 	}
 	w.is(c)
-	w.fetch(c, 3) // new ones at once; those that were out, when their time is over
+	w.fetch(c, 3) // new messages arrive immediately, and unacknowledged ones after AckWait
 	w.send(msg("t.b", "3", expect, "5"))
 	w.lies(s)
 }
 
-// A power cut takes the end of a stream, and with it a part of a batch.
+// scriptLostTail simulates a power cut that loses the end of a stream, including
+// part of a batch.
 func lostTail(w *world) {
 	_, c := w.workers(jetstream.ConsumerConfig{AckWait: time.Minute}, 2)
 	w.batch(msg("t.b", "1", expect, "0"), msg("t.c", "2", "Nats-Msg-Id", "kept"), msg("t.d", "3", "Nats-Msg-Id", "lost"))
@@ -800,7 +802,7 @@ func lostTail(w *world) {
 	}
 	w.lies(s)
 	w.send(msg("t.c", "4", expect, "5"))
-	w.send(msg("t.d", "4", expect, "0", "Nats-Msg-Id", "lost")) // the sequence is used again
+	w.send(msg("t.d", "4", expect, "0", "Nats-Msg-Id", "lost")) // reuses the lost sequence
 	w.send(msg("t.c", "4", "Nats-Msg-Id", "kept"))
 	w.lies(s)
 	if c, err = s.Consumer(w.t.Context(), c.CachedInfo().Name); err != nil {
@@ -810,7 +812,8 @@ func lostTail(w *world) {
 	w.is(c)
 }
 
-// What a lost message has replaced is there again.
+// scriptLostReplacement shows that a replaced message reappears when its replacement
+// is lost.
 func lostReplacement(w *world) {
 	cfg := plain("P", "p.>")
 	cfg.MaxMsgsPerSubject = 1
@@ -833,8 +836,8 @@ func lostReplacement(w *world) {
 	w.lies(s)
 }
 
-// What was purged before the loss is there again, as far as the word of that
-// was lost as well.
+// scriptLostPurge shows that purged messages reappear when the purge's tombstones
+// are lost.
 func lostPurge(w *world) {
 	s := w.stream(plain("Q", "q.>"))
 	for i := range 8 {
@@ -964,7 +967,7 @@ func watching(w *world) {
 	next(empty, 1)
 	put("a", "1")
 	put("b", "2")
-	next(empty, 2) // a value that is replaced before it is sent never comes
+	next(empty, 2) // read now, because a value that is replaced before delivery never arrives
 	put("a", "3")
 	next(empty, 1)
 	full, err := kv.WatchAll(ctx)

@@ -20,31 +20,31 @@ type consumer struct {
 	cfg     jetstream.ConsumerConfig
 	created time.Time
 	used    time.Time
-	list    []uint64 // given before next: the last message of each subject when it was made
-	next    uint64   // sequence to go on from
+	list    []uint64 // each subject's last message at creation; delivered before nextSeq
+	next    uint64   // next stream sequence to deliver
 	given   jetstream.SequenceInfo
 	floor   jetstream.SequenceInfo
 	pending map[uint64]*pending
-	again   []uint64 // what was given before and is to be given again
+	again   []uint64
 	pulls   []*pull
-	moving  bool // a delivery is on its way
+	moving  bool
 	wake    *time.Timer
 }
 
-// pending is a message that was given and not acknowledged.
+// unackedMsg is a message that was delivered but not acknowledged.
 type pending struct {
 	cseq  uint64
-	until time.Time // when it is given again
+	until time.Time
 	times uint64
 }
 
-// pull is a client that waits for messages.
+// pullRequest is a client's outstanding request for messages.
 type pull struct {
 	client *Client
-	left   int // how many it takes
+	left   int // number of messages still wanted
 	give   func([]jetstream.Msg)
 	close  func(error)
-	over   func() bool // it does not wait any more
+	over   func() bool // reports whether the client has stopped waiting
 }
 
 func (s *Server) newConsumer(st *stream, cfg jetstream.ConsumerConfig) *consumer {
@@ -91,13 +91,13 @@ func (c *consumer) wants(subject string) bool {
 
 func (c *consumer) acks() bool { return c.cfg.AckPolicy == jetstream.AckExplicitPolicy }
 
-// peek gives the next message to be given, if there is one.
+// peek returns the next message to deliver, or nil.
 func (c *consumer) peek() *message {
 	for len(c.again) > 0 {
 		if m := c.st.get(c.again[0]); m != nil && c.pending[m.seq] != nil {
 			return m
 		}
-		delete(c.pending, c.again[0]) // removed, or acknowledged meanwhile
+		delete(c.pending, c.again[0]) // removed or acknowledged in the meantime
 		c.again = c.again[1:]
 	}
 	if most := c.cfg.MaxAckPending; c.acks() && len(c.pending) >= cmp.Or(most, 1000) {
@@ -117,7 +117,7 @@ func (c *consumer) peek() *message {
 	return nil
 }
 
-// take gives the next message out.
+// takeNext marks a consumer's next message as delivered and returns it.
 func (s *Server) take(c *consumer, client *Client) *jsMsg {
 	m := c.peek()
 	if m == nil {
@@ -144,7 +144,7 @@ func (s *Server) take(c *consumer, client *Client) *jsMsg {
 	return &jsMsg{client: client, cons: c, m: m, cseq: c.given.Consumer, times: times, left: c.waiting()}
 }
 
-// waiting is how many messages there are to be given for the first time.
+// numPending returns the number of messages that have never been delivered.
 func (c *consumer) waiting() (n uint64) {
 	n = uint64(len(c.list))
 	for i := c.st.find(c.next); i < len(c.st.msgs); i++ {
@@ -155,12 +155,13 @@ func (c *consumer) waiting() (n uint64) {
 	return n
 }
 
-// ack settles a message; wait before it is given again is 0 when it is done.
+// handleAck acknowledges a message or, if redeliver is true, schedules it for
+// redelivery after delay.
 func (s *Server) ack(c *consumer, seq uint64, again bool, wait time.Duration) {
 	p := c.pending[seq]
 	switch {
 	case p == nil:
-		return // it was acknowledged before, by whomever
+		return // already acknowledged, possibly by another client
 	case again && wait == 0:
 		c.retry(seq)
 	case again:
@@ -179,7 +180,7 @@ func (c *consumer) retry(seq uint64) {
 	}
 }
 
-// advance moves the floor up to before the oldest message that is not acknowledged.
+// updateAckFloor moves the floor to just below the oldest unacknowledged message.
 func (c *consumer) advance() {
 	c.floor = c.given
 	for seq, p := range c.pending {
@@ -188,7 +189,7 @@ func (c *consumer) advance() {
 	}
 }
 
-// watch sees to it that what is not acknowledged in time is given again.
+// resetAckTimer sets the timer for a consumer's earliest redelivery.
 func (s *Server) watch(c *consumer) {
 	var first time.Time
 	for seq, p := range c.pending {
@@ -209,7 +210,7 @@ func (s *Server) watch(c *consumer) {
 	})
 }
 
-// expire gives again what is overdue.
+// redeliverOverdue queues the messages whose ack deadline has passed.
 func (s *Server) expire(c *consumer) {
 	now := s.now()
 	for _, seq := range slices.Sorted(maps.Keys(c.pending)) {
@@ -221,7 +222,7 @@ func (s *Server) expire(c *consumer) {
 	s.stir(c)
 }
 
-// stirred looks whether a consumer of the stream has something to give.
+// notifyConsumers schedules deliveries for all of a stream's consumers and watchers.
 func (s *Server) stirred(st *stream) {
 	for _, name := range slices.Sorted(maps.Keys(st.consumers)) {
 		s.stir(st.consumers[name])
@@ -231,7 +232,8 @@ func (s *Server) stirred(st *stream) {
 	}
 }
 
-// stir puts a delivery on its way if a client waits for one.
+// scheduleDelivery queues a Delivery event if a client is waiting and a message is
+// available.
 func (s *Server) stir(c *consumer) {
 	c.pulls = slices.DeleteFunc(c.pulls, func(p *pull) bool { return p.over() })
 	if c.moving || len(c.pulls) == 0 || c.st.frozen || c.peek() == nil {
@@ -251,7 +253,7 @@ func (s *Server) stir(c *consumer) {
 		}})
 }
 
-// deliver gives a client what there is.
+// deliver sends the available messages to a pull request.
 func (s *Server) deliver(c *consumer, p *pull, f Fate) {
 	var msgs []jetstream.Msg
 	for p.left > 0 && (f.Most == 0 || len(msgs) < f.Most) {
@@ -273,15 +275,15 @@ func (s *Server) deliver(c *consumer, p *pull, f Fate) {
 	}
 }
 
-func (s *Server) now() time.Time { return time.Now() } // of waiting; the wall clock may step
+func (s *Server) now() time.Time { return time.Now() } // for timeouts; Options.Now is a wall clock that may jump
 
-// info is what the server says of a consumer.
+// consumerInfo returns a consumer's state as the API reports it.
 func (s *Server) info(c *consumer) *jetstream.ConsumerInfo {
 	return &jetstream.ConsumerInfo{Stream: c.st.cfg.Name, Name: c.cfg.Name, Created: c.created, Config: c.cfg, Delivered: c.given, AckFloor: c.floor,
 		NumAckPending: len(c.pending), NumWaiting: len(c.pulls), NumPending: c.waiting(), NumRedelivered: len(c.again)}
 }
 
-// handle is a client's view of a consumer.
+// consumerHandle is the client-side jetstream.Consumer.
 type handle struct {
 	jetstream.Consumer
 	client *Client
@@ -302,7 +304,8 @@ func (h *handle) Info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
 	})
 }
 
-// consumerOf gives a consumer that is there and has not been idle for too long.
+// lookupConsumer returns a consumer by name, deleting it instead if it has been
+// inactive for too long.
 func (s *Server) consumerOf(st *stream, name string) (*consumer, error) {
 	c := st.consumers[name]
 	if c == nil {
@@ -316,7 +319,7 @@ func (s *Server) consumerOf(st *stream, name string) (*consumer, error) {
 	return c, nil
 }
 
-// batch is what a fetch gives.
+// messageBatch is the result of a fetch.
 type batch struct {
 	ch     chan jetstream.Msg
 	mu     sync.Mutex
@@ -355,7 +358,7 @@ func (b *batch) give(msgs []jetstream.Msg) {
 		if b.closed {
 			return
 		}
-		b.ch <- m // there is room for all that was asked for
+		b.ch <- m // never blocks: the buffer holds the whole request
 	}
 }
 
@@ -415,7 +418,7 @@ func (h *handle) fetch(b *batch, n int, noWait bool) {
 	}})
 }
 
-// jsMsg is a message as a consumer gives it.
+// jsMsg is a message delivered by a consumer.
 type jsMsg struct {
 	jetstream.Msg
 	client *Client
@@ -424,7 +427,7 @@ type jsMsg struct {
 	cseq   uint64
 	times  uint64
 	left   uint64
-	over   atomic.Bool // it was acknowledged or given back
+	over   atomic.Bool // set by an ack or nak
 }
 
 func (m *jsMsg) Data() []byte         { return slices.Clone(m.m.data) }
@@ -439,7 +442,7 @@ func (m *jsMsg) Metadata() (*jetstream.MsgMetadata, error) {
 		NumPending: m.left, Timestamp: m.m.at, Stream: m.cons.st.cfg.Name, Consumer: m.cons.cfg.Name}, nil
 }
 
-// send puts an acknowledgement on its way; nobody waits for it.
+// sendAck submits an ack or nak without waiting for a response.
 func (m *jsMsg) send(verb string, do func(*Server)) error {
 	s := m.client.s
 	if m.over.Swap(true) {
@@ -471,7 +474,8 @@ func (m *jsMsg) NakWithDelay(d time.Duration) error {
 	return m.send("nak", func(s *Server) { s.ack(m.cons, m.m.seq, true, d) })
 }
 
-// DoubleAck is answered whoever has the message by now, as the server does.
+// DoubleAck succeeds even if the message was redelivered to another client, as on a
+// real server.
 func (m *jsMsg) DoubleAck(ctx context.Context) error {
 	if m.over.Swap(true) {
 		return jetstream.ErrMsgAlreadyAckd

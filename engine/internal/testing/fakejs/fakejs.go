@@ -1,24 +1,25 @@
-// Package fakejs is a JetStream server in memory with faults, for simulations:
-// streams, consumers and key-value buckets as Penstock uses them.
+// Package fakejs is an in-memory JetStream server with fault injection, for
+// simulations. It provides the parts of streams, consumers, and key-value buckets
+// that Penstock uses.
 //
-// A Client implements journal.Transport and, as far as Penstock uses it,
-// jetstream.JetStream. What it does not implement panics with a nil pointer:
-// a simulation must not go on with something that is not modelled.
+// A Client implements journal.Transport and those parts of jetstream.JetStream.
+// Other methods panic with a nil pointer, because a simulation must not continue
+// past behavior that is not modeled.
 //
 // Everything that passes between a client and the server is an Event, which is
-// given to a Net. A Net decides when it arrives, in which order, and what
-// befalls it (Fate); without one everything arrives at once. On top of that
-// the server itself can be made to misbehave: Restart, LoseTail, Freeze, CutOff.
+// submitted to a Net. The Net decides when and in what order events arrive, and
+// which faults they suffer (Fate). Without a Net, events arrive immediately. The
+// server itself can also misbehave: see Restart, LoseTail, Freeze, and CutOff.
 //
-// What is modelled: limits and DiscardNew, MaxMsgsPerSubject, the dedupe
-// window, expectations of the last sequence of a subject, of another subject
-// and of the stream, atomic batches with their refusals, pull consumers with
-// redelivery and its order, consumers without acknowledgements and their gaps,
-// reading by sequence and of the last message of each subject, purges, reads
-// that a lagging replica answers, revisions of keys and watching them.
+// The model covers limits and DiscardNew, MaxMsgsPerSubject, the duplicate window,
+// expected last sequences (of the subject, another subject, or the stream), atomic
+// batches and their errors, pull consumers and redelivery order, consumers without
+// acknowledgments and their gaps, reads by sequence and of each subject's last
+// message, purges, stale reads from a lagging replica, and key revisions and
+// watches.
 //
-// The conformance suite in this package runs the same scripts on a real server
-// and compares what is answered, so that the fake stays honest.
+// The conformance tests in this package run the same scripts against a real server
+// and compare the responses.
 package fakejs
 
 import (
@@ -36,44 +37,44 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Kind says which way an event goes.
+// Kind is the direction of an event.
 type Kind string
 
 // Kinds of events.
 const (
-	Request  Kind = "request"  // a client wants something of the server
-	Answer   Kind = "answer"   // the server's answer to a request
-	Delivery Kind = "delivery" // messages of a consumer, or entries of a watched bucket
+	Request  Kind = "request"  // from a client to the server
+	Answer   Kind = "answer"   // the server's response to a request
+	Delivery Kind = "delivery" // messages from a consumer, or entries from a watched bucket
 )
 
-// Event is something on its way.
+// Event is a request, response, or delivery in transit.
 type Event struct {
 	Client string
 	Kind   Kind
-	Stream string   // that it is about
-	Verb   string   // what is asked for: publish, batch, fetch, last, …
-	What   string   // the details, in words that are the same whenever the same is done
-	Writes []Stored // of a request: the messages that are to be stored
-	Again  bool     // it was refused, and comes to another server (Fate.Yet)
+	Stream string   // the stream that it concerns
+	Verb   string   // the operation: publish, batch, fetch, last, …
+	What   string   // details; identical operations have identical strings
+	Writes []Stored // for a request, the messages to store
+	Again  bool     // a rejected request that also reaches another server (see Fate.Yet)
 
-	// Arrive makes it happen. A Net calls it at most once, from any goroutine.
-	// A request or an answer that is lost is dropped without calling it; a
-	// delivery always arrives in the end.
+	// Arrive delivers the event. A Net calls it at most once, from any goroutine. A Net
+	// drops a request or response by never calling it, but must eventually call it for a
+	// delivery.
 	Arrive func(Fate)
 }
 
-// Fate is what befalls an event that arrives.
+// Fate is the set of faults to inject when an event arrives.
 type Fate struct {
-	Mute   bool     // of a request: it is carried out, and the answer is lost
-	Refuse *Refusal // of a request: it is not carried out, and this is the answer
-	Yet    bool     // of a publish that is refused: it comes to another server too, which leads by now and does what is right
-	Nobody bool     // of a request: there is nobody who takes it
-	Stale  bool     // of a read: a replica answers that lags behind, where that is possible
-	Gap    bool     // of a batch: a message of it is lost; of a delivery: its first message is
-	Most   int      // of a delivery: so many messages at most; 0 is no limit
+	Mute   bool     // request: execute it, but lose the response
+	Refuse *Refusal // request: do not execute it, and respond with this error
+	Yet    bool     // rejected request: also send it to the new leader, which executes it
+	Nobody bool     // request: fail with "no responders"
+	Stale  bool     // read: respond from a lagging replica, where possible
+	Gap    bool     // batch: lose one message; delivery: lose the first message
+	Most   int      // delivery: maximum number of messages; 0 means no limit
 }
 
-// Refusal is the server's error.
+// Refusal is a JetStream API error.
 type Refusal struct {
 	Status      int    `json:"code"`
 	Code        int    `json:"err_code"`
@@ -84,7 +85,7 @@ func (r *Refusal) api() *jetstream.APIError {
 	return &jetstream.APIError{Code: r.Status, ErrorCode: jetstream.ErrorCode(r.Code), Description: r.Description}
 }
 
-// Refusals that a Net may choose; the server gives others itself.
+// Errors that a Net can inject. The server generates others itself.
 var (
 	RefuseInFlight  = &Refusal{400, 10164, "wrong last sequence"}
 	RefuseResources = &Refusal{503, 10023, "insufficient resources"}
@@ -101,24 +102,24 @@ type direct struct{}
 
 func (direct) Submit(e *Event) { e.Arrive(Fate{}) }
 
-// Options of a Server.
+// Options configures a Server.
 type Options struct {
-	Net          Net              // direct when nil
-	Now          func() time.Time // the server's wall clock; time.Now when nil
-	BatchTimeout time.Duration    // of batches that are not committed; 10 s when 0
-	// Broken lets the server get one of its promises wrong. Tests show with it
-	// that a broken promise is noticed.
+	Net          Net              // if nil, events arrive immediately
+	Now          func() time.Time // the server's wall clock; defaults to time.Now
+	BatchTimeout time.Duration    // how long an uncommitted batch is kept; defaults to 10s
+	// Broken makes the server violate its guarantees, so that tests can prove that they
+	// detect it.
 	Broken Broken
 }
 
-// Broken are promises that the server breaks.
+// Broken selects the guarantees that the server violates.
 type Broken struct {
-	Expectations bool // expected sequences are not looked at
-	Atomic       bool // of a batch, what is not refused is stored
-	Dedupe       bool // every id counts as known
+	Expectations bool // ignore expected sequences
+	Atomic       bool // store the acceptable part of a rejected batch
+	Dedupe       bool // treat every message ID as a duplicate
 }
 
-// Server is the server. Its methods may be called at any time.
+// Server is a fake JetStream server. It is safe for concurrent use.
 type Server struct {
 	o Options
 
@@ -126,10 +127,10 @@ type Server struct {
 	streams map[string]*stream
 	clients []*Client
 	ids     int
-	later   []*Event // to be submitted when the lock is given back
+	later   []*Event // submitted when the lock is released
 }
 
-// New makes a server without streams.
+// New returns a server with no streams.
 func New(o Options) *Server {
 	if o.Net == nil {
 		o.Net = direct{}
@@ -141,7 +142,7 @@ func New(o Options) *Server {
 	return &Server{o: o, streams: map[string]*stream{}}
 }
 
-// unlock gives the lock back and submits what has come up meanwhile.
+// unlockAndFlush releases the lock and submits the events queued while it was held.
 func (s *Server) unlock() {
 	later := s.later
 	s.later = nil
@@ -162,7 +163,7 @@ type message struct {
 
 func (m *message) size() int64 { return int64(len(m.subject) + size(m.header, m.data)) }
 
-// size is what counts against the limit of a message.
+// payloadSize returns the number of bytes that count toward MaxMsgSize.
 func size(h nats.Header, data []byte) int {
 	n := len(data)
 	if len(h) > 0 {
@@ -176,25 +177,25 @@ func size(h nats.Header, data []byte) int {
 	return n
 }
 
-// stream is a stream. Its messages are in the order of their sequences.
+// stream is the server-side state of a stream. Its messages are sorted by sequence.
 type stream struct {
 	cfg       jetstream.StreamConfig
 	created   time.Time
 	msgs      []*message
 	bySubject map[string][]*message
-	before    map[string]*message // by subject, the message before the last one: what a lagging replica knows
+	before    map[string]*message // each subject's second-to-last message, for stale reads
 	last      uint64
 	bytes     int64
 	seen      map[string]dedupe
-	gone      []removal // what was removed, by age: a lost tail brings it back
+	gone      []removal // oldest first; LoseTail can restore these messages
 	consumers map[string]*consumer
 	watchers  []*watcher
 	frozen    bool
-	alone     *alone // not nil: its leader is cut off from the others
+	alone     *alone // not nil while the leader is cut off from its peers
 }
 
-// removal is a message that was removed. The word of that lies behind the
-// message with the sequence before behind, and is lost with the message that has it.
+// tombstone records a removed message. It is stored just before the message with
+// sequence logPosition, and is lost if that message is lost.
 type removal struct {
 	m      *message
 	behind uint64
@@ -210,7 +211,7 @@ func newStream(cfg jetstream.StreamConfig, now time.Time) *stream {
 		seen: map[string]dedupe{}, consumers: map[string]*consumer{}}
 }
 
-// find gives the index of the first message at or behind a sequence.
+// searchSeq returns the index of the first message at or after seq.
 func (st *stream) find(seq uint64) int {
 	i, _ := slices.BinarySearchFunc(st.msgs, seq, func(m *message, seq uint64) int { return cmp.Compare(m.seq, seq) })
 	return i
@@ -223,7 +224,7 @@ func (st *stream) get(seq uint64) *message {
 	return nil
 }
 
-// lastOf gives the last message of the subjects that match a filter.
+// lastMatching returns the last message whose subject matches filter.
 func (st *stream) lastOf(filter string) (last *message) {
 	if !strings.ContainsAny(filter, "*>") {
 		if list := st.bySubject[filter]; len(list) > 0 {
@@ -246,7 +247,7 @@ func (st *stream) lastSeqOf(filter string) uint64 {
 	return 0
 }
 
-// store puts a message at the end and makes room for it where that is the rule.
+// appendMessage adds a message and enforces MaxMsgsPerSubject.
 func (st *stream) store(m *message) {
 	st.last++
 	m.seq = st.last
@@ -264,13 +265,13 @@ func (st *stream) store(m *message) {
 	}
 }
 
-// remove removes a message, of which the word lies behind another one.
+// removeWithTombstone deletes a message and records the deletion at logPosition.
 func (st *stream) remove(m *message, behind uint64) {
 	st.gone = append(st.gone, removal{m, behind})
 	st.drop(m)
 }
 
-// drop takes a message out.
+// deleteMessage removes a message without a tombstone.
 func (st *stream) drop(m *message) {
 	if i := st.find(m.seq); i < len(st.msgs) && st.msgs[i] == m {
 		st.msgs = slices.Delete(st.msgs, i, i+1)
@@ -295,8 +296,8 @@ func (st *stream) firstSeq() uint64 {
 	return st.last + 1
 }
 
-// room says why a message cannot be stored for want of room; rest is what a
-// batch puts in before it.
+// checkLimits returns an error if m exceeds the stream's limits. batchMsgs and
+// batchBytes count the messages that precede m in its batch.
 func (st *stream) room(m *message, restMsgs, restBytes int64) *Refusal {
 	full := func(what string) *Refusal { return &Refusal{503, 10077, "maximum " + what + " exceeded"} }
 	if st.cfg.MaxMsgSize > 0 && size(m.header, m.data) > int(st.cfg.MaxMsgSize) {
@@ -317,7 +318,7 @@ func (st *stream) room(m *message, restMsgs, restBytes int64) *Refusal {
 	return nil
 }
 
-// streamOf gives the stream that takes a subject.
+// streamForSubject returns the stream that captures a subject, or nil.
 func (s *Server) streamOf(subject string) *stream {
 	for _, st := range s.streams {
 		for _, filter := range st.cfg.Subjects {
@@ -329,7 +330,7 @@ func (s *Server) streamOf(subject string) *stream {
 	return nil
 }
 
-// ack is the server's answer to a publish.
+// pubAck is the server's response to a publish.
 type ack struct {
 	Error     *Refusal `json:"error,omitempty"`
 	Stream    string   `json:"stream"`
@@ -337,10 +338,10 @@ type ack struct {
 	Duplicate bool     `json:"duplicate,omitempty"`
 	Batch     string   `json:"batch,omitempty"`
 	Count     int      `json:"count,omitempty"`
-	taken     bool     // not stored yet: there is no answer
+	taken     bool     // accepted by an isolated leader, so no response is sent
 }
 
-// publish stores a message. The caller holds the lock.
+// publish stores a message. The caller must hold the lock.
 func (s *Server) publish(st *stream, m *message) ack {
 	a := ack{Stream: st.cfg.Name}
 	if want := m.header.Get(jetstream.ExpectedStreamHeader); want != "" && want != st.cfg.Name {
@@ -371,7 +372,7 @@ func (s *Server) publish(st *stream, m *message) ack {
 	return a
 }
 
-// put stores a message and remembers its id.
+// storeMessage appends a message and records its ID for deduplication.
 func (s *Server) put(st *stream, m *message) {
 	m.at = s.o.Now()
 	if m.header.Get("Nats-Rollup") == "sub" && st.cfg.AllowRollup {
@@ -385,7 +386,8 @@ func (s *Server) put(st *stream, m *message) {
 	}
 }
 
-// duplicate says whether a message's id was seen within the window.
+// findDuplicate reports whether a message's ID was seen within the deduplication
+// window.
 func (s *Server) duplicate(st *stream, m *message) (dedupe, bool) {
 	id := m.header.Get(jetstream.MsgIDHeader)
 	if id == "" {
@@ -403,9 +405,9 @@ func (s *Server) duplicate(st *stream, m *message) (dedupe, bool) {
 	return d, known
 }
 
-// expected looks at the sequences that a message expects. last is the
-// stream's, as the sender of a batch saw it; written are the subjects of the
-// batch before the message.
+// checkExpectedSeqs validates a message's sequence conditions. last is the stream's
+// last sequence, counting earlier messages in the batch, and written holds their
+// subjects.
 func (s *Server) expected(st *stream, m *message, last uint64, written map[string]bool) *Refusal {
 	if s.o.Broken.Expectations {
 		return nil
@@ -438,11 +440,11 @@ func number(h nats.Header, name string) (uint64, bool) {
 	return n, err == nil
 }
 
-// The server's limits of batches.
+// maxBatch is the server's limit on messages in a batch.
 const maxBatch = 1000
 
-// commit stores a batch as a whole, or refuses it. sent are the times at which
-// its messages came.
+// commitBatch stores all messages or none. sent holds the time at which each message
+// was sent.
 func (s *Server) commit(st *stream, batch []*message, sent []time.Time) ack {
 	id := batch[0].header.Get("Nats-Batch-Id")
 	a := ack{Stream: st.cfg.Name}
@@ -468,7 +470,8 @@ func (s *Server) commit(st *stream, batch []*message, sent []time.Time) ack {
 	return a
 }
 
-// whole says whether all messages of a batch have come, and in time.
+// checkBatchComplete returns an error unless all of a batch's messages arrived in
+// order and in time.
 func (s *Server) whole(st *stream, batch []*message, sent []time.Time) *Refusal {
 	incomplete := &Refusal{400, 10176, "atomic publish batch is incomplete"}
 	if !st.cfg.AllowAtomicPublish {
@@ -489,7 +492,7 @@ func (s *Server) whole(st *stream, batch []*message, sent []time.Time) *Refusal 
 	return nil
 }
 
-// acceptable says whether a batch may be stored as a whole.
+// validateBatch returns an error if any message in a batch cannot be stored.
 func (s *Server) acceptable(st *stream, batch []*message) *Refusal {
 	written, ids := map[string]bool{}, map[string]bool{}
 	var bytes int64
@@ -515,8 +518,8 @@ func (s *Server) acceptable(st *stream, batch []*message) *Refusal {
 	return nil
 }
 
-// Matches says whether a subject matches a filter with wildcards; an empty one
-// is for all.
+// Matches reports whether a subject matches a wildcard filter. An empty filter
+// matches everything.
 func Matches(filter, subject string) bool {
 	return filter == "" || events.MatchSubject(filter, subject)
 }

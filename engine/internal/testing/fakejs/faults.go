@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Stored is a message as it lies in a stream.
+// Stored is a message in a stream.
 type Stored struct {
 	Seq     uint64
 	Subject string
@@ -19,8 +19,8 @@ type Stored struct {
 	At      time.Time
 }
 
-// Messages gives what lies in a stream from a sequence on. The data must not
-// be changed.
+// Messages returns a stream's messages, starting at sequence from. The caller must
+// not modify their data.
 func (s *Server) Messages(name string, from uint64) []Stored {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -35,7 +35,7 @@ func (s *Server) Messages(name string, from uint64) []Stored {
 	return out
 }
 
-// Last is the last sequence of a stream.
+// Last returns a stream's last sequence.
 func (s *Server) Last(name string) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *Server) Last(name string) uint64 {
 	return 0
 }
 
-// Removed is how many messages of a stream have been removed.
+// Removed returns the number of messages removed from a stream.
 func (s *Server) Removed(name string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +55,7 @@ func (s *Server) Removed(name string) int {
 	return 0
 }
 
-// Limit sets a stream's MaxBytes; -1 is none.
+// Limit sets a stream's MaxBytes. -1 means no limit.
 func (s *Server) Limit(name string, bytes int64) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -64,7 +64,7 @@ func (s *Server) Limit(name string, bytes int64) {
 	}
 }
 
-// Fill makes a stream full, as it is now.
+// Fill makes a stream full by setting MaxBytes to its current size.
 func (s *Server) Fill(name string) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -73,8 +73,8 @@ func (s *Server) Fill(name string) {
 	}
 }
 
-// Freeze makes a stream take requests and answer nothing, as after a write
-// error, until Restart.
+// Freeze makes a stream stop responding, as after a write error, until Restart or
+// Thaw.
 func (s *Server) Freeze(name string) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -83,8 +83,7 @@ func (s *Server) Freeze(name string) {
 	}
 }
 
-// ForgetWatches breaks all watches of a bucket without telling them, as a server that
-// is started again does.
+// ForgetWatches silently drops all watches on a bucket, as a server restart does.
 func (s *Server) ForgetWatches(bucket string) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -93,21 +92,22 @@ func (s *Server) ForgetWatches(bucket string) {
 	}
 }
 
-// alone is what the leader of a stream does while it is cut off from the
-// others: it takes what is published and answers nothing; what names a subject
-// that something in process names, it refuses.
+// isolatedLeader is the state of a stream leader that is cut off from its peers. It
+// accepts messages without responding, and rejects conditions on subjects that have
+// a message in flight.
 type alone struct {
 	taken     []*message
-	inProcess map[string]bool // subjects
+	inProcess map[string]bool
 	ids       map[string]bool
 }
 
-// knows says whether something in process has the id of a message.
+// hasInFlightID reports whether an uncommitted message has the same ID as m.
 func (a *alone) knows(m *message) bool {
 	return a != nil && a.ids[m.header.Get(jetstream.MsgIDHeader)]
 }
 
-// end is the last sequence of a stream once all in process is stored.
+// proposedLastSeq returns the stream's last sequence, including uncommitted
+// messages.
 func (st *stream) end() uint64 {
 	if st.alone == nil {
 		return st.last
@@ -128,7 +128,7 @@ func (a *alone) take(msgs ...*message) {
 	}
 }
 
-// CutOff cuts the leader of a stream off from the others, until Rejoin.
+// CutOff isolates a stream's leader from its peers until Rejoin.
 func (s *Server) CutOff(name string) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -137,8 +137,8 @@ func (s *Server) CutOff(name string) {
 	}
 }
 
-// Rejoin ends CutOff, and gives how many messages had been taken: they are
-// stored now, or lost when another server has become the leader without them.
+// Rejoin ends CutOff and returns the number of uncommitted messages. They are stored
+// now, or discarded if lost is true, as when another server has become the leader.
 func (s *Server) Rejoin(name string, lost bool) int {
 	s.mu.Lock()
 	defer s.unlock()
@@ -157,10 +157,9 @@ func (s *Server) Rejoin(name string, lost bool) int {
 	return len(taken)
 }
 
-// Restart is that of the server. What is only in memory is forgotten:
-// consumers kept in memory, and the ids of messages that are no longer stored.
-// Of each durable consumer, the last rollback acknowledgements are forgotten
-// too. Every connection is interrupted; who called has to Reconnect.
+// Restart simulates a server restart. It drops in-memory consumers and the IDs of
+// messages that are no longer stored. Each durable consumer loses its last rollback
+// acknowledgments. All clients are disconnected until the caller calls Reconnect.
 func (s *Server) Restart(rollback int) {
 	for _, c := range s.connections() {
 		c.Disconnect()
@@ -185,8 +184,8 @@ func (s *Server) Restart(rollback int) {
 	}
 }
 
-// forget undoes the last acknowledgements of a consumer: what they
-// acknowledged will be given again.
+// rollBackAcks undoes a consumer's latest acknowledgments, so that those messages
+// are redelivered.
 func (s *Server) forget(c *consumer, rollback int) {
 	c.pulls = nil
 	first := c.given.Stream
@@ -200,8 +199,8 @@ func (s *Server) forget(c *consumer, rollback int) {
 			rollback--
 		}
 	}
-	// Pending messages come again when their time has come; those whose
-	// acknowledgement was forgotten come at once, before newer ones.
+	// Unacknowledged messages keep their deadline. Those whose acknowledgment was lost
+	// are redelivered immediately, before newer ones.
 	for i := c.st.find(floor + 1); i < len(c.st.msgs) && c.st.msgs[i].seq <= c.given.Stream; i++ {
 		if m := c.st.msgs[i]; c.wants(m.subject) && c.pending[m.seq] == nil {
 			c.pending[m.seq] = &pending{cseq: c.given.Consumer, until: s.now(), times: 1}
@@ -211,9 +210,9 @@ func (s *Server) forget(c *consumer, rollback int) {
 	s.watch(c)
 }
 
-// LoseTail drops the last n messages of a stream, as a power cut does when the
-// server syncs now and then: their sequences are used again, and what was
-// removed behind them is there again. It goes with a Restart.
+// LoseTail drops a stream's last n messages, as a power cut does with lazy sync.
+// Their sequences are reused, and messages that were removed after them reappear.
+// Use it together with Restart.
 func (s *Server) LoseTail(name string, n int) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -237,7 +236,7 @@ func (s *Server) LoseTail(name string, n int) {
 	}
 }
 
-// revive puts back what was removed behind the last message.
+// restoreRemoved puts back the messages whose tombstones were lost.
 func (st *stream) revive() {
 	var back []*message
 	st.gone = slices.DeleteFunc(st.gone, func(r removal) bool {
@@ -258,7 +257,7 @@ func (st *stream) revive() {
 	}
 }
 
-// connections are the clients that are not closed, in their order.
+// openClients returns the clients that are not closed, in creation order.
 func (s *Server) connections() []*Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -270,14 +269,14 @@ func (s *Server) connections() []*Client {
 	return slices.Clone(s.clients)
 }
 
-// Reconnect mends all interrupted connections.
+// Reconnect restores all interrupted connections.
 func (s *Server) Reconnect() {
 	for _, c := range s.connections() {
 		c.Reconnect()
 	}
 }
 
-// Consumers names the consumers of a stream, in order.
+// Consumers returns the sorted names of a stream's consumers.
 func (s *Server) Consumers(name string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

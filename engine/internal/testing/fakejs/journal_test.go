@@ -18,12 +18,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// muted is a net in which a client's answers can be lost.
+// responseDroppingNet drops all responses to one client.
 type muted struct{ client atomic.Value }
 
 func (n *muted) Submit(e *fakejs.Event) { e.Arrive(fakejs.Fate{Mute: e.Client == n.client.Load()}) }
 
-// The journal itself, not a twin of it, keeps its promises on the fake server.
+// The real journal must pass its conformance suite on the fake server.
 func TestTheJournalKeepsItsPromisesOnTheFakeServer(t *testing.T) {
 	for _, sync := range []string{journal.SyncAlways, journal.SyncLazy} {
 		t.Run(sync, func(t *testing.T) {
@@ -72,15 +72,15 @@ func harness(t *testing.T, sync string) journaltest.Harness {
 	}
 }
 
-// gap loses the next message that a consumer gives.
+// deliveryDroppingNet drops one consumer delivery on demand.
 type gap struct{ next atomic.Bool }
 
 func (g *gap) Submit(e *fakejs.Event) {
 	e.Arrive(fakejs.Fate{Gap: e.Kind == fakejs.Delivery && g.next.Swap(false)})
 }
 
-// A record that is lost on its way to a reader is given all the same, also
-// when none comes after it.
+// A reader recovers a record that was lost in transit, even if no later record
+// reveals the gap.
 func TestTheLastRecordIsGivenWhenItIsLostOnItsWay(t *testing.T) {
 	net := &gap{}
 	s := fakejs.New(fakejs.Options{Net: net})
@@ -108,8 +108,8 @@ func TestTheLastRecordIsGivenWhenItIsLostOnItsWay(t *testing.T) {
 	}
 }
 
-// A leader that is cut off from the others does what package contract says of
-// real ones; what it has taken is stored when they are back, or lost.
+// An isolated leader behaves like the real one in package contract. Its uncommitted
+// messages are stored or lost when it rejoins.
 func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, lost := range []bool{false, true} {
@@ -159,8 +159,8 @@ func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 	})
 }
 
-// twoLeaders is a net in which a stream has two leaders: the former one refuses
-// what fits, and the present one stores it.
+// splitBrainNet simulates a stream with two leaders: the former one rejects a valid
+// write, and the current one stores it.
 type twoLeaders struct {
 	refusal atomic.Pointer[fakejs.Refusal]
 }
@@ -173,8 +173,8 @@ func (n *twoLeaders) Submit(e *fakejs.Event) {
 	e.Arrive(f)
 }
 
-// What a server refuses that leads no longer, the one that leads may have stored:
-// its outcome is unknown, and it is not sent again.
+// The current leader may have stored a write that a former leader rejected. Its
+// outcome is unknown, so the journal must not resend it.
 func TestWhatOneServerRefusesAndAnotherStoresIsSentOnce(t *testing.T) {
 	for what, refusal := range map[string]*fakejs.Refusal{"in process": fakejs.RefuseInFlight, "wrong sequence": fakejs.RefuseSequence} {
 		for _, many := range []int{1, 20} {
@@ -228,8 +228,8 @@ func TestWhatOneServerRefusesAndAnotherStoresIsSentOnce(t *testing.T) {
 	}
 }
 
-// What has no answer when the connection is lost fails in the order in which it
-// was sent, so that who sends it again sends it in that order.
+// When the connection drops, unacknowledged messages fail in the order in which they
+// were sent, so that retries keep that order.
 func TestWhatIsOnItsWayFailsInItsOrder(t *testing.T) {
 	net := &muted{}
 	s := fakejs.New(fakejs.Options{Net: net})
@@ -264,8 +264,8 @@ func TestWhatIsOnItsWayFailsInItsOrder(t *testing.T) {
 	}
 }
 
-// Who reads on after a power cut is told that what was read is not there any
-// more, also when the stream is as long again by then.
+// After a power cut, a tailing reader learns that records it has read were lost,
+// even if the stream has grown back to the same length.
 func TestWhoReadsOnIsToldOfASequenceThatWasUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakejs.New(fakejs.Options{})
@@ -308,12 +308,12 @@ func TestWhoReadsOnIsToldOfASequenceThatWasUsedAgain(t *testing.T) {
 		}
 		admin.Close()
 		c.Close()
-		time.Sleep(time.Minute) // of the time in here: who waits on a connection waits for less
+		time.Sleep(time.Minute) // fake time; long enough for all connection timeouts to expire
 	})
 }
 
-// An owner that lives through a power cut of its server, in which its newest
-// checkpoint is lost, stores the next ones. One that has been replaced does not.
+// An owner can keep writing checkpoints after a server power cut loses its latest
+// one. An owner that has been replaced cannot.
 func TestCheckpointsGoOnAfterTheLastOneIsLost(t *testing.T) {
 	s := fakejs.New(fakejs.Options{Net: &muted{}})
 	for _, cfg := range journal.Streams(1) {
@@ -342,7 +342,7 @@ func TestCheckpointsGoOnAfterTheLastOneIsLost(t *testing.T) {
 		}
 	}
 	s.LoseTail(events.StreamCkpt, 2)
-	_ = store(first, "3") // may be refused once
+	_ = store(first, "3") // may be rejected once
 	if err := store(first, "4"); err != nil {
 		t.Fatalf("after the loss: %v", err)
 	}

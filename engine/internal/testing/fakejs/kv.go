@@ -169,12 +169,12 @@ func (b *bucket) Keys(ctx context.Context, _ ...jetstream.WatchOpt) ([]string, e
 	return keys, err
 }
 
-// watcher gives the entries of a bucket as they change.
+// watcher delivers a bucket's entries as they change.
 type watcher struct {
 	b       *bucket
 	cons    *consumer
 	updates chan jetstream.KeyValueEntry
-	initial uint64 // entries before all that there were have been given
+	initial uint64 // existing entries that have not been delivered yet
 	over    bool
 }
 
@@ -183,7 +183,7 @@ func (b *bucket) WatchAll(ctx context.Context, opts ...jetstream.WatchOpt) (jets
 	return b.Watch(ctx, ">", opts...)
 }
 
-// most is how many entries may wait for a watcher.
+// watchBufferSize is the number of entries that can queue for a watcher.
 const most = 10000
 
 // Watch implements jetstream.KeyValue.
@@ -214,7 +214,7 @@ func (b *bucket) Watch(ctx context.Context, keys string, opts ...jetstream.Watch
 	return w, nil
 }
 
-// give is called with the server locked.
+// sendUpdates passes msgs to the watcher. The caller must hold the server's lock.
 func (w *watcher) give(msgs []jetstream.Msg) {
 	for _, m := range msgs {
 		w.updates <- w.b.entry(m.(*jsMsg).m)

@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The options of nats.go are functions that write into structs which it does
-// not export. They are called here with such structs made by reflection, and
-// the fields are read by their names. A name that is gone panics at once.
+// The options in nats.go are functions that modify unexported structs. This file
+// creates those structs by reflection, applies the options, and reads the fields by
+// name. A field that no longer exists causes an immediate panic.
 
-// filled calls options with the struct that they write into.
+// applyOptions calls opts on a new instance of their target struct and returns it.
 func filled(opts ...any) (reflect.Value, error) {
 	if len(opts) == 0 {
 		return reflect.Value{}, nil
@@ -39,7 +39,7 @@ func list[T any](opts []T) []any {
 	return out
 }
 
-// field reads a field, exported or not.
+// readField returns a struct member by name, even if it is unexported.
 func field[T any](o reflect.Value, name string) (v T) {
 	if !o.IsValid() {
 		return v
@@ -49,7 +49,8 @@ func field[T any](o reflect.Value, name string) (v T) {
 	return v
 }
 
-// optionsJSON reads options that fill the JSON of a request.
+// decodeJSONOptions applies options that set the JSON of a request, and unmarshals
+// the result.
 func optionsJSON[T any](opts []T, into any) error {
 	o, err := filled(list(opts)...)
 	if err != nil || !o.IsValid() {
@@ -77,7 +78,7 @@ func fetchOptions(opts []jetstream.FetchOpt) (fetchOption, error) {
 	return f, err
 }
 
-// publishOptions puts options into the headers of a message.
+// setPublishHeaders converts publish options to message headers.
 func publishOptions(h nats.Header, opts []jetstream.PublishOpt) error {
 	o, err := filled(list(opts)...)
 	if err != nil || !o.IsValid() {
@@ -108,12 +109,12 @@ func publishOptions(h nats.Header, opts []jetstream.PublishOpt) error {
 type watchOption struct{ updatesOnly, history bool }
 
 func watchOptions(opts []jetstream.WatchOpt) watchOption {
-	o, _ := filled(list(opts)...) // they give no errors but for values that a bucket has not
+	o, _ := filled(list(opts)...) // they fail only on values that a bucket does not use
 	return watchOption{updatesOnly: field[bool](o, "updatesOnly"), history: field[bool](o, "includeHistory")}
 }
 
-// deleteRevision is the revision that a removal expects.
+// deleteRevision returns the revision that a delete expects, or 0.
 func deleteRevision(opts []jetstream.KVDeleteOpt) uint64 {
-	o, _ := filled(list(opts)...) // as above
+	o, _ := filled(list(opts)...) // see parseWatchOptions
 	return field[uint64](o, "revision")
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// view is a client's view of a stream.
+// streamHandle is the client-side jetstream.Stream.
 type view struct {
 	jetstream.Stream
 	client *Client
@@ -21,7 +21,8 @@ type view struct {
 
 func (v *view) name() string { return v.info.Config.Name }
 
-// state is what the server says of a stream; subjects are listed that match filter.
+// streamInfo describes a stream as the API does, listing the subjects that match
+// filter.
 func (s *Server) state(st *stream, filter string) *jetstream.StreamInfo {
 	info := &jetstream.StreamInfo{Config: st.cfg, Created: st.created, TimeStamp: s.o.Now(), State: jetstream.StreamState{
 		Msgs: uint64(len(st.msgs)), Bytes: uint64(st.bytes), FirstSeq: st.firstSeq(), LastSeq: st.last, Consumers: len(st.consumers),
@@ -47,7 +48,7 @@ func (c *Client) Stream(ctx context.Context, name string) (jetstream.Stream, err
 	})
 }
 
-// withDefaults fills in what the server fills in.
+// withDefaults applies the real server's defaults to cfg.
 func withDefaults(cfg jetstream.StreamConfig) jetstream.StreamConfig {
 	cfg.Replicas = max(cfg.Replicas, 1)
 	for _, limit := range []*int64{&cfg.MaxMsgs, &cfg.MaxBytes, &cfg.MaxMsgsPerSubject} {
@@ -182,15 +183,16 @@ func (v *view) GetMsg(ctx context.Context, seq uint64, opts ...jetstream.GetMsgO
 	})
 }
 
-// GetLastMsgForSubject implements jetstream.Stream. With AllowDirect a replica
-// answers, which may lag behind.
+// GetLastMsgForSubject implements jetstream.Stream. With AllowDirect, a lagging
+// replica may respond.
 func (v *view) GetLastMsgForSubject(ctx context.Context, subject string) (*jetstream.RawStreamMsg, error) {
 	return call(ctx, v.client, v.name(), "get.last", subject, func(_ *Server, st *stream, f Fate) (*jetstream.RawStreamMsg, error) {
 		return raw(st.read(subject, f))
 	})
 }
 
-// read gives the last message of a subject as a replica has it.
+// readFromReplica returns a subject's last message, or the previous one if the
+// replica is stale.
 func (st *stream) read(subject string, f Fate) *message {
 	m := st.lastOf(subject)
 	if f.Stale && st.cfg.AllowDirect && m != nil {

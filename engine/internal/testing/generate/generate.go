@@ -1,10 +1,9 @@
-// Package generate makes definitions at random, as the text of a file that a
-// check finds nothing wrong with: for tests of what must hold for every
-// workflow, whatever it looks like.
+// Package generate produces random, valid definition files for property tests that
+// must hold for every workflow.
 //
-// A generated file is complete: it has the workflow "w", the kinds of its
-// tasks and people with roles. Every state can be reached, every loop is
-// bounded by visits(), and every way ends.
+// A generated file is self-contained: it has the workflow "w", its task kinds, and
+// users with roles. Every state is reachable, every loop is bounded by visits(), and
+// every path ends.
 package generate
 
 import (
@@ -14,18 +13,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// People are the users of a generated file, and what they hold: li holds two
-// roles, zoe none.
+// People lists the users in a generated file. li has two roles, and zoe has none.
 var People = []string{"ana", "marta", "li", "jonas", "zoe"}
 
-// Event types that generated workflows listen for; their data has the number k.
+// Event types that generated workflows listen for. Their data has a numeric field k.
 const (
-	EventGo   = "com.acme.go"   // what wait states wait for
-	EventStop = "com.acme.stop" // what takes states away from their work
+	EventGo   = "com.acme.go"   // awaited by wait states
+	EventStop = "com.acme.stop" // interrupts a state's work
 )
 
-// Preamble is what every generated file begins with. Tasks of the kind job may
-// be done twice, those of the kind act not. All outputs are optional.
+// Preamble starts every generated file. Tasks of the kind "job" are repeatable, and
+// those of the kind "act" run once. All outputs are optional.
 const Preamble = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
@@ -56,7 +54,7 @@ metadata: {name: f}
 ---
 `
 
-// Workflow gives a file with a workflow w.
+// Workflow returns a random file that defines the workflow "w".
 func Workflow(t *rapid.T) string {
 	g := &generator{t: t, states: rapid.IntRange(1, 6).Draw(t, "states"), releases: rapid.IntRange(0, 3).Draw(t, "releases") == 0}
 	var b strings.Builder
@@ -85,26 +83,26 @@ func Workflow(t *rapid.T) string {
 	return b.String()
 }
 
-// generator keeps what later states may refer to.
+// generator builds a workflow and tracks what later states can refer to.
 type generator struct {
 	t      *rapid.T
 	states int
-	tasks  []string // states before that are a task
-	asked  []string // states before that are an approval
-	undone []string // states before that have something to undo
-	now    int      // the state that is being made
+	tasks  []string // earlier states that run a task
+	asked  []string // earlier states that request approval
+	undone []string // earlier states that can be undone
+	now    int      // number of the state being generated
 
-	releases bool // it releases a flag, where others deploy
+	releases bool // release a flag instead of deploying
 }
 
-// chance is true once in n times.
+// oneIn returns true with probability 1/n.
 func (g *generator) chance(n int) bool { return rapid.IntRange(1, n).Draw(g.t, "chance") == n }
 
 func (g *generator) of(list ...string) string { return rapid.SampledFrom(list).Draw(g.t, "of") }
 
 func (g *generator) number(from, to int) int { return rapid.IntRange(from, to).Draw(g.t, "number") }
 
-// state gives what stands below a state's name.
+// stateYAML returns the definition of the workflow node with number i.
 func (g *generator) state(i int) string {
 	g.now = i
 	kinds := []string{"task", "task", "task", "parallel", "parallel", "forEach", "approval", "wait", "wait", "emit", "deploy", "deploy"}
@@ -159,10 +157,11 @@ func (g *generator) state(i int) string {
 	return what + g.arms(i, outcomes)
 }
 
-// lines writes the keys of a flow mapping one below the other.
+// blockStyle formats the result of taskKeys with one key per line.
 func (g *generator) lines(keys string) string { return strings.ReplaceAll(keys, ", @", "\n") + "\n" }
 
-// task gives the keys of a task, in one line; undo says whether it can be undone.
+// taskKeys returns the YAML keys of an activity, separated by ", @". If undo is
+// true, it can be undone.
 func (g *generator) task(undo bool) string {
 	keys := []string{"task: " + g.of("job", "act")}
 	if g.chance(3) {
@@ -191,8 +190,8 @@ func (g *generator) task(undo bool) string {
 	return strings.Join(keys, ", @")
 }
 
-// deploy gives a deployment, in steps or in one go. All are to one environment:
-// with more, a check finds that runs could wait for each other.
+// deployYAML returns a deployment, with or without steps. All deployments use one
+// environment, because validation reports a possible deadlock with more.
 func (g *generator) deploy(i int) string {
 	what := fmt.Sprintf("deploy: {environment: %s, artifact: v%d, strategy: %s}\n", "e1", i,
 		g.of("recreate", "canary", "canary, steps: [{weight: 0}, {pause: 1m}, {weight: 100}]", "canary, steps: [{weight: 10}, {approval: {quorum: [{role: manager, count: 1}], expires: 1h}}, {weight: 100}]",
@@ -208,8 +207,8 @@ func (g *generator) deploy(i int) string {
 	return what
 }
 
-// release gives the release of a flag. All are of one flag in one environment, and
-// a workflow that releases deploys nothing, for the same reason.
+// releaseYAML returns a flag rollout. To avoid the same deadlock report, all of them
+// use one flag in one environment, and a workflow that has one does not deploy.
 func (g *generator) release() string {
 	return "release: {flag: f, environment: e1" + g.of("", ", steps: [{weight: 0}, {pause: 1m}, {weight: 30}, {weight: 100}]", ", steps: [{weight: 100}]",
 		", steps: [{weight: 10}, {approval: {quorum: [{role: manager, count: 1}], expires: 1h}}, {weight: 100}]",
@@ -309,12 +308,12 @@ func (g *generator) wait() (what string, outcomes []string) {
 	return what + "}\n", outcomes
 }
 
-// somewhere puts a state before this one into a format.
+// formatWithEarlierState fills in format with the number of a random earlier state.
 func (g *generator) somewhere(format string) string {
 	return fmt.Sprintf(format, g.number(1, max(1, g.now-1)))
 }
 
-// output is a number that a task before may have given, or how many approved.
+// numericExpr returns an expression for an earlier task's result or approval count.
 func (g *generator) output() string {
 	if len(g.asked) > 0 && g.chance(2) {
 		return "size(" + g.of(g.asked...) + ".?approvals.orValue([]))"
@@ -325,7 +324,7 @@ func (g *generator) output() string {
 	return g.of(g.tasks...) + ".?n.orValue(0)"
 }
 
-// clean is what is done after a cancel.
+// cleanupYAML returns the body of the state that runs after a cancellation.
 func (g *generator) clean() string {
 	what := g.lines(g.task(false))
 	if len(g.undone) > 0 && g.chance(2) {
@@ -334,7 +333,7 @@ func (g *generator) clean() string {
 	return what + "next: bad\nonFail: bad\n"
 }
 
-// ahead is a state or an end behind state i.
+// randomLaterState returns a state after state i, or a final state.
 func (g *generator) ahead(i int) string {
 	k := g.number(i+1, g.states+2)
 	switch {
@@ -353,7 +352,8 @@ func (g *generator) after(i int) string {
 	return "good"
 }
 
-// arms gives where a state leads: always to the one behind it, and often elsewhere.
+// transitionsYAML returns a state's transitions: always one to the next state, and
+// often others.
 func (g *generator) arms(i int, outcomes []string) string {
 	var b strings.Builder
 	if g.chance(2) {
@@ -373,7 +373,7 @@ func (g *generator) arms(i int, outcomes []string) string {
 		return b.String()
 	}
 	fmt.Fprintf(&b, "next: %s\n", g.after(i))
-	left := 0 // outcomes that onFail would take
+	left := 0 // outcomes left for onFail
 	for _, o := range outcomes[1:] {
 		key := map[string]string{"rejected": "onReject", "expired": "onExpire", "timedOut": "onTimeout", "inconclusive": "onInconclusive"}[o]
 		if key != "" && g.chance(3) {
@@ -383,16 +383,16 @@ func (g *generator) arms(i int, outcomes []string) string {
 		}
 	}
 	if left == 0 || g.chance(6) {
-		return b.String() // an outcome without an arm ends the run
+		return b.String() // an outcome without a transition ends the run
 	}
 	fmt.Fprintf(&b, "onFail: %s\n", g.of("bad", g.ahead(i)))
 	return b.String()
 }
 
-// condition is one of a transition. Some can err.
+// randomCondition returns a transition's when expression. Some fail at run time.
 func (g *generator) condition(outcomes []string) string {
 	outcome := g.of(outcomes...)
-	here := fmt.Sprintf(" && visits(\"s%d\") > 0", g.now) // which always holds, so that a check does not see that arms behind it are for nothing
+	here := fmt.Sprintf(" && visits(\"s%d\") > 0", g.now) // always true; keeps validation from flagging later transitions as unreachable
 	return g.of(fmt.Sprintf("outcome == \"%s\"", outcome)+here, fmt.Sprintf("outcome != \"%s\"", outcome)+here, `error.code == "again"`, g.output()+" > 1",
 		`has(run.error) && run.error.code == "again"`, g.somewhere(`run.?error.?state.orValue("") == "s%d"`),
 		g.somewhere("visits(\"s%d\") > 1"), fmt.Sprintf("outcome == \"%s\" && 10 / (visits(\"s%d\") - 1) > 0", outcome, g.now))

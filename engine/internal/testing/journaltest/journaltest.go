@@ -1,6 +1,6 @@
-// Package journaltest holds the promises of a journal as tests. The journal
-// on JetStream and its twin in memory both pass them, so that what a
-// simulation shows on the twin holds for the real one.
+// Package journaltest is a conformance suite for journals. The journal must pass it
+// on both a real and a fake JetStream server, so that simulation results also apply
+// to the real one.
 package journaltest
 
 import (
@@ -18,52 +18,52 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Harness is a journal's surroundings: one server, which several engines use.
+// Harness provides one server that several journals share.
 type Harness struct {
-	// Open gives one more journal on the server, as another engine has it.
+	// Open returns a new journal on the server, as another engine would open.
 	Open func(t *testing.T) journal.Journal
-	// OpenShaky gives one whose answers can be lost: after mute what it sends
-	// arrives, but no answer comes back, until heal.
+	// OpenShaky returns a journal whose responses can be dropped. Between mute and heal,
+	// its requests arrive but get no response.
 	OpenShaky func(t *testing.T) (j journal.Journal, mute, heal func())
-	// Restart restarts the server and returns when it answers again.
+	// Restart restarts the server and waits until it responds.
 	Restart func(t *testing.T)
-	// Fill makes the server refuse every record for lack of room until undo.
+	// Fill makes the server reject every record as full until undo is called.
 	Fill func(t *testing.T) (undo func())
 }
 
-// Run runs all tests, each with a harness of its own.
+// Run runs the suite, with a new harness for each test.
 func Run(t *testing.T, harness func(t *testing.T) Harness) {
 	for _, test := range []struct {
 		name string
 		run  func(*testing.T, Harness)
 	}{
-		{"StoresWhatItAcknowledges", storesWhatItAcknowledges},
-		{"RefusesWhoDoesNotOwn", refusesWhoDoesNotOwn},
-		{"OwnsAllPartitionsAtOnce", ownsAllPartitionsAtOnce},
-		{"RefusesAFormerOwner", refusesAFormerOwner},
-		{"RefusesEveryRecordOfAFormerOwnersBatch", refusesAFormerOwnersBatch},
-		{"AFencedPartitionDoesNotHurtOthers", aFencedPartitionDoesNotHurtOthers},
-		{"OwningAgainFencesItsOwnEarlierRecords", owningAgainFencesEarlierRecords},
-		{"DisownedPartitionsAreRefused", disownedPartitionsAreRefused},
-		{"RenewsOnlyWhatIsItsOwn", renewsOnlyWhatIsItsOwn},
-		{"KeepsTheOrderOfEachSubject", keepsTheOrderOfEachSubject},
-		{"StoresNothingBehindAFailedRecord", storesNothingBehindAFailedRecord},
-		{"ThousandAppendsAtOnceAreStoredOnce", thousandAppendsAtOnce},
-		{"RefusesARecordThatIsTooLarge", refusesTooLarge},
-		{"SaysFullAndGoesOnAfterwards", saysFull},
-		{"ALostAnswerIsAnUnknownOutcome", lostAnswer},
-		{"ARestartKeepsAllThatWasAcknowledged", restartKeeps},
-		{"FromGivesAllUpToNow", fromGivesAll},
-		{"FromStopsWhereFnSays", fromStops},
-		{"SelectGivesWhatMatches", selectGives},
-		{"ReadingBehindTheEndIsALostTail", readingBehindTheEnd},
-		{"AtGivesTheRecordWithASequence", atGives},
-		{"TailMissesAndRepeatsNothingAcrossARestart", tailAcrossRestart},
-		{"LastPerSubjectGivesTheLastOfEach", lastPerSubject},
-		{"HistoryGivesOneSubjectInOrder", history},
-		{"CheckpointsReplaceEachOther", checkpoints},
-		{"AFormerOwnersCheckpointIsRefused", formerOwnersCheckpoint},
-		{"CloseStoresWhatWaits", closeStores},
+		{"AppendStoresRecord", storesWhatItAcknowledges},
+		{"AppendRequiresOwnership", refusesWhoDoesNotOwn},
+		{"OwnAllPartitions", ownsAllPartitionsAtOnce},
+		{"FormerOwnerIsFenced", refusesAFormerOwner},
+		{"FormerOwnerBatchIsFenced", refusesAFormerOwnersBatch},
+		{"FencedPartitionDoesNotAffectOthers", aFencedPartitionDoesNotHurtOthers},
+		{"OwnAgainFencesEarlierAppends", owningAgainFencesEarlierRecords},
+		{"DisownRejectsAppends", disownedPartitionsAreRefused},
+		{"RenewRequiresOwnership", renewsOnlyWhatIsItsOwn},
+		{"AppendPreservesSubjectOrder", keepsTheOrderOfEachSubject},
+		{"FailedAppendBlocksQueuedRecords", storesNothingBehindAFailedRecord},
+		{"ConcurrentAppends", thousandAppendsAtOnce},
+		{"OversizedRecordIsRejected", refusesTooLarge},
+		{"FullStoreRecovers", saysFull},
+		{"LostAckIsUnknownOutcome", lostAnswer},
+		{"RestartKeepsAckedRecords", restartKeeps},
+		{"FromReadsToEnd", fromGivesAll},
+		{"FromStopsOnCallbackError", fromStops},
+		{"SelectFiltersBySubject", selectGives},
+		{"ReadPastEndIsLostTail", readingBehindTheEnd},
+		{"AtReturnsRecord", atGives},
+		{"TailAcrossRestart", tailAcrossRestart},
+		{"LastPerSubject", lastPerSubject},
+		{"History", history},
+		{"CheckpointsAreReplaced", checkpoints},
+		{"FormerOwnerCheckpointIsFenced", formerOwnersCheckpoint},
+		{"CloseFlushesPendingRecords", closeStores},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -72,7 +72,7 @@ func Run(t *testing.T, harness func(t *testing.T) Harness) {
 	}
 }
 
-// outcome is what a done was called with.
+// appendResult holds the arguments of an Append callback.
 type outcome struct {
 	seq uint64
 	err error
@@ -80,7 +80,7 @@ type outcome struct {
 
 const patience = 60 * time.Second
 
-// put appends and gives the outcome when it is there.
+// appendAsync appends a record and returns a function that waits for the result.
 func put(j journal.Journal, vp int, subject, data string) func(*testing.T) outcome {
 	c := make(chan outcome, 2)
 	j.Append(vp, subject, []byte(data), func(seq uint64, err error) { c <- outcome{seq, err} })
@@ -339,10 +339,10 @@ func storesNothingBehindAFailedRecord(t *testing.T, h Harness) {
 	var outcomes []func(*testing.T) outcome
 	var others []func(*testing.T) outcome
 	hold := make(chan struct{})
-	// Nothing is decided before all are appended: the committer waits in this done.
+	// Block the committer in this callback until all records are queued.
 	j.Append(1, subject(1, "gate"), []byte("x"), func(uint64, error) { <-hold })
 	j.Append(1, s, []byte(big), func(_ uint64, err error) {
-		// What is appended from here on comes after the failure.
+		// This record is appended after the failure.
 		j.Append(1, s, []byte("again"), func(seq uint64, err error) { again <- outcome{seq, err} })
 	})
 	for i := range 40 {
@@ -358,7 +358,7 @@ func storesNothingBehindAFailedRecord(t *testing.T, h Harness) {
 	stored := 0
 	for _, o := range outcomes {
 		if got := o(t); got.err == nil {
-			stored++ // appended when the failure was known already
+			stored++ // appended after the failure was reported
 		} else if stored > 0 {
 			t.Fatalf("a record failed behind one that was stored: %v", got.err)
 		}
@@ -463,7 +463,7 @@ func lostAnswer(t *testing.T, h Harness) {
 	mustPut(t, j, 1, subject(1, "a"), "after")
 }
 
-// within repeats f until it succeeds.
+// retryUntilSuccess calls f until it returns nil.
 func within(t *testing.T, what string, f func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -555,7 +555,7 @@ func selectGives(t *testing.T, h Harness) {
 		got = append(got, string(e.Data))
 		return nil
 	})
-	// two owner records come first, so sequence 10 has the record 7
+	// two owner records come first, so record 7 has sequence 10
 	want := []string{"7", "9", "11", "13", "15", "17", "19", "21", "23", "25", "27", "29"}
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("%v %s", err, diff)
@@ -641,8 +641,8 @@ func tailAcrossRestart(t *testing.T, h Harness) {
 	fill(t, j, 20, 5)
 	wait(t, seen, ended, 26)
 	h.Restart(t)
-	// That the connection was lost may be heard of late, and what is under way
-	// then has an unknown outcome.
+	// The journal may notice the lost connection late, and appends in flight at that
+	// time have an unknown outcome.
 	within(t, "records after the restart", func() error {
 		if err := j.Own(t.Context(), []int{1}, nil); err != nil {
 			return err

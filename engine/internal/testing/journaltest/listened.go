@@ -7,7 +7,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Listened is a publisher of events that tells Heard of those of a type.
+// Listened wraps an event publisher and calls Heard for each event of the given
+// Type.
 type Listened struct {
 	journal.Publisher
 	Type  string

@@ -1,5 +1,5 @@
-// Package memory is a store for tests of what stands on the journal: the journal
-// itself on a fake server, with the faults that a test wants.
+// Package memory provides an in-memory store for testing code that uses the journal.
+// It runs the real journal on a fake server, with fault injection.
 package memory
 
 import (
@@ -14,18 +14,18 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Fault is what befalls a write.
+// Fault is a failure to inject into a write.
 type Fault int
 
-// What may befall it.
+// Faults, and the error that the writer sees for each.
 const (
 	None          Fault = iota
-	UnknownStored       // stored, but the answer does not say so: journal.ErrUnknown
-	UnknownLost         // lost: journal.ErrUnknown
-	UnknownLate         // journal.ErrUnknown now; it arrives at DeliverLate
+	UnknownStored       // stored, but reported as journal.ErrUnknown
+	UnknownLost         // lost, and reported as journal.ErrUnknown
+	UnknownLate         // reported as journal.ErrUnknown, and stored by DeliverLate
 	Full                // journal.ErrFull
 	Unavailable         // journal.ErrUnavailable
-	FencedStored        // stored, and refused by a server that leads no longer: journal.ErrFenced
+	FencedStored        // stored, but a former leader rejects it with journal.ErrFenced
 )
 
 var refusals = map[Fault]*fakejs.Refusal{
@@ -37,19 +37,19 @@ var refusals = map[Fault]*fakejs.Refusal{
 	FencedStored:  fakejs.RefuseSequence,
 }
 
-// Store is what the journals that it opens have in common, as engines have a server
-// in common.
+// Store is a fake server shared by the journals that it opens, as engines share a
+// real one.
 type Store struct {
 	server *fakejs.Server
 
 	mu    sync.Mutex
 	fault func(subject string, data []byte) Fault
-	keep  map[string]bool // writes that arrive at DeliverLate
+	keep  map[string]bool // Event.What of the writes to hold for DeliverLate
 	late  []*fakejs.Event
 	open  map[*opened]bool
 }
 
-// opened is a journal that is not closed yet.
+// trackedJournal is a journal that unregisters from its Store when it is closed.
 type opened struct {
 	journal.Journal
 	m *Store
@@ -62,7 +62,7 @@ func (o *opened) Close(ctx context.Context) error {
 	return o.Journal.Close(ctx)
 }
 
-// New gives an empty store.
+// New returns an empty store.
 func New() *Store {
 	m := &Store{keep: map[string]bool{}, open: map[*opened]bool{}}
 	m.server = fakejs.New(fakejs.Options{Net: m})
@@ -77,15 +77,15 @@ func New() *Store {
 	return m
 }
 
-// Inject has f asked about every write, also those of publishers; nil ends it.
+// Inject sets the function that chooses a fault for every write, including those of
+// publishers. Pass nil to stop injecting faults.
 func (m *Store) Inject(f func(subject string, data []byte) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fault = f
 }
 
-// Submit implements fakejs.Net. Of several writes that go together the first fault
-// befalls all.
+// Submit implements fakejs.Net. In a batch, the first fault applies to all writes.
 func (m *Store) Submit(e *fakejs.Event) {
 	m.mu.Lock()
 	fault := None
@@ -107,7 +107,7 @@ func (m *Store) Submit(e *fakejs.Event) {
 	}
 }
 
-// DeliverLate lets what UnknownLate kept arrive now.
+// DeliverLate delivers the writes that UnknownLate held back.
 func (m *Store) DeliverLate() {
 	m.mu.Lock()
 	late := m.late
@@ -118,9 +118,9 @@ func (m *Store) DeliverLate() {
 	}
 }
 
-// LoseTail drops the last n records, as a power cut does where the server syncs now
-// and then: their sequences will be used again. Every connection is interrupted, and
-// every journal knows that afterwards.
+// LoseTail drops the last n records, as a power cut does with lazy sync, so their
+// sequences are reused. It interrupts all connections and waits until every journal
+// has noticed.
 func (m *Store) LoseTail(n int) {
 	before := map[*opened]uint64{}
 	m.mu.Lock()
@@ -138,10 +138,11 @@ func (m *Store) LoseTail(n int) {
 	}
 }
 
-// options send each record by itself, so that a fault befalls no others.
+// unbatchedOptions sends each record separately, so that a fault affects only that
+// record.
 var options = journal.Options{Sync: journal.SyncLazy}
 
-// Open gives one more journal on the store.
+// Open returns a new journal on the store.
 func (m *Store) Open() journal.Journal {
 	j, err := journal.OpenOn(context.Background(), m.server.Client("engine"), options)
 	if err != nil {
@@ -154,7 +155,7 @@ func (m *Store) Open() journal.Journal {
 	return o
 }
 
-// Publisher gives a publisher of tasks or events.
+// Publisher returns a publisher for the task or event stream.
 func (m *Store) Publisher(stream string) journal.Publisher {
 	p, err := journal.NewPublisherOn(context.Background(), m.server.Client("engine"), stream, options)
 	if err != nil {
@@ -163,5 +164,5 @@ func (m *Store) Publisher(stream string) journal.Publisher {
 	return p
 }
 
-// Published gives what the publishers of a stream have stored.
+// Published returns the messages stored in a stream.
 func (m *Store) Published(stream string) []fakejs.Stored { return m.server.Messages(stream, 1) }

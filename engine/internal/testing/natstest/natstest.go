@@ -1,4 +1,4 @@
-// Package natstest has what tests need that start NATS servers of their own.
+// Package natstest provides helpers for tests that start their own NATS servers.
 package natstest
 
 import (
@@ -13,7 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// JetStream gives the one of a server in this process, which ends with the test.
+// JetStream starts an in-process server that stops with the test, and returns a
+// JetStream client for it.
 func JetStream(t testing.TB) jetstream.JetStream {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{JetStream: true, StoreDir: t.TempDir(), DontListen: true, NoSigs: true})
@@ -37,7 +38,7 @@ func JetStream(t testing.TB) jetstream.JetStream {
 	return js
 }
 
-// Bucket gives an empty key-value bucket of such a server.
+// Bucket returns an empty key-value bucket on a new in-process server.
 func Bucket(t testing.TB) jetstream.KeyValue {
 	t.Helper()
 	kv, err := JetStream(t).CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "test"})
@@ -47,8 +48,8 @@ func Bucket(t testing.TB) jetstream.KeyValue {
 	return kv
 }
 
-// FreePort gives a port of 127.0.0.1 that nobody listens on, of those that the
-// system gives to nobody by itself: it is still free a moment later.
+// FreePort returns an unused port on 127.0.0.1. It is below the ephemeral range, so
+// the system will not assign it before the caller uses it.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 100 {

@@ -6,10 +6,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// analysis judges metrics of a deployment: for the time of a step, or through
-// all of its steps.
+// analysis evaluates a deployment's metrics, during one step or across all steps.
 type analysis struct {
-	began, until int64 // until 0: as long as the deployment lasts
+	began, until int64 // endsAt is 0 if it lasts for the whole deployment
 	metrics      []*metric
 }
 
@@ -17,8 +16,8 @@ type metric struct {
 	*workflows.Metric
 	failed, neither int
 	last            string // "pass", "fail" or "neither"
-	valued          bool   // it had a value
-	next            int64  // when the next sample is due, 0 while one is under way or none comes
+	valued          bool   // a sample has returned a value
+	next            int64  // 0 while a sample is running, or if none remains
 }
 
 func (w *work) analyze(watched bool, until int64) *analysis {
@@ -32,7 +31,8 @@ func (w *work) analyze(watched bool, until int64) *analysis {
 	return a
 }
 
-// plan sets when the next sample is due: a whole number of periods after the beginning.
+// scheduleSample sets a metric's next sample to a whole number of intervals after
+// the start.
 func (a *analysis) plan(m *metric, now int64) {
 	every := m.Every.D().Milliseconds()
 	m.next = a.began + ((now-a.began)/every+1)*every
@@ -41,7 +41,7 @@ func (a *analysis) plan(m *metric, now int64) {
 	}
 }
 
-// due is when the next sample is, or 0.
+// nextSampleTime returns the time of the next scheduled sample, or 0.
 func (a *analysis) due() (next int64) {
 	for _, m := range a.metrics {
 		if m.next > 0 && (next == 0 || m.next < next) {
@@ -51,7 +51,7 @@ func (a *analysis) due() (next int64) {
 	return next
 }
 
-// skip leaves out the samples of the past.
+// skipMissedSamples reschedules the samples that are overdue.
 func (a *analysis) skip(now int64) {
 	for _, m := range a.metrics {
 		if m.next > 0 && m.next <= now {
@@ -60,7 +60,7 @@ func (a *analysis) skip(now int64) {
 	}
 }
 
-// shift moves an analysis by as long as it stood still.
+// postpone delays an analysis by d, the time for which it was suspended.
 func (a *analysis) shift(d int64) {
 	a.began, a.until = a.began+d, a.until+d
 	for _, m := range a.metrics {
@@ -70,12 +70,12 @@ func (a *analysis) shift(d int64) {
 	}
 }
 
-// watches reports whether metrics of a deployment are watched now.
+// isWatchingMetrics reports whether a deployment's background analysis is active.
 func (j *job) watches() bool {
 	return j.watch != nil && j.verdict == "" && j.status != done && j.status != stopping
 }
 
-// watchDue is when a watched metric wants its next sample, or 0.
+// nextWatchSampleTime returns when a watched metric's next sample is due, or 0.
 func (w *work) watchDue(j *job) int64 {
 	if !j.watches() || w.still(j) {
 		return 0
@@ -83,7 +83,7 @@ func (w *work) watchDue(j *job) int64 {
 	return j.watch.due()
 }
 
-// take asks for the samples that are due.
+// startDueSamples publishes a task for each sample that is due.
 func (w *work) measure(j *job, a *analysis) {
 	for _, m := range a.metrics {
 		if m.next == 0 || m.next > w.t.now {
@@ -97,12 +97,12 @@ func (w *work) measure(j *job, a *analysis) {
 	}
 }
 
-// measuring reports whether a sample of an analysis is under way.
+// hasRunningSample reports whether any of an analysis's samples is in progress.
 func (w *work) measuring(a *analysis) bool {
 	return slices.ContainsFunc(w.jobs, func(s *job) bool { return s.status != done && slices.Contains(a.metrics, s.sample) })
 }
 
-// measured judges a sample that has ended.
+// handleSampleResult evaluates a finished sample.
 func (w *work) measured(s *job) {
 	j, m := s.of, s.sample
 	if w.t.stops || m.Watch && !j.watches() || !m.Watch && j.status != analyzing {
@@ -149,11 +149,11 @@ func (w *work) measured(s *job) {
 	}
 }
 
-// weighs reports whether it matters what a metric says: before there are users,
-// one without a value does not.
+// metricCounts reports whether a metric's verdict matters. In a first deployment,
+// which has no users yet, a metric without a value is ignored.
 func (w *work) weighs(j *job, m *metric) bool { return m.valued || !w.t.effectOf(w, j).first }
 
-// judge ends the analysis of a step when it is decided.
+// evaluateAnalysis ends a step once its metrics have decided the result.
 func (w *work) judge(j *job) {
 	a, open := j.judged, false
 	for _, m := range a.metrics {
@@ -171,7 +171,7 @@ func (w *work) judge(j *job) {
 			j.due = a.until
 		}
 	case w.measuring(a):
-		j.due = 0 // its end decides
+		j.due = 0 // the running sample decides
 	case open:
 		w.stopSamples(j)
 		w.end(j, "inconclusive", "analysis_inconclusive")
@@ -181,8 +181,8 @@ func (w *work) judge(j *job) {
 	}
 }
 
-// condemn undoes a deployment whose metrics are bad. A worker that is at work on
-// it stops first.
+// rollBackForMetrics undoes a deployment whose analysis failed. If a worker is
+// running it, the worker is stopped first.
 func (w *work) condemn(j *job) {
 	at := j.status
 	w.stopSamples(j)
@@ -198,8 +198,8 @@ func (w *work) condemn(j *job) {
 	w.undo(w.t.effectOf(w, j))
 }
 
-// gives ends a deployment where it is, if samples of a watched metric have said
-// nothing too often.
+// endIfInconclusive ends a deployment without a rollback if a watched metric has had
+// too many inconclusive samples, and reports whether it did.
 func (w *work) gives(j *job) bool {
 	if !j.watches() || !slices.ContainsFunc(j.watch.metrics, func(m *metric) bool { return w.weighs(j, m) && m.neither > m.MayBeInconclusive() }) {
 		return false
@@ -212,8 +212,8 @@ func (w *work) gives(j *job) bool {
 	return true
 }
 
-// waitsForSample reports whether a deployment may not get more traffic, or end,
-// as the latest sample of a watched metric says nothing.
+// waitsForSample reports whether a deployment cannot shift more traffic or finish,
+// because a watched metric's latest sample is inconclusive.
 func (w *work) waitsForSample(j *job) bool {
 	return j.watches() && (j.at >= len(j.steps) || j.steps[j.at].Shifts()) &&
 		slices.ContainsFunc(j.watch.metrics, func(m *metric) bool { return w.weighs(j, m) && m.last != "pass" && m.last != "fail" })

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// deploy begins the deployment of a state, or its release of a flag.
+// startDeployment begins a state's deployment or flag release.
 func (w *work) deploy() {
 	a := w.st.Activity
 	a.Task = "deploy"
@@ -20,7 +20,8 @@ func (w *work) deploy() {
 	w.step(j)
 }
 
-// step begins the present step of a deployment, or ends it behind the last one.
+// startStep begins a deployment's current stage, or completes the deployment after
+// the last one.
 func (w *work) step(j *job) {
 	if e := w.t.effectOf(w, j); j.watch == nil && e != nil && e.there {
 		if a := w.analyze(true, 0); len(a.metrics) > 0 {
@@ -49,7 +50,8 @@ func (w *work) step(j *job) {
 	}
 }
 
-// decided goes on with a deployment on which people have decided, or undoes it.
+// applyStepApproval continues or rolls back a deployment once its approval step has
+// an outcome.
 func (w *work) decided() {
 	for j := w.jobs[0]; j.status == asking; {
 		outcome, code, over := w.approval()
@@ -72,16 +74,19 @@ func (w *work) decided() {
 	}
 }
 
-// rests reports whether a release that has begun waits for its flag to be on again.
+// waitsForFlag reports whether a started release is waiting for its flag to be
+// turned back on.
 func (w *work) rests(j *job) bool {
 	e := w.t.effectOf(w, j)
 	return w.t.off && j.gives && j.undoes == nil && e != nil && e.there
 }
 
-// still reports whether nothing goes on by itself in a deployment.
+// isSuspended reports whether a deployment is held by a paused run or a disabled
+// flag.
 func (w *work) still(j *job) bool { return w.t.paused || w.rests(j) }
 
-// rest stops the time of pauses and analyses, or lets it go on, as things are now.
+// updateSuspension stops or restarts the clocks of pause and analysis steps to match
+// the current state.
 func (w *work) rest() {
 	for _, j := range w.jobs {
 		still := j.status == analyzing && w.still(j) || j.status == pausing && w.rests(j)
@@ -99,7 +104,8 @@ func (w *work) rest() {
 	}
 }
 
-// goOn begins what has waited until the run was resumed, or the flag was on again.
+// resume continues the work that was waiting for the run to be resumed or the flag
+// to be turned on.
 func (w *work) goOn() {
 	for _, j := range w.jobs {
 		if j.watches() {
@@ -119,12 +125,12 @@ func (w *work) goOn() {
 	w.rest()
 }
 
-// stepEnded takes the end of a weight. It reports whether the deployment goes
-// on, or ends in another way.
+// handleStepResult handles the end of a weight step. It returns false if the caller
+// should end the deployment with the step's outcome.
 func (w *work) stepEnded(j *job, in Input, told bool) bool {
 	e := w.t.effectOf(w, j)
 	switch {
-	case j.verdict != "": // its metrics have ended it
+	case j.verdict != "": // the analysis has already failed
 		j.status, j.due = undoing, 0
 		w.undo(e)
 	case in.Outcome == "succeeded" && told && j.at+1 < len(j.steps):
@@ -143,7 +149,7 @@ func (w *work) stepEnded(j *job, in Input, told bool) bool {
 	return true
 }
 
-// noteWeight notes that a step of a deployment has left something behind.
+// recordStepApplied records that a deployment step changed the environment.
 func (w *work) noteWeight(j *job, e *effect) {
 	if len(j.steps) == 0 {
 		w.complete(e)
@@ -152,8 +158,8 @@ func (w *work) noteWeight(j *job, e *effect) {
 	e.there = true
 }
 
-// complete notes that a deployment is complete. Nothing that the run did in
-// that environment is unfinished then.
+// markComplete records that a deployment finished, which also settles the run's
+// earlier effects in that environment.
 func (w *work) complete(e *effect) {
 	for _, o := range w.t.effects {
 		if e != nil && o.env == e.env && o.env != "" {
@@ -162,7 +168,7 @@ func (w *work) complete(e *effect) {
 	}
 }
 
-// undoEnded takes the end of an undo.
+// handleUndoResult updates the effect and its deployment when an undo task ends.
 func (w *work) undoEnded(u *job) {
 	e := u.undoes
 	owner := slices.IndexFunc(w.jobs, func(j *job) bool { return j.status == undoing && w.t.effectOf(w, j) == e })
@@ -181,7 +187,7 @@ func (w *work) undoEnded(u *job) {
 	}
 }
 
-// undoUnfinished undoes, after a cancel, the deployments that are unfinished.
+// undoUnfinished rolls back incomplete deployments after a cancellation.
 func (w *work) undoUnfinished() {
 	for _, e := range w.t.effects {
 		e.stuck = false
@@ -203,14 +209,14 @@ func (w *work) undoUnfinished() {
 	}
 }
 
-// worksOn reports whether something works on an effect now.
+// hasActiveJob reports whether a job is applying or undoing an effect.
 func (w *work) worksOn(e *effect) bool {
 	return slices.ContainsFunc(w.jobs, func(j *job) bool {
 		return j.status != done && (j.undoes == e || j.undoes == nil && w.t.effectOf(w, j) == e)
 	})
 }
 
-// undo begins to undo an effect.
+// startUndo publishes the task that reverts an effect.
 func (w *work) undo(e *effect) {
 	hourLong := workflows.Duration(hour * 1e6)
 	a := &workflows.Activity{Task: "deploy", Timeout: e.limit, StartTimeout: e.start}

@@ -7,35 +7,35 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Times that the rules name.
+// Durations from the specification, in milliseconds.
 const (
-	beatLimit = 20_000    // what a worker that ran past its timeout gets to say so
-	patience  = 60_000    // what is told to stop and does not is given up
-	hour      = 3_600_000 // an undo that nobody takes, or that takes longer
+	beatLimit = 20_000    // time for a worker to report that its task timed out
+	patience  = 60_000    // time for a task to stop before it is abandoned
+	hour      = 3_600_000 // applies both to starting and to running an undo
 )
 
-// Statuses of a job.
+// Job statuses.
 const (
 	queued    = "queued"
 	running   = "running"
 	backoff   = "backoff"
 	parked    = "parked"    // to be published when the run is resumed
-	pausing   = "pausing"   // a step of a deployment
-	between   = "between"   // a deployment that is to begin its next step when the run is resumed
-	asking    = "asking"    // a step that waits for people
-	analyzing = "analyzing" // a step that judges metrics
-	undoing   = "undoing"   // a deployment that is being undone
+	pausing   = "pausing"   // a deployment in a pause step
+	between   = "between"   // a deployment whose next step is on hold
+	asking    = "asking"    // a deployment waiting for approval
+	analyzing = "analyzing" // a deployment evaluating metrics
+	undoing   = "undoing"   // a deployment being rolled back
 	stopping  = "stopping"
 	done      = "done"
 )
 
-// job is a task over all its attempts.
+// job is a task, across all of its attempts.
 type job struct {
 	path    string
 	a       *workflows.Activity
 	once    bool
 	attempt int
-	index   int // of the present attempt among all that were published
+	index   int // position of the current attempt in Story.Tasks
 	status  string
 	worker  string
 	due     int64
@@ -43,23 +43,23 @@ type job struct {
 	code    string
 	ended   int64
 	undoes  *effect
-	stops   int                        // attempts that ended only because their worker was stopped
-	others  map[*workflows.RetryOn]int // failures that lines of retryOn have counted
+	stops   int                        // attempts that ended only because the worker shut down
+	others  map[*workflows.RetryOn]int // failures matched by each retryOn rule
 
-	// Of a deployment, also of one that undoes another one.
+	// Fields for deployments, including rollbacks.
 	deploys bool
-	gives   bool // a flag to users, which no worker does
+	gives   bool // needs no worker
 	env     string
-	asked   int // how often somebody was asked what became of a lost attempt
+	asked   int // status tasks issued for a lost attempt
 	steps   []*workflows.Step
 	at      int
-	verdict string    // the outcome with which it ends when it is undone
-	judged  *analysis // of its present step
-	stopped int64     // since when the time of that step stands still, 0 while it does not
-	left    int64     // of a pause, as long
-	watch   *analysis // since its first weight
+	verdict string
+	judged  *analysis // for the current step
+	stopped int64     // when the step's clock stopped; 0 while it runs
+	left    int64     // time left in a pause step while suspended
+	watch   *analysis // runs from the first weight step
 
-	// Of a sample: the deployment, the metric, and what was measured.
+	// Fields for samples: the deployment, the metric, and the measured value.
 	of     *job
 	sample *metric
 	value  float64
@@ -67,7 +67,7 @@ type job struct {
 
 func finally(i int) string { return fmt.Sprintf("finally.%d", i+1) }
 
-// begin begins a task.
+// startJob creates and publishes a task.
 func (w *work) begin(path string, a *workflows.Activity) *job {
 	j := &job{path: path, a: a, attempt: 1, once: w.t.c.Kinds[a.Task].Spec.Runs == "once"}
 	w.jobs = append(w.jobs, j)
@@ -94,7 +94,8 @@ func (w *work) publish(j *job) {
 	}
 }
 
-// report takes what a worker says of an attempt, or that nobody hears of it.
+// handleAttemptInput applies a worker's start or result for an attempt, or the loss
+// of the worker.
 func (w *work) report(j *job, in Input) {
 	switch {
 	case in.Kind == "take" && j.status == queued:
@@ -104,7 +105,7 @@ func (w *work) report(j *job, in Input) {
 		}
 		w.noteBegun(j)
 	case in.Kind == "finish" && (j.status == running || j.status == stopping) && j.worker == in.By && j.once && in.stopped() && !in.Undone:
-		w.lose(j) // in the middle, and it must not run twice
+		w.lose(j) // interrupted midway, and it must not run twice
 	case in.Kind == "finish" && j.status == queued && j.atOnce(), in.Kind == "finish" && (j.status == running || j.status == stopping) && j.worker == in.By:
 		w.conclude(j, in)
 	case in.Kind == "lost" && (j.status == running || j.status == stopping):
@@ -112,21 +113,23 @@ func (w *work) report(j *job, in Input) {
 	}
 }
 
-// stopped reports whether a worker was stopped, or broke, in the middle of its work.
+// workerInterrupted reports whether the worker shut down or panicked during the
+// task.
 func (in Input) stopped() bool {
 	return in.Outcome == "failed" && (in.Code == "worker_stopped" || in.Code == "worker_panic")
 }
 
-// atOnce reports whether a worker may have done the attempt without asking.
+// startsWithoutGrant reports whether a worker may run the attempt without first
+// requesting it.
 func (j *job) atOnce() bool {
 	return !j.once && !j.deploys && j.asked == 0 && j.undoes == nil && j.a.Undo == nil && j.a.Environment == "" && j.a.StartTimeout == 0
 }
 
-// lose gives up an attempt of which nobody knows what became of it.
+// handleLostAttempt abandons an attempt whose outcome is unknown.
 func (w *work) lose(j *job) {
 	in := Input{Outcome: "failed", Code: "worker_lost"}
 	switch {
-	case j.deploys && j.status == running && j.asked < 5: // somebody else may know what became of it
+	case j.deploys && j.status == running && j.asked < 5: // another worker may be able to check its status
 		j.asked++
 		w.publish(j)
 		return
@@ -138,15 +141,15 @@ func (w *work) lose(j *job) {
 	w.conclude(j, in)
 }
 
-// conclude ends an attempt: it is tried again, or the task has ended.
+// finishAttempt either schedules a retry or ends the job.
 func (w *work) conclude(j *job, in Input) {
 	told := j.status == stopping
 	if in.Outcome == "cancelled" && (j.asked > 0 || j.deploys && !told && !in.Undone) {
-		in.Outcome = "inconclusive" // in the middle of a deployment
+		in.Outcome = "inconclusive" // a deployment was interrupted midway
 	}
 	w.noteEnd(j, in)
 	if !told {
-		if in.Outcome == "cancelled" { // a worker that stops by itself has cancelled nothing of ours
+		if in.Outcome == "cancelled" { // a cancellation that the run did not request is a failure
 			in.Outcome = "failed"
 		}
 		if (in.Outcome == "failed" || in.Outcome == "timedOut") && w.again(j, in) {
@@ -168,7 +171,7 @@ func (w *work) conclude(j *job, in Input) {
 	}
 }
 
-// again reports whether a failed attempt is tried again.
+// shouldRetry reports whether a failed attempt gets another try.
 func (w *work) again(j *job, in Input) bool {
 	attempts, lost := 1, in.Code == "worker_lost"
 	if j.a.Retry != nil {
@@ -177,7 +180,7 @@ func (w *work) again(j *job, in Input) bool {
 	if lost && !j.once {
 		attempts = max(attempts, 3)
 	}
-	if in.Code == "worker_stopped" && j.stops < 10 { // it does not count
+	if in.Code == "worker_stopped" && j.stops < 10 { // does not count toward the attempt limit
 		j.stops++
 		lost = true
 	} else if line := w.lineFor(j, in); line != nil {
@@ -201,7 +204,7 @@ func (w *work) again(j *job, in Input) bool {
 	return w.wants(j, j.a.Retry.When, in)
 }
 
-// lineFor is the first line of retryOn that is for what an attempt ended with.
+// matchRetryRule returns the first retryOn entry that matches an attempt's error.
 func (w *work) lineFor(j *job, in Input) *workflows.RetryOn {
 	for _, line := range j.a.RetryOn {
 		if (line.Codes == nil || slices.Contains(line.Codes, in.Code)) && (line.When == nil || w.wants(j, line.When, in)) {
@@ -230,7 +233,7 @@ func (w *work) end(j *job, outcome, code string) {
 	}
 }
 
-// dueNow handles a deadline that has passed.
+// handleDeadline acts on a job whose deadline has passed.
 func (w *work) dueNow(j *job) {
 	switch j.status {
 	case queued:
@@ -256,8 +259,8 @@ func (w *work) dueNow(j *job) {
 	}
 }
 
-// stopJob tells a task to stop; one that nobody has is over. What is being
-// undone is undone to its end.
+// stopJob asks a running task to stop, or cancels one that no worker holds. An undo
+// always runs to completion.
 func (w *work) stopJob(j *job) {
 	switch j.status {
 	case running:
@@ -274,10 +277,10 @@ func (w *work) stopJob(j *job) {
 	}
 }
 
-// drop ends a task whose present attempt nobody has.
+// endUnclaimedJob ends a job whose current attempt no worker holds.
 func (w *work) drop(j *job, outcome, code string) {
 	switch {
-	case j.asked > 0: // and so nobody will know
+	case j.asked > 0: // the lost attempt's outcome stays unknown
 		w.conclude(j, Input{Outcome: "inconclusive", Code: "worker_lost"})
 	case len(j.steps) > 0 && outcome != "cancelled" && w.stepEnded(j, Input{Outcome: outcome, Code: code}, false):
 	default:
@@ -285,7 +288,7 @@ func (w *work) drop(j *job, outcome, code string) {
 	}
 }
 
-// noteBegun notes that something has begun which may have to be undone.
+// recordEffectStarted records the start of work that may need to be undone.
 func (w *work) noteBegun(j *job) {
 	if (j.a.Undo != nil || j.deploys) && j.undoes == nil && j.asked == 0 && w.t.effectOf(w, j) == nil {
 		w.t.effects = append(w.t.effects, &effect{path: j.path, state: w.st.Name, visit: w.t.visits[w.st.Name], undo: j.a.Undo, env: j.env,
@@ -293,13 +296,14 @@ func (w *work) noteBegun(j *job) {
 	}
 }
 
-// noteEnd notes that an attempt is known to have changed nothing.
+// recordEffectResult updates an effect when an attempt ends, and removes it if the
+// attempt changed nothing.
 func (w *work) noteEnd(j *job, in Input) {
 	e := w.t.effectOf(w, j)
 	nothing := in.Undone || j.deploys && in.Outcome == "failed"
 	switch {
 	case j.undoes != nil && j.deploys && in.Outcome != "succeeded" && !nothing:
-		j.undoes.done = false // nobody knows what is there now
+		j.undoes.done = false // the environment's state is now unknown
 	case e == nil || j.undoes != nil:
 	case in.Outcome == "succeeded" && j.deploys:
 		if !e.there {

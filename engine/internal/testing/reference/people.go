@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// askPeople begins to ask people.
+// openApproval starts collecting votes.
 func (w *work) askPeople(a *workflows.Approval) {
 	w.asks, w.ask, w.said, w.due = true, a, nil, 0
 	if d := a.Expires.D().Milliseconds(); d > 0 {
@@ -16,7 +16,7 @@ func (w *work) askPeople(a *workflows.Approval) {
 	}
 }
 
-// hear takes a person's word, unless it does not count.
+// recordVote stores a user's decision if it is valid.
 func (w *work) hear(in Input) {
 	if !w.asks || w.due > 0 && w.due <= w.t.now || !w.counts(in.By, in.Kind) {
 		return
@@ -25,7 +25,7 @@ func (w *work) hear(in Input) {
 	for i, s := range w.said {
 		if s.user == in.By {
 			if s.yes == yes {
-				return // a person counts once
+				return // each user counts once
 			}
 			w.said = slices.Delete(w.said, i, i+1)
 			break
@@ -34,8 +34,8 @@ func (w *work) hear(in Input) {
 	w.said = append(w.said, word{in.By, yes, w.t.now})
 }
 
-// counts reports whether a person may decide. A rule can give weight to people
-// without a seat who approve; to reject takes a seat.
+// canVote reports whether a user's decision is valid. With a rule, users outside the
+// quorum's roles can approve, but rejecting always requires one of those roles.
 func (w *work) counts(user, decision string) bool {
 	a := w.ask
 	roles := w.t.c.RolesOf(user)
@@ -48,7 +48,8 @@ func (w *work) counts(user, decision string) bool {
 	return slices.ContainsFunc(a.Quorum, func(s *workflows.Seat) bool { return slices.Contains(roles, s.Role) })
 }
 
-// approval tells whether people have decided.
+// approvalOutcome returns the outcome and error code, and whether the vote is
+// decided.
 func (w *work) approval() (string, string, bool) {
 	a := w.ask
 	if w.due > 0 && w.due <= w.t.now {
@@ -91,7 +92,8 @@ func (w *work) approval() (string, string, bool) {
 	return "succeeded", "", seated(seats, people)
 }
 
-// words are the decisions of one sort, as rules see them.
+// votesForExpr returns the approvals or the rejections in the form that expressions
+// use.
 func (w *work) words(yes bool) []any {
 	list := []any{}
 	for _, s := range w.said {
@@ -106,7 +108,8 @@ func (w *work) words(yes bool) []any {
 	return list
 }
 
-// seated tries every way to give seats to distinct people.
+// canFillSeats reports whether each seat can go to a different user, by exhaustive
+// search.
 func seated(seats []string, people map[string][]string) bool {
 	if len(seats) == 0 {
 		return true
@@ -123,7 +126,7 @@ func seated(seats []string, people map[string][]string) bool {
 	return false
 }
 
-// millis is a timestamp in milliseconds.
+// toUnixMillis converts a time.Time to milliseconds, and anything else to 0.
 func millis(v any) int64 {
 	if t, ok := v.(time.Time); ok {
 		return t.UnixMilli()

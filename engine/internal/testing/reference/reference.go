@@ -1,15 +1,13 @@
-// Package reference tells a second time what a run does: slowly, without any
-// state that is carried from one input to the next, and as plainly as it can
-// be said. Tell reads all inputs from the first one on, each time anew, as one
-// who reads a log aloud; where the log ends, the run waits.
+// Package reference is a second, deliberately simple and slow implementation of run
+// semantics. It keeps no state between calls: Tell replays all inputs from the
+// beginning, and the run waits wherever they end.
 //
-// It is written from the rules (docs/semantics.md, docs/language.md) and knows
-// nothing of package run, so that where both agree, neither is likely to be
-// wrong by accident. It covers tasks and their retries, joins, gates,
-// approvals, waits, events, forEach, transitions, pauses, cancel, compensation,
-// deployments in steps and releases of a flag; a lock is taken to be granted as
-// soon as it is asked for. Rules of environments, analyses, children and notifications are
-// left out.
+// It is written from the specification (docs/semantics.md, docs/language.md) and is
+// independent of package run, so agreement between the two is unlikely to be an
+// accident. It covers tasks and retries, joins, gates, approvals, waits, events,
+// forEach, transitions, pauses, cancellation, compensation, stepped deployments and
+// their analyses, and flag releases. Locks are assumed to be granted immediately.
+// Environment rules, child runs, and notifications are not modeled.
 package reference
 
 import (
@@ -20,41 +18,41 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Input is something that happens to a run.
+// Input is an external event applied to a run.
 type Input struct {
-	Kind      string // take, finish, lost, timer, approve, reject, cancel, pause, resume, event, or off and on of the flag
+	Kind      string // take, finish, lost, timer, approve, reject, cancel, pause, resume, event, or off and on for the flag
 	At        int64  // milliseconds
-	By        string // the worker, or the user
-	Task      int    // of take, finish and lost: which of the attempts that were published, from 0
-	Outcome   string // of finish
-	Code      string // of finish: of the error
+	By        string // the worker or user
+	Task      int    // for take, finish, and lost: the attempt's index in Story.Tasks
+	Outcome   string // for finish
+	Code      string // for finish: the error code
 	Retryable bool
-	Undone    bool           // of finish: the worker says that nothing is left of it
-	Outputs   map[string]any // of finish
-	Type      string         // of event
-	Data      map[string]any // of event
+	Undone    bool           // for finish: the worker reports that it left no changes
+	Outputs   map[string]any // for finish
+	Type      string         // for event
+	Data      map[string]any // for event
 }
 
-// Step is one visit of a state.
+// Step is one visit to a state.
 type Step struct {
 	State   string
 	Visit   int
 	Outcome string
 }
 
-// Story is what has become of a run.
+// Story is the history and current status of a run.
 type Story struct {
 	Path    []Step
-	Tasks   []string // the paths of all attempts that were published, in order
-	Outcome string   // of the run, once it stands
+	Tasks   []string // paths of all published attempts, in order
+	Outcome string   // the run's outcome, once it is known
 	Done    bool
-	Waits   []string // what it waits for: "worker s1", "task s1", "timer s1", "approval s1", "event s1", "held s1"
-	Next    int64    // the earliest time at which something happens by itself, 0 for none
+	Waits   []string // wait reasons: "worker s1", "task s1", "timer s1", "approval s1", "event s1", "held s1"
+	Next    int64    // the earliest deadline, or 0 if there is none
 }
 
-// Tell says what a run of w is, that was started by a user at a time, after
-// all inputs. backoff says when an attempt that failed is tried again, which is
-// chance as far as the rules go; attempts count as Input.Task does.
+// Tell replays inputs on a run of w that the user by started at time start, and
+// returns the result. backoff returns the retry time of a failed attempt, which the
+// specification leaves random. Attempts are numbered as in Input.Task.
 func Tell(w *workflows.Workflow, c *workflows.Catalog, by string, start int64, inputs []Input, backoff func(attempt int) int64) (s *Story) {
 	t := &teller{w: w, c: c, by: by, start: start, now: start, inputs: inputs, backoff: backoff, visits: map[string]int{}, values: map[string]any{}, story: &Story{}}
 	defer func() {
@@ -68,10 +66,10 @@ func Tell(w *workflows.Workflow, c *workflows.Catalog, by string, start int64, i
 	return t.story
 }
 
-// theEnd is the end of the inputs.
+// endOfInputs is the panic value that stops the replay when no input remains.
 var theEnd = new(int)
 
-// teller is one telling.
+// interpreter holds the state of one call to Tell.
 type teller struct {
 	w       *workflows.Workflow
 	c       *workflows.Catalog
@@ -83,16 +81,16 @@ type teller struct {
 	story   *Story
 	visits  map[string]int
 	values  map[string]any
-	failed  map[string]any // why the latest state that did not succeed has not
+	failed  map[string]any // error of the latest state that did not succeed
 	effects []*effect
-	here    *work // what is done in the present state, or at the end
-	cancels int   // how often the run was cancelled
-	stops   bool  // it is being cancelled
+	here    *work // the current state's work, or the finally tasks
+	cancels int
+	stops   bool
 	paused  bool
-	off     bool // somebody has switched the flag off
+	off     bool // the flag has been turned off
 }
 
-// effect is what may have to be undone.
+// effect is a change that may need to be undone.
 type effect struct {
 	path  string
 	state string
@@ -100,16 +98,16 @@ type effect struct {
 	undo  *workflows.Undo
 	start workflows.Duration
 	limit workflows.Duration
-	// Of a deployment: where it is, whether a step of it has succeeded, whether
-	// it is complete, and whether its undo has failed.
+	// Fields for deployments: the environment, and whether a step has succeeded, the
+	// deployment is complete, or its undo has failed.
 	env   string
 	there bool
-	first bool // it replaces nothing
+	first bool // there is no previous version
 	done  bool
 	stuck bool
 }
 
-// read gives the next input; there the telling ends when there is none.
+// nextInput consumes one input. If none remains, it ends the replay by panicking.
 func (t *teller) read() Input {
 	if len(t.inputs) == 0 {
 		panic(theEnd)
@@ -134,7 +132,7 @@ func (t *teller) read() Input {
 	return in
 }
 
-// walk goes from state to state until the run has ended.
+// runStates follows transitions until the run ends.
 func (t *teller) walk() {
 	at := t.w.Spec.Initial
 	for {
@@ -167,10 +165,11 @@ func (t *teller) walk() {
 	}
 }
 
-// left notes how the present visit ended.
+// setVisitOutcome records how the current visit ended.
 func (t *teller) left(outcome string) { t.story.Path[len(t.story.Path)-1].Outcome = outcome }
 
-// close runs the closing tasks. A cancelled run ends cancelled, whatever it came to.
+// finishRun sets the outcome and runs the finally tasks. A canceled run always ends
+// as canceled.
 func (t *teller) close(outcome string) {
 	if t.cancels > 0 {
 		outcome = "cancelled"
@@ -197,13 +196,13 @@ func (t *teller) close(outcome string) {
 	t.story.Done = true
 }
 
-// stay does what a state does, and says how it ended and where to go.
+// runState executes a state and returns its outcome and the next state.
 func (t *teller) stay(st *workflows.State) (outcome, to string) {
 	w := &work{t: t, st: st}
 	t.here = w
 	w.start()
 	for {
-		if outcome == "" && (w.asks || !w.doubt && !t.paused) { // people decide in any case
+		if outcome == "" && (w.asks || !w.doubt && !t.paused) { // an approval can be decided even while the run is paused or held
 			if o, code, over := w.over(); over {
 				outcome, w.code = o, code
 				if w.asks && o == "succeeded" {
@@ -219,7 +218,7 @@ func (t *teller) stay(st *workflows.State) (outcome, to string) {
 			if ok {
 				return outcome, to
 			}
-			w.held, w.noWay = true, true // until an event or a cancel comes
+			w.held, w.noWay = true, true // held until an event or a cancellation arrives
 			t.left(outcome)
 		}
 		in := t.read()
@@ -227,7 +226,7 @@ func (t *teller) stay(st *workflows.State) (outcome, to string) {
 		case in.Kind == "cancel" && t.may(in.By, workflows.ActRunCancel):
 			return "cancelled", t.cancel(w)
 		case arm != "":
-			t.left(outcome) // where it had come to one already
+			t.left(outcome) // keep an outcome that the state had already reached
 			if t.leave(w) {
 				return "cancelled", t.cancel(w)
 			}
@@ -242,8 +241,8 @@ func (t *teller) stay(st *workflows.State) (outcome, to string) {
 	}
 }
 
-// leave stops the work of a state and waits until it has stopped. It reports
-// whether the run was cancelled meanwhile.
+// interruptState stops a state's work and waits for it to end. It reports whether
+// the run was canceled in the meantime.
 func (t *teller) leave(w *work) (cancelled bool) {
 	w.stop()
 	for !w.quiet() || t.paused {
@@ -256,14 +255,14 @@ func (t *teller) leave(w *work) (cancelled bool) {
 	return false
 }
 
-// cancel stops the work of a state and says where to go: the first time to the
-// state for it, if there is one.
+// handleCancel stops a state's work and returns the next state: the onCancel state,
+// if there is one and this is the first cancellation.
 func (t *teller) cancel(w *work) string {
 	t.cancels++
 	t.stops, t.paused = true, false
 	w.stop()
 	for !w.quiet() {
-		w.take(t.read()) // another cancel is refused now
+		w.take(t.read()) // a second cancellation is rejected here
 	}
 	to := t.w.Spec.OnCancel
 	if t.cancels > 1 {
@@ -276,8 +275,8 @@ func (t *teller) cancel(w *work) string {
 	return to
 }
 
-// arm finds where to go: by the first arm that fits; "" is nowhere. Where a
-// condition errs before that, it is not known.
+// selectTransition returns the target of the first matching transition, or "" if
+// none matches. ok is false if a condition fails to evaluate first.
 func (t *teller) arm(st *workflows.State, outcome, code string) (to string, ok bool) {
 	for _, a := range st.Arms() {
 		if !a.Takes(outcome) {
@@ -297,8 +296,9 @@ func (t *teller) arm(st *workflows.State, outcome, code string) (to string, ok b
 	return "", true
 }
 
-// eventArm finds the arm that an event takes, and has the event end a wait. A
-// condition that errs leaves the run in doubt until another event is judged.
+// handleEvent returns the target of the transition that an event triggers, or lets
+// the event end a wait. A condition that fails to evaluate holds the run until
+// another event is evaluated.
 func (t *teller) eventArm(w *work, in Input, over bool) string {
 	if in.Kind != "event" || !w.hears(in.Type) {
 		return ""
@@ -331,12 +331,12 @@ func event(in Input) map[string]any {
 	return map[string]any{"type": in.Type, "data": workflows.Normal(in.Data)}
 }
 
-// may reports whether a user is allowed something.
+// isAllowed reports whether a user has permission for an action.
 func (t *teller) may(user, action string) bool {
 	return t.c.Allows(t.c.RolesOf(user), action, t.w.Metadata.Name)
 }
 
-// holds evaluates a condition on what every expression may read, and extra.
+// evalCondition evaluates e with the standard variables plus extra.
 func (t *teller) holds(e *workflows.Expr, extra map[string]any) (bool, error) {
 	return e.Bool(context.Background(), t.scope(extra))
 }
@@ -365,7 +365,7 @@ func (t *teller) scope(extra map[string]any) map[string]any {
 
 func at(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
-// waits says what the run waits for where the inputs end.
+// recordWaitReasons fills in what the run is waiting for when the inputs end.
 func (t *teller) waits() {
 	if t.here == nil {
 		return

@@ -9,42 +9,42 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// work is what is done in one visit of a state.
+// stateVisit tracks one execution of a state.
 type work struct {
 	t       *teller
 	st      *workflows.State
 	jobs    []*job
-	code    string // of the error that it ended with
-	held    bool   // it is not left
-	noWay   bool   // as a condition of an arm errs
-	doubt   bool   // or as it is not known whether an event counts
-	stopped bool   // nothing new begins
+	code    string
+	held    bool // the run cannot leave the state
+	noWay   bool // held because a transition's condition failed to evaluate
+	doubt   bool // held because an event's condition failed to evaluate
+	stopped bool // no new work may start
 
-	due     int64 // end of a sleep, of a wait or of an approval
-	asks    bool  // people
+	due     int64 // end of a sleep, a wait, or an approval
+	asks    bool
 	ask     *workflows.Approval
-	listens bool // to events
-	heard   bool // the event has come
-	late    bool // the time for it is over
+	listens bool
+	heard   bool
+	late    bool
 	said    []word
 
 	winner  *job
-	first   *job // the first one that failed
+	first   *job
 	members []string
-	next    int // index of the next member
+	next    int // index into members
 	wave    int
 	waveEnd int
-	sleeps  bool // between two waves
+	sleeps  bool
 }
 
-// word is what a person said last.
+// vote is a user's latest decision.
 type word struct {
 	user string
 	yes  bool
 	at   int64
 }
 
-// start begins what the state does.
+// start begins the state's work.
 func (w *work) start() {
 	switch st := w.st; st.Kind() {
 	case "task":
@@ -92,7 +92,7 @@ func (w *work) startWait(wait *workflows.Wait) {
 	}
 }
 
-// take takes an input that is for the work.
+// handleInput applies a worker report, timer, or vote to the state.
 func (w *work) take(in Input) {
 	switch in.Kind {
 	case "take", "finish", "lost":
@@ -119,13 +119,14 @@ func (w *work) take(in Input) {
 	}
 }
 
-// hears reports whether an event is of a type that the state is for.
+// acceptsEventType reports whether the state waits for, or has a transition on, an
+// event type.
 func (w *work) hears(typ string) bool {
 	return w.listens && !w.heard && workflows.Match(w.st.Wait.Event, typ) ||
 		slices.ContainsFunc(w.st.Events, func(a *workflows.EventArm) bool { return workflows.Match(a.Event, typ) })
 }
 
-// hearEvent judges an event that the state waits for.
+// handleAwaitedEvent ends the wait if the event satisfies its condition.
 func (w *work) hearEvent(in Input) {
 	if when := w.st.Wait.When; when != nil {
 		ok, err := w.t.holds(when, map[string]any{"event": event(in)})
@@ -138,7 +139,7 @@ func (w *work) hearEvent(in Input) {
 	w.t.values[w.st.Name] = map[string]any{"event": event(in)}
 }
 
-// stop stops all that goes on.
+// stop cancels all of the state's jobs and waits.
 func (w *work) stop() {
 	w.stopped = true
 	w.held, w.asks, w.listens, w.due = false, false, false, 0
@@ -147,18 +148,18 @@ func (w *work) stop() {
 	}
 }
 
-// quiet reports whether nothing goes on.
+// allJobsDone reports whether every job has ended.
 func (w *work) quiet() bool {
 	return !slices.ContainsFunc(w.jobs, func(j *job) bool { return j.status != done })
 }
 
-// over tells whether the state is over, and how it ended.
+// checkFinished advances the state and returns its outcome if it has ended.
 func (w *work) over() (outcome, code string, over bool) {
 	switch w.st.Kind() {
 	case "task", "deploy", "release":
 		w.decided()
 		j := w.jobs[0]
-		return j.outcome, j.code, j.status == done && !w.doubt && !w.t.paused // people decide in any case, the run goes on later
+		return j.outcome, j.code, j.status == done && !w.doubt && !w.t.paused // votes count while paused, but the run continues only later
 	case "parallel":
 		return w.joined()
 	case "forEach":
@@ -179,7 +180,7 @@ func (w *work) over() (outcome, code string, over bool) {
 	return w.compensated()
 }
 
-// joined tells how branches end together.
+// joinBranches returns the combined outcome of a parallel state.
 func (w *work) joined() (string, string, bool) {
 	join := w.st.Join
 	if w.winner == nil && (join == "any" || join == "race" || w.st.FailFast) {
@@ -210,7 +211,8 @@ func (w *work) joined() (string, string, bool) {
 	return w.gate()
 }
 
-// gate judges a parallel state whose branches have all succeeded.
+// evaluateGate checks the conditions of a parallel state whose branches have all
+// succeeded.
 func (w *work) gate() (string, string, bool) {
 	branches, _ := w.t.values[w.st.Name].(map[string]any)
 	outcome, code := "succeeded", ""
@@ -226,7 +228,7 @@ func (w *work) gate() (string, string, bool) {
 	return outcome, code, true
 }
 
-// plain is the outcome of a state one of whose parts ended so.
+// parentOutcome maps a branch's or member's outcome to that of its state.
 func plain(outcome string) string {
 	if outcome == "inconclusive" {
 		return "failed"
@@ -234,7 +236,8 @@ func plain(outcome string) string {
 	return outcome
 }
 
-// each goes on with the members of forEach.
+// advanceForEach starts the next members and returns the outcome once the loop has
+// ended.
 func (w *work) each() (string, string, bool) {
 	f := w.st.ForEach
 	for {
@@ -280,7 +283,7 @@ func (w *work) each() (string, string, bool) {
 	}
 }
 
-// waveSize is how many members a wave has.
+// waveSize returns the number of members in a wave.
 func (w *work) waveSize(wave int) int {
 	left := len(w.members) - w.next
 	if waves := w.st.ForEach.Waves; wave < len(waves) {
@@ -292,7 +295,7 @@ func (w *work) waveSize(wave int) int {
 	return left
 }
 
-// keep stores the outputs of a task where expressions find them.
+// storeOutputs makes a task's outputs available to expressions.
 func (w *work) keep(j *job, outputs map[string]any) {
 	state, part, inner := strings.Cut(j.path, ".")
 	if w.st == nil || j.undoes != nil {
@@ -315,7 +318,8 @@ func (w *work) keep(j *job, outputs map[string]any) {
 	w.t.values[state] = all
 }
 
-// compensated goes on with the next effect that is to be undone.
+// advanceCompensation undoes the next effect and returns the outcome once none
+// remains.
 func (w *work) compensated() (string, string, bool) {
 	for w.quiet() {
 		if n := len(w.jobs); n > 0 && w.jobs[n-1].outcome != "succeeded" {

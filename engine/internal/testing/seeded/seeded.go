@@ -1,12 +1,13 @@
-// Package seeded makes the property tests of whoever imports it draw the same
-// every time, so that a change is what turns one red. RAPID_SEED=0 draws anew.
+// Package seeded fixes the random seed of property tests in packages that import it,
+// so that only a code change can make one fail. Set RAPID_SEED=0 for a new seed on
+// each run.
 package seeded
 
 import (
 	"flag"
 	"os"
 
-	_ "pgregory.net/rapid" // has the flag
+	_ "pgregory.net/rapid" // registers the flag
 )
 
 func init() {

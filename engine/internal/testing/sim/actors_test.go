@@ -17,28 +17,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// target is what tasks have their effects on. As targets should, it refuses
-// tasks whose fence is older than the newest that it has seen.
+// target is the external system that tasks change. As a real one should, it rejects
+// a task whose fence is older than the newest that it has seen.
 type target struct {
 	mu      sync.Mutex
 	highest map[string]events.Fence // by environment
-	done    map[string]int          // effects by task
-	states  map[string]int          // effects by run and path of the state
+	done    map[string]int
+	states  map[string]int // keyed by "run/state"
 	refused int
-	at      map[string][]working // by environment: who works on it now
+	at      map[string][]working // by environment
 	overlap []overlap
 }
 
-// overlap is that two runs work on an environment at a time.
+// overlap records that two runs changed an environment at the same time.
 type overlap struct{ environment, what string }
 
-// working is an attempt that has effects.
+// activeAttempt is a task that is changing an environment.
 type working struct {
 	run, task string
 	fence     events.Fence
 }
 
-// begin begins an effect; false when the target refuses it.
+// beginEffect records that a task started its change. It returns false if the fence
+// is stale.
 func (g *target) begin(t *events.Task) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,7 +84,7 @@ func (g *target) effects(run, state string) int {
 	return g.states[run+"/"+state]
 }
 
-// worker takes tasks of all kinds, as the SDK does.
+// worker simulates an SDK worker that handles all task kinds.
 type worker struct {
 	w      *world
 	name   string
@@ -94,10 +95,10 @@ type worker struct {
 	dead   bool
 
 	mu   sync.Mutex
-	mine map[string]bool // tasks that it has in hand
+	mine map[string]bool // by task ID
 }
 
-// employ starts a worker.
+// startWorker starts a new process for the named worker.
 func (w *world) employ(name string) {
 	w.lives[name]++
 	wk := &worker{w: w, name: name, id: fmt.Sprintf("default/%s-%d", name, w.lives[name]), mine: map[string]bool{}}
@@ -109,7 +110,7 @@ func (w *world) employ(name string) {
 	}
 }
 
-// die ends a worker as kill -9 does.
+// kill stops a worker abruptly, like kill -9.
 func (wk *worker) die() {
 	wk.dead = true
 	wk.cancel()
@@ -132,7 +133,7 @@ func (wk *worker) serve(kind string) {
 	}
 }
 
-// take does one task.
+// handleTask runs one task and reports its result.
 func (wk *worker) take(m jetstream.Msg) {
 	var task events.Task
 	if err := json.Unmarshal(m.Data(), &task); err != nil {
@@ -144,7 +145,7 @@ func (wk *worker) take(m jetstream.Msg) {
 	wk.mine[task.ID] = true
 	wk.mu.Unlock()
 	if again {
-		return // it is in hand; acknowledged when that is over, or when it comes again
+		return // already running; it is acknowledged when it ends or on a later redelivery
 	}
 	defer func() {
 		wk.mu.Lock()
@@ -162,7 +163,7 @@ func (wk *worker) take(m jetstream.Msg) {
 	ctx, cancel := context.WithCancel(wk.ctx)
 	defer cancel()
 	begun := make(chan struct{})
-	go func() { // a start is told only when the work takes a while
+	go func() { // the start is reported only if the task takes a while
 		defer close(begun)
 		if task.AtOnce && pause(ctx, events.BeginWithin) && !wk.grant(m, &task) {
 			cancel()
@@ -172,20 +173,21 @@ func (wk *worker) take(m jetstream.Msg) {
 	if !silent {
 		_, err := wk.tell(record.InAttemptFinish, &task, &result)
 		if err == nil && task.AtOnce {
-			_ = m.Ack() // as above; it may have been acknowledged at the start
+			_ = m.Ack() // best effort; it may already have been acknowledged at the start
 		}
 	}
 	cancel()
 	<-begun
 }
 
-// grant asks to start a task and acknowledges it.
+// requestStart asks the engine for an attempt, acknowledges the message, and reports
+// whether the attempt was granted.
 func (wk *worker) grant(m jetstream.Msg, task *events.Task) bool {
 	a, err := wk.tell(record.InAttemptStart, task, nil)
 	if err != nil {
 		return false
 	}
-	_ = m.Ack() // as above
+	_ = m.Ack() // a lost ack only causes a redelivery
 	wk.w.book.granted(task, wk.id, a)
 	return a.Status == events.StatusApplied || a.Status == events.StatusAlready
 }
@@ -195,16 +197,17 @@ func (wk *worker) tell(kind string, task *events.Task, result *events.Result) (e
 		Attempt: &record.Attempt{Task: task.ID, Worker: wk.id, Pool: events.DefaultPool, Result: result}})
 }
 
-// luck is a number that depends on the seed and on what it is about, and not
-// on what happened before.
+// seededInt returns a number below n that depends only on the seed and key, not on
+// earlier events.
 func (w *world) luck(about string, n int) int {
 	h := fnv.New64a()
 	fmt.Fprint(h, w.plan.seed, about)
 	return int(h.Sum64()>>33) % n
 }
 
-// do works on a task, with a luck that depends on what about says: it gives signs of life, obeys what is answered, and has
-// its effect only while somebody answers.
+// executeTask simulates a task whose duration and outcome are derived from key. It
+// sends heartbeats, obeys the responses, and applies its effect only while an engine
+// is responding.
 func (wk *worker) do(ctx context.Context, task *events.Task, about string) (result events.Result, silent bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -233,10 +236,10 @@ func (wk *worker) do(ctx context.Context, task *events.Task, about string) (resu
 	switch {
 	case wk.w.calm.Load() || luck > 3:
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"n": 1.0}}, false
-	case luck == 0: // it says so long after it was given up
+	case luck == 0: // report long after the attempt was abandoned
 		pause(wk.ctx, 2*beatOut)
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"n": 1.0}}, false
-	case luck == 1: // it forgets to say
+	case luck == 1: // never report
 		return events.Result{}, true
 	}
 	return events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "broken", Message: "it broke", Retryable: luck == 2}}, false
@@ -258,7 +261,7 @@ func (wk *worker) stopped(ctx context.Context) (events.Result, bool) {
 	return events.Result{}, true
 }
 
-// live gives signs of life.
+// heartbeatLoop sends heartbeats and calls stop if the task must end.
 func (wk *worker) live(ctx context.Context, stop context.CancelCauseFunc, task *events.Task) {
 	every, limit := time.Duration(task.Heartbeat)*time.Millisecond, time.Duration(task.HeartbeatTimeout)*time.Millisecond
 	for last := time.Now(); pause(ctx, every); {
@@ -278,7 +281,8 @@ func (wk *worker) live(ctx context.Context, stop context.CancelCauseFunc, task *
 	}
 }
 
-// command has a person give a command, again and again until it is answered.
+// sendUserCommand sends a user's input in the background, retrying until it gets a
+// final response.
 func (w *world) command(who, agg, id string, in record.Input) {
 	in.By, in.Via = who, "sim"
 	w.mu.Lock()
@@ -297,7 +301,8 @@ func (w *world) begin(who, id, workflow string) {
 	w.command(who, record.Run, id, record.Input{ID: "start-" + id, Kind: record.InStart, Admin: true, Start: &record.Start{Run: id, Workflow: workflow}})
 }
 
-// publish has an event published, again and again until it is acknowledged.
+// publishEvent publishes an event in the background, retrying until it is
+// acknowledged.
 func (w *world) publish(id, typ string) {
 	e := events.Event{ID: id, Source: "acme", Type: typ, Time: epoch, Data: []byte(`{}`)}
 	body, err := e.MarshalJSON()

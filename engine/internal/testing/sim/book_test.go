@@ -21,16 +21,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// entry is a message of LOG.
+// logEntry is a decoded message from the LOG stream.
 type entry struct {
 	seq   uint64
 	vp    int
-	owner string // of an owner record: who has stored it
+	owner string // for an owner record, the engine that wrote it
 	rec   *record.Record
 	hash  string
 	data  []byte
 	state any
-	at    time.Time // by which it was stored
+	at    time.Time // it was stored no later than this
 }
 
 func (e *entry) String() string {
@@ -41,7 +41,7 @@ func (e *entry) String() string {
 		e.rec.In.ID, e.rec.In.By, e.rec.Engine)
 }
 
-// read reads a message of LOG.
+// decodeLogEntry parses a message from the LOG stream.
 func read(m fakejs.Stored) (*entry, error) {
 	e := &entry{seq: m.Seq, data: m.Data, hash: record.Hash(m.Data)}
 	if _, err := fmt.Sscanf(m.Subject, "penstock.own.%d", &e.vp); err == nil {
@@ -68,40 +68,41 @@ func read(m fakejs.Stored) (*entry, error) {
 	return e, err
 }
 
-// acknowledged is what somebody was answered.
+// commandResponse is a command and the response that it received.
 type acknowledged struct {
 	agg, id string
 	in      record.Input
 	answer  events.Answer
 }
 
-// tale is what is known of LOG so far, and what the outside was told.
+// observedState holds what the checker knows about LOG so far, and the responses
+// that clients received.
 type tale struct {
 	owners  map[int]*entry             // last owner record by partition
 	lives   map[[2]string][]*entry     // records by aggregate
-	inputs  map[string]int             // how often an input was applied
-	held    map[string]map[string]bool // workers that were granted an attempt
+	inputs  map[string]int             // number of times each input was applied
+	held    map[string]map[string]bool // by task, according to the records
 	fired   map[string]int
 	grants  map[string]map[int64]string // run by environment and grant
-	tasks   map[string]*events.Task     // that were issued
+	tasks   map[string]*events.Task     // by ID
 	acks    []acknowledged
-	asked   map[string]bool            // runs that people want
-	events  map[string]bool            // events that were acknowledged, by the identity of their record
-	claims  map[string]map[string]bool // by task: workers that were told that they have it
+	asked   map[string]bool            // true once the start is acknowledged
+	events  map[string]bool            // by the ID of the event's record
+	claims  map[string]map[string]bool // by task: workers that were told that they hold it
 	target  *target
 	cats    *catalogs
-	hurt    map[int]bool      // partitions that have lost something that was acknowledged
-	lost    []*entry          // records that a power cut has taken
-	owed    map[int]string    // those that must not go on, and why: what was lost is known elsewhere
-	adrift  map[string]bool   // runs of which a task was lost, for which they wait until somebody ends it
-	stopped map[int]error     // partitions that are stopped, or would be by who looks after them, at the end
-	now     time.Time         // of the last look
-	lies    map[uint64]*entry // what lies in LOG now
-	audited map[uint64]string // hash of what the audit log has, by sequence
-	audit   *auditedAs        // what the audit log says of itself, at the end
+	hurt    map[int]bool      // partitions that lost acknowledged data
+	lost    []*entry          // records lost in a power cut
+	owed    map[int]string    // partitions whose loss is known elsewhere, with the reason
+	adrift  map[string]bool   // they wait until a user ends them
+	stopped map[int]error     // at the end: partitions that are stopped, or that verification would stop
+	now     time.Time         // time of the last check
+	lies    map[uint64]*entry // the entries now in LOG, by sequence
+	audited map[uint64]string // hashes of the records in the audit log, by sequence
+	audit   *auditedAs        // result of the final audit log verification
 }
 
-// auditedAs is what a verification of the audit log has found.
+// auditResult is the outcome of verifying the audit log.
 type auditedAs struct {
 	problems []string
 	err      error
@@ -115,7 +116,8 @@ func newTale(g *target, c *catalogs) *tale {
 
 func (t *tale) life(agg, id string) []*entry { return t.lives[[2]string{agg, id}] }
 
-// before is the record of the same aggregate before e.
+// previousRecord returns the latest entry of e's aggregate. e must not have been
+// added yet.
 func (t *tale) before(e *entry) *entry {
 	life := t.life(e.rec.Aggregate, e.rec.ID)
 	if len(life) == 0 {
@@ -144,7 +146,7 @@ func (t *tale) run(id string) *run.State {
 	return s
 }
 
-// add looks at the next message of LOG with all checks.
+// checkAndAdd runs all invariants on the next LOG entry and records it.
 func (t *tale) add(e *entry) error {
 	if t.hurt[e.vp] {
 		t.keep(e)
@@ -162,7 +164,7 @@ func (t *tale) add(e *entry) error {
 	return nil
 }
 
-// keep adds a message to the tale.
+// addEntry records an entry without checking it.
 func (t *tale) keep(e *entry) {
 	t.lies[e.seq] = e
 	if e.rec == nil {
@@ -176,7 +178,7 @@ func (t *tale) keep(e *entry) {
 	}
 }
 
-// remove looks at a message that is not in LOG any more.
+// checkRemoval runs all invariants on an entry that was deleted from LOG.
 func (t *tale) remove(e *entry) error {
 	delete(t.lies, e.seq)
 	if t.hurt[e.vp] {
@@ -193,7 +195,7 @@ func (t *tale) remove(e *entry) error {
 	return nil
 }
 
-// told looks at what was answered lately.
+// checkResponses runs all invariants on the responses received since the last call.
 func (t *tale) told() error {
 	for _, a := range t.acks {
 		if t.hurt[events.Partition(a.agg, a.id)] {
@@ -212,7 +214,7 @@ func (t *tale) told() error {
 	return nil
 }
 
-// end looks at everything, when nothing moves any more.
+// checkFinal runs the invariants that apply once the simulation is idle.
 func (t *tale) end() error {
 	for _, c := range checks {
 		if c.end == nil {
@@ -225,19 +227,19 @@ func (t *tale) end() error {
 	return nil
 }
 
-// book keeps the tale of a world.
+// checker observes a simulation and verifies its invariants.
 type book struct {
 	w         *world
 	next      uint64
 	nextAudit uint64
-	removed   int             // messages of LOG
-	all       []fakejs.Stored // that were ever in LOG
+	removed   int             // messages removed from LOG so far
+	all       []fakejs.Stored // every message that was ever in LOG
 
 	mu    sync.Mutex
 	tale  *tale
 	wrong error
 	now   []acknowledged
-	seen  int // records
+	seen  int
 }
 
 func newBook(w *world) *book {
@@ -250,7 +252,7 @@ func (b *book) fail(format string, args ...any) {
 	b.wrong = cmp.Or(b.wrong, fmt.Errorf(format, args...))
 }
 
-// answered is told of every answer that an engine gives.
+// recordResponse is called for every response that an engine sends.
 func (b *book) answered(agg, id string, in record.Input, a events.Answer) {
 	if in.Kind == heartbeat {
 		return
@@ -260,10 +262,10 @@ func (b *book) answered(agg, id string, in record.Input, a events.Answer) {
 	b.now = append(b.now, acknowledged{agg, id, in, a})
 }
 
-// told is told of every answer that a person gets.
+// recordUserResponse is called for every response that a user receives.
 func (b *book) told(agg, id string, in record.Input, a events.Answer) { b.answered(agg, id, in, a) }
 
-// granted is told by a worker what it was answered.
+// recordGrant is called with the response to a worker's start request.
 func (b *book) granted(task *events.Task, worker string, a events.Answer) {
 	if a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 		return
@@ -284,14 +286,14 @@ func (b *book) expects(run string) {
 
 func (b *book) publishes(string) {}
 
-// published is told when an event was acknowledged to its publisher.
+// recordEventAcked is called when an event is acknowledged to its publisher.
 func (b *book) published(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tale.events[record.Derive("event", "acme", "acme", id)] = true
 }
 
-// look reads what is new in LOG and checks it.
+// checkNewEntries reads and verifies the latest changes to LOG.
 func (b *book) look() error {
 	news := b.w.server.Messages(events.StreamLog, b.next)
 	b.mu.Lock()
@@ -319,7 +321,7 @@ func (b *book) look() error {
 	return cmp.Or(b.wrong, b.tale.told())
 }
 
-// tidied looks at what was removed from LOG lately.
+// checkRemovals verifies the entries that were deleted from LOG since the last call.
 func (b *book) tidied() error {
 	removed := b.w.server.Removed(events.StreamLog)
 	if removed == b.removed {
@@ -344,7 +346,7 @@ func (b *book) tidied() error {
 	return nil
 }
 
-// readAudit reads what is new in the audit log.
+// readAudit reads the new messages in the audit log.
 func (b *book) readAudit() error {
 	for _, m := range b.w.server.Messages(events.StreamAudit, b.nextAudit) {
 		line, body, _ := bytes.Cut(m.Data, []byte("\n"))
@@ -364,8 +366,8 @@ func (b *book) readAudit() error {
 	return nil
 }
 
-// lost takes note of what a power cut has taken; before is what lay in the
-// streams. What hangs on it is not as it should be any more.
+// recordPowerCut notes which messages are gone, given the streams' contents before
+// the cut. Whatever depends on them is exempt from later checks.
 func (b *book) lost(before map[string][]fakejs.Stored) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -392,7 +394,7 @@ func (b *book) lost(before map[string][]fakejs.Stored) {
 	for _, m := range gone(events.StreamLog) {
 		e := t.lies[m.Seq]
 		if delete(t.lies, m.Seq); e == nil {
-			continue // it was not looked at yet, so nobody was told of it
+			continue // not checked yet, so no client was told about it
 		}
 		if t.hurt[e.vp] = true; e.rec != nil {
 			t.lost = append(t.lost, e)
@@ -401,7 +403,7 @@ func (b *book) lost(before map[string][]fakejs.Stored) {
 		}
 		b.w.saw("lost messages of LOG")
 	}
-	for _, m := range s.Messages(events.StreamLog, 0) { // what had been removed may be there again
+	for _, m := range s.Messages(events.StreamLog, 0) { // removed messages may have reappeared
 		if e, err := read(m); err == nil && t.lies[m.Seq] == nil && m.Seq < b.next {
 			e.at = m.At
 			t.lies[m.Seq] = e
@@ -411,8 +413,8 @@ func (b *book) lost(before map[string][]fakejs.Stored) {
 	b.next, b.removed = s.Last(events.StreamLog)+1, s.Removed(events.StreamLog)
 }
 
-// owe notes the partitions of which somebody still knows what they have lost,
-// after this power cut or one before.
+// updateMustStop finds the partitions whose loss, in this power cut or an earlier
+// one, is evident from a checkpoint or the audit log.
 func (b *book) owe() {
 	t := b.tale
 	known := map[int]partition.Checkpoint{}
@@ -437,7 +439,7 @@ func (b *book) owe() {
 	}
 }
 
-// remark counts what has happened that not every run sees.
+// countRareEvents tallies occurrences that not every simulation covers.
 func (b *book) remark(e *entry) {
 	if e.rec == nil || e.rec.Answer.Status != events.StatusApplied {
 		return
@@ -450,7 +452,7 @@ func (b *book) remark(e *entry) {
 	}
 }
 
-// pick gives a run that is not over, if there is one.
+// pickActiveRun returns an unfinished run, or "" if there is none.
 func (b *book) pick(n int) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -466,7 +468,7 @@ func (b *book) pick(n int) string {
 	return ids[n%len(ids)]
 }
 
-// open gives a run that asks people.
+// pickRunAwaitingApproval returns a run with a pending approval, if there is one.
 func (b *book) open(n int) (string, *run.State) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -483,14 +485,14 @@ func (b *book) open(n int) (string, *run.State) {
 	return id, b.tale.run(id)
 }
 
-// settled says what is not yet as it must be in the end.
+// checkSettled returns an error if any work is still outstanding.
 func (b *book) settled() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.tale.alive()
 }
 
-// last looks at everything at the end.
+// checkFinal runs the end-of-simulation checks.
 func (b *book) last() error {
 	found, stopped := b.w.audited(), b.w.stopped()
 	b.mu.Lock()
@@ -499,8 +501,8 @@ func (b *book) last() error {
 	return cmp.Or(b.wrong, b.readAudit(), b.tale.end())
 }
 
-// alive says which run neither goes on nor waits for people, and what was
-// acknowledged and not done.
+// checkLiveness returns an error if a run has neither ended nor is waiting for a
+// user, or if an acknowledged event was not processed.
 func (t *tale) alive() error {
 	for _, id := range t.runs() {
 		s := t.run(id)
@@ -524,9 +526,9 @@ func (t *tale) alive() error {
 	return nil
 }
 
-// left says which older records are in LOG of what has ended long ago. The last
-// record of a run stays, so that people find the run. So does what has lost
-// something.
+// checkOldRecordsRemoved returns an error if LOG still has older records of a run
+// that ended long ago. A run's last record stays so that users can find the run, and
+// damaged partitions are exempt.
 func (b *book) left() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -544,8 +546,8 @@ func (b *book) left() error {
 	return nil
 }
 
-// forPeople says whether people have to do something; a run that waits for one
-// of those waits for them too.
+// needsUserAction reports whether a wait depends on a user, directly or through
+// another run.
 func forPeople(t *tale, r events.WaitReason) bool {
 	switch r.What {
 	case "approval", "held", "paused", "lock", "key", "child":

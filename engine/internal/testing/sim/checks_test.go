@@ -14,14 +14,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// check is an invariant. see looks at each message of LOG before it is added
-// to the tale, told at each answer that somebody was given, end at the tale
-// when faults are over and nothing moves any more.
+// invariant is a property that must always hold. onEntry is called for each LOG
+// message before it is recorded, onResponse for each response to a client, and atEnd
+// after the faults have stopped and the simulation is idle.
 type check struct {
 	id, what string
 	see      func(*tale, *entry) error
 	told     func(*tale, acknowledged) error
-	gone     func(*tale, *entry) error // looks at each message of LOG that was removed
+	gone     func(*tale, *entry) error // called for each message removed from LOG
 	end      func(*tale) error
 }
 
@@ -45,7 +45,7 @@ var checks = []check{
 	{id: "I21", what: "a run keeps the definitions that it was started with", see: pinned},
 }
 
-// recorded: an answer that names a record tells of one that is there.
+// checkAckedIsRecorded verifies that the record named in a response exists.
 func recorded(t *tale, a acknowledged) error {
 	if a.answer.Record == 0 || a.answer.Status != events.StatusApplied && a.answer.Status != events.StatusAlready {
 		return nil
@@ -73,8 +73,8 @@ func startedAll(t *tale) error {
 	return nil
 }
 
-// appliedOnce: versions have no gap and no repeat, each record follows the one
-// before, and no input of somebody outside is applied twice.
+// checkAppliedOnce verifies that versions are consecutive, that each record links to
+// the previous one, and that no external input is applied twice.
 func appliedOnce(t *tale, e *entry) error {
 	if e.rec == nil {
 		return nil
@@ -102,7 +102,8 @@ func appliedOnce(t *tale, e *entry) error {
 	return nil
 }
 
-// refolded: every run, decided again from its inputs, is the same.
+// checkReplayMatches verifies that replaying each run's inputs produces the same
+// records.
 func refolded(t *tale) error {
 	for _, id := range t.runs() {
 		var stored [][]byte
@@ -116,7 +117,8 @@ func refolded(t *tale) error {
 	return nil
 }
 
-// hadEffect: where a task is said to have succeeded, a worker has done it.
+// checkSuccessHadEffect verifies that a worker ran every task that is recorded as
+// succeeded.
 func hadEffect(t *tale) error {
 	for _, id := range t.runs() {
 		s := t.run(id)
@@ -139,8 +141,8 @@ func (t *tale) workflow(s *run.State) *workflows.Workflow {
 	return d.Workflow
 }
 
-// oneWorker: an attempt is granted to one worker, and a new attempt of the same
-// work is issued only when the one before is over.
+// checkSingleWorker verifies that an attempt is granted to only one worker, and that
+// a task has only one open attempt at a time.
 func oneWorker(t *tale, e *entry) error {
 	if e.rec == nil || e.rec.Aggregate != record.Run {
 		return nil
@@ -167,7 +169,8 @@ func oneWorker(t *tale, e *entry) error {
 	return nil
 }
 
-// toldOne: no two workers were told that they have the same attempt.
+// checkSingleWorkerNotified verifies that no two workers were told that they hold
+// the same attempt.
 func toldOne(t *tale) error {
 	for task, workers := range t.claims {
 		if of := t.tasks[task]; len(workers) > 1 && (of == nil || !t.hurt[events.Partition(record.Run, of.Run)]) {
@@ -177,8 +180,8 @@ func toldOne(t *tale) error {
 	return nil
 }
 
-// fenced: a grant of an environment is one run's, grants only grow, and a task
-// that works on an environment is issued under the grant that its run has.
+// checkLockGrants verifies that each environment grant belongs to one run, that
+// grant numbers increase, and that tasks are issued under their run's grant.
 func fenced(t *tale, e *entry) error {
 	if e.rec == nil {
 		return nil
@@ -220,7 +223,8 @@ func noOverlap(t *tale) error {
 	return nil
 }
 
-// decided: a decision that was acknowledged stands in its record.
+// checkAckedVoteIsRecorded verifies that an acknowledged decision is in the run's
+// records.
 func decided(t *tale, a acknowledged) error {
 	if a.in.Kind != record.InDecide || a.answer.Status != events.StatusApplied {
 		return nil
@@ -233,8 +237,8 @@ func decided(t *tale, a acknowledged) error {
 	return fmt.Errorf("the decision %s of %s on %s was acknowledged and stands nowhere", a.in.ID, a.in.By, a.id)
 }
 
-// namesItsRun: a decision that counts stands where it was given, was given by
-// whom it names, and is about what was asked.
+// checkVoteMatchesRequest verifies that each counted decision was sent to this run,
+// by the user that it names, for the content that was requested.
 func namesItsRun(t *tale, e *entry) error {
 	s, ok := e.state.(*run.State)
 	if !ok {
@@ -262,7 +266,7 @@ func namesItsRun(t *tale, e *entry) error {
 	return nil
 }
 
-// inTime: a decision counts only while its question is open.
+// checkVoteInTime verifies that a decision counts only while its approval is open.
 func inTime(t *tale, e *entry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InDecide || e.rec.Answer.Status != events.StatusApplied {
 		return nil
@@ -285,8 +289,8 @@ func inTime(t *tale, e *entry) error {
 	return nil
 }
 
-// notEarly: a timer is recorded once, and only when something was due, by a
-// clock that is not wrong by more than what is believed.
+// checkTimerNotEarly verifies that a timer fires once, only when a deadline is due,
+// and by a clock that is within maxToleratedSkew.
 func notEarly(t *tale, e *entry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InTimer {
 		return nil
@@ -312,8 +316,8 @@ func notEarly(t *tale, e *entry) error {
 	return nil
 }
 
-// notAfterCancel: in a run that was cancelled, no worker is granted anything
-// but what cleans up.
+// checkOnlyCleanupAfterCancel verifies that a canceled run grants only cleanup
+// tasks.
 func notAfterCancel(t *tale, e *entry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InAttemptStart || e.rec.Answer.Status != events.StatusApplied {
 		return nil
@@ -334,8 +338,8 @@ func notAfterCancel(t *tale, e *entry) error {
 	return nil
 }
 
-// owned: a record is written by the engine whose owner record is the last one
-// of the partition.
+// checkWrittenByOwner verifies that each record comes from the engine named in the
+// partition's latest owner record.
 func owned(t *tale, e *entry) error {
 	if e.rec == nil {
 		return nil
@@ -350,8 +354,8 @@ func owned(t *tale, e *entry) error {
 	return nil
 }
 
-// audited: the audit log has no gap, and every record is in it once and as it
-// was stored, up to where its writer has come.
+// checkAuditLogComplete verifies that the audit log has no gaps and contains every
+// record once, unchanged.
 func audited(t *tale) error {
 	if t.audit == nil {
 		return nil
@@ -370,8 +374,9 @@ func audited(t *tale) error {
 	return nil
 }
 
-// dispensable: what was removed is in the audit log as it was stored, and is
-// an older record of what has ended, or the last one when nobody asks any more.
+// checkSafeToRemove verifies that a removed record is in the audit log, unchanged,
+// and that it is either an older record of a finished aggregate or a last record
+// past its retention.
 func dispensable(t *tale, e *entry) error {
 	switch {
 	case e.rec == nil:
@@ -397,7 +402,8 @@ func dispensable(t *tale, e *entry) error {
 	return nil
 }
 
-// pinned: the definitions that a run was started with stay the same.
+// checkDefinitionsPinned verifies that a run keeps the definitions that it started
+// with.
 func pinned(t *tale, e *entry) error {
 	s, ok := e.state.(*run.State)
 	before := t.lives[[2]string{record.Run, ""}]
@@ -414,8 +420,8 @@ func pinned(t *tale, e *entry) error {
 	return nil
 }
 
-// hurtStops: partitions that have lost what somebody knows are stopped, and
-// those that have lost nothing are not.
+// checkOnlyDamagedPartitionsStop verifies that partitions with a detectable loss are
+// stopped, and that undamaged ones are not.
 func hurtStops(t *tale) error {
 	for _, vp := range sortedKeys(t.stopped) {
 		if !t.hurt[vp] {

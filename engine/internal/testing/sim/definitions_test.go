@@ -10,10 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// What the simulated installation runs: tasks that may run twice and tasks that
-// must not, retries, an approval by another person, a lock that several runs
-// want, concurrency keys, timers, children, events that start runs and events
-// that runs wait for.
+// definitionsYAML is what the simulated installation runs. It covers repeatable and
+// run-once tasks, retries, approvals, a contended lock, concurrency keys, timers,
+// child runs, event triggers, and waits for events.
 const definitions = `
 apiVersion: penstock/v1
 kind: Workflow
@@ -114,24 +113,24 @@ spec:
     - {roles: [people], allow: [run.start, run.read, run.approve, run.cancel, run.pause, run.retry]}
 `
 
-// catalogs are the definitions of all engines: one set is in force, and the
-// others are those of before.
+// catalogs holds the versions of the definitions that all engines share. One is
+// active.
 type catalogs struct {
 	all []*workflows.Catalog
 	at  atomic.Int64
 }
 
-// theCatalogs are the definitions, and others that come in their place.
+// newCatalogs compiles the definitions and a modified version to switch to.
 func theCatalogs(t *testing.T) *catalogs {
 	others := strings.NewReplacer("wait: {for: 3s}", "wait: {for: 5s}", "retry: {attempts: 3,", "retry: {attempts: 2,",
 		"next: done, onInconclusive: ask", "next: done, onInconclusive: stopped").Replace(definitions)
 	return &catalogs{all: []*workflows.Catalog{compile(t, definitions), compile(t, others)}}
 }
 
-// anew are the same as at the beginning.
+// freshCopy returns the same catalogs with the first one active.
 func (c *catalogs) anew() *catalogs { return &catalogs{all: c.all} }
 
-// change puts others in force.
+// activateNext switches to the other version of the definitions.
 func (c *catalogs) change() { c.at.Add(1) }
 
 func (c *catalogs) Current() *workflows.Catalog { return c.all[c.at.Load()%int64(len(c.all))] }

@@ -1,41 +1,38 @@
-// Package sim simulates whole installations: several engines, made of the
-// real parts (cluster, partition, router, janitor, audit writer, the journal
-// with its committer and fences), workers, people and other services, on a
-// fake JetStream (package fakejs) and in virtual time. It holds tests only.
+// Package sim is a deterministic simulation of whole installations. It runs several
+// engines built from the real components (cluster, partition, router, janitor, audit
+// writer, and the journal with its committer and fences), plus workers, users, and
+// other services, on a fake JetStream (package fakejs) in virtual time. It contains
+// only tests.
 //
-// A seed makes a plan: what people want, and which faults strike when. Every
-// message and every request between the parts and the server is held back and
-// let through one by one, in an order that the seed decides; between two of
-// them every goroutine waits. Faults are lost, late and unanswered messages,
-// refusals, also by servers that lead no longer, leaders that are cut off, gaps, frozen and full streams, restarts of the server with
-// forgotten acknowledgements, servers that die in the midst of a batch, power
-// cuts, crashes, hand-overs, engines that stand still for longer than their
-// lease, interrupted connections, wall clocks that step while the monotonic one
-// goes on, and workers that die, forget to report or report too late.
+// A seed generates a plan: user commands, and faults with their times. Every message
+// between the components and the server is held and then delivered one at a time, in
+// an order that the seed determines. All goroutines block between deliveries. The
+// faults are lost, late, and unanswered messages; rejections, including those from
+// former leaders; isolated leaders; gaps; frozen and full streams; server restarts
+// that lose acknowledgments; server crashes in the middle of a batch; power cuts;
+// engine crashes and handovers; engines that stall for longer than their lease;
+// dropped connections; wall clock jumps; and workers that die, never report, or
+// report too late.
 //
-// After each step the invariants are checked that the checks list names. Then
-// the faults stop, and every run must end or wait for people. A failure is
-// told with its seed and the shortest script that still fails.
+// The list of invariants is checked after every step. Then the faults stop, and
+// every run must end or be waiting for a user. A failure is reported with its seed
+// and the shortest script that still fails.
 //
-// A power cut takes the end of every stream, and its sequences are used again.
-// Of the partitions that have lost something that was acknowledged it is only
-// demanded that they stop, where somebody still knows of it; the others have to
-// keep every promise. It befalls only those plans in which the server syncs now
-// and then.
+// A power cut truncates every stream, and the lost sequences are reused. A partition
+// that lost acknowledged data only has to stop, and only if evidence of the loss
+// remains. All other partitions must keep every guarantee. Power cuts occur only in
+// plans that use lazy sync.
 //
-// A seed decides everything: the plan, the order of all that passes between the
-// parts, and so the whole history (TestASeedGivesTheSameRunAgain). Go's runtime
-// shuffles timers of the same instant, the cases of a select and the elements
-// of a map, and may take a goroutine off the processor at any time; three things
-// keep that from being seen. One goroutine runs at a time. No two things happen
-// at the same instant: every message, answer and end of a waiting on the network
-// has a moment of its own. And what is sent at one instant all the same is put
-// in order before it is chosen from. Only under the race detector, which
-// shuffles goroutines as well, histories of a seed may differ.
+// The seed determines the plan, the message order, and therefore the whole history
+// (see TestSimulation_IsDeterministic). The Go runtime randomizes simultaneous
+// timers, select cases, and map iteration, and can preempt a goroutine at any time.
+// Three measures hide that. Only one goroutine runs at a time. Every message,
+// response, and network timeout happens at its own instant. Messages that are still
+// sent at the same instant are sorted before one is chosen. A seed's history can
+// vary only under the race detector, which also randomizes goroutine scheduling.
 //
-// What is not simulated: the client library and the server's protocol, the
-// requests between engines (cluster.Peers), the API, and a process that stands
-// still as a whole: what stands still here is all that comes in and goes out.
-// Records of what has ended are removed after seconds, where it takes days
-// otherwise.
+// The simulation omits the client library and wire protocol, requests between
+// engines (cluster.Peers), the API, and stalls of a whole process: a stall here
+// blocks only the process's input and output. Records of finished runs are removed
+// after seconds instead of days.
 package sim

@@ -28,25 +28,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// engine is one life of an engine's process: the real parts, put together as
-// package engine does, on a connection to the fake server.
+// engine is one engine process: the real components, assembled as in package engine
+// and connected to the fake server.
 type engine struct {
 	w        *world
-	name     string // it keeps its name from one life to the next
+	name     string // stays the same across restarts
 	instance string
-	conn     map[string]*fakejs.Client // its connections, by what they are for
+	conn     map[string]*fakejs.Client // by component
 	ctx      context.Context
 	cancel   context.CancelFunc
-	over     chan struct{} // closed when nothing of it is left
+	over     chan struct{} // closed when all of its goroutines have ended
 	work     sync.WaitGroup
 	dead     atomic.Bool
-	step     atomic.Int64 // by how much its wall clock is wrong
+	step     atomic.Int64 // offset of its wall clock, in nanoseconds
 
 	mu    sync.Mutex
 	owner *partition.Owner
 	log   *journal.Log
 	lease *cluster.Lease
-	only  *cluster.Work // what only one engine does
+	only  *cluster.Work // jobs that only one engine runs
 }
 
 func newEngine(w *world, name string, life int) *engine {
@@ -59,11 +59,11 @@ func newEngine(w *world, name string, life int) *engine {
 	return e
 }
 
-// parts of an engine have connections of their own, as they have in accounts of
-// their own; so their events can be told apart.
+// components lists an engine's subsystems. Each has its own connection, as in
+// production, so their events can be distinguished.
 var parts = []string{"audit", "bus", "janitor", "log", "lease", "out", "router", "tasks"}
 
-// client is the name of a connection in events.
+// clientName returns the name of a component's connection, as it appears in events.
 func (e *engine) client(part string) string { return e.instance + " " + part }
 
 func (e *engine) disconnect() {
@@ -84,7 +84,7 @@ func (e *engine) hangUp() {
 	}
 }
 
-// run lives until it is killed, or has left.
+// run runs the engine until it is killed or shuts down.
 func (e *engine) run() {
 	defer close(e.over)
 	defer e.w.ended(e)
@@ -108,15 +108,15 @@ func (e *engine) run() {
 	}
 }
 
-// kill ends it as kill -9 does: what it has sent may arrive, nothing else
-// happens any more.
+// kill stops the engine abruptly, like kill -9. Only messages that it has already
+// sent may still arrive.
 func (e *engine) kill() {
 	e.dead.Store(true)
 	e.hangUp()
 	e.cancel()
 }
 
-// leave ends it in good order.
+// shutdown stops the engine gracefully.
 func (e *engine) leave() {
 	e.mu.Lock()
 	l := e.lease
@@ -153,7 +153,7 @@ func (e *engine) open() error {
 func closeNow(c interface{ Close(context.Context) error }) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = c.Close(ctx) // what was not sent is failed
+	_ = c.Close(ctx) // unsent messages fail
 }
 
 func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error {
@@ -169,8 +169,8 @@ func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error 
 	quiet := slog.New(slog.DiscardHandler)
 	index := index.New()
 	e.log = log
-	var l *cluster.Lease // which is there before anything is taken
-	e.step.Store(0)      // an owner believes the clock that it begins with
+	var l *cluster.Lease // set before any partition is acquired
+	e.step.Store(0)      // an owner trusts the clock that it starts with
 	heard := journaltest.Listened{Publisher: out, Type: events.ClockStepped, Heard: func(journal.Message) { e.w.saw("timers held") }}
 	e.owner = partition.New(partition.Options{Journal: e.w.plan.journal(log), Tasks: tasks, Out: heard, Key: e.w.key, Catalogs: e.w.cats, Instance: e.instance,
 		Beat: beat, BeatOut: beatOut, Clock: partition.Clock{Wall: e.wall, Mono: mono, Asleep: func() time.Duration { return 0 }}, Log: quiet,
@@ -180,13 +180,13 @@ func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error 
 		e.only.Do[name] = func(ctx context.Context) { e.singleton(ctx, name) }
 	}
 	l = cluster.New(cluster.Options{Registry: cluster.InBucket(kv), Callbacks: holdings{e.only, e.owner}, Log: quiet,
-		Beat: time.Second + time.Duration(1+e.w.luck(e.instance, 9999)), // not at an instant at which something else ends
+		Beat: time.Second + time.Duration(1+e.w.luck(e.instance, 9999)), // jitter keeps it from coinciding with other timers
 		Self: cluster.Member{Instance: e.instance, Version: "sim", Core: run.CoreVersion, Record: record.FormatVersion, Offers: singletons}})
 	e.lease = l
 	return nil
 }
 
-// around is what its owner asks about everything else.
+// ownerDeps provides the index and worker lookups that a partition owner needs.
 type around struct {
 	e *engine
 	*index.Index
@@ -200,13 +200,14 @@ func (a around) Prepare(ctx context.Context, pool, kind string) error {
 	return ensureConsumer(ctx, a.e.conn["tasks"], pool, kind)
 }
 
-// wall is the wall clock of its machine, which steps; mono goes on evenly.
+// wallClock returns the machine's time of day, which can jump, unlike
+// monotonicClock.
 func (e *engine) wall() time.Time { return time.Now().Round(0).Add(time.Duration(e.step.Load())) }
 
 func mono() time.Duration { return time.Since(epoch) }
 
-// misset sets the wall clock wrong: either by so little that it is believed, or
-// by so much that timers must be held.
+// skewClock offsets the wall clock, either by so little that the engine trusts it,
+// or by so much that timers must be held.
 func (e *engine) misset(n int) {
 	by := time.Duration(n-500) * mostBelieved / 500
 	if n%2 == 0 {
@@ -218,12 +219,13 @@ func (e *engine) misset(n int) {
 	e.step.Store(int64(by))
 }
 
-// mostBelieved is by how much the clocks of a simulation are wrong at most while
-// they are believed. From one such to another is less than what owners hold
-// timers for.
+// maxToleratedSkew is the largest simulated clock error that engines still trust. A
+// jump from one extreme to the other is below the threshold at which owners hold
+// timers.
 const mostBelieved = 14 * time.Second
 
-// send brings a command of one of its aggregates to whoever owns the other one.
+// forwardCommand delivers a command from one of the engine's aggregates to the owner
+// of another.
 func (e *engine) send(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -239,7 +241,7 @@ func (e *engine) Do(ctx context.Context, agg, id string, in record.Input) events
 	return a
 }
 
-// singleton does the work of one until ctx ends.
+// runSingleton runs the named cluster-wide job until ctx is canceled.
 func (e *engine) singleton(ctx context.Context, name string) {
 	conn := e.conn[name]
 	kv, err := conn.KeyValue(ctx, bucketMarks)
@@ -252,7 +254,7 @@ func (e *engine) singleton(ctx context.Context, name string) {
 	quiet := slog.New(slog.DiscardHandler)
 	switch name {
 	case "router":
-		_ = intake.Run(ctx, intake.Options{Ingress: conn, Marks: kv, Owner: e, Listening: e.listening, Log: quiet}) // it ends with ctx only
+		_ = intake.Run(ctx, intake.Options{Ingress: conn, Marks: kv, Owner: e, Listening: e.listening, Log: quiet}) // returns only when ctx is canceled
 	case "audit":
 		e.mu.Lock()
 		log, o := e.log, e.owner
@@ -272,15 +274,16 @@ func (e *engine) singleton(ctx context.Context, name string) {
 	}
 }
 
-// Records of what has ended stay for keepRecords, and the last one of each for
-// keepLast, until nobody asks any more.
+// Records of finished runs are kept for recordRetention, and the last record of each
+// for lastRecordRetention.
 const (
 	keepRecords = 10 * time.Second
 	keepLast    = 10 * time.Minute
 )
 
-// tidy removes the records that the audit log has, more often than a real
-// janitor does, and a month ahead, as that one keeps the last records for a month.
+// sweepLoop removes records that are in the audit log, more often than a real
+// janitor. Its clock is a month ahead, because the janitor keeps last records for a
+// month.
 func (e *engine) tidy(ctx context.Context, log *journal.Log, conn *fakejs.Client, kv jetstream.KeyValue) {
 	const ahead = janitor.KeepLast - keepLast
 	r := &janitor.Records{Audit: auditStore{audit.Open(conn), conn}, Log: conn, Marks: kv, Keep: ahead + keepRecords, Logger: slog.New(slog.DiscardHandler),
@@ -292,12 +295,12 @@ func (e *engine) tidy(ctx context.Context, log *journal.Log, conn *fakejs.Client
 			e.w.hasten(ctx, conn)
 			continue
 		}
-		_, _ = r.Sweep(ctx) // it goes on with the next one
+		_, _ = r.Sweep(ctx) // the next sweep retries
 	}
 }
 
-// carriedOut gives for each partition up to where it is carried out, as package
-// engine does.
+// checkpointedSeqs returns the sequence up to which each partition is processed, as
+// package engine does.
 func carriedOut(ctx context.Context, log *journal.Log) (map[int]uint64, error) {
 	stored, err := log.LoadCheckpoints(ctx)
 	passed := map[int]uint64{}
@@ -311,8 +314,8 @@ func carriedOut(ctx context.Context, log *journal.Log) (map[int]uint64, error) {
 	return passed, err
 }
 
-// listening gives the runs that listen for an event, from what all engines
-// have recorded by now.
+// findWaitingRuns returns the runs that are waiting for an event, based on the
+// records of all engines.
 func (e *engine) listening(ctx context.Context, event []byte) ([]string, error) {
 	e.mu.Lock()
 	log := e.log
@@ -328,15 +331,15 @@ func (e *engine) listening(ctx context.Context, event []byte) ([]string, error) 
 	return index.Listening(event), err
 }
 
-// holds says whether it answers for a partition.
+// ownsPartition reports whether the engine currently serves a partition.
 func (e *engine) holds(vp int) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return !e.dead.Load() && e.owner != nil && e.owner.Owns(vp)
 }
 
-// do carries out a command that has come over the bus. As package peer does, it
-// answers from what it remembers only while its lease is valid.
+// handleCommand executes a command received over the bus. Like cluster.Peers, it
+// responds from memory only while its lease is valid.
 func (e *engine) do(agg, id string, in record.Input) (a events.Answer) {
 	e.mu.Lock()
 	o, l := e.owner, e.lease
@@ -358,10 +361,10 @@ func (e *engine) do(agg, id string, in record.Input) (a events.Answer) {
 	return a
 }
 
-// heartbeat is a worker's sign of life, which is no command.
+// kindHeartbeat marks an input as a worker's liveness signal rather than a command.
 const heartbeat = "heartbeat"
 
-// close ends its parts in the order in which package engine does.
+// close stops the components in the same order as package engine.
 func (e *engine) close() {
 	if e.owner == nil {
 		return
@@ -369,7 +372,7 @@ func (e *engine) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Second)
 	defer cancel()
 	if e.ctx.Err() != nil {
-		cancel() // killed: nothing is waited for
+		cancel() // killed, so do not wait
 	}
 	e.only.StopAll()
 	e.owner.Close(ctx)
@@ -378,8 +381,8 @@ func (e *engine) close() {
 	}
 }
 
-// auditStore is the stream of the audit log on the fake server: what goes
-// around jetstream.JetStream in the real one goes another way here.
+// auditStore is the audit stream on the fake server. It overrides Append, which
+// bypasses jetstream.JetStream in the real implementation.
 type auditStore struct {
 	*audit.Stream
 	conn *fakejs.Client

@@ -11,14 +11,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A power cut takes the end of LOG, and its sequences are used again. What has
-// lost records stops: nothing is recorded, granted or issued there. All else
-// goes on (I19).
+// A power cut truncates LOG, and the lost sequences are reused. Partitions that lost
+// records must stop recording, granting, and issuing anything. All others keep
+// working (I19).
 func TestALostTailStopsItsPartitionsAndNoOthers(t *testing.T) {
 	cats := theCatalogs(t)
 	for lost := 1; lost <= 3; lost += 2 {
 		p := healthy()
-		p.seed, p.ages = uint64(lost), false // a last record that was removed cannot be told from a lost one
+		p.seed, p.ages = uint64(lost), false // a removed last record is indistinguishable from a lost one
 		o := simulateAnd(t, p, cats, func(w *world) { loseTail(t, w, lost) })
 		if o.err != nil {
 			t.Fatal(o.err)
@@ -26,7 +26,8 @@ func TestALostTailStopsItsPartitionsAndNoOthers(t *testing.T) {
 	}
 }
 
-// loseTail loses the last records of a world at rest and looks at what follows.
+// loseTailAndCheck drops the last n records of an idle simulation and checks the
+// result.
 func loseTail(t *testing.T, w *world, n int) {
 	all := w.server.Messages(events.StreamLog, 0)
 	hurt := map[int]bool{}
@@ -81,7 +82,7 @@ func loseTail(t *testing.T, w *world, n int) {
 	}
 }
 
-// stoppedOnly demands that those partitions are stopped and no others.
+// assertOnlyStopped checks that exactly the damaged partitions are stopped.
 func stoppedOnly(t *testing.T, w *world, hurt map[int]bool) {
 	stopped := map[int]error{}
 	for _, e := range w.living() {
@@ -103,7 +104,7 @@ func stoppedOnly(t *testing.T, w *world, hurt map[int]bool) {
 	}
 }
 
-// idIn makes the name of a run whose partition fits.
+// runIDInPartition returns a run ID whose partition satisfies match.
 func idIn(fits func(vp int) bool) string {
 	for i := 0; ; i++ {
 		if id := fmt.Sprint("later", i); fits(events.Partition(record.Run, id)) {

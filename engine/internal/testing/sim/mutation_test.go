@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// healthy is a plan without faults in which everything happens that checks look at.
+// faultFreePlan returns a plan without faults that exercises every invariant.
 func healthy() plan {
 	p := draw(1)
 	p.engines, p.workers, p.lasts, p.sync = 2, 2, 40*time.Second, journal.SyncAlways
@@ -27,7 +27,7 @@ func healthy() plan {
 	return p
 }
 
-// history is what a healthy simulation leaves behind.
+// history is the data that a fault-free simulation produced.
 type history struct {
 	messages []fakejs.Stored
 	audited  map[uint64]string
@@ -48,7 +48,7 @@ func lived(t *testing.T) history {
 	return h
 }
 
-// entries reads the messages anew.
+// decodeEntries returns a fresh copy of the log.
 func (h history) entries(t *testing.T) []*entry {
 	t.Helper()
 	var list []*entry
@@ -62,7 +62,7 @@ func (h history) entries(t *testing.T) []*entry {
 	return list
 }
 
-// found gives the index of the first entry that fits.
+// mustFindEntry returns the index of the first entry that satisfies match.
 func found(t *testing.T, list []*entry, fits func(*entry) bool) int {
 	t.Helper()
 	i := slices.IndexFunc(list, fits)
@@ -78,7 +78,7 @@ func cause(kind string) func(*entry) bool {
 	}
 }
 
-// previous gives the entry of the same aggregate before that at i.
+// previousEntry returns the last entry before index i that has the same aggregate.
 func previous(list []*entry, i int) *entry {
 	for j := i - 1; j >= 0; j-- {
 		if list[j].rec != nil && list[j].rec.Aggregate == list[i].rec.Aggregate && list[j].rec.ID == list[i].rec.ID {
@@ -88,8 +88,8 @@ func previous(list []*entry, i int) *entry {
 	return nil
 }
 
-// Every check notices what it is for: a healthy history passes, and the same
-// history with one thing changed does not.
+// Each invariant must pass on a valid history and fail on the same history with one
+// mutation.
 func TestEveryCheckCanFail(t *testing.T) {
 	h := lived(t)
 	clone := func(e *entry) *entry {
@@ -212,7 +212,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-// replay looks at the history with one check.
+// replay checks the history, after an optional mutation, against one invariant.
 func (h history) replay(t *testing.T, c check, change func(*tale, []*entry) []*entry) error {
 	tl := newTale(h.target, h.cats)
 	tl.audit, tl.audited = &auditedAs{}, maps.Clone(h.audited)
@@ -244,7 +244,7 @@ func (h history) replay(t *testing.T, c check, change func(*tale, []*entry) []*e
 	return nil
 }
 
-// wrong runs seeds until one is reported, with what it is reported as.
+// assertViolationFound runs modified plans until one violates an invariant in ids.
 func wrong(t *testing.T, seeds int, change func(*plan), ids ...string) {
 	t.Helper()
 	cats := theCatalogs(t)
@@ -267,7 +267,8 @@ func wrong(t *testing.T, seeds int, change func(*plan), ids ...string) {
 	t.Errorf("nobody reports any of %v in %d seeds; what was reported: %v", ids, seeds, others)
 }
 
-// Without the fence on the server, a zombie writes, and that is reported.
+// Without fencing on the server, a former owner can write, and the checker must
+// report it.
 func TestAMissingFenceIsReported(t *testing.T) {
 	takesLong(t)
 	wrong(t, 20, func(p *plan) {
@@ -284,7 +285,7 @@ func TestAMissingFenceIsReported(t *testing.T) {
 	}, "I14", "I2")
 }
 
-// Without faults, only the last record of each run is left in the end of what is over.
+// Without faults, only the last record of each finished run remains in the end.
 func TestWhatIsOverIsRemovedInTheEnd(t *testing.T) {
 	p := healthy()
 	p.ages = true
@@ -293,18 +294,18 @@ func TestWhatIsOverIsRemovedInTheEnd(t *testing.T) {
 	}
 }
 
-// A janitor that does not wait for the audit log is reported.
+// The checker must report a janitor that does not wait for the audit log.
 func TestAHastyJanitorIsReported(t *testing.T) {
 	wrong(t, 5, func(p *plan) { p.hasty = true }, "I16")
 }
 
-// forgetful has no checkpoints, and no word of what is newest.
+// checkpointlessJournal hides checkpoints and connection interruptions.
 type forgetful struct{ journal.Journal }
 
 func (forgetful) LoadCheckpoints(context.Context) (map[int][]byte, error) { return nil, nil }
 func (forgetful) Interruptions() uint64                                   { return 0 }
 
-// trusting takes a server's word that it has stored nothing.
+// rejectionTrustingJournal assumes that a rejected write was not stored.
 type trusting struct{ journal.Journal }
 
 func (b trusting) Append(vp int, subject string, data []byte, done func(uint64, error)) {
@@ -316,8 +317,8 @@ func (b trusting) Append(vp int, subject string, data []byte, done func(uint64, 
 	})
 }
 
-// That a refusal is believed, while another server leads by now and stores what
-// was refused, is reported.
+// The checker must report a journal that trusts a former leader's rejection while
+// the new leader stores the write.
 func TestARefusalThatIsBelievedIsReported(t *testing.T) {
 	wrong(t, 20, func(p *plan) {
 		p.replicas = 3
@@ -330,7 +331,7 @@ func TestARefusalThatIsBelievedIsReported(t *testing.T) {
 	}, "I2")
 }
 
-// That nobody looks whether the end of the record was lost is reported.
+// The checker must report an engine that does not detect a lost log tail.
 func TestALossThatNobodySeesIsReported(t *testing.T) {
 	takesLong(t)
 	wrong(t, 10, func(p *plan) {
@@ -344,8 +345,7 @@ func TestALossThatNobodySeesIsReported(t *testing.T) {
 	}, "I19")
 }
 
-// losing is a publisher that says of every third message that it is stored,
-// and stores it not.
+// lossyPublisher drops every third message but reports it as stored.
 type losing struct {
 	journal.Publisher
 	n atomic.Int64
@@ -363,8 +363,7 @@ func (l *losing) Publish(msgs ...journal.Message) {
 
 func (l *losing) Close(ctx context.Context) error { return l.Publisher.Close(ctx) }
 
-// A relay that loses tasks leaves runs that nobody brings to an end, and that
-// is reported.
+// The checker must report the runs that get stuck when a relay loses tasks.
 func TestALostTaskIsReported(t *testing.T) {
 	takesLong(t)
 	wrong(t, 5, func(p *plan) {

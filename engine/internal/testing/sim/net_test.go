@@ -15,13 +15,12 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/testing/fakejs"
 )
 
-// net holds everything that is on its way and lets it arrive one by one, in an
-// order that the seed decides. Nothing else in a simulation moves meanwhile:
-// before each choice every goroutine waits.
+// network holds all events in transit and delivers them one at a time, in an order
+// that the seed determines. All goroutines are blocked before each choice.
 type net struct {
 	rng  *rand.Rand
-	hash hash.Hash // of what was chosen
-	log  []string  // the same in words; for failures
+	hash hash.Hash // digest of all choices
+	log  []string  // the same choices as text, for failure reports
 
 	last func(stream string) uint64
 
@@ -31,9 +30,9 @@ type net struct {
 	arrived chan struct{}
 	closed  bool
 
-	held  map[string]time.Time // by process: nothing of it moves until then
-	fates []fate               // for the events to come
-	count map[string]int       // faults that have struck, by kind
+	held  map[string]time.Time // by process; its events are not delivered before then
+	fates []fate               // applied to future events
+	count map[string]int       // injected faults, by kind
 }
 
 type parked struct {
@@ -42,13 +41,13 @@ type parked struct {
 	since  time.Time
 }
 
-// fate waits for an event that it fits.
+// messageFault is a failure that is applied to the next matching event.
 type fate struct {
 	name string
 	fits func(*fakejs.Event) bool
 	lost bool
 	give fakejs.Fate
-	then func(e *fakejs.Event, before uint64) // once it has arrived; before was the last sequence of its stream
+	then func(e *fakejs.Event, before uint64) // before is the stream's last sequence prior to the delivery
 }
 
 func newNet(seed uint64) *net {
@@ -71,41 +70,42 @@ func (n *net) Submit(e *fakejs.Event) {
 	}
 }
 
-// close drops what is on its way and all that is still to come.
+// close drops all queued and future events.
 func (n *net) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.closed, n.parked = true, nil
 }
 
-// of is the process that a connection belongs to.
+// processName returns the process that a connection belongs to.
 func of(client string) string {
 	name, _, _ := strings.Cut(client, " ")
 	return name
 }
 
-// hold lets nothing of a process move for a while.
+// stallProcess blocks a process's events for d.
 func (n *net) hold(process string, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.held[process] = time.Now().Add(d)
 }
 
-// heal ends what is still to befall events.
+// clearFaults removes all armed faults and stalls.
 func (n *net) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.fates, n.held = nil, map[string]time.Time{}
 }
 
-// strike has something befall the next event that it fits.
+// armFault applies f to the next matching event.
 func (n *net) strike(f fate) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.fates = append(n.fates, f)
 }
 
-// drop loses what is on its way of a process, or some of it.
+// dropQueued discards all, or a random half, of a process's queued requests and
+// responses.
 func (n *net) drop(process string, all bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,8 +115,8 @@ func (n *net) drop(process string, all bool) {
 	})
 }
 
-// sort puts what is parked in an order that does not depend on which goroutine
-// was faster.
+// sortQueue puts the events in an order that does not depend on goroutine
+// scheduling.
 func (n *net) sort() {
 	slices.SortStableFunc(n.parked, func(a, b *parked) int {
 		return cmp.Or(a.since.Compare(b.since), strings.Compare(a.Client, b.Client), strings.Compare(string(a.Kind), string(b.Kind)),
@@ -124,7 +124,8 @@ func (n *net) sort() {
 	})
 }
 
-// choose takes the next event out, with its fate; nil when nothing may move now.
+// dequeueRandom removes an event and returns it with its fault. It returns nil if
+// none can be delivered now.
 func (n *net) choose() (*parked, fate) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -153,18 +154,18 @@ func (n *net) choose() (*parked, fate) {
 	return p, fate{}
 }
 
-// onItsWay is how many events are.
+// queueLen returns the number of events in transit.
 func (n *net) onItsWay() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.parked)
 }
 
-// step lets one event arrive, or lets time pass when there is none that may.
-// idle is for how long at most.
+// step delivers one event. If none can be delivered, it advances time by at most
+// idle.
 func (n *net) step(idle time.Duration) {
 	synctest.Wait()
-	if n.rng.IntN(10) == 0 { // the network takes its time
+	if n.rng.IntN(10) == 0 { // simulate network latency
 		n.sleep(time.Duration(n.rng.IntN(20)) * time.Millisecond)
 	}
 	p, f := n.choose()
@@ -177,7 +178,7 @@ func (n *net) step(idle time.Duration) {
 	if f.lost {
 		return
 	}
-	n.sleep(time.Duration(1 + n.rng.IntN(99_999))) // to an instant at which nothing else happens
+	n.sleep(time.Duration(1 + n.rng.IntN(99_999))) // advance to an instant at which nothing else happens
 	before := n.last(p.Stream)
 	p.Arrive(f.give)
 	if f.then != nil {
@@ -191,9 +192,9 @@ func (n *net) sleep(d time.Duration) {
 	synctest.Wait()
 }
 
-// wait lets time pass until something is on its way, for at most a while.
+// waitForEvent advances time until an event is submitted or the timeout expires.
 func (n *net) wait(most time.Duration) {
-	select { // what has come before has been looked at
+	select { // discard the signal for earlier events
 	case <-n.arrived:
 	default:
 	}
@@ -206,7 +207,7 @@ func (n *net) wait(most time.Duration) {
 	synctest.Wait()
 }
 
-// kept is how many of the last choices are told when a simulation fails.
+// maxLogLines is the number of recent choices retained for failure reports.
 const kept = 40000
 
 func (n *net) note(format string, args ...any) {

@@ -12,28 +12,28 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// plan is what a simulation does: made from a seed, and made smaller when one
-// fails.
+// plan describes one simulation. It is generated from a seed and shrunk after a
+// failure.
 type plan struct {
 	seed             uint64
 	engines, workers int
-	replicas         int // of the streams: 3 where faults of a cluster strike
+	replicas         int // stream replicas; 3 if the plan has cluster faults
 	sync             string
-	lasts            time.Duration // how long faults strike
+	lasts            time.Duration
 	deeds            []deed
-	ages             bool          // in the end time passes until nobody asks for what has ended
-	patience         time.Duration // how long, in the world's time, it may take after the faults until nothing moves
+	ages             bool          // at the end, advance time until finished runs are cleaned up
+	patience         time.Duration // simulated time allowed for becoming idle after the faults
 
-	// To show that what is checked can fail.
+	// Deliberate bugs, used to prove that the checks can fail.
 	broken    fakejs.Broken
 	publisher func(journal.Publisher) journal.Publisher
 	journal   func(journal.Journal) journal.Journal
-	hasty     bool // the janitor waits for nobody
-	unwatched bool // nobody compares LOG with the audit log
+	hasty     bool // the janitor does not wait for the audit log
+	unwatched bool // LOG is not compared with the audit log
 }
 
-// deed is something that is done to the world, so many milliseconds after its
-// beginning.
+// action is a user command or fault, scheduled in milliseconds from the start of the
+// simulation.
 type deed struct {
 	at   int
 	what string
@@ -45,7 +45,7 @@ func (d deed) String() string { return fmt.Sprintf("after %d ms: %s %s %d", d.at
 
 func (d deed) time() time.Duration { return time.Duration(d.at) * time.Millisecond }
 
-// fault reports whether it is a fault, and no request of a person.
+// isFault distinguishes injected failures from user commands.
 func (d deed) fault() bool { return faults[d.what] != nil }
 
 func (d deed) do(w *world) {
@@ -59,10 +59,10 @@ func (d deed) do(w *world) {
 	requests[d.what](w, d)
 }
 
-// lasts is for how many milliseconds of a simulation faults strike.
+// faultPhaseMillis is how long faults are injected.
 const lasts = 90_000
 
-// draw makes the plan of a seed.
+// generatePlan returns the plan for a seed.
 func draw(seed uint64) plan {
 	rng := rand.New(rand.NewPCG(seed, 0xfa17))
 	p := plan{seed: seed, engines: 1 + rng.IntN(3), workers: 1 + rng.IntN(3), replicas: 1, lasts: lasts * time.Millisecond, sync: journal.SyncAlways, patience: 20 * time.Minute,
@@ -84,11 +84,11 @@ func draw(seed uint64) plan {
 	add(6+rng.IntN(10), []string{"approve", "approve", "approve", "misread", "reject", "define", "cancel", "pause", "repeat", "repeat", "push", "signal"}, func() string {
 		return []string{"ana", "marta", "li"}[rng.IntN(3)]
 	})
-	// Some seeds see one kind of fault only, some see many, few see none.
+	// Some seeds get one kind of fault, some get many, and a few get none.
 	names := slices.Clone(faultNames)
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	names = names[:1+rng.IntN(len(names))]
-	if p.sync == journal.SyncAlways { // what was answered is on disk
+	if p.sync == journal.SyncAlways { // acknowledged data is already on disk
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "power cut" })
 	}
 	if len(names) > 0 {
@@ -102,7 +102,7 @@ func draw(seed uint64) plan {
 	return p
 }
 
-// requests are what people and other services want.
+// userActions holds the commands of users and external services.
 var requests = map[string]func(*world, deed){
 	"start job":     begin("job"),
 	"start release": begin("release"),
@@ -152,8 +152,8 @@ func begin(workflow string) func(*world, deed) {
 	return func(w *world, d deed) { w.begin(d.who, fmt.Sprintf("%s%d", workflow, d.n), workflow) }
 }
 
-// decide decides on an approval that is open, as soon as there is one.
-// What was misread is something else than what is asked.
+// voteAction returns an action that votes on an approval as soon as one is open. If
+// wrongContent is true, the vote is for different content.
 func decide(decision string, misread bool) func(*world, deed) {
 	return func(w *world, d deed) {
 		id, s := w.book.open(d.n)
@@ -172,9 +172,9 @@ func decide(decision string, misread bool) func(*world, deed) {
 	}
 }
 
-// faults are what befalls the world.
+// faults holds the failures that a plan can inject, by name.
 var faults = map[string]func(*world, deed){
-	// What befalls single messages. They wait for one that they fit.
+	// Message faults, which wait for a matching message.
 	"answer lost":      onPublish("answer lost", false, fakejs.Fate{Mute: true}),
 	"message lost":     onPublish("message lost", true, fakejs.Fate{}),
 	"in flight":        onPublish("in flight", false, fakejs.Fate{Refuse: fakejs.RefuseInFlight}),
@@ -200,7 +200,7 @@ var faults = map[string]func(*world, deed){
 			return e.Kind == fakejs.Request && e.Stream == "bus"
 		}})
 	},
-	// What befalls engines.
+	// Engine faults.
 	"crash": func(w *world, d deed) {
 		if e := w.engine(d.who); e != nil {
 			w.net.drop(e.instance, d.n%2 == 0)
@@ -214,7 +214,7 @@ var faults = map[string]func(*world, deed){
 			w.later(10*d.n, func() { w.startAgain(d.who) })
 		}
 	},
-	"zombie": func(w *world, d deed) { // it stands still for longer than its lease, and wakes
+	"zombie": func(w *world, d deed) { // stalls for longer than its lease, then resumes
 		if e := w.engine(d.who); e != nil {
 			w.net.hold(e.instance, 8*time.Second+time.Duration(20*d.n)*time.Millisecond)
 		}
@@ -237,7 +237,7 @@ var faults = map[string]func(*world, deed){
 			w.later(40*d.n, func() { e.step.Store(0) })
 		}
 	},
-	// What befalls workers.
+	// Worker faults.
 	"worker dies": func(w *world, d deed) {
 		if len(w.workers) == 0 {
 			return
@@ -247,7 +247,7 @@ var faults = map[string]func(*world, deed){
 			w.later(10*d.n, func() { w.employ(wk.name) })
 		}
 	},
-	// What befalls the server.
+	// Server faults.
 	"server restart": func(w *world, d deed) {
 		w.server.Restart(d.n % 6)
 		for _, e := range w.living() {
@@ -256,14 +256,14 @@ var faults = map[string]func(*world, deed){
 		w.later(2*d.n, w.server.Reconnect)
 	},
 	"power cut": (*world).powerCut,
-	// A leader that has lost the others takes what it cannot store; they come
-	// back to it, or have another one by then.
+	// An isolated leader accepts writes that it cannot commit. Its peers either return
+	// or elect a new leader.
 	"leader cut off": func(w *world, d deed) {
 		name := []string{events.StreamLog, events.StreamLog, events.StreamTasks, events.StreamCkpt, events.StreamAudit}[d.n%5]
 		w.server.CutOff(name)
 		w.later(12*d.n, func() { w.rejoin(name, d.n%2 == 0) })
 	},
-	// Two servers think that they lead. The one that is the first to answer does not.
+	// Two servers act as leader, and the deposed one responds first.
 	"refused and stored": func(w *world, d deed) {
 		refusal := []*fakejs.Refusal{fakejs.RefuseInFlight, fakejs.RefuseSequence}[d.n/5%2]
 		for range 1 + d.n%4 {
@@ -284,15 +284,15 @@ var faults = map[string]func(*world, deed){
 	},
 }
 
-// powerCut takes the end of every stream, as much of each as had not been
-// synced, with the connections and perhaps the engines.
+// powerCut drops the unsynced tail of every stream, interrupts all connections, and
+// may kill the engines.
 func (w *world) powerCut(d deed) {
 	rng := rand.New(rand.NewPCG(uint64(d.n), uint64(d.at)))
 	before := map[string][]fakejs.Stored{}
 	for _, name := range []string{events.StreamLog, events.StreamCkpt, events.StreamTasks, events.StreamOut, events.StreamIngress, events.StreamAudit, "KV_" + bucketMarks, "KV_" + bucketLive} {
 		before[name] = w.server.Messages(name, 0)
 		n := rng.IntN(4) * rng.IntN(4)
-		if name == events.StreamAudit { // nothing is removed elsewhere until the audit log is synced
+		if name == events.StreamAudit { // nothing is removed from other streams until the audit log is synced
 			n = min(n, len(before[name])-slices.IndexFunc(append(before[name], fakejs.Stored{At: time.Now()}), func(m fakejs.Stored) bool { return time.Since(m.At) < keepRecords/2 }))
 		}
 		w.server.LoseTail(name, n)
@@ -309,14 +309,14 @@ func (w *world) powerCut(d deed) {
 	w.later(2*d.n, w.server.Reconnect)
 }
 
-// waits are the faults that wait for a message that they fit.
+// deferredFaults lists the faults that wait for a matching message.
 var waits = map[string]bool{"answer lost": true, "message lost": true, "in flight": true, "no resources": true, "storage exceeded": true,
 	"too many batches": true, "no leader": true, "no responders": true, "request lost": true, "batch with a gap": true, "batch torn": true, "stale read": true,
 	"delivery lost": true, "delivery torn": true, "call unanswered": true, "refused and stored": true}
 
 var faultNames = sortedKeys(faults)
 
-// rejoin has the leader of a stream find the others again.
+// rejoin reconnects a stream's isolated leader to its peers.
 func (w *world) rejoin(name string, lost bool) {
 	what := "taken by a leader that was cut off, and stored"
 	if lost {
@@ -327,18 +327,19 @@ func (w *world) rejoin(name string, lost bool) {
 	}
 }
 
-// later does something after so many milliseconds, unless there is peace by then.
+// scheduleAfter runs f after ms milliseconds, unless the fault phase has ended by
+// then.
 func (w *world) later(ms int, f func()) {
 	w.due = append(w.due, due{time.Now().Add(time.Duration(ms) * time.Millisecond), f})
 }
 
-// due is what is to be done at a time.
+// scheduledFunc is a function to run at a given time.
 type due struct {
 	at time.Time
 	do func()
 }
 
-// overdue does what is due.
+// runScheduled calls the functions that are due.
 func (w *world) overdue() {
 	for i := 0; i < len(w.due); i++ {
 		if d := w.due[i]; !d.at.After(time.Now()) {
@@ -368,8 +369,8 @@ func onPublish(name string, lost bool, f fakejs.Fate) func(*world, deed) {
 	}
 }
 
-// tearing has the server die in the midst of storing a batch: a part of it
-// stays, and nobody is answered.
+// tearBatch crashes the server while it stores a batch. Part of the batch remains,
+// and no response is sent.
 func tearing(w *world, d deed) {
 	stream := []string{events.StreamLog, events.StreamLog, events.StreamTasks, events.StreamCkpt, events.StreamAudit, ""}[d.n%6]
 	w.net.strike(fate{name: "batch torn", give: fakejs.Fate{Mute: true}, fits: func(e *fakejs.Event) bool {

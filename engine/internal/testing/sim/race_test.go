@@ -2,6 +2,6 @@
 
 package sim
 
-// shuffled says that the runtime puts goroutines that are ready into an order
-// of its own, which it does under the race detector.
-const shuffled = true
+// raceEnabled reports whether the race detector is on. It randomizes the order of
+// runnable goroutines.
+const raceEnabled = true

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/journal"
 )
 
-// symptom is what a failure is recognised by: the invariant that is broken.
+// violatedInvariant returns the ID that identifies a failure.
 func symptom(err error) string {
 	if err == nil {
 		return ""
@@ -20,8 +20,8 @@ func symptom(err error) string {
 	return id
 }
 
-// shrink makes the plan of a failure smaller while it still fails the same
-// way: fewer deeds first, then fewer engines and workers. fails runs a plan.
+// shrink minimizes a failing plan while it still fails in the same way: first the
+// actions, then the workers and engines. fails runs a plan.
 func shrink(p plan, fails func(plan) bool, until time.Time) plan {
 	p.deeds = ddmin(p.deeds, func(deeds []deed) bool {
 		q := p
@@ -38,8 +38,8 @@ func shrink(p plan, fails func(plan) bool, until time.Time) plan {
 	return p
 }
 
-// ddmin leaves out as many as it can: first halves, then smaller parts, at
-// last single ones.
+// ddmin removes as many actions as possible by delta debugging: first halves, then
+// smaller chunks, and finally single actions.
 func ddmin(deeds []deed, fails func([]deed) bool) []deed {
 	for n := 2; len(deeds) > 0; {
 		size := (len(deeds) + n - 1) / n
@@ -63,7 +63,7 @@ func ddmin(deeds []deed, fails func([]deed) bool) []deed {
 	return deeds
 }
 
-// script tells a plan.
+// script formats a plan for a failure report.
 func (p plan) script() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %d engines, %d workers, sync %s\n", p.seed, p.engines, p.workers, p.sync)
@@ -73,8 +73,8 @@ func (p plan) script() string {
 	return b.String()
 }
 
-// report tells a failure: what is broken, the seed, the shortest script that
-// still breaks it, and how it ended.
+// shrinkAndReport describes a failure: the violated invariant, the seed, the
+// shortest script that still fails, and the end of its log.
 func report(t *testing.T, p plan, cats *catalogs, o outcome) (told string, small plan) {
 	t.Helper()
 	last := o
@@ -90,10 +90,10 @@ func report(t *testing.T, p plan, cats *catalogs, o outcome) (told string, small
 		p.seed, o.err, p.seed, small.script(), last.err, strings.Join(last.log[max(0, len(last.log)-40):], "\n")), small
 }
 
-// shrinkFor is how long a failure is made smaller.
+// shrinkTimeout limits the time spent minimizing a failure.
 const shrinkFor = 60 * time.Second
 
-// believing is a journal that takes what was not answered for stored.
+// optimisticJournal treats a write with an unknown outcome as stored.
 type believing struct{ journal.Journal }
 
 func (b believing) Append(vp int, subject string, data []byte, done func(uint64, error)) {
@@ -105,11 +105,11 @@ func (b believing) Append(vp int, subject string, data []byte, done func(uint64,
 	})
 }
 
-// A bug that shows only when a message is lost is told with its seed, and with
-// a script of next to nothing but that.
+// A bug that appears only when a message is lost must be reported with its seed and
+// a minimal script.
 func TestABugIsToldWithItsSeedAndAShortScript(t *testing.T) {
 	takesLong(t)
-	if shuffled {
+	if raceEnabled {
 		t.Skip("a script is made shorter by running it again, and under the race detector no run is like another")
 	}
 	cats := theCatalogs(t)

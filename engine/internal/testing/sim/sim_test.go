@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 )
 
-// outcome is what came of a simulation.
+// simResult holds the error, log, and statistics of one simulation.
 type outcome struct {
 	err     error
 	hash    string
@@ -24,15 +24,15 @@ type outcome struct {
 	seen    map[string]int
 }
 
-// simulate runs one simulation in a bubble of its own.
+// simulate runs one simulation in its own synctest bubble.
 func simulate(t *testing.T, p plan, cats *catalogs) (o outcome) {
 	return simulateAnd(t, p, cats, func(*world) {})
 }
 
-// simulateAnd looks at the world before it ends.
+// simulateAndInspect is like simulate, but calls inspect before shutting down.
 func simulateAnd(t *testing.T, p plan, cats *catalogs, look func(*world)) (o outcome) {
 	cryptotest.SetGlobalRandom(t, p.seed)
-	runtime.GC() // not in the midst of it
+	runtime.GC() // collect now, because GC is disabled during the simulation
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, p, cats)
@@ -49,13 +49,13 @@ func simulateAnd(t *testing.T, p plan, cats *catalogs, look func(*world)) (o out
 }
 
 func TestMain(m *testing.M) {
-	// With one goroutine running at a time, a seed gives the same run.
+	// A seed is reproducible only if one goroutine runs at a time.
 	runtime.GOMAXPROCS(1)
 	os.Exit(m.Run())
 }
 
-// seeds are how many are run when nobody says otherwise; in the long tests, but not
-// in their short form, three times as many.
+// defaultSeeds is the number of simulations to run. Long tests run three times as
+// many, except with -short.
 const seeds = 3
 
 func long() bool { return os.Getenv("PENSTOCK_LONG") != "" && !testing.Short() }
@@ -67,7 +67,7 @@ func setting(name string, otherwise int) int {
 	return otherwise
 }
 
-// takesLong skips a test where nobody has asked for those that take long.
+// skipUnlessLong skips a slow test unless $PENSTOCK_LONG is set.
 func takesLong(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
@@ -75,9 +75,9 @@ func takesLong(t *testing.T) {
 	}
 }
 
-// Whatever befalls it, the installation keeps its promises while faults strike,
-// and comes to rest afterwards. PENSTOCK_SIM_SEEDS says how many seeds are
-// tried, PENSTOCK_SIM_FROM with which to begin.
+// The installation must keep its invariants under all faults and become idle
+// afterward. PENSTOCK_SIM_SEEDS sets the number of seeds, and PENSTOCK_SIM_FROM the
+// first one.
 func TestWhateverBefallsItTheInstallationKeepsItsPromises(t *testing.T) {
 	cats := theCatalogs(t)
 	usual := seeds
@@ -118,10 +118,10 @@ func TestWhateverBefallsItTheInstallationKeepsItsPromises(t *testing.T) {
 	t.Log(b.String())
 }
 
-// A seed gives the same run every time, to the last message.
-// PENSTOCK_SIM_TWICE says how many seeds are tried.
+// A seed must produce exactly the same messages every time. PENSTOCK_SIM_TWICE sets
+// the number of seeds.
 func TestASeedGivesTheSameRunAgain(t *testing.T) {
-	if shuffled {
+	if raceEnabled {
 		t.Skip("the race detector has goroutines run in an order that no seed decides")
 	}
 	cats := theCatalogs(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// sum is a hash of all that was chosen and all that was stored.
+// historyHash returns a digest of all scheduling choices and stored messages.
 func (w *world) sum() string {
 	h := sha256.New()
 	h.Write(w.net.hash.Sum(nil))
@@ -27,8 +27,8 @@ func (w *world) sum() string {
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// audited reads the audit log and has it checked. The connection is the
-// administrator's, so nothing else moves meanwhile.
+// verifyAuditLog checks the audit log. It uses the admin connection, so the
+// simulation does not advance meanwhile.
 func (w *world) audited() *auditedAs {
 	report, err := audit.VerifyLog(w.ctx, auditStore{audit.Open(w.admin), w.admin})
 	if err != nil {
@@ -37,8 +37,8 @@ func (w *world) audited() *auditedAs {
 	return &auditedAs{problems: report.Problems}
 }
 
-// stopped gives the partitions that are stopped, and those that their owner
-// would stop when it comes to verify them in its round.
+// stoppedPartitions returns the partitions that their owner has halted, or would
+// halt at its next verification.
 func (w *world) stopped() map[int]error {
 	found := map[int]error{}
 	for _, e := range w.living() {

@@ -21,7 +21,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// epoch is when the clock of every simulation begins.
+// simStart is the initial time of every simulation.
 var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 const (
@@ -31,7 +31,7 @@ const (
 	beatOut     = 16 * time.Second
 )
 
-// world is one simulated installation.
+// simulation is one installation under test, with its engines, workers, and network.
 type world struct {
 	t      *testing.T
 	plan   plan
@@ -42,27 +42,27 @@ type world struct {
 	key    ed25519.PrivateKey
 	ctx    context.Context
 	stop   context.CancelFunc
-	work   sync.WaitGroup // of people and workers
-	book   *book          // what is checked
+	work   sync.WaitGroup // goroutines of users and workers
+	book   *book
 	target *target
 
 	mu      sync.Mutex
-	engines []*engine // those that have not ended
+	engines []*engine // engines that are still running
 	lives   map[string]int
 	workers []*worker
-	asked   map[string]asked // by command id: what people have asked for
+	asked   map[string]asked // user commands by ID
 	due     []due
-	seen    map[string]int // what happened that not every run sees
-	calm    atomic.Bool    // no more faults
+	seen    map[string]int // counts of occurrences that not every simulation has
+	calm    atomic.Bool
 }
 
-// asked is a command of a person, to be repeated later.
+// userCommand is a request that is saved so that it can be resent later.
 type asked struct {
 	who, agg, id string
 	in           record.Input
 }
 
-// server's streams, as the broker makes them.
+// streamConfigs returns the same stream settings that the broker uses.
 func streams(replicas int) []jetstream.StreamConfig {
 	base := jetstream.StreamConfig{Replicas: replicas, Storage: jetstream.FileStorage, Discard: jetstream.DiscardNew, DenyDelete: true}
 	named := func(name, subject string, change func(*jetstream.StreamConfig)) jetstream.StreamConfig {
@@ -110,8 +110,8 @@ func (w *world) must(err error) {
 	}
 }
 
-// Submit implements fakejs.Net: what the administrator does to set the world
-// up happens at once.
+// Submit implements fakejs.Net. The admin client's requests are delivered
+// immediately.
 func (w *world) Submit(e *fakejs.Event) {
 	if e.Client == "admin" {
 		e.Arrive(fakejs.Fate{})
@@ -120,7 +120,7 @@ func (w *world) Submit(e *fakejs.Event) {
 	w.net.Submit(e)
 }
 
-// ensureConsumer makes the consumer of a kind's workers, as the broker does.
+// ensureConsumer creates the consumer for a task kind, as the broker does.
 func ensureConsumer(ctx context.Context, c *fakejs.Client, pool, kind string) error {
 	_, err := c.CreateConsumer(ctx, events.StreamTasks, jetstream.ConsumerConfig{Durable: events.TaskConsumer(pool, kind),
 		FilterSubject: "penstock.task." + events.Token(pool) + "." + events.Token(kind) + ".*", DeliverPolicy: jetstream.DeliverAllPolicy,
@@ -128,14 +128,14 @@ func ensureConsumer(ctx context.Context, c *fakejs.Client, pool, kind string) er
 	return err
 }
 
-// saw counts what has happened that is worth to be told.
+// countCoverage tallies a noteworthy occurrence for the test's summary.
 func (w *world) saw(what string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen[what]++
 }
 
-// living gives the engines that have not ended, by name.
+// runningEngines returns the engines that have not exited, sorted by name.
 func (w *world) living() []*engine {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -153,8 +153,8 @@ func (w *world) engine(name string) *engine {
 	return nil
 }
 
-// once brings a command to an engine that says that it holds the partition,
-// and the answer back, or neither.
+// sendOnce delivers a command to an engine that claims the partition and returns its
+// response. Either message may be lost.
 func (w *world) once(ctx context.Context, from, agg, id string, in record.Input) (events.Answer, bool) {
 	came := make(chan events.Answer, 1)
 	what := fmt.Sprintf("%s/%s %s", agg, id, in.ID)
@@ -184,7 +184,7 @@ func (w *world) once(ctx context.Context, from, agg, id string, in record.Input)
 	}
 }
 
-// holder chooses among the engines that say that they hold a partition.
+// pickOwner returns a random engine among those that claim a partition.
 func (w *world) holder(vp int) *engine {
 	var claim []*engine
 	for _, e := range w.living() {
@@ -198,7 +198,7 @@ func (w *world) holder(vp int) *engine {
 	return claim[w.net.rng.IntN(len(claim))]
 }
 
-// ask repeats a command until it is answered for good, or ctx ends.
+// sendWithRetry repeats a command until it gets a final response or ctx is canceled.
 func (w *world) ask(ctx context.Context, from, agg, id string, in record.Input) (events.Answer, error) {
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
 		one, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -213,14 +213,14 @@ func (w *world) ask(ctx context.Context, from, agg, id string, in record.Input) 
 	}
 }
 
-// hasten removes the older half of LOG, as no janitor may.
+// purgeUnsafely removes the older half of LOG, which a janitor must never do.
 func (w *world) hasten(ctx context.Context, c *fakejs.Client) {
 	if s, err := c.Stream(ctx, events.StreamLog); err == nil {
 		_ = s.Purge(ctx, jetstream.WithPurgeSubject("penstock.log.>"), jetstream.WithPurgeSequence(s.CachedInfo().State.LastSeq/2))
 	}
 }
 
-// pause waits; false when ctx ended first.
+// sleepContext waits for d. It returns false if ctx is canceled first.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -232,7 +232,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// start starts an engine under a name; there must be none.
+// startEngine starts a process for the named engine, which must not be running.
 func (w *world) start(name string) {
 	w.mu.Lock()
 	w.lives[name]++
@@ -242,14 +242,14 @@ func (w *world) start(name string) {
 	go e.run()
 }
 
-// ended is told by an engine that has ended.
+// removeEngine is called by an engine when it exits.
 func (w *world) ended(e *engine) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.engines = slices.DeleteFunc(w.engines, func(x *engine) bool { return x == e })
 }
 
-// close ends everything and waits for it.
+// close stops everything and waits for it to exit.
 func (w *world) close() {
 	w.net.close()
 	w.stop()
@@ -262,11 +262,11 @@ func (w *world) close() {
 	}
 	w.work.Wait()
 	w.admin.Close()
-	time.Sleep(time.Minute) // who still waits for messages waits for less
+	time.Sleep(time.Minute) // long enough for all pending fetches to time out
 }
 
-// run lets the world live through its plan: first with everything that the
-// plan does to it, then in peace until every run has ended or waits for people.
+// run executes the plan's actions, and then continues without faults until every run
+// has ended or is waiting for a user.
 func (w *world) run() error {
 	for _, name := range engineNames[:w.plan.engines] {
 		w.start(name)
@@ -287,14 +287,14 @@ func (w *world) run() error {
 			return err
 		}
 	}
-	for ; next < len(w.plan.deeds); next++ { // what people do counts even when it comes late
+	for ; next < len(w.plan.deeds); next++ { // apply the remaining actions, even though they are late
 		w.plan.deeds[next].do(w)
 	}
 	w.peace()
 	return w.settle()
 }
 
-// peace ends all faults: whatever is down comes up again.
+// endFaults stops all fault injection and restarts whatever is down.
 func (w *world) peace() {
 	w.net.note("peace")
 	w.calm.Store(true)
@@ -319,18 +319,18 @@ func (w *world) peace() {
 	}
 }
 
-// manned starts the engines that are not there; one that was leaving when
-// peace began has gone later.
+// ensureAllEngines starts the engines that are not running. One that was shutting
+// down when the faults ended exits only later.
 func (w *world) manned() {
 	for _, name := range engineNames[:w.plan.engines] {
 		w.startAgain(name)
 	}
 }
 
-// rest is for how long nothing may be left to do before a world counts as at rest.
+// quietPeriod is how long LOG must be unchanged before a simulation counts as idle.
 const rest = 15 * time.Second
 
-// settle runs until every run has ended or waits for people.
+// runUntilIdle continues until every run has ended or is waiting for a user.
 func (w *world) settle() error {
 	end, since, seen := time.Now().Add(w.plan.patience), time.Now(), 0
 	for time.Now().Before(end) {
@@ -342,7 +342,7 @@ func (w *world) settle() error {
 		switch {
 		case w.book.seen != seen:
 			since, seen = time.Now(), w.book.seen
-		case time.Since(since) < rest: // the audit log may be a second behind what was stored last
+		case time.Since(since) < rest: // the audit log may lag the last write by a second
 		case w.book.settled() == nil:
 			if w.plan.ages {
 				if err := w.age(); err != nil {
@@ -350,14 +350,15 @@ func (w *world) settle() error {
 				}
 			}
 			return w.book.last()
-		default: // a timer may be far away
+		default: // a timer may be far in the future
 			since = time.Now()
 		}
 	}
 	return w.book.last()
 }
 
-// age lets time pass until what has ended needs no record any more.
+// advancePastRetention lets time pass until the records of finished runs have
+// expired.
 func (w *world) age() error {
 	for end := time.Now().Add(keepLast + time.Minute); time.Now().Before(end); {
 		w.net.step(5 * time.Second)
@@ -366,8 +367,8 @@ func (w *world) age() error {
 		}
 	}
 	w.saw("records of long ago")
-	// Until LOG is as long again, what the audit log had beyond its end keeps what
-	// is behind it.
+	// After a power cut, the audit log may be ahead of LOG. That blocks removal until
+	// LOG has grown back to the same length.
 	if w.net.count["power cut"] > 0 {
 		return nil
 	}
@@ -376,10 +377,10 @@ func (w *world) age() error {
 
 var engineNames = []string{"e1", "e2", "e3"}
 
-// singletons that engines share among themselves.
+// singletons lists the jobs that only one engine in the cluster runs.
 var singletons = []string{"audit", "janitor", "router"}
 
-// holdings carry out what the lease decides.
+// leaseCallbacks applies the lease's decisions about partitions and singletons.
 type holdings struct {
 	*cluster.Work
 	o *partition.Owner

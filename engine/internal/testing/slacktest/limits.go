@@ -6,7 +6,7 @@ import (
 	"unicode/utf16"
 )
 
-// tooLarge says which limit of Slack a message breaks, or "".
+// checkMessageLimits returns the Slack limit that a message exceeds, or "".
 func tooLarge(m *Message) string {
 	if length(m.Text) > 40000 || m.Text == "" {
 		return fmt.Sprintf("the text has %d characters", length(m.Text))
@@ -51,7 +51,7 @@ func textOf(v any) string {
 
 func length(text string) int { return len(utf16.Encode([]rune(text))) }
 
-// Shown is all that a message shows, as markup.
+// Shown returns the markup of all of a message's visible text.
 func (m Message) Shown() string {
 	all := []string{}
 	for _, b := range m.Blocks {
@@ -63,7 +63,7 @@ func (m Message) Shown() string {
 	return strings.Join(all, "\n")
 }
 
-// button finds a button by what it does.
+// findButton returns the element with the given action ID, or nil.
 func (m Message) button(action string) map[string]any {
 	for _, b := range m.Blocks {
 		elements, _ := b["elements"].([]any)
@@ -76,5 +76,5 @@ func (m Message) button(action string) map[string]any {
 	return nil
 }
 
-// Has reports whether a message has a button.
+// Has reports whether a message has a button with the given action ID.
 func (m Message) Has(action string) bool { return m.button(action) != nil }

@@ -11,13 +11,14 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// socket is an open connection of Socket Mode.
+// socket is an open Socket Mode connection.
 type socket struct {
 	conn  *websocket.Conn
 	write chan any
 }
 
-// listen serves a socket: a hello, pings, envelopes, and what acknowledges them.
+// handleSocket serves a Socket Mode connection. It sends a hello, pings, and
+// envelopes, and reads acknowledgments.
 func (s *Server) listen(w http.ResponseWriter, r *http.Request) {
 	unlock := s.lock()
 	known := s.tickets[r.PathValue("ticket")]
@@ -75,14 +76,15 @@ func (s *Server) drop(one *socket) {
 	}
 }
 
-// Sockets says how many are open.
+// Sockets returns the number of open Socket Mode connections.
 func (s *Server) Sockets() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.sockets)
 }
 
-// Disconnect announces the end of the oldest socket; without a reason all end at once.
+// Disconnect sends a disconnect warning on the oldest socket. If reason is empty, it
+// closes all sockets immediately instead.
 func (s *Server) Disconnect(reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +99,8 @@ func (s *Server) Disconnect(reason string) {
 	s.sockets = nil
 }
 
-// send delivers something over the newest socket, or over HTTP where none is open,
-// and waits until it is acknowledged.
+// deliverPayload sends a payload over the newest socket, or over HTTP if none is
+// open, and waits for the acknowledgment.
 func (s *Server) send(kind string, payload map[string]any, form url.Values) {
 	s.t.Helper()
 	unlock := s.lock()
@@ -131,8 +133,8 @@ func (s *Server) replyTo(user string) string {
 	return strings.TrimSuffix(s.URL, "/api") + "/respond/" + user
 }
 
-// Click presses a button of a message. It gives a function that has Slack tell of
-// the same click once more.
+// Click presses a message's button as user. It returns a function that redelivers
+// the same click.
 func (s *Server) Click(user string, m Message, action string) (again func()) {
 	s.t.Helper()
 	button := m.button(action)
@@ -151,7 +153,7 @@ func (s *Server) Click(user string, m Message, action string) (again func()) {
 	return func() { s.interact(payload) }
 }
 
-// Submit fills in the newest dialog.
+// Submit fills in and submits the most recent dialog.
 func (s *Server) Submit(user, block, field, text string) {
 	s.t.Helper()
 	s.Until("a dialog", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return len(s.dialogs) > 0 })
@@ -163,7 +165,7 @@ func (s *Server) Submit(user, block, field, text string) {
 	s.interact(map[string]any{"type": "view_submission", "team": map[string]any{"id": Team}, "user": map[string]any{"id": user, "team_id": Team}, "view": view})
 }
 
-// Command types /penstock and gives the private answer.
+// Command runs /penstock as user and returns the ephemeral response.
 func (s *Server) Command(user, text string) Message {
 	s.t.Helper()
 	before := len(s.Private(user))
@@ -178,7 +180,7 @@ func (s *Server) Command(user, text string) Message {
 	return s.Answer(user, before)
 }
 
-// Answer waits for the private answer behind the first n.
+// Answer waits for and returns a user's nth ephemeral response, counting from 0.
 func (s *Server) Answer(user string, n int) Message {
 	s.t.Helper()
 	s.Until("a private answer to "+user, func() bool { return len(s.Private(user)) > n })

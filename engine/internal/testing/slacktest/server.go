@@ -1,5 +1,6 @@
-// Package slacktest has a server that speaks the documented protocol of Slack, for
-// tests: messages, private answers, dialogs, Socket Mode and signed requests.
+// Package slacktest provides a fake server that implements Slack's documented
+// protocol: messages, ephemeral responses, dialogs, Socket Mode, and signed
+// requests.
 package slacktest
 
 import (
@@ -17,7 +18,7 @@ import (
 	"time"
 )
 
-// What the server takes.
+// The credentials and team ID that the server accepts.
 const (
 	BotToken = "xoxb-test"
 	AppToken = "xapp-test"
@@ -25,31 +26,31 @@ const (
 	Team     = "T1"
 )
 
-// Message is a message as Slack has it.
+// Message is a message as stored by Slack.
 type Message struct {
 	Channel, TS, Thread string
 	Text                string
 	Blocks              []Block
 	Broadcast           bool
 	Edits               int
-	To                  string // of a private answer: who sees it
+	To                  string // the recipient of an ephemeral response
 }
 
-// Block is a block of a message.
+// Block is a Block Kit block.
 type Block map[string]any
 
-// Server is a workspace of Slack.
+// Server is a fake Slack workspace.
 type Server struct {
-	URL string // of its API
-	// Deliver takes requests that Slack sends when no socket is open; the answer
-	// is the status.
+	URL string // base URL of the API
+	// Deliver handles the requests that Slack sends when no socket is open, and returns
+	// the HTTP status.
 	Deliver func(header http.Header, body []byte) int
 
 	t  testing.TB
 	mu sync.Mutex
-	// what happens is told by closing changed
+	// changed is closed and replaced on every state change.
 	changed  chan struct{}
-	channels map[string]string // error by channel, "" where the app is a member
+	channels map[string]string // error by channel; "" if the app is a member
 	messages []*Message
 	private  []*Message
 	dialogs  []map[string]any
@@ -61,15 +62,15 @@ type Server struct {
 	acked    map[string]bool
 }
 
-// Failure is an answer in place of the usual one.
+// Failure is an error response to inject.
 type Failure struct {
-	Status int    // of HTTP; 200 when 0
-	Error  string // of Slack
-	After  string // Retry-After
-	Done   bool   // the request was carried out, and only its answer was lost
+	Status int    // HTTP status; 0 means 200
+	Error  string // Slack error code
+	After  string // Retry-After header
+	Done   bool   // execute the request, and lose only its response
 }
 
-// New starts a workspace with a channel C1, which the app is a member of.
+// New starts a workspace with one channel, C1, of which the app is a member.
 func New(t testing.TB) *Server {
 	s := &Server{t: t, changed: make(chan struct{}), channels: map[string]string{"C1": ""}, fails: map[string][]Failure{}, calls: map[string]int{},
 		tickets: map[string]bool{}, acked: map[string]bool{}}
@@ -86,19 +87,21 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Channel adds a channel, with the error of Slack that messages to it get.
+// Channel adds a channel. If refusal is not empty, messages to it fail with that
+// Slack error.
 func (s *Server) Channel(id, refusal string) {
 	defer s.lock()()
 	s.channels[id] = refusal
 }
 
-// Fail says how the next calls of a method fail; a zero Failure is a success.
+// Fail queues failures for the next calls of a method. A zero Failure is a success.
 func (s *Server) Fail(method string, with ...Failure) {
 	defer s.lock()()
 	s.fails[method] = with
 }
 
-// lock locks the state; the function that it gives unlocks it and tells who waits.
+// lockForUpdate locks the state. It returns a function that unlocks it and wakes all
+// waiters.
 func (s *Server) lock() func() {
 	s.mu.Lock()
 	return func() {
@@ -108,7 +111,7 @@ func (s *Server) lock() func() {
 	}
 }
 
-// Until waits until something holds of what the server has.
+// Until waits for cond to be true, checking it after each state change.
 func (s *Server) Until(what string, holds func() bool) {
 	s.t.Helper()
 	timeout := time.After(20 * time.Second)
@@ -135,12 +138,13 @@ func (s *Server) text() string {
 	return b.String()
 }
 
-// Messages gives those of a channel, or all, without replies.
+// Messages returns the top-level messages in a channel, or in all channels if
+// channel is empty.
 func (s *Server) Messages(channel string) []Message {
 	return s.which(func(m *Message) bool { return m.Thread == "" && (channel == "" || m.Channel == channel) })
 }
 
-// Replies gives what stands in the thread of a message.
+// Replies returns the messages in a thread.
 func (s *Server) Replies(ts string) []Message {
 	return s.which(func(m *Message) bool { return m.Thread == ts })
 }
@@ -156,7 +160,8 @@ func (s *Server) which(wanted func(*Message) bool) (found []Message) {
 	return found
 }
 
-// Private gives the private answers to somebody, or to all.
+// Private returns the ephemeral responses to a user, or to all users if user is
+// empty.
 func (s *Server) Private(user string) (found []Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +173,7 @@ func (s *Server) Private(user string) (found []Message) {
 	return found
 }
 
-// Delete deletes a message, as a person would.
+// Delete deletes a message, as a user would.
 func (s *Server) Delete(ts string) {
 	defer s.lock()()
 	for i, m := range s.messages {
@@ -179,14 +184,14 @@ func (s *Server) Delete(ts string) {
 	}
 }
 
-// Calls says how often a method was called.
+// Calls returns the number of times a method was called.
 func (s *Server) Calls(method string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.calls[method]
 }
 
-// call answers a call of the API.
+// handleAPI serves a Web API request.
 func (s *Server) call(w http.ResponseWriter, r *http.Request) {
 	method := r.PathValue("method")
 	args, token := arguments(r)
@@ -211,7 +216,7 @@ func (s *Server) call(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(answer)
 }
 
-// arguments reads a form or JSON, and the token.
+// parseRequest returns a request's form or JSON parameters, and its token.
 func arguments(r *http.Request) (args map[string]any, token string) {
 	token = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 	args = map[string]any{}
@@ -289,7 +294,7 @@ func (s *Server) put(m *Message, ts string, update bool) map[string]any {
 	return map[string]any{"ok": true, "channel": m.Channel, "ts": m.TS}
 }
 
-// respond takes a private answer.
+// handleResponseURL receives an ephemeral response.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request) {
 	var m struct {
 		Text            string
@@ -309,7 +314,8 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, "ok")
 }
 
-// Signed gives a request of Slack as it sends it to a server, as of some time.
+// Signed returns the headers and body of a request as Slack would sign it at the
+// given time.
 func Signed(secret string, at time.Time, form url.Values) (http.Header, []byte) {
 	body, stamp := form.Encode(), fmt.Sprint(at.Unix())
 	sum := hmac.New(sha256.New, []byte(secret))
