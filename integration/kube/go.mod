@@ -242,7 +242,7 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-// k8s.io/kubernetes names its staging modules at v0.0.0, which no proxy serves.
+// k8s.io/kubernetes requires its staging modules at v0.0.0, which no proxy serves.
 replace (
 	github.com/google/gnostic-models => github.com/google/gnostic-models v0.7.0
 	k8s.io/api => k8s.io/api v0.37.3
