@@ -27,7 +27,8 @@ const (
 	dashboard = "../deployments/grafana.json"
 )
 
-// promtool runs the checker that comes with Prometheus.
+// runPromtool runs Prometheus's checking tool and fails the test if it reports an
+// error.
 func promtool(t *testing.T, in io.Reader, args ...string) {
 	t.Helper()
 	program, err := exec.LookPath("promtool")
@@ -41,7 +42,7 @@ func promtool(t *testing.T, in io.Reader, args ...string) {
 	}
 }
 
-// alertRules are the alerts by name, as they are shipped.
+// alertNames returns the names of the shipped alerts.
 func alertRules(t *testing.T) (names []string) {
 	text, err := os.ReadFile(rulesFile)
 	require(t, err)
@@ -51,8 +52,8 @@ func alertRules(t *testing.T) (names []string) {
 	return names
 }
 
-// sound is an installation of two engines in which all is well: a series by what
-// it has, in the notation of promtool.
+// healthySeries holds the metrics of a healthy two-engine installation, in
+// promtool's series notation.
 var sound = map[string]string{
 	`penstock_ready{instance="a"}`:                                        "1+0x100",
 	`penstock_ready{instance="b"}`:                                        "1+0x100",
@@ -71,7 +72,7 @@ var sound = map[string]string{
 	`penstock_runs_ended_total{instance="a", outcome="succeeded"}`:        "0+1x100",
 	`penstock_notifications_failed_total{instance="a"}`:                   "0+0x100",
 	`penstock_tasks_queued_oldest_seconds{kind="test", workers="busy"}`:   "100+0x100",
-	`penstock_kind_workers{instance="a", kind="scan"}`:                    "0+0x100", // nobody needs it at the moment
+	`penstock_kind_workers{instance="a", kind="scan"}`:                    "0+0x100", // no task of this kind is queued
 	`penstock_runs_held{instance="a"}`:                                    "0+0x100",
 	`penstock_approvals_oldest_seconds{instance="a"}`:                     "230400+0x100", // since Friday evening
 	`penstock_runs_waiting_oldest_seconds{instance="a"}`:                  "9000000+0x100",
@@ -81,14 +82,14 @@ var sound = map[string]string{
 	`penstock_definition_source_problems{instance="a", source="folder"}`:  "0+0x100",
 }
 
-// Each alert fires when what it is for happens, and no other one does.
+// Each alert fires for its own cause, and no other alert does.
 func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
 	t.Parallel()
 	promtool(t, nil, "check", "rules", rulesFile)
 	type series = map[string]string
 	type trouble struct {
 		name   string
-		differ series // from what is sound; "" takes a series away
+		differ series // changes to healthySeries; "" removes a series
 		fires  string
 	}
 	troubles := []trouble{
@@ -143,7 +144,7 @@ func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
 		test := map[string]any{"interval": "1m", "input_series": input}
 		var exprs []any
 		for _, at := range []string{"26m", "28m", "95m"} {
-			if at == "95m" || x.fires == "" { // by then every one has fired; before, none may for nothing
+			if at == "95m" || x.fires == "" { // every alert has fired by 95m; earlier times check for false positives
 				exprs = append(exprs, map[string]any{"expr": `max by (alertname) (ALERTS{alertstate="firing"}) # ` + x.name, "eval_time": at, "exp_samples": expected})
 			}
 		}
@@ -164,7 +165,8 @@ func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
 	promtool(t, nil, "test", "rules", file)
 }
 
-// hurried are the shipped rules with a clock that runs a thousand times faster.
+// writeFastRules writes a copy of the shipped rules without their delays and returns
+// its path.
 func hurried(t *testing.T) string {
 	text, err := os.ReadFile(rulesFile)
 	require(t, err)
@@ -210,7 +212,7 @@ scrape_configs: [{job_name: penstock, static_configs: [{targets: [%q]}]}]
 	return &prometheus{t, "http://" + address}
 }
 
-// query gives the labels of what a query finds.
+// query returns the label sets of the series that expr matches.
 func (p *prometheus) query(expr string) (found []map[string]string, err error) {
 	resp, err := http.Get(p.url + "/api/v1/query?query=" + url.QueryEscape(expr))
 	if err != nil {
@@ -252,8 +254,8 @@ metadata: {name: failing}
 spec: {initial: broken, states: {broken: {final: failed}}}
 `
 
-// A real engine has the metrics that alerts and dashboard ask for, and a real
-// Prometheus fires for it.
+// A real engine exposes the metrics that the alerts and the dashboard use, and a
+// real Prometheus fires alerts for it.
 func TestPrometheusWatchesAnEngine(t *testing.T) {
 	t.Parallel()
 	workflows := t.TempDir()
@@ -268,7 +270,7 @@ func TestPrometheusWatchesAnEngine(t *testing.T) {
 
 	p := startPrometheus(t, hurried(t), strings.TrimPrefix(e.Info().HTTP, "http://"))
 	eventually(t, "the engine is scraped", func() (bool, error) {
-		found, err := p.query("rate(penstock_records_total[2s])") // several times
+		found, err := p.query("rate(penstock_records_total[2s])") // a rate needs several scrapes
 		return len(found) > 0, err
 	})
 	if names, err := p.firing(); err != nil || len(names) > 0 {
@@ -286,7 +288,7 @@ func TestPrometheusWatchesAnEngine(t *testing.T) {
 		_, err := admin.Request(t.Context(), verb, request, nil)
 		require(t, err)
 	}
-	ask(events.VerbStart, events.StartRun{ID: "s", Workflow: "road"}) // nobody does its task
+	ask(events.VerbStart, events.StartRun{ID: "s", Workflow: "road"}) // no worker handles its task
 	for i := range 5 {
 		ask(events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "failing"})
 	}
@@ -298,7 +300,7 @@ func TestPrometheusWatchesAnEngine(t *testing.T) {
 	})
 }
 
-// draws has Prometheus answer every query of the dashboard.
+// checkDashboard runs every dashboard query and checks that each panel has data.
 func (p *prometheus) draws() {
 	text, err := os.ReadFile(dashboard)
 	require(p.t, err)
@@ -320,7 +322,7 @@ func (p *prometheus) draws() {
 			}
 			found = found || len(series) > 0
 		}
-		if !found && panel.Title != "How long the oldest task has waited" { // none waits
+		if !found && panel.Title != "How long the oldest task has waited" { // no task is waiting
 			p.t.Errorf("%s shows nothing", panel.Title)
 		}
 	}

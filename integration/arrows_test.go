@@ -17,16 +17,16 @@ import (
 
 const module = "github.com/penstock-cd/penstock"
 
-// arrow says what a package may import of this module: patterns, where a final
-// /... stands for everything below, and for the folder itself. The first arrow
-// whose pattern fits a package is its own.
+// importRule lists the packages of this module that a package may import. In a
+// pattern, a trailing /... matches a directory and everything below it. The first
+// rule that matches a package applies.
 type arrow struct {
 	from string
 	to   []string
 }
 
-// arrows go one way: events ← workflows ← the core ← the shell ← cmd, and
-// events ← workers ← cmd.
+// importRules keeps dependencies one-way: events ← workflows ← the core ← the shell
+// ← cmd, and events ← workers ← cmd.
 var arrows = []arrow{
 	{"events", []string{"events/wire"}},
 	{"events/bus/funnel", nil}, // the standard library only
@@ -39,7 +39,7 @@ var arrows = []arrow{
 	{"events/forgeapi", nil},
 	{"events/targets", nil},
 	{"events/render", []string{"events"}},
-	{"workflows/internal/...", nil}, // they know no definitions
+	{"workflows/internal/...", nil}, // these must not depend on definition types
 	{"workflows", []string{"events", "events/render", "events/targets", "workflows/internal/..."}},
 	{"workflows/...", []string{"events", "events/render", "workflows", "workflows/internal/..."}},
 	{"engine/record", []string{"events", "events/wire", "workflows"}},
@@ -59,17 +59,18 @@ var arrows = []arrow{
 	{"integration/...", nil},
 }
 
-// kept says where a library may be imported: everything else goes through
-// those packages. Tests may run a NATS server and clients of it anywhere.
+// libraryRules lists the packages that may import each third-party library. All
+// other code goes through those packages. Tests may run NATS servers and clients
+// anywhere.
 var kept = []struct {
-	library string // module path, or the beginning of it
+	library string // module path or path prefix
 	in      []string
 	tests   bool // tests may import it anywhere
 }{
-	{"github.com/nats-io/nats-server", []string{"engine/internal/broker", "engine/internal/bench", "engine/internal/testing/natstest", "integration"}, true}, // bench: a server beside which others are measured
-	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // engine: where the server is embedded
+	{"github.com/nats-io/nats-server", []string{"engine/internal/broker", "engine/internal/bench", "engine/internal/testing/natstest", "integration"}, true}, // bench runs a bare server as its baseline
+	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // engine embeds the server
 	{"cel.dev/", []string{"workflows/parse"}, false},
-	{"github.com/google/cel-go", nil, false}, // its path of old, where cost limits do not always hold
+	{"github.com/google/cel-go", nil, false}, // the old module path, whose versions do not always enforce cost limits
 	{"go.yaml.in/", []string{"workflows/parse"}, false},
 	{"gopkg.in/yaml", nil, false},
 	{"github.com/goccy/go-yaml", nil, false},
@@ -86,8 +87,8 @@ var kept = []struct {
 	{"github.com/stretchr/testify", nil, false},
 }
 
-// pure are the packages that decide. They know no clock, no input or output,
-// no goroutine and no random number; time comes in with what happened.
+// purePackages make the engine's decisions. They must not use the clock, I/O,
+// goroutines, or random numbers. They receive the time with each input.
 var pure = []string{"events/render", "engine/record", "engine/run", "engine/env", "engine/scenario"}
 
 var impure = []string{"os", "os/...", "net", "net/...", "io/fs", "math/rand", "math/rand/...", "crypto/rand", "log", "log/...", "sync", "sync/...",
@@ -95,7 +96,7 @@ var impure = []string{"os", "os/...", "net", "net/...", "io/fs", "math/rand", "m
 
 var impureTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
 
-// listed is a package as go list tells it.
+// packageInfo is a package as reported by go list.
 type listed struct {
 	ImportPath, Dir, Name              string
 	Imports, TestImports, XTestImports []string
@@ -140,7 +141,8 @@ func anyFits(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return fits(p, name) })
 }
 
-// ours gives the packages of this module among imports, by their short names.
+// moduleImports returns the imports that belong to this module, without the module
+// prefix.
 func ours(imports []string) []string {
 	var out []string
 	for _, i := range imports {
@@ -151,13 +153,13 @@ func ours(imports []string) []string {
 	return out
 }
 
-// wrongArrows reports what is imported against the arrows.
+// findImportViolations reports the imports that importRules does not allow.
 func wrongArrows(all map[string]listed) []string {
 	var wrong []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		i := slices.IndexFunc(arrows, func(a arrow) bool { return fits(a.from, name) })
 		if i < 0 {
-			wrong = append(wrong, fmt.Sprintf("%s is in no arrow: say in arrows what it may import", name))
+			wrong = append(wrong, fmt.Sprintf("%s has no import rule: add one to importRules", name))
 			continue
 		}
 		for _, to := range ours(all[name].Imports) {
@@ -171,7 +173,8 @@ func wrongArrows(all map[string]listed) []string {
 	return wrong
 }
 
-// mixedSides reports where engine and workers meet, tests included.
+// findEngineWorkerImports reports imports between engine and worker packages,
+// including their tests.
 func mixedSides(all map[string]listed) []string {
 	var wrong []string
 	for name, p := range all {
@@ -185,7 +188,7 @@ func mixedSides(all map[string]listed) []string {
 	return wrong
 }
 
-// strayLibraries reports libraries outside of the packages that keep them.
+// findLibraryViolations reports the imports that libraryRules does not allow.
 func strayLibraries(all map[string]listed) []string {
 	var wrong []string
 	for name, p := range all {
@@ -198,7 +201,7 @@ func strayLibraries(all map[string]listed) []string {
 					if !anyFits(k.in, name) && !(test && k.tests) {
 						wrong = append(wrong, fmt.Sprintf("%s imports %s, which belongs in %s", name, lib, strings.Join(k.in, ", ")))
 					}
-					break // the first that fits is the library's own
+					break // the first matching rule applies
 				}
 			}
 		}
@@ -267,7 +270,7 @@ func TestWhatDecidesKnowsNoClockAndNoWorld(t *testing.T) {
 	}
 }
 
-// impurities reports goroutines, channels and readings of the clock.
+// findImpureCode reports uses of goroutines, channels, and the clock.
 func impurities(t *testing.T, name string, src []byte) []string {
 	t.Helper()
 	set := token.NewFileSet()

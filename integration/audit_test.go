@@ -40,8 +40,8 @@ spec:
     - {roles: [auditor], allow: [run.read]}
 `
 
-// What the answers to the questions of docs/audit.md have in them, by a part of
-// the command; RUN is the run.
+// wantAuditOutput pairs part of each command in docs/audit.md with a string that its
+// output must contain.
 var auditorsSee = [][2]string{
 	{"audit report", "marta (release-manager)"}, {"get", "approved"}, {"audit show", "run.start by admin"}, {"show Environment/production", "name: a title"}, {"show Roles/people", "users: [marta]"},
 	{"audit definitions", "! weaker: Environment production: rule a title removed"}, {"reviews", "the shop is down"}, {"--kind backup", "admin.backup by admin"},
@@ -75,11 +75,11 @@ func TestEveryQuestionOfAuditorsIsAnswered(t *testing.T) {
 	for _, m := range commands {
 		command := regexp.MustCompile(`2026-\d\d-\d\d`).ReplaceAllString(m[1], day)
 		command = strings.NewReplacer("RUN", run.ID, "DIGEST", strings.TrimPrefix(before.Digest, "sha256:")[:12]).Replace(command)
-		if strings.Contains(command, "--at") { // the rule as it was: a day is over at its end
+		if strings.Contains(command, "--at") { // a bare date means the end of that day, after the rule was changed
 			command = strings.Replace(command, "--at "+day, "--at "+before.Since.Format(time.RFC3339Nano), 1)
 		}
 		if strings.Contains(command, "auth user add") {
-			continue // was done above
+			continue // already run above
 		}
 		if !strings.Contains(command, "auth list") {
 			command += " --credential aino.json"

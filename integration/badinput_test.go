@@ -26,8 +26,8 @@ import (
 	workerexec "github.com/penstock-cd/penstock/workers/exec"
 )
 
-// simple is the good workflow that must go on working after everything bad,
-// and slow, odd, guarded and crude are for what goes wrong in them.
+// badInputDefinitions defines one valid workflow, which must keep working after
+// every bad input, and the workflows in which the tests provoke failures.
 const simple = `
 ---
 apiVersion: penstock/v1
@@ -118,7 +118,8 @@ metadata: {name: script}
 spec: {runs: repeatable, inputs: {how: string}, outputs: {size: int}}
 `
 
-// here starts the server in this process, where the race detector sees it.
+// startInProcess starts the server in this process, so that the race detector covers
+// it.
 func (s *server) here() {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
@@ -139,7 +140,8 @@ func (s *server) here() {
 	})
 }
 
-// work runs a worker of these kinds in this process until the test ends.
+// startWorker runs an in-process worker for the given task kinds until the test
+// ends.
 func (s *server) work(t testing.TB, kinds map[string]workers.Handler) {
 	t.Helper()
 	conn := s.connect(s.credential(engine.WorkerFile))
@@ -157,7 +159,7 @@ func (s *server) work(t testing.TB, kinds map[string]workers.Handler) {
 	})
 }
 
-// bad is a server with everything that the tests of bad input need.
+// badInputFixture is a server, a worker, and clients for the tests of invalid input.
 type bad struct {
 	*client
 	n int
@@ -186,7 +188,8 @@ func newBad(t *testing.T) *bad {
 	return b
 }
 
-// oddResult gives a result that is wrong in the way that the task asks for.
+// invalidResult returns a result with the defect that the task's "how" input
+// selects.
 func oddResult(_ context.Context, job *workers.Job) events.Result {
 	r := events.Result{Outcome: events.Succeeded}
 	switch job.With["how"] {
@@ -204,7 +207,7 @@ func oddResult(_ context.Context, job *workers.Job) events.Result {
 	return r
 }
 
-// goesOn proves that the server still does its work.
+// assertStillWorks checks that a valid run still succeeds.
 func (b *bad) goesOn(t *testing.T) {
 	t.Helper()
 	b.n++
@@ -216,7 +219,8 @@ func (b *bad) goesOn(t *testing.T) {
 	}
 }
 
-// refused asks for something that must be refused with this code and words.
+// assertRejected checks that a request fails with the given code and with a message
+// that contains all of words.
 func (b *bad) refused(t *testing.T, conn *bus.Conn, verb string, request any, code string, words ...string) {
 	t.Helper()
 	b.t = t
@@ -260,8 +264,8 @@ func TestBadStartsAreRefusedWithAllThatIsWrong(t *testing.T) {
 	b.goesOn(t)
 }
 
-// refusedEvents follows the events that say why an incoming event started
-// nothing, and gives their reasons.
+// watchIngressOutcomes returns a function that waits for a report about an incoming
+// event that contains all of the given words.
 func (b *bad) refusedEvents(t *testing.T) func(word ...string) {
 	t.Helper()
 	var after events.EventPage
@@ -317,7 +321,7 @@ func TestBadEventsStartNothingAndSayWhy(t *testing.T) {
 	}
 	require(t, raw("shop", []byte(`{"specversion":"1.0","id":"f4","source":"shop","type":"com.example.other","data":{}}`)))
 	told("event.ignored", "no workflow has a trigger for events of type com.example.other")
-	// The largest event that is taken can start a run, too.
+	// An event of the maximum size can also start a run.
 	big := fmt.Sprintf(`{"specversion":"1.0","id":"f5","source":"shop","type":"com.example.simple","data":{"change":%q}}`, strings.Repeat("x", events.MaxEventSize-200))
 	require(t, raw("shop", []byte(big)))
 	told("event.matched", "starts run")
@@ -329,7 +333,7 @@ func TestBadEventsStartNothingAndSayWhy(t *testing.T) {
 	}
 	b.goesOn(t)
 
-	// The library says it before anything is sent.
+	// The client library rejects these before sending anything.
 	ctx := t.Context()
 	for _, c := range []struct {
 		e   events.Event
@@ -385,7 +389,7 @@ func TestBadResultsFailTheTaskAndSayWhy(t *testing.T) {
 	b.goesOn(t)
 }
 
-// TestWorkersThatLieChangeNothing speaks the protocol of workers by hand.
+// This test drives the worker protocol directly.
 func TestWorkersThatLieChangeNothing(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 2 * time.Second}, people+kinds+simple)
@@ -420,7 +424,7 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 			t.Errorf("a foreign result was %s (%v), want %s", a.Status, err, status)
 		}
 	}
-	claim(liar, "a", events.StatusStale) // the same name for itself, another principal
+	claim(liar, "a", events.StatusStale) // same worker name, different principal
 	claim(liar, "local/a", events.StatusStale)
 	claim(honest, "b", events.StatusStale)
 	if a, err := b.ask(liar, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil); err == nil || a.Status != events.StatusRefused {
@@ -454,7 +458,7 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 		t.Errorf("%d foreign results are in the record, want 3", refusals)
 	}
 
-	// A worker that says it lives and never ends: the engine ends the attempt.
+	// The engine times out an attempt whose worker sends heartbeats but never finishes.
 	run, m = start("2", "slow")
 	b.must(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
 	require(t, m.Ack(t.Context()))
@@ -471,7 +475,8 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 		t.Errorf("the heartbeat of an attempt that has timed out was answered %+v, %v", hb, err)
 	}
 
-	// A worker that dies without a word is given up, and the task done by another.
+	// If a worker dies silently, its attempt is abandoned and another worker runs the
+	// task.
 	run, m = start("3", "simple")
 	b.must(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "dead"}, nil)
 	require(t, m.Ack(t.Context()))
@@ -482,9 +487,9 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 	b.goesOn(t)
 }
 
-// TestForgedTasksAreNotDone puts into the tasks' stream what the engine did
-// not sign, what somebody else has signed, and what it did sign and was done
-// long ago. A worker's own credential cannot even try.
+// The test adds three messages to the task stream: an unsigned task, a task signed
+// with another key, and a replay of a finished task. It also checks that a worker's
+// credential cannot publish tasks at all.
 func TestForgedTasksAreNotDone(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, serverPlan{}, people+kinds+simple)
@@ -526,9 +531,8 @@ func TestForgedTasksAreNotDone(t *testing.T) {
 	onceOnly(t, plan.Ledger, "")
 }
 
-// forge opens the store of a stopped server and adds messages to its tasks:
-// one without a signature, one signed with another key, and one again that is
-// there already.
+// injectForgedTasks opens the store of a stopped server and adds three tasks: one
+// without a signature, one signed with another key, and a copy of an existing one.
 func forge(t *testing.T, dir string) {
 	t.Helper()
 	o := &natsserver.Options{}
@@ -615,12 +619,12 @@ func TestBadDecisionsAreRefusedAndRecorded(t *testing.T) {
 	b.refused(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "the run has ended")
 	b.refused(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe may not cancel")
 
-	// The starter of a run may not approve it.
+	// The user who started a run cannot approve it.
 	var own events.RunView
 	b.must(b.marta, events.VerbStart, events.StartRun{ID: "own", Workflow: "guarded"}, &own)
 	b.refused(t, b.marta, events.VerbDecide, decide(own.ID, b.asked(own.ID)), events.CodeDenied, "marta started this run")
 
-	// Nobody decided in time.
+	// The approval expires without a vote.
 	var brief events.RunView
 	b.must(b.marta, events.VerbStart, events.StartRun{ID: "brief", Workflow: "brief"}, &brief)
 	shown := approval(brief).Content
@@ -670,7 +674,7 @@ spec:
 		return a
 	}
 	a := apply(events.SourceFile{Name: "first.yaml", Content: wf("stays", "one.size > 0")})
-	if strings.Contains(a.Text, "first.yaml") { // others of the catalog have warnings
+	if strings.Contains(a.Text, "first.yaml") { // other definitions in the catalog have warnings
 		t.Fatalf("a good file has problems: %s", a.Text)
 	}
 	a = apply(
@@ -701,7 +705,7 @@ spec:
 	if !slices.Contains(names, "good") || slices.Contains(names, "typo") || slices.Contains(names, "broken-cel") {
 		t.Errorf("in force are %v", names)
 	}
-	for _, name := range []string{"stays", "good"} { // the old version of the one, the first of the other
+	for _, name := range []string{"stays", "good"} { // "stays" keeps its previous version; "good" is new
 		var v events.RunView
 		b.must(b.marta, events.VerbStart, events.StartRun{ID: name, Workflow: name}, &v)
 		if v := b.untilDone(v.ID); v.Outcome != events.Succeeded {
@@ -711,7 +715,8 @@ spec:
 	b.refused(t, b.marta, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "a.yaml", Content: wf("mine", "true")}}},
 		events.CodeDenied, "marta may not do this: no permission gives marta definitions.apply")
 
-	// The same in the folder that the server watches: the bad file is told, the rest counts.
+	// The watched directory behaves the same: the invalid file is reported, and the rest
+	// is applied.
 	require(t, os.WriteFile(filepath.Join(b.s.plan.Workflows, "late.yaml"), []byte(wf("late", "one.size > 0")), 0o600))
 	require(t, os.WriteFile(filepath.Join(b.s.plan.Workflows, "worse.yaml"), []byte("{{{"), 0o600))
 	eventually(t, "the new file counts", func() (bool, error) {
@@ -734,7 +739,7 @@ func TestSecondServerOnTheSameDataIsRefused(t *testing.T) {
 	b.goesOn(t)
 }
 
-// digest is that of a workflow in force.
+// workflowDigest returns the hash of a workflow's active definition.
 func (c *client) digest(workflow string) string {
 	c.t.Helper()
 	var in events.Definitions
@@ -755,7 +760,7 @@ func TestWaitingRunsOutliveTheServerAndNewDefinitions(t *testing.T) {
 	var v events.RunView
 	c.must(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "hold"}, &v)
 	content := c.asked(v.ID)
-	// In the new version the approval leads to failure, and a run that starts now goes there.
+	// In the new version, an approval leads to the failed state. Only new runs use it.
 	changed := strings.Replace(road, "next: done\n      onFail: broken\n    done: {final: succeeded}\n    broken: {final: failed}\n`", "", 1)
 	i := strings.Index(changed, "metadata: {name: hold}")
 	changed = changed[:i] + strings.ReplaceAll(changed[i:], "next: done", "next: broken")
@@ -783,7 +788,7 @@ func TestWaitingRunsOutliveTheServerAndNewDefinitions(t *testing.T) {
 	c.audit(newer.ID)
 }
 
-// TestFailingCommandsOfWorkerExec drives the command line program.
+// This test runs the penstock binary.
 func TestFailingCommandsOfWorkerExec(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -16,7 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// judged is a canary that its users judge from the first one on.
+// canaryDefinitions defines a canary deployment whose error rate is analyzed from
+// the first request.
 const judged = `
 apiVersion: penstock/v1
 kind: Environment
@@ -50,8 +51,8 @@ spec:
     stopped: {final: failed, message: '${{ run.error.message }}'}
 `
 
-// shopProcess answers, as well as its mode says: a tenth of what the flaky one
-// says is an error, and the mortal one ends after a while.
+// shopProcess is a test application. In mode "flaky", every tenth request fails. In
+// mode "mortal", it exits after three seconds.
 func shopProcess([]byte) error {
 	mode := os.Getenv("PENSTOCK_TEST_MODE")
 	var n atomic.Int64
@@ -89,7 +90,7 @@ func TestABadVersionIsTakenBackAndTheRunSaysWhomItReached(t *testing.T) {
 	defer leave()
 	for range 4 {
 		go func() {
-			for ; users.Err() == nil; time.Sleep(5 * time.Millisecond) { // their pace
+			for ; users.Err() == nil; time.Sleep(5 * time.Millisecond) { // limits the request rate
 				if resp, err := http.Get(url); err == nil {
 					resp.Body.Close()
 				}

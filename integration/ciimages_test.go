@@ -71,7 +71,7 @@ func TestAnImageOfACISystemStartsARun(t *testing.T) {
 	}
 }
 
-// push gives an image with labels to a registry of this test.
+// pushImage uploads a random image with the given labels to the test registry.
 func push(t *testing.T, image string, labels map[string]string) (digest string) {
 	t.Helper()
 	img, err := random.Image(100, 1)

@@ -47,7 +47,7 @@ spec:
 		{"CI_JOB_ID=8 CI_COMMIT_SHA", script(t, block(t, page, "yaml gitlab waits", 0))}, {"BUILD_TAG=j-9 GIT_COMMIT", jenkins}} {
 		end := make(chan string, 2)
 		for _, commit := range []string{"1f2e", "bad"} {
-			go func() { // the second one has a key of its own
+			go func() { // each job needs its own idempotency key
 				key := strings.Replace(job[0], "=", "="+commit, 1)
 				end <- d.types(fmt.Sprintf("export PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s %s=%s\n(%s) && echo green || echo red", secrets[len(secrets)-2], secrets[len(secrets)-1], key, commit, job[1]))
 			}()

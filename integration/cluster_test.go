@@ -23,9 +23,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// clusterRoad is what workers in containers FROM scratch can do: the one
-// program there asks the ledger of the test, which writes down that it was.
-// A worker that is lost in the midst of it leaves a run unclear.
+// clusterDefinitions defines workflows that run in FROM scratch containers. Each
+// task uses the penstock binary to send a request to the test's ledger, which counts
+// it. If a worker is lost during a task, the run ends in the state "unclear".
 const clusterRoad = `
 ---
 apiVersion: penstock/v1
@@ -77,28 +77,28 @@ spec:
     broken: {final: failed}
 `
 
-// node is a container of the cluster.
+// node is a container in the cluster.
 type node struct {
 	name string
 	id   string
 	c    testcontainers.Container
 }
 
-// cluster is three NATS servers, engines and workers as containers, and the
-// people outside.
+// cluster is three NATS servers, engines, and workers, each in a container. Clients
+// connect from the host.
 type cluster struct {
 	t                      *testing.T
 	cli                    *testcontainers.DockerClient
-	bus, routes            string // networks: of all, and of the NATS servers among each other
+	bus, routes            string // one network for all containers, and one between the NATS servers
 	nats, engines, workers []*node
 	password               string
-	url                    string // of the NATS servers, from this host
+	url                    string // NATS server URLs, as seen from the host
 	mu                     sync.Mutex
-	effects                map[string]int // by "run/state"
+	effects                map[string]int // number of executions by "run/state"
 	natsImage, image       string
 }
 
-// newCluster starts everything and waits until it is ready.
+// newCluster starts all containers and waits until the cluster is ready.
 func newCluster(t *testing.T, engines, workers int) *cluster {
 	t.Helper()
 	c := &cluster{t: t, cli: dockerClient(t), password: "p" + randomName(), effects: map[string]int{}}
@@ -129,8 +129,8 @@ func newCluster(t *testing.T, engines, workers int) *cluster {
 	return c
 }
 
-// ledger is where workers say what they do: "/run/state" of a server in this
-// process, which the containers reach by the address of this host.
+// startLedgerServer starts the in-process HTTP server to which tasks report, by
+// requesting /RUN/STATE. Containers reach it at the host's gateway address.
 func (c *cluster) ledger() (url string) {
 	c.t.Helper()
 	found, err := c.cli.NetworkInspect(c.t.Context(), c.bus, moby.NetworkInspectOptions{})
@@ -179,8 +179,8 @@ func (c *cluster) engine(name string) *node {
 	})
 }
 
-// run starts a container. Its port for the bus, if it has one, is natsPort on
-// this host, and stays that when the container is started again.
+// startContainer creates and starts a container. If natsPort is given, the
+// container's NATS port is bound to that host port, also across restarts.
 func (c *cluster) run(name string, r testcontainers.ContainerRequest, natsPort ...string) *node {
 	c.t.Helper()
 	r.Networks = append([]string{c.bus}, r.Networks...)
@@ -210,8 +210,8 @@ func (c *cluster) run(name string, r testcontainers.ContainerRequest, natsPort .
 	return &node{name, made.GetContainerID(), made}
 }
 
-// The faults. They are called from where the faults are drawn, so they do not
-// end the test.
+// The fault injectors below run outside the test goroutine, so they must not call
+// t.Fatal.
 
 func (c *cluster) kill(n *node, signal string) {
 	_, err := c.cli.ContainerKill(c.t.Context(), n.id, moby.ContainerKillOptions{Signal: signal})
@@ -223,27 +223,27 @@ func (c *cluster) start(n *node) {
 	c.report(n, "start", err)
 }
 
-// restart asks a container to stop, and starts it again.
+// restart stops a container gracefully and starts it again.
 func (c *cluster) restart(n *node) {
 	_, err := c.cli.ContainerStop(c.t.Context(), n.id, moby.ContainerStopOptions{Timeout: new(40)})
 	c.report(n, "stop", err)
 	c.start(n)
 }
 
-// pause is SIGSTOP for a time, as far as the processes within can tell.
+// pause freezes a container for d. To its processes, this looks like SIGSTOP.
 func (c *cluster) pause(n *node, d time.Duration) {
 	_, err := c.cli.ContainerPause(c.t.Context(), n.id, moby.ContainerPauseOptions{})
 	c.report(n, "pause", err)
-	time.Sleep(d) // how long is what is tested
+	time.Sleep(d) // the duration is part of the fault
 	_, err = c.cli.ContainerUnpause(c.t.Context(), n.id, moby.ContainerUnpauseOptions{})
 	c.report(n, "unpause", err)
 }
 
-// part takes a container off a network for a time.
+// disconnectFor takes a container off a network for d.
 func (c *cluster) part(n *node, from string, d time.Duration, aliases ...string) {
 	_, err := c.cli.NetworkDisconnect(c.t.Context(), from, moby.NetworkDisconnectOptions{Container: n.id, Force: true})
 	c.report(n, "disconnect", err)
-	time.Sleep(d) // how long is what is tested
+	time.Sleep(d) // the duration is part of the fault
 	_, err = c.cli.NetworkConnect(c.t.Context(), from, moby.NetworkConnectOptions{Container: n.id, EndpointConfig: &dockernet.EndpointSettings{Aliases: aliases}})
 	c.report(n, "connect", err)
 }
@@ -254,25 +254,25 @@ func (c *cluster) report(n *node, what string, err error) {
 	}
 }
 
-// people are the client of the cluster.
+// connectClient returns a client for the cluster.
 func (c *cluster) people() *client {
 	c.t.Helper()
 	as := func(kind, name string) *bus.Conn { return outsider(c.t, c.url, kind, name, c.password) }
 	return &client{t: c.t, source: "ci", patient: true, unclear: true, pace: 50 * time.Millisecond, admin: as(bus.KindAdmin, "admin"), marta: as(bus.KindUser, "marta"), li: as(bus.KindUser, "li"), git: as(bus.KindPublisher, "ci")}
 }
 
-// ready waits until an engine that was started again takes part.
+// waitEngineReady waits until an engine has joined the cluster.
 func (c *cluster) ready(n *node) { c.healthy(n, "8420/tcp", "/readyz") }
 
-// asker gives up soon: a port of a container takes connections before anybody
-// in it listens, and such a connection is never answered.
+// healthClient has a short timeout, because a container's port accepts connections
+// before its process listens, and those connections never get a response.
 var asker = &http.Client{Timeout: 5 * time.Second}
 
-// healthy waits until a container says that it is well.
+// waitHealthy waits until a container's health endpoint returns 200.
 func (c *cluster) healthy(n *node, port, path string) {
 	c.t.Helper()
 	eventually(c.t, n.name+" is ready", func() (bool, error) {
-		url, err := n.c.PortEndpoint(c.t.Context(), port, "http") // another one after each start
+		url, err := n.c.PortEndpoint(c.t.Context(), port, "http") // the host port changes with each start
 		if err != nil {
 			return false, err
 		}
@@ -285,8 +285,8 @@ func (c *cluster) healthy(n *node, port, path string) {
 	})
 }
 
-// takeover measures how long people wait for an answer about some of n runs
-// when what happens: from then until the last of them has been answered.
+// measureTakeover starts n waiting runs, calls fault, and returns the time until all
+// of them have been canceled.
 func (c *cluster) takeover(p *client, n int, what func()) time.Duration {
 	c.t.Helper()
 	var runs []string
@@ -315,7 +315,8 @@ func (c *cluster) takeover(p *client, n int, what func()) time.Duration {
 	return time.Since(began)
 }
 
-// reckon compares record and ledger, as client.reckon does for processes.
+// checkLedger compares the stored records with the ledger, like the client method of
+// the same name.
 func (c *cluster) reckon(p *client) {
 	c.t.Helper()
 	unclear := 0
@@ -344,7 +345,7 @@ func (c *cluster) reckon(p *client) {
 	c.t.Logf("%s; %d unclear because a worker was lost", p.sum, unclear)
 }
 
-// clusterEngines is how many engines the cluster has: $PENSTOCK_ENGINES.
+// clusterEngines is the number of engines: $PENSTOCK_ENGINES, or 3 by default.
 var clusterEngines = func() int {
 	if n, err := strconv.Atoi(os.Getenv("PENSTOCK_ENGINES")); err == nil {
 		return n
@@ -352,10 +353,9 @@ var clusterEngines = func() int {
 	return 3
 }()
 
-// TestClusterLosesNothingAndIsTakenOver kills, pauses and cuts off the
-// containers of a cluster, and restarts all of them in turn, while people
-// start, approve and cancel runs. What the ledger then says must be that
-// nothing was lost and nothing was done twice.
+// The test kills, pauses, and disconnects containers, and then does a rolling
+// restart, while users start, approve, and cancel runs. The ledger must show that
+// nothing was lost or executed twice.
 func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
 	long(t)
 	random, rounds := drawn(t, 4)
@@ -372,7 +372,7 @@ func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
 		c.start(c.engines[0])
 		c.ready(c.engines[0])
 		killed := c.takeover(p, 64, func() { c.kill(c.engines[1], "KILL") })
-		c.kill(c.nats[2], "TERM") // an engine starts while a server is away
+		c.kill(c.nats[2], "TERM") // start an engine while a NATS server is down
 		c.start(c.engines[1])
 		c.ready(c.engines[1])
 		c.start(c.nats[2])
@@ -387,12 +387,12 @@ func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
 	go func() {
 		defer close(faults)
 		for range rounds {
-			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // the moment is what is drawn
+			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // inject the fault at a random time
 			faults <- c.fault(random.IntN(7), random.IntN(3))
 		}
-		for _, n := range append(append([]*node{}, c.nats...), c.engines...) { // the rolling restart
+		for _, n := range append(append([]*node{}, c.nats...), c.engines...) { // rolling restart
 			c.restart(n)
-			time.Sleep(time.Second) // not all at once
+			time.Sleep(time.Second) // stagger the restarts
 		}
 		faults <- "rolling restart"
 	}()
@@ -404,7 +404,7 @@ func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
 	c.reckon(p)
 }
 
-// fault does one thing to one container and mends it again.
+// injectFault breaks one container, restores it, and returns a description.
 func (c *cluster) fault(what, which int) string {
 	n, e, w := c.nats[which], c.engines[which%len(c.engines)], c.workers[which%len(c.workers)]
 	switch what {
@@ -420,7 +420,7 @@ func (c *cluster) fault(what, which int) string {
 		c.pause(n, 8*time.Second)
 		return n.name + " paused"
 	case 3:
-		c.pause(e, 10*time.Second) // longer than the others wait for a sign of it
+		c.pause(e, 10*time.Second) // longer than the other engines wait for its heartbeat
 		return e.name + " paused"
 	case 4:
 		c.part(n, c.routes, 12*time.Second, n.name+".routes")

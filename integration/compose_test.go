@@ -17,18 +17,19 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// compose is a project of docker-compose.yml, of either version of Compose.
+// composeProject is one test's instance of the shipped Compose file, run with
+// Compose v1 or v2.
 type compose struct {
 	t       *testing.T
 	command []string
 	dir     string
 	env     []string
-	// runs that were approved
+	// IDs of the runs approved so far
 	approved []string
 }
 
-// newCompose gives a project of which nothing is started yet. Ports and names
-// are this test's own.
+// newComposeProject returns a project with unique names and ports. It starts no
+// containers.
 func newCompose(t *testing.T) *compose {
 	t.Helper()
 	dockerClient(t)
@@ -50,7 +51,8 @@ func newCompose(t *testing.T) *compose {
 	return c
 }
 
-// composeProgram is how Compose is called here; nil when it is not installed.
+// composeCommand returns the command that runs Compose, or nil if it is not
+// installed.
 func composeProgram() []string {
 	if _, err := exec.LookPath("docker-compose"); err == nil {
 		return []string{"docker-compose"}
@@ -61,12 +63,11 @@ func composeProgram() []string {
 	return nil
 }
 
-// shipped is a folder with docker-compose.yml and what it needs, and the tag
-// of the images that were built as it says.
+// composeBuild is a directory with docker-compose.yml and the files that it needs,
+// and the tag of the images built from it.
 type shipped struct{ dir, tag string }
 
-// buildShipped makes what is shipped once for all tests of this run, where
-// nothing of the checkout is touched.
+// buildComposeImages builds the images once for all tests, outside the checkout.
 var buildShipped = sync.OnceValues(func() (shipped, error) {
 	dir, err := temporary()
 	if err != nil {
@@ -100,7 +101,7 @@ func (c *compose) run(args ...string) string {
 	return output(c.t, c.dir, c.env, slices.Concat(c.command, args)...)
 }
 
-// down removes everything, also when the test has failed in the middle.
+// down removes the project's containers and volumes, even if the test failed midway.
 func (c *compose) down() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
@@ -122,13 +123,13 @@ func TestComposeFileWorksAsItIsShipped(t *testing.T) {
 			t.Log(c.run("logs"))
 		}
 	}()
-	c.run("up", "-d") // waits until the server, and then the engine, is healthy
+	c.run("up", "-d") // waits until NATS and then the engine are healthy
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	run := c.approveOne(ctx, c.url("nats"))
 	c.run("exec", "-T", "engine", "/penstock", "status")
 
-	// Everything is there again after a restart of everything.
+	// The data survives a restart of all containers.
 	c.run("stop")
 	for id := range strings.Lines(c.run("ps", "-q", "-a")) {
 		id = strings.TrimSpace(id)
@@ -145,8 +146,8 @@ func TestComposeFileWorksAsItIsShipped(t *testing.T) {
 	}
 }
 
-// TestComposeFileHasACluster starts three NATS servers, three engines and a
-// worker, and stops one of the servers and one of the engines.
+// The test starts three NATS servers, three engines, and a worker, and then kills
+// one server and one engine.
 func TestComposeFileHasACluster(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -156,7 +157,7 @@ func TestComposeFileHasACluster(t *testing.T) {
 			t.Log(c.run("logs"))
 		}
 	}()
-	c.run("--profile", "cluster", "up", "-d", "cluster-worker") // and what it depends on
+	c.run("--profile", "cluster", "up", "-d", "cluster-worker") // also starts its dependencies
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	run := c.approveOne(ctx, c.url("nats-1"))
@@ -172,13 +173,13 @@ func TestComposeFileHasACluster(t *testing.T) {
 	}
 }
 
-// url is where a NATS server is reached until it is started again.
+// natsURL returns the address of a NATS service, which is valid until it restarts.
 func (c *compose) url(nats string) string {
 	c.t.Helper()
 	return "nats://" + strings.TrimSpace(c.run("port", nats, "4222"))
 }
 
-// connect reaches a NATS server with one of the shipped credentials.
+// connect connects to a NATS server with one of the shipped credentials.
 func (c *compose) connect(url, name string) *bus.Conn {
 	c.t.Helper()
 	cred, err := bus.ReadCredential(filepath.Join(c.dir, "deployments", "compose", name+".json"))
@@ -186,8 +187,8 @@ func (c *compose) connect(url, name string) *bus.Conn {
 	return outsider(c.t, url, cred.Kind, cred.Name, cred.Password)
 }
 
-// approveOne publishes the shipped event, approves the run that it starts and
-// waits for its end.
+// startAndApproveRun publishes the sample event, approves the run that it starts,
+// and waits for the run to finish.
 func (c *compose) approveOne(ctx context.Context, url string) (run string) {
 	c.t.Helper()
 	t := c.t
@@ -200,7 +201,7 @@ func (c *compose) approveOne(ctx context.Context, url string) (run string) {
 				require(t, json.Unmarshal(e.Data, &h))
 				switch {
 				case slices.Contains(c.approved, h.Run):
-					continue // was told before
+					continue // event of an earlier run
 				case e.Type != typ:
 					t.Fatalf("%s was told, want %s", e.Type, typ)
 				}
@@ -238,7 +239,7 @@ func (c *compose) approveOne(ctx context.Context, url string) (run string) {
 	return request.Run
 }
 
-// waitForWorker waits until a worker that serves the kinds has said hello.
+// waitForWorker waits until a worker for exactly these task kinds has registered.
 func waitForWorker(ctx context.Context, t *testing.T, conn *bus.Conn, kinds []string) {
 	t.Helper()
 	tick := time.NewTicker(100 * time.Millisecond)

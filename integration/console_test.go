@@ -24,7 +24,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// watched is a workflow whose tasks print and end as the test says.
+// consoleDefinitions defines a workflow whose task output and completion the test
+// controls.
 const watched = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: acme}
@@ -58,8 +59,8 @@ spec:
     broken: {final: failed}
 `
 
-// told does the tasks of watched: it prints the lines that come for a state, and
-// succeeds when there are no more.
+// scriptedHandler runs the tasks of consoleDefinitions. It prints the lines sent on
+// the current state's channel and succeeds when that channel is closed.
 type told map[string]chan string
 
 func (lines told) Do(ctx context.Context, job *workers.Job) events.Result {
@@ -83,7 +84,7 @@ func (d *desk) credential(file string) *bus.Credential {
 	return cred
 }
 
-// works runs a worker in this process until the test ends.
+// startWorker runs an in-process worker until the test ends.
 func (d *desk) works(kinds map[string]workers.Handler) {
 	d.t.Helper()
 	conn, err := bus.Connect(d.t.Context(), d.credential(filepath.Join("data", engine.WorkerFile)))
@@ -102,7 +103,8 @@ func (d *desk) works(kinds map[string]workers.Handler) {
 	})
 }
 
-// way is a proxy between browser and engine, which can be cut.
+// flakyProxy is an HTTP proxy between the browser and the engine that can simulate
+// an outage.
 type way struct {
 	*httptest.Server
 	closed atomic.Bool
@@ -119,7 +121,7 @@ func newWay(t testing.TB, to string) *way {
 	}}
 	w.Server = httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		if w.closed.Load() {
-			panic(http.ErrAbortHandler) // which ends the connection without an answer
+			panic(http.ErrAbortHandler) // closes the connection without a response
 		}
 		proxy.ServeHTTP(out, r)
 	}))
@@ -135,7 +137,7 @@ func (w *way) cut() {
 	w.CloseClientConnections()
 }
 
-// newBrowser starts a browser that reaches nothing but this machine.
+// newBrowser starts a browser that can reach only this machine.
 func newBrowser(t testing.TB) context.Context {
 	t.Helper()
 	path, err := exec.LookPath("chromium")
@@ -151,11 +153,11 @@ func newBrowser(t testing.TB) context.Context {
 	return ctx
 }
 
-// visitor is somebody at a window of the browser, with cookies of their own.
+// browserUser is a user with a browser window and separate cookies.
 type visitor struct {
 	t        testing.TB
 	ctx      context.Context
-	at       string // the address of the console
+	at       string // address of the console
 	token    string
 	messages iter.Seq2[chromedp.ConsoleMessage, error]
 }
@@ -177,13 +179,13 @@ func (v *visitor) does(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// until waits for a condition, in JavaScript, also on the pages that come next.
+// waitFor waits for a JavaScript condition to be true, even across navigations.
 func (v *visitor) until(condition string) {
 	v.t.Helper()
 	ctx, cancel := context.WithTimeout(v.ctx, time.Minute)
 	defer cancel()
 	for {
-		met, err := chromedp.Run(ctx, chromedp.Evaluate[bool](condition)) // fails between two pages
+		met, err := chromedp.Run(ctx, chromedp.Evaluate[bool](condition)) // fails during a navigation
 		if met {
 			return
 		}
@@ -195,14 +197,14 @@ func (v *visitor) until(condition string) {
 	}
 }
 
-// sees waits for a text on the page.
+// waitForText waits until the page contains text.
 func (v *visitor) sees(text string) {
 	v.t.Helper()
 	v.until(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
-// presses waits for something to press. It is found and pressed in one go, as the
-// page may change at any time.
+// click waits for an element and clicks it. It finds and clicks it in one step,
+// because the page can change at any time.
 func (v *visitor) presses(selector string) {
 	v.t.Helper()
 	v.until(fmt.Sprintf("(x => !!x?.checkVisibility() && (x.click(), true))(document.querySelector(%q))", selector))
@@ -218,15 +220,16 @@ func (v *visitor) page() string {
 	return text
 }
 
-// signsIn opens a page, is asked to sign in, and gets there.
+// signIn opens path, completes the sign-in form, and waits for the redirect back to
+// path.
 func (v *visitor) signsIn(path string) {
 	v.t.Helper()
 	v.does(chromedp.Navigate(v.at+path), chromedp.SendKeys(chromedp.ID("token"), v.token+"\r"))
 	v.until(fmt.Sprintf("location.pathname + location.search === %q && !document.getElementById('token')", path))
 }
 
-// complaints are the errors in the console of the browser, but for those of a
-// connection that was cut.
+// consoleErrors returns the errors in the browser console, except those caused by a
+// dropped connection.
 func (v *visitor) complaints() (list []string) {
 	v.t.Helper()
 	const last = "that was all"
@@ -256,7 +259,7 @@ func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
 
 	marta.signsIn("/workflows/release")
 
-	// What ana watches changes without a new page, which would not have the mark.
+	// The page updates without a reload, which would clear window.mark.
 	ana.signsIn("/runs/new?workflow=release")
 	ana.does(chromedp.SendKeys(chromedp.ID("in-change"), "prices\r"))
 	ana.until("/^.runs.(?!new)/.test(location.pathname) && (window.mark = true)")
@@ -268,7 +271,7 @@ func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
 	ana.sees("It can be approved by marta.")
 	ana.until("window.mark")
 
-	// An author has no button, and reads why.
+	// An author sees an explanation instead of the approve button.
 	ana.presses(".pipe a[href*='state=approve']")
 	ana.presses("#cannot summary")
 	ana.sees("ana wrote this change, and its authors may not approve it")
@@ -279,9 +282,9 @@ func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
 	marta.presses("button[value=approve]")
 	marta.presses(".sent button[value=withdraw]")
 	marta.presses("button[value=approve]")
-	marta.sees("State ship") // after ten seconds
+	marta.sees("State ship") // after the 10-second undo delay
 
-	// What happens while there is no connection is seen afterwards.
+	// Changes made while the page is disconnected appear after it reconnects.
 	ana.until("window.mark = true")
 	way.cut()
 	ana.sees("No connection. This page may be old")
@@ -298,7 +301,8 @@ func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
 	}
 }
 
-// guarded is deploys to an environment that wants somebody else to approve.
+// twoPersonDefinitions is deployDefinitions with an environment that requires a
+// second user's approval.
 var guarded = strings.NewReplacer("  initial:", "  title: 'version ${{ inputs.artifact }}'\n  initial:", "{target: {own: {}}}", `
   target: {own: {}}
   require: [{name: four eyes, expression: 'approvals.exists(a, a.user != run.requestedBy)', message: somebody else must approve}]
@@ -312,7 +316,7 @@ spec:
   permissions:
     - {roles: [release-manager], allow: [run.read, run.start, run.approve, run.retry]}`).Replace(deploys)
 
-// deployed takes what it shall deploy for deployed.
+// fakeDeploy is a task handler that reports success for the requested artifact.
 func deployed(_ context.Context, job *workers.Job) events.Result {
 	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"url": "", "artifact": job.With["artifact"], "previous": "", "instances": 1, "durationMs": 1}}
 }
@@ -348,7 +352,7 @@ func TestSomebodyRollsBackInABrowserAndSomebodyElseApprovesIt(t *testing.T) {
 	ana.sees("prices are wrong")
 	ana.presses("button[value=approve]")
 
-	marta.sees("An earlier version runs here") // after ten seconds
+	marta.sees("An earlier version runs here") // after the 10-second undo delay
 	marta.until("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
 	marta.until("document.getElementById('told').textContent.includes('An earlier version runs here')") // for screen readers
 	if now := d.nth("environment.deployed", 3); now.Artifact != "one" {

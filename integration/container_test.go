@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// probeRoad is a workflow that a worker FROM scratch can do: its commands are
-// the penstock binary itself, which asks the engine over the private network.
+// probeDefinitions defines a workflow that runs in a FROM scratch container. Its
+// tasks run the penstock binary, which queries the engine over the private network.
 const probeRoad = `
 apiVersion: penstock/v1
 kind: Workflow
@@ -129,7 +129,7 @@ func TestEventBecomesAFinishedRunAcrossContainers(t *testing.T) {
 	}
 }
 
-// privateNetwork makes a network of this test alone.
+// newPrivateNetwork creates a Docker network for this test.
 func privateNetwork(t testing.TB) string {
 	t.Helper()
 	net, err := network.New(t.Context())
@@ -140,7 +140,7 @@ func privateNetwork(t testing.TB) string {
 	return net.Name
 }
 
-// run starts a container that may do no more than it must.
+// startContainer starts a container with minimal privileges.
 func run(t testing.TB, net string, r testcontainers.ContainerRequest) testcontainers.Container {
 	t.Helper()
 	r.Networks = []string{net}
@@ -167,11 +167,11 @@ func logsOf(c testcontainers.Container) string {
 		return err.Error()
 	}
 	defer r.Close()
-	p, _ := io.ReadAll(r) // what there is helps
+	p, _ := io.ReadAll(r) // partial logs are still useful
 	return string(p)
 }
 
-// outsider is a program on this host that reaches the bus of the containers.
+// connectFromHost connects to the containers' NATS server from the host.
 func outsider(t testing.TB, url, kind, name, password string) *bus.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -184,7 +184,8 @@ func outsider(t testing.TB, url, kind, name, password string) *bus.Conn {
 	return conn
 }
 
-// following gives the events of some types, those that have been told as well.
+// followEvents returns a channel of the events of the given types, including past
+// ones.
 func following(t testing.TB, conn *bus.Conn, types ...string) <-chan *events.Event {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

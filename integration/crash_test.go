@@ -12,10 +12,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// TestServerKilledAtEveryStepLosesNothing kills the server at each record of
-// a run and of everything around it, once: before the record goes to the
-// journal, when it is stored and nobody has heard of it, when it has been
-// answered, and when its tasks and events are out but no checkpoint says so.
+// The test kills the server once at each stage of every record: before the record is
+// appended, after it is stored but before it is announced, after the response is
+// sent, and after its tasks and events are published but before the checkpoint.
 func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -46,12 +45,12 @@ func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
 			s.start()
 			records := len(c.audit(run)) + len(c.audit(held))
 			onceOnly(t, ledger, run, "build", "verify.unit", "verify.lint", "ship", "finally.1")
-			// The last records of all may be stored after the test has its answer.
+			// The final records may be stored after the test gets its response.
 			if kills := len(s.plan.Killed); at != "record relayed" && kills < records-1 {
 				t.Errorf("%d kills for %d records of the runs alone: the server was not killed at every step", kills, records)
 			}
 			t.Logf("%d records, %d kills", records, len(s.plan.Killed))
-			// The ones that were relayed have no tasks or events that were lost: a good run still goes through.
+			// No task or event of a relayed record was lost, so a new run still succeeds.
 			again, _ := c.drive("two")
 			if v := c.untilDone(again); v.Outcome != events.Succeeded {
 				t.Errorf("the next run ended %s", v.Outcome)
@@ -60,10 +59,9 @@ func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
 	}
 }
 
-// TestWorkerKilledAtEveryStep kills a worker at each step of a task. A task
-// that may run again is done by the next worker; of one that must not, the
-// next worker finds out what became of it. In the end everything is done, and
-// what must be done once was done once.
+// TestWorkerKilledAtEveryStep kills a worker at each step of a task. The next worker
+// reruns a repeatable task, and looks up the status of a run-once task. In the end,
+// every task is complete and no run-once task has run twice.
 func TestWorkerKilledAtEveryStep(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -93,7 +91,8 @@ spec:
 	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, definitions)
 	s.start()
 	c := newClient(s)
-	// Not parallel to each other: the server ends with this function.
+	// These are not parallel subtests, because the server stops when this function
+	// returns.
 	done := make(chan func(), len(steps))
 	for i, step := range steps {
 		pool := fmt.Sprintf("p%d", i)
@@ -129,8 +128,7 @@ spec:
 	}
 }
 
-// TestLostWorkerOfWhatCannotBeAskedIsInconclusive kills the worker of a task
-// that must not run twice and whose fate nobody can find out.
+// The test kills the worker of a run-once task that has no status check.
 func TestLostWorkerOfWhatCannotBeAskedIsInconclusive(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -167,9 +165,9 @@ spec:
 	onceOnly(t, plan.Ledger, view.ID, "launch")
 }
 
-// TestKilledAtRandomMoments kills the engine, its worker and the NATS server,
-// in the engine's process or apart, at moments drawn from a seed, and has the
-// ledger say what became of what was promised.
+// TestKilledAtRandomMoments kills the engine, the worker, and the NATS server
+// (embedded or external) at seeded random times. It then checks every acknowledged
+// command against the ledger.
 func TestKilledAtRandomMoments(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -188,7 +186,7 @@ func TestKilledAtRandomMoments(t *testing.T) {
 			go func() {
 				defer close(killed)
 				for range rounds {
-					time.Sleep(time.Duration(random.IntN(700)) * time.Millisecond) // the moment is what is drawn
+					time.Sleep(time.Duration(random.IntN(700)) * time.Millisecond) // kill at a random time
 					switch n := random.IntN(6); {
 					case n < 2:
 						w.kill()

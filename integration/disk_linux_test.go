@@ -21,8 +21,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// needsStrace skips where a process cannot be traced, which is how the disk of
-// a server is made to fail here.
+// requireStrace skips the test if processes cannot be traced. These tests use strace
+// to inject disk faults.
 func needsStrace(t testing.TB) {
 	t.Helper()
 	if out, err := exec.Command("strace", "-f", "-o", os.DevNull, "true").CombinedOutput(); err != nil {
@@ -30,8 +30,8 @@ func needsStrace(t testing.TB) {
 	}
 }
 
-// tamper attaches strace to a process, so that system calls of it go wrong
-// from now on, until the process ends or stop is called.
+// injectFsyncFault attaches strace to a process and disrupts its fsync calls until
+// the process exits or stop is called.
 func tamper(t testing.TB, pid int, inject string) (stop func()) {
 	t.Helper()
 	cmd := exec.Command("strace", "-f", "-o", os.DevNull, "-p", strconv.Itoa(pid), "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:"+inject)
@@ -47,16 +47,15 @@ func tamper(t testing.TB, pid int, inject string) (stop func()) {
 		}
 	}()
 	stop = func() {
-		_ = cmd.Process.Signal(syscall.SIGINT) // detaches; it may be gone already
+		_ = cmd.Process.Signal(syscall.SIGINT) // detaches; strace may have exited already
 		_ = cmd.Wait()
 	}
 	t.Cleanup(stop)
 	return stop
 }
 
-// onDiskNow copies a data directory while its server is stopped, and has every
-// fsync of the server fail from that moment on: what the copy does not hold
-// never comes to disk.
+// snapshotAndBreakDisk suspends the server, copies its data directory, and makes
+// every later fsync fail. Data that is not in the copy never reaches the disk.
 func (s *server) onDiskNow(inject string) (copied string) {
 	s.t.Helper()
 	pid := s.proc.cmd.Process.Pid
@@ -69,8 +68,8 @@ func (s *server) onDiskNow(inject string) (copied string) {
 	return copied
 }
 
-// stopped waits until every thread of a process stands still. One that is in the
-// midst of a write or a rename ends that first, which takes long on a busy machine.
+// waitForSuspend waits until every thread of a process is suspended. A thread first
+// completes any write or rename in progress, which can be slow on a busy machine.
 func stopped(t testing.TB, pid int) {
 	t.Helper()
 	still := func() bool {
@@ -88,10 +87,9 @@ func stopped(t testing.TB, pid int) {
 	}
 }
 
-// TestFailingFsyncIsNeverAcknowledged has the disk refuse to sync while
-// people and services ask for things. Whatever is acknowledged then would be
-// lost by a power cut: nothing may be. After a restart everything goes on,
-// from what the disk had when it failed and from what was in memory.
+// The test makes fsync fail while clients send commands. None may be acknowledged,
+// because a power cut would lose it. After a restart, the server must work both from
+// the data on disk at the time of the failure and from the data in the page cache.
 func TestFailingFsyncIsNeverAcknowledged(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -105,14 +103,14 @@ func TestFailingFsyncIsNeverAcknowledged(t *testing.T) {
 		w := spawn(t, "worker", wp)
 		c.drive("before")
 		waits := c.waiting("waits")
-		content := c.asked(waits)                                      // nothing is answered for sure once the disk fails
-		time.Sleep(time.Duration(random.IntN(300)) * time.Millisecond) // the moment is what is drawn
+		content := c.asked(waits)                                      // read it now; requests may fail once the disk does
+		time.Sleep(time.Duration(random.IntN(300)) * time.Millisecond) // fail at a random time
 		copied := s.onDiskNow("error=EIO:when=1+")
 		c.unacknowledged(waits, content)
 		s.proc.kill()
 		w.kill()
 
-		// Two worlds: in one, memory came to disk after all.
+		// Check both outcomes: the cached writes reached the disk, or they did not.
 		before, err := os.ReadFile(wp.Ledger)
 		require(t, err)
 		for _, dir := range []string{s.plan.Dir, copied} {
@@ -125,14 +123,14 @@ func TestFailingFsyncIsNeverAcknowledged(t *testing.T) {
 			c.reckon(wp.Ledger)
 			w.kill()
 			s.proc.kill()
-			// The copy knows nothing of what was driven since.
+			// The copy does not contain the runs created after the snapshot.
 			c.driven, c.cancelled = c.driven[:1], c.cancelled[:1]
 		}
 		t.Log(c.sum)
 	}
 }
 
-// waiting starts a run that waits for an approval, and gives it.
+// startWaitingRun starts a run that waits for an approval and returns its ID.
 func (c *client) waiting(id string) string {
 	c.t.Helper()
 	var v events.RunView
@@ -142,10 +140,11 @@ func (c *client) waiting(id string) string {
 	return v.ID
 }
 
-// unacknowledged asks for everything while nothing can be stored.
+// assertNothingAcked sends each type of command while nothing can be stored, and
+// checks that none succeeds.
 func (c *client) unacknowledged(waits, content string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 12*time.Second) // longer than the engine waits for the disk
+	ctx, cancel := context.WithTimeout(c.t.Context(), 12*time.Second) // longer than the engine's disk timeout
 	defer cancel()
 	told := make(chan string)
 	for name, ask := range map[string]func() error{
@@ -180,8 +179,8 @@ func (c *client) unacknowledged(waits, content string) {
 	}
 }
 
-// TestSlowDiskLosesNothing makes every sync slow, and some slower than the
-// engine waits for an answer, so that it does not know what was stored.
+// The test slows down every fsync. Some exceed the engine's timeout, so the engine
+// does not know whether the write was stored.
 func TestSlowDiskLosesNothing(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -205,9 +204,8 @@ func TestSlowDiskLosesNothing(t *testing.T) {
 	}
 }
 
-// TestPowerCutKeepsWhatWasAcknowledged kills a server at a moment that is
-// drawn and takes from its files what a power cut may take. Everything that
-// was acknowledged is there, and everything goes on.
+// The test kills the server at a random time and discards data that a power cut
+// could lose. All acknowledged data must survive, and the server must keep working.
 func TestPowerCutKeepsWhatWasAcknowledged(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -223,7 +221,7 @@ func TestPowerCutKeepsWhatWasAcknowledged(t *testing.T) {
 	go func() {
 		defer close(cuts)
 		for range rounds {
-			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // the moment is what is drawn
+			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // cut the power at a random time
 			s.proc.kill()
 			d.cutTail(s, random)
 			d = s.startTraced()
@@ -238,12 +236,12 @@ func TestPowerCutKeepsWhatWasAcknowledged(t *testing.T) {
 	t.Logf("%d power cuts; %s", rounds, c.sum)
 }
 
-// disk is what is known of files by the system calls of a server: how much of
-// each had been synced when it was killed.
+// diskModel replays a server's system calls to find how much of each file was synced
+// when the server was killed.
 type disk struct {
 	trace   string
 	files   map[string]*diskFile
-	renamed []string // targets of renames that were not synced, and did not exist before
+	renamed []string // rename targets that did not exist before
 	open    map[string]openFile
 }
 
@@ -254,14 +252,13 @@ type openFile struct {
 	sync bool
 }
 
-// startTraced starts the server with its writing on record. What it finds
-// counts as synced.
+// startTraced starts the server under strace. Existing files count as synced.
 func (s *server) startTraced() *disk {
 	s.t.Helper()
 	d := &disk{trace: filepath.Join(s.t.TempDir(), "trace"), files: map[string]*diskFile{}, open: map[string]openFile{}}
 	_ = filepath.WalkDir(s.plan.Dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
-			return nil // there is no directory yet
+			return nil // the directory does not exist yet
 		}
 		if info, err := e.Info(); err == nil {
 			d.files[path] = &diskFile{info.Size(), info.Size()}
@@ -283,15 +280,14 @@ var (
 	resumed = regexp.MustCompile(`^(\d+) +<\.\.\. \w+ resumed>(.*)`)
 )
 
-// cutTail does to the files of a server that was killed what a power cut may
-// do: of each a random part of what was not synced is lost, and so is a file
-// or directory that was renamed to where it is after the last sync.
+// simulatePowerCut discards a random part of each file's unsynced data. It may also
+// remove files and directories that were renamed into place after the last sync.
 func (d *disk) cutTail(s *server, random *rand.Rand) {
 	s.t.Helper()
 	d.read(s)
 	for _, path := range d.renamed {
 		if strings.HasPrefix(path, s.plan.Dir) && random.IntN(2) == 0 {
-			if err := os.RemoveAll(path); err != nil { // a directory is lost with what is in it
+			if err := os.RemoveAll(path); err != nil { // a directory is lost with its contents
 				s.t.Error(err)
 			}
 			s.t.Logf("power cut: %s is not there, it had been renamed after the last sync", strings.TrimPrefix(path, s.plan.Dir))
@@ -311,7 +307,7 @@ func (d *disk) cutTail(s *server, random *rand.Rand) {
 	}
 }
 
-// read reads the trace of a server that was killed.
+// replayTrace applies the strace output of a killed server to the model.
 func (d *disk) read(s *server) {
 	s.t.Helper()
 	end := regexp.MustCompile(fmt.Sprintf(`(?m)^%d +\+\+\+ killed by SIGKILL`, s.proc.cmd.Process.Pid))
@@ -346,7 +342,7 @@ func (d *disk) file(path string) *diskFile {
 	return d.files[path]
 }
 
-// call notes what a system call did.
+// applySyscall updates the model for one line of strace output.
 func (d *disk) call(name, args string, result int64) {
 	fd, path := "", ""
 	if m := fdPath.FindStringSubmatch(args); m != nil {
@@ -385,7 +381,7 @@ func (d *disk) call(name, args string, result int64) {
 	case "fsync", "fdatasync":
 		f := d.file(path)
 		f.synced = f.size
-		d.renamed = nil // a journal commits in order
+		d.renamed = nil // a file system journal commits in order
 	case "rename", "renameat", "renameat2":
 		if m := quoted.FindAllStringSubmatch(args, 2); len(m) == 2 {
 			if d.files[m[1][1]] == nil {

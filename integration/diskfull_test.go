@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// TestFullDiskRefusesWritesAndRecovers fills the disk below the data
-// directory of a server that is at work, and empties it again.
+// The test fills the disk under a running server's data directory and then frees the
+// space.
 func TestFullDiskRefusesWritesAndRecovers(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -72,7 +72,7 @@ func TestFullDiskRefusesWritesAndRecovers(t *testing.T) {
 	c.must(c.admin, events.VerbServer, struct{}{}, &info)
 	says(t, info.NotReady, "is nearly full")
 
-	// Reading goes on.
+	// Reads still work.
 	if v := c.get(run); v.Outcome != events.Succeeded {
 		t.Errorf("run %s is shown as %+v", run, v)
 	}
@@ -86,7 +86,7 @@ func TestFullDiskRefusesWritesAndRecovers(t *testing.T) {
 		t.Error("no events can be read")
 	}
 
-	// And so does everything when there is space again.
+	// Writes work again once space is available.
 	require(t, os.Remove(ballast))
 	eventually(t, "the decision counts", func() (bool, error) {
 		_, err := c.ask(c.marta, events.VerbDecide, yes, nil)
@@ -107,7 +107,7 @@ func TestFullDiskRefusesWritesAndRecovers(t *testing.T) {
 		t.Errorf("the next run ended %s", v.Outcome)
 	}
 
-	// Full once more, and killed: what was acknowledged is there, before and after.
+	// Fill the disk again and kill the server. All acknowledged data must survive.
 	ballast = fill(t, disk)
 	s.proc.kill()
 	x := spawn(t, "server", s.plan)
@@ -123,7 +123,7 @@ func TestFullDiskRefusesWritesAndRecovers(t *testing.T) {
 	}
 }
 
-// fill fills a disk up to the last MiB and gives the file that does it.
+// fillDisk uses up all but 16 MiB of a disk and returns the path of the filler file.
 func fill(t *testing.T, disk string) string {
 	t.Helper()
 	path := filepath.Join(disk, "ballast")
@@ -140,8 +140,8 @@ func fill(t *testing.T, disk string) string {
 	return path
 }
 
-// TestFullStoreRefusesWritesUntilItIsLarger meets the limit of the store
-// itself, which no tidying of the disk moves.
+// The test reaches the store's configured size limit, which freeing disk space does
+// not change.
 func TestFullStoreRefusesWritesUntilItIsLarger(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -167,7 +167,7 @@ spec:
 		}
 		var v events.RunView
 		text := make([]byte, 24<<10)
-		for j := range text { // what cannot be compressed
+		for j := range text { // incompressible data
 			text[j] = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"[(i*7919+j*j*31+j*i)%62]
 		}
 		_, err := c.ask(c.marta, events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "large", Inputs: map[string]any{"text": string(text)}}, &v)

@@ -1,32 +1,32 @@
-// Package integration holds the tests that look at Penstock from outside: the
-// road of a change, servers and workers that are killed, disks that fail, the
-// containers that are shipped, and the repository itself.
+// Package integration contains Penstock's end-to-end tests: complete runs, killed
+// servers and workers, failing disks, the shipped containers, and the repository
+// itself.
 //
-//	road_test.go        one of everything that a run can go through
-//	ledger_test.go      what was promised and what was done, kept outside
-//	crash_test.go       engine, worker and NATS killed: at every step, at random
-//	share_test.go       engines that go on for each other on one server
-//	disk_linux_test.go  a disk that does not sync, is slow, or loses power
-//	damage_test.go      files of the store whose bits or ends are not what they were
-//	diskfull_test.go    a disk or store that is full
-//	container_test.go   an event becomes a finished run across containers
-//	cluster_test.go     three NATS servers, engines and workers, whose parts fail
-//	compose_test.go     docker-compose.yml works as it is shipped
-//	kubernetes_test.go  deployments/kubernetes rolls out, and the Helm chart has the same
-//	console_test.go     people start, watch and approve a run in a browser, and roll back
-//	gitssh_test.go      definitions come from a Git repository over ssh
-//	arrows_test.go      who may import whom, and what the core is kept from
-//	hygiene_test.go     what may lie in the repository, and what its pages say
+//	harness_test.go     shared workflows, test worker, and client
+//	ledger_test.go      external ledger of acknowledged commands and task effects
+//	crash_test.go       engine, worker, and NATS killed at every step and at random
+//	failover_test.go    failover between engines that share a NATS server
+//	disk_linux_test.go  failing fsync, slow disk, and power loss
+//	corruption_test.go  flipped bits and truncated store files
+//	diskfull_test.go    full disk and full store
+//	container_test.go   an event triggers a run across containers
+//	cluster_test.go     faults in a cluster of NATS servers, engines, and workers
+//	compose_test.go     the shipped docker-compose.yml
+//	kubernetes_test.go  deployments/kubernetes and the equivalent Helm chart
+//	console_test.go     starting, approving, and rolling back in a browser
+//	gitssh_test.go      definitions from a Git repository over SSH
+//	imports_test.go     import rules and purity of the core packages
+//	hygiene_test.go     allowed files and contents in the repository
 //
-// What is drawn at random is printed and can be repeated: $PENSTOCK_SEED and
-// $PENSTOCK_ROUNDS. docs/reliability.md says which test holds which promise.
+// Randomized tests log their seed. Set $PENSTOCK_SEED and $PENSTOCK_ROUNDS to
+// reproduce a run. reliability_test.go lists the tests that cover each guarantee in
+// docs/reliability.md.
 //
-// What takes long, or breaks machines on purpose, runs with $PENSTOCK_LONG, which
-// .ci/run sets.
+// Slow and destructive tests run only if $PENSTOCK_LONG is set, as it is in .ci/run.
 //
-// Images are built from this module alone, without a registry. What a machine
-// lacks is skipped with a word, unless $PENSTOCK_REQUIRE names it (a list with
-// commas: docker, compose, browser, sshd, strace, kubernetes): then it is a failure. There
-// is no code here but tests, and package pages, with which tests of all packages
-// write the generated parts of the manual.
+// Images are built from this module alone, without a registry. A test is skipped if
+// the machine lacks a dependency, but fails if the comma-separated list in
+// $PENSTOCK_REQUIRE names it (docker, compose, browser, sshd, strace, kubernetes).
+// This directory contains only tests and their helpers, such as package pages, which
+// tests in all packages use to write the generated parts of the manual.
 package integration

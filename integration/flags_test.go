@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// asksInGo is what somebody makes of the Go code of docs/flags.md: it asks again for
-// each line.
+// flagClientSource wraps the Go code in docs/flags.md in a program that evaluates
+// the flag once per input line.
 const asksInGo = `package main
 
 import (
@@ -37,8 +37,8 @@ func main() {
 }
 `
 
-// TestProgramsAskForFlagsAsThePageSays runs the programs of docs/flags.md: one with
-// the SDK of OpenFeature and its provider, and one in Python that has none.
+// The test runs the programs in docs/flags.md: one that uses the OpenFeature SDK and
+// provider, and one in Python without an SDK.
 func TestProgramsAskForFlagsAsThePageSays(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t, block(t, "flags.md", "yaml", 0)+"---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: production}}\n---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: staging}}\n")
@@ -46,7 +46,7 @@ func TestProgramsAskForFlagsAsThePageSays(t *testing.T) {
 	require(t, err)
 	server, err := url.Parse(admin.HTTP)
 	require(t, err)
-	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(server)) // which can go away
+	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(server)) // closed later to simulate an outage
 	defer proxy.Close()
 	d.env = append(d.env, "PENSTOCK_HTTP="+proxy.URL, "PENSTOCK_TOKEN="+strings.TrimSpace(d.types(block(t, "flags.md", "sh client", 0))))
 

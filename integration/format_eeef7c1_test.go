@@ -42,7 +42,8 @@ func (s *opened) file(name string) []byte {
 	return bytes.TrimSpace(content)
 }
 
-// fetch sends a GET request, or a POST request if there is a body, and decodes the response.
+// requestHTTP sends a GET request, or a POST request if there is a body, and decodes
+// the response.
 func (s *opened) fetch(token, path, body string, response any) {
 	s.t.Helper()
 	method := http.MethodGet
@@ -106,7 +107,7 @@ func TestDataOfEeef7c1OpensWhole(t *testing.T) {
 	delete(want, "cli") // the same responses, as the command line printed them
 	for _, p := range want["principals"].(map[string]any) {
 		delete(p.(map[string]any), "lastUsedAt")
-		if age > 6*24*time.Hour { // the secret before a renewal expires after 7 days
+		if age > 6*24*time.Hour { // a renewed credential's old secret expires after 7 days
 			delete(p.(map[string]any), "oldUntil")
 		}
 	}
@@ -119,7 +120,7 @@ func TestDataOfEeef7c1OpensWhole(t *testing.T) {
 		t.Errorf("the evidence archive is not verified: %+v, %v", report, err)
 	}
 
-	// Runs that waited continue, and their records verify across both formats.
+	// Waiting runs continue, and their records verify across both formats.
 	s.startDeployWorker("creds/lab.json")
 	s.approve("creds/jonas.json", s.runs["canary"])
 	s.awaitSuccess(s.runs["canary"])

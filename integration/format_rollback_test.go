@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// startDeployWorker starts a worker whose deployments succeed at once. It returns a
-// function that lists the tasks that the worker has received.
+// startDeployWorker starts a worker whose deployments succeed immediately. It
+// returns a function that lists the tasks that the worker has received.
 func (s *opened) startDeployWorker(credential string) (tasks func() []events.Task) {
 	s.t.Helper()
 	var mu sync.Mutex
@@ -84,7 +84,8 @@ func (s *opened) history(environment string) []events.DeploymentView {
 	return h.Deployments
 }
 
-// wantHistory waits until an environment lists these runs and statuses, newest first.
+// waitForHistory waits until an environment lists these runs and statuses, newest
+// first.
 func (s *opened) wantHistory(environment string, want ...string) []events.DeploymentView {
 	s.t.Helper()
 	var history []events.DeploymentView
@@ -99,8 +100,8 @@ func (s *opened) wantHistory(environment string, want ...string) []events.Deploy
 	return history
 }
 
-// rollBack has marta roll an environment back, and checks that exactly the artifact of
-// target was deployed there. approver is empty if no approval guarded target.
+// rollBack rolls back an environment as marta and checks that only target's artifact
+// was deployed. approver is empty if target required no approval.
 func (s *opened) rollBack(req events.RollbackEnvironment, target events.DeploymentView, approver string, tasks func() []events.Task) (run string) {
 	s.t.Helper()
 	before := len(tasks())
@@ -164,7 +165,8 @@ func TestRollbackOfEeef7c1KeepsWorking(t *testing.T) {
 	if _, err := s.as("creds/marta.json").Request(t.Context(), events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "shop-production"}, &plan); err == nil {
 		t.Errorf("a plain rollback of production selects %+v, but its only other version was rolled back", plan.Target)
 	}
-	// The history lacks a canary that the earlier release started, so its live version is not what to roll back.
+	// A canary that the earlier release started is missing from the history, so a
+	// rollback must not assume that the listed version is live.
 	if _, err := s.as("data/admin.json").Request(t.Context(), events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "edge"}, &plan); err == nil ||
 		!strings.Contains(err.Error(), "penstock cancel "+s.runs["canary"]) {
 		t.Errorf("a plain rollback during the earlier release's canary gives %v", err)

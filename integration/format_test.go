@@ -23,16 +23,16 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Each fixture in testdata has the data directory of an earlier release, the invented
-// credentials of its users and workers, and the responses of that release's server.
+// Each fixture in testdata contains the data directory of an earlier release, test
+// credentials for its users and workers, and the responses of that release's server.
 // Both releases wrote data format 1.
 const (
 	fixture0962ded = "format-1"
 	fixtureEeef7c1 = "format-1-eeef7c1"
 )
 
-// TestDataOfFormat1OpensWhole looks at everything that is stored there and
-// compares it with what was said then, and lets runs go on that wait.
+// The test compares all stored data with the earlier release's responses, and then
+// resumes the waiting runs.
 func TestDataOfFormat1OpensWhole(t *testing.T) {
 	t.Parallel()
 	s := open(t, unpackFixture(t, fixture0962ded))
@@ -57,7 +57,7 @@ func expectedResponses(t *testing.T, fixture string) (want map[string]any, age t
 	require(t, json.Unmarshal(text, &want))
 	age = time.Since(time.Unix(int64(want["made"].(float64)), 0))
 	delete(want, "made")
-	if age > 13*24*time.Hour { // what tasks printed is kept for 14 days
+	if age > 13*24*time.Hour { // task output is kept for 14 days
 		for _, r := range want["runs"].(map[string]any) {
 			delete(r.(map[string]any), "output")
 		}
@@ -65,7 +65,7 @@ func expectedResponses(t *testing.T, fixture string) (want map[string]any, age t
 	return want, age
 }
 
-// compare checks the server's responses against want, and verifies every run.
+// checkResponses compares the server's responses with want and verifies every run.
 func (s *opened) compare(want map[string]any) {
 	admin, ids := s.as("data/admin.json"), slices.Sorted(maps.Keys(want["runs"].(map[string]any)))
 	for _, d := range differences(want, s.tells(admin, ids)) {
@@ -92,7 +92,8 @@ func (s *opened) verify(runs ...string) {
 	}
 }
 
-// goesOn lets the stored runs that wait be decided with the credentials of then.
+// resumeWaitingRuns advances the fixture's waiting runs, using its original
+// credentials.
 func (s *opened) goesOn() {
 	keys, ship := s.runs["keys"], s.runs["ship"]
 	ana := s.as("creds/ana.json")
@@ -147,17 +148,17 @@ func unpack(t *testing.T, archive, dir string) {
 	}
 }
 
-// opened is a stored installation that runs again.
+// fixtureServer is an engine running on a fixture's data.
 type opened struct {
 	t    *testing.T
 	dir  string
 	nats string
 	http string
-	runs map[string]string // ids by name
+	runs map[string]string // run IDs by name
 }
 
-// starting serializes the start of engines: each one prefers the ports that its data
-// last had, and several tests open copies of the same data.
+// engineStartMu serializes engine startup. Each engine prefers the ports that its
+// data last used, and several tests use copies of the same data.
 var starting sync.Mutex
 
 func open(t *testing.T, dir string) *opened {
@@ -192,7 +193,7 @@ func open(t *testing.T, dir string) *opened {
 	return s
 }
 
-// as connects with a stored credential.
+// connectAs connects with one of the fixture's credential files.
 func (s *opened) as(file string) *bus.Conn {
 	s.t.Helper()
 	c, err := bus.ReadCredential(filepath.Join(s.dir, file))
@@ -211,7 +212,7 @@ func (s *opened) ask(conn *bus.Conn, verb string, request, result any) {
 	}
 }
 
-// tells is everything that the server says, in the form of expected.json.
+// collectResponses returns the server's responses in the format of expected.json.
 func (s *opened) tells(admin *bus.Conn, ids []string) map[string]any {
 	s.t.Helper()
 	get := func(verb string, request any) map[string]any {
@@ -245,7 +246,8 @@ func (s *opened) tells(admin *bus.Conn, ids []string) map[string]any {
 	}
 }
 
-// by makes a list an object, so that one more element is no difference.
+// indexBy converts a list to a map, so that an extra element does not count as a
+// difference.
 func by(list any, key func(map[string]any) any) map[string]any {
 	out := map[string]any{}
 	elements, _ := list.([]any)
@@ -255,8 +257,8 @@ func by(list any, key func(map[string]any) any) map[string]any {
 	return out
 }
 
-// differences tells what was said and is missing or otherwise. What is new is
-// none, nor are other words in a sentence that is made when somebody asks.
+// diffResponses reports the values in want that are missing or different in got. It
+// ignores new fields, and the wording of messages that are rendered on request.
 func differences(want, got any, path ...string) (out []string) {
 	differs := func(format string, args ...any) {
 		out = append(out, strings.Join(path, " ")+": "+fmt.Sprintf(format, args...))
@@ -294,7 +296,7 @@ func differences(want, got any, path ...string) (out []string) {
 
 func nothing(v any) bool { return v == nil || v == false || v == "" || v == 0.0 }
 
-// sentence reports whether a place has words for people.
+// isMessageField reports whether path leads to human-readable text.
 func sentence(path []string) bool {
 	made := slices.Contains(path, "waiting") || slices.Contains(path, "why")
 	return made && slices.ContainsFunc(path, func(k string) bool {

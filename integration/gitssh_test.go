@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// sshd is an ssh server of a test, on a loopback port, with keys of its own.
+// sshServer is an OpenSSH daemon on a loopback port, with its own keys.
 type sshd struct {
 	address, user string
-	key, hosts    string // files: the key that may log in, and the hosts that a client knows
-	known         string // what hosts must hold
+	key, hosts    string // the client's private key and known_hosts file
+	known         string // this server's line for knownHostsFile
 }
 
-// command is what git runs for ssh.
+// gitSSHCommand returns the value for GIT_SSH_COMMAND.
 func (s *sshd) command() string {
 	return fmt.Sprintf("ssh -F /dev/null -o BatchMode=yes -o IdentitiesOnly=yes -o UserKnownHostsFile=%s -o GlobalKnownHostsFile=/dev/null -i %s", s.hosts, s.key)
 }
@@ -42,7 +42,7 @@ func startSSHD(t *testing.T) *sshd {
 			missing(t, "sshd", "there is no "+name)
 		}
 	}
-	if os.Getuid() == 0 { // where it keeps itself from privileges; its service makes this directory
+	if os.Getuid() == 0 { // sshd needs its privilege separation directory, which its service normally creates
 		if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 			missing(t, "sshd", err.Error())
 		}
@@ -77,7 +77,7 @@ func startSSHD(t *testing.T) *sshd {
 	for lines.Scan() {
 		if strings.Contains(lines.Text(), "Server listening") {
 			go func() {
-				for lines.Scan() { // it must not wait for somebody to read
+				for lines.Scan() { // drain stderr so that sshd does not block
 				}
 			}()
 			return s
@@ -106,7 +106,7 @@ spec:
     done: {final: succeeded}
 `
 
-// commitDefinition commits a workflow to a repository and gives the commit.
+// commitDefinition commits a workflow to a repository and returns the commit hash.
 func commitDefinition(t *testing.T, dir, name string) string {
 	t.Helper()
 	store(t, filepath.Join(dir, "defs", name+".yaml"), fmt.Sprintf(sshWorkflow, name))
@@ -176,8 +176,8 @@ func TestDefinitionsComeFromARepositoryOverSSH(t *testing.T) {
 	}
 }
 
-// listen starts a program, waits for a line that holds a word, and gives what
-// it prints after it.
+// startAndWaitForLine starts cmd, waits for a line that contains word, and returns a
+// scanner for the rest of its output.
 func listen(t *testing.T, cmd *exec.Cmd, word string) *bufio.Scanner {
 	t.Helper()
 	out, err := cmd.StdoutPipe()

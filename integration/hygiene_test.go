@@ -10,24 +10,24 @@ import (
 	"testing"
 )
 
-// topLevel is all that may lie at the top of the repository.
+// allowedTopLevel lists the entries allowed in the repository root.
 var topLevel = []string{".ci", ".gitignore", "CHANGELOG.md", "LICENSE", "Makefile", "README.md", "SECURITY.md", "cmd", "deployments",
 	"docker-compose.yml", "docs", "engine", "events", "go.mod", "go.sum", "integration", "workers", "workflows"}
 
 const largestFile = 1 << 20
 
-// foreign is what no file may name: hosts of registries, which are a matter of
-// who builds, and paths of the machine that somebody worked on.
+// forbiddenPatterns match text that no file may contain: registry hosts, which
+// depend on the build environment, and paths on a developer's machine.
 var foreign = []struct {
 	what string
 	at   *regexp.Regexp
 }{
-	// Written so that this file does not name them itself.
+	// The brackets keep these patterns from matching this file.
 	{"the host of a registry", regexp.MustCompile(`\b(registry-1[.]docker[.]io|docker[.]io|gcr[.]io|ghcr[.]io|quay[.]io|proxy[.]golang[.]org|registry[.]npmjs[.]org|pypi[.]org)\b`)},
 	{"a path of somebody's machine", regexp.MustCompile(`(^|[\s"'=(` + "`" + `:])(/roo[t]/|/User[s]/|/hom[e]/[a-z]+/|/workspac[e]/|/work/mai[n]|/tmp/bas[h]_)`)},
 }
 
-// tracked lists the files of the repository, those not committed yet included.
+// listRepoFiles returns the repository's files, including uncommitted ones.
 func tracked(t *testing.T) []string {
 	t.Helper()
 	dir := repository(t)
@@ -48,7 +48,7 @@ func TestRepositoryHoldsOnlyWhatBelongsThere(t *testing.T) {
 		path := filepath.Join(repository(t), filepath.FromSlash(name))
 		info, err := os.Lstat(path)
 		if os.IsNotExist(err) {
-			continue // removed, and not committed yet
+			continue // deleted but not yet committed
 		}
 		if err != nil {
 			t.Fatal(err)

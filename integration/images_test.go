@@ -23,11 +23,11 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 )
 
-// withoutReaper keeps testcontainers from wanting its own image, which cannot
-// be pulled here; what the tests start they remove themselves.
+// disableReaper turns off the testcontainers reaper, whose image cannot be pulled
+// here. The tests remove their own containers.
 var withoutReaper = sync.OnceFunc(func() { os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true") })
 
-// dockerClient reaches the Docker engine, or says that there is none.
+// dockerClient connects to Docker, or skips the test if it is unavailable.
 func dockerClient(t testing.TB) *testcontainers.DockerClient {
 	t.Helper()
 	if runtime.GOOS != "linux" {
@@ -49,9 +49,9 @@ func dockerClient(t testing.TB) *testcontainers.DockerClient {
 	return cli
 }
 
-// publishedHere tells testcontainers that an engine of this very host
-// publishes its ports here. In a container it would take the engine for one
-// outside, whatever runs inside.
+// overrideHostIfLocal tells testcontainers to use localhost if Docker runs on this
+// host. Inside a container, testcontainers would otherwise assume that Docker runs
+// outside it.
 func publishedHere(engineHost string) {
 	const override = "TESTCONTAINERS_HOST_OVERRIDE"
 	if host, err := os.Hostname(); err == nil && host == engineHost && os.Getenv(override) == "" {
@@ -59,17 +59,17 @@ func publishedHere(engineHost string) {
 	}
 }
 
-// layerFile is a file or directory of an image. Its owner is the images' user.
+// layerFile is a file or directory in an image, owned by imageUser.
 type layerFile struct {
-	name    string // without a slash in front; with one behind for a directory
+	name    string // no leading slash; a trailing slash marks a directory
 	mode    int64
 	content []byte
 }
 
 const imageUser = 65532
 
-// loadImage makes an image FROM scratch of files and gives it to the Docker
-// engine, under a name of this test run that is removed with the test.
+// loadImage builds a FROM scratch image from files and loads it into Docker under a
+// unique tag. The image is removed when the test ends.
 func loadImage(t testing.TB, cli *testcontainers.DockerClient, title string, entrypoint []string, files ...layerFile) string {
 	t.Helper()
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(tarOf(t, files))), nil })
@@ -138,7 +138,7 @@ func tarOf(t testing.TB, files []layerFile) []byte {
 	return packed.Bytes()
 }
 
-// inRepository reads a file of the repository into an image.
+// layerFileFromRepo reads a repository file for use in an image.
 func inRepository(t testing.TB, path, as string) layerFile {
 	t.Helper()
 	return onDisk(t, filepath.Join(repository(t), filepath.FromSlash(path)), as, 0o644)
@@ -153,7 +153,7 @@ func onDisk(t testing.TB, path, as string, mode int64) layerFile {
 	return layerFile{as, mode, p}
 }
 
-// binary is a program that was built for images.
+// layerFileFromBuild builds an executable for use in an image.
 func binary(t testing.TB, build func() (string, error), as string) layerFile {
 	t.Helper()
 	path, err := build()

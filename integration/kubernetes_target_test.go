@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/integration/kubetest"
 )
 
-// What docs/kubernetes.md begins with, typed as it stands there.
+// The test runs the first commands in docs/kubernetes.md verbatim.
 func TestTheFirstDeploymentToKubernetes(t *testing.T) {
 	t.Parallel()
 	c := kubetest.New(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/integration/kubetest"
 )
 
-// volumes are what a cluster has that can store something. Nobody makes
-// volumes here, so they are there before.
+// createVolumes creates a default storage class and n persistent disks, because the
+// test cluster has no provisioner.
 func volumes(c *kubetest.Cluster, n int) {
 	manifests := `{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}, provisioner: kubernetes.io/no-provisioner}`
 	for i := range n {
@@ -25,8 +25,8 @@ func volumes(c *kubetest.Cluster, n int) {
 	c.Apply(manifests)
 }
 
-// typed runs the commands of a page in a folder with the shipped manifests.
-// Nothing runs in the pods here, so what kubectl asks them to do is left out.
+// runGuideCommands runs commands from the docs in a directory with the shipped
+// manifests. Nothing runs in the test cluster's pods, so kubectl exec is skipped.
 func typed(t *testing.T, c *kubetest.Cluster, commands string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -37,8 +37,8 @@ func typed(t *testing.T, c *kubetest.Cluster, commands string) {
 	output(t, dir, []string{"KUBECONFIG=" + c.Kubeconfig, "PATH=" + dir + ":" + os.Getenv("PATH")}, "sh", "-eu", "-c", commands)
 }
 
-// TestPenstockRollsOutOnKubernetes does what the page says, in a namespace with
-// the strictest rules for pods.
+// The test follows docs/on-kubernetes.md in a namespace with the restricted pod
+// security level.
 func TestPenstockRollsOutOnKubernetes(t *testing.T) {
 	t.Parallel()
 	for i, name := range []string{"one engine", "three engines"} {
@@ -49,11 +49,11 @@ func TestPenstockRollsOutOnKubernetes(t *testing.T) {
 			volumes(c, 6)
 			commands := block(t, "on-kubernetes.md", "sh", i)
 			if _, rest, found := strings.Cut(commands, "--namespace penstock\n"); found {
-				commands = rest // the test has a namespace
+				commands = rest // the test already has a namespace
 			}
 			typed(t, c, commands)
 			c.Kubectl("rollout", "status", "deployment/penstock-worker", "--timeout=3m")
-			// Another version replaces the pods one by one.
+			// A new version replaces the pods one by one.
 			c.Kubectl("set", "image", "statefulset/penstock", "engine=penstock:next")
 			c.Kubectl("rollout", "status", "statefulset/penstock", "--timeout=3m")
 			want := strings.TrimSpace(strings.Repeat("penstock:next ", 1+2*i))
@@ -64,7 +64,7 @@ func TestPenstockRollsOutOnKubernetes(t *testing.T) {
 	}
 }
 
-// TestTheSettingsOfThePageCountOnKubernetes renders the kustomization of the page.
+// The test renders the kustomization in docs/on-kubernetes.md.
 func TestTheSettingsOfThePageCountOnKubernetes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -78,7 +78,7 @@ func TestTheSettingsOfThePageCountOnKubernetes(t *testing.T) {
 	}
 }
 
-// TestTheChartHasTheObjectsOfKustomize renders both.
+// The Helm chart and the kustomizations must render the same objects.
 func TestTheChartHasTheObjectsOfKustomize(t *testing.T) {
 	t.Parallel()
 	c := kubetest.New(t)

@@ -16,9 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// drawn gives the random numbers of a test and how many rounds it goes. Both
-// are printed: PENSTOCK_SEED repeats a run, PENSTOCK_ROUNDS makes it longer
-// (make proof).
+// seededRand returns a test's random number generator and its number of rounds, and
+// logs both. Set PENSTOCK_SEED to reproduce a run, and PENSTOCK_ROUNDS to make it
+// longer (make proof).
 func drawn(t testing.TB, rounds int) (*rand.Rand, int) {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -36,16 +36,17 @@ func drawn(t testing.TB, rounds int) (*rand.Rand, int) {
 	return rand.New(rand.NewPCG(seed, 1)), rounds
 }
 
-// reckoning is what the ledger says in the end. The ledger lies outside of
-// Penstock: the test notes what it was promised, the worker what it did.
+// ledgerTotals summarizes the comparison with the ledger. The ledger is kept outside
+// Penstock: the test records acknowledged commands, and the worker records the tasks
+// that it ran.
 type reckoning struct {
-	Runs        int // that were looked at
-	Acked, Lost int // inputs that were acknowledged, and those of them that no record holds
+	Runs        int // runs checked
+	Acked, Lost int // acknowledged inputs, and those missing from the records
 	Transitions int // records of these runs
-	Doubled     int // records with a version or an input that another one has
-	Effects     int // what the worker did
-	Missing     int // states of finished runs that claim an effect which is not there
-	Twice       int // effects of what must not run twice, beyond the first
+	Doubled     int // records with a duplicate version or input
+	Effects     int // task executions
+	Missing     int // states of finished runs whose task never ran
+	Twice       int // repeated executions of run-once tasks
 }
 
 func (r reckoning) String() string {
@@ -53,21 +54,21 @@ func (r reckoning) String() string {
 		r.Runs, r.Acked, r.Lost, r.Transitions, r.Doubled, r.Effects, r.Missing, r.Twice)
 }
 
-// note writes down that an input of a run was acknowledged.
+// recordAck adds an acknowledged input of a run to the ledger.
 func (c *client) note(run, input string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.promised == nil {
 		c.promised = map[string][]string{}
 	}
-	c.promised[run] = append(slices.Clip(c.promised[run]), input) // a copied client may have the rest
+	c.promised[run] = append(slices.Clip(c.promised[run]), input) // a cloned client may share the backing array
 }
 
-// changes is how many changes have been driven.
+// changeCount returns the number of runs that driveChange has started.
 func (c *client) changes() int { return len(c.driven) }
 
-// reckon waits for the end of everything that was driven and compares the
-// record with the ledger. What does not fit is an error of the test.
+// checkLedger waits for all of the client's runs to finish and fails the test if
+// their records do not match the ledger.
 func (c *client) reckon(ledger string) {
 	c.t.Helper()
 	for _, run := range c.driven {
@@ -80,8 +81,8 @@ func (c *client) reckon(ledger string) {
 	c.reckonCancelled()
 }
 
-// reckonCancelled is reckon of the runs whose cancel was acknowledged. They
-// are many: several are asked about at a time.
+// checkCanceledRuns checks the runs whose cancellation was acknowledged. There are
+// many, so it fetches them concurrently.
 func (c *client) reckonCancelled() {
 	c.t.Helper()
 	next, looked := make(chan string, len(c.cancelled)), make(chan found, len(c.cancelled))
@@ -108,8 +109,9 @@ func (c *client) reckonCancelled() {
 	}
 }
 
-// crowd has n people start runs and cancel them at the client's pace. When leave returns, every run of which a start was
-// acknowledged is known, and whether its cancel was.
+// startBackgroundLoad simulates n users who start and cancel runs at the client's
+// load interval. When stop returns, every acknowledged start and cancellation is in
+// the ledger.
 func (c *client) crowd(n int) (leave func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	tick := time.NewTicker(c.pace)
@@ -143,7 +145,7 @@ func (c *client) crowd(n int) (leave func()) {
 	return func() { cancel(); people.Wait(); tick.Stop() }
 }
 
-// awaits waits for a tick; false when ctx ended first.
+// waitForTick reports whether a tick arrived before ctx was canceled.
 func awaits(ctx context.Context, tick <-chan time.Time) bool {
 	select {
 	case <-tick:
@@ -152,8 +154,8 @@ func awaits(ctx context.Context, tick <-chan time.Time) bool {
 	return ctx.Err() == nil
 }
 
-// effects compares what the worker did for a run with what had to be done:
-// everything at least once, and what must not run twice once.
+// checkEffects checks that each of a run's tasks ran at least once, and that the
+// run-once task ran only once.
 func (c *client) effects(ledger, run string) {
 	c.t.Helper()
 	all, err := readLedger(ledger)
@@ -177,17 +179,17 @@ func (c *client) effects(ledger, run string) {
 	}
 }
 
-// found is what the engine has to say about a run: how it is, and its record.
+// runSnapshot holds a run's status, records, and verification result.
 type found struct {
 	run    string
 	view   events.RunView
 	proof  events.Verification
 	stored events.Records
-	err    error // why the rest is not complete
+	err    error // why the snapshot is incomplete
 }
 
-// look waits for the end of a run and reads its record. It does not end the
-// test, so several may look at once.
+// fetchFinishedRun waits for a run to finish and reads its records. It never calls
+// t.Fatal, so it is safe to call concurrently.
 func (c *client) look(run string) found {
 	v, err := c.becomes(run, isDone)
 	if err != nil {
@@ -198,7 +200,7 @@ func (c *client) look(run string) found {
 	return f
 }
 
-// read reads a run's record and has it verified.
+// fetchRecords returns a run's records and their verification result.
 func (c *client) read(run string) found {
 	f, about := found{run: run}, events.GetRun{Run: run}
 	if _, f.err = c.ask(c.admin, events.VerbVerify, about, &f.proof); f.err == nil {
@@ -207,7 +209,7 @@ func (c *client) read(run string) found {
 	return f
 }
 
-// audit reads a run's records and judges them.
+// verifyRun fetches, checks, and returns a run's records.
 func (c *client) audit(run string) []record.Record {
 	c.t.Helper()
 	f := c.read(run)
@@ -215,8 +217,8 @@ func (c *client) audit(run string) []record.Record {
 	return c.judge(f)
 }
 
-// judge verifies the records of a run: the chain is whole, no input stands in
-// it twice, and nothing that was promised is missing.
+// checkRecords checks that a run's hash chain is intact, that no input appears
+// twice, and that no acknowledged input is missing.
 func (c *client) judge(f found) []record.Record {
 	c.t.Helper()
 	if !f.proof.OK {
@@ -250,9 +252,9 @@ func (c *client) judge(f found) []record.Record {
 	return all
 }
 
-// onceOnly fails the test when something that must not happen twice did, or
-// one of the states was worked on more or less than once. Of the kind make,
-// which begins at once, a worker that is killed leaves its attempt to the next.
+// assertRanOnce fails the test if an attempt ran twice, or if any of states did not
+// run exactly once. Attempts of the kind "make" may repeat: they start immediately,
+// so a killed worker's attempt passes to the next worker.
 func onceOnly(t testing.TB, ledger, run string, states ...string) {
 	t.Helper()
 	all, err := readLedger(ledger)

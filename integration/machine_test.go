@@ -14,8 +14,8 @@ import (
 	"testing"
 )
 
-// missing says that this machine lacks what a test needs: the test is skipped,
-// and fails where $PENSTOCK_REQUIRE names it.
+// skipMissingDependency skips a test because the machine lacks a dependency. The
+// test fails instead if $PENSTOCK_REQUIRE names the dependency.
 func missing(t testing.TB, what, why string) {
 	t.Helper()
 	required := strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ",")
@@ -25,8 +25,8 @@ func missing(t testing.TB, what, why string) {
 	t.Skipf("needs %s: %s", what, why)
 }
 
-// long skips a test that takes minutes, or breaks processes, disks or networks
-// on purpose, unless $PENSTOCK_LONG or a number of rounds asks for it.
+// skipUnlessLong skips a slow or destructive test unless $PENSTOCK_LONG or
+// $PENSTOCK_ROUNDS is set.
 func long(t testing.TB) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" && os.Getenv("PENSTOCK_ROUNDS") == "" {
@@ -34,7 +34,7 @@ func long(t testing.TB) {
 	}
 }
 
-// repository is the top of the checkout.
+// repoRoot returns the root directory of the checkout.
 func repository(t testing.TB) string {
 	t.Helper()
 	dir, err := filepath.Abs("..")
@@ -47,7 +47,7 @@ func repository(t testing.TB) string {
 	return dir
 }
 
-// output runs a program in dir and gives what it prints.
+// runCommand runs a program in dir and returns its stdout.
 func output(t testing.TB, dir string, env []string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
@@ -60,15 +60,14 @@ func output(t testing.TB, dir string, env []string, args ...string) string {
 	return stdout.String()
 }
 
-// buildPenstock builds the binary once for all tests of this run, as it is
-// built for images.
+// buildPenstock builds the static binary for images, once for all tests.
 var buildPenstock = sync.OnceValues(func() (string, error) { return buildStatic("./cmd/penstock") })
 
-// buildNATS builds the NATS server of the version in go.mod.
+// buildNATS builds the NATS server at the version in go.mod.
 var buildNATS = sync.OnceValues(func() (string, error) { return buildStatic("github.com/nats-io/nats-server/v2") })
 
-// buildHere builds the binary for this host, from the packages that are compiled
-// for the tests already: other flags would have all of them compiled again.
+// buildForHost builds the binary with default flags, which reuses the packages
+// already compiled for the tests.
 var buildHere = sync.OnceValues(func() (string, error) { return buildWith("./cmd/penstock", nil) })
 
 func buildStatic(pkg string) (string, error) {
@@ -89,14 +88,14 @@ func buildWith(pkg string, env []string, flags ...string) (string, error) {
 	return path, nil
 }
 
-// temporary makes a folder that is removed when all tests are over.
+// sharedTempDir creates a directory that is removed after all tests finish.
 func temporary() (string, error) {
 	dir, err := os.MkdirTemp("", "penstock-build-")
 	atTheEnd(func() { os.RemoveAll(dir) })
 	return dir, err
 }
 
-// atTheEnd has something done when all tests are over.
+// afterAllTests registers a function to run after all tests finish.
 func atTheEnd(do func()) {
 	end.mu.Lock()
 	defer end.mu.Unlock()
@@ -115,12 +114,12 @@ type buildError struct {
 
 func (e *buildError) Error() string { return "build " + e.pkg + ": " + e.err.Error() + "\n" + e.out }
 
-// TestMain lets more tests run at a time than there are processors: they wait
-// for processes and containers more than they compute.
+// TestMain runs more tests in parallel than there are CPUs, because they mostly wait
+// for processes and containers.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
-		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // it is a number
+		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is always valid
 	}
 	code := m.Run()
 	for _, do := range end.do {
@@ -129,7 +128,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// penstock is the path of a freshly built binary.
+// binaryPath returns the path of a freshly built Penstock executable.
 func penstock(t testing.TB) string {
 	t.Helper()
 	path, err := buildHere()

@@ -23,12 +23,13 @@ import (
 	"github.com/penstock-cd/penstock/integration/running"
 )
 
-// The pages say which commands a service, a person or a bot types. Here these
-// very commands are run against an engine, with the real nats client:
+// These tests run the commands from the docs verbatim against an engine, using the
+// real nats client:
 //
 //	go install github.com/nats-io/natscli/nats@v0.4.0
 
-// block gives the text of the n-th fenced block of a page with this info string.
+// docsSnippet returns the nth fenced code sample with the given info string in a
+// docs page.
 func block(t testing.TB, page, info string, n int) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "docs", page))
@@ -40,7 +41,7 @@ func block(t testing.TB, page, info string, n int) string {
 	return found[n][1]
 }
 
-// natsClient finds the client, or skips with a word.
+// findNATSCLI returns the path of the nats client, or skips the test.
 func natsClient(t testing.TB) string {
 	t.Helper()
 	path, err := exec.LookPath(cmp.Or(os.Getenv("PENSTOCK_NATS_CLI"), "nats"))
@@ -52,13 +53,13 @@ func natsClient(t testing.TB) string {
 	return path
 }
 
-// desk is where somebody types the commands of the pages: a folder with
-// penstock and nats on its PATH, and an engine that they reach.
+// shellEnv runs commands from the docs. It has a working directory, a PATH with
+// penstock (and optionally nats), and a running engine.
 type desk struct {
 	t    testing.TB
 	dir  string
 	env  []string
-	conn *bus.Conn // an administrator's
+	conn *bus.Conn // connected as an administrator
 }
 
 func newDesk(t testing.TB, definitions string) *desk {
@@ -81,7 +82,7 @@ func newDesk(t testing.TB, definitions string) *desk {
 	return d
 }
 
-// withNATS is newDesk with the nats client at hand.
+// newShellEnvWithNATS is like newShellEnv, but adds the nats client to the PATH.
 func withNATS(t testing.TB, definitions string) *desk {
 	t.Helper()
 	client := natsClient(t)
@@ -90,8 +91,8 @@ func withNATS(t testing.TB, definitions string) *desk {
 	return d
 }
 
-// command is a block of a page, to be typed at the desk. It gets a process
-// group of its own, so that a pipe ends as a whole.
+// command returns a bash command for script. It runs in its own process group, so
+// that cancellation kills the whole pipeline.
 func (d *desk) command(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir, cmd.Env = d.dir, d.env
@@ -101,7 +102,7 @@ func (d *desk) command(ctx context.Context, script string) *exec.Cmd {
 	return cmd
 }
 
-// types runs a block to its end and gives all that it printed.
+// runScript runs script to completion and returns its combined output.
 func (d *desk) types(script string) string {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), time.Minute)
@@ -113,8 +114,8 @@ func (d *desk) types(script string) string {
 	return string(out)
 }
 
-// leaves runs a block that does not end by itself, until the test ends, and
-// gives the lines that it prints.
+// startScript runs script in the background until the test ends, and returns its
+// output lines.
 func (d *desk) leaves(script string) <-chan string {
 	d.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -144,7 +145,8 @@ func (d *desk) leaves(script string) <-chan string {
 	return lines
 }
 
-// event writes the page's event into event.json, as another one each time.
+// writeSampleEvent saves the sample CloudEvent from docs/events.md in the working
+// directory, with an ID derived from n.
 func (d *desk) event(n int) {
 	d.t.Helper()
 	text := block(d.t, "events.md", "json event", 0)
@@ -154,9 +156,9 @@ func (d *desk) event(n int) {
 	require(d.t, os.WriteFile(filepath.Join(d.dir, "event.json"), []byte(text), 0o644))
 }
 
-// publishUntil publishes the page's event by the page's command, again and
-// again, until a line of a listener is wanted: nobody knows from outside when
-// a listener has begun to listen.
+// publishUntil repeatedly publishes the sample event with the documented command
+// until wanted accepts one of the listener's lines. It has to repeat because there
+// is no way to tell when the listener has subscribed.
 func (d *desk) publishUntil(lines <-chan string, wanted func(line string) bool) {
 	d.t.Helper()
 	publish := block(d.t, "events.md", "sh nats", 1)
@@ -188,7 +190,7 @@ func (d *desk) publishUntil(lines <-chan string, wanted func(line string) bool) 
 func TestTheNATSClientPublishesATriggerAndHearsTheNotification(t *testing.T) {
 	t.Parallel()
 	d := withNATS(t, block(t, "events.md", "yaml", 0))
-	d.types(block(t, "events.md", "sh nats", 0)) // the publisher's credential
+	d.types(block(t, "events.md", "sh nats", 0)) // creates the publisher's credential
 	heard := d.leaves(block(t, "events.md", "sh nats", 2))
 	var notice *events.Happening
 	d.publishUntil(heard, func(line string) bool {
@@ -227,7 +229,7 @@ func TestTheShellBotOfThePageApprovesAndItsRefusalsSayWhy(t *testing.T) {
 		t.Errorf("the bot says %q", said)
 	}
 
-	// What the page says of refusals is what the engine says.
+	// The engine returns the errors that the page documents.
 	var list events.RunList
 	_, err := d.conn.Request(t.Context(), events.VerbList, events.ListRuns{Status: "done"}, &list)
 	require(t, err)
@@ -274,9 +276,9 @@ func TestThePublisherOfThePageMayDoNothingElse(t *testing.T) {
 	}
 }
 
-// everythingEmittedIsDocumented compares all events that were sent with the
-// page: each type has a row, which names each field of its data that not all
-// events of runs have.
+// assertEventsDocumented checks every emitted event against docs/events.md. Each
+// type must have a row that names all of its data fields, except those common to all
+// run events.
 func (d *desk) everythingEmittedIsDocumented() {
 	d.t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "docs", "events.md"))

@@ -14,8 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// program is what somebody makes of the Go code of the pages: BOT is that of
-// docs/bots.md, PUBLISH and FOLLOW are the blocks of docs/events.md.
+// botSource wraps the Go code from the docs in a runnable file. BOT is replaced with
+// the code in docs/bots.md, and PUBLISH and FOLLOW with the code in docs/events.md.
 const program = `package main
 
 import (
@@ -118,7 +118,7 @@ func TestTheGoCodeOfThePagesPublishesFollowsAndApproves(t *testing.T) {
 	d.everythingEmittedIsDocumented()
 }
 
-// worker is the Go code of docs/workers.md as a program.
+// workerSource wraps the Go code in docs/workers.md in a program.
 const worker = `package main
 
 import (
@@ -160,7 +160,7 @@ func TestTheWorkersOfThePageDoTheirTasks(t *testing.T) {
 					t.Fatalf("the code of the page: %v\n%s", err, out)
 				}
 			}
-			d.types("penstock apply -f migrate.yaml") // the run may come before the worker
+			d.types("penstock apply -f migrate.yaml") // the run may start before the worker does
 			d.leaves(start)
 			if out := d.types(block(t, "workers.md", "sh run", 0) + "penstock logs $(penstock runs -o json | jq -r '.runs[0].id')"); !strings.Contains(out, "migrating by add-index") {
 				t.Errorf("the log of the task is not shown:\n%s", out)
@@ -169,8 +169,8 @@ func TestTheWorkersOfThePageDoTheirTasks(t *testing.T) {
 	}
 }
 
-// script is the shell text in an example of a CI job: what stands deeper than
-// the line that ends with a bar.
+// extractJobScript returns the shell commands in a sample CI job: the YAML block
+// scalar after the first "|".
 func script(t *testing.T, job string) string {
 	t.Helper()
 	_, text, found := strings.Cut(job, "|\n")
@@ -180,7 +180,7 @@ func script(t *testing.T, job string) string {
 	return text
 }
 
-// deploys is a workflow for the examples of a rollback, with a worker in a line.
+// A workflow and a one-line worker for the rollback examples.
 const (
 	deploys = `apiVersion: penstock/v1
 kind: Workflow
@@ -201,7 +201,8 @@ spec: {target: {own: {}}}
 	deployer = `penstock worker exec --kind deploy -- sh -c 'echo "$HTTPS_PROXY $GOPROXY" >&2; jq -c "{url: \"\", artifact: .with.artifact, previous: \"\", instances: 1, durationMs: 1}"'`
 )
 
-// nth waits for the nth event of a type since the engine has begun.
+// waitForEvent waits for event number n of the given type, counting from the
+// engine's start.
 func (d *desk) nth(typ string, n int) (found events.Happening) {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), time.Minute)

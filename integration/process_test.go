@@ -25,8 +25,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// The tests start servers and workers as processes of their own, to kill them
-// like a power cut would: this test binary again, with a role.
+// The tests run servers and workers as child processes so that they can kill them
+// abruptly. Each child is this test binary, started with a role.
 const (
 	roleVariable = "PENSTOCK_TEST_ROLE"
 	planVariable = "PENSTOCK_TEST_PLAN"
@@ -49,14 +49,14 @@ func init() {
 	os.Exit(0)
 }
 
-// serverPlan is what a server process is told.
+// serverConfig configures a server child process.
 type serverPlan struct {
 	Dir, Listen, Workflows    string
 	External, Sync, Instance  string
 	MaxStore                  int64
 	Heartbeat, HeartbeatLimit time.Duration
-	// The process kills itself when it logs KillAt about a record that is not
-	// among Killed, having said which.
+	// When the process logs the message KillAt for a record that is not in Killed, it
+	// prints the record's ID and kills itself.
 	KillAt string
 	Killed []string
 }
@@ -95,7 +95,7 @@ func serve(ctx context.Context, p serverPlan, log *slog.Logger, ready func(nats 
 	return e.Run(ctx)
 }
 
-// killer is a log handler that kills its process.
+// crashHandler is a log handler that kills its process at a given message.
 type killer struct {
 	slog.Handler
 	at     string
@@ -111,7 +111,7 @@ func (k *killer) Handle(ctx context.Context, r slog.Record) error {
 		r.Attrs(func(a slog.Attr) bool { id += "/" + a.Value.String(); return true })
 		if !slices.Contains(k.killed, id) {
 			k.once.Do(func() { die(id) })
-			select {} // somebody else is about to kill us
+			select {} // another goroutine is about to kill the process
 		}
 	}
 	if !k.Handler.Enabled(ctx, r.Level) {
@@ -124,29 +124,30 @@ func (k *killer) WithAttrs(a []slog.Attr) slog.Handler {
 	return &killer{Handler: k.Handler.WithAttrs(a), at: k.at, killed: k.killed}
 }
 
-// die says where and ends the process as a power cut would.
+// crashNow prints where and kills the process with SIGKILL.
 func die(where string) {
 	fmt.Println("killed", where)
 	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 	select {}
 }
 
-// process is a child of the test.
+// process is a child process of the test.
 type process struct {
 	cmd   *exec.Cmd
-	lines chan string   // its standard output, in pieces of a line
-	ended chan struct{} // closed when it has been waited for
-	err   error         // valid once ended
+	lines chan string   // standard output, line by line
+	ended chan struct{} // closed after the process has exited
+	err   error         // valid after ended is closed
 	log   *tail
 }
 
-// spawn starts this test binary in a role; the test's end kills it.
+// spawn starts this test binary in a role. The child is killed when the test ends.
 func spawn(t testing.TB, role string, plan any) *process {
 	t.Helper()
 	return spawnIn(t, nil, role, plan)
 }
 
-// spawnIn is spawn by way of another program, which must become it.
+// spawnWrapped is like spawn, but runs the child through a wrapper command, which
+// must exec it.
 func spawnIn(t testing.TB, in []string, role string, plan any) *process {
 	t.Helper()
 	p, err := json.Marshal(plan)
@@ -178,15 +179,15 @@ func spawnIn(t testing.TB, in []string, role string, plan any) *process {
 	return x
 }
 
-// kill is kill -9; it returns when the process is gone.
+// kill sends SIGKILL and waits for the process to exit.
 func (x *process) kill() {
-	_ = x.cmd.Process.Kill() // it may be gone already
+	_ = x.cmd.Process.Kill() // it may have exited already
 	for range x.lines {
 	}
 	<-x.ended
 }
 
-// stop is SIGTERM; it returns how the process ended.
+// stop sends SIGTERM and returns the process's exit error.
 func (x *process) stop(t testing.TB) error {
 	t.Helper()
 	require(t, x.cmd.Process.Signal(syscall.SIGTERM))
@@ -196,8 +197,8 @@ func (x *process) stop(t testing.TB) error {
 	return x.err
 }
 
-// line waits for a line that begins with what, and gives the rest of it;
-// false when the process ended first.
+// waitForLine waits for output that starts with prefix and returns the remainder. It
+// returns false if the process exits first.
 func (x *process) line(t testing.TB, what string) (string, bool) {
 	t.Helper()
 	limit := time.After(patience)
@@ -216,7 +217,7 @@ func (x *process) line(t testing.TB, what string) (string, bool) {
 	}
 }
 
-// tail keeps the end of a log.
+// tailBuffer keeps the end of a log.
 type tail struct {
 	mu sync.Mutex
 	b  []byte
@@ -240,9 +241,9 @@ func (l *tail) String() string {
 
 var _ io.Writer = (*tail)(nil)
 
-// freeAddress is an address on this host that stays free between two lives of
-// a server: below the ports that connections are given, and those that the
-// local deploy target gives to what it starts. No two tests get the same.
+// freeAddress returns a loopback address that stays free while a server restarts.
+// Its port is below both the ephemeral range and the range of the local deploy
+// target. No two tests get the same address.
 func freeAddress(t testing.TB) string {
 	t.Helper()
 	for range 100 {
@@ -260,18 +261,19 @@ func freeAddress(t testing.TB) string {
 	return ""
 }
 
-// addresses are those that were given.
+// usedAddresses holds the results of freeAddress.
 var addresses sync.Map
 
-// server is a data directory whose server is started and killed.
+// server is a Penstock server that a test can start, kill, and restart on the same
+// data.
 type server struct {
 	t     testing.TB
 	plan  serverPlan
 	proc  *process
-	apart *natsServer // nil: NATS is in the server's process
+	apart *natsServer // nil if NATS is embedded
 }
 
-// newServer starts a server with definitions, by file name.
+// newServer prepares a server with the given definitions. It does not start it.
 func newServer(t testing.TB, plan serverPlan, definitions string) *server {
 	t.Helper()
 	if plan.Dir == "" {
@@ -284,7 +286,7 @@ func newServer(t testing.TB, plan serverPlan, definitions string) *server {
 	return s
 }
 
-// start starts the server and waits until it answers.
+// start starts the server and waits until it is ready.
 func (s *server) start() {
 	s.t.Helper()
 	s.proc = spawn(s.t, "server", s.plan)
@@ -293,7 +295,8 @@ func (s *server) start() {
 	}
 }
 
-// ready waits until the server answers; false when it has killed itself.
+// waitReady waits until the server accepts requests. It returns false if the server
+// killed itself.
 func (s *server) ready() (bool, error) { return s.readyOf(s.proc) }
 
 func (s *server) readyOf(proc *process) (bool, error) {
@@ -317,14 +320,14 @@ func (s *server) readyOf(proc *process) (bool, error) {
 	}
 }
 
-// buried notes where the server killed itself.
+// recordCrash saves the point at which the server killed itself.
 func (s *server) buried(line string) {
 	s.plan.Killed = append(s.plan.Killed, strings.TrimSpace(strings.TrimPrefix(line, "killed")))
 	s.proc.kill()
 }
 
-// keepAlive starts the server, and again whenever it has killed itself, until
-// stop is called.
+// keepAlive starts the server and restarts it whenever it kills itself, until stop
+// is called.
 func (s *server) keepAlive() (stop func()) {
 	leave, ended := make(chan struct{}), make(chan struct{})
 	first := spawn(s.t, "server", s.plan)
@@ -355,7 +358,7 @@ func (s *server) keepAlive() (stop func()) {
 	return sync.OnceFunc(func() { close(leave); <-ended })
 }
 
-// connect connects with a credential; it waits for the server.
+// connect connects with a credential, waiting for the server if necessary.
 func (s *server) connect(c *bus.Credential) *bus.Conn {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
@@ -374,11 +377,11 @@ func (s *server) credential(file string) *bus.Credential {
 	return c
 }
 
-// patience is how long anything may take before a test gives up. It says
-// nothing about how long it should take.
+// testTimeout is how long a test waits for anything before it fails. It is not a
+// performance expectation.
 const patience = 100 * time.Second
 
-// eventually asks until the answer is yes.
+// eventually polls cond until it returns true, and fails the test after testTimeout.
 func eventually(t testing.TB, what string, is func() (bool, error)) {
 	t.Helper()
 	var last error

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestReleaseInstalls makes a release from a fresh clone, and installs and runs
-// everything in it that this machine can.
+// The test builds a release from a fresh clone, and installs and runs every artifact
+// that this machine supports.
 func TestReleaseInstalls(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -57,7 +57,7 @@ func TestReleaseInstalls(t *testing.T) {
 	output(t, "", nil, append(dpkg, "--install", file("*.deb"))...)
 	says("penstock v1.98.7 ", filepath.Join(debian, "usr/bin/penstock"), "version")
 
-	if os.Geteuid() == 0 { // rpm changes its root for that
+	if os.Geteuid() == 0 { // rpm --root needs chroot
 		redHat := t.TempDir()
 		output(t, "", nil, "rpm", "--root="+redHat, "--nodeps", "--noscripts", "--install", file("*.rpm"))
 		says("penstock v1.98.7 ", filepath.Join(redHat, "usr/bin/penstock"), "version")

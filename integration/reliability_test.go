@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// promises names the tests that hold each promise of docs/reliability.md, by package.
+// testsByGuarantee lists, by package, the tests that cover each guarantee in
+// docs/reliability.md.
 var promises = map[string]map[string]string{
 	"I1": {
 		"integration": "TestKilledAtRandomMoments TestServerKilledAtEveryStepLosesNothing",
@@ -131,8 +132,7 @@ var (
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 )
 
-// TestEachPromiseIsHeldByTestsThatThereAre compares the table above with the
-// page and with the code.
+// The test compares testsByGuarantee with docs/reliability.md and with the code.
 func TestEachPromiseIsHeldByTestsThatThereAre(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(repository(t), "docs", "reliability.md"))
 	require(t, err)

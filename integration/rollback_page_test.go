@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// stagedShop builds the file "app" of a repository and deploys it to staging, then
-// to production. Each environment appends what it gets to a file.
+// stagedDefinitions builds the file "app" from a repository and deploys it to
+// staging, then to production. Each environment appends the deployed content to a
+// file.
 const stagedShop = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}

@@ -19,8 +19,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// secretive hands a secret to tasks that spill it in every way that they have,
-// before and after people are asked, and to a run of another workflow.
+// secretInputDefinitions passes a secret to tasks that try to leak it in every
+// possible way, before and after an approval, and to a child run.
 const secretive = `
 ---
 apiVersion: penstock/v1
@@ -56,12 +56,12 @@ spec:
     broken: {final: failed}
 `
 
-// canary is a secret that stands nowhere else.
+// leakDetector holds a unique secret and searches for leaks of it.
 type canary struct {
 	t     *testing.T
 	value string
 	forms [][]byte
-	got   map[string]int // addresses that a task was given
+	got   map[string]int // how often tasks received each URL
 }
 
 func newCanary(t *testing.T) *canary {
@@ -70,7 +70,7 @@ func newCanary(t *testing.T) *canary {
 	return c
 }
 
-// nowhere looks through a text.
+// assertNotIn fails the test if text contains the secret.
 func (c *canary) nowhere(where string, text []byte) {
 	c.t.Helper()
 	for _, form := range c.forms {
@@ -81,14 +81,14 @@ func (c *canary) nowhere(where string, text []byte) {
 	}
 }
 
-// notBelow looks through all files of a folder, whatever is in them. It has to find
-// what is there.
+// assertNotInDir searches every file under dir for the secret. As a sanity check,
+// some file must contain marker.
 func (c *canary) notBelow(dir, there string) {
 	c.t.Helper()
 	found := false
 	require(c.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
-			return nil // it has just gone
+			return nil // the file was just removed
 		}
 		if p, err := os.ReadFile(path); err == nil {
 			found = found || bytes.Contains(p, []byte(there))
@@ -101,16 +101,16 @@ func (c *canary) notBelow(dir, there string) {
 	}
 }
 
-// notInProcesses looks through the arguments of all processes.
+// assertNotInProcessArgs searches the arguments of all processes for the secret.
 func (c *canary) notInProcesses() {
 	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range paths {
-		p, _ := os.ReadFile(path) // it may have ended
+		p, _ := os.ReadFile(path) // the process may have exited
 		c.nowhere(path, p)
 	}
 }
 
-// spill does a task that has the secret, and lets it out.
+// leakSecret is a task handler that writes the secret to every output that it has.
 func (c *canary) spill(_ context.Context, job *workers.Job) events.Result {
 	url, _ := job.With["url"].(string)
 	c.got[url]++
@@ -136,7 +136,7 @@ func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
 			}
 			c := newCanary(t)
 			definitions := strings.Replace(people+secretive, "allow: [run.read, run.start, run.approve, run.cancel, event.publish]", "allow: ['*']", 1)
-			if name == "apart" { // where workers may take tasks of kinds that the server's configuration names
+			if name == "apart" { // an external server allows only the task kinds in its configuration
 				definitions = strings.NewReplacer("name: spill", "name: make", "task: spill", "task: make").Replace(definitions)
 			}
 			s := start(t, serverPlan{}, definitions)
@@ -161,7 +161,7 @@ func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
 			begin := events.StartRun{ID: "1", Workflow: "secretive", Inputs: map[string]any{"name": "x", "token": c.value}}
 			p.must(p.li, events.VerbStart, begin, &run)
 			open := p.asked(run.ID)
-			s.proc.kill() // the value has to outlive the engine
+			s.proc.kill() // the secret must survive an engine restart
 			c.nowhere("the server's log", []byte(s.proc.log.String()))
 			s.start()
 			p.must(p.marta, events.VerbDecide, events.Decide{ID: "yes", Run: run.ID, Decision: events.Approve, Content: open}, nil)
@@ -174,7 +174,7 @@ func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
 				}
 			}
 
-			// To begin again it is needed again, and only for what needs it.
+			// A retry needs the secret again if a remaining state uses it.
 			_, err = p.ask(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last"}, nil)
 			says(t, fmt.Sprint(err), "gone when a run has ended", "token")
 			p.must(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last", Secrets: map[string]string{"token": c.value}}, nil)
@@ -203,7 +203,8 @@ func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
 	}
 }
 
-// everything asks for all that can be read.
+// assertSecretNotInAPI reads a run through every API and searches the responses for
+// the secret.
 func (c *client) everything(secret *canary, run events.RunView) {
 	c.t.Helper()
 	runs := []string{run.ID}

@@ -1,8 +1,9 @@
 //go:build tools
 
-// These imports keep in go.mod and go.sum what tests build that no package imports:
-// the server that images and tests run (go build github.com/nats-io/nats-server/v2),
-// and the SDK of OpenFeature, which the program of docs/flags.md uses.
+// These imports keep modules in go.mod and go.sum that tests build but no package
+// imports: the NATS server for images and tests (go build
+// github.com/nats-io/nats-server/v2), and the OpenFeature SDK for the program in
+// docs/flags.md.
 package integration
 
 import (

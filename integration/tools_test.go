@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// terraform is a stand-in for a machine without it. It knows the command lines of
-// docs/tools.md, and counts in its state how often something was applied.
+// fakeTerraformScript is used on machines without Terraform. It accepts the command
+// lines in docs/tools.md and records each apply in its state file.
 const terraform = `#!/bin/sh
 state=$(sed -n 's/.*path = "\(.*\)".*/\1/p' main.tf)
 touch "$state"
@@ -48,7 +48,7 @@ func TestAPlanOfTerraformIsApprovedAndApplied(t *testing.T) {
 	for range 2 {
 		d.types("penstock run infrastructure --input repository=$PWD/infra --input commit=$(git -C infra rev-parse HEAD)")
 	}
-	d.nth("approval.requested", 2) // both are planned before one is applied
+	d.nth("approval.requested", 2) // both plans exist before either is applied
 	for i, want := range []string{"succeeded", "failed"} {
 		run := d.nth("approval.requested", i+1).Run
 		d.types("penstock --credential marta.json approve --yes " + run)

@@ -23,13 +23,14 @@ import (
 	workerexec "github.com/penstock-cd/penstock/workers/exec"
 )
 
-// spans are what a collector was sent.
+// spanRecorder holds the trace data that a collector received.
 type spans struct {
 	mu   sync.Mutex
 	list []*trace.Span
 }
 
-// collect runs a collector, and has the servers that are started send traces to it.
+// startCollector runs an OTLP collector. Servers started afterward send their traces
+// to it.
 func collect(t *testing.T) *spans {
 	all := &spans{}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +58,7 @@ func collect(t *testing.T) *spans {
 	return all
 }
 
-// named gives the spans of a name; each is to be there once.
+// findByName returns the spans with the given name.
 func (s *spans) named(name string) (found []*trace.Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,8 +86,8 @@ spec:
     broken: {final: failed}
 `
 
-// A change is followed from its event to the program that deploys it, though the
-// server is restarted in the middle.
+// One trace covers a change from its event to the program that deploys it, even
+// across a server restart.
 func TestAChangeIsOneTrace(t *testing.T) {
 	all := collect(t)
 	s := newServer(t, serverPlan{}, followed)

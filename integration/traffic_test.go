@@ -9,9 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/engine"
 )
 
-// TestNoRequestFailsWhileTheVersionChanges has users ask all the time, upload,
-// follow events and keep sockets open, while an application goes forward and
-// back by every strategy.
+// Clients continuously send requests, upload, stream events, and hold sockets open
+// while the application is upgraded and rolled back with every strategy.
 func TestNoRequestFailsWhileTheVersionChanges(t *testing.T) {
 	long(t)
 	cmd := exec.CommandContext(t.Context(), penstock(t), "bench", "--only", "B9", "--requests", "5000", "--dir", t.TempDir(), "-o", "json")
@@ -33,7 +32,8 @@ func TestNoRequestFailsWhileTheVersionChanges(t *testing.T) {
 	}
 }
 
-// TestBenchMeasuresRollbacks checks that each rollback moves all traffic, not how fast.
+// TestBenchMeasuresRollbacks checks that each rollback moves all traffic. It does
+// not check the speed.
 func TestBenchMeasuresRollbacks(t *testing.T) {
 	long(t)
 	out, err := exec.CommandContext(t.Context(), penstock(t), "bench", "--only", "B10", "--rounds", "1", "--dir", t.TempDir(), "-o", "json").Output()

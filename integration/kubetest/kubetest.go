@@ -1,8 +1,8 @@
-// Package kubetest gives tests a Kubernetes to work with.
+// Package kubetest provides a Kubernetes cluster for tests.
 //
-// Its control plane is the real one. Its node is played by kwok: pods are
-// scheduled, become ready and end as their annotations say, but nothing runs in
-// them. They have made-up addresses, so never send a request to one.
+// The control plane is real, and kwok simulates the node. Pods are scheduled, become
+// ready, and exit according to their annotations, but nothing runs in them. Their
+// addresses are fake, so never send a request to one.
 package kubetest
 
 import (
@@ -17,31 +17,30 @@ import (
 	"testing"
 )
 
-// A Pod that a test wants to fail has this annotation, with one of the values
-// PullFails, Crashes and Unready. A Job's pod with Crashes ends with exit code 1.
+// Ill is the annotation that makes a pod fail. Its value is PullFails, Crashes, or
+// Unready. With Crashes, a Job's pod exits with code 1.
 const Ill = "penstock.test/ill"
 
-// Values of the annotation Ill, and what the node tells of such a pod.
+// Values of the Ill annotation, and the status that the node reports for each.
 const (
 	PullFails = "pull"    // ImagePullBackOff
 	Crashes   = "crash"   // CrashLoopBackOff
 	Unready   = "unready" // runs, but its readiness probe fails
 )
 
-// Cluster is a namespace of a test in the control plane that the tests of a
-// package share.
+// Cluster is one test's namespace in the control plane that a package's tests share.
 type Cluster struct {
 	Namespace  string
-	Kubeconfig string // of an administrator; its context has the namespace
-	Limited    string // likewise, of the user "penstock", who may do what RBAC grants
+	Kubeconfig string // path of an administrator's kubeconfig, set to the namespace
+	Limited    string // the same for the user "penstock", who has only what RBAC grants
 
 	t     testing.TB
 	plane *plane
 }
 
-// New makes a namespace for a test. The first call starts the control plane,
-// which ends with the test binary. Where its programs are not built (make kube)
-// the test is skipped, or fails if $PENSTOCK_REQUIRE has "kubernetes".
+// New creates a namespace for a test. The first call starts the control plane, which
+// stops when the test binary exits. If the binaries are not built (make kube), the
+// test is skipped, or fails if $PENSTOCK_REQUIRE includes "kubernetes".
 func New(t testing.TB) *Cluster {
 	t.Helper()
 	Programs(t)
@@ -64,8 +63,8 @@ func New(t testing.TB) *Cluster {
 	return c
 }
 
-// Programs gives the folder of the programs: kubectl, helm and those of the
-// cluster. It skips the test as New does.
+// Programs returns the directory that contains kubectl, helm, and the cluster
+// binaries. It skips the test under the same conditions as New.
 func Programs(t testing.TB) string {
 	t.Helper()
 	dir, err := programs()
@@ -79,8 +78,8 @@ func Programs(t testing.TB) string {
 	return ""
 }
 
-// Kubectl runs kubectl in the namespace, as an administrator, and gives what it
-// prints. An error ends the test.
+// Kubectl runs kubectl in the namespace as an administrator and returns its output.
+// An error fails the test.
 func (c *Cluster) Kubectl(args ...string) string {
 	c.t.Helper()
 	return c.kubectl("", args...)
@@ -93,7 +92,7 @@ func (c *Cluster) Apply(manifests string) {
 }
 
 // Gateways installs the Gateway API. Gateways of the class "test" and their
-// HTTPRoutes get the status that says that they work.
+// HTTPRoutes are then reported as ready.
 func (c *Cluster) Gateways() {
 	c.t.Helper()
 	if err := c.plane.gateways(); err != nil {
@@ -112,7 +111,7 @@ func (c *Cluster) kubectl(stdin string, args ...string) string {
 	return stdout.String()
 }
 
-// programs asks the module that builds them where they are.
+// findBinDir asks integration/kube/build where the binaries are.
 func programs() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {

@@ -84,7 +84,7 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 	c.Kubectl("wait", "httproute/web", `--for=jsonpath={.status.parents[0].conditions[?(@.type=="ResolvedRefs")].status}=True`, "--timeout=2m")
 }
 
-// TestNothingIsLeftOfAKilledTest runs this binary again and kills it.
+// The test runs this binary in a child process and kills it.
 func TestNothingIsLeftOfAKilledTest(t *testing.T) {
 	if os.Getenv("PENSTOCK_KUBETEST_WAITS") != "" {
 		fmt.Println("kubeconfig", kubetest.New(t).Kubeconfig)
@@ -92,7 +92,7 @@ func TestNothingIsLeftOfAKilledTest(t *testing.T) {
 	}
 	kubetest.Programs(t)
 	dir := t.TempDir()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestNothingIsLeftOfAKilledTest$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestControlPlane_CleansUpAfterKill$")
 	cmd.Env = append(os.Environ(), "PENSTOCK_KUBETEST_WAITS=1", "TMPDIR="+dir)
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -1,4 +1,4 @@
-# What becomes of the node that kwok plays, and of its pods.
+# The kwok stages for the simulated node and its pods.
 apiVersion: kwok.x-k8s.io/v1alpha1
 kind: Stage
 metadata: {name: node-starts}

@@ -19,19 +19,19 @@ import (
 	"time"
 )
 
-// Provider is a small OpenID provider at which somebody is signed in already: the
-// authorization code flow of OpenID Connect Core 1.0 with PKCE (RFC 7636), and the
-// device flow (RFC 8628).
+// Provider is a minimal OpenID provider with a user who is already signed in. It
+// supports the authorization code flow of OpenID Connect Core 1.0 with PKCE (RFC
+// 7636), and the device flow (RFC 8628).
 type Provider struct {
 	*httptest.Server
 	t      *testing.T
 	key    *rsa.PrivateKey
 	mu     sync.Mutex
-	person map[string]any        // the claims of who is signed in
-	codes  map[string]url.Values // what was asked for with each
+	person map[string]any        // claims of the signed-in user
+	codes  map[string]url.Values // request parameters by authorization code
 }
 
-// The client that it knows.
+// Credentials of the only registered client.
 const (
 	Client = "penstock"
 	Secret = "a secret of the client"
@@ -71,7 +71,7 @@ func (p *Provider) answer(w http.ResponseWriter, body any) {
 	}
 }
 
-// Is signs somebody in, with these claims.
+// Is sets the claims of the signed-in user.
 func (p *Provider) Is(claims map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +90,7 @@ func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, q.Get("redirect_uri")+"?"+url.Values{"code": {code}, "state": {q.Get("state")}}.Encode(), http.StatusFound)
 }
 
-// device lets a device in at its second question for a token.
+// handleDevice starts an RFC 8628 flow, which succeeds on the second token request.
 func (p *Provider) device(w http.ResponseWriter, r *http.Request) {
 	if r.FormValue("client_id") != Client || r.FormValue("client_secret") != Secret || !strings.Contains(r.FormValue("scope"), "openid") {
 		p.t.Errorf("a device asks for %v", r.Form)
@@ -132,7 +132,7 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	}
 	claims := map[string]any{"iss": p.URL, "aud": Client, "nonce": q.Get("nonce"), "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
 	maps.Copy(claims, p.person)
-	body, _ := json.Marshal(claims) // texts and numbers
+	body, _ := json.Marshal(claims) // strings and numbers always encode
 	signed := encoded([]byte(`{"alg":"RS256","kid":"1"}`)) + "." + encoded(body)
 	sum := sha256.Sum256([]byte(signed))
 	signature, err := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])

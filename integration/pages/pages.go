@@ -1,6 +1,7 @@
-// Package pages keeps parts of the manual as the code has them. Tests call it.
+// Package pages lets tests keep the generated sections of the manual in sync with
+// the code.
 //
-// A generated part stands between two comments, which no reader sees:
+// A generated section is delimited by two HTML comments:
 //
 //	<!-- generated: commands -->
 //	…
@@ -16,8 +17,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Holds reports where a part of a page, such as docs/cli.md, is not text. With
-// update it writes text there.
+// Holds fails the test if the generated section part of the named file, such as
+// docs/cli.md, differs from text. If update is true, it rewrites the section
+// instead.
 func Holds(t testing.TB, name, part, text string, update bool) {
 	t.Helper()
 	here, err := os.Getwd()
@@ -45,7 +47,7 @@ func Holds(t testing.TB, name, part, text string, update bool) {
 	if !begins || !ends {
 		t.Fatalf("%s has no generated part %q", name, part)
 	}
-	text = "\n" + strings.Trim(text, "\n") + "\n\n" // comments beside a table would end it
+	text = "\n" + strings.Trim(text, "\n") + "\n\n" // Markdown needs blank lines between a comment and a table
 	if have == text {
 		return
 	}
@@ -61,7 +63,7 @@ func Holds(t testing.TB, name, part, text string, update bool) {
 	}
 }
 
-// Table is a table of Markdown. It escapes what would end a cell.
+// Table renders a Markdown table, escaping pipes and newlines in cells.
 func Table(head []string, rows ...[]string) string {
 	var b strings.Builder
 	line := func(cells []string) {

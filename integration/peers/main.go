@@ -1,5 +1,5 @@
-// Command peers measures Penstock beside Temporal on PostgreSQL, in turns: how
-// many no-op tasks a second get done, in workflows of five, one after the other.
+// Command peers compares Penstock with Temporal on PostgreSQL. It alternates between
+// them, measuring no-op tasks per second in workflows of five sequential tasks.
 package main
 
 import (
@@ -39,44 +39,44 @@ import (
 )
 
 const (
-	inFlight = 100
-	tasks    = 5 // of a workflow
-	queue    = "bench"
-	rounds   = 5
+	inFlight         = 100
+	tasksPerWorkflow = 5
+	queue            = "bench"
+	rounds           = 5
 
 	// On two cores, 4 or 512 shards and 50 connections were not clearly faster.
 	shards      = 64
 	connections = 20
 
-	span = 10 * time.Second // of a measurement, after a quarter of it to warm up
+	measureDuration = 10 * time.Second // length of a measurement; the warmup adds a quarter of it
 )
 
 func main() {
 	log.SetFlags(0)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := measure(ctx, os.Args[1]); err != nil {
+	if err := compareThroughput(ctx, os.Args[1]); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// measure takes turns and prints the medians. dir has the program penstock, and
-// PostgreSQL's socket in pg.
-func measure(ctx context.Context, dir string) error {
-	t, err := start(ctx, filepath.Join(dir, "pg"))
+// compareThroughput alternates between the systems and prints the medians. dir
+// contains the penstock binary, and PostgreSQL's socket in pg.
+func compareThroughput(ctx context.Context, dir string) error {
+	t, err := startTemporal(ctx, filepath.Join(dir, "pg"))
 	if err != nil {
 		return fmt.Errorf("temporal: %w", err)
 	}
-	if _, err := t.rate(ctx); err != nil { // its first workflows are slow
+	if _, err := t.measureRate(ctx); err != nil { // warm up, because the first workflows are slow
 		return fmt.Errorf("temporal: %w", err)
 	}
 	var ours, theirs []float64
 	for round := range rounds {
-		a, err := penstock(ctx, dir)
+		a, err := measurePenstock(ctx, dir)
 		if err != nil {
 			return fmt.Errorf("penstock bench: %w", err)
 		}
-		b, err := t.rate(ctx)
+		b, err := t.measureRate(ctx)
 		if err != nil {
 			return fmt.Errorf("temporal: %w", err)
 		}
@@ -91,10 +91,11 @@ func measure(ctx context.Context, dir string) error {
 	return nil
 }
 
-// penstock gives the task round trips a second of penstock bench.
-func penstock(ctx context.Context, dir string) (float64, error) {
+// measurePenstock returns the task round trips per second that penstock bench
+// reports.
+func measurePenstock(ctx context.Context, dir string) (float64, error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, "penstock"), "bench", "--only", "B1", "--inflight", strconv.Itoa(inFlight),
-		"--rounds", "1", "--seconds", fmt.Sprint(span.Seconds()), "-o", "json")
+		"--rounds", "1", "--seconds", fmt.Sprint(measureDuration.Seconds()), "-o", "json")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
@@ -107,15 +108,15 @@ func penstock(ctx context.Context, dir string) (float64, error) {
 	return report.Results[0].Value, nil
 }
 
-// peer is a Temporal server with a worker.
-type peer struct {
+// temporalServer is an in-process Temporal server with a worker.
+type temporalServer struct {
 	client client.Client
 	trips  atomic.Int64
 }
 
-// start starts a server with all services in this process, and a worker.
-func start(ctx context.Context, socket string) (*peer, error) {
-	cfg, hosts, err := configure(socket)
+// startTemporal starts a server with all services in this process, and a worker.
+func startTemporal(ctx context.Context, socket string) (*temporalServer, error) {
+	cfg, hosts, err := configureTemporal(socket)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func start(ctx context.Context, socket string) (*peer, error) {
 	if err := server.Start(); err != nil {
 		return nil, err
 	}
-	p := &peer{}
+	p := &temporalServer{}
 	logger := sdklog.NewStructuredLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})))
 	if p.client, err = client.DialContext(ctx, client.Options{HostPort: cfg.PublicClient.HostPort, Logger: logger}); err != nil {
 		return nil, err
@@ -138,19 +139,20 @@ func start(ctx context.Context, socket string) (*peer, error) {
 	}
 	pollers := worker.NewPollerBehaviorAutoscaling(worker.PollerBehaviorAutoscalingOptions{})
 	w := worker.New(p.client, queue, worker.Options{WorkflowTaskPollerBehavior: pollers, ActivityTaskPollerBehavior: pollers})
-	w.RegisterActivity(nothing)
-	w.RegisterWorkflow(p.run)
+	w.RegisterActivity(noopActivity)
+	w.RegisterWorkflow(p.runWorkflow)
 	return p, w.Start()
 }
 
-// nothing is the task.
-func nothing(context.Context) error { return nil }
+// noopActivity is the benchmark's task.
+func noopActivity(context.Context) error { return nil }
 
-// run is the workflow. A trip ends when the workflow learns that its task is done.
-func (p *peer) run(ctx workflow.Context) error {
+// runWorkflow is the benchmark's workflow. A round trip ends when the workflow
+// learns that its task is done.
+func (p *temporalServer) runWorkflow(ctx workflow.Context) error {
 	ctx = workflow.WithActivityOptions(ctx, workflow.ActivityOptions{StartToCloseTimeout: time.Minute})
-	for range tasks {
-		if err := workflow.ExecuteActivity(ctx, nothing).Get(ctx, nil); err != nil {
+	for range tasksPerWorkflow {
+		if err := workflow.ExecuteActivity(ctx, noopActivity).Get(ctx, nil); err != nil {
 			return err
 		}
 		if !workflow.IsReplaying(ctx) {
@@ -160,16 +162,17 @@ func (p *peer) run(ctx workflow.Context) error {
 	return nil
 }
 
-// rate keeps workflows in flight and gives their task round trips a second.
-func (p *peer) rate(ctx context.Context) (rate float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*span)
+// measureRate keeps workflows in flight and returns their task round trips per
+// second.
+func (p *temporalServer) measureRate(ctx context.Context) (rate float64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*measureDuration)
 	defer cancel()
 	var ending atomic.Bool
 	group, ctx := errgroup.WithContext(ctx)
 	for range inFlight {
 		group.Go(func() error {
 			for !ending.Load() {
-				run, err := p.client.ExecuteWorkflow(ctx, client.StartWorkflowOptions{TaskQueue: queue}, p.run)
+				run, err := p.client.ExecuteWorkflow(ctx, client.StartWorkflowOptions{TaskQueue: queue}, p.runWorkflow)
 				if err != nil {
 					return err
 				}
@@ -180,23 +183,23 @@ func (p *peer) rate(ctx context.Context) (rate float64, err error) {
 			return nil
 		})
 	}
-	wait(ctx, span/4)
+	sleepContext(ctx, measureDuration/4)
 	before, began := p.trips.Load(), time.Now()
-	wait(ctx, span)
+	sleepContext(ctx, measureDuration)
 	rate = float64(p.trips.Load()-before) / time.Since(began).Seconds()
 	ending.Store(true)
 	return rate, group.Wait()
 }
 
-func wait(ctx context.Context, d time.Duration) {
+func sleepContext(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
 }
 
-// configure makes the databases and gives the configuration of a server.
-func configure(socket string) (*config.Config, map[primitives.ServiceName]static.Hosts, error) {
+// configureTemporal creates the databases and returns a server configuration.
+func configureTemporal(socket string) (*config.Config, map[primitives.ServiceName]static.Hosts, error) {
 	quiet := serverlog.NewNoopLogger()
 	stores := map[string]config.DataStore{}
 	for _, name := range []string{"temporal", "visibility"} {

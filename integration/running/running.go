@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// Engine runs an engine until the test ends, and gives it when it is ready.
+// Engine starts an engine, waits until it is ready, and stops it when the test ends.
 func Engine(t testing.TB, o engine.Options) *engine.Engine {
 	t.Helper()
 	e, err := engine.New(o)
@@ -24,7 +24,7 @@ func Engine(t testing.TB, o engine.Options) *engine.Engine {
 	select {
 	case <-e.Ready():
 	case err := <-ended:
-		ended <- nil // which is told here
+		ended <- nil // the error is reported here, so the cleanup gets nil
 		t.Fatalf("the engine: %v", err)
 	case <-time.After(time.Minute):
 		t.Fatal("the engine does not get ready")
@@ -32,7 +32,8 @@ func Engine(t testing.TB, o engine.Options) *engine.Engine {
 	return e
 }
 
-// Worker runs a worker until the test ends, which does tasks of one kind so.
+// Worker runs a worker that handles tasks of one kind by calling do, until the test
+// ends.
 func Worker(t testing.TB, cred *bus.Credential, kind string, do func() events.Result) {
 	t.Helper()
 	conn, err := bus.Connect(t.Context(), cred)
@@ -48,7 +49,8 @@ func Worker(t testing.TB, cred *bus.Credential, kind string, do func() events.Re
 	run(t, "the worker", w.Run)
 }
 
-// run runs something until the test ends, and gives the channel with its error.
+// runInBackground calls do in a goroutine until the test ends, and returns a channel
+// that receives its error.
 func run(t testing.TB, what string, do func(context.Context) error) chan error {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)

@@ -21,12 +21,12 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// damage is what befalls a file of the store while no server runs.
+// corruption is a change made to a store file while the server is stopped.
 type damage struct {
 	name   string
 	stream string
 	do     func(t testing.TB, random *rand.Rand, messages string)
-	stops  bool // for certain it touches something that cannot go on
+	stops  bool
 }
 
 var damages = []damage{
@@ -47,10 +47,10 @@ var damages = []damage{
 	{"the end of the checkpoints", events.StreamCkpt, shorten, false},
 }
 
-// TestDamagedFilesStopWhatTheyTouchAndNothingElse changes bits of the store's
-// files, and cuts off their ends, while no server runs. Afterwards everything
-// that was acknowledged is there, or its partition is stopped and says so; the
-// others go on; and once somebody has confirmed what is lost, so does that one.
+// The test flips bits in the store's files and truncates them while the server is
+// stopped. Afterward, all acknowledged data must exist, or its partition must be
+// stopped with a reason. Other partitions keep working, and a stopped partition
+// resumes once an operator confirms the loss.
 func TestDamagedFilesStopWhatTheyTouchAndNothingElse(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -74,9 +74,8 @@ func TestDamagedFilesStopWhatTheyTouchAndNothingElse(t *testing.T) {
 	}
 }
 
-// TestATailThatIsLostWithLazySyncStopsWhatItTouches cuts off the end of the
-// record of a server that syncs now and then and was killed at its work.
-// Whatever the audit log has of it is not forgotten silently.
+// The test truncates the log of a server that used lazy sync and was killed under
+// load. The loss of any record that reached the audit log must be detected.
 func TestATailThatIsLostWithLazySyncStopsWhatItTouches(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -113,7 +112,7 @@ func TestATailThatIsLostWithLazySyncStopsWhatItTouches(t *testing.T) {
 	}
 }
 
-// built is a store with runs that have ended, and runs that wait.
+// populatedStore is a store with finished and waiting runs.
 type built struct {
 	*client
 	server  *server
@@ -121,8 +120,8 @@ type built struct {
 	people  map[string]*bus.Credential
 }
 
-// build makes one: every run of it is known to the audit log and the
-// checkpoints once the server has had a second, or was stopped.
+// populateStore starts a server and creates runs. They reach the audit log and the
+// checkpoints within a second, or when the server stops.
 func build(t *testing.T, plan serverPlan) *built {
 	t.Helper()
 	s := newServer(t, plan, people+kinds+road)
@@ -146,24 +145,24 @@ func build(t *testing.T, plan serverPlan) *built {
 	return b
 }
 
-// copied gives a copy of the store, whose server is not started.
+// clone returns a copy of the store without starting its server.
 func (b *built) copied(t *testing.T) *damagedStore {
 	t.Helper()
 	x := &server{t: t, plan: b.server.plan}
-	x.plan.Dir = filepath.Join(t.TempDir(), "data [copy]") // a name is no pattern
+	x.plan.Dir = filepath.Join(t.TempDir(), "data [copy]") // the brackets must not be treated as a glob pattern
 	output(t, ".", nil, "cp", "-a", b.server.plan.Dir, x.plan.Dir)
 	return &damagedStore{client: &client{t: t, s: x, promised: maps.Clone(b.promised)}, people: b.people}
 }
 
-// damagedStore is a copy of a store with damage.
+// damagedStore is a copy of a store that a test corrupts.
 type damagedStore struct {
 	*client
 	people map[string]*bus.Credential
 }
 
-// whole connects and checks that everything that was acknowledged of runs is
-// there, or its partition is stopped, or whoever asks is told. It gives the
-// stopped partitions and why they are.
+// checkIntegrity connects and checks each run: its acknowledged data exists, its
+// partition is stopped, or verification reports the loss. It returns the reason for
+// each stopped partition.
 func (x *damagedStore) whole(runs []string) map[int]string {
 	x.t.Helper()
 	x.admin, x.marta, x.li = x.s.connect(x.s.credential(engine.AdminFile)), x.s.connect(x.people["marta"]), x.s.connect(x.people["li"])
@@ -197,7 +196,7 @@ func (x *damagedStore) whole(runs []string) map[int]string {
 		}
 		var verified events.Verification
 		x.must(x.admin, events.VerbVerify, events.GetRun{Run: run}, &verified)
-		if !verified.OK { // a record that nothing needs any more: the history says that it is missing
+		if !verified.OK { // a lost record that is no longer needed; verification reports the gap
 			x.t.Logf("run %s: %v", run, verified.Problems)
 			continue
 		}
@@ -207,14 +206,14 @@ func (x *damagedStore) whole(runs []string) map[int]string {
 	return stopped
 }
 
-// goesOn checks that the other partitions go on, and then, after a new epoch,
-// the stopped ones too, also after a restart.
+// checkRecovery checks that the healthy partitions work, and that the stopped ones
+// work after a new epoch and a restart.
 func (x *damagedStore) goesOn(stopped map[int]string) {
 	x.t.Helper()
 	x.goodRun("beside")
 	for _, vp := range slices.Sorted(maps.Keys(stopped)) {
-		// It may take longer than a request waits; then it is asked again, and
-		// there is nothing to confirm any more.
+		// The request may time out. Its retry then fails, because nothing is left to
+		// confirm.
 		_, asked := x.ask(x.admin, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "the disk was replaced", Confirm: true}, nil)
 		eventually(x.t, fmt.Sprintf("partition %d goes on", vp), func() (bool, error) {
 			var still events.Epochs
@@ -222,8 +221,8 @@ func (x *damagedStore) goesOn(stopped map[int]string) {
 			return err == nil && !slices.ContainsFunc(still.Epochs, func(e events.Epoch) bool { return e.Partition == vp }), cmp.Or(err, asked)
 		})
 	}
-	// One that is killed has to look at all of a file at its next start, and
-	// cuts off what comes behind the damage: that would be another loss.
+	// Stop gracefully. After a kill, the server would scan the whole file on startup and
+	// truncate it at the corruption, causing a second loss.
 	require(x.t, x.s.proc.stop(x.t))
 	x.s.start()
 	var again events.Epochs
@@ -250,7 +249,7 @@ func (x *damagedStore) goesOn(stopped map[int]string) {
 	x.goodRun("afterwards")
 }
 
-// goodRun takes a run to its end, in a partition that is not stopped.
+// completeNewRun starts a run in a healthy partition and checks that it succeeds.
 func (x *damagedStore) goodRun(name string) {
 	x.t.Helper()
 	var v events.RunView
@@ -270,7 +269,7 @@ func (x *damagedStore) goodRun(name string) {
 	}
 }
 
-// flip changes one bit of a file.
+// flipRandomBit changes one bit in a file.
 func flip(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
@@ -278,7 +277,7 @@ func flip(t testing.TB, random *rand.Rand, path string) {
 	flipIn(t, random, path, 0, int(info.Size()))
 }
 
-// flipIn changes one bit of some bytes of a file.
+// flipBitInRange changes one bit in a byte range of a file.
 func flipIn(t testing.TB, random *rand.Rand, path string, at, size int) {
 	t.Helper()
 	p, err := os.ReadFile(path)
@@ -289,8 +288,8 @@ func flipIn(t testing.TB, random *rand.Rand, path string, at, size int) {
 	t.Logf("flipped bit %d of byte %d of %d", bit%8, at+bit/8, len(p))
 }
 
-// flipLast changes a bit of the last record of a run, which is not the newest
-// of its partition where there is such a one.
+// flipBitInLastRecord changes a bit in the last record of a run. It prefers a record
+// that is not the newest in its partition.
 func flipLast(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	last, newest := map[string]stored{}, map[int]stored{}
@@ -315,14 +314,14 @@ func flipLast(t testing.TB, random *rand.Rand, path string) {
 	flipIn(t, random, path, m.at+22+len(m.subject), m.size-22-len(m.subject))
 }
 
-// flipSequence changes a high bit of the sequence of a record.
+// flipBitInSequence changes a high bit in a record's sequence number.
 func flipSequence(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	all := messagesIn(t, path)
 	flipIn(t, random, path, all[len(all)/3+random.IntN(len(all)/3)].at+4+4, 3)
 }
 
-// shorten cuts off a part of the end of a file.
+// truncateRandomly removes a random part of the end of a file.
 func shorten(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
@@ -334,14 +333,14 @@ func shorten(t testing.TB, random *rand.Rand, path string) {
 
 func indexOf(messages string) string { return filepath.Join(filepath.Dir(messages), "index.db") }
 
-// stored is a message in a file of the store.
+// blockMessage locates a message in a JetStream block file.
 type stored struct {
 	at, size int
 	seq      uint64
 	subject  string
 }
 
-// messagesIn reads what lies in a file that is neither compressed nor encrypted.
+// readBlockFile parses a block file that is neither compressed nor encrypted.
 func messagesIn(t testing.TB, path string) (all []stored) {
 	t.Helper()
 	p, err := os.ReadFile(path)
@@ -355,7 +354,7 @@ func messagesIn(t testing.TB, path string) (all []stored) {
 	return all
 }
 
-// messages is the file of a stream's messages.
+// blockFilePath returns the path of a stream's block file.
 func (s *server) messages(stream string) string {
 	s.t.Helper()
 	found, err := fs.Glob(os.DirFS(s.plan.Dir), "jetstream/*/streams/"+stream+"/msgs/*.blk")
@@ -366,8 +365,9 @@ func (s *server) messages(stream string) string {
 	return filepath.Join(s.plan.Dir, slices.MaxFunc(found, func(a, b string) int { return len(a) - len(b) }))
 }
 
-// untilAudited waits until the audit log has all of the record. What is younger
-// than that, and than the checkpoints, is known to nobody but the record itself.
+// waitForAuditLog waits until every record is in the audit log. Records newer than
+// the audit log and the checkpoints exist only in the log, so their loss cannot be
+// detected.
 func (s *server) untilAudited() {
 	s.t.Helper()
 	eventually(s.t, "the audit log has everything", func() (bool, error) {

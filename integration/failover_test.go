@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// cable is how something is connected to a server; it can be pulled out.
+// tcpProxy forwards connections to a server and can simulate a network outage.
 type cable struct {
 	l     net.Listener
 	to    string
@@ -57,7 +57,7 @@ func (c *cable) carry(in net.Conn) {
 	c.conns[in], c.conns[out] = true, true
 	c.mu.Unlock()
 	go func() {
-		_, _ = io.Copy(in, out) // it ends when one of them is closed
+		_, _ = io.Copy(in, out) // returns when either connection is closed
 		in.Close()
 	}()
 	_, _ = io.Copy(out, in)
@@ -67,7 +67,7 @@ func (c *cable) carry(in net.Conn) {
 	delete(c.conns, out)
 }
 
-// pull ends all connections, and lets nothing through any more.
+// disconnect closes all connections and drops new ones.
 func (c *cable) pull() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -83,10 +83,8 @@ func (c *cable) plug() {
 	c.out = false
 }
 
-// TestEnginesGoOnForEachOtherWhileRunsAreDriven has three engines and a worker
-// share one server. One engine is stopped and started again, and another one
-// loses its connections and gets them back, while people start, approve and
-// cancel runs.
+// Three engines and a worker share one NATS server. While users start, approve, and
+// cancel runs, one engine is restarted, and another is disconnected and reconnected.
 func TestEnginesGoOnForEachOtherWhileRunsAreDriven(t *testing.T) {
 	long(t)
 	t.Parallel()
@@ -115,7 +113,8 @@ func TestEnginesGoOnForEachOtherWhileRunsAreDriven(t *testing.T) {
 	c := newClient(s)
 	w := workerPlan{Credential: s.workerCredential(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 	spawn(t, "worker", w)
-	// among waits until these engines hold all partitions among them, each some.
+	// waitForOwners waits until exactly these engines own all partitions, each at least
+	// one.
 	among := func(names ...string) {
 		t.Helper()
 		eventually(t, fmt.Sprint("the partitions are held by ", names), func() (bool, error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// natsPlan is what a process is told that is a NATS server and nothing else.
+// natsConfig configures a child process that runs only a NATS server.
 type natsPlan struct {
 	Conf, Store, Password string
 	Port                  int
@@ -57,11 +57,10 @@ func natsProcess(plan []byte) error {
 	return nil
 }
 
-// everybody has a password in deployments/nats.conf.
+// natsUsers lists the users that have a password in deployments/nats.conf.
 var everybody = []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"}
 
-// natsServer is a NATS server as a process of its own, with the configuration
-// that is shipped.
+// natsServer is a NATS server in a child process, with the shipped configuration.
 type natsServer struct {
 	t    testing.TB
 	plan natsPlan
@@ -76,7 +75,7 @@ func newNATS(t testing.TB) *natsServer {
 	dir := t.TempDir()
 	p, err := os.ReadFile(filepath.Join(repository(t), "deployments", "nats.conf"))
 	require(t, err)
-	// The worker of the tests has kinds of its own.
+	// The test worker uses its own task kinds.
 	conf := strings.NewReplacer("default-build", "default-make", "default-test", "default-ship", "default-scan", "default-blast").Replace(string(p))
 	n := &natsServer{t: t, plan: natsPlan{Conf: filepath.Join(dir, "nats.conf"), Store: filepath.Join(dir, "store"), Password: "p" + randomName(), Port: port}}
 	require(t, os.WriteFile(n.plan.Conf, []byte(conf), 0o600))
@@ -93,7 +92,7 @@ func (n *natsServer) start() {
 	}
 }
 
-// again kills the server and starts it.
+// killAndRestart simulates a crash of the NATS server, followed by a restart.
 func (n *natsServer) again() {
 	n.proc.kill()
 	n.start()
@@ -103,7 +102,8 @@ func (n *natsServer) credential(kind, name string) *bus.Credential {
 	return &bus.Credential{URL: n.url(), User: name, Password: n.plan.Password, InboxPrefix: bus.InboxPrefix(name), Kind: kind, Name: name}
 }
 
-// external writes what tells an engine to use this server.
+// writeExternalConfig writes the file that points an engine at this server and
+// returns its path.
 func (n *natsServer) external() string {
 	n.t.Helper()
 	p, err := os.ReadFile(filepath.Join(repository(n.t), "deployments", "external.json"))
@@ -114,7 +114,7 @@ func (n *natsServer) external() string {
 	return path
 }
 
-// newServerApart is newServer with NATS in a process of its own.
+// newServerWithExternalNATS is like newServer, but runs NATS in a separate process.
 func newServerApart(t testing.TB, plan serverPlan, definitions string) *server {
 	t.Helper()
 	n := newNATS(t)
@@ -124,7 +124,7 @@ func newServerApart(t testing.TB, plan serverPlan, definitions string) *server {
 	return s
 }
 
-// workerCredential is the file with which a worker connects.
+// workerCredentialFile returns the path of a credential for a worker.
 func (s *server) workerCredential() string {
 	s.t.Helper()
 	if s.apart == nil {

@@ -23,7 +23,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// people are the roles of all tests: two releasers, and somebody without.
+// rolesYAML defines the roles that most tests use: two releasers, and a developer
+// who cannot approve.
 const people = `
 apiVersion: penstock/v1
 kind: Roles
@@ -38,8 +39,8 @@ spec:
     - {roles: [developer], allow: [run.read, run.start]}
 `
 
-// kinds are what the test's worker does: make may be done again, ship must
-// not, and can say afterwards what became of it; blast must not and cannot.
+// taskKindsYAML defines the test worker's tasks. "make" is repeatable, "ship" runs
+// once and has a status check, and "blast" runs once and has none.
 const kinds = `
 ---
 apiVersion: penstock/v1
@@ -63,7 +64,8 @@ metadata: {name: harbour}
 spec: {}
 `
 
-// road has one of everything that a run can go through; hold waits for ever.
+// workflowsYAML defines one workflow that uses every type of state, and "hold",
+// which only waits for an approval.
 const road = `
 ---
 apiVersion: penstock/v1
@@ -120,8 +122,8 @@ spec:
     broken: {final: failed}
 `
 
-// effect is a line of the ledger: something that a worker did to the world.
-// The ledger lies outside of Penstock, so it shows what happened twice.
+// effect is a ledger entry for one execution of a task. The ledger is kept outside
+// Penstock, so it reveals duplicate executions.
 type effect struct {
 	Task, Run, State, Kind string
 	Fence                  events.Fence
@@ -155,10 +157,10 @@ func readLedger(ledger string) ([]effect, error) {
 	return all, err
 }
 
-// workerPlan is what a worker process is told.
+// workerConfig configures a worker child process.
 type workerPlan struct {
 	Credential, Ledger, Dir string
-	KillAt                  string // a step, "kind/step"; "" lives on
+	KillAt                  string // the "kind/step" at which to crash; "" means never
 }
 
 func workerProcess(plan []byte) error {
@@ -192,7 +194,8 @@ func workerProcess(plan []byte) error {
 	return w.Run(ctx)
 }
 
-// handlers do the kinds of the tests by writing into the ledger.
+// ledgerHandlers returns a handler for each task kind that records its executions in
+// the ledger.
 func handlers(ledger string, step func(kind, step string)) map[string]workers.Handler {
 	do := func(ctx context.Context, job *workers.Job) events.Result {
 		e := effect{job.ID, job.Run, job.State, job.Kind, job.Fence}
@@ -220,7 +223,8 @@ func done(kind string) events.Result {
 	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"place": "harbour"}}
 }
 
-// whatBecameOf looks into the ledger for the effect of a lost attempt.
+// lostAttemptStatus reports whether a lost attempt took effect, according to the
+// ledger.
 func whatBecameOf(ledger string, job *workers.Job) events.Result {
 	all, err := readLedger(ledger)
 	if err != nil {
@@ -232,7 +236,7 @@ func whatBecameOf(ledger string, job *workers.Job) events.Result {
 	return workers.Fail("not_begun", "the lost attempt had no effect", true)
 }
 
-// watchedBus tells each step of a task's way through a worker.
+// hookedBus calls step at each stage of a worker's handling of a task.
 type watchedBus struct {
 	workers.Bus
 	step func(kind, step string)
@@ -249,7 +253,7 @@ func (b *watchedBus) Fetch(ctx context.Context, pool, kind string, n int, wait t
 
 func (b *watchedBus) Request(ctx context.Context, verb string, request any) (events.Answer, error) {
 	kind := ""
-	if hb, ok := request.(events.FinishRequest); ok { // its outputs tell the kind
+	if hb, ok := request.(events.FinishRequest); ok { // the outputs identify the kind
 		if kind = "ship"; hb.Result.Outputs["size"] != nil {
 			kind = "make"
 		}
@@ -272,21 +276,22 @@ func (m watchedMessage) Ack() error {
 	return err
 }
 
-// client is the people and services of a test, and what they were promised.
+// client holds a test's user and service connections, and tracks the commands that
+// were acknowledged.
 type client struct {
 	t         testing.TB
 	s         *server
 	admin     *bus.Conn
 	marta, li *bus.Conn
 	git       *bus.Conn
-	source    string // what git publishes as
-	patient   bool   // repeats what failed within the engine
-	unclear   bool   // a worker may be lost in the midst of a task that is not repeated
+	source    string // event source of the git connection
+	patient   bool   // retry requests that fail with an internal error
+	unclear   bool   // a worker may be lost during a run-once task
 	mu        sync.Mutex
-	pace      time.Duration       // between two runs that a crowd begins; all of them are looked at in the end
-	promised  map[string][]string // ids of inputs that were acknowledged, by run
-	driven    []string            // runs that were approved
-	cancelled []string            // runs that were cancelled
+	pace      time.Duration       // time between background runs, each of which is checked at the end
+	promised  map[string][]string // input IDs by run
+	driven    []string            // runs started by driveChange
+	cancelled []string
 	crowds    int
 	sum       reckoning
 }
@@ -302,7 +307,7 @@ func newClient(s *server) *client {
 	return c
 }
 
-// login makes a principal and connects as it.
+// login creates a principal and connects as it.
 func (c *client) login(kind, name string) *bus.Conn {
 	c.t.Helper()
 	return c.s.connect(c.principal(events.AddPrincipal{Kind: kind, Name: name}))
@@ -315,15 +320,15 @@ func (c *client) principal(p events.AddPrincipal) *bus.Credential {
 	return &cred
 }
 
-// ask asks and gives a refusal as an error.
+// request calls the API and returns a rejection as an error.
 func (c *client) ask(conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
 	return c.askIn(ctx, conn, verb, request, result)
 }
 
-// askIn is ask within ctx. A patient client repeats what the engine could not
-// do for the time being, as the documentation of a refusal has it.
+// requestContext is like request, with a caller-supplied context. If retryInternal
+// is set, it retries internal errors, as the API documentation recommends.
 func (c *client) askIn(ctx context.Context, conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
 	for {
 		a, err := conn.Request(ctx, verb, request, result)
@@ -339,7 +344,7 @@ func (c *client) askIn(ctx context.Context, conn *bus.Conn, verb string, request
 	}
 }
 
-// must asks; the test ends unless the answer is good.
+// mustRequest is like request, but fails the test on an error.
 func (c *client) must(conn *bus.Conn, verb string, request, result any) {
 	c.t.Helper()
 	_, err := c.ask(conn, verb, request, result)
@@ -348,7 +353,8 @@ func (c *client) must(conn *bus.Conn, verb string, request, result any) {
 	}
 }
 
-// promise asks for a change of a run that must not be lost once it is answered.
+// sendTracked sends a command and records that it was acknowledged, so that its loss
+// is detected.
 func (c *client) promise(conn *bus.Conn, verb, run, id string, request any) {
 	c.t.Helper()
 	c.must(conn, verb, request, nil)
@@ -362,7 +368,7 @@ func (c *client) get(run string) events.RunView {
 	return v
 }
 
-// until waits until a run is as is wants it.
+// waitForRun waits for a run to satisfy cond, and fails the test if it never does.
 func (c *client) until(run, what string, is func(events.RunView) bool) events.RunView {
 	c.t.Helper()
 	v, err := c.becomes(run, is)
@@ -372,7 +378,7 @@ func (c *client) until(run, what string, is func(events.RunView) bool) events.Ru
 	return v
 }
 
-// gaveUp ends the test, since a run was never what it should be.
+// failWait fails the test because a run never reached the expected state.
 func (c *client) gaveUp(v events.RunView, run, what string, err error) {
 	c.t.Helper()
 	if !errors.Is(err, errNotYet) {
@@ -381,8 +387,8 @@ func (c *client) gaveUp(v events.RunView, run, what string, err error) {
 	c.t.Fatalf("run %s: never %s; it is %s", run, what, c.told(v, 3))
 }
 
-// becomes is until for those who may not end the test; the error is errNotYet
-// when the run is something else in the end.
+// pollRun waits like waitForRun, but returns an error instead of failing the test.
+// It returns errNotYet if the run never satisfies cond.
 func (c *client) becomes(run string, is func(events.RunView) bool) (events.RunView, error) {
 	var v events.RunView
 	for end := time.Now().Add(patience); time.Now().Before(end); {
@@ -402,8 +408,9 @@ func (c *client) becomes(run string, is func(events.RunView) bool) (events.RunVi
 	return v, errNotYet
 }
 
-// free gives an environment back that a run has kept beyond its end, since its
-// worker was lost in the midst of a task and it is unknown what is deployed there.
+// unlockStuckEnvironments unlocks the environments that v is waiting for if a
+// finished run still holds them. That happens when a worker is lost during a task,
+// leaving the deployed version unknown.
 func (c *client) free(v events.RunView) {
 	for _, w := range v.Waiting {
 		if w.Holder == "" || w.Environment == "" || c.get(w.Holder).State != "unclear" {
@@ -412,15 +419,15 @@ func (c *client) free(v events.RunView) {
 		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 		_, err := c.askIn(ctx, c.admin, events.VerbEnvFree, events.FreeEnvironment{ID: w.Holder, Environment: w.Environment, Reason: "looked at"}, nil)
 		cancel()
-		if err != nil { // somebody else has it by now
+		if err != nil { // another run may hold the lock by now
 			c.t.Logf("environment %s is not freed of run %s: %v", w.Environment, w.Holder, err)
 		}
 	}
 }
 
-// told is a run as it is, and those that it waits for, so many deep.
+// describeRun formats a run and the runs that it is waiting for, up to depth levels.
 func (c *client) told(v events.RunView, deep int) string {
-	p, _ := json.MarshalIndent(v, "", "  ") // it was read from JSON
+	p, _ := json.MarshalIndent(v, "", "  ") // it was decoded from JSON
 	text := string(p)
 	for _, w := range v.Waiting {
 		if w.Holder == "" || deep == 0 {
@@ -447,7 +454,8 @@ func (c *client) untilDone(run string) events.RunView {
 
 func isDone(v events.RunView) bool { return v.Status == "done" }
 
-// asked waits until a run asks for an approval and gives its content.
+// waitForApprovalRequest waits until a run requests approval and returns the content
+// digest.
 func (c *client) asked(run string) string {
 	c.t.Helper()
 	v := c.until(run, "waiting for approval", func(v events.RunView) bool { return approval(v) != nil })
@@ -463,7 +471,7 @@ func approval(v events.RunView) *events.WaitReason {
 	return nil
 }
 
-// started waits for the one run that an event started.
+// waitForTriggeredRun returns the ID of the only run that an event triggered.
 func (c *client) started(event string) string {
 	c.t.Helper()
 	var id string
@@ -473,7 +481,7 @@ func (c *client) started(event string) string {
 		}
 	}()
 	eventually(c.t, "event "+event+" starts a run", func() (bool, error) {
-		var list events.RunList // of one workflow: a crowd's runs would soon push it off the page
+		var list events.RunList // filter by workflow, or background runs would push it off the page
 		c.must(c.admin, events.VerbList, events.ListRuns{Workflow: "road", Limit: 1000}, &list)
 		var ids []string
 		for _, r := range list.Runs {
@@ -490,7 +498,7 @@ func (c *client) started(event string) string {
 	return id
 }
 
-// publish sends an event of a merged change; nil means that it is stored.
+// publishChange publishes a "change merged" event and waits until it is stored.
 func (c *client) publish(id string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
@@ -499,7 +507,7 @@ func (c *client) publish(id string) {
 		Data: json.RawMessage(`{"change": "` + id + `"}`)}))
 }
 
-// tellOf logs what there is to say of an event that started nothing.
+// logEventDiagnostics logs debugging information about an event that started no run.
 func (c *client) tellOf(event string) {
 	var info events.ServerInfo
 	_, err := c.ask(c.admin, events.VerbServer, struct{}{}, &info)
@@ -522,14 +530,14 @@ func (c *client) tellOf(event string) {
 	}
 }
 
-// drive takes one change all the way, and another run to its cancel.
+// driveChange triggers and approves one run, and starts and cancels another.
 func (c *client) drive(name string) (run, held string) {
 	c.t.Helper()
 	c.publish(name)
 	run = c.started(name)
 	c.note(run, "start")
 	v := c.until(run, "waiting for approval", func(v events.RunView) bool { return approval(v) != nil || c.unclear && v.State == "unclear" })
-	if approval(v) == nil { // its worker was lost in the midst of what it did
+	if approval(v) == nil { // the worker was lost during a task
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.driven = append(c.driven, run)

@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// referring hands a secret of its environment to a command, a build, tests and an
-// application, which all tell it to everybody.
+// envSecretDefinitions passes an environment's secret to a command, a build, tests,
+// and an application, all of which print it.
 const referring = `
 apiVersion: penstock/v1
 kind: Environment
@@ -62,7 +62,7 @@ spec:
     stopped: {final: failed}
 `
 
-// applicationProcess is a service that knows its secret, from a file only.
+// applicationProcess is a service that must receive its secret only through a file.
 func applicationProcess([]byte) error {
 	value, err := os.ReadFile(filepath.Join(os.Getenv("PENSTOCK_SECRETS"), "db"))
 	if err != nil || strings.Contains(strings.Join(os.Environ(), " "), string(value)) {
@@ -103,7 +103,7 @@ func TestASecretOfAnEnvironmentIsInTheApplicationOnly(t *testing.T) {
 		t.Errorf("the application has %q, %v", body, err)
 	}
 
-	run := strings.Fields(out)[2] // started run ID of shop
+	run := strings.Fields(out)[2] // the output starts with "started run ID of shop"
 	said := d.types("penstock get " + run + " -o json; penstock logs " + run + "; penstock logs --environment staging; penstock environments -o json; " +
 		"penstock audit log; penstock watch " + run + "; penstock audit export " + run + " --out evidence.zip")
 	for _, want := range []string{"connecting to ***", "building with ***", "login to ***", `"url": "***"`} {

@@ -25,7 +25,7 @@ import (
 	"time"
 )
 
-// plane is a running control plane.
+// controlPlane is a running etcd, API server, controller manager, and scheduler.
 type plane struct {
 	programs, dir string
 	url           string
@@ -35,14 +35,14 @@ type plane struct {
 	gateways      func() error
 }
 
-// node.yaml tells kwok what becomes of pods.
+// kwokStages tells kwok how pods change state.
 //
 //go:embed node.yaml
 var stages []byte
 
-// supervise starts the commands that it reads. When nobody can write any more,
-// because the test binary has ended in whatever way, it ends them and removes
-// their folder.
+// supervisorScript starts each command that it reads from stdin. When stdin closes,
+// which happens however the test binary exits, it kills the commands and removes
+// their directory.
 const supervise = `trap '' HUP INT QUIT TERM
 while read -r command; do eval "exec $command" & pids="$pids $!"; done
 kill -9 $pids
@@ -98,7 +98,7 @@ func (p *plane) start() error {
 			"--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
 			"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=default="+peer),
 		p.run("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--secure-port="+ports[2],
-			"--endpoint-reconciler-type=none", // which refuses loopback
+			"--endpoint-reconciler-type=none", // the default reconciler rejects loopback addresses
 			"--cert-dir="+certificates, "--token-auth-file="+p.file("tokens.csv"), "--authorization-mode=RBAC",
 			"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+accounts, "--service-account-signing-key-file="+accounts,
 			"--service-cluster-ip-range=10.96.0.0/16", "--kubelet-preferred-address-types=InternalIP", "--profiling=false")); err != nil {
@@ -130,7 +130,7 @@ func (p *plane) start() error {
 
 func (p *plane) file(name string) string { return filepath.Join(p.dir, name) }
 
-// run has the supervisor start a program, with a log of its own.
+// spawn starts a program under the supervisor, with its own log file.
 func (p *plane) run(program string, args ...string) error {
 	line := quote(filepath.Join(p.programs, program))
 	for _, a := range args {
@@ -142,8 +142,8 @@ func (p *plane) run(program string, args ...string) error {
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// trust waits for the certificate that kube-apiserver makes. The authority that
-// has signed it is the second one in the file.
+// trustServerCert waits for the certificate that kube-apiserver generates and
+// configures the HTTP client with its CA, which is the second block in the file.
 func (p *plane) trust(path string) error {
 	var authority *pem.Block
 	if err := p.until("the certificate of kube-apiserver", func(context.Context) error {
@@ -165,7 +165,8 @@ func (p *plane) trust(path string) error {
 	return os.WriteFile(p.file("ca.crt"), pem.EncodeToMemory(authority), 0o600)
 }
 
-// until tries again until it works, for three minutes: tests of other packages may need both cores.
+// retry calls try repeatedly while it fails. The timeout is three minutes, because
+// tests in other packages may be using all cores.
 func (p *plane) until(what string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
@@ -184,18 +185,18 @@ func (p *plane) until(what string, try func(context.Context) error) error {
 	}
 }
 
-// logs gives the ends of all logs.
+// logTails returns the end of each log file.
 func (p *plane) logs() string {
 	var b strings.Builder
 	logs, _ := filepath.Glob(p.file("*.log")) // the pattern is valid
 	for _, log := range logs {
-		text, _ := os.ReadFile(log) // what there is helps
+		text, _ := os.ReadFile(log) // partial logs are still useful
 		fmt.Fprintf(&b, "== %s\n%s\n", filepath.Base(log), text[max(0, len(text)-2000):])
 	}
 	return b.String()
 }
 
-// call sends a request to the API, as an administrator.
+// callAPI sends a request to the API server as an administrator.
 func (p *plane) call(ctx context.Context, method, path string, body any) error {
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -213,13 +214,14 @@ func (p *plane) call(ctx context.Context, method, path string, body any) error {
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode >= 300 {
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 1000)) // what there is helps
+		text, _ := io.ReadAll(io.LimitReader(answer.Body, 1000)) // a partial body is still useful
 		return fmt.Errorf("%s %s: %s: %s", method, path, answer.Status, text)
 	}
 	return nil
 }
 
-// namespace makes a namespace, and waits until pods can be made in it.
+// createNamespace creates the named scope and waits for its default service account,
+// which pods need.
 func (p *plane) namespace(ctx context.Context, name string) error {
 	if err := p.call(ctx, "POST", "/api/v1/namespaces", map[string]any{"metadata": map[string]string{"name": name}}); err != nil {
 		return err
@@ -229,11 +231,11 @@ func (p *plane) namespace(ctx context.Context, name string) error {
 	})
 }
 
-// remove has a namespace removed. Nobody waits for it.
+// deleteNamespace requests the deletion of a namespace and does not wait for it.
 func (p *plane) remove(namespace string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	_ = p.call(ctx, "DELETE", "/api/v1/namespaces/"+namespace, nil) // all of it ends with the tests anyway
+	_ = p.call(ctx, "DELETE", "/api/v1/namespaces/"+namespace, nil) // the whole cluster is discarded after the tests
 }
 
 func (p *plane) kubeconfig(path, user, namespace string) error {
@@ -268,8 +270,8 @@ func (p *plane) startGateways() error {
 		map[string]any{"apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": map[string]string{"name": "test"}, "spec": map[string]string{"controllerName": "penstock.test/gateway"}})
 }
 
-// freePorts gives ports that nobody listens on. They are below those that the
-// system gives to connections, one of which could take them in between.
+// freePorts returns n unused ports. They are below the ephemeral range, so an
+// outgoing connection cannot take one in the meantime.
 func freePorts(n int) ([]string, error) {
 	var ports []string
 	for range 1000 {

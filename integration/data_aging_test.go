@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// clockAhead links the binary with a clock that is ahead. Only the function that
-// reads the clock is compiled anew, not what uses it.
+// buildWithClockOffset links a penstock binary whose clock runs the given number of
+// days ahead. Only the runtime's clock function is recompiled, not its callers.
 func clockAhead(t *testing.T, days int) string {
 	t.Helper()
 	top, dir := repository(t), t.TempDir()
@@ -57,7 +57,7 @@ func clockAhead(t *testing.T, days int) string {
 	return binary
 }
 
-// aged is a server on data that gets old.
+// agingServer is a server that is restarted on the same data at later dates.
 type aged struct {
 	t    *testing.T
 	data string
@@ -80,7 +80,7 @@ func (a *aged) start(binary string) {
 func (a *aged) stop() {
 	a.t.Helper()
 	require(a.t, a.proc.Process.Signal(os.Interrupt))
-	_ = a.proc.Wait() // how it ends is not the question here
+	_ = a.proc.Wait() // the exit status is not under test
 }
 
 func (a *aged) asks(args ...string) string {
@@ -88,9 +88,9 @@ func (a *aged) asks(args ...string) string {
 	return output(a.t, a.data, a.env, append([]string{penstock(a.t)}, append(args, "--credential", filepath.Join(a.data, "admin.json"))...)...)
 }
 
-// Whatever has an age is looked at on both sides of its limit, by a server that
-// is started then and by one that has tidied up: runs that ended are there, no
-// partition stops, and a task that nobody has taken is still handed out.
+// The server is checked on both sides of every retention limit, after a fresh start
+// and after a cleanup. Finished runs must remain readable, no partition may stop,
+// and an unclaimed task must still be dispatched.
 func TestDataGetsOldAndStaysGood(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes some minutes: PENSTOCK_LONG=1 runs it")
@@ -161,7 +161,7 @@ spec:
 		_ = worker.Process.Kill()
 		_ = worker.Wait()
 		if days == 400 {
-			time.Sleep(70 * time.Second) // the server tidies up once a minute
+			time.Sleep(70 * time.Second) // the server cleans up once a minute
 			a.stop()
 			a.start(binary)
 			look("after it has tidied up")
