@@ -1,4 +1,4 @@
-# make help lists the targets. `make check` is what .ci/run runs before the tests.
+# make help lists the targets. .ci/run runs the equivalent of `make check` before the tests.
 
 GO     ?= go
 DIST   ?= dist
@@ -17,16 +17,16 @@ version = $(shell git describe --tags --always --dirty 2>/dev/null || echo devel
 .DEFAULT_GOAL := help
 .PHONY: help zones build dist check test long race contract compat fuzz proof corpus kube bench-peers docker release demo clean
 
-help: ## what there is to make
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
-zones: ## the newest time zones that this Go has; raise run.CoreVersion when they are others
+zones: ## update the time zone data from this Go version; raise run.CoreVersion if it changes
 	cp "$$($(GO) env GOROOT)/lib/time/zoneinfo.zip" workflows/zoneinfo.zip
 
-build: ## the binary for this machine, as ./penstock
+build: ## build ./penstock for this machine
 	$(GO) build -trimpath -o penstock ./cmd/penstock
 
-dist: ## static Linux binaries and what else images need, in dist/
+dist: ## build static Linux binaries and other image contents in dist/
 	mkdir -p $(DIST)/etc/ssl/certs
 	$(static) -o $(DIST)/penstock ./cmd/penstock
 	$(static) -o $(DIST)/nats-server github.com/nats-io/nats-server/v2
@@ -36,44 +36,44 @@ dist: ## static Linux binaries and what else images need, in dist/
 	chmod 700 $(DIST)/home/data
 	chmod 1777 $(DIST)/home/tmp
 
-# Nothing comes from the cache: without BuildKit it gives layers of another platform.
-docker: dist ## images penstock:local and penstock-nats:local (TAG=local)
+# Disable the cache: without BuildKit, it can return layers for another platform.
+docker: dist ## build the images penstock:local and penstock-nats:local (TAG=local)
 	docker build --no-cache --platform linux/$(ARCH) -f deployments/Dockerfile --target nats -t penstock-nats:$(TAG) $(DIST)
 	docker build --no-cache --platform linux/$(ARCH) -f deployments/Dockerfile --target penstock -t penstock:$(TAG) \
 		--build-arg VERSION=$(version) --build-arg REVISION=$(revision) $(DIST)
 
-release: ## archives, packages, an image and SHA256SUMS, in build/release/ (PLATFORMS='linux/amd64 …')
+release: ## build archives, packages, an image, and SHA256SUMS in build/release/ (PLATFORMS='linux/amd64 …')
 	deployments/release/build
 
-check: ## format, vet, modules and staticcheck
+check: ## run gofmt, go vet, go mod tidy, and staticcheck
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "not formatted: gofmt -w ." >&2; exit 1; }
 	$(GO) vet ./...
 	$(GO) mod tidy -diff
 	$(GO) run $(STATICCHECK) ./...
 
-test: ## all tests but those that take long
+test: ## run all tests except the slow ones
 	$(GO) test ./...
 
-long: ## all tests, those included that break processes, disks and networks
+long: ## run all tests, including those that inject process, disk, and network faults
 	PENSTOCK_LONG=1 $(GO) test -timeout=20m ./...
 
-kube: ## Kubernetes for tests, which takes 15 minutes the first time
+kube: ## build Kubernetes for tests (15 minutes the first time)
 	@integration/kube/build
 
-bench-peers: ## round trips of Penstock beside Temporal on PostgreSQL 15, in some minutes
+bench-peers: ## compare round trips with Temporal on PostgreSQL 15 (several minutes)
 	@integration/peers/run
 
-race: ## the core under the race detector, short form
+race: ## run the core's short tests with the race detector
 	$(GO) test -race -short ./events/... ./workflows/... ./engine/... ./workers
 
-contract: ## what Penstock relies on in the NATS server, at every new version of it
+contract: ## test the NATS behavior that Penstock relies on; run on every NATS upgrade
 	$(GO) test -count=1 ./engine/internal/testing/contract
 
-compat: ## does what others wrote and stored with earlier versions still work?
+compat: ## test compatibility with files and data from earlier versions
 	$(GO) test -count=1 -run='KeepWorking|KeepsWorking|OpensWhole' ./cmd/penstock ./integration
 
-# An end in the middle of an execution is told as a failure (context deadline exceeded) and is none.
-fuzz: ## every fuzz target for FUZZTIME (20s)
+# If time runs out during an execution, go test reports "context deadline exceeded". That is not a failure.
+fuzz: ## run every fuzz target for FUZZTIME (20s)
 	@grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n1 dirname | sort -u | while read -r dir; do \
 		grep -ho '^func Fuzz[A-Za-z0-9_]*' "$$dir"/*_test.go | cut -c6- | while read -r target; do \
 			echo "$$dir $$target"; log=$$(mktemp); \
@@ -83,27 +83,27 @@ fuzz: ## every fuzz target for FUZZTIME (20s)
 		done || exit 1; \
 	done
 
-# What draws at random prints its seed: PENSTOCK_SEED=… repeats it.
-proof: contract ## the long form: the core on PROOF (10000) random definitions, faults and cluster for ROUNDS (30)
+# Randomized tests log their seed. Set PENSTOCK_SEED to reproduce a run.
+proof: contract ## run extended tests: PROOF (10000) random definitions, and ROUNDS (30) of fault and cluster tests
 	PENSTOCK_PROOF=$(PROOF) $(GO) test -run='^TestTheReferenceAgrees$$' -timeout=30m ./engine/run
 	PENSTOCK_ROUNDS=$(ROUNDS) $(GO) test -count=1 -v -timeout=3h ./integration \
 		-run='^(TestKilledAtRandomMoments|TestPowerCut.*|TestFailingFsync.*|TestSlowDisk.*|TestCluster.*)$$'
 
-corpus: ## keep the smallest of what fuzzing found on this machine, beside its tests
+corpus: ## copy the smallest inputs from this machine's fuzz cache to testdata
 	@from=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); cd "$$from" && find . -type d -name 'Fuzz*' | while read -r dir; do \
 		to="$(CURDIR)/$${dir%/*}/testdata/fuzz/$${dir##*/}"; mkdir -p "$$to"; \
 		find "$$dir" -type f -size -3 -printf '%s %p\n' | sort -n | head -40 | while read -r _ file; do cp "$$file" "$$to/"; done; \
 		echo "$$to: $$(ls "$$to" | wc -l)"; \
 	done
 
-demo: ## the whole story on this machine, in a minute
+demo: ## run the one-minute demo on this machine
 	@echo 'Go compiles first. That takes about two minutes the first time, and seconds afterwards.'
 	@$(GO) run ./cmd/penstock demo
 
-clean: ## remove what the other targets made
+clean: ## remove build outputs
 	rm -rf $(DIST) build/release penstock
 
-## sim: simulate many installations; says how many steps, which faults struck and what was checked
+## sim: simulate many installations and report the steps, injected faults, and checked invariants
 .PHONY: sim
 sim:
-	PENSTOCK_SIM_SEEDS=$${PENSTOCK_SIM_SEEDS:-3000} go test ./engine/internal/testing/sim -run WhateverBefalls -v -timeout 3h
+	PENSTOCK_SIM_SEEDS=$${PENSTOCK_SIM_SEEDS:-3000} go test ./engine/internal/testing/sim -run KeepsInvariantsUnderFaults -v -timeout 3h

@@ -1,27 +1,27 @@
-# One NATS server, one engine, and workers, for development and as a pattern:
+# One NATS server, one engine, and workers, for development and as a template:
 #
 #   make docker && docker-compose up -d
 #   penstock status --credential deployments/compose/admin.json
 #   penstock events publish --credential deployments/compose/ci.json deployments/compose/event.json
 #   penstock runs --credential deployments/compose/marta.json
 #
-# It works as it is, with development passwords that anybody can read, and
-# therefore listens on this host only. For anything else set the passwords
-# (deployments/compose/compose.env lists every setting), then PENSTOCK_BIND.
+# This file works as is, with public development passwords, so it listens only on
+# localhost. For any other use, set the passwords and then PENSTOCK_BIND.
+# deployments/compose/compose.env lists every setting.
 #
-# The images hold no shell, git or compiler. The workers here serve the kinds
-# that need none: notify and scan. Build, test, deploy and command need your
-# toolchain: run a worker for them where that is, on this host or in an image
-# of your own that has the penstock binary in it:
+# The images contain no shell, Git, or compiler, so these workers handle only
+# notify and scan tasks. Build, test, deploy, and command tasks need your
+# toolchain. Run a worker for them on this host, or in your own image that
+# includes the Penstock binary:
 #
 #   penstock worker --credential deployments/compose/worker.json --kinds build,test,deploy,command
 
-# Three NATS servers, three engines and their workers instead of one of each:
+# To run three NATS servers, three engines, and their workers instead:
 #
 #   make docker && docker-compose --profile cluster up -d cluster-worker
 #
-# Everything above goes for it too; any of the servers and engines may be
-# stopped, and the others go on.
+# The notes above also apply to the cluster. It keeps working if you stop any one
+# server or engine.
 
 x-hardened: &hardened
   restart: unless-stopped
@@ -65,7 +65,7 @@ services:
       - "--http-url=${PENSTOCK_HTTP_URL:-http://127.0.0.1:8420}"
     environment:
       PENSTOCK_ENGINE_PASSWORD: "${PENSTOCK_ENGINE_PASSWORD:-dev-engine}"
-      # so that this works: docker-compose exec engine /penstock status
+      # enables: docker-compose exec engine /penstock status
       PENSTOCK_CREDENTIAL: /etc/penstock/admin.json
       NATS_URL: nats://nats:4222
       NATS_PASSWORD: "${PENSTOCK_ADMIN_PASSWORD:-dev-admin}"
@@ -157,7 +157,7 @@ services:
 networks:
   penstock: {}
   cluster: {}
-  routes: {internal: true} # of the NATS servers of the cluster among each other
+  routes: {internal: true} # traffic between the cluster's NATS servers
 
 volumes:
   nats-data: {}

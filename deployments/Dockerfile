@@ -2,11 +2,11 @@
 #
 #   make dist && docker build -f deployments/Dockerfile -t penstock:local dist
 #
-# The last stage, penstock, is the engine, the workers that need no toolchain
-# and the command line. nats is a NATS server of the version that Penstock is
-# tested with. Nothing else is in them: no shell, no package, no user but 65532.
-# It needs neither BuildKit nor a base image. Each stage begins with COPY:
-# without BuildKit, one that begins otherwise is of the platform it is built on.
+# The last stage, penstock, contains the engine, the CLI, and the workers that need
+# no toolchain. The nats stage is the NATS server version that Penstock is tested
+# with. The images have no shell, no packages, and only the user 65532. The build
+# needs neither BuildKit nor a base image. Each stage must start with COPY: without
+# BuildKit, it would otherwise get the platform of the build host.
 
 FROM scratch AS nats
 COPY nats-server /nats-server
@@ -21,7 +21,7 @@ ENTRYPOINT ["/nats-server"]
 CMD ["-c", "/etc/penstock/nats.conf", "-m", "8222"]
 
 FROM scratch AS penstock
-# Certificates for what is reached over TLS: webhooks, chat, NATS.
+# CA certificates for TLS connections to webhooks, chat, and NATS.
 COPY etc/ /etc/
 # /data (0700), /tmp (1777)
 COPY --chown=65532:65532 home/ /
@@ -40,6 +40,6 @@ ENV PENSTOCK_DATA=/data
 USER 65532:65532
 EXPOSE 4222 8420
 STOPSIGNAL SIGTERM
-# A health check is that of what runs in it: docker-compose.yml has the engine's.
+# No HEALTHCHECK, because it depends on the command. See docker-compose.yml for the engine's.
 ENTRYPOINT ["/penstock"]
 CMD ["server", "--no-remember", "--listen", "0.0.0.0:4222", "--http", "0.0.0.0:8420"]

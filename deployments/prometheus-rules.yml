@@ -1,6 +1,5 @@
-# Alerts for Penstock: name this file under rule_files of prometheus.yml. The
-# address to scrape is /metrics of every engine, with a token where Prometheus
-# is on another host.
+# Alerts for Penstock. Add this file to rule_files in prometheus.yml, and scrape
+# /metrics on every engine. Prometheus needs a token if it runs on another host.
 groups:
   - name: penstock
     rules:

@@ -1,17 +1,17 @@
-# Three engines on a cluster of three NATS servers, instead of one engine.
+# Run three engines on a cluster of three NATS servers, instead of one engine.
 cluster: false
 
 image: penstock:local
 natsImage: penstock-nats:local
 
-# Workers deploy to Kubernetes, where deployer/role.yaml gives them the rights.
+# Let workers deploy to the namespaces where deployer/role.yaml grants them access.
 deployer: false
 
-# More flags of penstock server. The last one of a name counts.
+# Extra flags for penstock server. If a flag is repeated, the last value wins.
 args: []
 
-# Whatever else differs, by kind and name, for example:
+# Other overrides, by kind and name. For example:
 #   StatefulSet/penstock: {spec: {replicas: 5}}
 #   Deployment/penstock-worker: {spec: {replicas: 4}}
-# Lists are replaced as a whole.
+# Lists are replaced, not merged.
 objects: {}

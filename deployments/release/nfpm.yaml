@@ -1,4 +1,4 @@
-# The packages for Debian and Red Hat, of what ./build has put together in $TREE.
+# The Debian and Red Hat packages, built from the files that ./build stages in $TREE.
 name: penstock
 arch: ${ARCH}
 version: ${VERSION}
@@ -19,4 +19,4 @@ contents:
 scripts:
   postinstall: deployments/release/postinstall
   preremove: deployments/release/preremove
-rpm: {buildhost: localhost} # the same on every machine
+rpm: {buildhost: localhost} # for reproducible builds

@@ -1,5 +1,5 @@
-# What docker-compose.yml starts with: an event from the service "ci" starts a
-# run that waits for marta or li. It needs no worker; a bot sees it all:
+# The sample workflow for docker-compose.yml. An event from the service "ci" starts
+# a run that marta or li must approve. It needs no worker, and a bot can follow it:
 #
 #   penstock events publish --credential deployments/compose/ci.json deployments/compose/event.json
 #   penstock approve RUN --credential deployments/compose/li.json

@@ -7,7 +7,7 @@ patches:
     patch: |
       - {op: replace, path: /spec/replicas, value: 3}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --nats=/etc/penstock/nats/engine.json}
-  # Workers and the command line connect to these servers.
+  # Workers and the CLI connect to these servers.
   - target: {kind: Service, name: nats}
     patch: |
       - {op: replace, path: /spec/selector/app.kubernetes.io~1component, value: nats}

@@ -1,4 +1,4 @@
-# Has the workers deploy to Kubernetes, where role.yaml gives them the rights.
+# Lets the workers deploy to the namespaces where role.yaml grants them access.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

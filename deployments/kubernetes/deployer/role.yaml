@@ -1,5 +1,5 @@
-# What workers need in the namespace of an application, for every strategy.
-# Manifests with other kinds need rights for these as well.
+# The permissions that workers need in an application's namespace, for all strategies.
+# If your manifests contain other kinds, add permissions for them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: penstock}

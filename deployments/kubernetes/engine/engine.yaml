@@ -15,7 +15,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # It hands its runs over and writes what it has: at most 30 s.
+      # The engine needs up to 30s to hand over its runs and flush its writes.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -38,7 +38,7 @@ spec:
             - --no-remember
             - --workflows=/definitions
             - --http=0.0.0.0:8420
-            - --http-url=http://127.0.0.1:8420 # kubectl port-forward leads there
+            - --http-url=http://127.0.0.1:8420 # the address of kubectl port-forward
             - --listen=0.0.0.0:4222
             - --nats-url=nats://nats:4222
           env:
@@ -47,11 +47,11 @@ spec:
           ports:
             - {name: http, containerPort: 8420}
             - {name: nats, containerPort: 4222}
-          # With a million runs the start takes 15 s on a fast disk.
+          # With a million runs, startup takes 15s on a fast disk.
           startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
-          # Until then others may still send requests here.
+          # Requests may still be routed here during this delay.
           lifecycle: {preStop: {sleep: {seconds: 3}}}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
@@ -67,9 +67,9 @@ spec:
             - {name: nats, mountPath: /etc/penstock/nats, readOnly: true}
       volumes:
         - {name: tmp, emptyDir: {}}
-        # Workflows and other definitions, one file for each key.
+        # Workflows and other definitions, one file per key.
         - {name: definitions, configMap: {name: penstock-definitions, optional: true}}
-        # The logins of engines on a NATS cluster.
+        # The engines' credentials for a NATS cluster.
         - {name: nats, secret: {secretName: penstock-nats, optional: true, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata: {name: data}
@@ -87,7 +87,7 @@ spec:
   selector: {app.kubernetes.io/name: penstock, app.kubernetes.io/component: engine}
   ports: [{name: http, port: 8420, targetPort: http}]
 ---
-# What workers and the command line connect to.
+# The endpoint for workers and the CLI.
 apiVersion: v1
 kind: Service
 metadata:

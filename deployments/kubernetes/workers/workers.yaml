@@ -1,4 +1,4 @@
-# Workers for the kinds that need no toolchain. Others need an image of yours.
+# Workers for task kinds that need no toolchain. Other kinds need your own image.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -14,9 +14,9 @@ spec:
       labels: {app.kubernetes.io/name: penstock, app.kubernetes.io/component: worker}
     spec:
       serviceAccountName: penstock-worker
-      automountServiceAccountToken: false # the folder deployer changes that
+      automountServiceAccountToken: false # the deployer component overrides this
       enableServiceLinks: false
-      # Running tasks may end, for up to 5 minutes.
+      # Running tasks get up to 5 minutes to finish.
       terminationGracePeriodSeconds: 330
       securityContext:
         runAsNonRoot: true
@@ -50,7 +50,7 @@ spec:
         - {name: data, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
 ---
-# It has no rights by itself.
+# This account has no permissions by default.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
