@@ -2,75 +2,78 @@ package events
 
 import "time"
 
-// VerbAccess asks who may do what: AskAccess → Access. About others than who
-// asks it takes run.read without limits.
+// VerbAccess queries permissions: AskAccess → Access. Querying anyone other than the
+// caller requires unrestricted run.read.
 const VerbAccess = "access.read"
 
-// AskAccess asks for a list, or with an action whether somebody may do it.
+// AskAccess lists permissions or, if an action is given, checks whether it is
+// allowed.
 type AskAccess struct {
-	Who    string `json:"who,omitempty" validate:"max=2000"`   // a person, or a source of definitions; with an action the caller where it is missing, else everybody
-	Action string `json:"action,omitempty" validate:"max=100"` // whether this is allowed, as Roles write it
-	Thing  string `json:"thing,omitempty" validate:"max=500"`  // what it is about: a workflow, an environment, or KIND/NAME of a definition; * is all
-	// At asks about that moment, by the definitions and credentials that counted then.
+	Who    string `json:"who,omitempty" validate:"max=2000"`   // a user or a definition source. Defaults to the caller if an action is given, and otherwise to everyone
+	Action string `json:"action,omitempty" validate:"max=100"` // the action to check, as written in Roles
+	Thing  string `json:"thing,omitempty" validate:"max=500"`  // the resource: a workflow, an environment, or KIND/NAME of a definition; * means all
+	// At is the time to evaluate, using the definitions and credentials that were active
+	// then.
 	At time.Time `json:"at,omitzero"`
-	// Actions asks about several at once, which Cannot answers. That is quick: since
-	// when there is a permission stands in the audit log, and is left out.
+	// Actions are several actions to check together; Cannot lists those that are denied.
+	// This is faster, because it does not look up in the audit log when each permission
+	// was granted.
 	Actions []string `json:"actions,omitempty" validate:"max=20,dive,max=100"`
-	// Wide asks instead for what reaches further than it says, as long as the
+	// Wide lists instead the permissions that grant more than they state because the
 	// installation has no owner.
 	Wide bool `json:"wide,omitempty"`
 }
 
-// Access says who may do what.
+// Access is the result of a permission query.
 type Access struct {
-	Definitions string  `json:"definitions"`       // digest of all definitions that this is read from
-	Allowed     *bool   `json:"allowed,omitempty"` // the answer to a question
-	Why         string  `json:"why,omitempty"`     // which line decides or comes nearest, and who may
-	Grants      []Grant `json:"grants,omitempty"`  // who may do what; to a question, the one by which it is allowed
-	Wide        []Wide  `json:"wide,omitempty"`    // of penstock access --wide only
-	// Cannot says of each of the Actions that are not allowed why that is so.
+	Definitions string  `json:"definitions"`       // digest of the definitions that were evaluated
+	Allowed     *bool   `json:"allowed,omitempty"` // whether the requested action is allowed
+	Why         string  `json:"why,omitempty"`     // the deciding or closest permission, and who is allowed
+	Grants      []Grant `json:"grants,omitempty"`  // the matching permissions; for an action, the one that allows it
+	Wide        []Wide  `json:"wide,omitempty"`    // overly broad permissions; set only for penstock access --wide
+	// Cannot maps each denied action of the request to the reason.
 	Cannot map[string]string `json:"cannot,omitempty"`
 }
 
-// VerbMe asks who one is: nothing → Me.
+// VerbMe identifies the caller: nothing → Me.
 const VerbMe = "access.me"
 
-// Me is who asks, as the server knows them.
+// Me is the caller's identity and permissions.
 type Me struct {
-	Name       string     `json:"name"`                // the name by which roles and runs know them
-	Credential string     `json:"credential"`          // name of their credential
+	Name       string     `json:"name"`                // the user's name in roles and runs
+	Credential string     `json:"credential"`          // name of the credential used
 	Kind       string     `json:"kind"`                // "user" or "admin"
-	Roles      []string   `json:"roles"`               // the roles that they hold
-	Groups     []string   `json:"groups,omitempty"`    // the groups that their login proved
-	Grants     []Grant    `json:"grants,omitempty"`    // what they may do, and by which lines
-	ExpiresAt  *time.Time `json:"expiresAt,omitempty"` // when the credential ends; missing where it does not
+	Roles      []string   `json:"roles"`               // the user's roles
+	Groups     []string   `json:"groups,omitempty"`    // the user's groups, as verified at sign-in
+	Grants     []Grant    `json:"grants,omitempty"`    // the user's permissions
+	ExpiresAt  *time.Time `json:"expiresAt,omitempty"` // when the credential expires; omitted if it does not
 }
 
-// Wide is a line that reaches further than it says.
+// Wide is a permission that grants more than it states.
 type Wide struct {
-	What string   `json:"what"`           // which line, and what it gives
-	Used []string `json:"used,omitempty"` // what was done by it in the last 90 days that the line itself does not give
-	Keep string   `json:"keep,omitempty"` // a line that gives this
+	What string   `json:"what"`           // the permission and what it effectively grants
+	Used []string `json:"used,omitempty"` // uses in the last 90 days that went beyond what the permission states
+	Keep string   `json:"keep,omitempty"` // a permission that would grant those uses explicitly
 }
 
-// Kinds of those who hold something by a line. What a credential gives by itself
-// has the kind of the credential.
+// Kinds of permission holders. A permission that is built into a credential has the
+// kind of that credential.
 const (
 	GrantPerson = "person"
-	GrantGroup  = "group"  // of a login
-	GrantSource = "source" // of definitions
-	GrantPool   = "pool"   // of workers
+	GrantGroup  = "group"  // a login group
+	GrantSource = "source" // a definition source
+	GrantPool   = "pool"   // a worker pool
 )
 
-// Grant is what somebody may do by one line.
+// Grant is one permission and its holder.
 type Grant struct {
-	Who    string     `json:"who"`              // who has it
-	Kind   string     `json:"kind"`             // person, group (of a login), source (of definitions), pool (of workers), or the kind of the credential that gives it
-	May    []string   `json:"may"`              // actions as Roles write them; * is all
-	For    string     `json:"for,omitempty"`    // what that is limited to, in words; everything where it is missing
-	Roles  []string   `json:"roles,omitempty"`  // the roles by which a person has it
-	File   string     `json:"file,omitempty"`   // the file in which it stands
-	Line   int        `json:"line,omitempty"`   // the line of it
-	Source string     `json:"source,omitempty"` // where that file came from
-	Since  *time.Time `json:"since,omitempty"`  // when it began, as far as known
+	Who    string     `json:"who"`              // the holder
+	Kind   string     `json:"kind"`             // kind of holder: person, group (a login group), source (a definition source), pool (a worker pool), or the kind of the credential that grants it
+	May    []string   `json:"may"`              // allowed actions, as written in Roles; * means all
+	For    string     `json:"for,omitempty"`    // description of the resources that it is limited to; omitted if it is unrestricted
+	Roles  []string   `json:"roles,omitempty"`  // the roles through which a user holds it
+	File   string     `json:"file,omitempty"`   // the file that defines it
+	Line   int        `json:"line,omitempty"`   // line number in that file
+	Source string     `json:"source,omitempty"` // the definition source of that file
+	Since  *time.Time `json:"since,omitempty"`  // when it was granted, if known
 }

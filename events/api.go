@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Verbs of the engine's API. A person, bot or program sends a JSON request to
-// UserSubject(uid, verb) and gets an Answer whose Result has the type that is
-// named here. The HTTP API offers the same.
+// Verbs of the engine's API. A client sends a JSON request to UserSubject(uid, verb)
+// and receives an Answer whose Result has the type shown here. The HTTP API offers
+// the same operations.
 const (
 	VerbStart        = "run.start"           // StartRun → RunView
 	VerbList         = "run.list"            // ListRuns → RunList
@@ -22,9 +22,9 @@ const (
 	VerbRetry        = "run.retry"           // RetryRun → nothing
 	VerbRecords      = "run.records"         // GetRun → Records
 	VerbVerify       = "run.verify"          // GetRun → Verification
-	VerbAuditVerify  = "audit.verify"        // VerifyAudit → AuditReport; who may read all runs
-	VerbExport       = "audit.export"        // ExportRun → Exported; who may read all runs
-	VerbAuditLog     = "audit.log"           // ReadAudit → AuditPage; who may read all runs
+	VerbAuditVerify  = "audit.verify"        // VerifyAudit → AuditReport; requires read access to all runs
+	VerbExport       = "audit.export"        // ExportRun → Exported; requires read access to all runs
+	VerbAuditLog     = "audit.log"           // ReadAudit → AuditPage; requires read access to all runs
 	VerbNewEpoch     = "admin.newEpoch"      // NewEpoch → Epochs; administrators
 	VerbClockAccept  = "admin.clockAccept"   // AcceptClock → ClockAccepted; administrators
 	VerbOwner        = "admin.owner"         // NameOwner → OwnerNamed; administrators
@@ -52,299 +52,299 @@ const (
 	VerbAuthRenew    = "auth.renew"          // RenewPrincipal → a bus credential, or nothing; administrators
 )
 
-// Verbs of workers, on WorkerSubject.
+// Verbs that workers send to WorkerSubject.
 const (
 	VerbAttemptStart     = "attempt.start"     // StartRequest
 	VerbAttemptHeartbeat = "attempt.heartbeat" // HeartbeatRequest
 	VerbAttemptFinish    = "attempt.finish"    // FinishRequest
-	VerbWorkerHello      = "worker.hello"      // Hello: says which kinds it serves; answered with ServerInfo
+	VerbWorkerHello      = "worker.hello"      // Hello → ServerInfo; announces the task kinds that the worker serves
 )
 
-// Codes of an Answer that refuses or fails.
+// Error codes of an Answer.
 const (
-	CodeInvalid  = "invalid"   // the request makes no sense as it stands
-	CodeNotFound = "not_found" // no such run, workflow, state
-	CodeConflict = "conflict"  // finished, decided already, changed since it was shown
-	CodeDenied   = "denied"    // not allowed to this principal
-	CodeFull     = "full"      // the store takes no more; nothing was stored
-	CodeInternal = "internal"  // logged at the engine
-	CodeNotOwner = "not_owner" // another engine owns the partition, or none yet; nothing was decided
-	CodeStopped  = "stopped"   // the partition is stopped until somebody has looked; nothing was decided
+	CodeInvalid  = "invalid"   // the request is malformed
+	CodeNotFound = "not_found" // the run, workflow or state does not exist
+	CodeConflict = "conflict"  // the resource has finished, was already decided, or has changed since it was shown
+	CodeDenied   = "denied"    // the caller lacks permission
+	CodeFull     = "full"      // the store is full; nothing was stored
+	CodeInternal = "internal"  // an internal error; see the engine's log
+	CodeNotOwner = "not_owner" // another engine owns the partition, or none does yet; the request was not processed
+	CodeStopped  = "stopped"   // the partition is stopped until an administrator resumes it; the request was not processed
 )
 
 // Decisions on an approval.
 const (
 	Approve        = "approved"
 	Reject         = "rejected"
-	RequestChanges = "requestChanges" // blocks until its author approves or withdraws
-	Delegate       = "delegate"       // somebody else decides in one's place
-	Defer          = "deferred"       // an approval that counts from a time on
-	Escalate       = "escalated"      // the next role is told now
-	NameAuthors    = "authorsNamed"   // says who wrote the change, where nobody can find that out
-	Withdraw       = "withdrawn"      // one's earlier word is taken back
+	RequestChanges = "requestChanges" // blocks the approval until the same user approves or withdraws
+	Delegate       = "delegate"       // lets another user decide instead
+	Defer          = "deferred"       // an approval that takes effect at a later time
+	Escalate       = "escalated"      // notifies the escalation role immediately
+	NameAuthors    = "authorsNamed"   // names the authors of the change when no build can determine them
+	Withdraw       = "withdrawn"      // retracts the user's earlier decision
 )
 
-// What a run does, in a word. Its status says less: what a freeze keeps out of an
-// environment is "running" there.
+// Values of RunView.Doing. They are more specific than the status: a run that is
+// blocked by a freeze still has the status "running".
 const (
-	DoingPeople   = "people"   // it needs a decision
-	DoingWorking  = "working"  // a worker has a task
-	DoingWatching = "watching" // a canary is judged
-	DoingQueued   = "queued"   // others have the environment or the concurrency key
-	DoingWaits    = "waits"    // for a window, a time, an event, a worker, another run
-	DoingFrozen   = "frozen"   // by a freeze of the environment
-	DoingHeld     = "held"     // by a hold of the environment
-	DoingPaused   = "paused"   // by a person
-	DoingStuck    = "stuck"    // until somebody changes something: a condition cannot be evaluated, for example
+	DoingPeople   = "people"   // waiting for an approval
+	DoingWorking  = "working"  // a worker is running a task
+	DoingWatching = "watching" // a canary is being analyzed
+	DoingQueued   = "queued"   // another run holds the environment or the concurrency key
+	DoingWaits    = "waits"    // waiting for a window, a time, an event, a worker or another run
+	DoingFrozen   = "frozen"   // blocked by a freeze of the environment
+	DoingHeld     = "held"     // blocked by a hold on the environment
+	DoingPaused   = "paused"   // paused by a user
+	DoingStuck    = "stuck"    // needs intervention, for example because a condition cannot be evaluated
 )
 
-// StartRun starts a run. ID is chosen by the caller; a repeat with the same
-// ID is the same start.
+// StartRun starts a run. The caller chooses the ID, which makes the request
+// idempotent.
 type StartRun struct {
 	ID       string         `json:"id" validate:"required,max=100"`
 	Workflow string         `json:"workflow" validate:"required"` // name of the workflow
-	Inputs   map[string]any `json:"inputs,omitempty"`             // inputs by name, as the workflow declares them; text is read by the declared type
+	Inputs   map[string]any `json:"inputs,omitempty"`             // inputs by name, as declared by the workflow; strings are parsed as the declared type
 }
 
-// SecretsNeeded is the result of an answer that refuses to start a run, or to let
-// one begin again, since secret inputs are missing: the request is repeated with them.
+// SecretsNeeded is the result of a start or retry that was rejected because secret
+// inputs are missing. Repeat the request with those inputs.
 type SecretsNeeded struct {
-	Secrets []string `json:"secrets"` // their names
+	Secrets []string `json:"secrets"` // names of the missing inputs
 }
 
-// GetRun names a run, by its id or a prefix of it that fits one run only.
+// GetRun identifies a run by its ID or a unique prefix of it.
 type GetRun struct {
 	Run   string `json:"run" validate:"max=200"`
-	At    int64  `json:"at,omitempty"`    // number of a record of the run: why it says what it says
-	After uint64 `json:"after,omitempty"` // only records behind this one: the next of the answer before
+	At    int64  `json:"at,omitempty"`    // number of a record of the run to explain
+	After uint64 `json:"after,omitempty"` // return only records after this cursor, taken from next in the previous response
 }
 
-// ListRuns selects runs, newest first.
+// ListRuns lists runs, newest first.
 type ListRuns struct {
 	Workflow string `json:"workflow,omitempty"`                                                                                                      // only runs of this workflow
 	Status   string `json:"status,omitempty" validate:"omitempty,oneof=running waiting done succeeded failed rejected expired cancelled superseded"` // only runs that are running, waiting or done, or that ended with this outcome
-	Limit    int    `json:"limit,omitempty" validate:"gte=0"`                                                                                        // how many runs at most: 50 when 0, never more than 1000
-	Cursor   string `json:"cursor,omitempty"`                                                                                                        // the next of the page before
+	Limit    int    `json:"limit,omitempty" validate:"gte=0"`                                                                                        // maximum number of runs; defaults to 50 and is capped at 1000
+	Cursor   string `json:"cursor,omitempty"`                                                                                                        // the value of next from the previous page
 
-	// With the following a page may have fewer runs than there are, and Next: the
-	// search goes on from there.
-	Mine        bool      `json:"mine,omitempty"`                           // only runs that wait for an approval which the caller can give
-	By          string    `json:"by,omitempty" validate:"max=200"`          // only runs that this person started, or is an author of
-	Environment string    `json:"environment,omitempty" validate:"max=200"` // only runs that have been in this environment, or want to enter it
-	Text        string    `json:"text,omitempty" validate:"max=200"`        // only runs with this in their title, id or commit, in capitals or not
-	Since       time.Time `json:"since,omitzero"`                           // only runs that started then or later
+	// With the following filters, a page may be short and still have Next, from which
+	// the search continues.
+	Mine        bool      `json:"mine,omitempty"`                           // only runs that wait for an approval that the caller can give
+	By          string    `json:"by,omitempty" validate:"max=200"`          // only runs that this user started or is an author of
+	Environment string    `json:"environment,omitempty" validate:"max=200"` // only runs that have entered this environment or are waiting to
+	Text        string    `json:"text,omitempty" validate:"max=200"`        // only runs whose title, ID or commit contains this string, ignoring case
+	Since       time.Time `json:"since,omitzero"`                           // only runs that started at or after this time
 }
 
 // RunList is a page of runs.
 type RunList struct {
 	Runs []RunView `json:"runs"`           // the runs, newest first
-	Next string    `json:"next,omitempty"` // cursor of the next page; none at the end
+	Next string    `json:"next,omitempty"` // cursor of the next page; omitted on the last page
 }
 
-// RunView is a run as people see it.
+// RunView is a workflow run.
 type RunView struct {
 	ID          string     `json:"id"`
 	Workflow    string     `json:"workflow"`
-	Definition  string     `json:"definition"`       // digest of the workflow as it was when the run started
-	Origin      *Origin    `json:"origin,omitempty"` // where that came from
+	Definition  string     `json:"definition"`       // digest of the workflow definition that the run started with
+	Origin      *Origin    `json:"origin,omitempty"` // where that definition came from
 	Title       string     `json:"title"`
-	Status      string     `json:"status"`            // "running", "waiting" (for people) or "done"
-	Outcome     string     `json:"outcome,omitempty"` // of a run that is done: succeeded, failed, cancelled, …
-	State       string     `json:"state"`             // the state it is in, or ended in
-	Message     string     `json:"message,omitempty"` // of the final state that it ended in, one line
-	RequestedBy string     `json:"requestedBy"`       // who started it: a user, or event:SOURCE
-	Authors     []string   `json:"authors,omitempty"` // who wrote the change, as far as known
+	Status      string     `json:"status"`            // "running", "waiting" (for a user) or "done"
+	Outcome     string     `json:"outcome,omitempty"` // outcome of a finished run: succeeded, failed, cancelled, …
+	State       string     `json:"state"`             // the current state, or the state in which the run ended
+	Message     string     `json:"message,omitempty"` // one-line message of the final state
+	RequestedBy string     `json:"requestedBy"`       // who started the run: a user, or event:SOURCE
+	Authors     []string   `json:"authors,omitempty"` // authors of the change, if known
 	StartedAt   time.Time  `json:"startedAt"`
 	EndedAt     *time.Time `json:"endedAt,omitempty"`
-	Records     int64      `json:"records"`            // how many records it has
-	Cause       *Cause     `json:"cause,omitempty"`    // the event that started it
-	Parent      string     `json:"parent,omitempty"`   // id of the run that started this one and waits for it
+	Records     int64      `json:"records"`            // number of records
+	Cause       *Cause     `json:"cause,omitempty"`    // the event that started the run
+	Parent      string     `json:"parent,omitempty"`   // ID of the parent run, which started this one and waits for it
 	Redeploy    string     `json:"redeploy,omitempty"` // rollback or restart, if the run is one
-	Reason      string     `json:"reason,omitempty"`   // of a rollback or restart: why it was requested
-	// The following say in short what it waits for, or why it ended. They stand in
-	// answers to run.list, run.get and run.why, as far as they are known in time.
-	// Doing is what it does until it is done: people (it needs a decision), working, watching
-	// (a canary is judged), queued (for an environment or a key), waits (for a window, a time,
-	// an event, a worker or a run), frozen, held or paused, or stuck until somebody changes
-	// something.
+	Reason      string     `json:"reason,omitempty"`   // why the rollback or restart was requested
+	// Doing is the current activity of an unfinished run: people (waiting for an
+	// approval), working, watching (a canary is being analyzed), queued (for an
+	// environment or a concurrency key), waits (for a window, a time, an event, a worker
+	// or a run), frozen, held, paused, or stuck (needs intervention). This and the
+	// following summary fields are set in responses to run.list, run.get and run.why, if
+	// they can be computed in time.
 	Doing string     `json:"doing,omitempty"`
 	End   *EndReason `json:"end,omitempty"`   // why it ended
-	Short string     `json:"short,omitempty"` // what it waits for, or why it ended, in one line. It is missing where that was not known in time
-	Since *time.Time `json:"since,omitempty"` // when it began to do that
-	Until *time.Time `json:"until,omitempty"` // when that ends by itself, as far as known
-	You   bool       `json:"you,omitempty"`   // an approval of who asks would count now
-	Step  int        `json:"step,omitempty"`  // how far it is on the shortest way to success: in state step of steps
-	Steps int        `json:"steps,omitempty"` // how many states that way has
-	// Seats are those of the approval that it waits for, and SeatsFor the environments
-	// that this is for. Both are empty where it needs something else than people.
+	Short string     `json:"short,omitempty"` // one-line summary of what the run waits for or why it ended; omitted if it could not be computed in time
+	Since *time.Time `json:"since,omitempty"` // when the current activity started
+	Until *time.Time `json:"until,omitempty"` // when the current activity is expected to end, if known
+	You   bool       `json:"you,omitempty"`   // whether an approval from the caller would count now
+	Step  int        `json:"step,omitempty"`  // position of the current state on the shortest path to success, starting at 1
+	Steps int        `json:"steps,omitempty"` // number of states on that path
+	// Seats are the quorum seats of the pending approval. They are omitted, as is
+	// seatsFor, if the run needs something other than approvers.
 	Seats    []SeatView `json:"seats,omitempty"`
-	SeatsFor []string   `json:"seatsFor,omitempty"` // the environments that this approval is for
-	// The following stand in an answer to run.get only.
+	SeatsFor []string   `json:"seatsFor,omitempty"` // the environments that the pending approval applies to
+	// The following fields are set only in responses to run.get.
 	Inputs   map[string]any `json:"inputs,omitempty"`   // inputs by name
-	Path     []Step         `json:"path,omitempty"`     // the states it went through
-	Tasks    []TaskView     `json:"tasks,omitempty"`    // the tasks of the state it is in
-	Waiting  []WaitReason   `json:"waiting,omitempty"`  // what it waits for
-	Outputs  map[string]any `json:"outputs,omitempty"`  // what came of the run, by name
-	Untold   []string       `json:"untold,omitempty"`   // channels that have not got a message, with the reason
-	Children []string       `json:"children,omitempty"` // ids of the runs that it has started
-	Ahead    []StateAhead   `json:"ahead,omitempty"`    // the states that come next when all goes well
-	Glass    []GlassView    `json:"glass,omitempty"`    // glass that was broken for it, for good
-	// Decisions are what people said on the approvals that were given and on the one
-	// that is open; in an answer to run.why, too.
+	Path     []Step         `json:"path,omitempty"`     // the states that the run has visited
+	Tasks    []TaskView     `json:"tasks,omitempty"`    // the tasks of the current state
+	Waiting  []WaitReason   `json:"waiting,omitempty"`  // what the run is waiting for
+	Outputs  map[string]any `json:"outputs,omitempty"`  // outputs of the run, by name
+	Untold   []string       `json:"untold,omitempty"`   // notifications that were not delivered, each with its channel and the reason
+	Children []string       `json:"children,omitempty"` // IDs of the child runs
+	Ahead    []StateAhead   `json:"ahead,omitempty"`    // the states that follow if every state succeeds
+	Glass    []GlassView    `json:"glass,omitempty"`    // all emergency overrides that were used for the run
+	// Decisions are the decisions on the completed approvals and on the open one. They
+	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`
-	Source    *RunSource     `json:"source,omitempty"` // the commit that it is about, as far as known
+	Source    *RunSource     `json:"source,omitempty"` // the commit that the run is for, if known
 }
 
-// RunSource is the commit that a run is about: the one that it has built, or that
-// its inputs or the event name which started it.
+// RunSource is the commit that a run is for: the one that it built, or the one named
+// by its inputs or its triggering event.
 type RunSource struct {
-	Repository string `json:"repository,omitempty"` // its address, as the build or the event has it
-	Commit     string `json:"commit"`               // the whole name of the commit
-	Branch     string `json:"branch,omitempty"`     // a branch that has it
-	Tag        string `json:"tag,omitempty"`        // a tag of it
+	Repository string `json:"repository,omitempty"` // repository URL, as given by the build or the event
+	Commit     string `json:"commit"`               // full commit hash
+	Branch     string `json:"branch,omitempty"`     // a branch that contains the commit
+	Tag        string `json:"tag,omitempty"`        // a tag that points to the commit
 }
 
-// Origin says where a definition came from, as Definition does.
+// Origin describes where a definition came from.
 type Origin struct {
-	Source string `json:"source,omitempty"` // folder:PATH or a Git address that the server watches, or apply:NAME
-	File   string `json:"file,omitempty"`   // the file that it stands in
+	Source string `json:"source,omitempty"` // folder:PATH or a Git URL that the server watches, or apply:NAME
+	File   string `json:"file,omitempty"`   // the file that contains the definition
 	Commit string `json:"commit,omitempty"` // the last commit that changed its file
-	Author string `json:"author,omitempty"` // the address of that commit's author, or who applied it
+	Author string `json:"author,omitempty"` // email address of that commit's author, or the user who applied the definition
 }
 
-// StateAhead is a state that a run has still before it.
+// StateAhead is a state that a run has not reached yet.
 type StateAhead struct {
 	State   string `json:"state"`
-	Kind    string `json:"kind"`              // what it is: task, deploy, approval, wait, final, …
-	Outcome string `json:"outcome,omitempty"` // of a final state: what the run ends with
+	Kind    string `json:"kind"`              // kind of state: task, deploy, approval, wait, final, …
+	Outcome string `json:"outcome,omitempty"` // for a final state, the outcome of the run
 }
 
-// Step is one visit of a state.
+// Step is one visit to a state.
 type Step struct {
 	State     string         `json:"state"`
 	Kind      string         `json:"kind,omitempty"` // "task", "deploy", "release", "workflow", "parallel", "forEach", "approval", "wait", "emit", "compensate", "final"
-	Visit     int            `json:"visit"`          // which visit of it this is, from 1
+	Visit     int            `json:"visit"`          // visit number, starting at 1
 	Outcome   string         `json:"outcome,omitempty"`
-	EnteredAt time.Time      `json:"enteredAt"`         // when it was entered
-	LeftAt    *time.Time     `json:"leftAt,omitempty"`  // when it was left
-	Outputs   map[string]any `json:"outputs,omitempty"` // what came of it, by name
-	Error     *TaskError     `json:"error,omitempty"`   // why it did not succeed
+	EnteredAt time.Time      `json:"enteredAt"`         // when the state was entered
+	LeftAt    *time.Time     `json:"leftAt,omitempty"`  // when the state was left
+	Outputs   map[string]any `json:"outputs,omitempty"` // outputs of the state, by name
+	Error     *TaskError     `json:"error,omitempty"`   // why the state did not succeed
 }
 
 // TaskView is a task of a run.
 type TaskView struct {
-	ID        string     `json:"id"`      // id of the task
+	ID        string     `json:"id"`      // ID of the task
 	State     string     `json:"state"`   // path of its state
-	Kind      string     `json:"kind"`    // what a worker must be able to do: build, test, …
-	Attempt   int        `json:"attempt"` // which attempt this is, from 1
-	Status    string     `json:"status"`  // "locked", "queued", "running", "backoff", "cancelling", "paused", "barred", "child", "stopping", "done"
+	Kind      string     `json:"kind"`    // task kind, which a worker must support: build, test, …
+	Attempt   int        `json:"attempt"` // attempt number, starting at 1
+	Status    string     `json:"status"`  // "locked", "queued", "running", "backoff", "cancelling", "paused", "barred", "child", "stopping", "done"; for a deployment or release with steps, also "between", "pausing", "analyzing", "asking", "sharing", "undoing"
 	Outcome   string     `json:"outcome,omitempty"`
-	Worker    string     `json:"worker,omitempty"`    // who does it
-	StartedAt *time.Time `json:"startedAt,omitempty"` // when the worker began
-	Progress  string     `json:"progress,omitempty"`  // what the worker says of it
-	Child     string     `json:"child,omitempty"`     // id of the child run that it is
+	Worker    string     `json:"worker,omitempty"`    // the worker that runs the task
+	StartedAt *time.Time `json:"startedAt,omitempty"` // when the worker started
+	Progress  string     `json:"progress,omitempty"`  // latest progress message from the worker
+	Child     string     `json:"child,omitempty"`     // ID of the child run that the task represents
 	Error     *TaskError `json:"error,omitempty"`     // why the last attempt did not succeed
 }
 
-// PersonView says whether somebody could decide on an approval.
+// PersonView states whether a user or group can decide on an approval.
 type PersonView struct {
 	User   string   `json:"user,omitempty"`
-	Group  string   `json:"group,omitempty"`  // in place of user: a group of a login, whose members are meant
-	Roles  []string `json:"roles,omitempty"`  // the roles with which they would decide
+	Group  string   `json:"group,omitempty"`  // a login group whose members are meant; set instead of user
+	Roles  []string `json:"roles,omitempty"`  // the roles that they would decide with
 	Can    bool     `json:"can"`              // whether their approval would count now
-	Code   string   `json:"code,omitempty"`   // why not: permission, role, author, authors, starter, excluded, decided, delegated or credential
-	Reason string   `json:"reason,omitempty"` // the same in words
+	Code   string   `json:"code,omitempty"`   // why they cannot decide: permission, role, author, authors, starter, excluded, decided, delegated or credential
+	Reason string   `json:"reason,omitempty"` // human-readable form of code
 }
 
-// Why somebody cannot decide on an approval.
+// Reasons why a user cannot decide on an approval.
 const (
-	CannotPermission = "permission" // no role of theirs allows it
-	CannotRole       = "role"       // theirs has no seat in the quorum
-	CannotAuthor     = "author"     // they wrote the change
-	CannotAuthors    = "authors"    // nobody knows who wrote it, and its authors may not
-	CannotStarter    = "starter"    // they started the run
-	CannotExcluded   = "excluded"   // the workflow names them
-	CannotDecided    = "decided"    // they have approved already
-	CannotDelegated  = "delegated"  // they left it to somebody else
-	CannotCredential = "credential" // they have none, since they have left for example
+	CannotPermission = "permission" // none of the user's roles has the permission
+	CannotRole       = "role"       // none of the user's roles is in the quorum
+	CannotAuthor     = "author"     // the user is an author of the change
+	CannotAuthors    = "authors"    // authors are excluded, and they are not known
+	CannotStarter    = "starter"    // the user started the run
+	CannotExcluded   = "excluded"   // the workflow excludes the user by name
+	CannotDecided    = "decided"    // the user has already approved
+	CannotDelegated  = "delegated"  // the user has delegated the decision
+	CannotCredential = "credential" // the user has no credential, for example after leaving the organization
 )
 
-// SeatView is how many people of a role an approval wants.
+// SeatView is the number of approvers with one role that an approval requires.
 type SeatView struct {
 	Role  string `json:"role"`
-	Count int    `json:"count"` // how many people of it are wanted
-	Taken int    `json:"taken"` // how many of these seats are taken
+	Count int    `json:"count"` // number of approvers required
+	Taken int    `json:"taken"` // number of seats already filled
 }
 
-// RuleReason is a condition, and how it comes to its value.
+// RuleReason is a condition and its evaluation.
 type RuleReason struct {
 	Name     string           `json:"name"`               // "four eyes", "quorum", "rule", "auto", "reject", "when", …
-	Of       string           `json:"of"`                 // whose it is: Workflow/NAME, Environment/NAME or Policy/NAME
-	At       string           `json:"at,omitempty"`       // where it stands: file, line and column
-	Source   string           `json:"source"`             // the expression, or the condition in words
-	Value    any              `json:"value,omitempty"`    // what it gives
-	Error    string           `json:"error,omitempty"`    // why it gives nothing
-	Parts    []EvaluationPart `json:"parts,omitempty"`    // what was evaluated of it, outer parts first
-	Residual string           `json:"residual,omitempty"` // what is left to be decided by people
-	Missing  string           `json:"missing,omitempty"`  // what it still needs, in words
+	Of       string           `json:"of"`                 // the definition that owns it: Workflow/NAME, Environment/NAME or Policy/NAME
+	At       string           `json:"at,omitempty"`       // its location: file, line and column
+	Source   string           `json:"source"`             // the expression, or a description of the condition
+	Value    any              `json:"value,omitempty"`    // the result
+	Error    string           `json:"error,omitempty"`    // why it could not be evaluated
+	Parts    []EvaluationPart `json:"parts,omitempty"`    // the evaluated subexpressions, outermost first
+	Residual string           `json:"residual,omitempty"` // the part of the expression that still depends on approvers
+	Missing  string           `json:"missing,omitempty"`  // description of what it still needs
 }
 
-// WhyView says what a run waits for, or why it ended as it did.
+// WhyView explains what a run is waiting for, or why it ended as it did.
 type WhyView struct {
 	Run     RunView      `json:"run"`               // the run
-	Short   string       `json:"short"`             // one line
-	Waiting []WaitReason `json:"waiting,omitempty"` // what it waits for
-	Ended   []string     `json:"ended,omitempty"`   // for a run that is done: how it came to its end, in words
+	Short   string       `json:"short"`             // one-line summary
+	Waiting []WaitReason `json:"waiting,omitempty"` // what the run is waiting for
+	Ended   []string     `json:"ended,omitempty"`   // for a finished run, a description of how it ended
 	Locks   []KeptLock   `json:"locks,omitempty"`   // the environments that stay locked after the run has ended
-	At      *RecordWhy   `json:"at,omitempty"`      // the record that was asked for; the rest is as it was after it
-	You     string       `json:"you,omitempty"`     // the user who asks, as `can` and `cannot` name people
+	At      *RecordWhy   `json:"at,omitempty"`      // the requested record; the other fields show the run as of that record
+	You     string       `json:"you,omitempty"`     // the caller's user name, as it appears in `can` and `cannot`
 }
 
-// RecordWhy says why a record of a run says what it says.
+// RecordWhy explains one record of a run.
 type RecordWhy struct {
 	Record    int64        `json:"record"`              // number of the record
-	Time      time.Time    `json:"time"`                // when it was made
-	Cause     string       `json:"cause"`               // what came in, in words
-	Answer    string       `json:"answer,omitempty"`    // what that was answered, where it was refused
+	Time      time.Time    `json:"time"`                // when it was written
+	Cause     string       `json:"cause"`               // description of the input
+	Answer    string       `json:"answer,omitempty"`    // the response, if the input was rejected
 	Decisions []RuleReason `json:"decisions,omitempty"` // each condition that was evaluated
-	Happened  []string     `json:"happened"`            // what happened, in words
+	Happened  []string     `json:"happened"`            // descriptions of the resulting events
 }
 
-// EvalRun asks for the value of an expression on what a run knows now.
+// EvalRun evaluates an expression against the current state of a run.
 type EvalRun struct {
 	Run         string `json:"run" validate:"required,max=200"`
 	Expression  string `json:"expression" validate:"required,max=8192"`  // a CEL expression
-	Environment string `json:"environment,omitempty" validate:"max=200"` // an environment, whose rules' names it may read too
+	Environment string `json:"environment,omitempty" validate:"max=200"` // an environment; the expression can then also read the variables of its rules
 }
 
-// Evaluation is the value of an expression, and how it comes about.
+// Evaluation is the value of an expression and of its subexpressions.
 type Evaluation struct {
-	Value    any              `json:"value,omitempty"`    // the value; left out where there is none
-	Error    string           `json:"error,omitempty"`    // why there is no value
-	Parts    []EvaluationPart `json:"parts,omitempty"`    // what was evaluated of it, outer parts first
-	Problems []string         `json:"problems,omitempty"` // why it is no expression, each with a caret under the place
+	Value    any              `json:"value,omitempty"`    // the result; omitted if there is none
+	Error    string           `json:"error,omitempty"`    // why the expression could not be evaluated
+	Parts    []EvaluationPart `json:"parts,omitempty"`    // the evaluated subexpressions, outermost first
+	Problems []string         `json:"problems,omitempty"` // why the expression does not compile, each with a caret that marks the position
 }
 
-// EvaluationPart is a part of an expression with its value.
+// EvaluationPart is a subexpression and its value.
 type EvaluationPart struct {
-	Source string `json:"source"`          // the part
-	Depth  int    `json:"depth"`           // how deep it stands; 0 is the whole
-	Value  any    `json:"value,omitempty"` // what it gives
-	Error  string `json:"error,omitempty"` // why it gives nothing
+	Source string `json:"source"`          // source text of the subexpression
+	Depth  int    `json:"depth"`           // nesting depth; 0 is the whole expression
+	Value  any    `json:"value,omitempty"` // the result
+	Error  string `json:"error,omitempty"` // why it could not be evaluated
 }
 
 // Decide is a decision on an approval.
 type Decide struct {
-	ID        string    `json:"id" validate:"required,max=100"` // chosen by the caller; a repeat is the same decision
+	ID        string    `json:"id" validate:"required,max=100"` // idempotency key, chosen by the caller
 	Run       string    `json:"run" validate:"required"`
-	State     string    `json:"state,omitempty"` // the state that waits for approval; may be left out when one approval is open
+	State     string    `json:"state,omitempty"` // the state that waits for approval; optional if only one approval is open
 	Decision  string    `json:"decision" validate:"required,oneof=approved rejected requestChanges delegate deferred escalated withdrawn authorsNamed"`
-	To        string    `json:"to,omitempty"`                          // of delegate: the person who decides instead
-	Authors   []string  `json:"authors,omitempty" validate:"max=100"`  // of authorsNamed: everybody who wrote the change: users, or git: and an e-mail address
-	NotBefore time.Time `json:"notBefore,omitzero"`                    // of an approval that is deferred: it is valid now and counts from this time on
+	To        string    `json:"to,omitempty"`                          // for delegate, the user who decides instead
+	Authors   []string  `json:"authors,omitempty" validate:"max=100"`  // for authorsNamed, all authors of the change: user names, or git: followed by an email address
+	NotBefore time.Time `json:"notBefore,omitzero"`                    // for deferred, when the approval takes effect. It is validated immediately
 	Comment   string    `json:"comment,omitempty" validate:"max=2000"` // shown with the decision
-	Content   string    `json:"content,omitempty"`                     // digest of what was shown, from the waiting reasons of the run or the event approval.requested. A decision on something else is refused
-	NotAfter  time.Time `json:"notAfter,omitzero"`                     // the decision does not count after this time; 15 minutes from now at most, and by default
+	Content   string    `json:"content,omitempty"`                     // digest of the content that was reviewed, from the run's wait reasons or the approval.requested event. The decision is rejected if the content has changed
+	NotAfter  time.Time `json:"notAfter,omitzero"`                     // the decision is rejected after this time. The default and maximum is 15 minutes from now
 	Via       string    `json:"via,omitempty"`                         // "cli", "http", "slack"
 }
 
@@ -355,182 +355,185 @@ type CancelRun struct {
 	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
 }
 
-// PauseRun pauses a run, or lets it go on.
+// PauseRun pauses or resumes a run.
 type PauseRun struct {
 	ID     string `json:"id" validate:"required,max=100"`
 	Run    string `json:"run" validate:"required"`
 	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
 }
 
-// RetryRun lets a run that has ended, or is held, begin again at a state.
+// RetryRun restarts a finished or held run from a state.
 type RetryRun struct {
 	ID     string `json:"id" validate:"required,max=100"`
 	Run    string `json:"run" validate:"required"`
-	From   string `json:"from,omitempty"`                       // a state; the last one that is no end where empty
+	From   string `json:"from,omitempty"`                       // the state to retry from; defaults to the last state that is not final
 	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
-	// Ask begins at the approval before From when people have to approve anew.
+	// Ask starts from the preceding approval instead if it must be given again.
 	Ask bool `json:"ask,omitempty"`
-	// Secrets are secret inputs by name. Their values are gone when a run has
-	// ended, and it needs them again.
+	// Secrets are secret inputs by name. They must be provided again, because their
+	// values are deleted when a run ends.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
-// BreakGlass passes an environment's rules, windows and holds for one run.
+// BreakGlass is an emergency override that lets one run bypass an environment's
+// rules, windows and holds.
 type BreakGlass struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Run         string `json:"run" validate:"required"`
-	Environment string `json:"environment" validate:"required"`     // the environment whose rules, windows and holds are passed
-	Reason      string `json:"reason" validate:"required,max=2000"` // why; it is in the record for good
+	Environment string `json:"environment" validate:"required"`     // the environment whose rules, windows and holds are bypassed
+	Reason      string `json:"reason" validate:"required,max=2000"` // why the override is needed; recorded permanently
 }
 
-// GlassView is broken glass: a run was let past the rules of an environment. The
-// last fields say who has looked at that, and are missing until somebody has.
+// GlassView is an emergency override, which let a run bypass the rules of an
+// environment. The review fields are omitted until it has been reviewed.
 type GlassView struct {
-	Environment string     `json:"environment"` // whose rules were passed
-	By          string     `json:"by"`          // who broke the glass
+	Environment string     `json:"environment"` // the environment whose rules were bypassed
+	By          string     `json:"by"`          // the user who used the override
 	Reason      string     `json:"reason,omitempty"`
 	At          time.Time  `json:"at"`
-	ReviewBy    *time.Time `json:"reviewBy,omitempty"`   // from then on people are reminded that nobody has reviewed it
-	ReviewedBy  string     `json:"reviewedBy,omitempty"` // who has reviewed it; missing while nobody has
-	ReviewedAt  *time.Time `json:"reviewedAt,omitempty"` // when that was
-	Comment     string     `json:"comment,omitempty"`    // what that person has found
+	ReviewBy    *time.Time `json:"reviewBy,omitempty"`   // review deadline, after which reminders are sent
+	ReviewedBy  string     `json:"reviewedBy,omitempty"` // the reviewer; omitted until the review
+	ReviewedAt  *time.Time `json:"reviewedAt,omitempty"` // when it was reviewed
+	Comment     string     `json:"comment,omitempty"`    // the reviewer's findings
 }
 
-// ReviewRun says that somebody has looked at the broken glass of a run.
+// ReviewRun records the review of a run's emergency overrides.
 type ReviewRun struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Run         string `json:"run" validate:"required"`
-	Environment string `json:"environment,omitempty" validate:"max=200"` // only the glass of this environment; all that waits for a review where it is missing
-	Comment     string `json:"comment" validate:"required,max=2000"`     // what you have found; it is in the record for good
+	Environment string `json:"environment,omitempty" validate:"max=200"` // review only the override for this environment; defaults to all unreviewed overrides
+	Comment     string `json:"comment" validate:"required,max=2000"`     // the findings of the review; recorded permanently
 }
 
-// ListReviews asks for broken glass that nobody has reviewed, of the newest runs first.
+// ListReviews lists unreviewed emergency overrides, newest run first.
 type ListReviews struct {
-	Limit  int    `json:"limit,omitempty" validate:"gte=0"` // of how many runs at most: 50 when 0, never more than 1000
-	Cursor string `json:"cursor,omitempty"`                 // the next of the page before
+	Limit  int    `json:"limit,omitempty" validate:"gte=0"` // maximum number of runs; defaults to 50 and is capped at 1000
+	Cursor string `json:"cursor,omitempty"`                 // the value of next from the previous page
 }
 
-// Reviews is a page of it.
+// Reviews is a page of unreviewed emergency overrides.
 type Reviews struct {
-	Reviews []ReviewView `json:"reviews"`        // broken glass, of the newest runs first
-	Next    string       `json:"next,omitempty"` // cursor of the next page; none at the end
+	Reviews []ReviewView `json:"reviews"`        // the overrides, newest run first
+	Next    string       `json:"next,omitempty"` // cursor of the next page; omitted on the last page
 }
 
-// ReviewView is broken glass that waits for a review, and the run that it was broken for.
+// ReviewView is an unreviewed emergency override and the run that used it.
 type ReviewView struct {
-	Run      string `json:"run"` // id of the run that it was broken for
+	Run      string `json:"run"` // ID of the run
 	Title    string `json:"title"`
 	Workflow string `json:"workflow"`
 	GlassView
 }
 
-// HoldEnvironment keeps everything out of an environment, or takes a hold away.
+// HoldEnvironment places a hold on an environment, which blocks new deployments, or
+// removes one.
 type HoldEnvironment struct {
 	ID          string    `json:"id" validate:"required,max=100"`
 	Environment string    `json:"environment" validate:"required"`
-	Hold        string    `json:"hold,omitempty"`                       // of an unhold: id of one hold; all of them where it is missing
-	Until       time.Time `json:"until,omitzero"`                       // when the hold ends by itself; for good where it is missing
-	Reason      string    `json:"reason,omitempty" validate:"max=2000"` // shown to those who wait
+	Hold        string    `json:"hold,omitempty"`                       // for unhold, the ID of the hold to remove; defaults to all holds
+	Until       time.Time `json:"until,omitzero"`                       // when the hold expires; if omitted, it lasts until it is removed
+	Reason      string    `json:"reason,omitempty" validate:"max=2000"` // shown to users whose runs are blocked
 }
 
-// Records are the records of a run, oldest first, as stored. Next is set when
-// there are more than fit into one answer: GetRun.After of the next request.
+// Records is a page of the stored records of a run, oldest first.
 type Records struct {
 	Records []StoredRecord `json:"records"`
-	Next    uint64         `json:"next,omitempty"` // set when there are more: the after of the next request
+	Next    uint64         `json:"next,omitempty"` // set if there are more records; pass it as after in the next request
 }
 
-// StoredRecord is a record with its place in the stream.
+// StoredRecord is a record and its position in the stream.
 type StoredRecord struct {
-	Seq    uint64          `json:"seq"`    // sequence in the store
-	Hash   string          `json:"hash"`   // hash of the record; the next one of the run holds it
-	Record json.RawMessage `json:"record"` // the record as it is stored
+	Seq    uint64          `json:"seq"`    // sequence number in the store
+	Hash   string          `json:"hash"`   // hash of the record, which the run's next record contains
+	Record json.RawMessage `json:"record"` // the record exactly as stored
 }
 
-// Verification is what an audit of a run found.
+// Verification is the result of verifying a run.
 type Verification struct {
 	Run       string   `json:"run"`
-	Records   int      `json:"records"`            // how many records were checked
-	Decisions int      `json:"decisions"`          // how many rules were evaluated again
+	Records   int      `json:"records"`            // number of records checked
+	Decisions int      `json:"decisions"`          // number of rule evaluations replayed
 	Head      string   `json:"head"`               // hash of the last record
-	OK        bool     `json:"ok"`                 // nothing is wrong
-	Problems  []string `json:"problems,omitempty"` // what is wrong
-	// OtherCore counts the records that another version of Penstock decided and
-	// that this one decides or words otherwise. That is no problem.
+	OK        bool     `json:"ok"`                 // whether no problems were found
+	Problems  []string `json:"problems,omitempty"` // the problems found
+	// OtherCore is the number of records that another version of Penstock wrote and that
+	// this version decides or words differently. They are not problems.
 	OtherCore int `json:"otherCore,omitempty"`
 }
 
-// VerifyAudit asks to have a partition verified: all of its aggregates, in the
-// store and in the audit log. Without one, the audit log is, by itself.
+// VerifyAudit verifies all aggregates of a partition, in the store and in the audit
+// log. Without a partition, it verifies only the audit log.
 type VerifyAudit struct {
 	Partition *int `json:"partition,omitempty" validate:"omitempty,gte=0,lt=256"`
-	All       bool `json:"all,omitempty"` // all partitions and the audit log at once
-	// ID stands for one verification: a repeat of the request waits for the same one.
+	All       bool `json:"all,omitempty"` // verify all partitions and the audit log
+	// ID identifies the verification. A repeated request waits for the same one.
 	ID string `json:"id,omitempty" validate:"max=200"`
-	// Wait is how long to wait for the end, in milliseconds, at most a minute. The
-	// answer is busy until then; the verification goes on and is asked for again.
+	// Wait is how long to wait for completion, in milliseconds, up to one minute. If the
+	// verification is still running, the response is busy, and the request should be
+	// repeated.
 	Wait int64 `json:"waitMs,omitempty" validate:"gte=0,lte=60000"`
 }
 
-// AuditReport is what such a verification found.
+// AuditReport is the result of verifying partitions or the audit log.
 type AuditReport struct {
-	Messages   int      `json:"messages"`             // of the audit log
-	Records    int      `json:"records"`              // decided again, or counted in the audit log
-	Aggregates int      `json:"aggregates,omitempty"` // runs, environments, events, keys and schedules
-	Decisions  int      `json:"decisions,omitempty"`  // rules evaluated again
+	Messages   int      `json:"messages"`             // number of messages in the audit log
+	Records    int      `json:"records"`              // number of records replayed, or counted in the audit log
+	Aggregates int      `json:"aggregates,omitempty"` // number of runs, environments, events, keys and schedules
+	Decisions  int      `json:"decisions,omitempty"`  // number of rule evaluations replayed
 	OK         bool     `json:"ok"`
-	All        bool     `json:"all,omitempty"` // of all partitions and the audit log
+	All        bool     `json:"all,omitempty"` // whether all partitions and the audit log were verified
 	Problems   []string `json:"problems,omitempty"`
-	Known      []string `json:"known,omitempty"`     // what was wrong, and is written down with who let it go on and why
-	OtherCore  int      `json:"otherCore,omitempty"` // as in Verification
+	Known      []string `json:"known,omitempty"`     // earlier problems that were acknowledged, with who resumed the partition and why
+	OtherCore  int      `json:"otherCore,omitempty"` // number of records that another version of Penstock wrote and that this version decides or words differently
 }
 
-// ExportRun asks for an archive of evidence of a run.
+// ExportRun creates an evidence archive for a run.
 type ExportRun struct {
 	Run string `json:"run" validate:"required"`
-	// Wait is how long the caller waits for the answer, in milliseconds, at most a minute.
+	// Wait is how long the caller waits for the response, in milliseconds, up to one
+	// minute.
 	Wait int64 `json:"waitMs,omitempty" validate:"gte=0,lte=60000"`
 }
 
-// Exported is an archive of evidence, which is stored as an artifact for some time.
+// Exported is an evidence archive, which is stored temporarily as an artifact.
 type Exported struct {
 	Run    string `json:"run"`
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"`
 }
 
-// NewEpoch lets a stopped partition go on from what there is of its record.
-// Without Confirm it only tells what is lost; without a partition, of all that
-// are stopped.
+// NewEpoch resumes a stopped partition from its remaining records. Without Confirm,
+// it only reports what is lost. Without a partition, it applies to all stopped
+// partitions.
 type NewEpoch struct {
 	Partition *int   `json:"partition,omitempty" validate:"omitempty,gte=0,lt=256"`
 	Reason    string `json:"reason,omitempty" validate:"max=2000"`
 	Confirm   bool   `json:"confirm,omitempty"`
 }
 
-// Epochs are partitions that are, or were, stopped.
+// Epochs lists partitions that are or were stopped.
 type Epochs struct {
 	Epochs []Epoch `json:"epochs"`
 }
 
-// Epoch is a partition that was stopped, and what is known to be lost of it.
+// Epoch is a stopped partition and its known data loss.
 type Epoch struct {
 	Partition  int      `json:"partition"`
-	Stopped    string   `json:"stopped"`              // why
-	Checkpoint uint64   `json:"checkpoint,omitempty"` // the newest record that is known to have been stored
-	Last       uint64   `json:"last,omitempty"`       // the newest that there is
-	Lost       []string `json:"lost,omitempty"`       // "run k3f9: had 7 records, has 5"
-	Problems   []string `json:"problems,omitempty"`   // all that is wrong
+	Stopped    string   `json:"stopped"`              // why it was stopped
+	Checkpoint uint64   `json:"checkpoint,omitempty"` // the newest record known to have been stored
+	Last       uint64   `json:"last,omitempty"`       // the newest record that still exists
+	Lost       []string `json:"lost,omitempty"`       // what was lost, such as "run k3f9: had 7 records, has 5"
+	Problems   []string `json:"problems,omitempty"`   // all problems found
 	Resumed    bool     `json:"resumed,omitempty"`
 }
 
-// AcceptClock says that the clocks of all engines are right, so that timers
-// go on where they are held.
+// AcceptClock confirms that the clocks of all engines are correct, which resumes
+// suspended timers.
 type AcceptClock struct {
-	Reason string `json:"reason" validate:"required,max=2000"` // stands in the audit log
+	Reason string `json:"reason" validate:"required,max=2000"` // recorded in the audit log
 }
 
-// ClockAccepted tells of each engine why it had held timers.
+// ClockAccepted reports why each engine had suspended its timers.
 type ClockAccepted struct {
 	Engines []EngineClock `json:"engines"`
 }
@@ -538,321 +541,324 @@ type ClockAccepted struct {
 // EngineClock is an engine whose clock was accepted.
 type EngineClock struct {
 	Instance string `json:"instance"`
-	Held     string `json:"held,omitempty"` // why its timers were held; empty when they were not
+	Held     string `json:"held,omitempty"` // why its timers were suspended; omitted if they were not
 }
 
-// ReadAudit asks for what stands in the audit log beside the records.
+// ReadAudit lists the audit log entries other than records.
 type ReadAudit struct {
-	After uint64 `json:"after,omitempty"` // the next of the answer before
-	// Only entries about an environment, by somebody, of a kind, of a period.
-	Environment string    `json:"environment,omitempty" validate:"max=200"` // only commands to this environment, and changes of its definition
-	By          string    `json:"by,omitempty" validate:"max=500"`          // only what this principal did
-	Kind        string    `json:"kind,omitempty" validate:"max=100"`        // only entries with this verb, its first or its last word
+	After uint64 `json:"after,omitempty"` // the value of next from the previous response
+	// Filters by environment, principal, kind and period.
+	Environment string    `json:"environment,omitempty" validate:"max=200"` // only commands for this environment and changes to its definition
+	By          string    `json:"by,omitempty" validate:"max=500"`          // only actions of this principal
+	Kind        string    `json:"kind,omitempty" validate:"max=100"`        // only entries with this verb, or with this as the first or last word of the verb
 	From        time.Time `json:"from,omitzero"`
-	To          time.Time `json:"to,omitzero"` // not included
+	To          time.Time `json:"to,omitzero"` // end of the period, exclusive
 }
 
-// AuditPage is a part of it, oldest first; Next is set when there may be more.
+// AuditPage is a page of audit log entries, oldest first.
 type AuditPage struct {
-	Entries []AuditEntry `json:"entries"`        // each entry, oldest first
-	Next    uint64       `json:"next,omitempty"` // set while there may be more: the after of the next request
+	Entries []AuditEntry `json:"entries"`        // the entries, oldest first
+	Next    uint64       `json:"next,omitempty"` // set if there may be more entries; pass it as after in the next request
 }
 
-// AuditEntry is what was done or refused without a record: by whom, when, how
-// it was answered; or a partition that was let go on after a loss.
+// AuditEntry is a request that was performed or rejected without creating a record,
+// or a partition that was resumed after data loss.
 type AuditEntry struct {
-	Seq       uint64    `json:"seq"` // its place in the audit log
+	Seq       uint64    `json:"seq"` // position in the audit log
 	Time      time.Time `json:"time"`
 	Kind      string    `json:"kind"` // "api", "epoch" or "loss"
 	By        string    `json:"by,omitempty"`
-	Principal string    `json:"principal,omitempty"` // what that is: user, admin, worker or publisher
-	Via       string    `json:"via,omitempty"`       // how: bus or http
-	Verb      string    `json:"verb,omitempty"`      // what was asked for
+	Principal string    `json:"principal,omitempty"` // kind of principal: user, admin, worker or publisher
+	Via       string    `json:"via,omitempty"`       // transport: bus or http
+	Verb      string    `json:"verb,omitempty"`      // the requested operation
 	What      string    `json:"what,omitempty"`
-	Status    string    `json:"status,omitempty"` // how it was answered
-	Code      string    `json:"code,omitempty"`   // why it was refused, for programs
-	Reason    string    `json:"reason,omitempty"` // why, for people
-	Count     int       `json:"count,omitempty"`  // how many like this one were too many to be noted
+	Status    string    `json:"status,omitempty"` // status of the response
+	Code      string    `json:"code,omitempty"`   // machine-readable reason for a rejection
+	Reason    string    `json:"reason,omitempty"` // human-readable reason
+	Count     int       `json:"count,omitempty"`  // number of similar entries that were suppressed by rate limiting
 	Partition *int      `json:"partition,omitempty"`
-	Lost      []string  `json:"lost,omitempty"` // "run k3f9: had 7 records, has 5"
+	Lost      []string  `json:"lost,omitempty"` // what was lost, such as "run k3f9: had 7 records, has 5"
 }
 
-// ReadOutput asks for output of a run's tasks.
+// ReadOutput reads the output of a run's tasks.
 type ReadOutput struct {
 	Run   string `json:"run"`
-	State string `json:"state,omitempty"`                   // only output of this state, and of the branches in it
-	After uint64 `json:"after,omitempty"`                   // cursor: the next of the answer before; 0 is the beginning
-	Limit int    `json:"limit,omitempty" validate:"gte=0"`  // how many chunks at most; 200 when 0
-	Wait  int64  `json:"waitMs,omitempty" validate:"gte=0"` // how long to wait when there is nothing, at most 20000
+	State string `json:"state,omitempty"`                   // only output of this state and its branches
+	After uint64 `json:"after,omitempty"`                   // the value of next from the previous response; 0 starts at the beginning
+	Limit int    `json:"limit,omitempty" validate:"gte=0"`  // maximum number of chunks; defaults to 200
+	Wait  int64  `json:"waitMs,omitempty" validate:"gte=0"` // how long to wait for new output, in milliseconds, up to 20000
 }
 
-// Output is a piece of output.
+// Output is a page of task output.
 type Output struct {
 	Chunks []OutputChunk `json:"chunks"` // the output, oldest first
-	Next   uint64        `json:"next"`   // cursor: the after of the next request
-	// Done says that the run has ended and no more will come.
+	Next   uint64        `json:"next"`   // cursor to pass as after in the next request
+	// Done is true if the run has ended and no more output will follow.
 	Done bool `json:"done,omitempty"`
-	// RemovedAfter is how many days output is kept, of a run that ended before
-	// then: what there was has been removed.
+	// RemovedAfter is the output retention period in days. It is set if the run ended
+	// longer ago than that, so its output has been deleted.
 	RemovedAfter int `json:"removedAfterDays,omitempty"`
 }
 
-// OutputChunk is a Chunk with its task.
+// OutputChunk is a chunk of output and the task that produced it.
 type OutputChunk struct {
-	State string `json:"state"` // path of the state, verify.test for a branch
-	Task  string `json:"task"`  // id of the task
+	State string `json:"state"` // path of the state, such as verify.test for a branch
+	Task  string `json:"task"`  // ID of the task
 	Chunk
 }
 
-// ReadArtifact asks for a part of an artifact: what a build made, its bill of
-// materials, the report of a scan.
+// ReadArtifact reads one part of an artifact, such as a build output, a bill of
+// materials or a scan report.
 type ReadArtifact struct {
 	Digest string `json:"digest" validate:"required,max=71"` // "sha256:…"
-	After  uint64 `json:"after,omitempty"`                   // ArtifactPart.Next of the answer before
+	After  uint64 `json:"after,omitempty"`                   // the value of next from the previous response
 }
 
-// ArtifactPart is a part of an artifact. The parts in their order are the
-// whole; whoever puts them together compares its digest.
+// ArtifactPart is one part of an artifact. Concatenate the parts in order, and
+// verify the digest of the result.
 type ArtifactPart struct {
 	Data []byte `json:"data"` // base64 in JSON
-	Size uint64 `json:"size"` // of the whole, in bytes
+	Size uint64 `json:"size"` // size of the whole artifact, in bytes
 	Next uint64 `json:"next"`
-	Done bool   `json:"done,omitempty"` // this was the last one
+	Done bool   `json:"done,omitempty"` // whether this is the last part
 }
 
-// ReadEvents asks for events that were sent, oldest first.
+// ReadEvents lists emitted events, oldest first.
 type ReadEvents struct {
-	After uint64   `json:"after,omitempty"` // cursor
+	After uint64   `json:"after,omitempty"` // the value of next from the previous response
 	Run   string   `json:"run,omitempty"`
-	Types []string `json:"types,omitempty"` // full types or short ones; a final * matches any rest
+	Types []string `json:"types,omitempty"` // full or short event types; a trailing * matches any suffix
 	Limit int      `json:"limit,omitempty" validate:"gte=0"`
 	Wait  int64    `json:"waitMs,omitempty" validate:"gte=0"`
-	// End asks for no events, only for Next: the cursor of the newest event.
+	// End returns no events, only the cursor of the newest event.
 	End bool `json:"end,omitempty"`
-	// Whole reads the events of Run from its record: all of them, however long
-	// ago they were, at a cost that other runs do not add to. Cursors are then
-	// good for such requests only.
+	// Whole reads the events of the run from its records. This returns all of them
+	// regardless of age, at a cost that does not depend on other runs. The cursors are
+	// valid only for other such requests.
 	Whole bool `json:"whole,omitempty" validate:"excluded_without=Run"`
 }
 
-// EventPage is a page of events. Next is the cursor behind the page: it moves
-// on over events that were not asked for, and is After when nothing came after.
-// A page may be empty and there may be more all the same, as long as Next moves.
+// EventPage is a page of events. Next is the cursor after the page. It advances past
+// events that were filtered out, and equals the request's cursor if there are no
+// newer events. A page can be empty although more events follow, so continue while
+// Next advances.
 type EventPage struct {
 	Events  []Event  `json:"events"`
-	Cursors []uint64 `json:"cursors,omitempty"` // the cursor behind each event
+	Cursors []uint64 `json:"cursors,omitempty"` // the cursor after each event
 	Next    uint64   `json:"next"`
 }
 
-// Apply puts definitions in force.
+// Apply activates definitions.
 type Apply struct {
 	ID     string       `json:"id" validate:"required,max=100"`
-	Files  []SourceFile `json:"files" validate:"required,min=1"` // the files; each may hold several documents
-	DryRun bool         `json:"dryRun,omitempty"`                // only say what would change
-	// Source is the name that these files are applied under.
+	Files  []SourceFile `json:"files" validate:"required,min=1"` // the files; each may contain several documents
+	DryRun bool         `json:"dryRun,omitempty"`                // only report what would change
+	// Source is the source name to apply the files under.
 	Source string `json:"source,omitempty" validate:"max=500"`
-	// Prune removes what was applied under that name and is not in Files.
+	// Prune removes the definitions of that source that are not in the files.
 	Prune bool `json:"prune,omitempty"`
-	// NoWeaker refuses all of it when it weakens anything.
+	// NoWeaker rejects the whole request if it weakens any safeguard.
 	NoWeaker bool `json:"noWeaker,omitempty"`
-	// Wait is how long the caller waits for an answer before it repeats the request.
+	// Wait is how long the caller waits for a response before it repeats the request, in
+	// milliseconds.
 	Wait int64 `json:"waitMs,omitempty" validate:"gte=0"`
 }
 
 // SourceFile is a file of definitions.
 type SourceFile struct {
-	Name    string `json:"name"`    // name of the file, for messages
-	Content string `json:"content"` // what is in it: YAML, one or more documents
+	Name    string `json:"name"`    // file name, used in messages
+	Content string `json:"content"` // one or more YAML documents
 }
 
-// Applied says what came of an Apply. With problems that are not warnings
-// nothing of the bad documents is in force; the good ones are.
+// Applied is the result of applying definitions. Documents with errors are not
+// activated, but the valid ones are.
 type Applied struct {
-	Definitions []Definition      `json:"definitions"`        // each document, and what came of it
-	Problems    []json.RawMessage `json:"problems,omitempty"` // what is wrong, each with file, line, column and a hint; warnings keep nothing from counting
-	Text        string            `json:"text,omitempty"`     // the problems for people
-	Meaning     []Meaning         `json:"meaning,omitempty"`  // what the change means, what weakens something first
-	// Wide are permissions in force that reach further than they say, as long as
-	// the installation has no owner.
+	Definitions []Definition      `json:"definitions"`        // the result for each document
+	Problems    []json.RawMessage `json:"problems,omitempty"` // errors and warnings, each with a file, line, column and hint. Warnings do not block a document
+	Text        string            `json:"text,omitempty"`     // the problems as human-readable text
+	Meaning     []Meaning         `json:"meaning,omitempty"`  // the effects of the change, starting with those that weaken a safeguard
+	// Wide lists the active permissions that grant more than they state because the
+	// installation has no owner.
 	Wide []string `json:"wide,omitempty"`
 }
 
-// NameOwner names the owner of the installation: the source that may bring every
-// definition.
+// NameOwner sets the owner of the installation, which is the source that may apply
+// any definition.
 type NameOwner struct {
-	Source string `json:"source,omitempty" validate:"required_without=None,max=2000"` // as Definition has it
-	None   bool   `json:"none,omitempty"`                                             // nobody
+	Source string `json:"source,omitempty" validate:"required_without=None,max=2000"` // a source, in the format of Definition.Source
+	None   bool   `json:"none,omitempty"`                                             // remove the owner
 	DryRun bool   `json:"dryRun,omitempty"`
 }
 
-// OwnerNamed says what came of naming an owner.
+// OwnerNamed is the result of setting the owner.
 type OwnerNamed struct {
-	Owner   string   `json:"owner"` // empty: nobody
+	Owner   string   `json:"owner"` // the new owner; empty if there is none
 	Before  string   `json:"before,omitempty"`
-	Changes []string `json:"changes,omitempty"` // what changes by it
-	DryRun  bool     `json:"dryRun,omitempty"`  // nothing has changed
+	Changes []string `json:"changes,omitempty"` // the resulting changes
+	DryRun  bool     `json:"dryRun,omitempty"`  // whether this was a dry run, which changed nothing
 }
 
-// Meaning is one thing that a change of definitions means.
+// Meaning is one effect of a change to definitions.
 type Meaning struct {
-	Text   string `json:"text"`             // "Workflow release, approve: quorum lowered from 2 × lead to 1 × lead"
-	Weaker bool   `json:"weaker,omitempty"` // it lets through what was held before
+	Text   string `json:"text"`             // description, such as "Workflow release, approve: quorum lowered from 2 × lead to 1 × lead"
+	Weaker bool   `json:"weaker,omitempty"` // whether the change allows something that was blocked before
 }
 
-// Definition is a document in force.
+// Definition is an active definition document.
 type Definition struct {
 	Kind   string `json:"kind"`             // "Workflow", "Environment", "Channel", "Roles" and others
-	Name   string `json:"name"`             // its name, unique for its kind
-	Digest string `json:"digest"`           // sha256:HEX; it changes with the content
-	Change string `json:"change,omitempty"` // what applying it did: created, changed, unchanged, removed or refused
-	File   string `json:"file,omitempty"`   // the file that it stands in
-	Source string `json:"source,omitempty"` // "folder:PATH", "apply:NAME", or the address of a Git repository
+	Name   string `json:"name"`             // its name, unique within its kind
+	Digest string `json:"digest"`           // content digest, as sha256:HEX
+	Change string `json:"change,omitempty"` // result of applying it: created, changed, unchanged, removed or refused
+	File   string `json:"file,omitempty"`   // the file that contains it
+	Source string `json:"source,omitempty"` // "folder:PATH", "apply:NAME", or the URL of a Git repository
 	Commit string `json:"commit,omitempty"` // the last commit that changed its file
-	Author string `json:"author,omitempty"` // the address of that commit's author, or who applied it
+	Author string `json:"author,omitempty"` // email address of that commit's author, or the user who applied it
 }
 
-// Definitions lists what is in force.
+// Definitions lists the active definitions.
 type Definitions struct {
-	Catalog     string       `json:"catalog"` // digest that stands for all definitions together
+	Catalog     string       `json:"catalog"` // digest of the whole set of definitions
 	Definitions []Definition `json:"definitions"`
 }
 
-// ReadDefinitions asks for the text of definitions: of one document, or of all
-// in a catalog, page by page.
+// ReadDefinitions reads the source text of one document, or of all documents in a
+// catalog, page by page.
 type ReadDefinitions struct {
-	Digest  string `json:"digest,omitempty" validate:"max=71"`  // of one document, which is or was in force
-	Catalog string `json:"catalog,omitempty" validate:"max=71"` // what is in force when empty
-	After   int    `json:"after,omitempty" validate:"gte=0"`    // DefinitionPage.Next of the answer before
+	Digest  string `json:"digest,omitempty" validate:"max=71"`  // digest of one document that is or was active
+	Catalog string `json:"catalog,omitempty" validate:"max=71"` // digest of a catalog; defaults to the active one
+	After   int    `json:"after,omitempty" validate:"gte=0"`    // the value of next from the previous response
 }
 
-// DefinitionPage is a page of documents, in the order of the catalog. Next is
-// 0 when there are no more.
+// DefinitionPage is a page of documents in catalog order. Next is 0 on the last
+// page.
 type DefinitionPage struct {
-	Catalog   string           `json:"catalog,omitempty"` // digest; the next request names it
+	Catalog   string           `json:"catalog,omitempty"` // digest of the catalog; pass it in the next request
 	Documents []DefinitionText `json:"documents"`
 	Next      int              `json:"next,omitempty"`
 }
 
-// DefinitionText is a document as it was written.
+// DefinitionText is a document with its source text.
 type DefinitionText struct {
 	Definition
-	Line int    `json:"line,omitempty"` // of File, where it begins
+	Line int    `json:"line,omitempty"` // line of the file at which the document starts
 	Text string `json:"text"`
 }
 
-// ServerInfo tells what the engine is.
+// ServerInfo describes the engine and the status of the installation.
 type ServerInfo struct {
 	Version   string       `json:"version"`  // version of Penstock
 	Instance  string       `json:"instance"` // name of this engine
 	StartedAt time.Time    `json:"startedAt"`
-	HTTP      string       `json:"http,omitempty"`   // where the HTTP API is
-	NATS      string       `json:"nats,omitempty"`   // where the bus is
-	Data      string       `json:"data,omitempty"`   // its data directory, on its host
-	Runs      int          `json:"runs"`             // how many runs it knows
-	Waiting   int          `json:"waiting"`          // how many of them wait for people
-	Untold    []string     `json:"untold,omitempty"` // the newest runs of the last week of which a channel has not got a message
+	HTTP      string       `json:"http,omitempty"`   // URL of the HTTP API
+	NATS      string       `json:"nats,omitempty"`   // URL of the bus
+	Data      string       `json:"data,omitempty"`   // data directory on the engine's host
+	Runs      int          `json:"runs"`             // number of known runs
+	Waiting   int          `json:"waiting"`          // number of runs that are waiting for a user
+	Untold    []string     `json:"untold,omitempty"` // the newest runs of the last week with undelivered notifications
 	Workers   []WorkerInfo `json:"workers,omitempty"`
-	Engines   []EngineInfo `json:"engines,omitempty"`  // the live engines, the one that answers first
-	TaskKeys  []string     `json:"taskKeys,omitempty"` // public keys that sign tasks, base64 ed25519
-	// Sources are those of definitions that the engine watches.
+	Engines   []EngineInfo `json:"engines,omitempty"`  // the live engines, starting with the one that responds
+	TaskKeys  []string     `json:"taskKeys,omitempty"` // the Ed25519 public keys that sign tasks, in base64
+	// Sources are the definition sources that the engine watches.
 	Sources []DefinitionSource `json:"sources,omitempty"`
-	// Installation identifies the records that the engine works on: it is the
-	// same for all engines that share them, and after a restore.
+	// Installation identifies the set of records that the engine works on. It is the
+	// same for all engines that share them, and does not change after a restore.
 	Installation string `json:"installation,omitempty"`
-	// Owner is the source that may bring every definition; empty where the
-	// installation has none. Wide is then how many permissions reach further than
-	// they say.
+	// Owner is the source that may apply any definition. It is omitted if the
+	// installation has no owner.
 	Owner string `json:"owner,omitempty"`
-	Wide  int    `json:"wide,omitempty"` // how many permissions reach further than they say, where there is no owner
-	// Deployed is for workers, in the answer to a hello: the environments among its
-	// targets that were deployed by runs of this installation.
+	Wide  int    `json:"wide,omitempty"` // if there is no owner, the number of permissions that grant more than they state
+	// Deployed lists, in the response to a worker's hello, the environments among its
+	// targets that runs of this installation have deployed to.
 	Deployed []string `json:"deployed,omitempty"`
-	// NotReady says why the engine that answers takes no work; Degraded what else
-	// does not work.
+	// NotReady is the reason why the responding engine is not accepting work.
 	NotReady string   `json:"notReady,omitempty"`
-	Degraded []string `json:"degraded,omitempty"` // what else does not work, though the engine is ready, one line each
-	// EndingCredentials end soon: all for administrators, and for others their own.
+	Degraded []string `json:"degraded,omitempty"` // failures that do not affect readiness, one line each
+	// EndingCredentials are the credentials that expire soon. Administrators see all of
+	// them, and other users see their own.
 	EndingCredentials []EndingCredential `json:"endingCredentials,omitempty"`
-	// FlagDebts are feature flags of which everybody has got the same for a month.
+	// FlagDebts are the feature flags that have served the same variant to all users for
+	// a month.
 	FlagDebts []string `json:"flagDebts,omitempty"`
 }
 
 // EngineInfo is a live engine.
 type EngineInfo struct {
 	Instance   string    `json:"instance"`
-	Version    string    `json:"version"` // version of Penstock that it is
+	Version    string    `json:"version"` // its Penstock version
 	StartedAt  time.Time `json:"startedAt"`
-	HTTP       string    `json:"http,omitempty"`       // where its HTTP API is
-	Partitions int       `json:"partitions"`           // how many of the 256 partitions it holds
-	Singletons []string  `json:"singletons,omitempty"` // what only one engine does and this one does: router, janitor, sources, schedules, audit
-	Leaving    bool      `json:"leaving,omitempty"`    // it is being stopped and hands over
-	// Stopped are partitions in which nothing goes on until somebody has looked.
+	HTTP       string    `json:"http,omitempty"`       // URL of its HTTP API
+	Partitions int       `json:"partitions"`           // how many of the 256 partitions it owns
+	Singletons []string  `json:"singletons,omitempty"` // the cluster-wide singleton jobs that it runs: router, janitor, sources, schedules, audit
+	Leaving    bool      `json:"leaving,omitempty"`    // whether it is shutting down and handing over its work
+	// Stopped are the partitions that are stopped until an administrator resumes them.
 	Stopped []StoppedPartition `json:"stopped,omitempty"`
-	Clock   string             `json:"clock,omitempty"` // why its timers are held; missing when they are not
-	// Differ are partitions in which a decision comes out otherwise when it is made
-	// again. Work goes on there.
+	Clock   string             `json:"clock,omitempty"` // why its timers are suspended; omitted if they are not
+	// Differ lists the partitions in which a replayed decision gives a different result.
+	// They continue to work.
 	Differ []StoppedPartition `json:"differ,omitempty"`
-	// Folders are those of definitions whose copies there are not what is in force from them.
+	// Folders are the definition folders whose copy on this engine differs from the
+	// active definitions.
 	Folders []string `json:"folders,omitempty"`
 }
 
-// StoppedPartition is a partition whose record is not what it was.
+// StoppedPartition is a partition whose records fail verification.
 type StoppedPartition struct {
 	Partition int    `json:"partition"` // number of the partition
-	Reason    string `json:"reason"`    // what is wrong with its record
+	Reason    string `json:"reason"`    // what is wrong with its records
 }
 
 // DefinitionSource is a folder or a Git repository that definitions come from.
 type DefinitionSource struct {
-	Source   string     `json:"source"`             // folder:PATH or a Git address that the server watches, or apply:NAME
+	Source   string     `json:"source"`             // folder:PATH or a Git URL that the server watches, or apply:NAME
 	Commit   string     `json:"commit,omitempty"`   // the newest commit that was read
-	Author   string     `json:"author,omitempty"`   // the address of its author
-	ReadAt   *time.Time `json:"readAt,omitempty"`   // when something new was read last
-	Problems int        `json:"problems,omitempty"` // how many problems keep something of it out of force
-	Problem  string     `json:"problem,omitempty"`  // the first of them
-	Error    string     `json:"error,omitempty"`    // why it cannot be read now; what came from it stays in force
-	Since    *time.Time `json:"since,omitempty"`    // since when that is so
+	Author   string     `json:"author,omitempty"`   // email address of that commit's author
+	ReadAt   *time.Time `json:"readAt,omitempty"`   // when a change was last read
+	Problems int        `json:"problems,omitempty"` // number of problems that prevent documents from being activated
+	Problem  string     `json:"problem,omitempty"`  // the first of those problems
+	Error    string     `json:"error,omitempty"`    // why the source cannot be read now. Its definitions stay active
+	Since    *time.Time `json:"since,omitempty"`    // when that error started
 }
 
-// Hello is what a worker says of itself, when it starts and every 10 s.
+// Hello is a worker's status report, sent at startup and every 10 seconds.
 type Hello struct {
 	Worker  string   `json:"worker" validate:"max=200"`
-	Kinds   []string `json:"kinds" validate:"max=1000,dive,max=100"` // the kinds of tasks that it takes
-	Host    string   `json:"host,omitempty" validate:"max=300"`      // where it runs
+	Kinds   []string `json:"kinds" validate:"max=1000,dive,max=100"` // the task kinds that it serves
+	Host    string   `json:"host,omitempty" validate:"max=300"`      // its host name
 	Version string   `json:"version,omitempty" validate:"max=200"`   // its version
-	Busy    int      `json:"busy"`                                   // how many tasks it does now
-	Slots   int      `json:"slots"`                                  // how many it can do at a time
-	Bye     bool     `json:"bye,omitempty"`                          // it is leaving
-	// TargetKinds are the sorts of target that it deploys to; any where empty.
+	Busy    int      `json:"busy"`                                   // number of tasks that it is running
+	Slots   int      `json:"slots"`                                  // maximum number of concurrent tasks
+	Bye     bool     `json:"bye,omitempty"`                          // whether it is shutting down
+	// TargetKinds are the kinds of target that it deploys to. Empty means all.
 	TargetKinds []string `json:"targetKinds,omitempty" validate:"max=100,dive,max=100"`
-	// Targets are the environments whose applications run beside the worker.
+	// Targets are the environments whose applications the worker observes.
 	Targets []TargetInfo `json:"targets,omitempty" validate:"max=1000,dive"`
-	// TaskKeys are the only keys by which the worker trusts a task, where its
-	// credential names them.
+	// TaskKeys are the only task signing keys that the worker trusts, if its credential
+	// lists any.
 	TaskKeys []string `json:"taskKeys,omitempty" validate:"max=100,dive,max=100"`
 }
 
-// Trusts reports whether the worker takes tasks that are signed by one of the
-// engine's keys.
+// Trusts reports whether the worker accepts tasks signed with one of the given
+// engine keys.
 func (h *Hello) Trusts(keys []string) bool {
 	return len(h.TaskKeys) == 0 || len(keys) == 0 || slices.ContainsFunc(keys, func(k string) bool { return slices.Contains(h.TaskKeys, k) })
 }
 
-// Does reports whether the worker does tasks of a kind; of a deployment, whether
-// it deploys to that sort of target, and "" is any.
+// Does reports whether the worker serves a task kind and, for a deployment, a kind
+// of target. An empty target matches any.
 func (h *Hello) Does(kind, target string) bool {
 	return slices.Contains(h.Kinds, kind) && (target == "" || len(h.TargetKinds) == 0 || slices.Contains(h.TargetKinds, target))
 }
 
-// TargetInfo is what runs in an environment, as the worker beside it sees it.
+// TargetInfo is what runs in an environment, as observed by a worker.
 type TargetInfo struct {
 	Environment string `json:"environment" validate:"max=200"`
-	Run         string `json:"run,omitempty" validate:"max=200"`       // id of the run that deployed what runs there
-	Artifact    string `json:"artifact,omitempty" validate:"max=1000"` // what runs there
-	Instances   int    `json:"instances"`                              // how many instances there are
-	Healthy     int    `json:"healthy"`                                // how many of them are healthy
-	Restarts    int    `json:"restarts,omitempty"`                     // how often, in a row, an instance was started again that does not stay up
-	// Changed says what somebody has changed since the deployment, besides the artifact.
+	Run         string `json:"run,omitempty" validate:"max=200"`       // ID of the run that deployed it
+	Artifact    string `json:"artifact,omitempty" validate:"max=1000"` // the running artifact
+	Instances   int    `json:"instances"`                              // number of instances
+	Healthy     int    `json:"healthy"`                                // number of healthy instances
+	Restarts    int    `json:"restarts,omitempty"`                     // number of consecutive restarts of a crashing instance
+	// Changed describes changes made since the deployment, other than to the artifact.
 	Changed string `json:"changed,omitempty" validate:"max=1000"`
 	// Artifacts has the named artifacts that run there, as a URL query: web=…&worker=….
 	Artifacts string `json:"artifacts,omitempty"`
@@ -862,50 +868,52 @@ type TargetInfo struct {
 type WorkerInfo struct {
 	Hello
 	Pool   string    `json:"pool"`
-	SeenAt time.Time `json:"seenAt"` // when it was last heard of
+	SeenAt time.Time `json:"seenAt"` // when its last status report arrived
 }
 
 // Environments lists the environments that are defined or were used.
 type Environments struct {
-	Environments []EnvironmentView `json:"environments"` // each environment, by name
+	Environments []EnvironmentView `json:"environments"` // the environments, sorted by name
 }
 
-// EnvironmentView is an environment as people see it.
+// EnvironmentView is an environment and its current status.
 type EnvironmentView struct {
 	Name     string     `json:"name"`
-	Holder   string     `json:"holder,omitempty"`   // id of the run that has its lock
-	Grant    int64      `json:"grant,omitempty"`    // number of that grant; targets refuse the work of an older one
+	Holder   string     `json:"holder,omitempty"`   // ID of the run that holds the lock
+	Grant    int64      `json:"grant,omitempty"`    // grant number of the lock; targets reject work with a lower one
 	Since    *time.Time `json:"since,omitempty"`    // when the lock was granted
-	Queue    []string   `json:"queue,omitempty"`    // ids of the runs that wait for the lock, first in, first out
-	Artifact string     `json:"artifact,omitempty"` // what is deployed there
-	Run      string     `json:"run,omitempty"`      // id of the run that deployed it
+	Queue    []string   `json:"queue,omitempty"`    // IDs of the runs that wait for the lock, in queue order
+	Artifact string     `json:"artifact,omitempty"` // the deployed artifact
+	Run      string     `json:"run,omitempty"`      // ID of the run that deployed it
 	URL      string     `json:"url,omitempty"`
 	At       *time.Time `json:"at,omitempty"`     // when it was deployed
-	Commit   string     `json:"commit,omitempty"` // what it was built from
+	Commit   string     `json:"commit,omitempty"` // the commit that it was built from
 
-	Undefined bool `json:"undefined,omitempty"` // its definition is gone
+	Undefined bool `json:"undefined,omitempty"` // whether its definition has been removed
 
-	// Of what runs there, as far as a worker sees it.
-	Instances int `json:"instances,omitempty"` // how many instances of it there are, as far as a worker sees them
-	Healthy   int `json:"healthy,omitempty"`   // how many of them are healthy
-	Restarts  int `json:"restarts,omitempty"`  // how often, in a row, an instance was started again that does not stay up
-	// Drift says in what that differs from what was deployed, once it has for a minute.
+	// Instance health, as observed by a worker.
+	Instances int `json:"instances,omitempty"` // number of instances that a worker observes
+	Healthy   int `json:"healthy,omitempty"`   // number of healthy instances
+	Restarts  int `json:"restarts,omitempty"`  // number of consecutive restarts of a crashing instance
+	// Drift describes how the running application differs from what was deployed. It is
+	// set once the difference has lasted a minute.
 	Drift string `json:"drift,omitempty"`
 
-	Open    bool       `json:"open"`              // whether it lets in who gets the lock
-	Closed  string     `json:"closed,omitempty"`  // why it does not: its windows, a freeze or a hold, in words
+	Open    bool       `json:"open"`              // whether it is open to deployments
+	Closed  string     `json:"closed,omitempty"`  // why it is closed: its windows, a freeze or a hold
 	Closure *Closure   `json:"closure,omitempty"` // why it is closed
-	Until   *time.Time `json:"until,omitempty"`   // when it opens or closes, as far as that is known
-	Holds   []HoldView `json:"holds,omitempty"`   // what keeps everything out, oldest first
+	Until   *time.Time `json:"until,omitempty"`   // when it next opens or closes, if known
+	Holds   []HoldView `json:"holds,omitempty"`   // the active holds, oldest first
 
-	Description string            `json:"description,omitempty"` // what it is for
+	Description string            `json:"description,omitempty"` // description from its definition
 	Labels      map[string]string `json:"labels,omitempty"`
-	// Deployed is what runs there. Of its run only those hear more who may read it.
+	// Deployed is the current deployment. Details of its run are included only if the
+	// caller may read that run.
 	Deployed *DeploymentView `json:"deployed,omitempty"`
-	Queued   []RunView       `json:"queued,omitempty"` // the runs in `queue`, those that the caller may read; 20 at most
-	Freeze   *FreezeView     `json:"freeze,omitempty"` // the freeze that holds now, or else the next one
-	Kept     string          `json:"kept,omitempty"`   // why `holder` keeps the lock though it has ended: somebody has to look, and free it
-	May      []string        `json:"may,omitempty"`    // what the caller may do there: hold, free
+	Queued   []RunView       `json:"queued,omitempty"` // up to 20 of the runs in `queue` that the caller may read
+	Freeze   *FreezeView     `json:"freeze,omitempty"` // the current freeze, or else the next one
+	Kept     string          `json:"kept,omitempty"`   // why `holder` still has the lock although it has ended. A user must check the environment and unlock it
+	May      []string        `json:"may,omitempty"`    // the actions that the caller may perform: hold, free
 
 	Live []ArtifactView `json:"live,omitempty"` // every artifact that is live there
 	// Behind compares the environment with each one that it promotes from.
@@ -913,42 +921,43 @@ type EnvironmentView struct {
 	RestartDue bool                    `json:"restartDue,omitempty"` // its target, config or secret references changed after the last deployment
 }
 
-// FreezeView is a time in which an environment lets nothing in.
+// FreezeView is a period during which an environment accepts no deployments.
 type FreezeView struct {
-	From   time.Time `json:"from"`             // when it begins
+	From   time.Time `json:"from"`             // when it starts
 	To     time.Time `json:"to"`               // when it ends
-	Reason string    `json:"reason,omitempty"` // why, in words
+	Reason string    `json:"reason,omitempty"` // the reason for the freeze
 }
 
-// ReadHistory asks what ran in an environment.
+// ReadHistory lists the deployments of an environment.
 type ReadHistory struct {
 	Environment string `json:"environment" validate:"required"`
-	Limit       int    `json:"limit,omitempty" validate:"gte=0,lte=1000"` // how many deployments at most; 20 when 0
+	Limit       int    `json:"limit,omitempty" validate:"gte=0,lte=1000"` // maximum number of deployments; defaults to 20
 	All         bool   `json:"all,omitempty"`                             // also list deployments that are in progress, failed, or were undone by their run
 }
 
-// History is what ran in an environment, newest first.
+// History is the deployment history of an environment, newest first.
 type History struct {
 	Environment string           `json:"environment"`
-	Deployments []DeploymentView `json:"deployments"` // each deployment, newest first
+	Deployments []DeploymentView `json:"deployments"` // the deployments, newest first
 }
 
-// DeploymentView is something that ran in an environment from a time on. What is
-// not known any more is left out.
+// DeploymentView is a deployment to an environment. Details that are no longer known
+// are omitted.
 type DeploymentView struct {
-	At         time.Time `json:"at"`       // since when it ran
-	Artifact   string    `json:"artifact"` // "" for nothing: it was stopped
+	At         time.Time `json:"at"`       // when it went live
+	Artifact   string    `json:"artifact"` // the deployed artifact; empty if the environment was stopped
 	URL        string    `json:"url,omitempty"`
-	Commit     string    `json:"commit,omitempty"`     // what it was built from
-	Repository string    `json:"repository,omitempty"` // where that commit is
-	Run        string    `json:"run"`                  // id of the run that deployed it
+	Commit     string    `json:"commit,omitempty"`     // the commit that it was built from
+	Repository string    `json:"repository,omitempty"` // the repository of that commit
+	Run        string    `json:"run"`                  // ID of the run that deployed it
 	Workflow   string    `json:"workflow,omitempty"`
-	State      string    `json:"state,omitempty"` // the state in which it did; a retry from there brings it back
+	State      string    `json:"state,omitempty"` // the state that deployed it; a retry from that state restores it
 	Title      string    `json:"title,omitempty"`
 	StartedBy  string    `json:"startedBy,omitempty"`  // who started the run
-	Authors    []string  `json:"authors,omitempty"`    // who wrote the change, as far as known
+	Authors    []string  `json:"authors,omitempty"`    // authors of the change, if known
 	ApprovedBy []string  `json:"approvedBy,omitempty"` // who approved before it was deployed
-	// Glass is set where the run was let past the rules of the environment.
+	// Glass is the emergency override with which the run bypassed the environment's
+	// rules, if any.
 	Glass *GlassView `json:"glass,omitempty"`
 
 	ID        string         `json:"id,omitempty"`        // ID of the deployment
@@ -959,126 +968,126 @@ type DeploymentView struct {
 	EndedAt   *time.Time     `json:"endedAt,omitempty"`   // when it failed, or was replaced or rolled back
 	EndedBy   string         `json:"endedBy,omitempty"`   // ID of the run that replaced it or rolled it back
 	Served    bool           `json:"served,omitempty"`    // it served or interrupted traffic
-	Restores  string         `json:"restores,omitempty"`  // of a rollback or restart: ID of the deployment that first made this version live
+	Restores  string         `json:"restores,omitempty"`  // for a rollback or restart, the ID of the deployment that first made this version live
 	Order     string         `json:"order,omitempty"`     // older for a downgrade; unknown if its commit could not be ordered against the one that it replaced
 	Marks     []MarkView     `json:"marks,omitempty"`     // marks that keep its artifacts out of this environment
 }
 
-// StopEnvironment takes away what is deployed in an environment.
+// StopEnvironment stops what is deployed in an environment.
 type StopEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
-	Remove      bool   `json:"remove,omitempty"`                     // remove its files too
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with it
+	Remove      bool   `json:"remove,omitempty"`                     // also delete its files
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the run
 }
 
-// TopicDeployed is what workers are asked about that see applications run: the
-// question is a ReadDeployed, the answer a DeployedOutput.
+// TopicDeployed is the topic on which workers serve application logs. The request is
+// a ReadDeployed, and the response is a DeployedOutput.
 const TopicDeployed = "deployed"
 
-// ReadDeployed asks what the application in an environment has printed.
+// ReadDeployed reads the logs of the application in an environment.
 type ReadDeployed struct {
 	Environment string `json:"environment" validate:"required"`
-	After       string `json:"after,omitempty" validate:"max=65536"` // cursor: the next of the answer before; without one the answer is the last that was printed
-	Wait        int64  `json:"waitMs,omitempty" validate:"gte=0"`    // for how long to wait when there is nothing new
+	After       string `json:"after,omitempty" validate:"max=65536"` // the value of next from the previous response; if omitted, the most recent output is returned
+	Wait        int64  `json:"waitMs,omitempty" validate:"gte=0"`    // how long to wait for new output, in milliseconds
 }
 
-// DeployedOutput is a page of what an application has printed.
+// DeployedOutput is a page of application logs.
 type DeployedOutput struct {
 	Chunks []DeployedChunk `json:"chunks"` // the output of each instance
-	Next   string          `json:"next"`   // cursor: the after of the next request
+	Next   string          `json:"next"`   // cursor to pass as after in the next request
 }
 
-// DeployedChunk is what one instance has printed.
+// DeployedChunk is a chunk of one instance's logs.
 type DeployedChunk struct {
-	Instance string `json:"instance"` // which instance printed it
-	Text     string `json:"text"`     // what it printed
+	Instance string `json:"instance"` // the instance that wrote it
+	Text     string `json:"text"`     // the log text
 }
 
-// HoldView is a hold that keeps everything out of an environment.
+// HoldView is a hold, which blocks new deployments to an environment.
 type HoldView struct {
 	ID     string     `json:"id"`
-	By     string     `json:"by"`               // who holds it
-	Reason string     `json:"reason,omitempty"` // why, in words
+	By     string     `json:"by"`               // the user who placed the hold
+	Reason string     `json:"reason,omitempty"` // the reason for the hold
 	At     time.Time  `json:"at"`
-	Until  *time.Time `json:"until,omitempty"` // until when; for good where it is missing
+	Until  *time.Time `json:"until,omitempty"` // when it expires; omitted if it lasts until it is removed
 }
 
-// FreeEnvironment takes the lock of an environment from a run that ended
-// without knowing what it left there.
+// FreeEnvironment unlocks an environment whose lock is held by a run that ended with
+// an unknown result there.
 type FreeEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // for the record
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the unlock
 }
 
-// AddPrincipal makes a credential.
+// AddPrincipal creates a credential.
 type AddPrincipal struct {
 	Kind string `json:"kind" validate:"required,oneof=user worker publisher client admin"`
 	Name string `json:"name" validate:"required,max=100"`
-	Pool string `json:"pool,omitempty"` // of a worker
-	// Environments are, of a client, the only ones whose flags it reads, as patterns
-	// with *; all of them where empty.
+	Pool string `json:"pool,omitempty"` // for a worker, its pool
+	// Environments limits a client to the flags of matching environments. Patterns may
+	// contain *. Empty means all.
 	Environments []string `json:"environments,omitempty" validate:"max=100,dive,required,max=200"`
 	Lifetime
-	// Force gives a name that was somebody else's.
+	// Force allows a name that previously belonged to someone else.
 	Force bool `json:"force,omitempty"`
 }
 
-// Lifetime says when a credential ends, by the clock of the engine. Without any
-// of it a new one has no end, and one that is renewed lasts for as long as before.
+// Lifetime sets when a credential expires, by the engine's clock. If it is empty, a
+// new credential never expires, and a renewed one gets its previous duration.
 type Lifetime struct {
-	Lasts     int64     `json:"lastsMs,omitempty" validate:"gte=0,lte=3153600000000"` // from now on
+	Lasts     int64     `json:"lastsMs,omitempty" validate:"gte=0,lte=3153600000000"` // duration from now, in milliseconds
 	ExpiresAt time.Time `json:"expiresAt,omitzero"`
 	Endless   bool      `json:"endless,omitempty"`
 }
 
-// RenewPrincipal gives a credential a new secret and another end. The secret
-// before works on for SecretOverlap, unless the credential ends earlier.
+// RenewPrincipal gives a credential a new secret and expiration time. The previous
+// secret stays valid for SecretOverlap, unless the credential expires earlier.
 type RenewPrincipal struct {
 	Kind string `json:"kind" validate:"required,oneof=user worker publisher client admin"`
 	Name string `json:"name" validate:"required"`
 	Lifetime
-	SameSecret bool `json:"sameSecret,omitempty"` // only its end changes
-	EndOld     bool `json:"endOld,omitempty"`     // secrets that were replaced end now, and nothing else changes
+	SameSecret bool `json:"sameSecret,omitempty"` // change only the expiration time
+	EndOld     bool `json:"endOld,omitempty"`     // only invalidate the replaced secrets, immediately
 }
 
-// SecretOverlap is how long a secret works on after it was replaced.
+// SecretOverlap is how long a secret stays valid after it was replaced.
 const SecretOverlap = 7 * 24 * time.Hour
 
-// RevokePrincipal makes a credential useless.
+// RevokePrincipal revokes a credential.
 type RevokePrincipal struct {
 	Kind string `json:"kind" validate:"required,oneof=user worker publisher client admin"`
 	Name string `json:"name" validate:"required"`
 }
 
-// Revoked is the answer to RevokePrincipal.
+// Revoked is the response to RevokePrincipal.
 type Revoked struct {
-	Left []string `json:"left,omitempty"` // what is to be done still, elsewhere
+	Left []string `json:"left,omitempty"` // remaining steps to take elsewhere
 }
 
-// Principals lists credentials, never their secrets.
+// Principals lists credentials, without their secrets.
 type Principals struct {
 	Principals []Principal         `json:"principals"`
-	Roles      map[string][]string `json:"roles,omitempty"` // that users and administrators hold, by their names
+	Roles      map[string][]string `json:"roles,omitempty"` // roles of users and administrators, by name
 }
 
-// Principal is somebody whom the server knows.
+// Principal is an identity that has a credential.
 type Principal struct {
 	Kind         string    `json:"kind"` // "user", "worker", "publisher", "client", "admin"
 	Name         string    `json:"name"`
 	Pool         string    `json:"pool,omitempty"`
-	Environments []string  `json:"environments,omitempty"` // of a client: the only ones whose flags it reads
+	Environments []string  `json:"environments,omitempty"` // for a client, the only environments whose flags it can read
 	CreatedAt    time.Time `json:"createdAt"`
 	RenewedAt    time.Time `json:"renewedAt,omitzero"`
-	ExpiresAt    time.Time `json:"expiresAt,omitzero"`  // it does nothing from then on
-	OldUntil     time.Time `json:"oldUntil,omitzero"`   // a secret that was replaced works until then
-	LastUsedAt   time.Time `json:"lastUsedAt,omitzero"` // to some minutes
+	ExpiresAt    time.Time `json:"expiresAt,omitzero"`  // when the credential expires
+	OldUntil     time.Time `json:"oldUntil,omitzero"`   // when the replaced secret stops working
+	LastUsedAt   time.Time `json:"lastUsedAt,omitzero"` // accurate to a few minutes
 }
 
-// EndingCredential is a credential that ends soon.
+// EndingCredential is a credential that expires soon.
 type EndingCredential struct {
 	Kind      string    `json:"kind"`      // user, worker or publisher
-	Name      string    `json:"name"`      // whose it is
-	ExpiresAt time.Time `json:"expiresAt"` // when it ends
+	Name      string    `json:"name"`      // name of its principal
+	ExpiresAt time.Time `json:"expiresAt"` // when it expires
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events/wire/wiretest"
 )
 
-func TestWhatIsAppendedIsPlainJSON(t *testing.T) {
+func TestAppendJSON_MatchesMarshal(t *testing.T) {
 	wiretest.Same[events.Task](t)
 	wiretest.Same[events.Fence](t)
 	wiretest.Same[events.FinishRequest](t)

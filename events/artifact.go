@@ -2,17 +2,18 @@ package events
 
 import "strings"
 
-// ArtifactDigest is what tells an artifact from others: of an image,
-// name@sha256:…, the digest, whatever registry it comes from, and else all of it.
+// ArtifactDigest returns the identity of an artifact. For an image of the form
+// name@sha256:…, it is the digest, regardless of the registry. Any other artifact is
+// returned unchanged.
 func ArtifactDigest(artifact string) string {
-	_, digest := cutImage(artifact)
+	_, digest := splitImageRef(artifact)
 	return digest
 }
 
-// ShortArtifact is an artifact as a line shows it: "sha256:2c26b46b68ff", and of
-// an image "shop@sha256:2c26b46b68ff".
+// ShortArtifact abbreviates an artifact for display: "sha256:2c26b46b68ff", or
+// "shop@sha256:2c26b46b68ff" for an image.
 func ShortArtifact(artifact string) string {
-	name, digest := cutImage(artifact)
+	name, digest := splitImageRef(artifact)
 	if hex, ok := strings.CutPrefix(digest, "sha256:"); ok {
 		digest = "sha256:" + hex[:min(12, len(hex))]
 	}
@@ -22,9 +23,9 @@ func ShortArtifact(artifact string) string {
 	return name[strings.LastIndexByte(name, '/')+1:] + "@" + digest
 }
 
-// cutImage gives the name and the digest of an image; of another artifact all of
-// it is the digest.
-func cutImage(artifact string) (name, digest string) {
+// splitImageRef splits an image reference into its name and digest. For any other
+// artifact, the whole string is the digest.
+func splitImageRef(artifact string) (name, digest string) {
 	if i := strings.LastIndex(artifact, "@sha256:"); i > 0 && !strings.ContainsAny(artifact, " \t\n") {
 		return artifact[:i], artifact[i+1:]
 	}

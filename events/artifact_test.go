@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAnArtifactIsKnownByItsDigest(t *testing.T) {
+func TestArtifactDigestAndShortArtifact(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("2c26b46b", 8)
 	for _, c := range []struct{ artifact, digest, short string }{
 		{digest, digest, "sha256:2c26b46b2c26"},

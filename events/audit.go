@@ -7,25 +7,25 @@ import (
 
 // Verbs for auditors.
 const (
-	VerbAuditReport      = "audit.report"      // ReadReport → Report; of the runs that one may read
-	VerbAuditDefinitions = "audit.definitions" // ReadDefinitionLog → DefinitionLog; who may read all runs
+	VerbAuditReport      = "audit.report"      // ReadReport → Report; covers the runs that the caller may read
+	VerbAuditDefinitions = "audit.definitions" // ReadDefinitionLog → DefinitionLog; requires read access to all runs
 	VerbShowDefinition   = "definition.show"   // ShowDefinition → ShownDefinition
-	VerbBackup           = "admin.backup"      // nothing → nothing: says that a copy of everything is made; administrators
+	VerbBackup           = "admin.backup"      // nothing → nothing; records that a full backup is being made; administrators
 )
 
-// ReadReport asks what was changed in environments in a period.
+// ReadReport lists the changes to environments in a period.
 type ReadReport struct {
-	Environment string    `json:"environment,omitempty" validate:"max=200"` // only changes of this environment. Without one, those of all, and tasks that name none
+	Environment string    `json:"environment,omitempty" validate:"max=200"` // only changes to this environment. If omitted, changes to all environments and tasks without an environment are listed
 	From        time.Time `json:"from,omitzero"`
-	To          time.Time `json:"to,omitzero"`     // not included; all up to now where zero
-	After       uint64    `json:"after,omitempty"` // the next of the answer before
-	// Wait is how long an answer may take, in milliseconds, at most 20000; 3000 when 0.
-	// A longer one has more in it.
+	To          time.Time `json:"to,omitzero"`     // end of the period, exclusive; defaults to now
+	After       uint64    `json:"after,omitempty"` // the value of next from the previous response
+	// Wait is how long the server may spend on a response, in milliseconds. It defaults
+	// to 3000 and is capped at 20000. A longer wait returns a larger page.
 	Wait int64 `json:"waitMs,omitempty" validate:"gte=0"`
 }
 
-// Period reads the beginning and the end of a period: days, which are both in it
-// and are those of UTC, or times. Either may be empty.
+// Period parses the start and end of a period. Each is a time or a UTC date, and
+// dates are inclusive. Either may be empty.
 func Period(from, to string) (begin, end time.Time, err error) {
 	read := func(s string, days int) (time.Time, error) {
 		if s == "" {
@@ -49,88 +49,89 @@ func Period(from, to string) (begin, end time.Time, err error) {
 	return begin, end, err
 }
 
-// Report is a part of the changes of a period, in the order in which they
-// began. It may be empty while there are more: as long as Next is set.
+// Report is a page of the changes in a period, ordered by start time. A page can be
+// empty although more changes follow, so continue while Next is set.
 type Report struct {
-	Changes []Change `json:"changes"`        // the changes, in the order in which they began. There may be none while there is a next
-	Next    uint64   `json:"next,omitempty"` // set while there may be more: the after of the next request
-	// Hidden counts changes that are left out, since who asks may not read their runs.
+	Changes []Change `json:"changes"`        // the changes, ordered by start time. May be empty even if next is set
+	Next    uint64   `json:"next,omitempty"` // set if there may be more changes; pass it as after in the next request
+	// Hidden is the number of changes that are omitted because the caller may not read
+	// their runs.
 	Hidden int `json:"hidden,omitempty"`
 }
 
 // Kinds of changes.
 const (
-	ChangeDeploy = "deploy" // something was brought to an environment
-	ChangeUndo   = "undo"   // and taken back by a later state of its run
-	ChangeStop   = "stop"   // what was deployed was stopped
-	ChangeRemove = "remove" // and its files removed
-	ChangeTask   = "task"   // other work that must not run twice, or is done in an environment
-	ChangeHold   = "hold"   // a person keeps everything out of an environment
-	ChangeUnhold = "unhold" // and lets it in again
-	ChangeFree   = "free"   // a person took its lock from a run that had ended
+	ChangeDeploy = "deploy" // a version was deployed
+	ChangeUndo   = "undo"   // a later state of the same run rolled a deployment back
+	ChangeStop   = "stop"   // the deployed application was stopped
+	ChangeRemove = "remove" // the application was stopped and its files were deleted
+	ChangeTask   = "task"   // another task that must not run twice or that uses an environment
+	ChangeHold   = "hold"   // a user placed a hold on an environment
+	ChangeUnhold = "unhold" // a user removed a hold
+	ChangeFree   = "free"   // a user unlocked an environment that a finished run held
 
-	ChangeRelease = "release" // a run gave a feature flag to users
-	ChangeFlagOff = "flagOff" // a person gave everybody the default of a feature flag
-	ChangeFlagOn  = "flagOn"  // and gave back what users had before
+	ChangeRelease = "release" // a run released a feature flag to users
+	ChangeFlagOff = "flagOff" // a user turned a feature flag off, so that all users get the default
+	ChangeFlagOn  = "flagOn"  // a user turned a feature flag on again
 )
 
-// Change is one change of an environment: what a run did there from when it got
-// the lock until it gave it back, or what a person did to the environment itself.
+// Change is one change to an environment: everything that a run did there while it
+// held the lock, or a user's command for the environment itself.
 type Change struct {
-	ID          string     `json:"id"`                    // its id: that of the run or the environment, and a number
-	Kind        string     `json:"kind"`                  // deploy, undo, stop, remove, task, hold, unhold or free
-	Environment string     `json:"environment,omitempty"` // the environment; missing for a task that names none
-	At          time.Time  `json:"at"`                    // when it began
+	ID          string     `json:"id"`                    // ID of the change: the ID of the run or the environment, and a number
+	Kind        string     `json:"kind"`                  // deploy, undo, stop, remove, task, hold, unhold, free, release, flagOff or flagOn
+	Environment string     `json:"environment,omitempty"` // the environment; omitted for a task without one
+	At          time.Time  `json:"at"`                    // when it started
 	EndedAt     *time.Time `json:"endedAt,omitempty"`
-	Result      string     `json:"result,omitempty"` // the outcome of the work, or undone; missing while it goes on
-	// Of a person's command to an environment: who, why, and until when a hold lasts.
-	By     string     `json:"by,omitempty"` // who gave it
+	Result      string     `json:"result,omitempty"` // the outcome of the work, or undone; omitted while it is in progress
+	// The following fields describe a user's command.
+	By     string     `json:"by,omitempty"` // the user who sent the command
 	Reason string     `json:"reason,omitempty"`
-	Until  *time.Time `json:"until,omitempty"` // until when a hold lasts
-	Flag   string     `json:"flag,omitempty"`  // the feature flag that was switched
+	Until  *time.Time `json:"until,omitempty"` // when the hold expires
+	Flag   string     `json:"flag,omitempty"`  // the feature flag that was turned off or on
 
-	// The following are of runs. Run is also that of a lock that was freed.
+	// The following fields describe a run. Run is also set for an unlock.
 
-	Run        string  `json:"run,omitempty"` // id of the run; of a lock that was freed, of the run that had it
+	Run        string  `json:"run,omitempty"` // ID of the run; for an unlock, the run that held the lock
 	Workflow   string  `json:"workflow,omitempty"`
-	Definition string  `json:"definition,omitempty"` // digest of the workflow as it was then
-	Origin     *Origin `json:"origin,omitempty"`     // where that came from
+	Definition string  `json:"definition,omitempty"` // digest of the workflow definition that the run used
+	Origin     *Origin `json:"origin,omitempty"`     // where that definition came from
 	Title      string  `json:"title,omitempty"`
-	Outcome    string  `json:"outcome,omitempty"` // how the run has ended
+	Outcome    string  `json:"outcome,omitempty"` // outcome of the run
 
-	StartedBy string     `json:"startedBy,omitempty"` // who started it: a user, or event:SOURCE
+	StartedBy string     `json:"startedBy,omitempty"` // who started the run: a user, or event:SOURCE
 	StartedAt *time.Time `json:"startedAt,omitempty"`
-	Via       string     `json:"via,omitempty"`      // "bus", "http", or "run" for one that another run has started
-	Cause     *Cause     `json:"cause,omitempty"`    // the event that started it
-	Parent    string     `json:"parent,omitempty"`   // id of the run that started it
-	Again     *Again     `json:"again,omitempty"`    // it had ended and was begun again for this change
-	Rollback  bool       `json:"rollback,omitempty"` // it brought back what another run had replaced
-	Restart   bool       `json:"restart,omitempty"`  // it deployed the live version again
+	Via       string     `json:"via,omitempty"`      // "bus", "http", or "run" for a child run
+	Cause     *Cause     `json:"cause,omitempty"`    // the event that started the run
+	Parent    string     `json:"parent,omitempty"`   // ID of the parent run
+	Again     *Again     `json:"again,omitempty"`    // set if the run had ended and was retried for this change
+	Rollback  bool       `json:"rollback,omitempty"` // whether it restored a version that another run had replaced
+	Restart   bool       `json:"restart,omitempty"`  // whether it deployed the live version again
 
-	Repository string   `json:"repository,omitempty"` // where the commit is
-	Commit     string   `json:"commit,omitempty"`     // what the artifact was built from
-	Authors    []string `json:"authors,omitempty"`    // who wrote the change, as far as known
-	Artifact   string   `json:"artifact,omitempty"`   // what was deployed
-	Previous   string   `json:"previous,omitempty"`   // what was there before
+	Repository string   `json:"repository,omitempty"` // the repository of the commit
+	Commit     string   `json:"commit,omitempty"`     // the commit that the artifact was built from
+	Authors    []string `json:"authors,omitempty"`    // authors of the change, if known
+	Artifact   string   `json:"artifact,omitempty"`   // the deployed artifact
+	Previous   string   `json:"previous,omitempty"`   // the artifact that it replaced
 	URL        string   `json:"url,omitempty"`
-	Work       []Work   `json:"work,omitempty"` // each task
+	Work       []Work   `json:"work,omitempty"` // the tasks of the change
 
-	Approvals  []DecisionView `json:"approvals,omitempty"`  // the approvals that counted, those of the runs that started it included
-	Objections []DecisionView `json:"objections,omitempty"` // rejections and requests for changes, also those that were taken back
-	Tests      *Tests         `json:"tests,omitempty"`      // what tests had found before; missing where none had run
-	Rules      []RuleView     `json:"rules,omitempty"`      // the gates it came through, and the rules of the environment and of policies when it entered
-	Glass      *GlassView     `json:"glass,omitempty"`      // rules and windows did not count, since somebody broke the glass
+	Approvals  []DecisionView `json:"approvals,omitempty"`  // the approvals that counted, including those of parent runs
+	Objections []DecisionView `json:"objections,omitempty"` // rejections and requests for changes, including withdrawn ones
+	Tests      *Tests         `json:"tests,omitempty"`      // results of the preceding tests; omitted if none ran
+	Rules      []RuleView     `json:"rules,omitempty"`      // the gates that the run passed, and the environment and policy rules that were evaluated when it entered
+	Glass      *GlassView     `json:"glass,omitempty"`      // the emergency override that bypassed rules and windows, if any
 }
 
-// Again says who let a run begin again that had ended.
+// Again describes the retry of a finished run.
 type Again struct {
 	By     string    `json:"by"`
 	At     time.Time `json:"at"`
-	From   string    `json:"from"` // the state that it began at
+	From   string    `json:"from"` // the state that the run was retried from
 	Reason string    `json:"reason,omitempty"`
 }
 
-// Work is a task of a change.
+// Work is one task of a change.
 type Work struct {
 	State   string `json:"state"`
 	Kind    string `json:"kind"`
@@ -139,99 +140,101 @@ type Work struct {
 	Outcome string `json:"outcome,omitempty"`
 }
 
-// DecisionView is what a person said on an approval, and which roles they held then.
+// DecisionView is a user's decision on an approval, with the roles that they held at
+// the time.
 type DecisionView struct {
-	By       string     `json:"by"`              // who said it
-	Roles    []string   `json:"roles,omitempty"` // the roles that they held then
+	By       string     `json:"by"`              // the user who decided
+	Roles    []string   `json:"roles,omitempty"` // the user's roles at the time
 	Decision string     `json:"decision"`        // approved, rejected, requestChanges, delegate, deferred, escalated or withdrawn
 	At       time.Time  `json:"at"`
-	Comment  string     `json:"comment,omitempty"` // what they added
-	Via      string     `json:"via,omitempty"`     // how: cli, http, slack, …
-	State    string     `json:"state,omitempty"`   // the state that asked
-	Visit    int        `json:"visit,omitempty"`   // which visit of that state it was
-	To       string     `json:"to,omitempty"`      // who decides instead
-	From     *time.Time `json:"from,omitempty"`    // since when it counts
-	Stale    bool       `json:"stale,omitempty"`   // it was about something else than there is now
-	Kept     bool       `json:"kept,omitempty"`    // it was given for the live deployment, and a restart kept it
+	Comment  string     `json:"comment,omitempty"` // the user's comment
+	Via      string     `json:"via,omitempty"`     // client used: cli, http, slack, …
+	State    string     `json:"state,omitempty"`   // the state that requested the approval
+	Visit    int        `json:"visit,omitempty"`   // visit number of that state
+	To       string     `json:"to,omitempty"`      // for delegate, the user who decides instead
+	From     *time.Time `json:"from,omitempty"`    // for deferred, when the approval takes effect
+	Stale    bool       `json:"stale,omitempty"`   // whether the content has changed since the decision
+	Kept     bool       `json:"kept,omitempty"`    // whether a restart inherited it from the live deployment
 }
 
-// Tests counts what tests have found.
+// Tests summarizes test results.
 type Tests struct {
-	Passed  int64 `json:"passed"`            // how many passed
-	Failed  int64 `json:"failed"`            // how many failed
-	Skipped int64 `json:"skipped,omitempty"` // how many were skipped
+	Passed  int64 `json:"passed"`            // number of passed tests
+	Failed  int64 `json:"failed"`            // number of failed tests
+	Skipped int64 `json:"skipped,omitempty"` // number of skipped tests
 }
 
 // RuleView is a rule that was evaluated.
 type RuleView struct {
-	Of         string `json:"of"` // "Environment/production", "Policy/two-people", "Workflow/release"
+	Of         string `json:"of"` // the definition that owns the rule, such as "Environment/production", "Policy/two-people" or "Workflow/release"
 	Name       string `json:"name"`
-	Definition string `json:"definition,omitempty"` // digest of the definition that has the rule
-	Held       bool   `json:"held"`                 // whether it held
+	Definition string `json:"definition,omitempty"` // digest of that definition
+	Held       bool   `json:"held"`                 // whether the rule passed
 }
 
-// ShowDefinition asks for a document that is in force, or ever was.
+// ShowDefinition retrieves a document that is or was active.
 type ShowDefinition struct {
 	Kind   string    `json:"kind" validate:"required,max=100"`
 	Name   string    `json:"name" validate:"required,max=200"`
-	Digest string    `json:"digest,omitempty" validate:"max=71"` // the version with this digest, or the beginning of one
-	At     time.Time `json:"at,omitzero"`                        // the version that was in force then
+	Digest string    `json:"digest,omitempty" validate:"max=71"` // select the version with this digest or digest prefix
+	At     time.Time `json:"at,omitzero"`                        // select the version that was active at this time
 }
 
-// ShownDefinition is a document as it was written, with every time at which one of
-// its name was in force. Without a digest or a time it is the newest.
+// ShownDefinition is the source text of a document and the history of all versions
+// with its name. Unless a digest or time was requested, it is the newest version.
 type ShownDefinition struct {
 	DefinitionText
-	Since    *time.Time          `json:"since,omitempty"` // since when it was in force, the last time
-	Until    *time.Time          `json:"until,omitempty"` // until when; missing while it is
-	Versions []DefinitionVersion `json:"versions"`        // each time at which a document of this name was in force, oldest first
+	Since    *time.Time          `json:"since,omitempty"` // when this version was last activated
+	Until    *time.Time          `json:"until,omitempty"` // when it was deactivated; omitted while it is active
+	Versions []DefinitionVersion `json:"versions"`        // each period in which a document with this name was active, oldest first
 }
 
-// DefinitionVersion says when a document was in force, and who brought it.
+// DefinitionVersion is a period in which one version of a document was active, and
+// who applied it.
 type DefinitionVersion struct {
-	Digest string     `json:"digest"` // sha256:HEX
+	Digest string     `json:"digest"` // content digest, as sha256:HEX
 	Since  *time.Time `json:"since,omitempty"`
-	Until  *time.Time `json:"until,omitempty"`  // until when; missing while it is
-	By     string     `json:"by,omitempty"`     // who brought it
-	Source string     `json:"source,omitempty"` // folder:PATH or a Git address that the server watches, or apply:NAME
-	Commit string     `json:"commit,omitempty"` // the newest commit of the source then
-	Author string     `json:"author,omitempty"` // the address of that commit's author, or who applied it
+	Until  *time.Time `json:"until,omitempty"`  // when it was deactivated; omitted while it is active
+	By     string     `json:"by,omitempty"`     // who applied it
+	Source string     `json:"source,omitempty"` // folder:PATH or a Git URL that the server watches, or apply:NAME
+	Commit string     `json:"commit,omitempty"` // the newest commit of the source at the time
+	Author string     `json:"author,omitempty"` // email address of that commit's author, or the user who applied it
 }
 
-// ReadDefinitionLog asks what became of definitions, and when.
+// ReadDefinitionLog lists the changes to definitions.
 type ReadDefinitionLog struct {
-	Kind   string    `json:"kind,omitempty" validate:"max=100"` // only changes of definitions of this kind
-	Name   string    `json:"name,omitempty" validate:"max=200"` // only changes of definitions with this name
-	By     string    `json:"by,omitempty" validate:"max=500"`   // only what this principal or source brought, or this author wrote
+	Kind   string    `json:"kind,omitempty" validate:"max=100"` // only changes to definitions of this kind
+	Name   string    `json:"name,omitempty" validate:"max=200"` // only changes to definitions with this name
+	By     string    `json:"by,omitempty" validate:"max=500"`   // only changes applied by this principal or source, or written by this author
 	From   time.Time `json:"from,omitzero"`
-	To     time.Time `json:"to,omitzero"`                      // not included
-	Weaker bool      `json:"weaker,omitempty"`                 // only changes that weaken something
-	After  int       `json:"after,omitempty" validate:"gte=0"` // the next of the answer before
+	To     time.Time `json:"to,omitzero"`                      // end of the period, exclusive
+	Weaker bool      `json:"weaker,omitempty"`                 // only changes that weaken a safeguard
+	After  int       `json:"after,omitempty" validate:"gte=0"` // the value of next from the previous response
 }
 
-// DefinitionLog is a part of the changes of definitions, oldest first. It may be
-// empty while there are more: as long as Next is set.
+// DefinitionLog is a page of changes to definitions, oldest first. A page can be
+// empty although more changes follow, so continue while Next is set.
 type DefinitionLog struct {
-	Changes []DefinitionChange `json:"changes"`        // each change, oldest first. There may be none while there is a next
-	Next    int                `json:"next,omitempty"` // set while there may be more: the after of the next request
+	Changes []DefinitionChange `json:"changes"`        // the changes, oldest first. May be empty even if next is set
+	Next    int                `json:"next,omitempty"` // set if there may be more changes; pass it as after in the next request
 }
 
-// DefinitionChange is what was put in force, or taken out of it, at once.
+// DefinitionChange is a set of definitions that were activated or removed together.
 type DefinitionChange struct {
-	Time        time.Time           `json:"time"`             // when it came into force
-	By          string              `json:"by"`               // who brought it: a user, or a source that the server watches
-	Source      string              `json:"source,omitempty"` // folder:PATH or a Git address that the server watches, or apply:NAME
+	Time        time.Time           `json:"time"`             // when the change took effect
+	By          string              `json:"by"`               // who applied it: a user, or a source that the server watches
+	Source      string              `json:"source,omitempty"` // folder:PATH or a Git URL that the server watches, or apply:NAME
 	Commit      string              `json:"commit,omitempty"` // the newest commit of the source
-	Author      string              `json:"author,omitempty"` // the address of that commit's author, or who applied it
+	Author      string              `json:"author,omitempty"` // email address of that commit's author, or the user who applied it
 	Definitions []ChangedDefinition `json:"definitions"`
-	Meaning     []Meaning           `json:"meaning,omitempty"` // in words, what it means; what weakens something first
+	Meaning     []Meaning           `json:"meaning,omitempty"` // the effects of the change, starting with those that weaken a safeguard
 }
 
-// ChangedDefinition is a document of a change.
+// ChangedDefinition is one document of a change.
 type ChangedDefinition struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`           // "created", "changed" or "removed"
-	Digest string `json:"digest,omitempty"` // digest of what is in force since
-	Before string `json:"before,omitempty"` // digest of what was in force before
+	Digest string `json:"digest,omitempty"` // digest after the change
+	Before string `json:"before,omitempty"` // digest before the change
 }

@@ -1,56 +1,58 @@
 package events
 
-// VerbChanges asks what a run brings to environments: AskChanges → Changes.
+// VerbChanges lists the commits that a run would deploy: AskChanges → Changes.
 const VerbChanges = "run.changes"
 
-// AskChanges asks for the commits that come with a run.
+// AskChanges lists the commits that a run would deploy.
 type AskChanges struct {
 	Run string `json:"run" validate:"required,max=200"`
-	// Environment is where they would go; where empty, all that the run deploys to.
+	// Environment is the environment to compare with. It defaults to all that the run
+	// deploys to.
 	Environment string `json:"environment,omitempty" validate:"max=200"`
 }
 
-// Changes says what a run brings.
+// Changes lists the commits that a run would deploy.
 type Changes struct {
 	Run     string       `json:"run"`
-	Changes []ChangeView `json:"changes"` // what it brings, by environment
+	Changes []ChangeView `json:"changes"` // one entry per environment
 }
 
-// ChangeView is what a run brings to an environment, compared with what runs there now.
+// ChangeView compares the commit of a run with the live commit of an environment.
 type ChangeView struct {
 	Environment string   `json:"environment"`
 	Repository  string   `json:"repository,omitempty"` // the repository of the commits
-	Deployed    string   `json:"deployed,omitempty"`   // commit that runs there, as far as known
-	Commit      string   `json:"commit,omitempty"`     // commit that the run brings, as far as known
-	Commits     []Commit `json:"commits,omitempty"`    // those that come with it, newest first
-	Total       int      `json:"total,omitempty"`      // how many they are, where that is known
-	Complete    bool     `json:"complete"`             // whether commits has all of them
-	Back        bool     `json:"back,omitempty"`       // the run goes back: commits are those that it takes away
-	Note        string   `json:"note,omitempty"`       // what the list does not tell, in words
+	Deployed    string   `json:"deployed,omitempty"`   // the live commit, if known
+	Commit      string   `json:"commit,omitempty"`     // the commit that the run deploys, if known
+	Commits     []Commit `json:"commits,omitempty"`    // the commits that the run adds, newest first
+	Total       int      `json:"total,omitempty"`      // total number of those commits, if known
+	Complete    bool     `json:"complete"`             // whether commits lists all of them
+	Back        bool     `json:"back,omitempty"`       // whether the run is a downgrade; commits then lists those that it removes
+	Note        string   `json:"note,omitempty"`       // explanation of any limitations of the list
 }
 
-// Commit is a commit as people see it.
+// Commit is a Git commit.
 type Commit struct {
 	Commit  string `json:"commit"`
-	Subject string `json:"subject"` // the beginning of its message
-	Author  string `json:"author"`  // a user, or git: and an e-mail address
+	Subject string `json:"subject"` // the start of the commit message
+	Author  string `json:"author"`  // a user name, or git: followed by an email address
 }
 
 // FactHistory is the fact in which a build reports a CommitHistory.
 const FactHistory = "history"
 
-// CommitHistory is what a build reports of the commits before its own: enough to tell
-// which ones are new to what runs somewhere.
+// CommitHistory is a build's report of the commits that precede the built one. It
+// has enough detail to determine which are new to each environment.
 type CommitHistory struct {
-	// Commits are the newest ones that are new somewhere, no parent before its children.
+	// Commits are the newest commits that are new to some environment. Children come
+	// before their parents.
 	Commits []HistoryCommit `json:"commits"`
-	More    bool            `json:"more,omitempty"` // there are others
-	// Since are commits that ran somewhere when the build began.
+	More    bool            `json:"more,omitempty"` // whether the list is truncated
+	// Since has an entry for each commit that was live when the build started.
 	Since map[string]HistorySince `json:"since,omitempty"`
 }
 
-// HistoryCommit is a commit with its author's address and its parents' places in
-// the list; one that is not in it is -1.
+// HistoryCommit is a commit with its author's email address and the positions of its
+// parents in the list. A parent that is not in the list is -1.
 type HistoryCommit struct {
 	Commit  string `json:"commit"`
 	Subject string `json:"subject"`
@@ -58,10 +60,10 @@ type HistoryCommit struct {
 	Parents []int  `json:"parents,omitempty"`
 }
 
-// HistorySince says what a commit has in common with the one that was built.
+// HistorySince compares a live commit with the built one.
 type HistorySince struct {
-	Bases   []string `json:"bases,omitempty"` // the newest commits that both have
-	Commits int      `json:"commits"`         // how many are new to it
+	Bases   []string `json:"bases,omitempty"` // their merge bases
+	Commits int      `json:"commits"`         // number of commits that the live commit lacks
 }
 
 // FactAncestry is the fact in which a build reports a CommitAncestry.

@@ -21,23 +21,23 @@ import (
 
 var update = flag.Bool("update", false, "write the generated parts of the documentation")
 
-const manual = "docs/events.md"
+const eventsDocPath = "docs/events.md"
 
-// kind is what the comment of a type says of it.
-type kind struct {
-	fields []string // as JSON has them
-	means  string
+// eventTypeDoc is the parsed comment of an event type.
+type eventTypeDoc struct {
+	fields      []string // JSON field names
+	description string
 }
 
-// comments reads types.go: what is said of each type, by its short name, and of
-// each field of a Happening, by its name in Go.
-func comments(t *testing.T) (types map[string]kind, fields map[string]string) {
+// parseTypeComments reads types.go and returns the comment of each event type, by
+// short name, and of each field of Happening, by Go name.
+func parseTypeComments(t *testing.T) (types map[string]eventTypeDoc, fields map[string]string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "types.go", nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}
-	types, fields = map[string]kind{}, map[string]string{}
+	types, fields = map[string]eventTypeDoc{}, map[string]string{}
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.ValueSpec:
@@ -50,7 +50,7 @@ func comments(t *testing.T) (types map[string]kind, fields map[string]string) {
 			}
 			if typ := strings.Trim(value.Value, `"`); slices.Contains(Types(), typ) {
 				names, means, _ := strings.Cut(strings.TrimSpace(n.Comment.Text()), ": ")
-				k := kind{means: means}
+				k := eventTypeDoc{description: means}
 				for name := range strings.SplitSeq(names, ", ") {
 					k.fields = append(k.fields, jsonName(t, name))
 				}
@@ -78,15 +78,15 @@ func jsonName(t *testing.T, name string) string {
 	return name
 }
 
-func TestThePageListsTheTypesOfEventsAndTheirFields(t *testing.T) {
-	types, about := comments(t)
+func TestEventsPage_ListsTypesAndFields(t *testing.T) {
+	types, about := parseTypeComments(t)
 	var rows, fields [][]string
 	for _, typ := range Types() {
 		k := types[ShortType(typ)]
-		if k.means == "" {
+		if k.description == "" {
 			t.Errorf("the comment of %s does not say what has happened", typ)
 		}
-		rows = append(rows, []string{"`" + ShortType(typ) + "`", k.means, "`" + strings.Join(k.fields, "`, `") + "`"})
+		rows = append(rows, []string{"`" + ShortType(typ) + "`", k.description, "`" + strings.Join(k.fields, "`, `") + "`"})
 	}
 	for f := range reflect.TypeFor[Happening]().Fields() {
 		if about[f.Name] == "" {
@@ -94,15 +94,15 @@ func TestThePageListsTheTypesOfEventsAndTheirFields(t *testing.T) {
 		}
 		fields = append(fields, []string{"`" + jsonName(t, f.Name) + "`", about[f.Name]})
 	}
-	pages.Holds(t, manual, "types", pages.Table([]string{"type", "when", "fields"}, rows...), *update)
-	pages.Holds(t, manual, "fields", pages.Table([]string{"field", "is"}, fields...), *update)
+	pages.Holds(t, eventsDocPath, "types", pages.Table([]string{"type", "when", "fields"}, rows...), *update)
+	pages.Holds(t, eventsDocPath, "fields", pages.Table([]string{"field", "is"}, fields...), *update)
 }
 
-// examples are the blocks of JSON of the page: the word after json, the type in the
-// heading before, and the text.
-func examples(t *testing.T) (found [][3]string) {
+// jsonExamples returns the JSON blocks of the page. Each has the word after "json",
+// the event type of the preceding heading, and the text.
+func jsonExamples(t *testing.T) (found [][3]string) {
 	t.Helper()
-	text, err := os.ReadFile("../" + manual)
+	text, err := os.ReadFile("../" + eventsDocPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,10 +117,10 @@ func examples(t *testing.T) (found [][3]string) {
 	return found
 }
 
-func TestEachTypeHasAnExampleWithItsFields(t *testing.T) {
-	types, _ := comments(t)
+func TestExamples_CoverEveryEventType(t *testing.T) {
+	types, _ := parseTypeComments(t)
 	shown := map[string]int{}
-	for _, e := range examples(t) {
+	for _, e := range jsonExamples(t) {
 		if e[0] != "data" {
 			continue
 		}
@@ -148,9 +148,9 @@ func TestEachTypeHasAnExampleWithItsFields(t *testing.T) {
 	}
 }
 
-func TestExamplesOfEventsAreCloudEventsAndComeOutAsTheyWentIn(t *testing.T) {
+func TestExamples_RoundTripAsCloudEvents(t *testing.T) {
 	whole := 0
-	for _, example := range examples(t) {
+	for _, example := range jsonExamples(t) {
 		if example[0] != "" && example[0] != "event" {
 			continue
 		}

@@ -1,16 +1,15 @@
-// Package events is the vocabulary of Penstock: what travels on the bus and
-// what it is called. It holds
+// Package events defines the messages that travel on Penstock's bus. It contains:
 //
 //   - the envelope, a CloudEvents 1.0 event (Event),
-//   - the kinds of events and the shape of their data (types.go),
+//   - the event types and their data (types.go),
 //   - the task protocol between the engine and its workers (task.go),
-//   - the requests that people, bots and programs send to the engine (api.go),
-//   - the subjects all of these travel on (subject.go),
-//   - how a task proves that the engine wrote it (sign.go).
+//   - the API requests and responses (api.go),
+//   - the subjects of all these messages (subject.go),
+//   - the signatures that prove that a task came from the engine (sign.go).
 //
-// Beside its own package wire it imports the standard library only and does no input or output, so that
-// any program may depend on it. Every JSON form here is a public contract:
-// fields are added, never renamed or given another meaning.
+// It imports only the standard library and its subpackage wire, and performs no I/O,
+// so any program can depend on it. Every JSON format here is a public contract:
+// fields may be added, but are never renamed or given a different meaning.
 package events
 
 import (
@@ -30,36 +29,38 @@ import (
 // SpecVersion is the version of CloudEvents that Penstock writes and reads.
 const SpecVersion = "1.0"
 
-// ContentType is the media type of an event in structured JSON mode, which is
-// the mode that Penstock always writes.
+// ContentType is the media type of an event in structured JSON mode, which Penstock
+// always uses for output.
 const ContentType = "application/cloudevents+json"
 
-// MaxEventSize is the largest event that is accepted, in bytes of its JSON.
-// The ingress stream refuses anything larger.
+// MaxEventSize is the maximum size of an event, in bytes of JSON. The ingress stream
+// rejects larger events.
 const MaxEventSize = 256 << 10
 
-// What identifies an event stands in the record of everything that it starts,
-// so it is short: MaxType bytes of a type, MaxName bytes of an id or a source.
+// Length limits in bytes: MaxType for an event's type, and MaxName for its ID and
+// source. They are small because these attributes are stored in the record of every
+// run that the event starts.
 const (
 	MaxType = 255
 	MaxName = 1024
 )
 
 // Event is a CloudEvents 1.0 event
-// (https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md).
-// ID is unique for one Source: the pair identifies the event for ever, and a
-// second event with the same pair is the same event.
+// (https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md). ID and
+// Source together identify an event permanently: a second event with the same pair
+// is a duplicate.
 type Event struct {
 	ID              string
-	Source          string // URI reference of who says it
+	Source          string // URI reference of the producer
 	Type            string // reverse-DNS name, for example "dev.penstock.run.started.v1"
-	Subject         string // what it is about, within Source
+	Subject         string // the subject of the event, within Source
 	Time            time.Time
 	DataContentType string // media type of Data; empty means application/json
 	DataSchema      string
-	// Data holds the payload: JSON for JSON content types, else the raw bytes.
+	// Data holds the payload: JSON for JSON content types, and otherwise the raw bytes.
 	Data []byte
-	// Extensions are further attributes by name, lower-case letters and digits.
+	// Extensions are additional attributes. Their names consist of lowercase letters and
+	// digits.
 	Extensions map[string]string
 }
 
@@ -74,7 +75,8 @@ func isJSONType(mediaType string) bool {
 	return strings.HasSuffix(t, "/json") || strings.HasSuffix(t, "+json")
 }
 
-// Validate reports everything that keeps e from being a CloudEvents 1.0 event.
+// Validate returns an error that lists every way in which e is not a valid
+// CloudEvents 1.0 event.
 func (e *Event) Validate() error {
 	var errs []error
 	for _, a := range []struct{ name, value string }{{"id", e.ID}, {"source", e.Source}, {"type", e.Type}} {
@@ -84,10 +86,10 @@ func (e *Event) Validate() error {
 	}
 	for _, a := range []struct {
 		name, value string
-		most        int
+		maxLen      int
 	}{{"id", e.ID, MaxName}, {"source", e.Source, MaxName}, {"type", e.Type, MaxType}} {
-		if len(a.value) > a.most {
-			errs = append(errs, fmt.Errorf("attribute %q is %d bytes long; the maximum is %d", a.name, len(a.value), a.most))
+		if len(a.value) > a.maxLen {
+			errs = append(errs, fmt.Errorf("attribute %q is %d bytes long; the maximum is %d", a.name, len(a.value), a.maxLen))
 		}
 	}
 	if _, err := url.Parse(e.Source); err != nil && len(e.Source) <= MaxName {
@@ -117,16 +119,17 @@ func isAttributeName(s string) bool {
 	return s != ""
 }
 
-// attributes are the names that CloudEvents gives a meaning; all others are extensions.
-var attributes = []string{"specversion", "id", "source", "type", "subject", "time", "datacontenttype", "dataschema", "data", "data_base64"}
+// standardAttributes are the names that CloudEvents defines. All others are
+// extensions.
+var standardAttributes = []string{"specversion", "id", "source", "type", "subject", "time", "datacontenttype", "dataschema", "data", "data_base64"}
 
-// MarshalJSON writes e in structured JSON mode, attributes in a fixed order
+// MarshalJSON encodes e in structured JSON mode, with attributes in a fixed order
 // and extensions sorted by name.
 func (e Event) MarshalJSON() ([]byte, error) {
 	return e.AppendJSON(make([]byte, 0, 384+len(e.Data)))
 }
 
-// AppendJSON appends what MarshalJSON gives.
+// AppendJSON appends the result of MarshalJSON to b.
 func (e Event) AppendJSON(b []byte) ([]byte, error) {
 	o := wire.Open(b)
 	o.Text("specversion", SpecVersion)
@@ -152,7 +155,8 @@ func (e Event) AppendJSON(b []byte) ([]byte, error) {
 	return o.Close()
 }
 
-// UnmarshalJSON reads structured JSON mode. It does not validate; see Parse.
+// UnmarshalJSON decodes an event in structured JSON mode. It does not validate the
+// event; see Parse.
 func (e *Event) UnmarshalJSON(p []byte) error {
 	var raw map[string]json.RawMessage
 	if err := json.Unmarshal(p, &raw); err != nil {
@@ -192,7 +196,7 @@ func (e *Event) UnmarshalJSON(p []byte) error {
 		return err
 	}
 	for name, v := range raw {
-		if slices.Contains(attributes, name) {
+		if slices.Contains(standardAttributes, name) {
 			continue
 		}
 		if e.Extensions == nil {
@@ -213,12 +217,12 @@ func (e *Event) readData(raw map[string]json.RawMessage) error {
 		if err := json.Unmarshal(b64, &e.Data); err != nil {
 			return errors.New("\"data_base64\" is not valid base64")
 		}
-		if e.DataContentType == "" && !json.Valid(e.Data) { // binary data says nothing about its type
+		if e.DataContentType == "" && !json.Valid(e.Data) { // binary data without a declared type
 			e.DataContentType = "application/octet-stream"
 		}
 	case hasData && string(data) != "null":
 		e.Data = data
-		if !e.IsJSON() { // a string under "data" is the text itself
+		if !e.IsJSON() { // a string under "data" is the payload itself
 			var s string
 			if err := json.Unmarshal(data, &s); err != nil {
 				return fmt.Errorf("\"data\" must be a string for content type %q", e.DataContentType)
@@ -229,7 +233,7 @@ func (e *Event) readData(raw map[string]json.RawMessage) error {
 	return nil
 }
 
-// scalarText is the text of a JSON string, number or boolean.
+// scalarText returns a JSON string, number or boolean as a Go string.
 func scalarText(v json.RawMessage) string {
 	var s string
 	if json.Unmarshal(v, &s) == nil {
@@ -238,10 +242,10 @@ func scalarText(v json.RawMessage) string {
 	return string(v)
 }
 
-// Parse reads one event from a message with these headers (of NATS or HTTP,
-// names in any case): binary mode when there is a ce-specversion header and
-// the content type is not ContentType, else structured mode. The event is
-// complete and valid, or the error says all that is wrong.
+// Parse reads one event from a NATS or HTTP message. Header names are
+// case-insensitive. It uses binary mode if there is a ce-specversion header and the
+// content type is not ContentType, and structured mode otherwise. It returns a valid
+// event, or an error that lists every problem.
 func Parse(headers map[string][]string, body []byte) (*Event, error) {
 	if len(body) > MaxEventSize {
 		return nil, fmt.Errorf("the event is too large (%d bytes); the maximum is %d", len(body), MaxEventSize)
@@ -256,7 +260,7 @@ func Parse(headers map[string][]string, body []byte) (*Event, error) {
 	_, binary := lower["ce-specversion"]
 	media, _, _ := strings.Cut(lower["content-type"], ";")
 	if binary && strings.TrimSpace(media) != ContentType {
-		if err := e.fromHeaders(lower, body); err != nil {
+		if err := e.decodeBinaryMode(lower, body); err != nil {
 			return nil, err
 		}
 		if text, err := Text(e.Data); err == nil && e.IsJSON() {
@@ -271,9 +275,9 @@ func Parse(headers map[string][]string, body []byte) (*Event, error) {
 	return e, nil
 }
 
-// ParseTime reads a time as RFC 3339 has it: also with small letters, with a space
-// before the time of day, and with the second 60 in which the clocks of the world
-// wait for the Earth. The offset may lack its colon, as strftime writes it.
+// ParseTime parses an RFC 3339 time. It also accepts lowercase letters, a space
+// before the time of day, leap seconds, and an offset without a colon, as strftime
+// writes it.
 func ParseTime(text string) (time.Time, error) {
 	text = strings.ToUpper(text)
 	if day := len("2016-12-31"); len(text) > day && text[day] == ' ' {
@@ -289,8 +293,8 @@ func ParseTime(text string) (time.Time, error) {
 	return time.Parse(time.RFC3339Nano, text)
 }
 
-// unquoted takes the quotes off a value that is a quoted string of HTTP.
-func unquoted(text string) string {
+// unquoteHeaderValue removes the quotes and escapes from an HTTP quoted string.
+func unquoteHeaderValue(text string) string {
 	if len(text) < 2 || text[0] != '"' || text[len(text)-1] != '"' {
 		return text
 	}
@@ -304,8 +308,9 @@ func unquoted(text string) string {
 	return b.String()
 }
 
-// fromHeaders reads binary mode: attributes in ce- headers, percent-encoded.
-func (e *Event) fromHeaders(headers map[string]string, body []byte) error {
+// decodeBinaryMode decodes an event whose attributes are in percent-encoded ce-
+// headers.
+func (e *Event) decodeBinaryMode(headers map[string]string, body []byte) error {
 	e.Data, e.DataContentType = body, headers["content-type"]
 	fields := map[string]*string{"id": &e.ID, "source": &e.Source, "type": &e.Type, "subject": &e.Subject,
 		"dataschema": &e.DataSchema, "datacontenttype": &e.DataContentType}
@@ -314,7 +319,7 @@ func (e *Event) fromHeaders(headers map[string]string, body []byte) error {
 		if !ok {
 			continue
 		}
-		value, err := url.PathUnescape(unquoted(text))
+		value, err := url.PathUnescape(unquoteHeaderValue(text))
 		if err != nil || !utf8.ValidString(value) {
 			return fmt.Errorf("header %s: %q is not percent-encoded UTF-8 text", name, text)
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAnEventSurvivesStructuredJSON(t *testing.T) {
+func TestEvent_StructuredJSONRoundTrip(t *testing.T) {
 	for _, e := range []Event{
 		{ID: "1", Source: "/a", Type: "t"},
 		{ID: "ü\n\"", Source: "https://x/y?z", Type: "t", Subject: "s", Time: time.Date(2026, 11, 23, 1, 2, 3, 4000, time.UTC),
@@ -30,7 +30,7 @@ func TestAnEventSurvivesStructuredJSON(t *testing.T) {
 	}
 }
 
-func TestBinaryModeGivesTheSameEvent(t *testing.T) {
+func TestParse_BinaryMode(t *testing.T) {
 	e, err := Parse(map[string][]string{"Ce-Specversion": {"1.0"}, "ce-id": {"a%20b"}, "CE-Source": {"/s"}, "ce-type": {"t"},
 		"ce-time": {"2026-11-23T01:02:03Z"}, "ce-traceparent": {"00"}, "Content-Type": {"application/json"}}, []byte(`{"x":1}`))
 	if err != nil {
@@ -41,7 +41,7 @@ func TestBinaryModeGivesTheSameEvent(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoCloudEventIsRefusedWithEveryReason(t *testing.T) {
+func TestParse_RejectsInvalidEvents(t *testing.T) {
 	for body, want := range map[string]string{
 		`nonsense`:                           "not a CloudEvent",
 		`[]`:                                 "not a JSON object",
@@ -103,7 +103,7 @@ func FuzzTokenIsUndoneByUntokenOnly(f *testing.F) {
 	})
 }
 
-func TestAnEventIsReadAsItsSenderMayWriteIt(t *testing.T) {
+func TestParse_AcceptsSenderVariations(t *testing.T) {
 	headers := func(more ...string) map[string][]string {
 		h := map[string][]string{"ce-specversion": {"1.0"}, "ce-id": {"1"}, "ce-source": {"s"}, "ce-type": {"t"}}
 		for i := 0; i < len(more); i += 2 {

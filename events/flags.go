@@ -2,7 +2,7 @@ package events
 
 import "time"
 
-// Verbs about feature flags.
+// Verbs for feature flags.
 const (
 	VerbFlags    = "flag.list" // nothing → Flags
 	VerbFlagOff  = "flag.off"  // SwitchFlag → nothing
@@ -10,64 +10,64 @@ const (
 	VerbFlagEval = "flag.eval" // EvalFlag → FlagEvaluation
 )
 
-// Flags lists the feature flags, by name.
+// Flags lists the feature flags.
 type Flags struct {
-	Flags []FlagView `json:"flags"` // all of them, by name
+	Flags []FlagView `json:"flags"` // the flags, sorted by name
 }
 
-// FlagView is a feature flag with what users get of it in each environment.
+// FlagView is a feature flag and its status in each environment.
 type FlagView struct {
 	Name        string   `json:"name"`
-	Description string   `json:"description,omitempty"` // what its file says of it
-	Released    string   `json:"released"`              // the variant that a release gives to users
-	Default     string   `json:"default"`               // the variant of all others
-	Targeting   []string `json:"targeting,omitempty"`   // rules that give certain users a variant
-	// Debt says why the program should no longer ask for the flag: everybody has
-	// got the same of it for a month.
+	Description string   `json:"description,omitempty"` // description from its definition
+	Released    string   `json:"released"`              // the variant that a release serves to users
+	Default     string   `json:"default"`               // the variant that all other users get
+	Targeting   []string `json:"targeting,omitempty"`   // rules that serve a variant to specific users
+	// Debt explains why the flag should be removed from the code: it has served the same
+	// variant to all users for a month.
 	Debt         string          `json:"debt,omitempty"`
-	Environments []FlagPlaceView `json:"environments"` // what users get of it in each environment
+	Environments []FlagPlaceView `json:"environments"` // its status in each environment
 }
 
-// FlagPlaceView is what users get of a flag in an environment.
+// FlagPlaceView is the status of a flag in one environment.
 type FlagPlaceView struct {
 	Environment string     `json:"environment"`
-	Share       int        `json:"share"`                // percentage of the users who get the released variant, unless the flag is off
-	Since       *time.Time `json:"since,omitempty"`      // since when; missing where only the file says so
-	Run         string     `json:"run,omitempty"`        // the run that released it
-	Holder      string     `json:"holder,omitempty"`     // the run that releases it now
-	Unfinished  bool       `json:"unfinished,omitempty"` // that run has ended and left it so: its lock has to be freed
-	Off         *FlagOff   `json:"off,omitempty"`        // who has switched it off; everybody gets the default then
-	May         []string   `json:"may,omitempty"`        // what the caller may do: off or on
+	Share       int        `json:"share"`                // percentage of users who get the released variant, unless the flag is off
+	Since       *time.Time `json:"since,omitempty"`      // when a run set that percentage; omitted if it comes from the definition
+	Run         string     `json:"run,omitempty"`        // ID of the run that released it
+	Holder      string     `json:"holder,omitempty"`     // ID of the run that is releasing it now
+	Unfinished  bool       `json:"unfinished,omitempty"` // whether that run ended without finishing the release, so that the flag must be unlocked
+	Off         *FlagOff   `json:"off,omitempty"`        // set if the flag is turned off, in which case all users get the default
+	May         []string   `json:"may,omitempty"`        // the actions that the caller may perform: off or on
 }
 
-// FlagOff says who has switched off a flag.
+// FlagOff records who turned a flag off.
 type FlagOff struct {
 	By     string    `json:"by"`
 	Reason string    `json:"reason,omitempty"`
 	At     time.Time `json:"at"`
 }
 
-// SwitchFlag switches off a flag in an environment, or on again.
+// SwitchFlag turns a flag off or on in an environment.
 type SwitchFlag struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Flag        string `json:"flag" validate:"required,max=200"`
-	Environment string `json:"environment" validate:"required,max=200"` // where
-	Reason      string `json:"reason,omitempty" validate:"max=2000"`    // for the record, and for those who want to release the flag
+	Environment string `json:"environment" validate:"required,max=200"` // name of the environment
+	Reason      string `json:"reason,omitempty" validate:"max=2000"`    // recorded, and shown to users who try to release the flag
 }
 
-// EvalFlag asks what somebody gets of a flag.
+// EvalFlag evaluates a flag for a user.
 type EvalFlag struct {
 	Flag        string         `json:"flag" validate:"required,max=200"`
-	Environment string         `json:"environment" validate:"required,max=200"` // where
-	Context     map[string]any `json:"context,omitempty"`                       // what the program would say of the user, targetingKey among it
+	Environment string         `json:"environment" validate:"required,max=200"` // name of the environment
+	Context     map[string]any `json:"context,omitempty"`                       // the evaluation context that the application would send, including targetingKey
 }
 
-// FlagEvaluation is what somebody gets of a flag.
+// FlagEvaluation is the result of evaluating a flag for a user.
 type FlagEvaluation struct {
 	Flag    string `json:"flag"`
-	Variant string `json:"variant,omitempty"` // name of what the user gets
+	Variant string `json:"variant,omitempty"` // name of the variant that the user gets
 	Value   any    `json:"value,omitempty"`
 	Reason  string `json:"reason,omitempty"` // "STATIC", "TARGETING_MATCH" or "SPLIT"
-	Error   string `json:"error,omitempty"`  // why there is no value: a code of OpenFeature
-	Why     string `json:"why"`              // why, in words
+	Error   string `json:"error,omitempty"`  // an OpenFeature error code, if there is no value
+	Why     string `json:"why"`              // human-readable explanation
 }

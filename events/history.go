@@ -2,8 +2,9 @@ package events
 
 import "strings"
 
-// Earlier returns the deployments of the runs whose IDs start with run, newest first.
-// With "", it returns those of other artifacts than the live one that were not rolled back.
+// Earlier returns the deployments of the runs whose IDs start with run, newest
+// first. If run is "", it returns the deployments that were not rolled back and
+// whose artifact differs from the live one.
 func (h *History) Earlier(run string) (found []DeploymentView) {
 	for _, d := range h.Deployments {
 		if d.Artifact != "" && (run != "" && strings.HasPrefix(d.Run, run) || run == "" && d.Status != DeploymentRolledBack && ArtifactDigest(d.Artifact) != ArtifactDigest(h.Deployments[0].Artifact)) {
@@ -13,10 +14,10 @@ func (h *History) Earlier(run string) (found []DeploymentView) {
 	return found
 }
 
-// Again asks the run that has made a deployment to make it once more, by the
-// rules of the environment: people who have to approve are asked anew. It needs
+// Again returns a request that retries the deployment's run to deploy it again. The
+// environment's rules apply, and approvals are requested again. It requires
 // DeploymentView.State. The run continues through its later states; use
-// VerbEnvRollback to change one environment only.
+// VerbEnvRollback to change only one environment.
 func (d *DeploymentView) Again(id, reason string) RetryRun {
 	return RetryRun{ID: id, Run: d.Run, From: d.State, Reason: reason, Ask: true}
 }

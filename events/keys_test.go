@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAKeyThatIsThereTwiceIsNamed(t *testing.T) {
+func TestKeysOnce_ReportsDuplicateKey(t *testing.T) {
 	for _, once := range []string{``, `7`, `"a"`, `[]`, `{}`, `{"a":{"a":[{"a":1},{"a":2}]},"b":"a","c":"b\",\"a\":\"","":0}`, `[{"a":1},{"a":1},"a","a"]`, `{"a":1,"A":2}`} {
 		if err := events.KeysOnce([]byte(once)); err != nil {
 			t.Errorf("%s: %v", once, err)
@@ -22,7 +22,7 @@ func TestAKeyThatIsThereTwiceIsNamed(t *testing.T) {
 		if err := events.KeysOnce([]byte(twice)); err == nil || err.Error() != want {
 			t.Errorf("%s: %v, want %s", twice, err, want)
 		}
-		if err := events.KeysOnce(saved(twice, true)); err == nil || err.Error() != want {
+		if err := events.KeysOnce(encodeUTF16(twice, true)); err == nil || err.Error() != want {
 			t.Errorf("%s as UTF-16: %v, want %s", twice, err, want)
 		}
 	}

@@ -2,9 +2,9 @@ package events
 
 import "strings"
 
-// MatchType reports whether an event's type is one that pattern selects: the
-// full type, the short one ("run.started"), or either with a final * that
-// stands for any rest ("run.*").
+// MatchType reports whether an event type matches a pattern. The pattern is a full
+// type, a short type ("run.started"), or either with a trailing * that matches any
+// suffix ("run.*").
 func MatchType(pattern, typ string) bool {
 	for _, t := range []string{typ, ShortType(typ)} {
 		if start, ok := strings.CutSuffix(pattern, "*"); ok && strings.HasPrefix(t, start) || t == pattern {
@@ -14,8 +14,8 @@ func MatchType(pattern, typ string) bool {
 	return false
 }
 
-// MatchTypes reports whether one of patterns selects typ; no pattern at all
-// selects every type.
+// MatchTypes reports whether any of the patterns matches typ. An empty list matches
+// every type.
 func MatchTypes(patterns []string, typ string) bool {
 	for _, p := range patterns {
 		if MatchType(p, typ) {
@@ -25,8 +25,8 @@ func MatchTypes(patterns []string, typ string) bool {
 	return len(patterns) == 0
 }
 
-// SourceOf reports whether the publisher of that name may say source: it is
-// the name itself, or the name, "/" and more.
+// SourceOf reports whether a publisher may use source, which must be its name or
+// start with its name followed by "/".
 func SourceOf(publisher, source string) bool {
 	return source == publisher || strings.HasPrefix(source, strings.TrimSuffix(publisher, "/")+"/")
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAPeriodIsALengthOrDays(t *testing.T) {
+func TestSince_ParsesLengthsAndDates(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 23, 19, 30, 0, 0, time.FixedZone("", 3600))
 	for _, c := range []struct{ since, until, from, to string }{
 		{"90d", "", "2026-09-24", "0001-01-01"},
 		{"2w", "", "2026-12-09", "0001-01-01"},
 		{"2w", "2026-11-30", "2026-11-17", "2026-12-01"},
-		{"1d", "2027-01-31", "2026-12-22", "2027-02-01"}, // it ends now
+		{"1d", "2027-01-31", "2026-12-22", "2027-02-01"}, // a future end is measured from now
 		{"2026-10-01", "2026-12-31", "2026-10-01", "2027-01-01"},
 	} {
 		from, to, err := events.Since(c.since, c.until, now)

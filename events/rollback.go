@@ -19,7 +19,7 @@ const (
 	DeploymentInProgress = "inProgress"
 	DeploymentLive       = "live"
 	DeploymentReplaced   = "replaced"   // by a later deployment
-	DeploymentRolledBack = "rolledBack" // by a person or by its workflow
+	DeploymentRolledBack = "rolledBack" // by a user or by its workflow
 	DeploymentFailed     = "failed"
 )
 
@@ -34,7 +34,7 @@ const (
 // Error codes of deployments that did not start.
 const (
 	CodeOutdated       = "outdated"        // a newer version is live, or this version was rolled back
-	CodeMarkedBad      = "marked_bad"      // a person marked the artifact as bad
+	CodeMarkedBad      = "marked_bad"      // a user marked the artifact as bad
 	CodePreempted      = "preempted"       // a rollback canceled the canary
 	CodeVersionChanged = "version_changed" // the version to restart is no longer live
 	CodeNoRollback     = "no_rollback"     // the environment does not allow rollbacks and restarts
@@ -44,7 +44,7 @@ const (
 // did not succeed served or interrupted traffic. Its value is true.
 const FactServed = "served"
 
-// PlanRollback asks what a rollback would do. It changes nothing.
+// PlanRollback previews a rollback. It changes nothing.
 type PlanRollback struct {
 	Environment string `json:"environment" validate:"required"`
 	To          string `json:"to,omitempty" validate:"max=200"` // ID, or ID prefix, of a deployment or of its run. Default: the previous version
@@ -55,7 +55,7 @@ type RollbackEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
 	To          string `json:"to,omitempty" validate:"max=200"`      // ID, or ID prefix, of a deployment or of its run. Default: the previous version
-	Expect      string `json:"expect,omitempty" validate:"max=200"`  // the id of the plan that was shown. The request is rejected if the plan has changed
+	Expect      string `json:"expect,omitempty" validate:"max=200"`  // ID of the plan that was shown. The request is rejected if the plan has changed
 	Hold        bool   `json:"hold,omitempty"`                       // also hold the environment, so that only this rollback enters it
 	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the run
 	// Secrets are the secret inputs that the deployment reads, by name.
@@ -93,7 +93,7 @@ type RollbackPlan struct {
 	Commits        []Commit `json:"commits,omitempty"` // the removed commits that are known, newest first
 	// Tasks ran in the environment after the target version and are not undone, such as migrations. Oldest first.
 	Tasks []EnvironmentTask `json:"tasks,omitempty"`
-	// TasksIncomplete means that more tasks may have run than Tasks lists.
+	// TasksIncomplete is true if more tasks may have run than are listed.
 	TasksIncomplete bool `json:"tasksIncomplete,omitempty"`
 	// Approvals are still needed before the version is deployed.
 	Approvals []PlannedApproval `json:"approvals,omitempty"`
@@ -129,7 +129,7 @@ type ArtifactView struct {
 	Branch     string `json:"branch,omitempty"` // the branch that had the commit
 }
 
-// CompareEnvironments asks how many commits one environment is behind another.
+// CompareEnvironments reports how many commits one environment is behind another.
 type CompareEnvironments struct {
 	Environment string `json:"environment" validate:"required"`
 	With        string `json:"with" validate:"required,max=200"` // the other environment
@@ -159,8 +159,8 @@ type ArtifactComparison struct {
 	Commits  int           `json:"commits,omitempty"` // by how many commits it is behind or ahead; missing if that is unknown
 }
 
-// MarkArtifact marks an artifact as bad. It then cannot enter the environments
-// that the caller may hold.
+// MarkArtifact marks an artifact as bad. It can then no longer be deployed to the
+// environments on which the caller may place a hold.
 type MarkArtifact struct {
 	ID       string `json:"id" validate:"required,max=100"`
 	Artifact string `json:"artifact" validate:"required,max=1000"` // a digest, an image with its digest, or the first 12 or more digits of a digest that was deployed

@@ -6,60 +6,60 @@ import (
 	"time"
 )
 
-// Verbs about people who have signed in. Everybody asks about their own
-// sessions, administrators about all.
+// Verbs for sign-in sessions. Users can access their own sessions, and
+// administrators can access all.
 const (
 	VerbSignInLink = "session.link" // nothing → SignInLink
 	VerbSessions   = "session.list" // ListSessions → Sessions
-	VerbEndSession = "session.end"  // EndSession → Sessions, those that have ended
+	VerbEndSession = "session.end"  // EndSession → Sessions, the sessions that were ended
 )
 
-// What a session is for.
+// Session purposes.
 const (
 	SessionBrowser = "browser" // the web console
-	SessionCommand = "command" // the command line, also on the bus
-	SessionLink    = "link"    // nothing but one for a browser, once, within a minute
+	SessionCommand = "command" // the CLI, including its access to the bus
+	SessionLink    = "link"    // a single-use link that can only start a browser session, within a minute
 )
 
-// SessionID is what the session with a secret is called.
+// SessionID returns the public ID of the session with the given secret.
 func SessionID(secret string) string {
 	h := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(h[:6])
 }
 
-// SignInLink is an address that signs a browser in, once.
+// SignInLink is a single-use URL that signs a browser in.
 type SignInLink struct {
 	URL    string    `json:"url"`
 	EndsAt time.Time `json:"endsAt"`
 }
 
-// Session is somebody who has signed in. It does nothing after EndsAt, or when it
-// was not used for some time.
+// Session is a user's sign-in session. It expires at EndsAt or after a period of
+// inactivity.
 type Session struct {
 	ID         string    `json:"id"`
-	Kind       string    `json:"kind"` // of the person: "user" or "admin"
+	Kind       string    `json:"kind"` // kind of principal: "user" or "admin"
 	Name       string    `json:"name"`
 	For        string    `json:"for"`
-	By         string    `json:"by"` // what proved the name: "credential", or an OpenID provider
+	By         string    `json:"by"` // how the user authenticated: "credential", or an OpenID provider
 	Agent      string    `json:"agent,omitempty"`
-	Groups     []string  `json:"groups,omitempty"` // that the provider named, "oidc:release-managers"
+	Groups     []string  `json:"groups,omitempty"` // groups reported by the provider, such as "oidc:release-managers"
 	BeganAt    time.Time `json:"beganAt"`
 	EndsAt     time.Time `json:"endsAt"`
-	LastUsedAt time.Time `json:"lastUsedAt"` // to some minutes
+	LastUsedAt time.Time `json:"lastUsedAt"` // accurate to a few minutes
 }
 
-// ListSessions selects sessions.
+// ListSessions lists sessions.
 type ListSessions struct {
-	Name string `json:"name,omitempty"` // of a person; one's own, or those of all where an administrator asks, when empty
+	Name string `json:"name,omitempty"` // a user name; defaults to the caller or, for an administrator, to all users
 }
 
-// EndSession ends one session, or all of a person.
+// EndSession ends one session, or all sessions of a user.
 type EndSession struct {
-	Session string `json:"session,omitempty" validate:"required_without=Name"` // its id
+	Session string `json:"session,omitempty" validate:"required_without=Name"` // ID of the session
 	Name    string `json:"name,omitempty" validate:"required_without=Session"`
 }
 
-// Sessions lists sessions, never their secrets.
+// Sessions lists sessions, without their secrets.
 type Sessions struct {
 	Sessions []Session `json:"sessions"`
 }

@@ -12,14 +12,14 @@ import (
 	"sync"
 )
 
-// HeaderSignature carries, on a task message, the proof that the engine wrote
-// it: "<index>.<size>.<signature>.<path>" with base64 parts, path elements
-// separated by ','.
+// HeaderSignature is the header that proves that the engine wrote a task message.
+// Its value is "<index>.<size>.<signature>.<path>", where the signature and the
+// comma-separated path elements are in base64.
 const HeaderSignature = "Penstock-Signature"
 
-// SignGroup signs the bodies of a group of messages with one signature, over
-// the root of the Merkle tree of the bodies. It gives the value of
-// HeaderSignature for each body. Signing costs the same for one as for many.
+// SignGroup signs a group of message bodies with one signature over the root of
+// their Merkle tree. It returns the value of HeaderSignature for each body. The
+// signing cost does not depend on the size of the group.
 func SignGroup(key ed25519.PrivateKey, bodies [][]byte) []string {
 	if len(bodies) == 0 {
 		return nil
@@ -41,7 +41,7 @@ func SignGroup(key ed25519.PrivateKey, bodies [][]byte) []string {
 		level = next
 		levels = append(levels, level)
 	}
-	sig := encode64(ed25519.Sign(key, rootMessage(level[0], len(bodies))))
+	sig := encodeBase64(ed25519.Sign(key, rootMessage(level[0], len(bodies))))
 	out := make([]string, len(bodies))
 	var b []byte
 	for i := range bodies {
@@ -50,14 +50,14 @@ func SignGroup(key ed25519.PrivateKey, bodies [][]byte) []string {
 		b = strconv.AppendInt(b, int64(len(bodies)), 10)
 		b = append(b, '.')
 		b = append(b, sig...)
-		out[i] = string(appendPath(append(b, '.'), levels, i))
+		out[i] = string(appendMerklePath(append(b, '.'), levels, i))
 	}
 	return out
 }
 
-// appendPath appends what the hash of body i is folded with on the way to the
-// root, with commas.
-func appendPath(b []byte, levels [][][32]byte, i int) []byte {
+// appendMerklePath appends the comma-separated sibling hashes on the path from body
+// i to the root.
+func appendMerklePath(b []byte, levels [][][32]byte, i int) []byte {
 	first := true
 	for _, level := range levels[:len(levels)-1] {
 		if sibling := i ^ 1; sibling < len(level) {
@@ -72,45 +72,45 @@ func appendPath(b []byte, levels [][][32]byte, i int) []byte {
 	return b
 }
 
-// VerifySigned reports whether one of keys signed body, by the value of its
-// HeaderSignature. More than one key is for the time in which keys change.
+// VerifySigned returns an error unless header, the value of HeaderSignature, proves
+// that one of keys signed body. Pass several keys during key rotation.
 func VerifySigned(keys []ed25519.PublicKey, body []byte, header string) error {
 	return NewVerifier(keys).Verify(body, header)
 }
 
-// Verifier verifies what was signed by one of its keys. It remembers the
-// groups that it has seen last: the signature of a group is checked once, and
-// every further message of it costs some hashes. It may be used by several
-// goroutines at once.
+// Verifier verifies task signatures against a set of keys. It caches recent groups,
+// so a group's signature is checked once and its other messages cost only a few
+// hashes. It is safe for concurrent use.
 type Verifier struct {
 	keys []ed25519.PublicKey
 
-	mu   sync.Mutex
-	seen [rememberedGroups]signedRoot // a ring
-	next int
+	mu            sync.Mutex
+	verifiedRoots [verifiedRootCacheSize]signedRoot // ring buffer
+	nextSlot      int
 }
 
-// signedRoot is the root of a group with a signature that was found good.
+// signedRoot is the Merkle root of a group and its verified signature.
 type signedRoot struct {
 	root [32]byte
 	size int
 	sig  string
 }
 
-const rememberedGroups = 64
+const verifiedRootCacheSize = 64
 
-// NewVerifier makes a verifier; without keys it accepts nothing.
+// NewVerifier returns a Verifier for keys. Without keys, it rejects every message.
 func NewVerifier(keys []ed25519.PublicKey) *Verifier { return &Verifier{keys: keys} }
 
-// Keys reports how many keys it accepts.
+// Keys returns the number of keys that the Verifier accepts.
 func (v *Verifier) Keys() int { return len(v.keys) }
 
-// ErrUnknownKey says that none of the keys of a Verifier signed a message,
-// which has a signature.
+// ErrUnknownKey means that a message has a signature, but not from any of the
+// Verifier's keys.
 var ErrUnknownKey = errors.New("the message was not signed by the engine's key")
 
-// Verify reports whether one of the keys signed body, by the value of its
-// HeaderSignature. The error is ErrUnknownKey when another one may have.
+// Verify returns an error unless header, the value of HeaderSignature, proves that
+// one of the keys signed body. The error is ErrUnknownKey if another key may have
+// signed it.
 func (v *Verifier) Verify(body []byte, header string) error {
 	parts := strings.SplitN(header, ".", 4)
 	if len(parts) != 4 {
@@ -122,38 +122,39 @@ func (v *Verifier) Verify(body []byte, header string) error {
 	if err := errors.Join(err1, err2, err3); err != nil || index < 0 || index >= size {
 		return errors.New("the signature header is malformed")
 	}
-	root, err := rootOf(leafHash(body), index, size, parts[3])
+	root, err := merkleRoot(leafHash(body), index, size, parts[3])
 	if err != nil {
 		return err
 	}
 	group := signedRoot{root, size, string(sig)}
-	if v.knows(group) {
+	if v.isCached(group) {
 		return nil
 	}
 	for _, k := range v.keys {
 		if ed25519.Verify(k, rootMessage(root, size), sig) {
-			v.remember(group)
+			v.addToCache(group)
 			return nil
 		}
 	}
 	return ErrUnknownKey
 }
 
-func (v *Verifier) knows(g signedRoot) bool {
+func (v *Verifier) isCached(g signedRoot) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Contains(v.seen[:], g)
+	return slices.Contains(v.verifiedRoots[:], g)
 }
 
-func (v *Verifier) remember(g signedRoot) {
+func (v *Verifier) addToCache(g signedRoot) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.seen[v.next] = g
-	v.next = (v.next + 1) % len(v.seen)
+	v.verifiedRoots[v.nextSlot] = g
+	v.nextSlot = (v.nextSlot + 1) % len(v.verifiedRoots)
 }
 
-// rootOf folds the path of the leaf at index up to the root of a tree of size leaves.
-func rootOf(h [32]byte, index, size int, path string) ([32]byte, error) {
+// merkleRoot computes the root of a tree with size leaves from the hash and path of
+// the leaf at index.
+func merkleRoot(h [32]byte, index, size int, path string) ([32]byte, error) {
 	bad := errors.New("the signature's Merkle path does not match its tree")
 	var siblings []string
 	if path != "" {
@@ -183,10 +184,11 @@ func rootOf(h [32]byte, index, size int, path string) ([32]byte, error) {
 	return h, nil
 }
 
-func encode64(p []byte) string { return base64.RawStdEncoding.EncodeToString(p) }
+func encodeBase64(p []byte) string { return base64.RawStdEncoding.EncodeToString(p) }
 
-// The prefixes keep a leaf from passing as a node and a root from passing as
-// anything else that the same key may sign one day.
+// leafHash hashes a message body. The distinct prefixes of leaves, nodes and root
+// messages provide domain separation, including from anything else that the key may
+// sign.
 func leafHash(b []byte) [32]byte { return sha256.Sum256(append([]byte{0}, b...)) }
 
 func nodeHash(l, r [32]byte) [32]byte {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestSignedGroupVerifiesAndNothingElseDoes(t *testing.T) {
+func TestSignGroup_VerifiesOnlySignedBodies(t *testing.T) {
 	pub, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func FuzzVerifySignedNeverPanicsAndNeverAccepts(f *testing.F) {
 	})
 }
 
-func TestVerifierThatKnowsAGroupAcceptsNothingElseForIt(t *testing.T) {
+func TestVerifier_CacheDoesNotAcceptForgeries(t *testing.T) {
 	pub, key, _ := ed25519.GenerateKey(nil)
 	_, stranger, _ := ed25519.GenerateKey(nil)
 	bodies := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
@@ -69,7 +69,8 @@ func TestVerifierThatKnowsAGroupAcceptsNothingElseForIt(t *testing.T) {
 			}
 		}
 	}
-	// A group of its own size only: the root of three is no root of four.
+	// The signature covers the group size, so a group of three must not verify as one of
+	// four.
 	for i := range bodies {
 		if v.Verify(bodies[i], strings.Replace(headers[i], ".3.", ".4.", 1)) == nil {
 			t.Errorf("body %d: accepted as one of four", i)

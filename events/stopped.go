@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// StoppedLines says which partitions are stopped, in a line for each reason:
-// after a restore all of them are, for the same one.
+// StoppedLines describes the stopped partitions with one line per reason, because
+// after a restore all of them are stopped for the same reason.
 func StoppedLines(list []StoppedPartition) []string {
 	var reasons []string
 	partitions := map[string][]int{}
@@ -30,7 +30,7 @@ func StoppedLines(list []StoppedPartition) []string {
 	return lines
 }
 
-// PartitionNames names partitions, for example "partitions 0-2, 7".
+// PartitionNames formats a list of partitions, such as "partitions 0-2, 7".
 func PartitionNames(list []int) string {
 	if len(list) == 1 {
 		return fmt.Sprint("partition ", list[0])

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestStoppedPartitionsAreToldOnceForEachReason(t *testing.T) {
+func TestStoppedLines_GroupsByReason(t *testing.T) {
 	var list []StoppedPartition
 	for vp := range Partitions {
 		reason := "restored"

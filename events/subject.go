@@ -9,19 +9,19 @@ import (
 	"strings"
 )
 
-// Accounts of the NATS server. An account is the security boundary: subject
-// permissions alone do not prove who published, because whoever may use
-// JetStream can have the server publish in its own name.
+// Accounts of the NATS server. Accounts are the security boundary. Subject
+// permissions alone do not prove who published a message, because any JetStream user
+// can make the server publish under its own identity.
 const (
-	AccountEngine = "ENGINE"       // the record; engine instances only
+	AccountEngine = "ENGINE"       // the records; engine instances only
 	AccountWork   = "WORK_default" // tasks, artifacts and output of one worker trust domain
-	AccountNotify = "NOTIFY"       // what happened, for subscribers
+	AccountNotify = "NOTIFY"       // outgoing events, for subscribers
 	AccountExt    = "EXT_default"  // events of one tenant's services
-	AccountUsers  = "USERS"        // people and bots; no JetStream
+	AccountUsers  = "USERS"        // users and bots; no JetStream
 	AccountSystem = "SYS"
 )
 
-// Streams, by purpose.
+// Streams and buckets.
 const (
 	StreamIngress  = "PENSTOCK_INGRESS_default"
 	StreamLog      = "PENSTOCK_LOG"
@@ -30,47 +30,47 @@ const (
 	StreamOut      = "PENSTOCK_OUT"
 	StreamOutput   = "PENSTOCK_LOGS"
 	StreamAudit    = "PENSTOCK_AUDIT"
-	BucketDefs     = "PENSTOCK_DEFS"      // key-value: definitions by digest and what is current
-	BucketAuth     = "PENSTOCK_AUTH"      // key-value: principals of an external server's installation
-	BucketLive     = "PENSTOCK_LIVE"      // key-value: the engines that are alive
-	BucketSecrets  = "PENSTOCK_SECRETS"   // key-value: values of secret inputs, encrypted, until their run has ended
-	BucketMeasures = "PENSTOCK_MEASURES"  // key-value: what counts of runs that have ended, for measures
-	BucketMirrors  = "PENSTOCK_MIRRORS"   // key-value: what forges and chats were shown of runs
+	BucketDefs     = "PENSTOCK_DEFS"      // key-value: definitions by digest, and the active set
+	BucketAuth     = "PENSTOCK_AUTH"      // key-value: principals of an installation that uses an external server
+	BucketLive     = "PENSTOCK_LIVE"      // key-value: the live engines
+	BucketSecrets  = "PENSTOCK_SECRETS"   // key-value: encrypted values of secret inputs, until their run ends
+	BucketMeasures = "PENSTOCK_MEASURES"  // key-value: data of finished runs for DORA metrics
+	BucketMirrors  = "PENSTOCK_MIRRORS"   // key-value: the run status last published to Git providers and chat
 	BucketBlobs    = "PENSTOCK_ARTIFACTS" // object store: artifacts by digest
 )
 
-// The trust domain, pool and tenant of an installation that has one of each.
+// The default trust domain, pool and tenant.
 const (
 	DefaultDomain = "default"
 	DefaultPool   = "default"
 	DefaultTenant = "default"
 )
 
-// Partitions is the number of virtual partitions, fixed for life: growing
-// moves ownership, never keys.
+// Partitions is the number of virtual partitions. It never changes: scaling out
+// moves the ownership of partitions, not keys.
 const Partitions = 256
 
-// Partition gives the virtual partition of an aggregate. aggregate is its
-// type ("run", "env", "event"), id its identity.
+// Partition returns the virtual partition of an aggregate, given its type ("run",
+// "env", "event") and ID.
 func Partition(aggregate, id string) int {
 	h := fnv.New32a()
 	h.Write([]byte(aggregate + "/" + id))
 	return int(h.Sum32() % Partitions)
 }
 
-// Token escapes s into one subject token: letters, digits, '_' and '-' stand
-// for themselves, every other byte becomes "=" and two hex digits. The empty
-// string becomes "=". It can be undone by Untoken.
+// Token escapes s as one subject token. Letters, digits, '_' and '-' are unchanged,
+// and every other byte becomes "=" followed by two hex digits. The empty string
+// becomes "=". Untoken reverses it.
 func Token(s string) string {
 	if s == "" {
 		return "="
 	}
-	if plain(s) {
+	if isTokenSafe(s) {
 		return s
 	}
 	var b strings.Builder
 	for i := range len(s) {
-		if c := s[i]; plainByte(c) {
+		if c := s[i]; isTokenSafeByte(c) {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, "=%02X", c)
@@ -79,26 +79,26 @@ func Token(s string) string {
 	return b.String()
 }
 
-// plain reports whether a text is a token as it is.
-func plain(s string) bool {
+// isTokenSafe reports whether s needs no escaping.
+func isTokenSafe(s string) bool {
 	for i := range len(s) {
-		if !plainByte(s[i]) {
+		if !isTokenSafeByte(s[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-func plainByte(c byte) bool {
+func isTokenSafeByte(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '_' || c == '-'
 }
 
-// Untoken undoes Token; it refuses every text that Token does not give.
+// Untoken reverses Token. It rejects any string that Token cannot produce.
 func Untoken(t string) (string, error) {
 	if t == "=" {
 		return "", nil
 	}
-	if t != "" && plain(t) {
+	if t != "" && isTokenSafe(t) {
 		return t, nil
 	}
 	var b strings.Builder
@@ -123,28 +123,28 @@ func Untoken(t string) (string, error) {
 	return "", fmt.Errorf("subject token %q is not in canonical form", t)
 }
 
-// LogSubject is the subject of an aggregate's records.
+// LogSubject returns the subject of an aggregate's records.
 func LogSubject(aggregate, id string) string {
 	return "penstock.log." + strconv.Itoa(Partition(aggregate, id)) + "." + aggregate + "." + Token(id)
 }
 
-// LogPartition reads the partition from the subject of a record; -1 when it is
-// no record's.
+// LogPartition returns the partition in the subject of a record, or -1 for any other
+// subject.
 func LogPartition(subject string) int {
 	rest, ok := strings.CutPrefix(subject, "penstock.log.")
 	if !ok {
 		return -1
 	}
 	number, _, _ := strings.Cut(rest, ".")
-	vp, err := strconv.Atoi(number)
+	partition, err := strconv.Atoi(number)
 	if err != nil {
-		return -1 // somebody else writes into the stream
+		return -1 // a foreign message in the stream
 	}
-	return vp
+	return partition
 }
 
-// MatchSubject reports whether a subject matches a filter, in which "*" stands
-// for a token and a final ">" for one or more.
+// MatchSubject reports whether a subject matches a filter, in which "*" matches one
+// token and a trailing ">" matches one or more.
 func MatchSubject(filter, subject string) bool {
 	f, s := strings.Split(filter, "."), strings.Split(subject, ".")
 	for i, token := range f {
@@ -158,83 +158,84 @@ func MatchSubject(filter, subject string) bool {
 	return len(f) == len(s)
 }
 
-// OwnSubject is the subject of a partition's owner record, its fence.
-func OwnSubject(vp int) string { return "penstock.own." + strconv.Itoa(vp) }
+// OwnSubject returns the subject of a partition's owner record, which fences out
+// former owners.
+func OwnSubject(partition int) string { return "penstock.own." + strconv.Itoa(partition) }
 
-// CkptSubject is the subject of a partition's checkpoint.
-func CkptSubject(vp int) string { return "penstock.ckpt." + strconv.Itoa(vp) }
+// CkptSubject returns the subject of a partition's checkpoint.
+func CkptSubject(partition int) string { return "penstock.ckpt." + strconv.Itoa(partition) }
 
-// TaskSubject is the subject of the tasks of one kind for one pool.
-func TaskSubject(pool, kind string, vp int) string {
-	return "penstock.task." + Token(pool) + "." + Token(kind) + "." + strconv.Itoa(vp)
+// TaskSubject returns the subject of the tasks of one kind for one pool.
+func TaskSubject(pool, kind string, partition int) string {
+	return "penstock.task." + Token(pool) + "." + Token(kind) + "." + strconv.Itoa(partition)
 }
 
-// TaskConsumer is the name of the durable consumer that a pool's workers of
-// one kind share.
-// The pool's own '-' is escaped, so that no two pairs have one name.
+// TaskConsumer returns the name of the durable consumer that a pool's workers of one
+// kind share. Any '-' in the pool is escaped, so that names are unique.
 func TaskConsumer(pool, kind string) string {
 	return strings.ReplaceAll(Token(pool), "-", "=2D") + "-" + Token(kind)
 }
 
-// OutputSubject is the subject of the output of one attempt of a task.
-// state is the path of the state, for example "verify.test".
+// OutputSubject returns the subject of the output of one task attempt. state is the
+// path of the state, such as "verify.test".
 func OutputSubject(run, state, attempt string) string {
 	return "penstock.output." + Token(run) + "." + Token(state) + "." + Token(attempt)
 }
 
-// IngressSubject is the subject on which a tenant's source publishes an event.
-// key spreads events; Penstock puts the event's subject there. A key or type
-// whose token would be longer than 255 bytes stands there as its sha256 in
-// hex: the server ends a connection that sends a subject of some thousand bytes.
+// IngressSubject returns the subject on which a tenant's source publishes an event.
+// key distributes events; Penstock uses the event's subject. A key or type whose
+// token would exceed 255 bytes is replaced by its hex SHA-256, because the server
+// closes connections that send very long subjects.
 func IngressSubject(tenant, source, key, typ string) string {
 	return "penstock.ev." + Token(tenant) + "." + Token(source) + "." + boundedToken(key) + "." + boundedToken(typ)
 }
 
-// maxToken is the longest token, in bytes, of a text that others choose freely.
-const maxToken = 255
+// maxTokenBytes is the maximum length of a token that is derived from an arbitrary
+// external string.
+const maxTokenBytes = 255
 
 func boundedToken(s string) string {
 	t := Token(s)
-	if len(t) <= maxToken {
+	if len(t) <= maxTokenBytes {
 		return t
 	}
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(s)))
 }
 
-// OutSubject is the subject of an outgoing event. env and app are "=" where
-// the event has none; event is the type without its prefix and version, with
-// dots escaped.
+// OutSubject returns the subject of an outgoing event. An empty env or app becomes
+// "=". event is the type without its prefix and version; its dots are escaped.
 func OutSubject(tenant, env, app, event string) string {
 	return "penstock.out." + Token(tenant) + "." + Token(env) + "." + Token(app) + "." + Token(event)
 }
 
-// LiveSubject is where subscribers see an outgoing event: the out subject
-// with "penstock.live." in front.
+// LiveSubject returns the subject on which subscribers receive an outgoing event:
+// its out subject with the prefix "penstock.live.".
 func LiveSubject(out string) string {
 	return "penstock.live." + strings.TrimPrefix(out, "penstock.out.")
 }
 
-// Subjects of the engine's API. A principal may publish only below its own
-// subject, which the server enforces; so the token in the subject is who asks.
+// Subject prefixes of the engine's API. The server lets a principal publish only
+// below its own subject, so the token in the subject identifies the caller.
 const (
-	UserPrefix   = "penstock.api.u." // people and bots: penstock.api.u.<uid>.<verb>
+	UserPrefix   = "penstock.api.u." // users and bots: penstock.api.u.<uid>.<verb>
 	WorkerPrefix = "penstock.api.w." // workers: penstock.api.w.<domain>.<pool>.<uid>.<verb>
 	AdminPrefix  = "penstock.api.a." // administrators: penstock.api.a.<uid>.<verb>
 )
 
-// UserSubject is where user uid sends a request; verb has dots, as in "run.start".
+// UserSubject returns the subject to which user uid sends a request. verb contains
+// dots, as in "run.start".
 func UserSubject(uid, verb string) string { return UserPrefix + Token(uid) + "." + verb }
 
-// AdminSubject is where administrator uid sends a request.
+// AdminSubject returns the subject to which administrator uid sends a request.
 func AdminSubject(uid, verb string) string { return AdminPrefix + Token(uid) + "." + verb }
 
-// WorkerSubject is where worker uid of a pool sends a request.
+// WorkerSubject returns the subject to which worker uid of a pool sends a request.
 func WorkerSubject(domain, pool, uid, verb string) string {
 	return WorkerPrefix + Token(domain) + "." + Token(pool) + "." + Token(uid) + "." + verb
 }
 
-// MessageID is the identity of an event for the server's duplicate window:
-// the event id alone is unique only within its source.
+// MessageID returns the ID that the server uses to deduplicate an event. The event's
+// own ID is unique only within its source.
 func MessageID(tenant, source, id string) string {
 	h := sha256.Sum256([]byte(tenant + "\x00" + source + "\x00" + id))
 	return strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(h[:20]))

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestASubjectIsShortWhateverAnEventSays(t *testing.T) {
+func TestIngressSubject_BoundsLength(t *testing.T) {
 	long := strings.Repeat("é.", 3000)
 	a := IngressSubject("default", "git", long, long)
 	if len(a) > 1024 {
@@ -19,7 +19,7 @@ func TestASubjectIsShortWhateverAnEventSays(t *testing.T) {
 	}
 }
 
-func TestSubjectsMatchFilters(t *testing.T) {
+func TestMatchSubject(t *testing.T) {
 	for _, c := range []struct {
 		filter, subject string
 		want            bool
@@ -34,7 +34,7 @@ func TestSubjectsMatchFilters(t *testing.T) {
 	}
 }
 
-func TestPartitionIsReadFromTheSubjectOfARecord(t *testing.T) {
+func TestLogPartition(t *testing.T) {
 	for subject, want := range map[string]int{
 		LogSubject("run", "one"): Partition("run", "one"),
 		"penstock.log.7.run.x":   7,

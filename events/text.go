@@ -14,10 +14,10 @@ import (
 	"unicode/utf8"
 )
 
-// Text gives a text that a person or program saved as UTF-8 without a
-// byte-order mark. UTF-16 is read where such a mark says so, as Windows
-// PowerShell and spreadsheets write it. Any other encoding is an error: what its
-// letters mean could only be guessed.
+// Text converts externally supplied text to UTF-8 without a byte order mark. It
+// decodes UTF-16 if a byte order mark indicates it, as in files from Windows
+// PowerShell and spreadsheets. Any other encoding is an error, because it could only
+// be guessed.
 func Text(p []byte) ([]byte, error) {
 	switch {
 	case bytes.HasPrefix(p, []byte("\xff\xfe")):
@@ -47,32 +47,32 @@ func fromUTF16(p []byte, order binary.ByteOrder) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// DecodeJSON reads JSON that comes from outside: a file, a request, what a
-// program printed. It is json.Unmarshal for any Text, and keeps the digits of
-// whole numbers: where v has a place for any value, one that a float64 cannot
-// hold for certain is an int64.
+// DecodeJSON decodes external JSON, such as a file, a request or program output. It
+// is like json.Unmarshal, but accepts every encoding that Text does and preserves
+// large integers: in an interface value, an integer that a float64 might not hold
+// exactly becomes an int64.
 func DecodeJSON(p []byte, v any) error {
 	p, err := Text(p)
 	if err != nil {
 		return err
 	}
-	if !longNumber(p) { // nearly always: nothing can lose digits
-		return withLine(p, json.Unmarshal(p, v))
+	if !hasLongNumber(p) { // the common case: no number can lose precision
+		return withLineNumber(p, json.Unmarshal(p, v))
 	}
 	d := json.NewDecoder(bytes.NewReader(p))
 	d.UseNumber()
 	if err := d.Decode(v); err != nil {
-		return withLine(p, err)
+		return withLineNumber(p, err)
 	}
 	if rest := bytes.TrimSpace(p[d.InputOffset():]); len(rest) > 0 {
 		return fmt.Errorf("unexpected text after the JSON value: %.20q", rest)
 	}
-	numbers(reflect.ValueOf(v))
+	convertNumbers(reflect.ValueOf(v))
 	return nil
 }
 
-// withLine adds to a syntax error the line in which it is.
-func withLine(p []byte, err error) error {
+// withLineNumber adds the line number to a syntax error.
+func withLineNumber(p []byte, err error) error {
 	syntax, ok := errors.AsType[*json.SyntaxError](err)
 	if !ok {
 		return err
@@ -86,9 +86,9 @@ func withLine(p []byte, err error) error {
 	return err
 }
 
-// longNumber reports whether there are so many digits in a row that a float64
-// may not hold them.
-func longNumber(p []byte) bool {
+// hasLongNumber reports whether p has a run of digits that a float64 might not hold
+// exactly.
+func hasLongNumber(p []byte) bool {
 	digits := 0
 	for _, c := range p {
 		if c < '0' || c > '9' {
@@ -100,77 +100,76 @@ func longNumber(p []byte) bool {
 	return false
 }
 
-// exact is the largest whole number up to which a float64 holds each one.
-const exact = 1 << 53
+// maxExactInteger is the limit up to which a float64 can represent every integer.
+const maxExactInteger = 1 << 53
 
-func number(n json.Number) any {
+func convertNumber(n json.Number) any {
 	whole, rest, _ := strings.Cut(n.String(), ".") // 17.0 is 17
-	if i, err := strconv.ParseInt(whole, 10, 64); err == nil && strings.Trim(rest, "0") == "" && (i > exact || i < -exact) {
+	if i, err := strconv.ParseInt(whole, 10, 64); err == nil && strings.Trim(rest, "0") == "" && (i > maxExactInteger || i < -maxExactInteger) {
 		return i
 	}
-	f, _ := n.Float64() // its form was checked; what is too large is infinite
+	f, _ := n.Float64() // the syntax is valid, and overflow gives infinity
 	return f
 }
 
 var numberType = reflect.TypeFor[json.Number]()
 
-// numbers replaces each json.Number that stands in place of any value.
-func numbers(v reflect.Value) {
+// convertNumbers replaces each json.Number that is stored in an interface value.
+func convertNumbers(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		if !v.IsNil() {
-			numbers(v.Elem())
+			convertNumbers(v.Elem())
 		}
 	case reflect.Interface:
 		if v.IsNil() {
 			return
 		}
 		if n, ok := v.Interface().(json.Number); ok && v.CanSet() {
-			v.Set(reflect.ValueOf(number(n)))
+			v.Set(reflect.ValueOf(convertNumber(n)))
 			return
 		}
-		numbers(v.Elem())
+		convertNumbers(v.Elem())
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if v.Type().Field(i).IsExported() {
-				numbers(v.Field(i))
+				convertNumbers(v.Field(i))
 			}
 		}
 	case reflect.Slice, reflect.Array:
-		if holdsAny(v.Type().Elem()) {
+		if mayContainInterface(v.Type().Elem()) {
 			for i := range v.Len() {
-				numbers(v.Index(i))
+				convertNumbers(v.Index(i))
 			}
 		}
 	case reflect.Map:
-		if !holdsAny(v.Type().Elem()) {
+		if !mayContainInterface(v.Type().Elem()) {
 			return
 		}
 		for _, key := range v.MapKeys() {
 			if n, ok := v.MapIndex(key).Interface().(json.Number); ok && v.Type().Elem() != numberType {
-				v.SetMapIndex(key, reflect.ValueOf(number(n)))
+				v.SetMapIndex(key, reflect.ValueOf(convertNumber(n)))
 			} else {
-				numbers(v.MapIndex(key))
+				convertNumbers(v.MapIndex(key))
 			}
 		}
 	}
 }
 
-// holdsAny reports whether values of a type may have numbers to look at.
-func holdsAny(t reflect.Type) bool {
+// mayContainInterface reports whether values of a type can contain interface values.
+func mayContainInterface(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Interface, reflect.Struct, reflect.Pointer, reflect.Map:
 		return true
 	case reflect.Slice, reflect.Array:
-		return holdsAny(t.Elem())
+		return mayContainInterface(t.Elem())
 	}
 	return false
 }
 
-// escapes are the sequences with which programs ask a terminal for colours,
-// titles and places of the cursor.
-var escapes = regexp.MustCompile("\x1b(?:\\[[0-?]*[ -/]*[@-~]|\\][^\x07\x1b]*(?:\x07|\x1b\\\\)|[@-Z\\\\^_])")
+// ansiEscapePattern matches terminal escape sequences for colors, titles and cursor
+// movement.
+var ansiEscapePattern = regexp.MustCompile("\x1b(?:\\[[0-?]*[ -/]*[@-~]|\\][^\x07\x1b]*(?:\x07|\x1b\\\\)|[@-Z\\\\^_])")
 
-// Plain is what a program printed, without colours and what else only a
-// terminal understands.
-func Plain(text string) string { return escapes.ReplaceAllString(text, "") }
+// Plain removes colors and other terminal escape sequences from program output.
+func Plain(text string) string { return ansiEscapePattern.ReplaceAllString(text, "") }

@@ -11,11 +11,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// saved is a text as UTF-16 with a byte-order mark.
-func saved(text string, little bool) []byte {
+// encodeUTF16 encodes text as UTF-16 with a byte order mark.
+func encodeUTF16(text string, littleEndian bool) []byte {
 	var p []byte
 	for _, u := range append([]uint16{0xFEFF}, utf16.Encode([]rune(text))...) {
-		if little {
+		if littleEndian {
 			p = append(p, byte(u), byte(u>>8))
 		} else {
 			p = append(p, byte(u>>8), byte(u))
@@ -24,10 +24,10 @@ func saved(text string, little bool) []byte {
 	return p
 }
 
-func TestTextIsReadAsItWasSaved(t *testing.T) {
+func TestText_DecodesEncodings(t *testing.T) {
 	const text = "{\"name\": \"Jürgen 🚀\"}\r\n"
 	for name, p := range map[string][]byte{
-		"UTF-8": []byte(text), "with a mark": []byte("\ufeff" + text), "PowerShell": saved(text, true), "big-endian": saved(text, false),
+		"UTF-8": []byte(text), "with a mark": []byte("\ufeff" + text), "PowerShell": encodeUTF16(text, true), "big-endian": encodeUTF16(text, false),
 	} {
 		if got, err := events.Text(p); err != nil || string(got) != text {
 			t.Errorf("%s: %q, %v", name, got, err)
@@ -43,7 +43,7 @@ func TestTextIsReadAsItWasSaved(t *testing.T) {
 	}
 }
 
-func TestNumbersKeepTheirDigits(t *testing.T) {
+func TestDecodeJSON_PreservesLargeIntegers(t *testing.T) {
 	type request struct {
 		Name   string         `json:"name"`
 		Inputs map[string]any `json:"inputs"`
@@ -71,7 +71,7 @@ func TestNumbersKeepTheirDigits(t *testing.T) {
 	}
 }
 
-func TestSyntaxErrorsNameTheLine(t *testing.T) {
+func TestDecodeJSON_SyntaxErrorHasLineNumber(t *testing.T) {
 	for text, want := range map[string]string{
 		"{\n  \"a\": 1,\n}":                 "line 3: invalid character '}'",
 		"{\n  \"a\": 12345678901234567,\n}": "line 3: invalid character '}'",

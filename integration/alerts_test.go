@@ -23,17 +23,17 @@ import (
 )
 
 const (
-	rulesFile = "../deployments/prometheus-rules.yml"
-	dashboard = "../deployments/grafana.json"
+	rulesFile     = "../deployments/prometheus-rules.yml"
+	dashboardFile = "../deployments/grafana.json"
 )
 
 // runPromtool runs Prometheus's checking tool and fails the test if it reports an
 // error.
-func promtool(t *testing.T, in io.Reader, args ...string) {
+func runPromtool(t *testing.T, in io.Reader, args ...string) {
 	t.Helper()
 	program, err := exec.LookPath("promtool")
 	if err != nil {
-		missing(t, "prometheus", err.Error())
+		skipMissingDependency(t, "prometheus", err.Error())
 	}
 	cmd := exec.Command(program, args...)
 	cmd.Stdin = in
@@ -43,9 +43,9 @@ func promtool(t *testing.T, in io.Reader, args ...string) {
 }
 
 // alertNames returns the names of the shipped alerts.
-func alertRules(t *testing.T) (names []string) {
+func alertNames(t *testing.T) (names []string) {
 	text, err := os.ReadFile(rulesFile)
-	require(t, err)
+	requireNoError(t, err)
 	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(text), -1) {
 		names = append(names, m[1])
 	}
@@ -54,7 +54,7 @@ func alertRules(t *testing.T) (names []string) {
 
 // healthySeries holds the metrics of a healthy two-engine installation, in
 // promtool's series notation.
-var sound = map[string]string{
+var healthySeries = map[string]string{
 	`penstock_ready{instance="a"}`:                                        "1+0x100",
 	`penstock_ready{instance="b"}`:                                        "1+0x100",
 	`penstock_degraded{instance="a", what="partitions"}`:                  "0+0x100",
@@ -83,16 +83,16 @@ var sound = map[string]string{
 }
 
 // Each alert fires for its own cause, and no other alert does.
-func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
+func TestAlerts_FireOnlyForTheirCause(t *testing.T) {
 	t.Parallel()
-	promtool(t, nil, "check", "rules", rulesFile)
+	runPromtool(t, nil, "check", "rules", rulesFile)
 	type series = map[string]string
-	type trouble struct {
-		name   string
-		differ series // changes to healthySeries; "" removes a series
-		fires  string
+	type alertCase struct {
+		name      string
+		overrides series // changes to healthySeries; "" removes a series
+		wantAlert string
 	}
-	troubles := []trouble{
+	cases := []alertCase{
 		{"a weekend", nil, ""},
 		{"a quiet night", series{`penstock_runs_ended_total{instance="a", outcome="succeeded"}`: "7+0x100"}, ""},
 		{"an upgrade", series{`penstock_ready{instance="a"}`: "1+0x25 0 _ 1+0x70", `penstock_degraded{instance="a", what="partitions"}`: "0+0x25 1 _ 0+0x70"}, ""},
@@ -119,32 +119,32 @@ func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
 		{"a credential that ends", series{`penstock_credentials_ending{instance="a", kind="user"}`: "1+0x100"}, "PenstockCredentialEnds"},
 		{"broken glass", series{`penstock_reviews_late{instance="a"}`: "1+0x100"}, "PenstockReviewsLate"},
 	}
-	names, fired := alertRules(t), map[string]bool{}
+	names, fired := alertNames(t), map[string]bool{}
 	var tests []any
-	for _, x := range troubles {
-		fired[x.fires] = true
+	for _, x := range cases {
+		fired[x.wantAlert] = true
 		var input []any
-		for name, values := range sound {
-			if v, ok := x.differ[name]; ok {
+		for name, values := range healthySeries {
+			if v, ok := x.overrides[name]; ok {
 				values = v
 			}
 			if values != "" {
 				input = append(input, series{"series": name, "values": values})
 			}
 		}
-		for name, values := range x.differ {
-			if _, ok := sound[name]; !ok {
+		for name, values := range x.overrides {
+			if _, ok := healthySeries[name]; !ok {
 				input = append(input, series{"series": name, "values": values})
 			}
 		}
 		expected := []any{}
-		if x.fires != "" {
-			expected = append(expected, map[string]any{"labels": fmt.Sprintf(`{alertname=%q}`, x.fires), "value": 1})
+		if x.wantAlert != "" {
+			expected = append(expected, map[string]any{"labels": fmt.Sprintf(`{alertname=%q}`, x.wantAlert), "value": 1})
 		}
 		test := map[string]any{"interval": "1m", "input_series": input}
 		var exprs []any
 		for _, at := range []string{"26m", "28m", "95m"} {
-			if at == "95m" || x.fires == "" { // every alert has fired by 95m; earlier times check for false positives
+			if at == "95m" || x.wantAlert == "" { // every alert has fired by 95m; earlier times check for false positives
 				exprs = append(exprs, map[string]any{"expr": `max by (alertname) (ALERTS{alertstate="firing"}) # ` + x.name, "eval_time": at, "exp_samples": expected})
 			}
 		}
@@ -157,26 +157,26 @@ func TestEveryAlertFiresForItsCauseAlone(t *testing.T) {
 		}
 	}
 	rules, err := filepath.Abs(rulesFile)
-	require(t, err)
+	requireNoError(t, err)
 	body, err := json.Marshal(map[string]any{"rule_files": []string{rules}, "evaluation_interval": "1m", "tests": tests})
-	require(t, err)
+	requireNoError(t, err)
 	file := filepath.Join(t.TempDir(), "tests.yml")
-	require(t, os.WriteFile(file, body, 0o600))
-	promtool(t, nil, "test", "rules", file)
+	requireNoError(t, os.WriteFile(file, body, 0o600))
+	runPromtool(t, nil, "test", "rules", file)
 }
 
 // writeFastRules writes a copy of the shipped rules without their delays and returns
 // its path.
-func hurried(t *testing.T) string {
+func writeFastRules(t *testing.T) string {
 	text, err := os.ReadFile(rulesFile)
-	require(t, err)
+	requireNoError(t, err)
 	fast := regexp.MustCompile(`(?m)^(\s+for: )\w+$`).ReplaceAllString(string(text), "${1}0s")
 	for _, long := range []string{"> 300", "> 1800", "> 3 * 86400"} {
 		fast = strings.ReplaceAll(fast, "_seconds{workers=\"none\"}) "+long, "_seconds{workers=\"none\"}) > 0")
 		fast = strings.ReplaceAll(fast, "oldest_seconds) "+long, "oldest_seconds) > 0")
 	}
 	file := filepath.Join(t.TempDir(), "rules.yml")
-	require(t, os.WriteFile(file, []byte(fast), 0o600))
+	requireNoError(t, os.WriteFile(file, []byte(fast), 0o600))
 	return file
 }
 
@@ -189,19 +189,19 @@ type prometheus struct {
 func startPrometheus(t *testing.T, rules, target string) *prometheus {
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
-		missing(t, "prometheus", err.Error())
+		skipMissingDependency(t, "prometheus", err.Error())
 	}
 	dir, address := t.TempDir(), freeAddress(t)
 	config := filepath.Join(dir, "prometheus.yml")
-	require(t, os.WriteFile(config, fmt.Appendf(nil, `global: {scrape_interval: 200ms, evaluation_interval: 200ms}
+	requireNoError(t, os.WriteFile(config, fmt.Appendf(nil, `global: {scrape_interval: 200ms, evaluation_interval: 200ms}
 rule_files: [%q]
 scrape_configs: [{job_name: penstock, static_configs: [{targets: [%q]}]}]
 `, rules, target), 0o600))
 	ctx, stop := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
-	log := &tail{}
+	log := &tailBuffer{}
 	cmd.Stdout, cmd.Stderr = log, log
-	require(t, cmd.Start())
+	requireNoError(t, cmd.Start())
 	t.Cleanup(func() {
 		stop()
 		_ = cmd.Wait() // it was killed
@@ -237,7 +237,7 @@ func (p *prometheus) query(expr string) (found []map[string]string, err error) {
 	return found, nil
 }
 
-func (p *prometheus) firing() (names []string, err error) {
+func (p *prometheus) firingAlerts() (names []string, err error) {
 	found, err := p.query(`ALERTS{alertstate="firing"}`)
 	for _, a := range found {
 		names = append(names, a["alertname"])
@@ -246,7 +246,7 @@ func (p *prometheus) firing() (names []string, err error) {
 	return slices.Compact(names), err
 }
 
-const failing = `
+const failingWorkflow = `
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -256,61 +256,61 @@ spec: {initial: broken, states: {broken: {final: failed}}}
 
 // A real engine exposes the metrics that the alerts and the dashboard use, and a
 // real Prometheus fires alerts for it.
-func TestPrometheusWatchesAnEngine(t *testing.T) {
+func TestPrometheus_MonitorsEngine(t *testing.T) {
 	t.Parallel()
 	workflows := t.TempDir()
 	file := filepath.Join(workflows, "all.yaml")
-	require(t, os.WriteFile(file, []byte(followed+failing), 0o600))
+	requireNoError(t, os.WriteFile(file, []byte(tracedDefinitions+failingWorkflow), 0o600))
 	dir := t.TempDir()
 	e := running.Engine(t, engine.Options{Dir: dir, Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Sync: "lazy", Workflows: []string{workflows}})
 	resp, err := http.Get(e.Info().HTTP + "/metrics")
-	require(t, err)
+	requireNoError(t, err)
 	defer resp.Body.Close()
-	promtool(t, resp.Body, "check", "metrics")
+	runPromtool(t, resp.Body, "check", "metrics")
 
-	p := startPrometheus(t, hurried(t), strings.TrimPrefix(e.Info().HTTP, "http://"))
+	p := startPrometheus(t, writeFastRules(t), strings.TrimPrefix(e.Info().HTTP, "http://"))
 	eventually(t, "the engine is scraped", func() (bool, error) {
 		found, err := p.query("rate(penstock_records_total[2s])") // a rate needs several scrapes
 		return len(found) > 0, err
 	})
-	if names, err := p.firing(); err != nil || len(names) > 0 {
+	if names, err := p.firingAlerts(); err != nil || len(names) > 0 {
 		t.Errorf("for a sound installation these fire: %v, %v", names, err)
 	}
-	p.draws()
+	p.checkDashboard()
 
 	cred, err := bus.ReadCredential(filepath.Join(dir, engine.AdminFile))
-	require(t, err)
+	requireNoError(t, err)
 	admin, err := bus.Connect(t.Context(), cred)
-	require(t, err)
+	requireNoError(t, err)
 	defer admin.Close()
 	ask := func(verb string, request any) {
 		t.Helper()
 		_, err := admin.Request(t.Context(), verb, request, nil)
-		require(t, err)
+		requireNoError(t, err)
 	}
 	ask(events.VerbStart, events.StartRun{ID: "s", Workflow: "road"}) // no worker handles its task
 	for i := range 5 {
 		ask(events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "failing"})
 	}
-	require(t, os.WriteFile(file, []byte(followed+failing+"\nnonsense"), 0o600))
+	requireNoError(t, os.WriteFile(file, []byte(tracedDefinitions+failingWorkflow+"\nnonsense"), 0o600))
 	want := []string{"PenstockDefinitions", "PenstockNoWorker", "PenstockRunsFail"}
 	eventually(t, fmt.Sprint("these fire: ", want), func() (bool, error) {
-		names, err := p.firing()
+		names, err := p.firingAlerts()
 		return slices.Equal(names, want), cmp.Or(err, fmt.Errorf("these do: %v", names))
 	})
 }
 
 // checkDashboard runs every dashboard query and checks that each panel has data.
-func (p *prometheus) draws() {
-	text, err := os.ReadFile(dashboard)
-	require(p.t, err)
+func (p *prometheus) checkDashboard() {
+	text, err := os.ReadFile(dashboardFile)
+	requireNoError(p.t, err)
 	var board struct {
 		Panels []struct {
 			Title   string
 			Targets []struct{ Expr string }
 		}
 	}
-	require(p.t, json.Unmarshal(text, &board))
+	requireNoError(p.t, json.Unmarshal(text, &board))
 	n := 0
 	for _, panel := range board.Panels {
 		found := panel.Targets == nil

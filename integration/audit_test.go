@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const auditors = `apiVersion: penstock/v1
+const auditDefinitions = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -42,31 +42,31 @@ spec:
 
 // wantAuditOutput pairs part of each command in docs/audit.md with a string that its
 // output must contain.
-var auditorsSee = [][2]string{
+var wantAuditOutput = [][2]string{
 	{"audit report", "marta (release-manager)"}, {"get", "approved"}, {"audit show", "run.start by admin"}, {"show Environment/production", "name: a title"}, {"show Roles/people", "users: [marta]"},
 	{"audit definitions", "! weaker: Environment production: rule a title removed"}, {"reviews", "the shop is down"}, {"--kind backup", "admin.backup by admin"},
 	{"audit log", "environment.hold by admin"}, {"penstock access", "run.approve"}, {"auth list", "release-manager"}, {"audit verify", "verified"},
 }
 
-func TestEveryQuestionOfAuditorsIsAnswered(t *testing.T) {
+func TestAuditGuide_CommandsWork(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, auditors)
-	d.leaves("penstock worker --kinds command")
-	d.types("penstock auth user add marta --out marta.json; penstock auth user add aino --out aino.json")
+	d := newShellEnv(t, auditDefinitions)
+	d.startScript("penstock worker --kinds command")
+	d.runScript("penstock auth user add marta --out marta.json; penstock auth user add aino --out aino.json")
 	var run events.RunView
-	require(t, json.Unmarshal([]byte(d.types("penstock run release -o json")), &run))
-	d.types(strings.ReplaceAll(`penstock break-glass RUN production --reason "the shop is down" --credential marta.json
+	requireNoError(t, json.Unmarshal([]byte(d.runScript("penstock run release -o json")), &run))
+	d.runScript(strings.ReplaceAll(`penstock break-glass RUN production --reason "the shop is down" --credential marta.json
 		penstock approve RUN --yes --credential marta.json
 		penstock watch RUN
 		penstock environments hold production --reason stocktaking
 		penstock admin backup .`, "RUN", run.ID))
-	weaker := strings.Replace(auditors, `  require: [{name: a title, expression: run.title != ""}]`+"\n", "", 1)
+	weaker := strings.Replace(auditDefinitions, `  require: [{name: a title, expression: run.title != ""}]`+"\n", "", 1)
 	var before events.ShownDefinition
-	require(t, json.Unmarshal([]byte(d.types("penstock show Environment/production -o json")), &before))
-	require(t, os.WriteFile(filepath.Join(d.dir, "workflows", "checkout.yaml"), []byte(weaker), 0o644))
+	requireNoError(t, json.Unmarshal([]byte(d.runScript("penstock show Environment/production -o json")), &before))
+	requireNoError(t, os.WriteFile(filepath.Join(d.dir, "workflows", "checkout.yaml"), []byte(weaker), 0o644))
 
 	page, err := os.ReadFile(filepath.Join("..", "docs", "audit.md"))
-	require(t, err)
+	requireNoError(t, err)
 	day := time.Now().UTC().Format(time.DateOnly)
 	commands := regexp.MustCompile("`(penstock [^`]+)`").FindAllStringSubmatch(string(page), -1)
 	if len(commands) < 15 {
@@ -85,7 +85,7 @@ func TestEveryQuestionOfAuditorsIsAnswered(t *testing.T) {
 			command += " --credential aino.json"
 		}
 		want := ""
-		for _, see := range auditorsSee {
+		for _, see := range wantAuditOutput {
 			if strings.Contains(command, see[0]) && want == "" {
 				want = see[1]
 			}
@@ -93,6 +93,6 @@ func TestEveryQuestionOfAuditorsIsAnswered(t *testing.T) {
 		if want == "" {
 			t.Errorf("nobody has said what %s shows", command)
 		}
-		eventually(t, command+" has "+want, func() (bool, error) { return strings.Contains(d.types(command), want), nil })
+		eventually(t, command+" has "+want, func() (bool, error) { return strings.Contains(d.runScript(command), want), nil })
 	}
 }

@@ -28,7 +28,7 @@ import (
 
 // badInputDefinitions defines one valid workflow, which must keep working after
 // every bad input, and the workflows in which the tests provoke failures.
-const simple = `
+const badInputDefinitions = `
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -120,12 +120,12 @@ spec: {runs: repeatable, inputs: {how: string}, outputs: {size: int}}
 
 // startInProcess starts the server in this process, so that the race detector covers
 // it.
-func (s *server) here() {
+func (s *server) startInProcess() {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	ended, ready := make(chan error, 1), make(chan struct{})
 	go func() {
-		ended <- serve(ctx, s.plan, slog.New(slog.NewTextHandler(&tail{}, nil)), func(string) { close(ready) })
+		ended <- runEngine(ctx, s.config, slog.New(slog.NewTextHandler(&tailBuffer{}, nil)), func(string) { close(ready) })
 	}()
 	select {
 	case <-ready:
@@ -142,12 +142,12 @@ func (s *server) here() {
 
 // startWorker runs an in-process worker for the given task kinds until the test
 // ends.
-func (s *server) work(t testing.TB, kinds map[string]workers.Handler) {
+func (s *server) startWorker(t testing.TB, kinds map[string]workers.Handler) {
 	t.Helper()
 	conn := s.connect(s.credential(engine.WorkerFile))
 	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Kinds: kinds, Dir: t.TempDir(), Concurrency: 4,
 		DrainTimeout: -1, Log: slog.New(slog.DiscardHandler)})
-	require(t, err)
+	requireNoError(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()
@@ -160,22 +160,22 @@ func (s *server) work(t testing.TB, kinds map[string]workers.Handler) {
 }
 
 // badInputFixture is a server, a worker, and clients for the tests of invalid input.
-type bad struct {
+type badInputFixture struct {
 	*client
-	n int
+	lastID int
 }
 
-func newBad(t *testing.T) *bad {
+func newBadInputFixture(t *testing.T) *badInputFixture {
 	t.Helper()
-	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 30 * time.Second}, people+kinds+simple)
-	s.here()
-	b := &bad{client: newClient(s)}
-	all := handlers(filepath.Join(t.TempDir(), "ledger"), func(string, string) {})
+	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 30 * time.Second}, rolesYAML+taskKindsYAML+badInputDefinitions)
+	s.startInProcess()
+	b := &badInputFixture{client: newClient(s)}
+	all := ledgerHandlers(filepath.Join(t.TempDir(), "ledger"), func(string, string) {})
 	all["hang"] = workers.HandlerFunc(func(ctx context.Context, _ *workers.Job) events.Result {
 		<-ctx.Done()
 		return workers.Interrupted(ctx)
 	})
-	all["odd"] = workers.HandlerFunc(oddResult)
+	all["odd"] = workers.HandlerFunc(invalidResult)
 	all["script"] = workerexec.Handler{Args: []string{"sh", "-c", `read task
 		case "$task" in
 		*says-nothing*) echo "the disk is on fire" >&2; exit 3 ;;
@@ -184,13 +184,13 @@ func newBad(t *testing.T) *bad {
 		*kills-itself*) kill -9 $$ ;;
 		*) echo '{"size": 3}' ;;
 		esac`}}
-	s.work(t, all)
+	s.startWorker(t, all)
 	return b
 }
 
 // invalidResult returns a result with the defect that the task's "how" input
 // selects.
-func oddResult(_ context.Context, job *workers.Job) events.Result {
+func invalidResult(_ context.Context, job *workers.Job) events.Result {
 	r := events.Result{Outcome: events.Succeeded}
 	switch job.With["how"] {
 	case "missing":
@@ -208,23 +208,23 @@ func oddResult(_ context.Context, job *workers.Job) events.Result {
 }
 
 // assertStillWorks checks that a valid run still succeeds.
-func (b *bad) goesOn(t *testing.T) {
+func (b *badInputFixture) assertStillWorks(t *testing.T) {
 	t.Helper()
-	b.n++
+	b.lastID++
 	b.t = t
 	var v events.RunView
-	b.must(b.marta, events.VerbStart, events.StartRun{ID: fmt.Sprintf("good-%d", b.n), Workflow: "simple", Inputs: map[string]any{"change": "good"}}, &v)
-	if v := b.untilDone(v.ID); v.Outcome != events.Succeeded {
+	b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: fmt.Sprintf("good-%d", b.lastID), Workflow: "simple", Inputs: map[string]any{"change": "good"}}, &v)
+	if v := b.waitDone(v.ID); v.Outcome != events.Succeeded {
 		t.Errorf("a good run after it ended %s: %+v", v.Outcome, v.Path)
 	}
 }
 
 // assertRejected checks that a request fails with the given code and with a message
 // that contains all of words.
-func (b *bad) refused(t *testing.T, conn *bus.Conn, verb string, request any, code string, words ...string) {
+func (b *badInputFixture) assertRejected(t *testing.T, conn *bus.Conn, verb string, request any, code string, words ...string) {
 	t.Helper()
 	b.t = t
-	a, err := b.ask(conn, verb, request, nil)
+	a, err := b.request(conn, verb, request, nil)
 	if err == nil {
 		t.Errorf("%s was %s, and should have been refused", verb, a.Status)
 		return
@@ -232,10 +232,10 @@ func (b *bad) refused(t *testing.T, conn *bus.Conn, verb string, request any, co
 	if a.Code != code {
 		t.Errorf("%s: the code is %q, want %q (%v)", verb, a.Code, code, err)
 	}
-	says(t, err.Error(), words...)
+	assertContains(t, err.Error(), words...)
 }
 
-func says(t testing.TB, text string, words ...string) {
+func assertContains(t testing.TB, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if !strings.Contains(text, w) {
@@ -244,42 +244,42 @@ func says(t testing.TB, text string, words ...string) {
 	}
 }
 
-func TestBadStartsAreRefusedWithAllThatIsWrong(t *testing.T) {
+func TestStartRun_ReportsAllInputErrors(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
+	b := newBadInputFixture(t)
 	start := func(workflow string, inputs map[string]any) events.StartRun {
-		b.n++
-		return events.StartRun{ID: fmt.Sprintf("bad-%d", b.n), Workflow: workflow, Inputs: inputs}
+		b.lastID++
+		return events.StartRun{ID: fmt.Sprintf("bad-%d", b.lastID), Workflow: workflow, Inputs: inputs}
 	}
-	b.refused(t, b.marta, events.VerbStart, start("nowhere", nil), events.CodeNotFound, `there is no workflow "nowhere"`, "penstock definitions")
-	b.refused(t, b.marta, events.VerbStart, start("simple", nil), events.CodeInvalid, `input "change" (string) is missing`)
-	b.refused(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": "UPPER", "count": "lots", "chnage": "x"}), events.CodeInvalid,
+	b.assertRejected(t, b.marta, events.VerbStart, start("nowhere", nil), events.CodeNotFound, `there is no workflow "nowhere"`, "penstock definitions")
+	b.assertRejected(t, b.marta, events.VerbStart, start("simple", nil), events.CodeInvalid, `input "change" (string) is missing`)
+	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": "UPPER", "count": "lots", "chnage": "x"}), events.CodeInvalid,
 		`"UPPER" does not match the pattern`, `input "count"`, `there is no input "chnage"`, "it takes change and count")
-	b.refused(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, "ID", "required")
-	b.refused(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody may not start simple")
-	b.refused(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `there is no run "zzzz"`)
-	b.refused(t, b.marta, "run.fly", nil, events.CodeNotFound, `there is no verb "run.fly"`)
-	b.refused(t, b.marta, events.VerbStart, json.RawMessage(`[1]`), events.CodeInvalid, "not the JSON that is asked for")
-	b.refused(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": strings.Repeat("x", 900<<10)}), events.CodeInvalid, `input "change" has 921613 bytes`, "may have 262144 together")
-	b.goesOn(t)
+	b.assertRejected(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, "ID", "required")
+	b.assertRejected(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody may not start simple")
+	b.assertRejected(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `there is no run "zzzz"`)
+	b.assertRejected(t, b.marta, "run.fly", nil, events.CodeNotFound, `there is no verb "run.fly"`)
+	b.assertRejected(t, b.marta, events.VerbStart, json.RawMessage(`[1]`), events.CodeInvalid, "not the JSON that is asked for")
+	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": strings.Repeat("x", 900<<10)}), events.CodeInvalid, `input "change" has 921613 bytes`, "may have 262144 together")
+	b.assertStillWorks(t)
 }
 
 // watchIngressOutcomes returns a function that waits for a report about an incoming
 // event that contains all of the given words.
-func (b *bad) refusedEvents(t *testing.T) func(word ...string) {
+func (b *badInputFixture) watchIngressOutcomes(t *testing.T) func(word ...string) {
 	t.Helper()
 	var after events.EventPage
-	b.must(b.admin, events.VerbEvents, events.ReadEvents{End: true}, &after)
+	b.mustRequest(b.admin, events.VerbEvents, events.ReadEvents{End: true}, &after)
 	return func(words ...string) {
 		t.Helper()
 		var all []string
 		eventually(t, fmt.Sprintf("an event that says %q", words), func() (bool, error) {
 			var page events.EventPage
-			b.must(b.admin, events.VerbEvents, events.ReadEvents{After: after.Next, Types: []string{"event.*"}, Wait: 1000}, &page)
+			b.mustRequest(b.admin, events.VerbEvents, events.ReadEvents{After: after.Next, Types: []string{"event.*"}, Wait: 1000}, &page)
 			after = page
 			for _, e := range page.Events {
 				var h events.Happening
-				require(t, json.Unmarshal(e.Data, &h))
+				requireNoError(t, json.Unmarshal(e.Data, &h))
 				text := e.Type + " " + strings.Join(h.Reasons, "\n")
 				all = append(all, text)
 				if !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(text, w) }) {
@@ -291,22 +291,22 @@ func (b *bad) refusedEvents(t *testing.T) func(word ...string) {
 	}
 }
 
-func TestBadEventsStartNothingAndSayWhy(t *testing.T) {
+func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
-	cred := b.principal(events.AddPrincipal{Kind: bus.KindPublisher, Name: "shop"})
+	b := newBadInputFixture(t)
+	cred := b.addPrincipal(events.AddPrincipal{Kind: bus.KindPublisher, Name: "shop"})
 	nc, err := nats.Connect(cred.URL, nats.UserInfo(cred.User, cred.Password), nats.CustomInboxPrefix(cred.InboxPrefix))
-	require(t, err)
+	requireNoError(t, err)
 	t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
-	require(t, err)
+	requireNoError(t, err)
 	raw := func(source string, body []byte) error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		_, err := js.Publish(ctx, events.IngressSubject(events.DefaultTenant, source, "key", "com.example.simple"), body)
 		return err
 	}
-	told := b.refusedEvents(t)
+	expectOutcome := b.watchIngressOutcomes(t)
 
 	for _, c := range []struct{ body, why string }{
 		{"\x00\xff nonsense", "not a CloudEvent in structured JSON"},
@@ -316,22 +316,22 @@ func TestBadEventsStartNothingAndSayWhy(t *testing.T) {
 		{`{"specversion":"1.0","id":"f2","source":"shop","type":"com.example.simple","data":{"change":"UPPER"}}`, "does not match the pattern"},
 		{`{"specversion":"1.0","id":"f3","source":"shop","type":"com.example.simple","data":{}}`, `input "change" (string) is missing`},
 	} {
-		require(t, raw("shop", []byte(c.body)))
-		told("event.refused", c.why)
+		requireNoError(t, raw("shop", []byte(c.body)))
+		expectOutcome("event.refused", c.why)
 	}
-	require(t, raw("shop", []byte(`{"specversion":"1.0","id":"f4","source":"shop","type":"com.example.other","data":{}}`)))
-	told("event.ignored", "no workflow has a trigger for events of type com.example.other")
+	requireNoError(t, raw("shop", []byte(`{"specversion":"1.0","id":"f4","source":"shop","type":"com.example.other","data":{}}`)))
+	expectOutcome("event.ignored", "no workflow has a trigger for events of type com.example.other")
 	// An event of the maximum size can also start a run.
 	big := fmt.Sprintf(`{"specversion":"1.0","id":"f5","source":"shop","type":"com.example.simple","data":{"change":%q}}`, strings.Repeat("x", events.MaxEventSize-200))
-	require(t, raw("shop", []byte(big)))
-	told("event.matched", "starts run")
+	requireNoError(t, raw("shop", []byte(big)))
+	expectOutcome("event.matched", "starts run")
 	if err := raw("shop", make([]byte, events.MaxEventSize+64<<10)); err == nil || !strings.Contains(err.Error(), "exceeds maximum") {
 		t.Errorf("an oversized message: %v", err)
 	}
 	if err := raw("bank", []byte(`{}`)); err == nil {
 		t.Error("a publisher has published below the name of another")
 	}
-	b.goesOn(t)
+	b.assertStillWorks(t)
 
 	// The client library rejects these before sending anything.
 	ctx := t.Context()
@@ -347,18 +347,18 @@ func TestBadEventsStartNothingAndSayWhy(t *testing.T) {
 		if err := b.git.Publish(ctx, &c.e); err == nil {
 			t.Errorf("%s: it was published", c.why)
 		} else {
-			says(t, err.Error(), c.why)
+			assertContains(t, err.Error(), c.why)
 		}
 	}
-	b.refused(t, b.marta, events.VerbPublish, json.RawMessage(`{"hello": "world"}`), events.CodeInvalid, "not a CloudEvent")
-	b.refused(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "at most 262144 are accepted")
-	b.refused(t, b.login(bus.KindUser, "zoe"), events.VerbPublish, json.RawMessage(`{"specversion":"1.0","id":"1","source":"zoe","type":"t"}`), events.CodeDenied, "event.publish")
-	b.goesOn(t)
+	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(`{"hello": "world"}`), events.CodeInvalid, "not a CloudEvent")
+	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "at most 262144 are accepted")
+	b.assertRejected(t, b.login(bus.KindUser, "zoe"), events.VerbPublish, json.RawMessage(`{"specversion":"1.0","id":"1","source":"zoe","type":"t"}`), events.CodeDenied, "event.publish")
+	b.assertStillWorks(t)
 }
 
-func TestBadResultsFailTheTaskAndSayWhy(t *testing.T) {
+func TestInvalidResults_FailTaskWithReason(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
+	b := newBadInputFixture(t)
 	for i, c := range []struct{ workflow, how, code, why string }{
 		{"odd", "missing", events.CodeBadOutputs, `output "names" (list(string)) is missing`},
 		{"odd", "type", events.CodeBadOutputs, `output "size"`},
@@ -376,27 +376,27 @@ func TestBadResultsFailTheTaskAndSayWhy(t *testing.T) {
 		if c.how == "" {
 			inputs = nil
 		}
-		b.must(b.marta, events.VerbStart, events.StartRun{ID: strconv.Itoa(i), Workflow: c.workflow, Inputs: inputs}, &v)
-		v = b.untilDone(v.ID)
+		b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: strconv.Itoa(i), Workflow: c.workflow, Inputs: inputs}, &v)
+		v = b.waitDone(v.ID)
 		p := v.Path[0]
 		if v.Outcome != events.Failed || p.Error == nil || p.Error.Code != c.code {
 			t.Errorf("%s %s: ended %s, build %s: %+v; want the code %s", c.workflow, c.how, v.Outcome, p.Outcome, p.Error, c.code)
 			continue
 		}
-		says(t, p.Error.Message, c.why)
-		b.audit(v.ID)
+		assertContains(t, p.Error.Message, c.why)
+		b.verifyRun(v.ID)
 	}
-	b.goesOn(t)
+	b.assertStillWorks(t)
 }
 
 // This test drives the worker protocol directly.
-func TestWorkersThatLieChangeNothing(t *testing.T) {
+func TestMisbehavingWorkers_CannotAffectRun(t *testing.T) {
 	t.Parallel()
-	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 2 * time.Second}, people+kinds+simple)
-	s.here()
-	b := &bad{client: newClient(s)}
+	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 2 * time.Second}, rolesYAML+taskKindsYAML+badInputDefinitions)
+	s.startInProcess()
+	b := &badInputFixture{client: newClient(s)}
 	honest := s.connect(s.credential(engine.WorkerFile))
-	liar := s.connect(b.principal(events.AddPrincipal{Kind: bus.KindWorker, Name: "liar"}))
+	liar := s.connect(b.addPrincipal(events.AddPrincipal{Kind: bus.KindWorker, Name: "liar"}))
 	start := func(id, workflow string) (string, *bus.TaskMessage) {
 		var v events.RunView
 		inputs := map[string]any{"change": "x"}
@@ -404,9 +404,9 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 		if workflow == "slow" {
 			inputs, kind = nil, "hang"
 		}
-		b.must(b.marta, events.VerbStart, events.StartRun{ID: id, Workflow: workflow, Inputs: inputs}, &v)
-		got, err := honest.Tasks(events.DefaultPool, kind).Fetch(t.Context(), 1, patience)
-		require(t, err)
+		b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: id, Workflow: workflow, Inputs: inputs}, &v)
+		got, err := honest.Tasks(events.DefaultPool, kind).Fetch(t.Context(), 1, testTimeout)
+		requireNoError(t, err)
 		if len(got) != 1 {
 			t.Fatalf("%d tasks were fetched", len(got))
 		}
@@ -415,11 +415,11 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 	good := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"size": 1}}
 
 	run, m := start("1", "simple")
-	b.must(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
-	require(t, m.Ack(t.Context()))
+	b.mustRequest(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
+	requireNoError(t, m.Ack(t.Context()))
 	claim := func(conn *bus.Conn, worker, status string) {
 		t.Helper()
-		a, err := b.ask(conn, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: worker, Result: good}, nil)
+		a, err := b.request(conn, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: worker, Result: good}, nil)
 		if err == nil || a.Status != status {
 			t.Errorf("a foreign result was %s (%v), want %s", a.Status, err, status)
 		}
@@ -427,27 +427,27 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 	claim(liar, "a", events.StatusStale) // same worker name, different principal
 	claim(liar, "local/a", events.StatusStale)
 	claim(honest, "b", events.StatusStale)
-	if a, err := b.ask(liar, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil); err == nil || a.Status != events.StatusRefused {
+	if a, err := b.request(liar, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil); err == nil || a.Status != events.StatusRefused {
 		t.Errorf("an attempt was granted twice: %+v", a)
 	} else {
-		says(t, err.Error(), "the attempt was granted to local/a")
+		assertContains(t, err.Error(), "the attempt was granted to local/a")
 	}
 	var hb events.Answer
-	hb, err := b.ask(liar, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
+	hb, err := b.request(liar, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
 	if err != nil || hb.Verdict != events.Stale {
 		t.Errorf("a foreign heartbeat was answered %+v, %v", hb, err)
 	}
-	b.refused(t, liar, events.VerbDecide, events.Decide{ID: "1", Run: run, Decision: events.Approve}, events.CodeDenied, "liar")
-	b.refused(t, b.marta, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: "a", Result: good}, events.CodeDenied, "marta")
-	if v := b.get(run); v.Status != "running" {
+	b.assertRejected(t, liar, events.VerbDecide, events.Decide{ID: "1", Run: run, Decision: events.Approve}, events.CodeDenied, "liar")
+	b.assertRejected(t, b.marta, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: "a", Result: good}, events.CodeDenied, "marta")
+	if v := b.getRun(run); v.Status != "running" {
 		t.Errorf("the run is %s after foreign results", v.Status)
 	}
-	b.must(honest, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: "a", Result: good}, nil)
-	if v := b.untilDone(run); v.Outcome != events.Succeeded {
+	b.mustRequest(honest, events.VerbAttemptFinish, events.FinishRequest{Task: m.Task.ID, Run: run, Worker: "a", Result: good}, nil)
+	if v := b.waitDone(run); v.Outcome != events.Succeeded {
 		t.Errorf("the run ended %s", v.Outcome)
 	}
 	refusals := 0
-	for _, r := range b.audit(run) {
+	for _, r := range b.verifyRun(run) {
 		for _, e := range r.Events {
 			if e.Type == events.TaskRefused {
 				refusals++
@@ -460,17 +460,17 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 
 	// The engine times out an attempt whose worker sends heartbeats but never finishes.
 	run, m = start("2", "slow")
-	b.must(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
-	require(t, m.Ack(t.Context()))
-	for b.get(run).Status != "done" {
-		_, err := b.ask(honest, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
-		require(t, err)
+	b.mustRequest(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
+	requireNoError(t, m.Ack(t.Context()))
+	for b.getRun(run).Status != "done" {
+		_, err := b.request(honest, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
+		requireNoError(t, err)
 		time.Sleep(50 * time.Millisecond) // as heartbeats come
 	}
-	if v := b.get(run); v.Outcome != events.Failed || v.Path[0].Outcome != events.TimedOut {
+	if v := b.getRun(run); v.Outcome != events.Failed || v.Path[0].Outcome != events.TimedOut {
 		t.Errorf("a worker that hangs: the run ended %s, its task %s", v.Outcome, v.Path[0].Outcome)
 	}
-	hb, err = b.ask(honest, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
+	hb, err = b.request(honest, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
 	if err != nil || hb.Verdict != events.Stale {
 		t.Errorf("the heartbeat of an attempt that has timed out was answered %+v, %v", hb, err)
 	}
@@ -478,163 +478,163 @@ func TestWorkersThatLieChangeNothing(t *testing.T) {
 	// If a worker dies silently, its attempt is abandoned and another worker runs the
 	// task.
 	run, m = start("3", "simple")
-	b.must(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "dead"}, nil)
-	require(t, m.Ack(t.Context()))
-	s.work(t, handlers(filepath.Join(t.TempDir(), "ledger"), func(string, string) {}))
-	if v := b.untilDone(run); v.Outcome != events.Succeeded {
+	b.mustRequest(honest, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "dead"}, nil)
+	requireNoError(t, m.Ack(t.Context()))
+	s.startWorker(t, ledgerHandlers(filepath.Join(t.TempDir(), "ledger"), func(string, string) {}))
+	if v := b.waitDone(run); v.Outcome != events.Succeeded {
 		t.Errorf("after a dead worker the run ended %s: %+v", v.Outcome, v.Path)
 	}
-	b.goesOn(t)
+	b.assertStillWorks(t)
 }
 
 // The test adds three messages to the task stream: an unsigned task, a task signed
 // with another key, and a replay of a finished task. It also checks that a worker's
 // credential cannot publish tasks at all.
-func TestForgedTasksAreNotDone(t *testing.T) {
+func TestForgedTasks_AreNotExecuted(t *testing.T) {
 	t.Parallel()
-	s := newServer(t, serverPlan{}, people+kinds+simple)
+	s := newServer(t, serverConfig{}, rolesYAML+taskKindsYAML+badInputDefinitions)
 	s.start()
-	b := &bad{client: newClient(s)}
-	plan := workerPlan{Credential: filepath.Join(s.plan.Dir, engine.WorkerFile), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
+	b := &badInputFixture{client: newClient(s)}
+	plan := workerConfig{Credential: filepath.Join(s.config.Dir, engine.WorkerFile), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 	w := spawn(t, "worker", plan)
-	b.goesOn(t)
+	b.assertStillWorks(t)
 
 	cred := s.credential(engine.WorkerFile)
 	nc, err := nats.Connect(cred.URL, nats.UserInfo(cred.User, cred.Password), nats.CustomInboxPrefix(cred.InboxPrefix))
-	require(t, err)
+	requireNoError(t, err)
 	denied := make(chan error, 10)
 	nc.SetErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied <- err })
-	require(t, nc.Publish(events.TaskSubject(events.DefaultPool, "make", 1), []byte("{}")))
-	require(t, nc.Flush())
+	requireNoError(t, nc.Publish(events.TaskSubject(events.DefaultPool, "make", 1), []byte("{}")))
+	requireNoError(t, nc.Flush())
 	select {
 	case err := <-denied:
-		says(t, strings.ToLower(err.Error()), "permissions violation")
-	case <-time.After(patience):
+		assertContains(t, strings.ToLower(err.Error()), "permissions violation")
+	case <-time.After(testTimeout):
 		t.Error("a worker may publish tasks")
 	}
 	nc.Close()
 
-	require(t, s.proc.stop(t))
-	forge(t, s.plan.Dir)
+	requireNoError(t, s.proc.stop(t))
+	injectForgedTasks(t, s.config.Dir)
 	s.start()
-	b.goesOn(t)
+	b.assertStillWorks(t)
 	eventually(t, "the worker refuses both forged tasks", func() (bool, error) {
 		log := w.log.String()
 		return strings.Contains(log, "the message carries no signature of the engine") && strings.Contains(log, "signed with a key that this credential does not have"), errNotYet
 	})
-	b.goesOn(t)
+	b.assertStillWorks(t)
 	all, err := readLedger(plan.Ledger)
-	require(t, err)
+	requireNoError(t, err)
 	if len(all) != 3 {
 		t.Errorf("there are %d effects of 3 good runs: %+v", len(all), all)
 	}
-	onceOnly(t, plan.Ledger, "")
+	assertRanOnce(t, plan.Ledger, "")
 }
 
 // injectForgedTasks opens the store of a stopped server and adds three tasks: one
 // without a signature, one signed with another key, and a copy of an existing one.
-func forge(t *testing.T, dir string) {
+func injectForgedTasks(t *testing.T, dir string) {
 	t.Helper()
 	o := &natsserver.Options{}
-	require(t, o.ProcessConfigString("accounts { "+events.AccountWork+" { jetstream: enabled, users: [{user: w, password: w}] } }"))
+	requireNoError(t, o.ProcessConfigString("accounts { "+events.AccountWork+" { jetstream: enabled, users: [{user: w, password: w}] } }"))
 	o.Host, o.Port, o.NoSigs, o.NoLog, o.JetStream, o.StoreDir = "127.0.0.1", natsserver.RANDOM_PORT, true, true, true, dir
 	n, err := natsserver.NewServer(o)
-	require(t, err)
+	requireNoError(t, err)
 	n.Start()
 	defer func() { n.Shutdown(); n.WaitForShutdown() }()
-	if !n.ReadyForConnections(patience) {
+	if !n.ReadyForConnections(testTimeout) {
 		t.Fatal("the store could not be opened")
 	}
 	nc, err := nats.Connect(n.ClientURL(), nats.UserInfo("w", "w"))
-	require(t, err)
+	requireNoError(t, err)
 	defer nc.Close()
 	js, err := jetstream.New(nc)
-	require(t, err)
+	requireNoError(t, err)
 	stream, err := js.Stream(t.Context(), events.StreamTasks)
-	require(t, err)
+	requireNoError(t, err)
 	old, err := stream.GetMsg(t.Context(), 1)
-	require(t, err)
+	requireNoError(t, err)
 
 	task := events.Task{ID: "forged", Run: "r", State: "build", Kind: "make", Runs: events.RunsRepeatable, Pool: events.DefaultPool, With: map[string]any{"change": "forged"}}
 	body, err := json.Marshal(task)
-	require(t, err)
+	requireNoError(t, err)
 	_, key, err := ed25519.GenerateKey(nil)
-	require(t, err)
+	requireNoError(t, err)
 	for _, m := range []*nats.Msg{
 		{Subject: old.Subject, Data: body},
 		{Subject: old.Subject, Data: body, Header: nats.Header{events.HeaderSignature: events.SignGroup(key, [][]byte{body})}},
 		{Subject: old.Subject, Data: old.Data, Header: old.Header},
 	} {
 		_, err := js.PublishMsg(t.Context(), m)
-		require(t, err)
+		requireNoError(t, err)
 	}
 }
 
-func TestBadDecisionsAreRefusedAndRecorded(t *testing.T) {
+func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
+	b := newBadInputFixture(t)
 	zoe := b.login(bus.KindUser, "zoe")
 	run := func(id string) string {
 		var v events.RunView
-		b.must(zoe, events.VerbStart, events.StartRun{ID: id, Workflow: "guarded"}, &v)
+		b.mustRequest(zoe, events.VerbStart, events.StartRun{ID: id, Workflow: "guarded"}, &v)
 		return v.ID
 	}
 	first := run("1")
-	content := b.asked(first)
+	content := b.waitForApprovalRequest(first)
 	n := 0
 	decide := func(r, content string) events.Decide {
 		n++
 		return events.Decide{ID: strconv.Itoa(n), Run: r, Decision: events.Approve, Content: content}
 	}
-	b.refused(t, zoe, events.VerbDecide, decide(first, content), events.CodeDenied, "zoe may not approve runs of guarded")
-	b.refused(t, b.login(bus.KindUser, "stranger"), events.VerbDecide, decide(first, content), events.CodeDenied, "stranger may not approve")
-	b.refused(t, b.marta, events.VerbDecide, decide(first, ""), events.CodeInvalid, "must name its content")
-	b.refused(t, b.marta, events.VerbDecide, decide(first, "sha256:00"), events.CodeConflict, "the content has changed since you looked")
+	b.assertRejected(t, zoe, events.VerbDecide, decide(first, content), events.CodeDenied, "zoe may not approve runs of guarded")
+	b.assertRejected(t, b.login(bus.KindUser, "stranger"), events.VerbDecide, decide(first, content), events.CodeDenied, "stranger may not approve")
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, ""), events.CodeInvalid, "must name its content")
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, "sha256:00"), events.CodeConflict, "the content has changed since you looked")
 	late := decide(first, content)
 	late.NotAfter = time.Now().Add(-time.Minute)
-	b.refused(t, b.marta, events.VerbDecide, late, events.CodeConflict, "came too late")
+	b.assertRejected(t, b.marta, events.VerbDecide, late, events.CodeConflict, "came too late")
 	elsewhere := decide(first, content)
 	elsewhere.State = "done"
-	b.refused(t, b.marta, events.VerbDecide, elsewhere, events.CodeConflict, "at ask, not at done")
+	b.assertRejected(t, b.marta, events.VerbDecide, elsewhere, events.CodeConflict, "at ask, not at done")
 	maybe := decide(first, content)
 	maybe.Decision = "maybe"
-	b.refused(t, b.marta, events.VerbDecide, maybe, events.CodeInvalid, "Decision")
+	b.assertRejected(t, b.marta, events.VerbDecide, maybe, events.CodeInvalid, "Decision")
 
 	yes := decide(first, content)
-	b.must(b.marta, events.VerbDecide, yes, nil)
-	if a, err := b.ask(b.marta, events.VerbDecide, yes, nil); err != nil || a.Status != events.StatusAlready {
+	b.mustRequest(b.marta, events.VerbDecide, yes, nil)
+	if a, err := b.request(b.marta, events.VerbDecide, yes, nil); err != nil || a.Status != events.StatusAlready {
 		t.Errorf("the same decision once more was %s (%v), want already", a.Status, err)
 	}
-	b.refused(t, b.marta, events.VerbDecide, decide(first, content), events.CodeConflict, "a person counts once")
-	if v := b.get(first); v.Status != "waiting" {
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, content), events.CodeConflict, "a person counts once")
+	if v := b.getRun(first); v.Status != "waiting" {
 		t.Fatalf("one person has filled two seats: the run is %s", v.Status)
 	}
 	second := run("2")
-	b.refused(t, b.li, events.VerbDecide, decide(second, content), events.CodeConflict, "the content has changed since you looked")
-	b.must(b.li, events.VerbDecide, decide(first, content), nil)
-	if v := b.untilDone(first); v.Outcome != events.Succeeded {
+	b.assertRejected(t, b.li, events.VerbDecide, decide(second, content), events.CodeConflict, "the content has changed since you looked")
+	b.mustRequest(b.li, events.VerbDecide, decide(first, content), nil)
+	if v := b.waitDone(first); v.Outcome != events.Succeeded {
 		t.Errorf("the run ended %s", v.Outcome)
 	}
-	b.refused(t, b.li, events.VerbDecide, decide(first, content), events.CodeConflict, "the run has ended: succeeded")
-	b.refused(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "the run has ended")
-	b.refused(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe may not cancel")
+	b.assertRejected(t, b.li, events.VerbDecide, decide(first, content), events.CodeConflict, "the run has ended: succeeded")
+	b.assertRejected(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "the run has ended")
+	b.assertRejected(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe may not cancel")
 
 	// The user who started a run cannot approve it.
 	var own events.RunView
-	b.must(b.marta, events.VerbStart, events.StartRun{ID: "own", Workflow: "guarded"}, &own)
-	b.refused(t, b.marta, events.VerbDecide, decide(own.ID, b.asked(own.ID)), events.CodeDenied, "marta started this run")
+	b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: "own", Workflow: "guarded"}, &own)
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(own.ID, b.waitForApprovalRequest(own.ID)), events.CodeDenied, "marta started this run")
 
 	// The approval expires without a vote.
 	var brief events.RunView
-	b.must(b.marta, events.VerbStart, events.StartRun{ID: "brief", Workflow: "brief"}, &brief)
-	shown := approval(brief).Content
-	if v := b.untilDone(brief.ID); v.Outcome != events.Expired {
+	b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: "brief", Workflow: "brief"}, &brief)
+	shown := pendingApproval(brief).Content
+	if v := b.waitDone(brief.ID); v.Outcome != events.Expired {
 		t.Errorf("an approval that nobody gave: the run ended %s", v.Outcome)
 	}
-	b.refused(t, b.li, events.VerbDecide, decide(brief.ID, shown), events.CodeConflict, "the run has ended: expired")
+	b.assertRejected(t, b.li, events.VerbDecide, decide(brief.ID, shown), events.CodeConflict, "the run has ended: expired")
 
 	refusals := 0
-	for _, r := range b.audit(first) {
+	for _, r := range b.verifyRun(first) {
 		for _, e := range r.Events {
 			if e.Type == events.ApprovalRefused {
 				refusals++
@@ -644,12 +644,12 @@ func TestBadDecisionsAreRefusedAndRecorded(t *testing.T) {
 	if refusals != 8 {
 		t.Errorf("%d refused decisions are in the record, want 8", refusals)
 	}
-	b.goesOn(t)
+	b.assertStillWorks(t)
 }
 
-func TestBadDefinitionsAreRefusedAndGoodOnesCount(t *testing.T) {
+func TestApply_RejectsInvalidFilesAndKeepsValidOnes(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
+	b := newBadInputFixture(t)
 	wf := func(name, require string) string {
 		return fmt.Sprintf(`apiVersion: penstock/v1
 kind: Workflow
@@ -668,9 +668,9 @@ spec:
 	}
 	apply := func(files ...events.SourceFile) events.Applied {
 		t.Helper()
-		b.n++
+		b.lastID++
 		var a events.Applied
-		b.must(b.admin, events.VerbApply, events.Apply{ID: fmt.Sprintf("apply-%d", b.n), Files: files}, &a)
+		b.mustRequest(b.admin, events.VerbApply, events.Apply{ID: fmt.Sprintf("apply-%d", b.lastID), Files: files}, &a)
 		return a
 	}
 	a := apply(events.SourceFile{Name: "first.yaml", Content: wf("stays", "one.size > 0")})
@@ -684,7 +684,7 @@ spec:
 		events.SourceFile{Name: "keys.yaml", Content: strings.Replace(wf("typo", "one.size > 0"), "onFail", "onFial", 1)},
 		events.SourceFile{Name: "good.yaml", Content: wf("good", "one.size > 0")},
 	)
-	says(t, a.Text, "cel.yaml:9:37: ", "sise", "syntax.yaml:9:45: ", "yaml.yaml:3:", "keys.yaml:11:7: ", "onFial")
+	assertContains(t, a.Text, "cel.yaml:9:37: ", "sise", "syntax.yaml:9:45: ", "yaml.yaml:3:", "keys.yaml:11:7: ", "onFial")
 	for _, p := range a.Problems {
 		var at struct {
 			Pos struct {
@@ -697,7 +697,7 @@ spec:
 		}
 	}
 	var in events.Definitions
-	b.must(b.admin, events.VerbDefinitions, nil, &in)
+	b.mustRequest(b.admin, events.VerbDefinitions, nil, &in)
 	var names []string
 	for _, d := range in.Definitions {
 		names = append(names, d.Name)
@@ -707,43 +707,43 @@ spec:
 	}
 	for _, name := range []string{"stays", "good"} { // "stays" keeps its previous version; "good" is new
 		var v events.RunView
-		b.must(b.marta, events.VerbStart, events.StartRun{ID: name, Workflow: name}, &v)
-		if v := b.untilDone(v.ID); v.Outcome != events.Succeeded {
+		b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: name, Workflow: name}, &v)
+		if v := b.waitDone(v.ID); v.Outcome != events.Succeeded {
 			t.Errorf("%s ended %s: %+v", name, v.Outcome, v.Path)
 		}
 	}
-	b.refused(t, b.marta, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "a.yaml", Content: wf("mine", "true")}}},
+	b.assertRejected(t, b.marta, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "a.yaml", Content: wf("mine", "true")}}},
 		events.CodeDenied, "marta may not do this: no permission gives marta definitions.apply")
 
 	// The watched directory behaves the same: the invalid file is reported, and the rest
 	// is applied.
-	require(t, os.WriteFile(filepath.Join(b.s.plan.Workflows, "late.yaml"), []byte(wf("late", "one.size > 0")), 0o600))
-	require(t, os.WriteFile(filepath.Join(b.s.plan.Workflows, "worse.yaml"), []byte("{{{"), 0o600))
+	requireNoError(t, os.WriteFile(filepath.Join(b.server.config.Workflows, "late.yaml"), []byte(wf("late", "one.size > 0")), 0o600))
+	requireNoError(t, os.WriteFile(filepath.Join(b.server.config.Workflows, "worse.yaml"), []byte("{{{"), 0o600))
 	eventually(t, "the new file counts", func() (bool, error) {
 		var v events.RunView
-		b.n++
-		_, err := b.ask(b.marta, events.VerbStart, events.StartRun{ID: fmt.Sprintf("late-%d", b.n), Workflow: "late"}, &v)
+		b.lastID++
+		_, err := b.request(b.marta, events.VerbStart, events.StartRun{ID: fmt.Sprintf("late-%d", b.lastID), Workflow: "late"}, &v)
 		return err == nil, err
 	})
-	b.goesOn(t)
+	b.assertStillWorks(t)
 }
 
-func TestSecondServerOnTheSameDataIsRefused(t *testing.T) {
+func TestServer_RejectsDataDirectoryInUse(t *testing.T) {
 	t.Parallel()
-	b := newBad(t)
-	err := serve(t.Context(), serverPlan{Dir: b.s.plan.Dir, Listen: "127.0.0.1:0"}, slog.New(slog.DiscardHandler), func(string) {})
+	b := newBadInputFixture(t)
+	err := runEngine(t.Context(), serverConfig{Dir: b.server.config.Dir, Listen: "127.0.0.1:0"}, slog.New(slog.DiscardHandler), func(string) {})
 	if err == nil {
 		t.Fatal("a second server runs on the same data directory")
 	}
-	says(t, err.Error(), "in use by another penstock server", "process "+strconv.Itoa(os.Getpid()), "another directory")
-	b.goesOn(t)
+	assertContains(t, err.Error(), "in use by another penstock server", "process "+strconv.Itoa(os.Getpid()), "another directory")
+	b.assertStillWorks(t)
 }
 
 // workflowDigest returns the hash of a workflow's active definition.
-func (c *client) digest(workflow string) string {
+func (c *client) workflowDigest(workflow string) string {
 	c.t.Helper()
 	var in events.Definitions
-	c.must(c.admin, events.VerbDefinitions, nil, &in)
+	c.mustRequest(c.admin, events.VerbDefinitions, nil, &in)
 	for _, d := range in.Definitions {
 		if d.Kind == "Workflow" && d.Name == workflow {
 			return d.Digest
@@ -752,61 +752,61 @@ func (c *client) digest(workflow string) string {
 	return ""
 }
 
-func TestWaitingRunsOutliveTheServerAndNewDefinitions(t *testing.T) {
+func TestWaitingRuns_SurviveRestartAndDefinitionChange(t *testing.T) {
 	t.Parallel()
-	s := newServer(t, serverPlan{}, people+kinds+road)
+	s := newServer(t, serverConfig{}, rolesYAML+taskKindsYAML+workflowsYAML)
 	s.start()
 	c := newClient(s)
 	var v events.RunView
-	c.must(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "hold"}, &v)
-	content := c.asked(v.ID)
+	c.mustRequest(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "hold"}, &v)
+	content := c.waitForApprovalRequest(v.ID)
 	// In the new version, an approval leads to the failed state. Only new runs use it.
-	changed := strings.Replace(road, "next: done\n      onFail: broken\n    done: {final: succeeded}\n    broken: {final: failed}\n`", "", 1)
+	changed := strings.Replace(workflowsYAML, "next: done\n      onFail: broken\n    done: {final: succeeded}\n    broken: {final: failed}\n`", "", 1)
 	i := strings.Index(changed, "metadata: {name: hold}")
 	changed = changed[:i] + strings.ReplaceAll(changed[i:], "next: done", "next: broken")
 	changed = changed[:i] + strings.Replace(changed[i:], "onFail: broken", "onFail: done", 1)
-	before := c.digest("hold")
-	require(t, os.WriteFile(filepath.Join(s.plan.Workflows, "all.yaml"), []byte(people+kinds+changed), 0o600))
-	eventually(t, "the definitions in force are the new ones", func() (bool, error) { return c.digest("hold") != before, nil })
-	require(t, s.proc.stop(t))
+	before := c.workflowDigest("hold")
+	requireNoError(t, os.WriteFile(filepath.Join(s.config.Workflows, "all.yaml"), []byte(rolesYAML+taskKindsYAML+changed), 0o600))
+	eventually(t, "the definitions in force are the new ones", func() (bool, error) { return c.workflowDigest("hold") != before, nil })
+	requireNoError(t, s.proc.stop(t))
 	s.start()
-	if again := c.asked(v.ID); again != content {
+	if again := c.waitForApprovalRequest(v.ID); again != content {
 		t.Errorf("after the restart the approval is about %s, before about %s", again, content)
 	}
 	var newer events.RunView
-	c.must(c.marta, events.VerbStart, events.StartRun{ID: "2", Workflow: "hold"}, &newer)
+	c.mustRequest(c.marta, events.VerbStart, events.StartRun{ID: "2", Workflow: "hold"}, &newer)
 	for _, r := range []events.RunView{v, newer} {
-		c.must(c.li, events.VerbDecide, events.Decide{ID: r.ID, Run: r.ID, Decision: events.Approve, Content: c.asked(r.ID)}, nil)
+		c.mustRequest(c.li, events.VerbDecide, events.Decide{ID: r.ID, Run: r.ID, Decision: events.Approve, Content: c.waitForApprovalRequest(r.ID)}, nil)
 	}
-	if got := c.untilDone(v.ID); got.State != "done" || got.Definition == c.get(newer.ID).Definition {
+	if got := c.waitDone(v.ID); got.State != "done" || got.Definition == c.getRun(newer.ID).Definition {
 		t.Errorf("the waiting run ended in %s with definition %s, and should have kept its own", got.State, got.Definition)
 	}
-	if got := c.untilDone(newer.ID); got.State != "broken" {
+	if got := c.waitDone(newer.ID); got.State != "broken" {
 		t.Errorf("the new run ended in %s, and should have the new definition", got.State)
 	}
-	c.audit(v.ID)
-	c.audit(newer.ID)
+	c.verifyRun(v.ID)
+	c.verifyRun(newer.ID)
 }
 
 // This test runs the penstock binary.
-func TestFailingCommandsOfWorkerExec(t *testing.T) {
+func TestWorkerExec_ReportsFailingCommand(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("builds the program")
 	}
-	s := newServer(t, serverPlan{}, people+kinds+simple)
-	s.here()
-	b := &bad{client: newClient(s)}
-	log := &tail{}
-	cmd := exec.Command(penstock(t), "worker", "exec", "--data", s.plan.Dir, "--kind", "script", "--",
+	s := newServer(t, serverConfig{}, rolesYAML+taskKindsYAML+badInputDefinitions)
+	s.startInProcess()
+	b := &badInputFixture{client: newClient(s)}
+	log := &tailBuffer{}
+	cmd := exec.Command(binaryPath(t), "worker", "exec", "--data", s.config.Dir, "--kind", "script", "--",
 		"sh", "-c", `read task; case "$task" in *bad*) echo "no such fuel" >&2; exit 7;; esac; echo '{"size": 1}'`)
 	cmd.Stdout, cmd.Stderr = log, log
-	require(t, cmd.Start())
+	requireNoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	for how, want := range map[string]string{"bad": events.Failed, "fine": events.Succeeded} {
 		var v events.RunView
-		b.must(b.marta, events.VerbStart, events.StartRun{ID: how, Workflow: "script", Inputs: map[string]any{"how": how}}, &v)
-		v = b.untilDone(v.ID)
+		b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: how, Workflow: "script", Inputs: map[string]any{"how": how}}, &v)
+		v = b.waitDone(v.ID)
 		if v.Outcome != want {
 			t.Errorf("%s ended %s: %+v\n%s", how, v.Outcome, v.Path, log)
 		}

@@ -18,7 +18,7 @@ import (
 
 // canaryDefinitions defines a canary deployment whose error rate is analyzed from
 // the first request.
-const judged = `
+const canaryDefinitions = `
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
@@ -68,22 +68,22 @@ func shopProcess([]byte) error {
 	}))
 }
 
-func TestABadVersionIsTakenBackAndTheRunSaysWhomItReached(t *testing.T) {
+func TestCanary_RollsBackBadVersionAndReportsImpact(t *testing.T) {
 	t.Parallel()
-	long(t)
+	skipUnlessLong(t)
 	self, err := os.Executable()
-	require(t, err)
+	requireNoError(t, err)
 	repo := workertest.NewRepo(t)
-	d := newDesk(t, judged)
+	d := newShellEnv(t, canaryDefinitions)
 	t.Cleanup(func() {
 		for _, dir := range local.Dirs(filepath.Join(d.dir, "data", "targets")) {
-			require(t, local.Down(context.Background(), dir))
+			requireNoError(t, local.Down(context.Background(), dir))
 		}
 	})
-	d.leaves("penstock worker --work-dir work 2> worker.log")
+	d.startScript("penstock worker --work-dir work 2> worker.log")
 	release := func(mode string) string {
 		commit := repo.Commit(mode, map[string]string{"build.sh": "printf '#!/bin/sh\\nPENSTOCK_TEST_MODE=" + mode + " exec " + self + "\\n' > app; chmod +x app"})
-		return d.types("penstock run shop --wait --input repository=" + repo.Dir + " --input commit=" + commit + " || true")
+		return d.runScript("penstock run shop --wait --input repository=" + repo.Dir + " --input commit=" + commit + " || true")
 	}
 	url := regexp.MustCompile(`http://127\.0\.0\.1:\d+`).FindString(release("good"))
 	users, leave := context.WithCancel(t.Context())

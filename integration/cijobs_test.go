@@ -9,18 +9,18 @@ import (
 	"testing"
 )
 
-func TestAJobOfACISystemWaitsForItsRun(t *testing.T) {
+func TestCIJob_WaitsForRun(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
 	t.Parallel()
 	for _, program := range []string{"jq", "curl"} {
 		if _, err := exec.LookPath(program); err != nil {
-			missing(t, program, program+" is not on PATH")
+			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
 	const page = "first-week.md"
-	d := newDesk(t, `
+	d := newShellEnv(t, `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
@@ -39,17 +39,17 @@ spec:
   roles: {ci: {users: [ci]}}
   permissions: [{roles: [ci], allow: [run.start], workflows: [release]}]
 `)
-	require(t, os.WriteFile(filepath.Join(d.dir, "penstock-run.sh"), []byte(block(t, page, "sh waits", 0)), 0o755))
-	secrets := strings.Fields(d.types("penstock auth user add ci --out ci.json; jq -r '.penstock_http, .penstock_token' ci.json"))
-	_, jenkins, _ := strings.Cut(block(t, page, "groovy jenkins waits", 0), "sh '''\n")
+	requireNoError(t, os.WriteFile(filepath.Join(d.dir, "penstock-run.sh"), []byte(docsSnippet(t, page, "sh waits", 0)), 0o755))
+	secrets := strings.Fields(d.runScript("penstock auth user add ci --out ci.json; jq -r '.penstock_http, .penstock_token' ci.json"))
+	_, jenkins, _ := strings.Cut(docsSnippet(t, page, "groovy jenkins waits", 0), "sh '''\n")
 	jenkins, _, _ = strings.Cut(jenkins, "'''")
-	for _, job := range [][2]string{{"GITHUB_RUN_ID=7 GITHUB_RUN_ATTEMPT=1 GITHUB_SHA", script(t, block(t, page, "yaml github waits", 0))},
-		{"CI_JOB_ID=8 CI_COMMIT_SHA", script(t, block(t, page, "yaml gitlab waits", 0))}, {"BUILD_TAG=j-9 GIT_COMMIT", jenkins}} {
+	for _, job := range [][2]string{{"GITHUB_RUN_ID=7 GITHUB_RUN_ATTEMPT=1 GITHUB_SHA", extractJobScript(t, docsSnippet(t, page, "yaml github waits", 0))},
+		{"CI_JOB_ID=8 CI_COMMIT_SHA", extractJobScript(t, docsSnippet(t, page, "yaml gitlab waits", 0))}, {"BUILD_TAG=j-9 GIT_COMMIT", jenkins}} {
 		end := make(chan string, 2)
 		for _, commit := range []string{"1f2e", "bad"} {
 			go func() { // each job needs its own idempotency key
 				key := strings.Replace(job[0], "=", "="+commit, 1)
-				end <- d.types(fmt.Sprintf("export PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s %s=%s\n(%s) && echo green || echo red", secrets[len(secrets)-2], secrets[len(secrets)-1], key, commit, job[1]))
+				end <- d.runScript(fmt.Sprintf("export PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s %s=%s\n(%s) && echo green || echo red", secrets[len(secrets)-2], secrets[len(secrets)-1], key, commit, job[1]))
 			}()
 		}
 		said := <-end + <-end
@@ -61,17 +61,17 @@ spec:
 	}
 }
 
-func TestThePythonBotOfThePageApproves(t *testing.T) {
+func TestBotsPage_PythonBotApproves(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("python3"); err != nil {
-		missing(t, "python3", "python3 is not on PATH")
+		skipMissingDependency(t, "python3", "python3 is not on PATH")
 	}
-	d := newDesk(t, block(t, "events.md", "yaml", 0))
-	d.types("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
-	secrets := strings.Fields(d.types("jq -r '.penstock_http, .penstock_token' marta.json"))
-	program := strings.Replace(block(t, "bots.md", "python bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
-	require(t, os.WriteFile(filepath.Join(d.dir, "bot.py"), []byte(program), 0o600))
-	lines := d.leaves(fmt.Sprintf("PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s exec python3 bot.py", secrets[len(secrets)-2], secrets[len(secrets)-1]))
+	d := newShellEnv(t, docsSnippet(t, "events.md", "yaml", 0))
+	d.runScript("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
+	secrets := strings.Fields(d.runScript("jq -r '.penstock_http, .penstock_token' marta.json"))
+	program := strings.Replace(docsSnippet(t, "bots.md", "python bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
+	requireNoError(t, os.WriteFile(filepath.Join(d.dir, "bot.py"), []byte(program), 0o600))
+	lines := d.startScript(fmt.Sprintf("PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s exec python3 bot.py", secrets[len(secrets)-2], secrets[len(secrets)-1]))
 	if first, second := <-lines, <-lines; first != "checkout 1f1f1f1 waits in approve" || second != "applied" {
 		t.Errorf("the bot says %q, %q", first, second)
 	}

@@ -26,7 +26,7 @@ import (
 // clusterDefinitions defines workflows that run in FROM scratch containers. Each
 // task uses the penstock binary to send a request to the test's ledger, which counts
 // it. If a worker is lost during a task, the run ends in the state "unclear".
-const clusterRoad = `
+const clusterDefinitions = `
 ---
 apiVersion: penstock/v1
 kind: Environment
@@ -79,50 +79,50 @@ spec:
 
 // node is a container in the cluster.
 type node struct {
-	name string
-	id   string
-	c    testcontainers.Container
+	name      string
+	id        string
+	container testcontainers.Container
 }
 
 // cluster is three NATS servers, engines, and workers, each in a container. Clients
 // connect from the host.
 type cluster struct {
-	t                      *testing.T
-	cli                    *testcontainers.DockerClient
-	bus, routes            string // one network for all containers, and one between the NATS servers
-	nats, engines, workers []*node
-	password               string
-	url                    string // NATS server URLs, as seen from the host
-	mu                     sync.Mutex
-	effects                map[string]int // number of executions by "run/state"
-	natsImage, image       string
+	t                         *testing.T
+	docker                    *testcontainers.DockerClient
+	busNetwork, routesNetwork string // one network for all containers, and one between the NATS servers
+	nats, engines, workers    []*node
+	password                  string
+	url                       string // NATS server URLs, as seen from the host
+	mu                        sync.Mutex
+	effects                   map[string]int // number of executions by "run/state"
+	natsImage, image          string
 }
 
 // newCluster starts all containers and waits until the cluster is ready.
 func newCluster(t *testing.T, engines, workers int) *cluster {
 	t.Helper()
-	c := &cluster{t: t, cli: dockerClient(t), password: "p" + randomName(), effects: map[string]int{}}
-	c.bus = privateNetwork(t)
+	c := &cluster{t: t, docker: dockerClient(t), password: "p" + randomName(), effects: map[string]int{}}
+	c.busNetwork = newPrivateNetwork(t)
 	routes, err := network.New(t.Context(), network.WithInternal())
-	require(t, err)
+	requireNoError(t, err)
 	testcontainers.CleanupNetwork(t, routes)
-	c.routes = routes.Name
+	c.routesNetwork = routes.Name
 	home := []layerFile{{"tmp/", 0o1777, nil}, {"data/", 0o700, nil}}
-	c.natsImage = loadImage(t, c.cli, "nats", []string{"/nats-server"}, append(home, binary(t, buildNATS, "nats-server"),
-		inRepository(t, "deployments/nats.conf", "nats.conf"), inRepository(t, "deployments/compose/cluster.conf", "cluster.conf"))...)
-	definitions := people + strings.ReplaceAll(clusterRoad, "LEDGER", c.ledger())
-	c.image = loadImage(t, c.cli, "penstock", []string{"/penstock"}, append(home, binary(t, buildPenstock, "penstock"),
+	c.natsImage = loadImage(t, c.docker, "nats", []string{"/nats-server"}, append(home, layerFileFromBuild(t, buildNATS, "nats-server"),
+		layerFileFromRepo(t, "deployments/nats.conf", "nats.conf"), layerFileFromRepo(t, "deployments/compose/cluster.conf", "cluster.conf"))...)
+	definitions := rolesYAML + strings.ReplaceAll(clusterDefinitions, "LEDGER", c.startLedgerServer())
+	c.image = loadImage(t, c.docker, "penstock", []string{"/penstock"}, append(home, layerFileFromBuild(t, buildPenstock, "penstock"),
 		layerFile{"definitions/", 0o755, nil}, layerFile{"definitions/all.yaml", 0o644, []byte(definitions)},
-		inRepository(t, "deployments/compose/external.json", "external.json"), inRepository(t, "deployments/compose/worker.json", "worker.json"))...)
+		layerFileFromRepo(t, "deployments/compose/external.json", "external.json"), layerFileFromRepo(t, "deployments/compose/worker.json", "worker.json"))...)
 	c.startNATS()
 	for i := range engines {
-		c.engines = append(c.engines, c.engine(fmt.Sprint("engine-", i+1)))
+		c.engines = append(c.engines, c.startEngine(fmt.Sprint("engine-", i+1)))
 	}
 	for _, n := range c.engines {
-		c.ready(n)
+		c.waitEngineReady(n)
 	}
 	for i := range workers {
-		c.workers = append(c.workers, c.run(fmt.Sprint("worker-", i+1), testcontainers.ContainerRequest{Image: c.image,
+		c.workers = append(c.workers, c.startContainer(fmt.Sprint("worker-", i+1), testcontainers.ContainerRequest{Image: c.image,
 			Cmd: []string{"worker", "--kinds", "command", "--credential", "/worker.json"},
 			Env: map[string]string{"NATS_URL": "nats://nats:4222", "NATS_PASSWORD": c.password}}))
 	}
@@ -131,13 +131,13 @@ func newCluster(t *testing.T, engines, workers int) *cluster {
 
 // startLedgerServer starts the in-process HTTP server to which tasks report, by
 // requesting /RUN/STATE. Containers reach it at the host's gateway address.
-func (c *cluster) ledger() (url string) {
+func (c *cluster) startLedgerServer() (url string) {
 	c.t.Helper()
-	found, err := c.cli.NetworkInspect(c.t.Context(), c.bus, moby.NetworkInspectOptions{})
-	require(c.t, err)
+	found, err := c.docker.NetworkInspect(c.t.Context(), c.busNetwork, moby.NetworkInspectOptions{})
+	requireNoError(c.t, err)
 	host := found.Network.IPAM.Config[0].Gateway.String()
 	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-	require(c.t, err)
+	requireNoError(c.t, err)
 	s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -154,36 +154,36 @@ func (c *cluster) startNATS() {
 	for i := range 3 {
 		name := fmt.Sprint("nats-", i+1)
 		_, port, err := net.SplitHostPort(freeAddress(c.t))
-		require(c.t, err)
+		requireNoError(c.t, err)
 		env := map[string]string{"PENSTOCK_SERVER_NAME": name, "PENSTOCK_STORE_DIR": "/data"}
-		for _, who := range everybody {
+		for _, who := range natsUsers {
 			env["PENSTOCK_"+who+"_PASSWORD"] = c.password
 		}
-		c.nats = append(c.nats, c.run(name, testcontainers.ContainerRequest{Image: c.natsImage, Cmd: []string{"-c", "/cluster.conf", "-m", "8222"}, Env: env,
-			ExposedPorts: []string{"4222/tcp", "8222/tcp"}, Networks: []string{c.routes},
-			NetworkAliases: map[string][]string{c.bus: {"nats"}, c.routes: {name + ".routes"}}}, port))
+		c.nats = append(c.nats, c.startContainer(name, testcontainers.ContainerRequest{Image: c.natsImage, Cmd: []string{"-c", "/cluster.conf", "-m", "8222"}, Env: env,
+			ExposedPorts: []string{"4222/tcp", "8222/tcp"}, Networks: []string{c.routesNetwork},
+			NetworkAliases: map[string][]string{c.busNetwork: {"nats"}, c.routesNetwork: {name + ".routes"}}}, port))
 		urls = append(urls, "nats://127.0.0.1:"+port)
 	}
 	c.url = strings.Join(urls, ",")
 	for _, n := range c.nats {
-		c.healthy(n, "8222/tcp", "/healthz")
+		c.waitHealthy(n, "8222/tcp", "/healthz")
 	}
 }
 
-func (c *cluster) engine(name string) *node {
+func (c *cluster) startEngine(name string) *node {
 	c.t.Helper()
-	return c.run(name, testcontainers.ContainerRequest{Image: c.image,
+	return c.startContainer(name, testcontainers.ContainerRequest{Image: c.image,
 		Cmd: []string{"server", "--no-remember", "--data", "/data", "--nats", "/external.json", "--replicas", "3", "--workflows", "/definitions", "--http", "0.0.0.0:8420"},
 		Env: map[string]string{"PENSTOCK_ENGINE_PASSWORD": c.password}, ExposedPorts: []string{"8420/tcp"},
-		NetworkAliases: map[string][]string{c.bus: {name}},
+		NetworkAliases: map[string][]string{c.busNetwork: {name}},
 	})
 }
 
 // startContainer creates and starts a container. If natsPort is given, the
 // container's NATS port is bound to that host port, also across restarts.
-func (c *cluster) run(name string, r testcontainers.ContainerRequest, natsPort ...string) *node {
+func (c *cluster) startContainer(name string, r testcontainers.ContainerRequest, natsPort ...string) *node {
 	c.t.Helper()
-	r.Networks = append([]string{c.bus}, r.Networks...)
+	r.Networks = append([]string{c.busNetwork}, r.Networks...)
 	r.HostConfigModifier = func(h *container.HostConfig) {
 		h.CapDrop = []string{"ALL"}
 		h.SecurityOpt = []string{"no-new-privileges:true"}
@@ -195,13 +195,13 @@ func (c *cluster) run(name string, r testcontainers.ContainerRequest, natsPort .
 	made, err := testcontainers.GenericContainer(c.t.Context(), testcontainers.GenericContainerRequest{ContainerRequest: r, Started: true})
 	testcontainers.CleanupContainer(c.t, made)
 	if err != nil {
-		c.t.Fatalf("container %s: %v\n%s", name, err, logsOf(made))
+		c.t.Fatalf("container %s: %v\n%s", name, err, containerLogs(made))
 	}
 	c.t.Cleanup(func() {
 		if !c.t.Failed() {
 			return
 		}
-		logs, enough := logsOf(made), 6000
+		logs, enough := containerLogs(made), 6000
 		if strings.HasPrefix(name, "engine") {
 			enough = 60_000
 		}
@@ -214,69 +214,69 @@ func (c *cluster) run(name string, r testcontainers.ContainerRequest, natsPort .
 // t.Fatal.
 
 func (c *cluster) kill(n *node, signal string) {
-	_, err := c.cli.ContainerKill(c.t.Context(), n.id, moby.ContainerKillOptions{Signal: signal})
-	c.report(n, "kill "+signal, err)
+	_, err := c.docker.ContainerKill(c.t.Context(), n.id, moby.ContainerKillOptions{Signal: signal})
+	c.checkFaultError(n, "kill "+signal, err)
 }
 
 func (c *cluster) start(n *node) {
-	_, err := c.cli.ContainerStart(c.t.Context(), n.id, moby.ContainerStartOptions{})
-	c.report(n, "start", err)
+	_, err := c.docker.ContainerStart(c.t.Context(), n.id, moby.ContainerStartOptions{})
+	c.checkFaultError(n, "start", err)
 }
 
 // restart stops a container gracefully and starts it again.
 func (c *cluster) restart(n *node) {
-	_, err := c.cli.ContainerStop(c.t.Context(), n.id, moby.ContainerStopOptions{Timeout: new(40)})
-	c.report(n, "stop", err)
+	_, err := c.docker.ContainerStop(c.t.Context(), n.id, moby.ContainerStopOptions{Timeout: new(40)})
+	c.checkFaultError(n, "stop", err)
 	c.start(n)
 }
 
 // pause freezes a container for d. To its processes, this looks like SIGSTOP.
 func (c *cluster) pause(n *node, d time.Duration) {
-	_, err := c.cli.ContainerPause(c.t.Context(), n.id, moby.ContainerPauseOptions{})
-	c.report(n, "pause", err)
+	_, err := c.docker.ContainerPause(c.t.Context(), n.id, moby.ContainerPauseOptions{})
+	c.checkFaultError(n, "pause", err)
 	time.Sleep(d) // the duration is part of the fault
-	_, err = c.cli.ContainerUnpause(c.t.Context(), n.id, moby.ContainerUnpauseOptions{})
-	c.report(n, "unpause", err)
+	_, err = c.docker.ContainerUnpause(c.t.Context(), n.id, moby.ContainerUnpauseOptions{})
+	c.checkFaultError(n, "unpause", err)
 }
 
 // disconnectFor takes a container off a network for d.
-func (c *cluster) part(n *node, from string, d time.Duration, aliases ...string) {
-	_, err := c.cli.NetworkDisconnect(c.t.Context(), from, moby.NetworkDisconnectOptions{Container: n.id, Force: true})
-	c.report(n, "disconnect", err)
+func (c *cluster) disconnectFor(n *node, networkName string, d time.Duration, aliases ...string) {
+	_, err := c.docker.NetworkDisconnect(c.t.Context(), networkName, moby.NetworkDisconnectOptions{Container: n.id, Force: true})
+	c.checkFaultError(n, "disconnect", err)
 	time.Sleep(d) // the duration is part of the fault
-	_, err = c.cli.NetworkConnect(c.t.Context(), from, moby.NetworkConnectOptions{Container: n.id, EndpointConfig: &dockernet.EndpointSettings{Aliases: aliases}})
-	c.report(n, "connect", err)
+	_, err = c.docker.NetworkConnect(c.t.Context(), networkName, moby.NetworkConnectOptions{Container: n.id, EndpointConfig: &dockernet.EndpointSettings{Aliases: aliases}})
+	c.checkFaultError(n, "connect", err)
 }
 
-func (c *cluster) report(n *node, what string, err error) {
+func (c *cluster) checkFaultError(n *node, what string, err error) {
 	if err != nil && c.t.Context().Err() == nil {
 		c.t.Errorf("%s %s: %v", what, n.name, err)
 	}
 }
 
 // connectClient returns a client for the cluster.
-func (c *cluster) people() *client {
+func (c *cluster) connectClient() *client {
 	c.t.Helper()
-	as := func(kind, name string) *bus.Conn { return outsider(c.t, c.url, kind, name, c.password) }
-	return &client{t: c.t, source: "ci", patient: true, unclear: true, pace: 50 * time.Millisecond, admin: as(bus.KindAdmin, "admin"), marta: as(bus.KindUser, "marta"), li: as(bus.KindUser, "li"), git: as(bus.KindPublisher, "ci")}
+	as := func(kind, name string) *bus.Conn { return connectFromHost(c.t, c.url, kind, name, c.password) }
+	return &client{t: c.t, source: "ci", retryInternal: true, allowInconclusive: true, loadInterval: 50 * time.Millisecond, admin: as(bus.KindAdmin, "admin"), marta: as(bus.KindUser, "marta"), li: as(bus.KindUser, "li"), git: as(bus.KindPublisher, "ci")}
 }
 
 // waitEngineReady waits until an engine has joined the cluster.
-func (c *cluster) ready(n *node) { c.healthy(n, "8420/tcp", "/readyz") }
+func (c *cluster) waitEngineReady(n *node) { c.waitHealthy(n, "8420/tcp", "/readyz") }
 
 // healthClient has a short timeout, because a container's port accepts connections
 // before its process listens, and those connections never get a response.
-var asker = &http.Client{Timeout: 5 * time.Second}
+var healthClient = &http.Client{Timeout: 5 * time.Second}
 
 // waitHealthy waits until a container's health endpoint returns 200.
-func (c *cluster) healthy(n *node, port, path string) {
+func (c *cluster) waitHealthy(n *node, port, path string) {
 	c.t.Helper()
 	eventually(c.t, n.name+" is ready", func() (bool, error) {
-		url, err := n.c.PortEndpoint(c.t.Context(), port, "http") // the host port changes with each start
+		url, err := n.container.PortEndpoint(c.t.Context(), port, "http") // the host port changes with each start
 		if err != nil {
 			return false, err
 		}
-		r, err := asker.Get(url + path)
+		r, err := healthClient.Get(url + path)
 		if err != nil {
 			return false, err
 		}
@@ -287,27 +287,27 @@ func (c *cluster) healthy(n *node, port, path string) {
 
 // measureTakeover starts n waiting runs, calls fault, and returns the time until all
 // of them have been canceled.
-func (c *cluster) takeover(p *client, n int, what func()) time.Duration {
+func (c *cluster) measureTakeover(p *client, n int, fault func()) time.Duration {
 	c.t.Helper()
 	var runs []string
 	for range n {
-		p.crowds++
-		runs = append(runs, p.waiting(fmt.Sprint("waits-", p.crowds)))
+		p.loadCount++
+		runs = append(runs, p.startWaitingRun(fmt.Sprint("waits-", p.loadCount)))
 	}
 	began := time.Now()
-	what()
+	fault()
 	var asked sync.WaitGroup
 	for _, run := range runs {
 		asked.Go(func() {
-			ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+			ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 			defer cancel()
-			if _, err := p.askIn(ctx, p.li, events.VerbCancel, events.CancelRun{ID: "away", Run: run}, nil); err != nil {
+			if _, err := p.requestContext(ctx, p.li, events.VerbCancel, events.CancelRun{ID: "away", Run: run}, nil); err != nil {
 				c.t.Errorf("run %s cannot be cancelled: %v", run, err)
 				return
 			}
-			p.note(run, "li:away")
+			p.recordAck(run, "li:away")
 			p.mu.Lock()
-			p.cancelled = append(p.cancelled, run)
+			p.canceledRuns = append(p.canceledRuns, run)
 			p.mu.Unlock()
 		})
 	}
@@ -317,32 +317,32 @@ func (c *cluster) takeover(p *client, n int, what func()) time.Duration {
 
 // checkLedger compares the stored records with the ledger, like the client method of
 // the same name.
-func (c *cluster) reckon(p *client) {
+func (c *cluster) checkLedger(p *client) {
 	c.t.Helper()
 	unclear := 0
-	for _, run := range p.driven {
-		v := p.until(run, "done", func(v events.RunView) bool {
-			p.free(v)
+	for _, run := range p.drivenRuns {
+		v := p.waitForRun(run, "done", func(v events.RunView) bool {
+			p.unlockStuckEnvironments(v)
 			return isDone(v)
 		})
-		p.audit(run)
+		p.verifyRun(run)
 		c.mu.Lock()
 		build, ship := c.effects[run+"/build"], c.effects[run+"/ship"]
 		c.mu.Unlock()
-		p.sum.Effects += build + ship
+		p.totals.Effects += build + ship
 		if v.State == "unclear" {
 			unclear++
 		} else if v.Outcome != events.Succeeded || build == 0 || ship == 0 {
-			p.sum.Missing++
+			p.totals.Missing++
 			c.t.Errorf("run %s ended %s in %s; build had %d effects, ship %d", run, v.Outcome, v.State, build, ship)
 		}
 		if build > 1 || ship > 1 {
-			p.sum.Twice++
+			p.totals.Twice++
 			c.t.Errorf("run %s: build was done %d times, ship %d times", run, build, ship)
 		}
 	}
-	p.reckonCancelled()
-	c.t.Logf("%s; %d unclear because a worker was lost", p.sum, unclear)
+	p.checkCanceledRuns()
+	c.t.Logf("%s; %d unclear because a worker was lost", p.totals, unclear)
 }
 
 // clusterEngines is the number of engines: $PENSTOCK_ENGINES, or 3 by default.
@@ -356,39 +356,39 @@ var clusterEngines = func() int {
 // The test kills, pauses, and disconnects containers, and then does a rolling
 // restart, while users start, approve, and cancel runs. The ledger must show that
 // nothing was lost or executed twice.
-func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
-	long(t)
-	random, rounds := drawn(t, 4)
+func TestCluster_SurvivesFaultsWithoutDataLoss(t *testing.T) {
+	skipUnlessLong(t)
+	random, rounds := seededRand(t, 4)
 	c := newCluster(t, clusterEngines, 2)
-	p := c.people()
-	p.drive("first")
+	p := c.connectClient()
+	p.driveChange("first")
 
 	if len(c.engines) > 1 {
-		graceful := c.takeover(p, 64, func() { c.kill(c.engines[0], "TERM") })
+		graceful := c.measureTakeover(p, 64, func() { c.kill(c.engines[0], "TERM") })
 		eventually(t, "the engine has stopped", func() (bool, error) {
-			s, err := c.engines[0].c.State(t.Context())
+			s, err := c.engines[0].container.State(t.Context())
 			return err == nil && !s.Running, err
 		})
 		c.start(c.engines[0])
-		c.ready(c.engines[0])
-		killed := c.takeover(p, 64, func() { c.kill(c.engines[1], "KILL") })
+		c.waitEngineReady(c.engines[0])
+		killed := c.measureTakeover(p, 64, func() { c.kill(c.engines[1], "KILL") })
 		c.kill(c.nats[2], "TERM") // start an engine while a NATS server is down
 		c.start(c.engines[1])
-		c.ready(c.engines[1])
+		c.waitEngineReady(c.engines[1])
 		c.start(c.nats[2])
 		t.Logf("an engine was asked to stop: everything was answered %v later; one was killed: %v later", graceful, killed)
-		if killed > patience/2 {
+		if killed > testTimeout/2 {
 			t.Errorf("what a killed engine had was taken over after %v", killed)
 		}
 	}
 
-	leave := p.crowd(4)
+	leave := p.startBackgroundLoad(4)
 	faults := make(chan string)
 	go func() {
 		defer close(faults)
 		for range rounds {
 			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // inject the fault at a random time
-			faults <- c.fault(random.IntN(7), random.IntN(3))
+			faults <- c.injectFault(random.IntN(7), random.IntN(3))
 		}
 		for _, n := range append(append([]*node{}, c.nats...), c.engines...) { // rolling restart
 			c.restart(n)
@@ -398,16 +398,16 @@ func TestClusterLosesNothingAndIsTakenOver(t *testing.T) {
 	}()
 	for what := range faults {
 		t.Log(what)
-		p.drive(fmt.Sprint("change-", p.changes()))
+		p.driveChange(fmt.Sprint("change-", p.changeCount()))
 	}
 	leave()
-	c.reckon(p)
+	c.checkLedger(p)
 }
 
 // injectFault breaks one container, restores it, and returns a description.
-func (c *cluster) fault(what, which int) string {
-	n, e, w := c.nats[which], c.engines[which%len(c.engines)], c.workers[which%len(c.workers)]
-	switch what {
+func (c *cluster) injectFault(kind, index int) string {
+	n, e, w := c.nats[index], c.engines[index%len(c.engines)], c.workers[index%len(c.workers)]
+	switch kind {
 	case 0:
 		c.kill(n, "KILL")
 		c.start(n)
@@ -423,10 +423,10 @@ func (c *cluster) fault(what, which int) string {
 		c.pause(e, 10*time.Second) // longer than the other engines wait for its heartbeat
 		return e.name + " paused"
 	case 4:
-		c.part(n, c.routes, 12*time.Second, n.name+".routes")
+		c.disconnectFor(n, c.routesNetwork, 12*time.Second, n.name+".routes")
 		return n.name + " cut off from the others"
 	case 5:
-		c.part(e, c.bus, 10*time.Second, e.name)
+		c.disconnectFor(e, c.busNetwork, 10*time.Second, e.name)
 		return e.name + " cut off"
 	default:
 		c.kill(w, "KILL")

@@ -19,7 +19,7 @@ import (
 
 // composeProject is one test's instance of the shipped Compose file, run with
 // Compose v1 or v2.
-type compose struct {
+type composeProject struct {
 	t       *testing.T
 	command []string
 	dir     string
@@ -30,21 +30,21 @@ type compose struct {
 
 // newComposeProject returns a project with unique names and ports. It starts no
 // containers.
-func newCompose(t *testing.T) *compose {
+func newComposeProject(t *testing.T) *composeProject {
 	t.Helper()
 	dockerClient(t)
 	for _, tool := range []string{"docker", "make"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			missing(t, "compose", err.Error())
+			skipMissingDependency(t, "compose", err.Error())
 		}
 	}
-	program := composeProgram()
+	program := composeCommand()
 	if program == nil {
-		missing(t, "compose", "neither docker-compose nor docker compose is installed")
+		skipMissingDependency(t, "compose", "neither docker-compose nor docker compose is installed")
 	}
-	made, err := buildShipped()
-	require(t, err)
-	c := &compose{t: t, dir: made.dir, command: slices.Concat(program, []string{"-p", "penstock-" + randomName()}), env: []string{
+	made, err := buildComposeImages()
+	requireNoError(t, err)
+	c := &composeProject{t: t, dir: made.dir, command: slices.Concat(program, []string{"-p", "penstock-" + randomName()}), env: []string{
 		"PENSTOCK_TAG=" + made.tag, "PENSTOCK_NATS_PORT=0", "PENSTOCK_HTTP_PORT=0",
 		"PENSTOCK_NATS_PORT_2=0", "PENSTOCK_NATS_PORT_3=0", "PENSTOCK_HTTP_PORT_2=0", "PENSTOCK_HTTP_PORT_3=0"}}
 	t.Cleanup(c.down)
@@ -53,7 +53,7 @@ func newCompose(t *testing.T) *compose {
 
 // composeCommand returns the command that runs Compose, or nil if it is not
 // installed.
-func composeProgram() []string {
+func composeCommand() []string {
 	if _, err := exec.LookPath("docker-compose"); err == nil {
 		return []string{"docker-compose"}
 	}
@@ -65,16 +65,16 @@ func composeProgram() []string {
 
 // composeBuild is a directory with docker-compose.yml and the files that it needs,
 // and the tag of the images built from it.
-type shipped struct{ dir, tag string }
+type composeBuild struct{ dir, tag string }
 
 // buildComposeImages builds the images once for all tests, outside the checkout.
-var buildShipped = sync.OnceValues(func() (shipped, error) {
-	dir, err := temporary()
+var buildComposeImages = sync.OnceValues(func() (composeBuild, error) {
+	dir, err := sharedTempDir()
 	if err != nil {
-		return shipped{}, err
+		return composeBuild{}, err
 	}
-	made := shipped{dir, randomName()}
-	atTheEnd(func() {
+	made := composeBuild{dir, randomName()}
+	afterAllTests(func() {
 		if out, err := exec.Command("docker", "rmi", "-f", "penstock:"+made.tag, "penstock-nats:"+made.tag).CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "the images %s stay: %v\n%s", made.tag, err, out)
 		}
@@ -85,24 +85,24 @@ var buildShipped = sync.OnceValues(func() (shipped, error) {
 	}{
 		{"..", []string{"cp", "-R", "docker-compose.yml", "deployments", dir}},
 		{"..", []string{"make", "dist", "DIST=" + filepath.Join(dir, "dist")}},
-		{dir, append(composeProgram(), "build")},
+		{dir, append(composeCommand(), "build")},
 	} {
 		cmd := exec.Command(step.args[0], step.args[1:]...)
 		cmd.Dir, cmd.Env = step.in, append(os.Environ(), "PENSTOCK_TAG="+made.tag, "DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0")
 		if out, err := cmd.CombinedOutput(); err != nil {
-			return shipped{}, &buildError{strings.Join(step.args, " "), string(out), err}
+			return composeBuild{}, &buildError{strings.Join(step.args, " "), string(out), err}
 		}
 	}
 	return made, nil
 })
 
-func (c *compose) run(args ...string) string {
+func (c *composeProject) run(args ...string) string {
 	c.t.Helper()
-	return output(c.t, c.dir, c.env, slices.Concat(c.command, args)...)
+	return runCommand(c.t, c.dir, c.env, slices.Concat(c.command, args)...)
 }
 
 // down removes the project's containers and volumes, even if the test failed midway.
-func (c *compose) down() {
+func (c *composeProject) down() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	all := slices.Concat(c.command, []string{"down", "--volumes", "--remove-orphans"})
@@ -113,10 +113,10 @@ func (c *compose) down() {
 	}
 }
 
-func TestComposeFileWorksAsItIsShipped(t *testing.T) {
-	long(t)
+func TestCompose_SingleServer(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	c := newCompose(t)
+	c := newComposeProject(t)
 	c.run("config", "--quiet")
 	defer func() {
 		if t.Failed() {
@@ -126,32 +126,32 @@ func TestComposeFileWorksAsItIsShipped(t *testing.T) {
 	c.run("up", "-d") // waits until NATS and then the engine are healthy
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	run := c.approveOne(ctx, c.url("nats"))
+	run := c.startAndApproveRun(ctx, c.natsURL("nats"))
 	c.run("exec", "-T", "engine", "/penstock", "status")
 
 	// The data survives a restart of all containers.
 	c.run("stop")
 	for id := range strings.Lines(c.run("ps", "-q", "-a")) {
 		id = strings.TrimSpace(id)
-		if code := strings.TrimSpace(output(t, c.dir, nil, "docker", "inspect", "--format", "{{.State.ExitCode}}", id)); code != "0" {
-			t.Errorf("a container that was asked to stop ended with %s:\n%s", code, output(t, c.dir, nil, "docker", "logs", "--tail", "20", id))
+		if code := strings.TrimSpace(runCommand(t, c.dir, nil, "docker", "inspect", "--format", "{{.State.ExitCode}}", id)); code != "0" {
+			t.Errorf("a container that was asked to stop ended with %s:\n%s", code, runCommand(t, c.dir, nil, "docker", "logs", "--tail", "20", id))
 		}
 	}
 	c.run("up", "-d")
 	again, end := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer end()
 	var view events.RunView
-	if _, err := c.connect(c.url("nats"), "bot").Request(again, events.VerbGet, events.GetRun{Run: run}, &view); err != nil || view.Outcome != events.Succeeded {
+	if _, err := c.connect(c.natsURL("nats"), "bot").Request(again, events.VerbGet, events.GetRun{Run: run}, &view); err != nil || view.Outcome != events.Succeeded {
 		t.Errorf("the run after a restart: %+v, %v", view, err)
 	}
 }
 
 // The test starts three NATS servers, three engines, and a worker, and then kills
 // one server and one engine.
-func TestComposeFileHasACluster(t *testing.T) {
-	long(t)
+func TestCompose_ClusterProfile(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	c := newCompose(t)
+	c := newComposeProject(t)
 	defer func() {
 		if t.Failed() {
 			t.Log(c.run("logs"))
@@ -160,45 +160,45 @@ func TestComposeFileHasACluster(t *testing.T) {
 	c.run("--profile", "cluster", "up", "-d", "cluster-worker") // also starts its dependencies
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	run := c.approveOne(ctx, c.url("nats-1"))
+	run := c.startAndApproveRun(ctx, c.natsURL("nats-1"))
 	c.run("kill", "nats-1", "engine-1")
-	second := c.url("nats-2")
+	second := c.natsURL("nats-2")
 	var view events.RunView
 	if _, err := c.connect(second, "bot").Request(ctx, events.VerbGet, events.GetRun{Run: run}, &view); err != nil || view.Outcome != events.Succeeded {
 		t.Errorf("the run without a server and an engine: %+v, %v", view, err)
 	}
-	next := c.approveOne(ctx, second)
+	next := c.startAndApproveRun(ctx, second)
 	if next == run {
 		t.Error("the same run was approved again")
 	}
 }
 
 // natsURL returns the address of a NATS service, which is valid until it restarts.
-func (c *compose) url(nats string) string {
+func (c *composeProject) natsURL(nats string) string {
 	c.t.Helper()
 	return "nats://" + strings.TrimSpace(c.run("port", nats, "4222"))
 }
 
 // connect connects to a NATS server with one of the shipped credentials.
-func (c *compose) connect(url, name string) *bus.Conn {
+func (c *composeProject) connect(url, name string) *bus.Conn {
 	c.t.Helper()
 	cred, err := bus.ReadCredential(filepath.Join(c.dir, "deployments", "compose", name+".json"))
-	require(c.t, err)
-	return outsider(c.t, url, cred.Kind, cred.Name, cred.Password)
+	requireNoError(c.t, err)
+	return connectFromHost(c.t, url, cred.Kind, cred.Name, cred.Password)
 }
 
 // startAndApproveRun publishes the sample event, approves the run that it starts,
 // and waits for the run to finish.
-func (c *compose) approveOne(ctx context.Context, url string) (run string) {
+func (c *composeProject) startAndApproveRun(ctx context.Context, url string) (run string) {
 	c.t.Helper()
 	t := c.t
 	bot := c.connect(url, "bot")
-	told := following(t, bot, events.ApprovalRequested, events.RunFinished)
+	received := followEvents(t, bot, events.ApprovalRequested, events.RunFinished)
 	next := func(typ string) (h events.Happening) {
 		for {
 			select {
-			case e := <-told:
-				require(t, json.Unmarshal(e.Data, &h))
+			case e := <-received:
+				requireNoError(t, json.Unmarshal(e.Data, &h))
 				switch {
 				case slices.Contains(c.approved, h.Run):
 					continue // event of an earlier run
@@ -221,7 +221,7 @@ func (c *compose) approveOne(ctx context.Context, url string) (run string) {
 		t.Fatal(err)
 	}
 	change.ID = randomName()
-	require(t, c.connect(url, "ci").Publish(ctx, change))
+	requireNoError(t, c.connect(url, "ci").Publish(ctx, change))
 	request := next(events.ApprovalRequested)
 	decide := func(name string) error {
 		_, err := c.connect(url, name).Request(ctx, events.VerbDecide, events.Decide{ID: name, Run: request.Run, Decision: events.Approve, Content: request.Content}, nil)

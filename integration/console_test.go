@@ -26,7 +26,7 @@ import (
 
 // consoleDefinitions defines a workflow whose task output and completion the test
 // controls.
-const watched = `apiVersion: penstock/v1
+const consoleDefinitions = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: acme}
 spec:
@@ -61,9 +61,9 @@ spec:
 
 // scriptedHandler runs the tasks of consoleDefinitions. It prints the lines sent on
 // the current state's channel and succeeds when that channel is closed.
-type told map[string]chan string
+type scriptedHandler map[string]chan string
 
-func (lines told) Do(ctx context.Context, job *workers.Job) events.Result {
+func (lines scriptedHandler) Do(ctx context.Context, job *workers.Job) events.Result {
 	for {
 		select {
 		case line, more := <-lines[job.State]:
@@ -77,20 +77,20 @@ func (lines told) Do(ctx context.Context, job *workers.Job) events.Result {
 	}
 }
 
-func (d *desk) credential(file string) *bus.Credential {
+func (d *shellEnv) credential(file string) *bus.Credential {
 	d.t.Helper()
 	cred, err := bus.ReadCredential(filepath.Join(d.dir, file))
-	require(d.t, err)
+	requireNoError(d.t, err)
 	return cred
 }
 
 // startWorker runs an in-process worker until the test ends.
-func (d *desk) works(kinds map[string]workers.Handler) {
+func (d *shellEnv) startWorker(kinds map[string]workers.Handler) {
 	d.t.Helper()
 	conn, err := bus.Connect(d.t.Context(), d.credential(filepath.Join("data", engine.WorkerFile)))
-	require(d.t, err)
+	requireNoError(d.t, err)
 	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Kinds: kinds, Dir: d.t.TempDir(), DrainTimeout: -1, Log: slog.New(slog.DiscardHandler)})
-	require(d.t, err)
+	requireNoError(d.t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()
@@ -105,16 +105,16 @@ func (d *desk) works(kinds map[string]workers.Handler) {
 
 // flakyProxy is an HTTP proxy between the browser and the engine that can simulate
 // an outage.
-type way struct {
+type flakyProxy struct {
 	*httptest.Server
 	closed atomic.Bool
 }
 
-func newWay(t testing.TB, to string) *way {
+func newFlakyProxy(t testing.TB, to string) *flakyProxy {
 	t.Helper()
 	target, err := url.Parse(to)
-	require(t, err)
-	w := &way{}
+	requireNoError(t, err)
+	w := &flakyProxy{}
 	proxy := &httputil.ReverseProxy{ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0), Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(target)
 		r.Out.Host = r.In.Host
@@ -126,13 +126,13 @@ func newWay(t testing.TB, to string) *way {
 		proxy.ServeHTTP(out, r)
 	}))
 	t.Cleanup(func() {
-		w.cut()
+		w.disconnect()
 		w.Close()
 	})
 	return w
 }
 
-func (w *way) cut() {
+func (w *flakyProxy) disconnect() {
 	w.closed.Store(true)
 	w.CloseClientConnections()
 }
@@ -142,45 +142,45 @@ func newBrowser(t testing.TB) context.Context {
 	t.Helper()
 	path, err := exec.LookPath("chromium")
 	if err != nil {
-		missing(t, "browser", "install the package chromium")
+		skipMissingDependency(t, "browser", "install the package chromium")
 	}
 	ctx, stop := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox,
 		chromedp.StartTimeout(time.Minute), chromedp.Flag("disable-component-update", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
 	t.Cleanup(stop)
 	ctx, stop = chromedp.NewContext(ctx)
 	t.Cleanup(stop)
-	require(t, chromedp.Do(ctx))
+	requireNoError(t, chromedp.Do(ctx))
 	return ctx
 }
 
 // browserUser is a user with a browser window and separate cookies.
-type visitor struct {
+type browserUser struct {
 	t        testing.TB
 	ctx      context.Context
-	at       string // address of the console
+	baseURL  string // address of the console
 	token    string
 	messages iter.Seq2[chromedp.ConsoleMessage, error]
 }
 
-func (d *desk) visitor(browser context.Context, at, name string) *visitor {
+func (d *shellEnv) newBrowserUser(browser context.Context, baseURL, name string) *browserUser {
 	d.t.Helper()
-	d.types("penstock auth user add " + name + " --out " + name + ".json")
+	d.runScript("penstock auth user add " + name + " --out " + name + ".json")
 	ctx, leave := chromedp.NewContext(browser, chromedp.WithNewBrowserContext())
 	d.t.Cleanup(leave)
-	return &visitor{d.t, ctx, at, d.credential(name + ".json").Token, chromedp.Console(ctx)}
+	return &browserUser{d.t, ctx, baseURL, d.credential(name + ".json").Token, chromedp.Console(ctx)}
 }
 
-func (v *visitor) does(steps ...chromedp.Action[chromedp.Void]) {
+func (v *browserUser) runActions(steps ...chromedp.Action[chromedp.Void]) {
 	v.t.Helper()
 	ctx, cancel := context.WithTimeout(v.ctx, time.Minute)
 	defer cancel()
 	if err := chromedp.Do(ctx, steps...); err != nil {
-		v.t.Fatalf("%v\n%s", err, v.page())
+		v.t.Fatalf("%v\n%s", err, v.pageText())
 	}
 }
 
 // waitFor waits for a JavaScript condition to be true, even across navigations.
-func (v *visitor) until(condition string) {
+func (v *browserUser) waitFor(condition string) {
 	v.t.Helper()
 	ctx, cancel := context.WithTimeout(v.ctx, time.Minute)
 	defer cancel()
@@ -191,26 +191,26 @@ func (v *visitor) until(condition string) {
 		}
 		select {
 		case <-ctx.Done():
-			v.t.Fatalf("not within a minute: %s (%v)\n%s", condition, err, v.page())
+			v.t.Fatalf("not within a minute: %s (%v)\n%s", condition, err, v.pageText())
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
 // waitForText waits until the page contains text.
-func (v *visitor) sees(text string) {
+func (v *browserUser) waitForText(text string) {
 	v.t.Helper()
-	v.until(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+	v.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
 // click waits for an element and clicks it. It finds and clicks it in one step,
 // because the page can change at any time.
-func (v *visitor) presses(selector string) {
+func (v *browserUser) click(selector string) {
 	v.t.Helper()
-	v.until(fmt.Sprintf("(x => !!x?.checkVisibility() && (x.click(), true))(document.querySelector(%q))", selector))
+	v.waitFor(fmt.Sprintf("(x => !!x?.checkVisibility() && (x.click(), true))(document.querySelector(%q))", selector))
 }
 
-func (v *visitor) page() string {
+func (v *browserUser) pageText() string {
 	ctx, cancel := context.WithTimeout(v.ctx, 10*time.Second)
 	defer cancel()
 	text, err := chromedp.Run(ctx, chromedp.Evaluate[string]("location.href + '\\n' + document.body.innerText"))
@@ -222,20 +222,20 @@ func (v *visitor) page() string {
 
 // signIn opens path, completes the sign-in form, and waits for the redirect back to
 // path.
-func (v *visitor) signsIn(path string) {
+func (v *browserUser) signIn(path string) {
 	v.t.Helper()
-	v.does(chromedp.Navigate(v.at+path), chromedp.SendKeys(chromedp.ID("token"), v.token+"\r"))
-	v.until(fmt.Sprintf("location.pathname + location.search === %q && !document.getElementById('token')", path))
+	v.runActions(chromedp.Navigate(v.baseURL+path), chromedp.SendKeys(chromedp.ID("token"), v.token+"\r"))
+	v.waitFor(fmt.Sprintf("location.pathname + location.search === %q && !document.getElementById('token')", path))
 }
 
 // consoleErrors returns the errors in the browser console, except those caused by a
 // dropped connection.
-func (v *visitor) complaints() (list []string) {
+func (v *browserUser) consoleErrors() (list []string) {
 	v.t.Helper()
 	const last = "that was all"
-	v.until(fmt.Sprintf("(console.log(%q), true)", last))
+	v.waitFor(fmt.Sprintf("(console.log(%q), true)", last))
 	for m, err := range v.messages {
-		require(v.t, err)
+		requireNoError(v.t, err)
 		if m.Text == last {
 			break
 		}
@@ -247,55 +247,55 @@ func (v *visitor) complaints() (list []string) {
 	return list
 }
 
-func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
-	long(t)
+func TestConsole_StartWatchAndApproveRun(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
 	browser := newBrowser(t)
-	d := newDesk(t, watched)
-	lines := told{"build": make(chan string, 1), "ship": make(chan string)}
-	d.works(map[string]workers.Handler{"told": lines})
-	way := newWay(t, d.credential(filepath.Join("data", engine.AdminFile)).HTTP)
-	marta, ana := d.visitor(browser, way.URL, "marta"), d.visitor(browser, way.URL, "ana")
+	d := newShellEnv(t, consoleDefinitions)
+	lines := scriptedHandler{"build": make(chan string, 1), "ship": make(chan string)}
+	d.startWorker(map[string]workers.Handler{"told": lines})
+	proxy := newFlakyProxy(t, d.credential(filepath.Join("data", engine.AdminFile)).HTTP)
+	marta, ana := d.newBrowserUser(browser, proxy.URL, "marta"), d.newBrowserUser(browser, proxy.URL, "ana")
 
-	marta.signsIn("/workflows/release")
+	marta.signIn("/workflows/release")
 
 	// The page updates without a reload, which would clear window.mark.
-	ana.signsIn("/runs/new?workflow=release")
-	ana.does(chromedp.SendKeys(chromedp.ID("in-change"), "prices\r"))
-	ana.until("/^.runs.(?!new)/.test(location.pathname) && (window.mark = true)")
+	ana.signIn("/runs/new?workflow=release")
+	ana.runActions(chromedp.SendKeys(chromedp.ID("in-change"), "prices\r"))
+	ana.waitFor("/^.runs.(?!new)/.test(location.pathname) && (window.mark = true)")
 	for _, line := range []string{"the first line", "the second line"} {
 		lines["build"] <- line
-		ana.sees(line)
+		ana.waitForText(line)
 	}
 	close(lines["build"])
-	ana.sees("It can be approved by marta.")
-	ana.until("window.mark")
+	ana.waitForText("It can be approved by marta.")
+	ana.waitFor("window.mark")
 
 	// An author sees an explanation instead of the approve button.
-	ana.presses(".pipe a[href*='state=approve']")
-	ana.presses("#cannot summary")
-	ana.sees("ana wrote this change, and its authors may not approve it")
-	ana.until("!document.querySelector('button[value=approve]')")
+	ana.click(".pipe a[href*='state=approve']")
+	ana.click("#cannot summary")
+	ana.waitForText("ana wrote this change, and its authors may not approve it")
+	ana.waitFor("!document.querySelector('button[value=approve]')")
 
-	run := d.nth("run.started", 1).Run
-	marta.does(chromedp.Navigate(way.URL + "/runs/" + run))
-	marta.presses("button[value=approve]")
-	marta.presses(".sent button[value=withdraw]")
-	marta.presses("button[value=approve]")
-	marta.sees("State ship") // after the 10-second undo delay
+	run := d.waitForEvent("run.started", 1).Run
+	marta.runActions(chromedp.Navigate(proxy.URL + "/runs/" + run))
+	marta.click("button[value=approve]")
+	marta.click(".sent button[value=withdraw]")
+	marta.click("button[value=approve]")
+	marta.waitForText("State ship") // after the 10-second undo delay
 
 	// Changes made while the page is disconnected appear after it reconnects.
-	ana.until("window.mark = true")
-	way.cut()
-	ana.sees("No connection. This page may be old")
+	ana.waitFor("window.mark = true")
+	proxy.disconnect()
+	ana.waitForText("No connection. This page may be old")
 	close(lines["ship"])
-	d.nth("run.finished", 1)
-	way.closed.Store(false)
-	ana.sees("Succeeded.")
-	ana.until("window.mark && document.querySelector('.livedot').textContent === 'Live'")
+	d.waitForEvent("run.finished", 1)
+	proxy.closed.Store(false)
+	ana.waitForText("Succeeded.")
+	ana.waitFor("window.mark && document.querySelector('.livedot').textContent === 'Live'")
 
-	for name, v := range map[string]*visitor{"marta": marta, "ana": ana} {
-		if list := v.complaints(); len(list) > 0 {
+	for name, v := range map[string]*browserUser{"marta": marta, "ana": ana} {
+		if list := v.consoleErrors(); len(list) > 0 {
 			t.Errorf("the browser of %s complains:\n%s", name, strings.Join(list, "\n"))
 		}
 	}
@@ -303,7 +303,7 @@ func TestPeopleStartWatchAndApproveARunInABrowser(t *testing.T) {
 
 // twoPersonDefinitions is deployDefinitions with an environment that requires a
 // second user's approval.
-var guarded = strings.NewReplacer("  initial:", "  title: 'version ${{ inputs.artifact }}'\n  initial:", "{target: {own: {}}}", `
+var twoPersonDefinitions = strings.NewReplacer("  initial:", "  title: 'version ${{ inputs.artifact }}'\n  initial:", "{target: {own: {}}}", `
   target: {own: {}}
   require: [{name: four eyes, expression: 'approvals.exists(a, a.user != run.requestedBy)', message: somebody else must approve}]
 ---
@@ -314,52 +314,52 @@ spec:
   roles:
     release-manager: {users: [ana, marta]}
   permissions:
-    - {roles: [release-manager], allow: [run.read, run.start, run.approve, run.retry]}`).Replace(deploys)
+    - {roles: [release-manager], allow: [run.read, run.start, run.approve, run.retry]}`).Replace(deployDefinitions)
 
 // fakeDeploy is a task handler that reports success for the requested artifact.
-func deployed(_ context.Context, job *workers.Job) events.Result {
+func fakeDeploy(_ context.Context, job *workers.Job) events.Result {
 	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"url": "", "artifact": job.With["artifact"], "previous": "", "instances": 1, "durationMs": 1}}
 }
 
-func TestSomebodyRollsBackInABrowserAndSomebodyElseApprovesIt(t *testing.T) {
-	long(t)
+func TestConsole_RollbackNeedsSecondApprover(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
 	browser := newBrowser(t)
-	d := newDesk(t, guarded)
-	d.works(map[string]workers.Handler{"deploy": workers.HandlerFunc(deployed)})
+	d := newShellEnv(t, twoPersonDefinitions)
+	d.startWorker(map[string]workers.Handler{"deploy": workers.HandlerFunc(fakeDeploy)})
 	at := d.credential(filepath.Join("data", engine.AdminFile)).HTTP
-	marta, ana := d.visitor(browser, at, "marta"), d.visitor(browser, at, "ana")
+	marta, ana := d.newBrowserUser(browser, at, "marta"), d.newBrowserUser(browser, at, "ana")
 	for i, artifact := range []string{"one", "two"} {
-		d.types("penstock run release --input artifact=" + artifact)
-		run := d.nth("approval.requested", i+1).Run
-		d.types("penstock approve --credential ana.json " + run)
-		d.nth("run.finished", i+1)
+		d.runScript("penstock run release --input artifact=" + artifact)
+		run := d.waitForEvent("approval.requested", i+1).Run
+		d.runScript("penstock approve --credential ana.json " + run)
+		d.waitForEvent("run.finished", i+1)
 	}
 
-	marta.signsIn("/environments/production")
-	marta.until("/Live.*version two/s.test(document.querySelector('#history li').innerText)")
-	marta.presses(`#history a[href*="/rollback?to="]`)
-	marta.sees("somebody else must approve")
-	marta.does(chromedp.SendKeys(chromedp.ID("reason"), "prices are wrong\r"))
+	marta.signIn("/environments/production")
+	marta.waitFor("/Live.*version two/s.test(document.querySelector('#history li').innerText)")
+	marta.click(`#history a[href*="/rollback?to="]`)
+	marta.waitForText("somebody else must approve")
+	marta.runActions(chromedp.SendKeys(chromedp.ID("reason"), "prices are wrong\r"))
 
-	run := d.nth("run.started", 3).Run
-	marta.until(fmt.Sprintf("location.pathname === %q", "/runs/"+run))
-	marta.presses(`.say a[href="/environments/production"]`)
-	marta.sees("Deployment history")
-	marta.until("window.mark = true")
+	run := d.waitForEvent("run.started", 3).Run
+	marta.waitFor(fmt.Sprintf("location.pathname === %q", "/runs/"+run))
+	marta.click(`.say a[href="/environments/production"]`)
+	marta.waitForText("Deployment history")
+	marta.waitFor("window.mark = true")
 
-	ana.signsIn("/runs/" + run)
-	ana.sees("prices are wrong")
-	ana.presses("button[value=approve]")
+	ana.signIn("/runs/" + run)
+	ana.waitForText("prices are wrong")
+	ana.click("button[value=approve]")
 
-	marta.sees("An earlier version runs here") // after the 10-second undo delay
-	marta.until("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
-	marta.until("document.getElementById('told').textContent.includes('An earlier version runs here')") // for screen readers
-	if now := d.nth("environment.deployed", 3); now.Artifact != "one" {
+	marta.waitForText("An earlier version runs here") // after the 10-second undo delay
+	marta.waitFor("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
+	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version runs here')") // for screen readers
+	if now := d.waitForEvent("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)
 	}
-	for name, v := range map[string]*visitor{"marta": marta, "ana": ana} {
-		if list := v.complaints(); len(list) > 0 {
+	for name, v := range map[string]*browserUser{"marta": marta, "ana": ana} {
+		if list := v.consoleErrors(); len(list) > 0 {
 			t.Errorf("the browser of %s complains:\n%s", name, strings.Join(list, "\n"))
 		}
 	}

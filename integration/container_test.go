@@ -19,7 +19,7 @@ import (
 
 // probeDefinitions defines a workflow that runs in a FROM scratch container. Its
 // tasks run the penstock binary, which queries the engine over the private network.
-const probeRoad = `
+const probeDefinitions = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: probe}
@@ -58,49 +58,51 @@ spec:
     - {roles: [reader], allow: [run.read]}
 `
 
-func TestEventBecomesAFinishedRunAcrossContainers(t *testing.T) {
-	long(t)
+func TestContainers_EventTriggersRun(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
 	cli := dockerClient(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	net := privateNetwork(t)
+	net := newPrivateNetwork(t)
 	home := []layerFile{{"tmp/", 0o1777, nil}, {"data/", 0o700, nil}}
 	passwords := map[string]string{"PENSTOCK_SERVER_NAME": "nats", "PENSTOCK_STORE_DIR": "/data"}
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
 		passwords["PENSTOCK_"+who+"_PASSWORD"] = "p" + randomName()
 	}
-	natsImage := loadImage(t, cli, "nats", []string{"/nats-server"}, append(home, binary(t, buildNATS, "nats-server"), inRepository(t, "deployments/nats.conf", "nats.conf"))...)
-	image := loadImage(t, cli, "penstock", []string{"/penstock"}, append(home, binary(t, buildPenstock, "penstock"),
-		layerFile{"definitions/", 0o755, nil}, layerFile{"definitions/probe.yaml", 0o644, []byte(probeRoad)},
-		inRepository(t, "deployments/compose/external.json", "external.json"), inRepository(t, "deployments/compose/worker.json", "worker.json"))...)
+	natsImage := loadImage(t, cli, "nats", []string{"/nats-server"}, append(home, layerFileFromBuild(t, buildNATS, "nats-server"), layerFileFromRepo(t, "deployments/nats.conf", "nats.conf"))...)
+	image := loadImage(t, cli, "penstock", []string{"/penstock"}, append(home, layerFileFromBuild(t, buildPenstock, "penstock"),
+		layerFile{"definitions/", 0o755, nil}, layerFile{"definitions/probe.yaml", 0o644, []byte(probeDefinitions)},
+		layerFileFromRepo(t, "deployments/compose/external.json", "external.json"), layerFileFromRepo(t, "deployments/compose/worker.json", "worker.json"))...)
 
-	natsServer := run(t, net, testcontainers.ContainerRequest{Image: natsImage, Cmd: []string{"-c", "/nats.conf", "-m", "8222"}, Env: passwords,
+	natsServer := startContainer(t, net, testcontainers.ContainerRequest{Image: natsImage, Cmd: []string{"-c", "/nats.conf", "-m", "8222"}, Env: passwords,
 		ExposedPorts: []string{"4222/tcp", "8222/tcp"}, NetworkAliases: map[string][]string{net: {"nats"}},
 		WaitingFor: wait.ForHTTP("/healthz").WithPort("8222/tcp").WithStartupTimeout(time.Minute)})
-	engine := run(t, net, testcontainers.ContainerRequest{Image: image,
+	engine := startContainer(t, net, testcontainers.ContainerRequest{Image: image,
 		Cmd:          []string{"server", "--no-remember", "--data", "/data", "--nats", "/external.json", "--workflows", "/definitions", "--http", "0.0.0.0:8420"},
 		Env:          map[string]string{"PENSTOCK_ENGINE_PASSWORD": passwords["PENSTOCK_ENGINE_PASSWORD"]},
 		ExposedPorts: []string{"8420/tcp"}, NetworkAliases: map[string][]string{net: {"engine"}},
 		WaitingFor: wait.ForHTTP("/readyz").WithPort("8420/tcp").WithStartupTimeout(time.Minute)})
-	worker := run(t, net, testcontainers.ContainerRequest{Image: image, Cmd: []string{"worker", "--kinds", "command", "--targets", "/data", "--credential", "/worker.json"},
+	worker := startContainer(t, net, testcontainers.ContainerRequest{Image: image, Cmd: []string{"worker", "--kinds", "command", "--targets", "/data", "--credential", "/worker.json"},
 		Env: map[string]string{"NATS_URL": "nats://nats:4222", "NATS_PASSWORD": passwords["PENSTOCK_WORKER_PASSWORD"]}})
 
 	url, err := natsServer.PortEndpoint(ctx, "4222/tcp", "nats")
 	if err != nil {
 		t.Fatal(err)
 	}
-	as := func(kind, name, password string) *bus.Conn { return outsider(t, url, kind, name, passwords[password]) }
+	as := func(kind, name, password string) *bus.Conn {
+		return connectFromHost(t, url, kind, name, passwords[password])
+	}
 	bot, ci := as(bus.KindUser, "bot", "PENSTOCK_BOT_PASSWORD"), as(bus.KindPublisher, "ci", "PENSTOCK_PUBLISHER_PASSWORD")
-	told := following(t, bot, events.RunFinished, events.DefinitionRefused, events.EventIgnored, events.EventRefused)
+	received := followEvents(t, bot, events.RunFinished, events.DefinitionRefused, events.EventIgnored, events.EventRefused)
 	if err := ci.Publish(ctx, &events.Event{ID: "d-1", Source: "ci", Type: "com.example.deployed", Data: []byte(`{"service": "http://engine:8420"}`)}); err != nil {
 		t.Fatal(err)
 	}
 	var end *events.Event
 	select {
-	case end = <-told:
+	case end = <-received:
 	case <-ctx.Done():
-		t.Fatalf("the run does not finish\nengine: %s\nworker: %s", logsOf(engine), logsOf(worker))
+		t.Fatalf("the run does not finish\nengine: %s\nworker: %s", containerLogs(engine), containerLogs(worker))
 	}
 
 	var happened events.Happening
@@ -113,7 +115,7 @@ func TestEventBecomesAFinishedRunAcrossContainers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if view.Outcome != events.Succeeded || view.RequestedBy != "event:ci" || view.State != "done" {
-		t.Errorf("the run: %+v\nworker: %s", view, logsOf(worker))
+		t.Errorf("the run: %+v\nworker: %s", view, containerLogs(worker))
 	}
 	var proof events.Verification
 	if _, err := bot.Request(ctx, events.VerbVerify, about, &proof); err != nil || !proof.OK || proof.Decisions != 2 {
@@ -124,13 +126,13 @@ func TestEventBecomesAFinishedRunAcrossContainers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if state, err := c.State(ctx); err != nil || state.ExitCode != 0 {
-			t.Errorf("%s was asked to stop and ended so: %+v, %v\n%s", name, state, err, logsOf(c))
+			t.Errorf("%s was asked to stop and ended so: %+v, %v\n%s", name, state, err, containerLogs(c))
 		}
 	}
 }
 
 // newPrivateNetwork creates a Docker network for this test.
-func privateNetwork(t testing.TB) string {
+func newPrivateNetwork(t testing.TB) string {
 	t.Helper()
 	net, err := network.New(t.Context())
 	if err != nil {
@@ -141,7 +143,7 @@ func privateNetwork(t testing.TB) string {
 }
 
 // startContainer starts a container with minimal privileges.
-func run(t testing.TB, net string, r testcontainers.ContainerRequest) testcontainers.Container {
+func startContainer(t testing.TB, net string, r testcontainers.ContainerRequest) testcontainers.Container {
 	t.Helper()
 	r.Networks = []string{net}
 	r.HostConfigModifier = func(h *container.HostConfig) {
@@ -151,12 +153,12 @@ func run(t testing.TB, net string, r testcontainers.ContainerRequest) testcontai
 	c, err := testcontainers.GenericContainer(t.Context(), testcontainers.GenericContainerRequest{ContainerRequest: r, Started: true})
 	testcontainers.CleanupContainer(t, c)
 	if err != nil {
-		t.Fatalf("container %v: %v\n%s", r.Cmd, err, logsOf(c))
+		t.Fatalf("container %v: %v\n%s", r.Cmd, err, containerLogs(c))
 	}
 	return c
 }
 
-func logsOf(c testcontainers.Container) string {
+func containerLogs(c testcontainers.Container) string {
 	if c == nil {
 		return ""
 	}
@@ -172,7 +174,7 @@ func logsOf(c testcontainers.Container) string {
 }
 
 // connectFromHost connects to the containers' NATS server from the host.
-func outsider(t testing.TB, url, kind, name, password string) *bus.Conn {
+func connectFromHost(t testing.TB, url, kind, name, password string) *bus.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -186,7 +188,7 @@ func outsider(t testing.TB, url, kind, name, password string) *bus.Conn {
 
 // followEvents returns a channel of the events of the given types, including past
 // ones.
-func following(t testing.TB, conn *bus.Conn, types ...string) <-chan *events.Event {
+func followEvents(t testing.TB, conn *bus.Conn, types ...string) <-chan *events.Event {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	seen, ended := make(chan *events.Event, 64), make(chan struct{})

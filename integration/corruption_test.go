@@ -22,53 +22,53 @@ import (
 )
 
 // corruption is a change made to a store file while the server is stopped.
-type damage struct {
-	name   string
-	stream string
-	do     func(t testing.TB, random *rand.Rand, messages string)
-	stops  bool
+type corruption struct {
+	name              string
+	stream            string
+	apply             func(t testing.TB, random *rand.Rand, messages string)
+	mustStopPartition bool
 }
 
-var damages = []damage{
-	{"a bit of the record", events.StreamLog, flip, false},
-	{"a bit of the last record of a run", events.StreamLog, flipLast, true},
-	{"a bit of a sequence", events.StreamLog, flipSequence, true},
-	{"the end of the record", events.StreamLog, shorten, true},
+var corruptions = []corruption{
+	{"a bit of the record", events.StreamLog, flipRandomBit, false},
+	{"a bit of the last record of a run", events.StreamLog, flipBitInLastRecord, true},
+	{"a bit of a sequence", events.StreamLog, flipBitInSequence, true},
+	{"the end of the record", events.StreamLog, truncateRandomly, true},
 	{"a bit of the index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
-		flip(t, random, indexOf(messages))
+		flipRandomBit(t, random, indexFilePath(messages))
 	}, false},
 	{"the end of the index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
-		shorten(t, random, indexOf(messages))
+		truncateRandomly(t, random, indexFilePath(messages))
 	}, false},
 	{"the index", events.StreamLog, func(t testing.TB, _ *rand.Rand, messages string) {
-		require(t, os.Remove(indexOf(messages)))
+		requireNoError(t, os.Remove(indexFilePath(messages)))
 	}, false},
-	{"a bit of the checkpoints", events.StreamCkpt, flip, false},
-	{"the end of the checkpoints", events.StreamCkpt, shorten, false},
+	{"a bit of the checkpoints", events.StreamCkpt, flipRandomBit, false},
+	{"the end of the checkpoints", events.StreamCkpt, truncateRandomly, false},
 }
 
 // The test flips bits in the store's files and truncates them while the server is
 // stopped. Afterward, all acknowledged data must exist, or its partition must be
 // stopped with a reason. Other partitions keep working, and a stopped partition
 // resumes once an operator confirms the loss.
-func TestDamagedFilesStopWhatTheyTouchAndNothingElse(t *testing.T) {
-	long(t)
+func TestCorruptFiles_StopOnlyAffectedPartitions(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	random, rounds := drawn(t, 1)
-	b := build(t, serverPlan{Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second})
-	b.server.untilAudited()
-	require(t, b.server.proc.stop(t))
+	random, rounds := seededRand(t, 1)
+	b := populateStore(t, serverConfig{Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second})
+	b.server.waitForAuditLog()
+	requireNoError(t, b.server.proc.stop(t))
 	for round := range rounds {
-		for _, d := range damages {
+		for _, d := range corruptions {
 			t.Run(fmt.Sprintf("%s/%d", d.name, round), func(t *testing.T) {
-				x := b.copied(t)
-				d.do(t, random, x.s.messages(d.stream))
-				x.s.start()
-				stopped := x.whole(slices.Concat(b.driven, b.cancelled, b.waiting))
-				if d.stops && len(stopped) == 0 {
+				x := b.clone(t)
+				d.apply(t, random, x.server.blockFilePath(d.stream))
+				x.server.start()
+				stopped := x.checkIntegrity(slices.Concat(b.drivenRuns, b.canceledRuns, b.waitingRuns))
+				if d.mustStopPartition && len(stopped) == 0 {
 					t.Error("no partition is stopped")
 				}
-				x.goesOn(stopped)
+				x.checkRecovery(stopped)
 			})
 		}
 	}
@@ -76,99 +76,99 @@ func TestDamagedFilesStopWhatTheyTouchAndNothingElse(t *testing.T) {
 
 // The test truncates the log of a server that used lazy sync and was killed under
 // load. The loss of any record that reached the audit log must be detected.
-func TestATailThatIsLostWithLazySyncStopsWhatItTouches(t *testing.T) {
-	long(t)
+func TestLostTailWithLazySync_StopsAffectedPartitions(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	random, rounds := drawn(t, 2)
-	b := build(t, serverPlan{Sync: "lazy", Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second})
-	b.server.untilAudited()
-	known := messagesIn(t, b.server.messages(events.StreamLog))
-	before := slices.Concat(b.driven, b.cancelled, b.waiting)
-	leave := b.crowd(4)
+	random, rounds := seededRand(t, 2)
+	b := populateStore(t, serverConfig{Sync: "lazy", Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second})
+	b.server.waitForAuditLog()
+	known := readBlockFile(t, b.server.blockFilePath(events.StreamLog))
+	before := slices.Concat(b.drivenRuns, b.canceledRuns, b.waitingRuns)
+	leave := b.startBackgroundLoad(4)
 	for range 30 {
-		b.waiting = append(b.waiting, b.client.waiting(fmt.Sprint("late-", len(b.waiting))))
+		b.waitingRuns = append(b.waitingRuns, b.client.startWaitingRun(fmt.Sprint("late-", len(b.waitingRuns))))
 	}
 	leave()
 	b.server.proc.kill()
 	for round := range rounds {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			x := b.copied(t)
-			path := x.s.messages(events.StreamLog)
+			x := b.clone(t)
+			path := x.server.blockFilePath(events.StreamLog)
 			info, err := os.Stat(path)
-			require(t, err)
-			first := known[len(known)*2/3].at
+			requireNoError(t, err)
+			first := known[len(known)*2/3].offset
 			keep := int64(first) + random.Int64N(info.Size()-int64(first))
-			t.Logf("of %d bytes %d are left; the audit log has what lay before %d", info.Size(), keep, known[len(known)-1].at)
-			require(t, os.Truncate(path, keep))
-			x.s.start()
-			stopped := x.whole(before)
+			t.Logf("of %d bytes %d are left; the audit log has what lay before %d", info.Size(), keep, known[len(known)-1].offset)
+			requireNoError(t, os.Truncate(path, keep))
+			x.server.start()
+			stopped := x.checkIntegrity(before)
 			for _, r := range known {
-				if vp := events.LogPartition(r.subject); int64(r.at+r.size) > keep && strings.HasPrefix(r.subject, "penstock.log.") && stopped[vp] == "" {
+				if vp := events.LogPartition(r.subject); int64(r.offset+r.size) > keep && strings.HasPrefix(r.subject, "penstock.log.") && stopped[vp] == "" {
 					t.Errorf("%s has lost the record with sequence %d, and partition %d is not stopped", r.subject, r.seq, vp)
 				}
 			}
-			x.goesOn(stopped)
+			x.checkRecovery(stopped)
 		})
 	}
 }
 
 // populatedStore is a store with finished and waiting runs.
-type built struct {
+type populatedStore struct {
 	*client
-	server  *server
-	waiting []string
-	people  map[string]*bus.Credential
+	server      *server
+	waitingRuns []string
+	credentials map[string]*bus.Credential
 }
 
 // populateStore starts a server and creates runs. They reach the audit log and the
 // checkpoints within a second, or when the server stops.
-func build(t *testing.T, plan serverPlan) *built {
+func populateStore(t *testing.T, plan serverConfig) *populatedStore {
 	t.Helper()
-	s := newServer(t, plan, people+kinds+road)
+	s := newServer(t, plan, rolesYAML+taskKindsYAML+workflowsYAML)
 	s.start()
-	b := &built{server: s, people: map[string]*bus.Credential{}, client: &client{t: t, s: s, source: "git", pace: 5 * time.Millisecond, admin: s.connect(s.credential(engine.AdminFile))}}
+	b := &populatedStore{server: s, credentials: map[string]*bus.Credential{}, client: &client{t: t, server: s, source: "git", loadInterval: 5 * time.Millisecond, admin: s.connect(s.credential(engine.AdminFile))}}
 	for _, name := range []string{"marta", "li"} {
-		b.people[name] = b.principal(events.AddPrincipal{Kind: bus.KindUser, Name: name})
+		b.credentials[name] = b.addPrincipal(events.AddPrincipal{Kind: bus.KindUser, Name: name})
 	}
-	b.marta, b.li, b.git = s.connect(b.people["marta"]), s.connect(b.people["li"]), b.login(bus.KindPublisher, "git")
-	wp := workerPlan{Credential: s.workerCredential(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
+	b.marta, b.li, b.git = s.connect(b.credentials["marta"]), s.connect(b.credentials["li"]), b.login(bus.KindPublisher, "git")
+	wp := workerConfig{Credential: s.workerCredentialFile(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 	w := spawn(t, "worker", wp)
-	b.drive("one")
-	leave := b.crowd(4)
-	b.drive("two")
+	b.driveChange("one")
+	leave := b.startBackgroundLoad(4)
+	b.driveChange("two")
 	leave()
 	for i := range 12 {
-		b.waiting = append(b.waiting, b.client.waiting(fmt.Sprint("w", i)))
+		b.waitingRuns = append(b.waitingRuns, b.client.startWaitingRun(fmt.Sprint("w", i)))
 	}
-	b.reckon(wp.Ledger)
+	b.checkLedger(wp.Ledger)
 	w.kill()
 	return b
 }
 
 // clone returns a copy of the store without starting its server.
-func (b *built) copied(t *testing.T) *damagedStore {
+func (b *populatedStore) clone(t *testing.T) *damagedStore {
 	t.Helper()
-	x := &server{t: t, plan: b.server.plan}
-	x.plan.Dir = filepath.Join(t.TempDir(), "data [copy]") // the brackets must not be treated as a glob pattern
-	output(t, ".", nil, "cp", "-a", b.server.plan.Dir, x.plan.Dir)
-	return &damagedStore{client: &client{t: t, s: x, promised: maps.Clone(b.promised)}, people: b.people}
+	x := &server{t: t, config: b.server.config}
+	x.config.Dir = filepath.Join(t.TempDir(), "data [copy]") // the brackets must not be treated as a glob pattern
+	runCommand(t, ".", nil, "cp", "-a", b.server.config.Dir, x.config.Dir)
+	return &damagedStore{client: &client{t: t, server: x, ackedInputs: maps.Clone(b.ackedInputs)}, credentials: b.credentials}
 }
 
 // damagedStore is a copy of a store that a test corrupts.
 type damagedStore struct {
 	*client
-	people map[string]*bus.Credential
+	credentials map[string]*bus.Credential
 }
 
 // checkIntegrity connects and checks each run: its acknowledged data exists, its
 // partition is stopped, or verification reports the loss. It returns the reason for
 // each stopped partition.
-func (x *damagedStore) whole(runs []string) map[int]string {
+func (x *damagedStore) checkIntegrity(runs []string) map[int]string {
 	x.t.Helper()
-	x.admin, x.marta, x.li = x.s.connect(x.s.credential(engine.AdminFile)), x.s.connect(x.people["marta"]), x.s.connect(x.people["li"])
+	x.admin, x.marta, x.li = x.server.connect(x.server.credential(engine.AdminFile)), x.server.connect(x.credentials["marta"]), x.server.connect(x.credentials["li"])
 	stopped := map[int]string{}
 	var list events.Epochs
-	x.must(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &list)
+	x.mustRequest(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &list)
 	for _, e := range list.Epochs {
 		stopped[e.Partition] = e.Stopped
 		if len(stopped) <= 3 {
@@ -182,7 +182,7 @@ func (x *damagedStore) whole(runs []string) map[int]string {
 	for _, run := range runs {
 		vp := events.Partition(record.Run, run)
 		var v events.RunView
-		_, err := x.ask(x.admin, events.VerbGet, events.GetRun{Run: run}, &v)
+		_, err := x.request(x.admin, events.VerbGet, events.GetRun{Run: run}, &v)
 		var refusal *bus.Refusal
 		switch {
 		case stopped[vp] != "":
@@ -195,39 +195,39 @@ func (x *damagedStore) whole(runs []string) map[int]string {
 			continue
 		}
 		var verified events.Verification
-		x.must(x.admin, events.VerbVerify, events.GetRun{Run: run}, &verified)
+		x.mustRequest(x.admin, events.VerbVerify, events.GetRun{Run: run}, &verified)
 		if !verified.OK { // a lost record that is no longer needed; verification reports the gap
 			x.t.Logf("run %s: %v", run, verified.Problems)
 			continue
 		}
-		x.audit(run)
+		x.verifyRun(run)
 	}
-	x.t.Logf("%d partitions are stopped with %d runs; of the others: %s", len(stopped), lost, x.sum)
+	x.t.Logf("%d partitions are stopped with %d runs; of the others: %s", len(stopped), lost, x.totals)
 	return stopped
 }
 
 // checkRecovery checks that the healthy partitions work, and that the stopped ones
 // work after a new epoch and a restart.
-func (x *damagedStore) goesOn(stopped map[int]string) {
+func (x *damagedStore) checkRecovery(stopped map[int]string) {
 	x.t.Helper()
-	x.goodRun("beside")
+	x.completeNewRun("beside")
 	for _, vp := range slices.Sorted(maps.Keys(stopped)) {
 		// The request may time out. Its retry then fails, because nothing is left to
 		// confirm.
-		_, asked := x.ask(x.admin, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "the disk was replaced", Confirm: true}, nil)
+		_, asked := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "the disk was replaced", Confirm: true}, nil)
 		eventually(x.t, fmt.Sprintf("partition %d goes on", vp), func() (bool, error) {
 			var still events.Epochs
-			_, err := x.ask(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &still)
+			_, err := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &still)
 			return err == nil && !slices.ContainsFunc(still.Epochs, func(e events.Epoch) bool { return e.Partition == vp }), cmp.Or(err, asked)
 		})
 	}
 	// Stop gracefully. After a kill, the server would scan the whole file on startup and
 	// truncate it at the corruption, causing a second loss.
-	require(x.t, x.s.proc.stop(x.t))
-	x.s.start()
+	requireNoError(x.t, x.server.proc.stop(x.t))
+	x.server.start()
 	var again events.Epochs
 	eventually(x.t, "the server answers again", func() (bool, error) {
-		_, err := x.ask(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &again)
+		_, err := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &again)
 		return err == nil, err
 	})
 	for _, e := range again.Epochs {
@@ -235,7 +235,7 @@ func (x *damagedStore) goesOn(stopped map[int]string) {
 	}
 	noted := map[int]bool{}
 	var page events.AuditPage
-	x.must(x.admin, events.VerbAuditLog, events.ReadAudit{}, &page)
+	x.mustRequest(x.admin, events.VerbAuditLog, events.ReadAudit{}, &page)
 	for _, e := range page.Entries {
 		if e.Kind == "epoch" && e.Partition != nil && strings.Contains(e.Reason, "the disk was replaced") {
 			noted[*e.Partition] = true
@@ -246,59 +246,59 @@ func (x *damagedStore) goesOn(stopped map[int]string) {
 			x.t.Errorf("the audit log does not tell that partition %d goes on", vp)
 		}
 	}
-	x.goodRun("afterwards")
+	x.completeNewRun("afterwards")
 }
 
 // completeNewRun starts a run in a healthy partition and checks that it succeeds.
-func (x *damagedStore) goodRun(name string) {
+func (x *damagedStore) completeNewRun(name string) {
 	x.t.Helper()
 	var v events.RunView
 	for i := 0; ; i++ {
-		_, err := x.ask(x.marta, events.VerbStart, events.StartRun{ID: fmt.Sprint(name, "-", i), Workflow: "hold"}, &v)
+		_, err := x.request(x.marta, events.VerbStart, events.StartRun{ID: fmt.Sprint(name, "-", i), Workflow: "hold"}, &v)
 		var refusal *bus.Refusal
 		if errors.As(err, &refusal) && refusal.Code == events.CodeStopped {
 			continue
 		}
-		require(x.t, err)
+		requireNoError(x.t, err)
 		break
 	}
-	content := x.asked(v.ID)
-	x.must(x.li, events.VerbDecide, events.Decide{ID: name, Run: v.ID, Decision: events.Approve, Content: content}, nil)
-	if v := x.untilDone(v.ID); v.Outcome != events.Succeeded {
+	content := x.waitForApprovalRequest(v.ID)
+	x.mustRequest(x.li, events.VerbDecide, events.Decide{ID: name, Run: v.ID, Decision: events.Approve, Content: content}, nil)
+	if v := x.waitDone(v.ID); v.Outcome != events.Succeeded {
 		x.t.Errorf("the run %s ended %s", name, v.Outcome)
 	}
 }
 
 // flipRandomBit changes one bit in a file.
-func flip(t testing.TB, random *rand.Rand, path string) {
+func flipRandomBit(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
-	require(t, err)
-	flipIn(t, random, path, 0, int(info.Size()))
+	requireNoError(t, err)
+	flipBitInRange(t, random, path, 0, int(info.Size()))
 }
 
 // flipBitInRange changes one bit in a byte range of a file.
-func flipIn(t testing.TB, random *rand.Rand, path string, at, size int) {
+func flipBitInRange(t testing.TB, random *rand.Rand, path string, at, size int) {
 	t.Helper()
 	p, err := os.ReadFile(path)
-	require(t, err)
+	requireNoError(t, err)
 	bit := random.IntN(8 * size)
 	p[at+bit/8] ^= 1 << (bit % 8)
-	require(t, os.WriteFile(path, p, 0o600))
+	requireNoError(t, os.WriteFile(path, p, 0o600))
 	t.Logf("flipped bit %d of byte %d of %d", bit%8, at+bit/8, len(p))
 }
 
 // flipBitInLastRecord changes a bit in the last record of a run. It prefers a record
 // that is not the newest in its partition.
-func flipLast(t testing.TB, random *rand.Rand, path string) {
+func flipBitInLastRecord(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
-	last, newest := map[string]stored{}, map[int]stored{}
-	for _, m := range messagesIn(t, path) {
+	last, newest := map[string]blockMessage{}, map[int]blockMessage{}
+	for _, m := range readBlockFile(t, path) {
 		if strings.HasPrefix(m.subject, "penstock.log.") {
 			last[m.subject], newest[events.LogPartition(m.subject)] = m, m
 		}
 	}
-	var choice, rest []stored
+	var choice, rest []blockMessage
 	for _, subject := range slices.Sorted(maps.Keys(last)) {
 		if m := last[subject]; m.seq < newest[events.LogPartition(subject)].seq {
 			choice = append(choice, m)
@@ -311,68 +311,68 @@ func flipLast(t testing.TB, random *rand.Rand, path string) {
 	}
 	m := choice[random.IntN(len(choice))]
 	t.Logf("the last record of %s, with sequence %d", m.subject, m.seq)
-	flipIn(t, random, path, m.at+22+len(m.subject), m.size-22-len(m.subject))
+	flipBitInRange(t, random, path, m.offset+22+len(m.subject), m.size-22-len(m.subject))
 }
 
 // flipBitInSequence changes a high bit in a record's sequence number.
-func flipSequence(t testing.TB, random *rand.Rand, path string) {
+func flipBitInSequence(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
-	all := messagesIn(t, path)
-	flipIn(t, random, path, all[len(all)/3+random.IntN(len(all)/3)].at+4+4, 3)
+	all := readBlockFile(t, path)
+	flipBitInRange(t, random, path, all[len(all)/3+random.IntN(len(all)/3)].offset+4+4, 3)
 }
 
 // truncateRandomly removes a random part of the end of a file.
-func shorten(t testing.TB, random *rand.Rand, path string) {
+func truncateRandomly(t testing.TB, random *rand.Rand, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
-	require(t, err)
+	requireNoError(t, err)
 	keep := info.Size()/3 + random.Int64N(info.Size()/3)
-	require(t, os.Truncate(path, keep))
+	requireNoError(t, os.Truncate(path, keep))
 	t.Logf("kept %d bytes of %d", keep, info.Size())
 }
 
-func indexOf(messages string) string { return filepath.Join(filepath.Dir(messages), "index.db") }
+func indexFilePath(messages string) string { return filepath.Join(filepath.Dir(messages), "index.db") }
 
 // blockMessage locates a message in a JetStream block file.
-type stored struct {
-	at, size int
-	seq      uint64
-	subject  string
+type blockMessage struct {
+	offset, size int
+	seq          uint64
+	subject      string
 }
 
 // readBlockFile parses a block file that is neither compressed nor encrypted.
-func messagesIn(t testing.TB, path string) (all []stored) {
+func readBlockFile(t testing.TB, path string) (all []blockMessage) {
 	t.Helper()
 	p, err := os.ReadFile(path)
-	require(t, err)
+	requireNoError(t, err)
 	for at := 0; at+22 <= len(p); {
 		size := int(little.LittleEndian.Uint32(p[at:]) &^ (1 << 31))
 		subject := int(little.LittleEndian.Uint16(p[at+20:]))
-		all = append(all, stored{at, size, little.LittleEndian.Uint64(p[at+4:]), string(p[at+22 : at+22+subject])})
+		all = append(all, blockMessage{at, size, little.LittleEndian.Uint64(p[at+4:]), string(p[at+22 : at+22+subject])})
 		at += size
 	}
 	return all
 }
 
 // blockFilePath returns the path of a stream's block file.
-func (s *server) messages(stream string) string {
+func (s *server) blockFilePath(stream string) string {
 	s.t.Helper()
-	found, err := fs.Glob(os.DirFS(s.plan.Dir), "jetstream/*/streams/"+stream+"/msgs/*.blk")
-	require(s.t, err)
+	found, err := fs.Glob(os.DirFS(s.config.Dir), "jetstream/*/streams/"+stream+"/msgs/*.blk")
+	requireNoError(s.t, err)
 	if len(found) == 0 {
 		s.t.Fatalf("stream %s has no files", stream)
 	}
-	return filepath.Join(s.plan.Dir, slices.MaxFunc(found, func(a, b string) int { return len(a) - len(b) }))
+	return filepath.Join(s.config.Dir, slices.MaxFunc(found, func(a, b string) int { return len(a) - len(b) }))
 }
 
 // waitForAuditLog waits until every record is in the audit log. Records newer than
 // the audit log and the checkpoints exist only in the log, so their loss cannot be
 // detected.
-func (s *server) untilAudited() {
+func (s *server) waitForAuditLog() {
 	s.t.Helper()
 	eventually(s.t, "the audit log has everything", func() (bool, error) {
-		all := messagesIn(s.t, s.messages(events.StreamLog))
-		p, err := os.ReadFile(s.messages(events.StreamAudit))
+		all := readBlockFile(s.t, s.blockFilePath(events.StreamLog))
+		p, err := os.ReadFile(s.blockFilePath(events.StreamAudit))
 		return strings.Contains(string(p), fmt.Sprintf(`"pos":%d,`, all[len(all)-1].seq)), err
 	})
 }

@@ -15,23 +15,23 @@ import (
 // The test kills the server once at each stage of every record: before the record is
 // appended, after it is stored but before it is announced, after the response is
 // sent, and after its tasks and events are published but before the checkpoint.
-func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
-	long(t)
+func TestServerKilledAtEveryStep(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
 	for _, at := range []string{"record goes to the journal", "record stored", "record carried out within the engine", "record relayed"} {
 		t.Run(at, func(t *testing.T) {
 			t.Parallel()
-			s := newServer(t, serverPlan{Heartbeat: time.Second, HeartbeatLimit: 30 * time.Second}, people+kinds+road)
+			s := newServer(t, serverConfig{Heartbeat: time.Second, HeartbeatLimit: 30 * time.Second}, rolesYAML+taskKindsYAML+workflowsYAML)
 			s.start()
 			ledger := filepath.Join(t.TempDir(), "ledger")
 			c := newClient(s)
-			spawn(t, "worker", workerPlan{Credential: filepath.Join(s.plan.Dir, engine.WorkerFile), Ledger: ledger, Dir: t.TempDir()}).line(t, "ready")
+			spawn(t, "worker", workerConfig{Credential: filepath.Join(s.config.Dir, engine.WorkerFile), Ledger: ledger, Dir: t.TempDir()}).waitForLine(t, "ready")
 			s.proc.kill()
 
-			s.plan.KillAt = at
+			s.config.KillAt = at
 			stop := s.keepAlive()
-			run, held := c.drive("one")
-			v, h := c.untilDone(run), c.untilDone(held)
+			run, held := c.driveChange("one")
+			v, h := c.waitDone(run), c.waitDone(held)
 			stop()
 
 			if v.Outcome != events.Succeeded || h.Outcome != events.Cancelled {
@@ -41,18 +41,18 @@ func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
 				return
 			}
 			s.proc.kill()
-			s.plan.KillAt = ""
+			s.config.KillAt = ""
 			s.start()
-			records := len(c.audit(run)) + len(c.audit(held))
-			onceOnly(t, ledger, run, "build", "verify.unit", "verify.lint", "ship", "finally.1")
+			records := len(c.verifyRun(run)) + len(c.verifyRun(held))
+			assertRanOnce(t, ledger, run, "build", "verify.unit", "verify.lint", "ship", "finally.1")
 			// The final records may be stored after the test gets its response.
-			if kills := len(s.plan.Killed); at != "record relayed" && kills < records-1 {
+			if kills := len(s.config.Killed); at != "record relayed" && kills < records-1 {
 				t.Errorf("%d kills for %d records of the runs alone: the server was not killed at every step", kills, records)
 			}
-			t.Logf("%d records, %d kills", records, len(s.plan.Killed))
+			t.Logf("%d records, %d kills", records, len(s.config.Killed))
 			// No task or event of a relayed record was lost, so a new run still succeeds.
-			again, _ := c.drive("two")
-			if v := c.untilDone(again); v.Outcome != events.Succeeded {
+			again, _ := c.driveChange("two")
+			if v := c.waitDone(again); v.Outcome != events.Succeeded {
 				t.Errorf("the next run ended %s", v.Outcome)
 			}
 		})
@@ -63,7 +63,7 @@ func TestServerKilledAtEveryStepLosesNothing(t *testing.T) {
 // reruns a repeatable task, and looks up the status of a run-once task. In the end,
 // every task is complete and no run-once task has run twice.
 func TestWorkerKilledAtEveryStep(t *testing.T) {
-	long(t)
+	skipUnlessLong(t)
 	t.Parallel()
 	steps := []string{"make/fetched", "/before attempt.start", "/after attempt.start", "ship/fetched"}
 	for _, kind := range []string{"make", "ship"} {
@@ -72,7 +72,7 @@ func TestWorkerKilledAtEveryStep(t *testing.T) {
 			steps = append(steps, kind+"/"+step)
 		}
 	}
-	definitions := people + kinds
+	definitions := rolesYAML + taskKindsYAML
 	for i := range steps {
 		definitions += fmt.Sprintf(`
 ---
@@ -88,7 +88,7 @@ spec:
     broken: {final: failed}
 `, i)
 	}
-	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, definitions)
+	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, definitions)
 	s.start()
 	c := newClient(s)
 	// These are not parallel subtests, because the server stops when this function
@@ -97,10 +97,10 @@ spec:
 	for i, step := range steps {
 		pool := fmt.Sprintf("p%d", i)
 		cred := filepath.Join(t.TempDir(), "worker.json")
-		require(t, c.principal(events.AddPrincipal{Kind: bus.KindWorker, Name: "w" + pool, Pool: pool}).Write(cred))
-		plan := workerPlan{Credential: cred, Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
+		requireNoError(t, c.addPrincipal(events.AddPrincipal{Kind: bus.KindWorker, Name: "w" + pool, Pool: pool}).Write(cred))
+		plan := workerConfig{Credential: cred, Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 		var view events.RunView
-		c.must(c.marta, events.VerbStart, events.StartRun{ID: step, Workflow: fmt.Sprintf("small-%d", i)}, &view)
+		c.mustRequest(c.marta, events.VerbStart, events.StartRun{ID: step, Workflow: fmt.Sprintf("small-%d", i)}, &view)
 		doomed := plan
 		doomed.KillAt = step
 		w := spawn(t, "worker", doomed)
@@ -118,21 +118,21 @@ spec:
 		(<-done)()
 	}
 	var list events.RunList
-	c.must(c.admin, events.VerbList, events.ListRuns{}, &list)
+	c.mustRequest(c.admin, events.VerbList, events.ListRuns{}, &list)
 	for _, r := range list.Runs {
-		v := c.untilDone(r.ID)
+		v := c.waitDone(r.ID)
 		if v.Outcome != events.Succeeded {
 			t.Errorf("%s: the run of %s ended %s: %+v", v.Workflow, v.RequestedBy, v.Outcome, v.Path)
 		}
-		c.audit(r.ID)
+		c.verifyRun(r.ID)
 	}
 }
 
 // The test kills the worker of a run-once task that has no status check.
-func TestLostWorkerOfWhatCannotBeAskedIsInconclusive(t *testing.T) {
-	long(t)
+func TestLostWorker_InconclusiveWithoutStatusCheck(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	s := newServer(t, serverPlan{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, people+kinds+`
+	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, rolesYAML+taskKindsYAML+`
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -147,41 +147,41 @@ spec:
 `)
 	s.start()
 	c := newClient(s)
-	plan := workerPlan{Credential: filepath.Join(s.plan.Dir, engine.WorkerFile), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir(), KillAt: "blast/after the effect"}
+	plan := workerConfig{Credential: filepath.Join(s.config.Dir, engine.WorkerFile), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir(), KillAt: "blast/after the effect"}
 	w := spawn(t, "worker", plan)
 	var view events.RunView
-	c.must(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "rocket"}, &view)
-	if _, died := w.line(t, "killed"); !died {
+	c.mustRequest(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "rocket"}, &view)
+	if _, died := w.waitForLine(t, "killed"); !died {
 		t.Fatal("the worker was not killed")
 	}
 	w.kill()
 	plan.KillAt = ""
 	spawn(t, "worker", plan)
-	c.asked(view.ID)
-	v := c.get(view.ID)
+	c.waitForApprovalRequest(view.ID)
+	v := c.getRun(view.ID)
 	if got := v.Path[0]; got.Outcome != events.Inconclusive || got.Error.Code != events.CodeWorkerLost || !strings.Contains(got.Error.Message, "has not reported for 1s") {
 		t.Errorf("launch ended %s: %+v", got.Outcome, got.Error)
 	}
-	onceOnly(t, plan.Ledger, view.ID, "launch")
+	assertRanOnce(t, plan.Ledger, view.ID, "launch")
 }
 
 // TestKilledAtRandomMoments kills the engine, the worker, and the NATS server
 // (embedded or external) at seeded random times. It then checks every acknowledged
 // command against the ledger.
 func TestKilledAtRandomMoments(t *testing.T) {
-	long(t)
+	skipUnlessLong(t)
 	t.Parallel()
-	plan := serverPlan{Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second}
-	for name, prepare := range map[string]func(testing.TB, serverPlan, string) *server{"NATS in the engine": newServer, "NATS apart": newServerApart} {
+	plan := serverConfig{Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second}
+	for name, prepare := range map[string]func(testing.TB, serverConfig, string) *server{"NATS in the engine": newServer, "NATS apart": newServerWithExternalNATS} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			random, rounds := drawn(t, 10)
-			s := prepare(t, plan, people+kinds+road)
+			random, rounds := seededRand(t, 10)
+			s := prepare(t, plan, rolesYAML+taskKindsYAML+workflowsYAML)
 			s.start()
 			c := newClient(s)
-			wp := workerPlan{Credential: s.workerCredential(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
+			wp := workerConfig{Credential: s.workerCredentialFile(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 			w := spawn(t, "worker", wp)
-			leave := c.crowd(4)
+			leave := c.startBackgroundLoad(4)
 			killed := make(chan string)
 			go func() {
 				defer close(killed)
@@ -192,13 +192,13 @@ func TestKilledAtRandomMoments(t *testing.T) {
 						w.kill()
 						w = spawn(t, "worker", wp)
 						killed <- "worker"
-					case n < 4 && s.apart != nil:
-						s.apart.again()
+					case n < 4 && s.externalNATS != nil:
+						s.externalNATS.killAndRestart()
 						killed <- "NATS"
 					default:
 						s.proc.kill()
-						s.proc = spawn(t, "server", s.plan)
-						if _, err := s.ready(); err != nil {
+						s.proc = spawn(t, "server", s.config)
+						if _, err := s.waitReady(); err != nil {
 							t.Errorf("the server: %v\n%s", err, s.proc.log)
 							return
 						}
@@ -208,7 +208,7 @@ func TestKilledAtRandomMoments(t *testing.T) {
 			}()
 			kills := map[string]int{}
 			for going := true; going; {
-				c.drive(fmt.Sprintf("change-%d", c.changes()))
+				c.driveChange(fmt.Sprintf("change-%d", c.changeCount()))
 				for waiting := true; waiting; {
 					select {
 					case what, more := <-killed:
@@ -221,8 +221,8 @@ func TestKilledAtRandomMoments(t *testing.T) {
 				}
 			}
 			leave()
-			c.reckon(wp.Ledger)
-			t.Logf("killed %v; %s", kills, c.sum)
+			c.checkLedger(wp.Ledger)
+			t.Logf("killed %v; %s", kills, c.totals)
 		})
 	}
 }

@@ -14,16 +14,16 @@ import (
 
 // buildWithClockOffset links a penstock binary whose clock runs the given number of
 // days ahead. Only the runtime's clock function is recompiled, not its callers.
-func clockAhead(t *testing.T, days int) string {
+func buildWithClockOffset(t *testing.T, days int) string {
 	t.Helper()
-	top, dir := repository(t), t.TempDir()
+	top, dir := repoRoot(t), t.TempDir()
 	read := func(args ...string) string {
 		t.Helper()
-		return output(t, top, nil, append([]string{"go"}, args...)...)
+		return runCommand(t, top, nil, append([]string{"go"}, args...)...)
 	}
 	clock := filepath.Join(strings.TrimSpace(read("env", "GOROOT")), "src/runtime/time_linux_amd64.s")
 	source, err := os.ReadFile(clock)
-	require(t, err)
+	requireNoError(t, err)
 	const seconds = "\tMOVQ\t16(SP), AX\t// realtime sec\n"
 	changed := strings.Replace(string(source), seconds, fmt.Sprintf("%s\tADDQ\t$%d, AX\n", seconds, days*86400), 1)
 	if changed == string(source) {
@@ -32,11 +32,11 @@ func clockAhead(t *testing.T, days int) string {
 	write := func(name, text string) string {
 		t.Helper()
 		path := filepath.Join(dir, name)
-		require(t, os.WriteFile(path, []byte(text), 0o600))
+		requireNoError(t, os.WriteFile(path, []byte(text), 0o600))
 		return path
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{clock: write("clock.s", changed)}})
-	require(t, err)
+	requireNoError(t, err)
 	later := strings.TrimSpace(read("list", "-overlay", write("overlay.json", string(overlay)), "-export", "-f", "{{.Export}}", "runtime"))
 	var config strings.Builder
 	program := ""
@@ -58,50 +58,50 @@ func clockAhead(t *testing.T, days int) string {
 }
 
 // agingServer is a server that is restarted on the same data at later dates.
-type aged struct {
+type agingServer struct {
 	t    *testing.T
 	data string
 	env  []string
 	proc *exec.Cmd
 }
 
-func (a *aged) start(binary string) {
+func (a *agingServer) start(binary string) {
 	a.t.Helper()
 	a.proc = exec.Command(binary, "server", "--data", a.data, "--listen", "127.0.0.1:0", "--http", "none", "--no-remember", "-o", "json")
 	out, err := a.proc.StdoutPipe()
-	require(a.t, err)
-	require(a.t, a.proc.Start())
+	requireNoError(a.t, err)
+	requireNoError(a.t, a.proc.Start())
 	a.t.Cleanup(func() { _ = a.proc.Process.Kill() })
 	var info struct{ NATS string }
-	require(a.t, json.NewDecoder(out).Decode(&info))
+	requireNoError(a.t, json.NewDecoder(out).Decode(&info))
 	a.env = []string{"NATS_URL=" + info.NATS, "HOME=" + a.data}
 }
 
-func (a *aged) stop() {
+func (a *agingServer) stop() {
 	a.t.Helper()
-	require(a.t, a.proc.Process.Signal(os.Interrupt))
+	requireNoError(a.t, a.proc.Process.Signal(os.Interrupt))
 	_ = a.proc.Wait() // the exit status is not under test
 }
 
-func (a *aged) asks(args ...string) string {
+func (a *agingServer) runCLI(args ...string) string {
 	a.t.Helper()
-	return output(a.t, a.data, a.env, append([]string{penstock(a.t)}, append(args, "--credential", filepath.Join(a.data, "admin.json"))...)...)
+	return runCommand(a.t, a.data, a.env, append([]string{binaryPath(a.t)}, append(args, "--credential", filepath.Join(a.data, "admin.json"))...)...)
 }
 
 // The server is checked on both sides of every retention limit, after a fresh start
 // and after a cleanup. Finished runs must remain readable, no partition may stop,
 // and an unclaimed task must still be dispatched.
-func TestDataGetsOldAndStaysGood(t *testing.T) {
+func TestAgedData_RemainsUsable(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes some minutes: PENSTOCK_LONG=1 runs it")
 	}
 	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" {
 		t.Skip("the clock is put ahead on linux/amd64 only")
 	}
-	a := &aged{t: t, data: t.TempDir()}
-	a.start(penstock(t))
+	a := &agingServer{t: t, data: t.TempDir()}
+	a.start(binaryPath(t))
 	file := filepath.Join(a.data, "w.yaml")
-	require(t, os.WriteFile(file, []byte(`apiVersion: penstock/v1
+	requireNoError(t, os.WriteFile(file, []byte(`apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: noop}
 spec: {runs: once}
@@ -125,37 +125,37 @@ spec:
     done: {final: succeeded}
     bad: {final: failed}
 `), 0o600))
-	a.asks("apply", "-f", file)
+	a.runCLI("apply", "-f", file)
 	var ended, waiting []string
 	for range 5 {
-		ended = append(ended, strings.Fields(a.asks("run", "short"))[0])
-		a.asks("watch", ended[len(ended)-1], "--timeout", "1m")
+		ended = append(ended, strings.Fields(a.runCLI("run", "short"))[0])
+		a.runCLI("watch", ended[len(ended)-1], "--timeout", "1m")
 	}
 	for range 4 {
-		waiting = append(waiting, strings.Fields(a.asks("run", "waits"))[0])
+		waiting = append(waiting, strings.Fields(a.runCLI("run", "waits"))[0])
 	}
 	a.stop()
-	look := func(when string) {
+	checkData := func(when string) {
 		t.Helper()
-		if status := a.asks("status", "-o", "json"); strings.Contains(status, `"stopped"`) {
+		if status := a.runCLI("status", "-o", "json"); strings.Contains(status, `"stopped"`) {
 			t.Errorf("%s: partitions are stopped: %s", when, status)
 		}
 		for _, id := range ended {
-			if got := a.asks("get", id) + a.asks("why", id); strings.Count(got, "succeeded") < 2 {
+			if got := a.runCLI("get", id) + a.runCLI("why", id); strings.Count(got, "succeeded") < 2 {
 				t.Errorf("%s: of a run that has succeeded it says %s", when, got)
 			}
-			a.asks("audit", "verify", id)
+			a.runCLI("audit", "verify", id)
 		}
 	}
 	for i, days := range []int{6, 8, 31, 400} {
-		when, binary := fmt.Sprintf("after %d days", days), clockAhead(t, days)
+		when, binary := fmt.Sprintf("after %d days", days), buildWithClockOffset(t, days)
 		a.start(binary)
-		look(when)
+		checkData(when)
 		worker := exec.Command(binary, "worker", "exec", "--kind", "noop", "--credential", filepath.Join(a.data, "worker.json"), "--", "echo", "{}")
 		worker.Env, worker.Dir = append(os.Environ(), a.env...), a.data
-		require(t, worker.Start())
-		a.asks("watch", waiting[i], "--timeout", "1m")
-		if got := a.asks("get", waiting[i]); !strings.Contains(got, "succeeded") {
+		requireNoError(t, worker.Start())
+		a.runCLI("watch", waiting[i], "--timeout", "1m")
+		if got := a.runCLI("get", waiting[i]); !strings.Contains(got, "succeeded") {
 			t.Errorf("%s: a task that nobody had taken: %s", when, got)
 		}
 		_ = worker.Process.Kill()
@@ -164,7 +164,7 @@ spec:
 			time.Sleep(70 * time.Second) // the server cleans up once a minute
 			a.stop()
 			a.start(binary)
-			look("after it has tidied up")
+			checkData("after it has tidied up")
 		}
 		a.stop()
 	}

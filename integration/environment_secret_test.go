@@ -19,7 +19,7 @@ import (
 
 // envSecretDefinitions passes an environment's secret to a command, a build, tests,
 // and an application, all of which print it.
-const referring = `
+const envSecretDefinitions = `
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: staging}
@@ -74,57 +74,57 @@ func applicationProcess([]byte) error {
 	}))
 }
 
-func TestASecretOfAnEnvironmentIsInTheApplicationOnly(t *testing.T) {
+func TestEnvironmentSecret_DoesNotLeak(t *testing.T) {
 	t.Parallel()
 	self, err := os.Executable()
-	require(t, err)
+	requireNoError(t, err)
 	repo := workertest.NewRepo(t)
 	commit := repo.Commit("shop", map[string]string{
 		"build.sh": `echo "building with $PENSTOCK_SECRET_DB"; printf '#!/bin/sh\nexec ` + self + `\n' > app; chmod +x app`,
 		"test.sh":  `echo "<testsuite><testcase name='login to $PENSTOCK_SECRET_DB'><failure>$PENSTOCK_SECRET_DB</failure></testcase></testsuite>" > report.xml`,
 	})
-	c := newCanary(t)
-	d := newDesk(t, referring)
+	c := newLeakDetector(t)
+	d := newShellEnv(t, envSecretDefinitions)
 	data := filepath.Join(d.dir, "data")
 	t.Cleanup(func() {
 		for _, dir := range local.Dirs(filepath.Join(data, "targets")) {
-			require(t, local.Down(context.Background(), dir))
+			requireNoError(t, local.Down(context.Background(), dir))
 		}
 	})
 	d.env = append(d.env, "CHECKOUT_DSN="+c.value)
-	d.leaves("penstock worker --work-dir work 2> worker.log")
+	d.startScript("penstock worker --work-dir work 2> worker.log")
 
-	out := d.types("penstock run shop --wait --input repository=" + repo.Dir + " --input commit=" + commit)
+	out := d.runScript("penstock run shop --wait --input repository=" + repo.Dir + " --input commit=" + commit)
 	url := regexp.MustCompile(`http://127\.0\.0\.1:\d+`).FindString(out)
 	page, err := http.Get(url)
-	require(t, err)
+	requireNoError(t, err)
 	defer page.Body.Close()
 	if body, err := io.ReadAll(page.Body); string(body) != c.value || err != nil {
 		t.Errorf("the application has %q, %v", body, err)
 	}
 
 	run := strings.Fields(out)[2] // the output starts with "started run ID of shop"
-	said := d.types("penstock get " + run + " -o json; penstock logs " + run + "; penstock logs --environment staging; penstock environments -o json; " +
+	said := d.runScript("penstock get " + run + " -o json; penstock logs " + run + "; penstock logs --environment staging; penstock environments -o json; " +
 		"penstock audit log; penstock watch " + run + "; penstock audit export " + run + " --out evidence.zip")
 	for _, want := range []string{"connecting to ***", "building with ***", "login to ***", `"url": "***"`} {
 		if !strings.Contains(said, want) {
 			t.Errorf("nothing says %q:\n%s", want, said)
 		}
 	}
-	c.nowhere("what penstock says", []byte(out+said))
+	c.assertNotIn("what penstock says", []byte(out+said))
 	told, err := d.conn.Request(t.Context(), events.VerbEvents, events.ReadEvents{Run: run, Whole: true, Limit: 500}, nil)
-	require(t, err)
-	c.nowhere("the events", told.Result)
+	requireNoError(t, err)
+	c.assertNotIn("the events", told.Result)
 	evidence, err := zip.OpenReader(filepath.Join(d.dir, "evidence.zip"))
-	require(t, err)
+	requireNoError(t, err)
 	defer evidence.Close()
 	for _, f := range evidence.File {
 		r, err := f.Open()
-		require(t, err)
+		requireNoError(t, err)
 		text, err := io.ReadAll(r)
-		require(t, err)
-		c.nowhere("the evidence's "+f.Name, text)
+		requireNoError(t, err)
+		c.assertNotIn("the evidence's "+f.Name, text)
 	}
-	c.notBelow(d.dir, run)
-	c.notInProcesses()
+	c.assertNotInDir(d.dir, run)
+	c.assertNotInProcessArgs()
 }

@@ -16,41 +16,41 @@ import (
 )
 
 // tcpProxy forwards connections to a server and can simulate a network outage.
-type cable struct {
-	l     net.Listener
-	to    string
-	mu    sync.Mutex
-	out   bool
-	conns map[net.Conn]bool
+type tcpProxy struct {
+	listener     net.Listener
+	target       string
+	mu           sync.Mutex
+	disconnected bool
+	conns        map[net.Conn]bool
 }
 
-func newCable(t testing.TB, to string) *cable {
+func newTCPProxy(t testing.TB, to string) *tcpProxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require(t, err)
-	c := &cable{l: l, to: to, conns: map[net.Conn]bool{}}
-	t.Cleanup(func() { l.Close(); c.pull() })
+	requireNoError(t, err)
+	c := &tcpProxy{listener: l, target: to, conns: map[net.Conn]bool{}}
+	t.Cleanup(func() { l.Close(); c.disconnect() })
 	go func() {
 		for {
 			in, err := l.Accept()
 			if err != nil {
 				return
 			}
-			go c.carry(in)
+			go c.forward(in)
 		}
 	}()
 	return c
 }
 
-func (c *cable) carry(in net.Conn) {
+func (c *tcpProxy) forward(in net.Conn) {
 	defer in.Close()
-	out, err := net.Dial("tcp", c.to)
+	out, err := net.Dial("tcp", c.target)
 	if err != nil {
 		return
 	}
 	defer out.Close()
 	c.mu.Lock()
-	if c.out {
+	if c.disconnected {
 		c.mu.Unlock()
 		return
 	}
@@ -68,58 +68,58 @@ func (c *cable) carry(in net.Conn) {
 }
 
 // disconnect closes all connections and drops new ones.
-func (c *cable) pull() {
+func (c *tcpProxy) disconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out = true
+	c.disconnected = true
 	for conn := range c.conns {
 		conn.Close()
 	}
 }
 
-func (c *cable) plug() {
+func (c *tcpProxy) reconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out = false
+	c.disconnected = false
 }
 
 // Three engines and a worker share one NATS server. While users start, approve, and
 // cancel runs, one engine is restarted, and another is disconnected and reconnected.
-func TestEnginesGoOnForEachOtherWhileRunsAreDriven(t *testing.T) {
-	long(t)
+func TestEngineFailover_UnderLoad(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	s := newServerApart(t, serverPlan{Instance: "first", Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second}, people+kinds+road)
+	s := newServerWithExternalNATS(t, serverConfig{Instance: "first", Heartbeat: 300 * time.Millisecond, HeartbeatLimit: 3 * time.Second}, rolesYAML+taskKindsYAML+workflowsYAML)
 	s.start()
-	cord := newCable(t, strings.TrimPrefix(s.apart.url(), "nats://"))
-	other := func(name, url string) serverPlan {
-		plan := s.plan
+	proxy := newTCPProxy(t, strings.TrimPrefix(s.externalNATS.url(), "nats://"))
+	other := func(name, url string) serverConfig {
+		plan := s.config
 		plan.Instance, plan.Dir, plan.Listen = name, filepath.Join(t.TempDir(), "data"), freeAddress(t)
-		p, err := os.ReadFile(s.plan.External)
-		require(t, err)
+		p, err := os.ReadFile(s.config.External)
+		requireNoError(t, err)
 		plan.External = filepath.Join(t.TempDir(), "external.json")
-		require(t, os.WriteFile(plan.External, []byte(strings.ReplaceAll(string(p), s.apart.url(), url)), 0o600))
+		requireNoError(t, os.WriteFile(plan.External, []byte(strings.ReplaceAll(string(p), s.externalNATS.url(), url)), 0o600))
 		return plan
 	}
-	begin := func(plan serverPlan) *process {
+	begin := func(plan serverConfig) *process {
 		proc := spawn(t, "server", plan)
-		if alive, err := s.readyOf(proc); err != nil || !alive {
+		if alive, err := s.waitProcessReady(proc); err != nil || !alive {
 			t.Fatalf("the engine %s ended before it was ready: %v\n%s", plan.Instance, err, proc.log)
 		}
 		return proc
 	}
-	second := other("second", s.apart.url())
+	second := other("second", s.externalNATS.url())
 	stopped := begin(second)
-	begin(other("third", "nats://"+cord.l.Addr().String()))
+	begin(other("third", "nats://"+proxy.listener.Addr().String()))
 	c := newClient(s)
-	w := workerPlan{Credential: s.workerCredential(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
+	w := workerConfig{Credential: s.workerCredentialFile(), Ledger: filepath.Join(t.TempDir(), "ledger"), Dir: t.TempDir()}
 	spawn(t, "worker", w)
 	// waitForOwners waits until exactly these engines own all partitions, each at least
 	// one.
-	among := func(names ...string) {
+	waitForOwners := func(names ...string) {
 		t.Helper()
 		eventually(t, fmt.Sprint("the partitions are held by ", names), func() (bool, error) {
 			var info events.ServerInfo
-			c.must(c.admin, events.VerbServer, struct{}{}, &info)
+			c.mustRequest(c.admin, events.VerbServer, struct{}{}, &info)
 			held, all := 0, len(info.Engines) == len(names)
 			for _, e := range info.Engines {
 				held += e.Partitions
@@ -128,28 +128,28 @@ func TestEnginesGoOnForEachOtherWhileRunsAreDriven(t *testing.T) {
 			return all && held == events.Partitions, fmt.Errorf("%+v", info.Engines)
 		})
 	}
-	drive := func() { c.drive(fmt.Sprint("change-", c.changes())) }
+	drive := func() { c.driveChange(fmt.Sprint("change-", c.changeCount())) }
 
-	among("first", "second", "third")
-	leave := c.crowd(3)
+	waitForOwners("first", "second", "third")
+	leave := c.startBackgroundLoad(3)
 	drive()
-	require(t, stopped.cmd.Process.Signal(syscall.SIGTERM))
+	requireNoError(t, stopped.cmd.Process.Signal(syscall.SIGTERM))
 	drive()
 	if <-stopped.ended; stopped.err != nil {
 		t.Errorf("the engine that was stopped ended with %v\n%s", stopped.err, stopped.log)
 	}
-	among("first", "third")
+	waitForOwners("first", "third")
 	drive()
-	cord.pull()
+	proxy.disconnect()
 	drive()
-	among("first")
+	waitForOwners("first")
 	drive()
-	cord.plug()
+	proxy.reconnect()
 	begin(second)
 	drive()
-	among("first", "second", "third")
+	waitForOwners("first", "second", "third")
 	drive()
 	leave()
-	c.reckon(w.Ledger)
-	t.Log(c.sum)
+	c.checkLedger(w.Ledger)
+	t.Log(c.totals)
 }

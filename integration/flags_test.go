@@ -17,7 +17,7 @@ import (
 
 // flagClientSource wraps the Go code in docs/flags.md in a program that evaluates
 // the flag once per input line.
-const asksInGo = `package main
+const flagClientSource = `package main
 
 import (
 	"bufio"
@@ -39,39 +39,39 @@ func main() {
 
 // The test runs the programs in docs/flags.md: one that uses the OpenFeature SDK and
 // provider, and one in Python without an SDK.
-func TestProgramsAskForFlagsAsThePageSays(t *testing.T) {
+func TestFlagsPage_ClientsEvaluateFlags(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, block(t, "flags.md", "yaml", 0)+"---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: production}}\n---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: staging}}\n")
+	d := newShellEnv(t, docsSnippet(t, "flags.md", "yaml", 0)+"---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: production}}\n---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: staging}}\n")
 	admin, err := bus.ReadCredential(filepath.Join(d.dir, "data", engine.AdminFile))
-	require(t, err)
+	requireNoError(t, err)
 	server, err := url.Parse(admin.HTTP)
-	require(t, err)
+	requireNoError(t, err)
 	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(server)) // closed later to simulate an outage
 	defer proxy.Close()
-	d.env = append(d.env, "PENSTOCK_HTTP="+proxy.URL, "PENSTOCK_TOKEN="+strings.TrimSpace(d.types(block(t, "flags.md", "sh client", 0))))
+	d.env = append(d.env, "PENSTOCK_HTTP="+proxy.URL, "PENSTOCK_TOKEN="+strings.TrimSpace(d.runScript(docsSnippet(t, "flags.md", "sh client", 0))))
 
 	programs := map[string]*exec.Cmd{}
 	main := filepath.Join(d.dir, "main.go")
-	require(t, os.WriteFile(main, []byte(strings.Replace(asksInGo, "PAGE", block(t, "flags.md", "go", 0), 1)), 0o644))
+	requireNoError(t, os.WriteFile(main, []byte(strings.Replace(flagClientSource, "PAGE", docsSnippet(t, "flags.md", "go", 0), 1)), 0o644))
 	if out, err := exec.Command("go", "build", "-o", filepath.Join(d.dir, "asks"), main).CombinedOutput(); err != nil {
 		t.Fatalf("the code of the page: %v\n%s", err, out)
 	}
 	programs["go"] = d.command(t.Context(), "exec ./asks")
 	if _, err := exec.LookPath("python3"); err == nil {
-		functions, call, _ := strings.Cut(block(t, "flags.md", "python", 0), "\nprint(")
-		require(t, os.WriteFile(filepath.Join(d.dir, "asks.py"), []byte(functions+"\nimport sys\nfor line in sys.stdin:\n    print("+strings.TrimRight(call, ")\n")+"), flush=True)\n"), 0o644))
+		functions, call, _ := strings.Cut(docsSnippet(t, "flags.md", "python", 0), "\nprint(")
+		requireNoError(t, os.WriteFile(filepath.Join(d.dir, "asks.py"), []byte(functions+"\nimport sys\nfor line in sys.stdin:\n    print("+strings.TrimRight(call, ")\n")+"), flush=True)\n"), 0o644))
 		programs["python"] = d.command(t.Context(), "exec python3 asks.py")
 	} else if strings.Contains(os.Getenv("PENSTOCK_REQUIRE"), "python3") {
-		missing(t, "python3", "python3 is not on PATH")
+		skipMissingDependency(t, "python3", "python3 is not on PATH")
 	}
 	asks := map[string]func() string{}
 	for name, program := range programs {
 		in, err := program.StdinPipe()
-		require(t, err)
+		requireNoError(t, err)
 		out, err := program.StdoutPipe()
-		require(t, err)
+		requireNoError(t, err)
 		program.Stderr = os.Stderr
-		require(t, program.Start())
+		requireNoError(t, program.Start())
 		t.Cleanup(func() { in.Close(); _ = program.Wait() })
 		asks[name] = func() (answer string) {
 			fmt.Fprintln(in)
@@ -90,12 +90,12 @@ func TestProgramsAskForFlagsAsThePageSays(t *testing.T) {
 		}
 	}
 	wants("by a rule", "true")
-	off, on, _ := strings.Cut(block(t, "flags.md", "sh", 0), "\n")
-	d.types(off)
+	off, on, _ := strings.Cut(docsSnippet(t, "flags.md", "sh", 0), "\n")
+	d.runScript(off)
 	wants("when the flag is switched off", "false")
-	d.types(on)
+	d.runScript(on)
 	wants("when it is on again", "true")
-	if out := d.types("penstock flags; penstock audit report"); !strings.Contains(out, "flag new-checkout off") || !strings.Contains(out, "payments fail") {
+	if out := d.runScript("penstock flags; penstock audit report"); !strings.Contains(out, "flag new-checkout off") || !strings.Contains(out, "payments fail") {
 		t.Errorf("the commands do not tell what was done:\n%s", out)
 	}
 	proxy.Close()

@@ -35,40 +35,40 @@ func unpackEeef7c1(t *testing.T) (dir string) {
 	return unpackFixture(t, fixtureEeef7c1)
 }
 
-func (s *opened) file(name string) []byte {
+func (s *fixtureServer) readFile(name string) []byte {
 	s.t.Helper()
 	content, err := os.ReadFile(filepath.Join(s.dir, name))
-	require(s.t, err)
+	requireNoError(s.t, err)
 	return bytes.TrimSpace(content)
 }
 
 // requestHTTP sends a GET request, or a POST request if there is a body, and decodes
 // the response.
-func (s *opened) fetch(token, path, body string, response any) {
+func (s *fixtureServer) requestHTTP(token, path, body string, response any) {
 	s.t.Helper()
 	method := http.MethodGet
 	if body != "" {
 		method = http.MethodPost
 	}
-	req, err := http.NewRequestWithContext(s.t.Context(), method, s.http+path, strings.NewReader(body))
-	require(s.t, err)
+	req, err := http.NewRequestWithContext(s.t.Context(), method, s.httpURL+path, strings.NewReader(body))
+	requireNoError(s.t, err)
 	req.Header = http.Header{"Authorization": {"Bearer " + token}, "Content-Type": {"application/json"}}
 	resp, err := http.DefaultClient.Do(req)
-	require(s.t, err)
+	requireNoError(s.t, err)
 	defer resp.Body.Close()
 	content, err := io.ReadAll(resp.Body)
-	require(s.t, err)
+	requireNoError(s.t, err)
 	if resp.StatusCode != http.StatusOK {
 		s.t.Fatalf("%s: %s: %s", path, resp.Status, content)
 	}
-	require(s.t, json.Unmarshal(content, response))
+	requireNoError(s.t, json.Unmarshal(content, response))
 }
 
 // flagValues returns the values of all flags for the fixture's 40 users.
-func (s *opened) flagValues() (users []any) {
+func (s *fixtureServer) flagValues() (users []any) {
 	for n := 1; n <= 40; n++ {
 		var response struct{ Flags []map[string]any }
-		s.fetch(string(s.file("creds/shop.token")), "/flags/live/ofrep/v1/evaluate/flags", fmt.Sprintf(`{"context":{"targetingKey":"user-%d"}}`, n), &response)
+		s.requestHTTP(string(s.readFile("creds/shop.token")), "/flags/live/ofrep/v1/evaluate/flags", fmt.Sprintf(`{"context":{"targetingKey":"user-%d"}}`, n), &response)
 		values := map[string]any{}
 		for _, flag := range response.Flags {
 			values[flag["key"].(string)] = flag["value"]
@@ -79,28 +79,28 @@ func (s *opened) flagValues() (users []any) {
 }
 
 // compareHTTP checks flags, permissions, reports and other responses of the HTTP API.
-func (s *opened) compareHTTP(want map[string]any) {
+func (s *fixtureServer) compareHTTP(want map[string]any) {
 	var admin struct {
 		Token string `json:"penstock_token"`
 	}
-	require(s.t, json.Unmarshal(s.file("data/admin.json"), &admin))
+	requireNoError(s.t, json.Unmarshal(s.readFile("data/admin.json"), &admin))
 	got := map[string]any{"values": s.flagValues()}
 	for _, path := range []string{"flags", "connections", "reviews", "access", "audit/report", "audit/definitions", "environments/shop-production/history"} {
 		var response map[string]any
-		s.fetch(admin.Token, "/v1/"+path, "", &response)
+		s.requestHTTP(admin.Token, "/v1/"+path, "", &response)
 		got[path] = response
 	}
-	got["connections"] = by(got["connections"].(map[string]any)["connections"], func(c map[string]any) any { return c["name"] })
+	got["connections"] = indexBy(got["connections"].(map[string]any)["connections"], func(c map[string]any) any { return c["name"] })
 	for _, key := range slices.Sorted(maps.Keys(got)) {
-		for _, d := range differences(want[key], got[key], key) {
+		for _, d := range diffResponses(want[key], got[key], key) {
 			s.t.Error(d)
 		}
 	}
 }
 
-func TestDataOfEeef7c1OpensWhole(t *testing.T) {
+func TestEeef7c1Data_OpensWhole(t *testing.T) {
 	t.Parallel()
-	s := open(t, unpackEeef7c1(t))
+	s := startFixtureServer(t, unpackEeef7c1(t))
 	want, age := expectedResponses(t, fixtureEeef7c1)
 	more := want["more"].(map[string]any)
 	delete(want, "more")
@@ -111,12 +111,12 @@ func TestDataOfEeef7c1OpensWhole(t *testing.T) {
 			delete(p.(map[string]any), "oldUntil")
 		}
 	}
-	s.compare(want)
+	s.checkResponses(want)
 	s.compareHTTP(more)
 
 	archive, err := os.ReadFile(filepath.Join(s.dir, "evidence.zip"))
-	require(t, err)
-	if report, err := evidence.Verify(archive, string(s.file("evidence.key"))); err != nil || !report.OK {
+	requireNoError(t, err)
+	if report, err := evidence.Verify(archive, string(s.readFile("evidence.key"))); err != nil || !report.OK {
 		t.Errorf("the evidence archive is not verified: %+v, %v", report, err)
 	}
 
@@ -127,31 +127,31 @@ func TestDataOfEeef7c1OpensWhole(t *testing.T) {
 	s.awaitSuccess(s.runs["queued"])
 	s.approve("creds/marta.json", s.runs["checkout"])
 	s.awaitSuccess(s.runs["checkout"])
-	s.verify(s.runs["canary"], s.runs["queued"], s.runs["checkout"])
+	s.verifyRuns(s.runs["canary"], s.runs["queued"], s.runs["checkout"])
 	if h := s.history("edge"); len(h) != 2 || h[0].Run != s.runs["queued"] || h[1].Run != s.runs["canary"] {
 		t.Errorf("the history of edge is %+v, want the queued run over the canary", h)
 	}
 }
 
-func TestBackupOfEeef7c1OpensWhole(t *testing.T) {
+func TestEeef7c1Backup_OpensWhole(t *testing.T) {
 	t.Parallel()
 	dir := unpackEeef7c1(t)
 	data := filepath.Join(dir, "data")
-	require(t, os.RemoveAll(data))
+	requireNoError(t, os.RemoveAll(data))
 	backup, err := os.Open(filepath.Join(dir, "backup.tar"))
-	require(t, err)
+	requireNoError(t, err)
 	defer backup.Close()
 	_, err = engine.Restore(t.Context(), engine.Options{Dir: data, Sync: "lazy"}, backup)
-	require(t, err)
+	requireNoError(t, err)
 
-	s := open(t, dir)
+	s := startFixtureServer(t, dir)
 	want, _ := expectedResponses(t, fixtureEeef7c1)
-	admin := s.as("data/admin.json")
+	admin := s.connectAs("data/admin.json")
 	for partition := range events.Partitions {
-		s.ask(admin, events.VerbNewEpoch, events.NewEpoch{Partition: &partition, Reason: "restored", Confirm: true}, nil)
+		s.mustRequest(admin, events.VerbNewEpoch, events.NewEpoch{Partition: &partition, Reason: "restored", Confirm: true}, nil)
 	}
-	s.verify(slices.Sorted(maps.Keys(want["runs"].(map[string]any)))...)
-	for _, d := range differences(want["more"].(map[string]any)["values"], s.flagValues(), "flags") {
+	s.verifyRuns(slices.Sorted(maps.Keys(want["runs"].(map[string]any)))...)
+	for _, d := range diffResponses(want["more"].(map[string]any)["values"], s.flagValues(), "flags") {
 		t.Error(d)
 	}
 }

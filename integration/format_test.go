@@ -33,18 +33,18 @@ const (
 
 // The test compares all stored data with the earlier release's responses, and then
 // resumes the waiting runs.
-func TestDataOfFormat1OpensWhole(t *testing.T) {
+func TestFormat1Data_OpensWhole(t *testing.T) {
 	t.Parallel()
-	s := open(t, unpackFixture(t, fixture0962ded))
+	s := startFixtureServer(t, unpackFixture(t, fixture0962ded))
 	want, _ := expectedResponses(t, fixture0962ded)
-	s.compare(want)
-	s.goesOn()
+	s.checkResponses(want)
+	s.resumeWaitingRuns()
 }
 
 func unpackFixture(t *testing.T, fixture string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	unpack(t, filepath.Join("testdata", fixture, "data.tar.gz"), dir)
+	extractArchive(t, filepath.Join("testdata", fixture, "data.tar.gz"), dir)
 	return dir
 }
 
@@ -53,8 +53,8 @@ func unpackFixture(t *testing.T, fixture string) (dir string) {
 func expectedResponses(t *testing.T, fixture string) (want map[string]any, age time.Duration) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", fixture, "expected.json"))
-	require(t, err)
-	require(t, json.Unmarshal(text, &want))
+	requireNoError(t, err)
+	requireNoError(t, json.Unmarshal(text, &want))
 	age = time.Since(time.Unix(int64(want["made"].(float64)), 0))
 	delete(want, "made")
 	if age > 13*24*time.Hour { // task output is kept for 14 days
@@ -66,14 +66,14 @@ func expectedResponses(t *testing.T, fixture string) (want map[string]any, age t
 }
 
 // checkResponses compares the server's responses with want and verifies every run.
-func (s *opened) compare(want map[string]any) {
-	admin, ids := s.as("data/admin.json"), slices.Sorted(maps.Keys(want["runs"].(map[string]any)))
-	for _, d := range differences(want, s.tells(admin, ids)) {
+func (s *fixtureServer) checkResponses(want map[string]any) {
+	admin, ids := s.connectAs("data/admin.json"), slices.Sorted(maps.Keys(want["runs"].(map[string]any)))
+	for _, d := range diffResponses(want, s.collectResponses(admin, ids)) {
 		s.t.Error(d)
 	}
-	s.verify(ids...)
+	s.verifyRuns(ids...)
 	var info events.ServerInfo
-	s.ask(admin, events.VerbServer, nil, &info)
+	s.mustRequest(admin, events.VerbServer, nil, &info)
 	for _, e := range info.Engines {
 		if len(e.Stopped) > 0 {
 			s.t.Errorf("partitions are stopped: %v", e.Stopped)
@@ -81,11 +81,11 @@ func (s *opened) compare(want map[string]any) {
 	}
 }
 
-func (s *opened) verify(runs ...string) {
-	admin := s.as("data/admin.json")
+func (s *fixtureServer) verifyRuns(runs ...string) {
+	admin := s.connectAs("data/admin.json")
 	for _, id := range runs {
 		var v events.Verification
-		s.ask(admin, events.VerbVerify, events.GetRun{Run: id}, &v)
+		s.mustRequest(admin, events.VerbVerify, events.GetRun{Run: id}, &v)
 		if !v.OK {
 			s.t.Errorf("run %s is not verified: %s", id, strings.Join(v.Problems, "; "))
 		}
@@ -94,29 +94,29 @@ func (s *opened) verify(runs ...string) {
 
 // resumeWaitingRuns advances the fixture's waiting runs, using its original
 // credentials.
-func (s *opened) goesOn() {
+func (s *fixtureServer) resumeWaitingRuns() {
 	keys, ship := s.runs["keys"], s.runs["ship"]
-	ana := s.as("creds/ana.json")
+	ana := s.connectAs("creds/ana.json")
 	var run events.RunView
-	s.ask(ana, events.VerbGet, events.GetRun{Run: keys}, &run)
+	s.mustRequest(ana, events.VerbGet, events.GetRun{Run: keys}, &run)
 	if len(run.Waiting) != 1 || run.Waiting[0].Content == "" {
 		s.t.Fatalf("the run with two keys waits for %+v", run.Waiting)
 	}
 	approve := events.Decide{Run: keys, State: "sign", Content: run.Waiting[0].Content, ID: "second-key", Via: "cli", Decision: events.Approve}
-	_, err := s.as("creds/releases-bot.json").Request(s.t.Context(), events.VerbDecide, approve, nil)
+	_, err := s.connectAs("creds/releases-bot.json").Request(s.t.Context(), events.VerbDecide, approve, nil)
 	if refused, ok := errors.AsType[*bus.Refusal](err); !ok || refused.Code != events.CodeDenied {
 		s.t.Errorf("who may not approve is answered %v", err)
 	}
-	s.ask(ana, events.VerbDecide, approve, nil)
+	s.mustRequest(ana, events.VerbDecide, approve, nil)
 	eventually(s.t, "the approval counts", func() (bool, error) {
-		s.ask(ana, events.VerbGet, events.GetRun{Run: keys}, &run)
+		s.mustRequest(ana, events.VerbGet, events.GetRun{Run: keys}, &run)
 		return run.State != "sign", nil
 	})
 
 	e := &events.Event{ID: "ship-9", Source: "git/harbour", Type: "com.acme.ship.arrived", Data: []byte(`{"ship":"Vega","berth":7}`)}
-	require(s.t, s.as("creds/git.json").Publish(s.t.Context(), e))
+	requireNoError(s.t, s.connectAs("creds/git.json").Publish(s.t.Context(), e))
 	eventually(s.t, "the awaited event comes", func() (bool, error) {
-		s.ask(ana, events.VerbGet, events.GetRun{Run: ship}, &run)
+		s.mustRequest(ana, events.VerbGet, events.GetRun{Run: ship}, &run)
 		return run.Outcome == events.Succeeded, nil
 	})
 	if got := fmt.Sprint(run.Outputs); got != "map[berth:7]" {
@@ -124,56 +124,56 @@ func (s *opened) goesOn() {
 	}
 }
 
-func unpack(t *testing.T, archive, dir string) {
+func extractArchive(t *testing.T, archive, dir string) {
 	t.Helper()
 	f, err := os.Open(archive)
-	require(t, err)
+	requireNoError(t, err)
 	defer f.Close()
 	z, err := gzip.NewReader(f)
-	require(t, err)
+	requireNoError(t, err)
 	for files := tar.NewReader(z); ; {
 		h, err := files.Next()
 		if errors.Is(err, io.EOF) {
 			return
 		}
-		require(t, err)
+		requireNoError(t, err)
 		path := filepath.Join(dir, filepath.FromSlash(h.Name))
 		if h.FileInfo().IsDir() {
-			require(t, os.MkdirAll(path, 0o700))
+			requireNoError(t, os.MkdirAll(path, 0o700))
 			continue
 		}
 		content, err := io.ReadAll(files)
-		require(t, err)
-		require(t, os.WriteFile(path, content, h.FileInfo().Mode().Perm()))
+		requireNoError(t, err)
+		requireNoError(t, os.WriteFile(path, content, h.FileInfo().Mode().Perm()))
 	}
 }
 
 // fixtureServer is an engine running on a fixture's data.
-type opened struct {
-	t    *testing.T
-	dir  string
-	nats string
-	http string
-	runs map[string]string // run IDs by name
+type fixtureServer struct {
+	t       *testing.T
+	dir     string
+	natsURL string
+	httpURL string
+	runs    map[string]string // run IDs by name
 }
 
 // engineStartMu serializes engine startup. Each engine prefers the ports that its
 // data last used, and several tests use copies of the same data.
-var starting sync.Mutex
+var engineStartMu sync.Mutex
 
-func open(t *testing.T, dir string) *opened {
+func startFixtureServer(t *testing.T, dir string) *fixtureServer {
 	t.Helper()
-	starting.Lock()
-	defer starting.Unlock()
-	s := &opened{t: t, dir: dir, runs: map[string]string{}}
+	engineStartMu.Lock()
+	defer engineStartMu.Unlock()
+	s := &fixtureServer{t: t, dir: dir, runs: map[string]string{}}
 	names, err := os.ReadFile(filepath.Join(dir, "names"))
-	require(t, err)
+	requireNoError(t, err)
 	for line := range strings.Lines(string(names)) {
 		name, id, _ := strings.Cut(strings.TrimSpace(line), " ")
 		s.runs[name] = id
 	}
 	e, err := engine.New(engine.Options{Dir: filepath.Join(dir, "data"), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Sync: "lazy", Log: slog.New(slog.DiscardHandler)})
-	require(t, err)
+	requireNoError(t, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)
 	go func() { ended <- e.Run(ctx) }()
@@ -189,23 +189,23 @@ func open(t *testing.T, dir string) *opened {
 		ended <- err
 		t.Fatalf("the engine does not start on the data: %v", err)
 	}
-	s.nats, s.http = e.Info().NATS, e.Info().HTTP
+	s.natsURL, s.httpURL = e.Info().NATS, e.Info().HTTP
 	return s
 }
 
 // connectAs connects with one of the fixture's credential files.
-func (s *opened) as(file string) *bus.Conn {
+func (s *fixtureServer) connectAs(file string) *bus.Conn {
 	s.t.Helper()
 	c, err := bus.ReadCredential(filepath.Join(s.dir, file))
-	require(s.t, err)
-	c.URL = s.nats
+	requireNoError(s.t, err)
+	c.URL = s.natsURL
 	conn, err := bus.Connect(s.t.Context(), c)
-	require(s.t, err)
+	requireNoError(s.t, err)
 	s.t.Cleanup(conn.Close)
 	return conn
 }
 
-func (s *opened) ask(conn *bus.Conn, verb string, request, result any) {
+func (s *fixtureServer) mustRequest(conn *bus.Conn, verb string, request, result any) {
 	s.t.Helper()
 	if _, err := conn.Request(s.t.Context(), verb, request, result); err != nil {
 		s.t.Fatalf("%s %v: %v", verb, request, err)
@@ -213,19 +213,19 @@ func (s *opened) ask(conn *bus.Conn, verb string, request, result any) {
 }
 
 // collectResponses returns the server's responses in the format of expected.json.
-func (s *opened) tells(admin *bus.Conn, ids []string) map[string]any {
+func (s *fixtureServer) collectResponses(admin *bus.Conn, ids []string) map[string]any {
 	s.t.Helper()
 	get := func(verb string, request any) map[string]any {
 		var all map[string]any
-		s.ask(admin, verb, request, &all)
+		s.mustRequest(admin, verb, request, &all)
 		return all
 	}
 	runs := map[string]any{}
 	for _, id := range ids {
-		records := by(get(events.VerbRecords, events.GetRun{Run: id})["records"], func(r map[string]any) any { return r["record"].(map[string]any)["v"] })
+		records := indexBy(get(events.VerbRecords, events.GetRun{Run: id})["records"], func(r map[string]any) any { return r["record"].(map[string]any)["v"] })
 		runs[id] = map[string]any{
 			"run": get(events.VerbGet, events.GetRun{Run: id}), "why": get(events.VerbWhy, events.GetRun{Run: id}), "records": records,
-			"output": by(get(events.VerbOutput, events.ReadOutput{Run: id, Limit: 500})["chunks"], func(c map[string]any) any { return fmt.Sprint(c["task"], " ", c["seq"]) }),
+			"output": indexBy(get(events.VerbOutput, events.ReadOutput{Run: id, Limit: 500})["chunks"], func(c map[string]any) any { return fmt.Sprint(c["task"], " ", c["seq"]) }),
 		}
 	}
 	named := func(keys ...string) func(map[string]any) any {
@@ -238,17 +238,17 @@ func (s *opened) tells(admin *bus.Conn, ids []string) map[string]any {
 		}
 	}
 	return map[string]any{
-		"runs": runs, "list": by(get(events.VerbList, events.ListRuns{Limit: 1000})["runs"], named("id")),
-		"environments": by(get(events.VerbEnvironments, nil)["environments"], named("name")),
-		"definitions":  by(get(events.VerbDefinitions, nil)["definitions"], func(d map[string]any) any { return fmt.Sprint(d["kind"], "/", d["name"]) }),
-		"principals":   by(get(events.VerbAuthList, nil)["principals"], named("kind", "name")),
-		"log":          by(get(events.VerbAuditLog, events.ReadAudit{})["entries"], named("seq")),
+		"runs": runs, "list": indexBy(get(events.VerbList, events.ListRuns{Limit: 1000})["runs"], named("id")),
+		"environments": indexBy(get(events.VerbEnvironments, nil)["environments"], named("name")),
+		"definitions":  indexBy(get(events.VerbDefinitions, nil)["definitions"], func(d map[string]any) any { return fmt.Sprint(d["kind"], "/", d["name"]) }),
+		"principals":   indexBy(get(events.VerbAuthList, nil)["principals"], named("kind", "name")),
+		"log":          indexBy(get(events.VerbAuditLog, events.ReadAudit{})["entries"], named("seq")),
 	}
 }
 
 // indexBy converts a list to a map, so that an extra element does not count as a
 // difference.
-func by(list any, key func(map[string]any) any) map[string]any {
+func indexBy(list any, key func(map[string]any) any) map[string]any {
 	out := map[string]any{}
 	elements, _ := list.([]any)
 	for _, e := range elements {
@@ -259,7 +259,7 @@ func by(list any, key func(map[string]any) any) map[string]any {
 
 // diffResponses reports the values in want that are missing or different in got. It
 // ignores new fields, and the wording of messages that are rendered on request.
-func differences(want, got any, path ...string) (out []string) {
+func diffResponses(want, got any, path ...string) (out []string) {
 	differs := func(format string, args ...any) {
 		out = append(out, strings.Join(path, " ")+": "+fmt.Sprintf(format, args...))
 	}
@@ -271,47 +271,47 @@ func differences(want, got any, path ...string) (out []string) {
 			return out
 		}
 		for _, k := range slices.Sorted(maps.Keys(w)) {
-			if _, there := g[k]; there || !nothing(w[k]) {
-				out = append(out, differences(w[k], g[k], append(slices.Clone(path), k)...)...)
+			if _, there := g[k]; there || !isZeroJSON(w[k]) {
+				out = append(out, diffResponses(w[k], g[k], append(slices.Clone(path), k)...)...)
 			}
 		}
 	case []any:
 		g, ok := got.([]any)
 		if !ok || len(g) != len(w) {
-			if !sentence(path) {
+			if !isMessageField(path) {
 				differs("was %v, is %v", want, got)
 			}
 			return out
 		}
 		for i := range w {
-			out = append(out, differences(w[i], g[i], append(slices.Clone(path), fmt.Sprint(i))...)...)
+			out = append(out, diffResponses(w[i], g[i], append(slices.Clone(path), fmt.Sprint(i))...)...)
 		}
 	default:
-		if want != got && !(sentence(path) && got != nil) {
+		if want != got && !(isMessageField(path) && got != nil) {
 			differs("was %v, is %v", want, got)
 		}
 	}
 	return out
 }
 
-func nothing(v any) bool { return v == nil || v == false || v == "" || v == 0.0 }
+func isZeroJSON(v any) bool { return v == nil || v == false || v == "" || v == 0.0 }
 
 // isMessageField reports whether path leads to human-readable text.
-func sentence(path []string) bool {
+func isMessageField(path []string) bool {
 	made := slices.Contains(path, "waiting") || slices.Contains(path, "why")
 	return made && slices.ContainsFunc(path, func(k string) bool {
 		return slices.Contains([]string{"summary", "short", "missing", "cannot", "have", "next", "rule", "ended", "message"}, k)
 	})
 }
 
-func TestDifferencesAreFound(t *testing.T) {
+func TestDiffResponses(t *testing.T) {
 	parse := func(text string) (v any) {
-		require(t, json.Unmarshal([]byte(text), &v))
+		requireNoError(t, json.Unmarshal([]byte(text), &v))
 		return v
 	}
 	want := parse(`{"a": {"b": [1, 2], "gone": 1, "off": false}, "why": {"short": "it waits"}, "c": "x"}`)
 	got := parse(`{"a": {"b": [1, 3], "new": 2}, "why": {"short": "waits"}, "c": "x"}`)
-	if out := differences(want, got); len(out) != 2 || out[0] != "a b 1: was 2, is 3" || out[1] != "a gone: was 1, is <nil>" {
+	if out := diffResponses(want, got); len(out) != 2 || out[0] != "a b 1: was 2, is 3" || out[1] != "a gone: was 1, is <nil>" {
 		t.Errorf("%q", out)
 	}
 }

@@ -17,34 +17,34 @@ import (
 )
 
 // sshServer is an OpenSSH daemon on a loopback port, with its own keys.
-type sshd struct {
-	address, user string
-	key, hosts    string // the client's private key and known_hosts file
-	known         string // this server's line for knownHostsFile
+type sshServer struct {
+	address, user           string
+	keyFile, knownHostsFile string // the client's private key and known_hosts file
+	hostKeyEntry            string // this server's line for knownHostsFile
 }
 
 // gitSSHCommand returns the value for GIT_SSH_COMMAND.
-func (s *sshd) command() string {
-	return fmt.Sprintf("ssh -F /dev/null -o BatchMode=yes -o IdentitiesOnly=yes -o UserKnownHostsFile=%s -o GlobalKnownHostsFile=/dev/null -i %s", s.hosts, s.key)
+func (s *sshServer) gitSSHCommand() string {
+	return fmt.Sprintf("ssh -F /dev/null -o BatchMode=yes -o IdentitiesOnly=yes -o UserKnownHostsFile=%s -o GlobalKnownHostsFile=/dev/null -i %s", s.knownHostsFile, s.keyFile)
 }
 
-func startSSHD(t *testing.T) *sshd {
+func startSSHD(t *testing.T) *sshServer {
 	t.Helper()
 	program, err := exec.LookPath("sshd")
 	if err != nil {
 		program = "/usr/sbin/sshd"
 	}
 	if _, err := os.Stat(program); err != nil {
-		missing(t, "sshd", "install the package openssh-server")
+		skipMissingDependency(t, "sshd", "install the package openssh-server")
 	}
 	for _, name := range []string{"git", "ssh", "ssh-keygen"} {
 		if _, err := exec.LookPath(name); err != nil {
-			missing(t, "sshd", "there is no "+name)
+			skipMissingDependency(t, "sshd", "there is no "+name)
 		}
 	}
 	if os.Getuid() == 0 { // sshd needs its privilege separation directory, which its service normally creates
 		if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
-			missing(t, "sshd", err.Error())
+			skipMissingDependency(t, "sshd", err.Error())
 		}
 	}
 	me, err := user.Current()
@@ -52,20 +52,20 @@ func startSSHD(t *testing.T) *sshd {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	s := &sshd{address: freeAddress(t), user: me.Username, key: filepath.Join(dir, "key"), hosts: filepath.Join(dir, "known_hosts")}
+	s := &sshServer{address: freeAddress(t), user: me.Username, keyFile: filepath.Join(dir, "key"), knownHostsFile: filepath.Join(dir, "known_hosts")}
 	for _, name := range []string{"key", "host"} {
-		output(t, dir, nil, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(dir, name))
+		runCommand(t, dir, nil, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(dir, name))
 	}
 	_, port, _ := net.SplitHostPort(s.address)
 	config := filepath.Join(dir, "config")
-	store(t, config, fmt.Sprintf("ListenAddress %s\nHostKey %s/host\nAuthorizedKeysFile %s/key.pub\nStrictModes no\nUsePAM no\nPidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n", s.address, dir, dir))
+	writeTestFile(t, config, fmt.Sprintf("ListenAddress %s\nHostKey %s/host\nAuthorizedKeysFile %s/key.pub\nStrictModes no\nUsePAM no\nPidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n", s.address, dir, dir))
 	public, err := os.ReadFile(filepath.Join(dir, "host.pub"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.known = fmt.Sprintf("[127.0.0.1]:%s %s", port, public)
+	s.hostKeyEntry = fmt.Sprintf("[127.0.0.1]:%s %s", port, public)
 	cmd := exec.Command(program, "-D", "-e", "-f", config)
-	said, err := cmd.StderrPipe()
+	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func startSSHD(t *testing.T) *sshd {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	lines := bufio.NewScanner(said)
+	lines := bufio.NewScanner(stderr)
 	for lines.Scan() {
 		if strings.Contains(lines.Text(), "Server listening") {
 			go func() {
@@ -83,11 +83,11 @@ func startSSHD(t *testing.T) *sshd {
 			return s
 		}
 	}
-	missing(t, "sshd", "it does not start here: "+lines.Text())
+	skipMissingDependency(t, "sshd", "it does not start here: "+lines.Text())
 	return nil
 }
 
-func store(t *testing.T, path, text string) {
+func writeTestFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
@@ -109,34 +109,34 @@ spec:
 // commitDefinition commits a workflow to a repository and returns the commit hash.
 func commitDefinition(t *testing.T, dir, name string) string {
 	t.Helper()
-	store(t, filepath.Join(dir, "defs", name+".yaml"), fmt.Sprintf(sshWorkflow, name))
+	writeTestFile(t, filepath.Join(dir, "defs", name+".yaml"), fmt.Sprintf(sshWorkflow, name))
 	env := []string{"GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=Ana", "GIT_AUTHOR_EMAIL=ana@acme.example", "GIT_COMMITTER_NAME=Ana", "GIT_COMMITTER_EMAIL=ana@acme.example"}
-	output(t, dir, env, "git", "add", "--all")
-	output(t, dir, env, "git", "commit", "--quiet", "-m", "a workflow")
-	return strings.TrimSpace(output(t, dir, env, "git", "rev-parse", "HEAD"))
+	runCommand(t, dir, env, "git", "add", "--all")
+	runCommand(t, dir, env, "git", "commit", "--quiet", "-m", "a workflow")
+	return strings.TrimSpace(runCommand(t, dir, env, "git", "rev-parse", "HEAD"))
 }
 
-func TestDefinitionsComeFromARepositoryOverSSH(t *testing.T) {
+func TestDefinitions_FromGitOverSSH(t *testing.T) {
 	t.Parallel()
 	ssh := startSSHD(t)
 	work, data := t.TempDir(), t.TempDir()
 	repository := filepath.Join(work, "release")
-	output(t, work, nil, "git", "init", "--quiet", "--initial-branch=main", repository)
+	runCommand(t, work, nil, "git", "init", "--quiet", "--initial-branch=main", repository)
 	one := commitDefinition(t, repository, "one")
-	store(t, ssh.hosts, "")
+	writeTestFile(t, ssh.knownHostsFile, "")
 	source := fmt.Sprintf("git+ssh://%s@%s%s#main:defs", ssh.user, ssh.address, repository)
 	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer stop()
-	env := append(os.Environ(), "GIT_SSH_COMMAND="+ssh.command(), "PENSTOCK_DATA="+data, "PENSTOCK_CREDENTIAL="+filepath.Join(data, "admin.json"))
-	server := exec.CommandContext(ctx, penstock(t), "server", "--data", data, "--listen", "127.0.0.1:0", "--http", "none", "--no-remember",
+	env := append(os.Environ(), "GIT_SSH_COMMAND="+ssh.gitSSHCommand(), "PENSTOCK_DATA="+data, "PENSTOCK_CREDENTIAL="+filepath.Join(data, "admin.json"))
+	server := exec.CommandContext(ctx, binaryPath(t), "server", "--data", data, "--listen", "127.0.0.1:0", "--http", "none", "--no-remember",
 		"--workflows", source, "--workflows-poll", "1s")
 	server.Env = env
 	server.Cancel = func() error { return server.Process.Signal(syscall.SIGTERM) }
-	listen(t, server, "ready")
+	startAndWaitForLine(t, server, "ready")
 
-	follow := exec.CommandContext(ctx, penstock(t), "events", "follow", "--all", "-o", "json", "--type", "definition.*")
+	follow := exec.CommandContext(ctx, binaryPath(t), "events", "follow", "--all", "-o", "json", "--type", "definition.*")
 	follow.Env = env
-	told := listen(t, follow, "")
+	eventLines := startAndWaitForLine(t, follow, "")
 	type happening struct {
 		Type string
 		Data struct {
@@ -146,21 +146,21 @@ func TestDefinitionsComeFromARepositoryOverSSH(t *testing.T) {
 	}
 	next := func(typ string) (h happening) {
 		t.Helper()
-		for told.Scan() {
-			if err := json.Unmarshal(told.Bytes(), &h); err != nil {
-				t.Fatalf("%v: %s", err, told.Text())
+		for eventLines.Scan() {
+			if err := json.Unmarshal(eventLines.Bytes(), &h); err != nil {
+				t.Fatalf("%v: %s", err, eventLines.Text())
 			}
 			if h.Type == "dev.penstock.definition."+typ+".v1" {
 				return h
 			}
 		}
-		t.Fatalf("nobody told definition.%s: %v", typ, told.Err())
+		t.Fatalf("nobody told definition.%s: %v", typ, eventLines.Err())
 		return h
 	}
 	if h := next("unreachable"); !strings.Contains(h.Data.Reason, "known_hosts of the user that git runs as") {
 		t.Errorf("a host that is not known: %+v", h)
 	}
-	store(t, ssh.hosts, ssh.known)
+	writeTestFile(t, ssh.knownHostsFile, ssh.hostKeyEntry)
 	if h := next("applied"); h.Data.Commit != one || h.Data.Author != "ana@acme.example" {
 		t.Errorf("what was read: %+v", h)
 	}
@@ -168,7 +168,7 @@ func TestDefinitionsComeFromARepositoryOverSSH(t *testing.T) {
 	if h := next("applied"); h.Data.Commit != two || len(h.Data.Definitions) != 1 || !strings.HasPrefix(h.Data.Definitions[0], "Workflow/two ") {
 		t.Errorf("what was read then: %+v", h)
 	}
-	list := output(t, work, env[len(env)-3:], penstock(t), "definitions")
+	list := runCommand(t, work, env[len(env)-3:], binaryPath(t), "definitions")
 	for _, part := range []string{source, one[:12], two[:12], "ana@acme.example", "defs/two.yaml"} {
 		if !strings.Contains(list, part) {
 			t.Errorf("penstock definitions does not show %q:\n%s", part, list)
@@ -178,7 +178,7 @@ func TestDefinitionsComeFromARepositoryOverSSH(t *testing.T) {
 
 // startAndWaitForLine starts cmd, waits for a line that contains word, and returns a
 // scanner for the rest of its output.
-func listen(t *testing.T, cmd *exec.Cmd, word string) *bufio.Scanner {
+func startAndWaitForLine(t *testing.T, cmd *exec.Cmd, word string) *bufio.Scanner {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err != nil {

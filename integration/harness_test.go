@@ -25,7 +25,7 @@ import (
 
 // rolesYAML defines the roles that most tests use: two releasers, and a developer
 // who cannot approve.
-const people = `
+const rolesYAML = `
 apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
@@ -41,7 +41,7 @@ spec:
 
 // taskKindsYAML defines the test worker's tasks. "make" is repeatable, "ship" runs
 // once and has a status check, and "blast" runs once and has none.
-const kinds = `
+const taskKindsYAML = `
 ---
 apiVersion: penstock/v1
 kind: TaskKind
@@ -66,7 +66,7 @@ spec: {}
 
 // workflowsYAML defines one workflow that uses every type of state, and "hold",
 // which only waits for an approval.
-const road = `
+const workflowsYAML = `
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -158,13 +158,13 @@ func readLedger(ledger string) ([]effect, error) {
 }
 
 // workerConfig configures a worker child process.
-type workerPlan struct {
+type workerConfig struct {
 	Credential, Ledger, Dir string
 	KillAt                  string // the "kind/step" at which to crash; "" means never
 }
 
 func workerProcess(plan []byte) error {
-	var p workerPlan
+	var p workerConfig
 	if err := json.Unmarshal(plan, &p); err != nil {
 		return err
 	}
@@ -182,11 +182,11 @@ func workerProcess(plan []byte) error {
 	defer conn.Close()
 	step := func(kind, step string) {
 		if p.KillAt == kind+"/"+step {
-			die(p.KillAt)
+			crashNow(p.KillAt)
 		}
 	}
-	w, err := workers.New(workers.Options{Conn: &watchedBus{workers.OnBus(conn), step}, Pool: cred.Pool, Concurrency: 4, Dir: p.Dir, Log: log,
-		Kinds: handlers(p.Ledger, step)})
+	w, err := workers.New(workers.Options{Conn: &hookedBus{workers.OnBus(conn), step}, Pool: cred.Pool, Concurrency: 4, Dir: p.Dir, Log: log,
+		Kinds: ledgerHandlers(p.Ledger, step)})
 	if err != nil {
 		return err
 	}
@@ -196,18 +196,18 @@ func workerProcess(plan []byte) error {
 
 // ledgerHandlers returns a handler for each task kind that records its executions in
 // the ledger.
-func handlers(ledger string, step func(kind, step string)) map[string]workers.Handler {
+func ledgerHandlers(ledger string, step func(kind, step string)) map[string]workers.Handler {
 	do := func(ctx context.Context, job *workers.Job) events.Result {
 		e := effect{job.ID, job.Run, job.State, job.Kind, job.Fence}
 		if job.Mode == events.ModeStatus {
-			return whatBecameOf(ledger, job)
+			return lostAttemptStatus(ledger, job)
 		}
 		step(job.Kind, "before the effect")
 		if err := writeEffect(ledger, e); err != nil {
 			return workers.Fail("ledger", err.Error(), false)
 		}
 		step(job.Kind, "after the effect")
-		return done(job.Kind)
+		return successResult(job.Kind)
 	}
 	all := map[string]workers.Handler{}
 	for _, kind := range []string{"make", "ship", "blast"} {
@@ -216,7 +216,7 @@ func handlers(ledger string, step func(kind, step string)) map[string]workers.Ha
 	return all
 }
 
-func done(kind string) events.Result {
+func successResult(kind string) events.Result {
 	if kind == "make" {
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"size": 7}}
 	}
@@ -225,33 +225,33 @@ func done(kind string) events.Result {
 
 // lostAttemptStatus reports whether a lost attempt took effect, according to the
 // ledger.
-func whatBecameOf(ledger string, job *workers.Job) events.Result {
+func lostAttemptStatus(ledger string, job *workers.Job) events.Result {
 	all, err := readLedger(ledger)
 	if err != nil {
 		return workers.Fail("ledger", err.Error(), false)
 	}
 	if slices.ContainsFunc(all, func(e effect) bool { return e.Task == job.With["attempt"] }) {
-		return done(job.Kind)
+		return successResult(job.Kind)
 	}
 	return workers.Fail("not_begun", "the lost attempt had no effect", true)
 }
 
 // hookedBus calls step at each stage of a worker's handling of a task.
-type watchedBus struct {
+type hookedBus struct {
 	workers.Bus
 	step func(kind, step string)
 }
 
-func (b *watchedBus) Fetch(ctx context.Context, pool, kind string, n int, wait time.Duration) ([]workers.Message, error) {
+func (b *hookedBus) Fetch(ctx context.Context, pool, kind string, n int, wait time.Duration) ([]workers.Message, error) {
 	got, err := b.Bus.Fetch(ctx, pool, kind, n, wait)
 	for i, m := range got {
 		b.step(kind, "fetched")
-		got[i] = watchedMessage{m, b.step}
+		got[i] = hookedMessage{m, b.step}
 	}
 	return got, err
 }
 
-func (b *watchedBus) Request(ctx context.Context, verb string, request any) (events.Answer, error) {
+func (b *hookedBus) Request(ctx context.Context, verb string, request any) (events.Answer, error) {
 	kind := ""
 	if hb, ok := request.(events.FinishRequest); ok { // the outputs identify the kind
 		if kind = "ship"; hb.Result.Outputs["size"] != nil {
@@ -264,12 +264,12 @@ func (b *watchedBus) Request(ctx context.Context, verb string, request any) (eve
 	return a, err
 }
 
-type watchedMessage struct {
+type hookedMessage struct {
 	workers.Message
 	step func(kind, step string)
 }
 
-func (m watchedMessage) Ack() error {
+func (m hookedMessage) Ack() error {
 	m.step(m.Task().Kind, "before the acknowledgement")
 	err := m.Message.Ack()
 	m.step(m.Task().Kind, "after the acknowledgement")
@@ -279,30 +279,30 @@ func (m watchedMessage) Ack() error {
 // client holds a test's user and service connections, and tracks the commands that
 // were acknowledged.
 type client struct {
-	t         testing.TB
-	s         *server
-	admin     *bus.Conn
-	marta, li *bus.Conn
-	git       *bus.Conn
-	source    string // event source of the git connection
-	patient   bool   // retry requests that fail with an internal error
-	unclear   bool   // a worker may be lost during a run-once task
-	mu        sync.Mutex
-	pace      time.Duration       // time between background runs, each of which is checked at the end
-	promised  map[string][]string // input IDs by run
-	driven    []string            // runs started by driveChange
-	cancelled []string
-	crowds    int
-	sum       reckoning
+	t                 testing.TB
+	server            *server
+	admin             *bus.Conn
+	marta, li         *bus.Conn
+	git               *bus.Conn
+	source            string // event source of the git connection
+	retryInternal     bool   // retry requests that fail with an internal error
+	allowInconclusive bool   // a worker may be lost during a run-once task
+	mu                sync.Mutex
+	loadInterval      time.Duration       // time between background runs, each of which is checked at the end
+	ackedInputs       map[string][]string // input IDs by run
+	drivenRuns        []string            // runs started by driveChange
+	canceledRuns      []string
+	loadCount         int
+	totals            ledgerTotals
 }
 
 func newClient(s *server) *client {
 	s.t.Helper()
-	if s.apart != nil {
-		as := func(kind, name string) *bus.Conn { return s.connect(s.apart.credential(kind, name)) }
-		return &client{t: s.t, s: s, source: "ci", pace: 20 * time.Millisecond, admin: as(bus.KindAdmin, "admin"), marta: as(bus.KindUser, "marta"), li: as(bus.KindUser, "li"), git: as(bus.KindPublisher, "ci")}
+	if s.externalNATS != nil {
+		as := func(kind, name string) *bus.Conn { return s.connect(s.externalNATS.credential(kind, name)) }
+		return &client{t: s.t, server: s, source: "ci", loadInterval: 20 * time.Millisecond, admin: as(bus.KindAdmin, "admin"), marta: as(bus.KindUser, "marta"), li: as(bus.KindUser, "li"), git: as(bus.KindPublisher, "ci")}
 	}
-	c := &client{t: s.t, s: s, source: "git", pace: 20 * time.Millisecond, admin: s.connect(s.credential(engine.AdminFile))}
+	c := &client{t: s.t, server: s, source: "git", loadInterval: 20 * time.Millisecond, admin: s.connect(s.credential(engine.AdminFile))}
 	c.marta, c.li, c.git = c.login(bus.KindUser, "marta"), c.login(bus.KindUser, "li"), c.login(bus.KindPublisher, "git")
 	return c
 }
@@ -310,30 +310,30 @@ func newClient(s *server) *client {
 // login creates a principal and connects as it.
 func (c *client) login(kind, name string) *bus.Conn {
 	c.t.Helper()
-	return c.s.connect(c.principal(events.AddPrincipal{Kind: kind, Name: name}))
+	return c.server.connect(c.addPrincipal(events.AddPrincipal{Kind: kind, Name: name}))
 }
 
-func (c *client) principal(p events.AddPrincipal) *bus.Credential {
+func (c *client) addPrincipal(p events.AddPrincipal) *bus.Credential {
 	c.t.Helper()
 	var cred bus.Credential
-	c.must(c.admin, events.VerbAuthAdd, p, &cred)
+	c.mustRequest(c.admin, events.VerbAuthAdd, p, &cred)
 	return &cred
 }
 
 // request calls the API and returns a rejection as an error.
-func (c *client) ask(conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+func (c *client) request(conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
-	return c.askIn(ctx, conn, verb, request, result)
+	return c.requestContext(ctx, conn, verb, request, result)
 }
 
 // requestContext is like request, with a caller-supplied context. If retryInternal
 // is set, it retries internal errors, as the API documentation recommends.
-func (c *client) askIn(ctx context.Context, conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
+func (c *client) requestContext(ctx context.Context, conn *bus.Conn, verb string, request, result any) (events.Answer, error) {
 	for {
 		a, err := conn.Request(ctx, verb, request, result)
 		var r *bus.Refusal
-		if !c.patient || !errors.As(err, &r) || r.Code != events.CodeInternal {
+		if !c.retryInternal || !errors.As(err, &r) || r.Code != events.CodeInternal {
 			return a, err
 		}
 		select {
@@ -345,9 +345,9 @@ func (c *client) askIn(ctx context.Context, conn *bus.Conn, verb string, request
 }
 
 // mustRequest is like request, but fails the test on an error.
-func (c *client) must(conn *bus.Conn, verb string, request, result any) {
+func (c *client) mustRequest(conn *bus.Conn, verb string, request, result any) {
 	c.t.Helper()
-	_, err := c.ask(conn, verb, request, result)
+	_, err := c.request(conn, verb, request, result)
 	if err != nil {
 		c.t.Fatalf("%s: %v", verb, err)
 	}
@@ -355,45 +355,45 @@ func (c *client) must(conn *bus.Conn, verb string, request, result any) {
 
 // sendTracked sends a command and records that it was acknowledged, so that its loss
 // is detected.
-func (c *client) promise(conn *bus.Conn, verb, run, id string, request any) {
+func (c *client) sendTracked(conn *bus.Conn, verb, run, id string, request any) {
 	c.t.Helper()
-	c.must(conn, verb, request, nil)
-	c.note(run, id)
+	c.mustRequest(conn, verb, request, nil)
+	c.recordAck(run, id)
 }
 
-func (c *client) get(run string) events.RunView {
+func (c *client) getRun(run string) events.RunView {
 	c.t.Helper()
 	var v events.RunView
-	c.must(c.admin, events.VerbGet, events.GetRun{Run: run}, &v)
+	c.mustRequest(c.admin, events.VerbGet, events.GetRun{Run: run}, &v)
 	return v
 }
 
 // waitForRun waits for a run to satisfy cond, and fails the test if it never does.
-func (c *client) until(run, what string, is func(events.RunView) bool) events.RunView {
+func (c *client) waitForRun(run, what string, cond func(events.RunView) bool) events.RunView {
 	c.t.Helper()
-	v, err := c.becomes(run, is)
+	v, err := c.pollRun(run, cond)
 	if err != nil {
-		c.gaveUp(v, run, what, err)
+		c.failWait(v, run, what, err)
 	}
 	return v
 }
 
 // failWait fails the test because a run never reached the expected state.
-func (c *client) gaveUp(v events.RunView, run, what string, err error) {
+func (c *client) failWait(v events.RunView, run, what string, err error) {
 	c.t.Helper()
 	if !errors.Is(err, errNotYet) {
 		c.t.Fatalf("run %s, until it is %s: %v", run, what, err)
 	}
-	c.t.Fatalf("run %s: never %s; it is %s", run, what, c.told(v, 3))
+	c.t.Fatalf("run %s: never %s; it is %s", run, what, c.describeRun(v, 3))
 }
 
 // pollRun waits like waitForRun, but returns an error instead of failing the test.
 // It returns errNotYet if the run never satisfies cond.
-func (c *client) becomes(run string, is func(events.RunView) bool) (events.RunView, error) {
+func (c *client) pollRun(run string, cond func(events.RunView) bool) (events.RunView, error) {
 	var v events.RunView
-	for end := time.Now().Add(patience); time.Now().Before(end); {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
 		v = events.RunView{}
-		if _, err := c.ask(c.admin, events.VerbGet, events.GetRun{Run: run}, &v); err != nil || is(v) {
+		if _, err := c.request(c.admin, events.VerbGet, events.GetRun{Run: run}, &v); err != nil || cond(v) {
 			return v, err
 		}
 		if v.Status == "done" {
@@ -411,13 +411,13 @@ func (c *client) becomes(run string, is func(events.RunView) bool) (events.RunVi
 // unlockStuckEnvironments unlocks the environments that v is waiting for if a
 // finished run still holds them. That happens when a worker is lost during a task,
 // leaving the deployed version unknown.
-func (c *client) free(v events.RunView) {
+func (c *client) unlockStuckEnvironments(v events.RunView) {
 	for _, w := range v.Waiting {
-		if w.Holder == "" || w.Environment == "" || c.get(w.Holder).State != "unclear" {
+		if w.Holder == "" || w.Environment == "" || c.getRun(w.Holder).State != "unclear" {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
-		_, err := c.askIn(ctx, c.admin, events.VerbEnvFree, events.FreeEnvironment{ID: w.Holder, Environment: w.Environment, Reason: "looked at"}, nil)
+		ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
+		_, err := c.requestContext(ctx, c.admin, events.VerbEnvFree, events.FreeEnvironment{ID: w.Holder, Environment: w.Environment, Reason: "looked at"}, nil)
 		cancel()
 		if err != nil { // another run may hold the lock by now
 			c.t.Logf("environment %s is not freed of run %s: %v", w.Environment, w.Holder, err)
@@ -426,14 +426,14 @@ func (c *client) free(v events.RunView) {
 }
 
 // describeRun formats a run and the runs that it is waiting for, up to depth levels.
-func (c *client) told(v events.RunView, deep int) string {
+func (c *client) describeRun(v events.RunView, depth int) string {
 	p, _ := json.MarshalIndent(v, "", "  ") // it was decoded from JSON
 	text := string(p)
 	for _, w := range v.Waiting {
-		if w.Holder == "" || deep == 0 {
+		if w.Holder == "" || depth == 0 {
 			continue
 		}
-		text += "\nwhich waits for " + c.told(c.get(w.Holder), deep-1)
+		text += "\nwhich waits for " + c.describeRun(c.getRun(w.Holder), depth-1)
 		for _, e := range c.environments() {
 			text += fmt.Sprintf("\n%+v", e)
 		}
@@ -443,26 +443,26 @@ func (c *client) told(v events.RunView, deep int) string {
 
 func (c *client) environments() []events.EnvironmentView {
 	var list events.Environments
-	c.must(c.admin, events.VerbEnvironments, struct{}{}, &list)
+	c.mustRequest(c.admin, events.VerbEnvironments, struct{}{}, &list)
 	return list.Environments
 }
 
-func (c *client) untilDone(run string) events.RunView {
+func (c *client) waitDone(run string) events.RunView {
 	c.t.Helper()
-	return c.until(run, "done", isDone)
+	return c.waitForRun(run, "done", isDone)
 }
 
 func isDone(v events.RunView) bool { return v.Status == "done" }
 
 // waitForApprovalRequest waits until a run requests approval and returns the content
 // digest.
-func (c *client) asked(run string) string {
+func (c *client) waitForApprovalRequest(run string) string {
 	c.t.Helper()
-	v := c.until(run, "waiting for approval", func(v events.RunView) bool { return approval(v) != nil })
-	return approval(v).Content
+	v := c.waitForRun(run, "waiting for approval", func(v events.RunView) bool { return pendingApproval(v) != nil })
+	return pendingApproval(v).Content
 }
 
-func approval(v events.RunView) *events.WaitReason {
+func pendingApproval(v events.RunView) *events.WaitReason {
 	for i := range v.Waiting {
 		if v.Waiting[i].What == "approval" {
 			return &v.Waiting[i]
@@ -472,17 +472,17 @@ func approval(v events.RunView) *events.WaitReason {
 }
 
 // waitForTriggeredRun returns the ID of the only run that an event triggered.
-func (c *client) started(event string) string {
+func (c *client) waitForTriggeredRun(event string) string {
 	c.t.Helper()
 	var id string
 	defer func() {
 		if id == "" {
-			c.tellOf(event)
+			c.logEventDiagnostics(event)
 		}
 	}()
 	eventually(c.t, "event "+event+" starts a run", func() (bool, error) {
 		var list events.RunList // filter by workflow, or background runs would push it off the page
-		c.must(c.admin, events.VerbList, events.ListRuns{Workflow: "road", Limit: 1000}, &list)
+		c.mustRequest(c.admin, events.VerbList, events.ListRuns{Workflow: "road", Limit: 1000}, &list)
 		var ids []string
 		for _, r := range list.Runs {
 			if r.Cause != nil && r.Cause.ID == event {
@@ -499,25 +499,25 @@ func (c *client) started(event string) string {
 }
 
 // publishChange publishes a "change merged" event and waits until it is stored.
-func (c *client) publish(id string) {
+func (c *client) publishChange(id string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
-	require(c.t, c.git.Publish(ctx, &events.Event{ID: id, Source: c.source, Type: "com.example.change.merged", Subject: "shop",
+	requireNoError(c.t, c.git.Publish(ctx, &events.Event{ID: id, Source: c.source, Type: "com.example.change.merged", Subject: "shop",
 		Data: json.RawMessage(`{"change": "` + id + `"}`)}))
 }
 
 // logEventDiagnostics logs debugging information about an event that started no run.
-func (c *client) tellOf(event string) {
+func (c *client) logEventDiagnostics(event string) {
 	var info events.ServerInfo
-	_, err := c.ask(c.admin, events.VerbServer, struct{}{}, &info)
+	_, err := c.request(c.admin, events.VerbServer, struct{}{}, &info)
 	c.t.Logf("engines: %+v, %v", info.Engines, err)
 	var list events.RunList
-	_, err = c.ask(c.admin, events.VerbList, events.ListRuns{Limit: 3}, &list)
+	_, err = c.request(c.admin, events.VerbList, events.ListRuns{Limit: 3}, &list)
 	c.t.Logf("newest runs: %+v, %v", list.Runs, err)
 	for next := uint64(0); ; {
 		var page events.EventPage
-		if _, err := c.ask(c.admin, events.VerbEvents, events.ReadEvents{After: next, Limit: 1000}, &page); err != nil || page.Next == next {
+		if _, err := c.request(c.admin, events.VerbEvents, events.ReadEvents{After: next, Limit: 1000}, &page); err != nil || page.Next == next {
 			c.t.Logf("that is all that is told of it, %v", err)
 			return
 		}
@@ -531,27 +531,29 @@ func (c *client) tellOf(event string) {
 }
 
 // driveChange triggers and approves one run, and starts and cancels another.
-func (c *client) drive(name string) (run, held string) {
+func (c *client) driveChange(name string) (run, held string) {
 	c.t.Helper()
-	c.publish(name)
-	run = c.started(name)
-	c.note(run, "start")
-	v := c.until(run, "waiting for approval", func(v events.RunView) bool { return approval(v) != nil || c.unclear && v.State == "unclear" })
-	if approval(v) == nil { // the worker was lost during a task
+	c.publishChange(name)
+	run = c.waitForTriggeredRun(name)
+	c.recordAck(run, "start")
+	v := c.waitForRun(run, "waiting for approval", func(v events.RunView) bool {
+		return pendingApproval(v) != nil || c.allowInconclusive && v.State == "unclear"
+	})
+	if pendingApproval(v) == nil { // the worker was lost during a task
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.driven = append(c.driven, run)
+		c.drivenRuns = append(c.drivenRuns, run)
 		return run, ""
 	}
-	content := approval(v).Content
-	c.promise(c.marta, events.VerbDecide, run, "marta:m-"+name, events.Decide{ID: "m-" + name, Run: run, Decision: events.Approve, Content: content})
+	content := pendingApproval(v).Content
+	c.sendTracked(c.marta, events.VerbDecide, run, "marta:m-"+name, events.Decide{ID: "m-" + name, Run: run, Decision: events.Approve, Content: content})
 	var view events.RunView
-	c.must(c.li, events.VerbStart, events.StartRun{ID: "h-" + name, Workflow: "hold"}, &view)
-	c.note(view.ID, "h-"+name)
-	c.promise(c.li, events.VerbCancel, view.ID, "li:c-"+name, events.CancelRun{ID: "c-" + name, Run: view.ID, Reason: "not today"})
-	c.promise(c.li, events.VerbDecide, run, "li:l-"+name, events.Decide{ID: "l-" + name, Run: run, Decision: events.Approve, Content: content})
+	c.mustRequest(c.li, events.VerbStart, events.StartRun{ID: "h-" + name, Workflow: "hold"}, &view)
+	c.recordAck(view.ID, "h-"+name)
+	c.sendTracked(c.li, events.VerbCancel, view.ID, "li:c-"+name, events.CancelRun{ID: "c-" + name, Run: view.ID, Reason: "not today"})
+	c.sendTracked(c.li, events.VerbDecide, run, "li:l-"+name, events.Decide{ID: "l-" + name, Run: run, Decision: events.Approve, Content: content})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.driven, c.cancelled = append(c.driven, run), append(c.cancelled, view.ID)
+	c.drivenRuns, c.canceledRuns = append(c.drivenRuns, run), append(c.canceledRuns, view.ID)
 	return run, view.ID
 }

@@ -11,14 +11,14 @@ import (
 )
 
 // allowedTopLevel lists the entries allowed in the repository root.
-var topLevel = []string{".ci", ".gitignore", "CHANGELOG.md", "LICENSE", "Makefile", "README.md", "SECURITY.md", "cmd", "deployments",
+var allowedTopLevel = []string{".ci", ".gitignore", "CHANGELOG.md", "LICENSE", "Makefile", "README.md", "SECURITY.md", "cmd", "deployments",
 	"docker-compose.yml", "docs", "engine", "events", "go.mod", "go.sum", "integration", "workers", "workflows"}
 
-const largestFile = 1 << 20
+const maxFileSize = 1 << 20
 
 // forbiddenPatterns match text that no file may contain: registry hosts, which
 // depend on the build environment, and paths on a developer's machine.
-var foreign = []struct {
+var forbiddenPatterns = []struct {
 	what string
 	at   *regexp.Regexp
 }{
@@ -28,14 +28,14 @@ var foreign = []struct {
 }
 
 // listRepoFiles returns the repository's files, including uncommitted ones.
-func tracked(t *testing.T) []string {
+func listRepoFiles(t *testing.T) []string {
 	t.Helper()
-	dir := repository(t)
+	dir := repoRoot(t)
 	if _, err := os.Stat(filepath.Join(dir, ".git")); err != nil {
 		t.Skip("not a git checkout: there is no list of its files")
 	}
 	var files []string
-	for name := range strings.SplitSeq(output(t, dir, nil, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"), "\x00") {
+	for name := range strings.SplitSeq(runCommand(t, dir, nil, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"), "\x00") {
 		if name != "" {
 			files = append(files, name)
 		}
@@ -43,9 +43,9 @@ func tracked(t *testing.T) []string {
 	return files
 }
 
-func TestRepositoryHoldsOnlyWhatBelongsThere(t *testing.T) {
-	for _, name := range tracked(t) {
-		path := filepath.Join(repository(t), filepath.FromSlash(name))
+func TestRepository_ContainsOnlyAllowedFiles(t *testing.T) {
+	for _, name := range listRepoFiles(t) {
+		path := filepath.Join(repoRoot(t), filepath.FromSlash(name))
 		info, err := os.Lstat(path)
 		if os.IsNotExist(err) {
 			continue // deleted but not yet committed
@@ -53,11 +53,11 @@ func TestRepositoryHoldsOnlyWhatBelongsThere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if top, _, _ := strings.Cut(name, "/"); !slices.Contains(topLevel, top) {
-			t.Errorf("%s: %s is none of the names at the top: %s", name, top, strings.Join(topLevel, ", "))
+		if top, _, _ := strings.Cut(name, "/"); !slices.Contains(allowedTopLevel, top) {
+			t.Errorf("%s: %s is none of the names at the top: %s", name, top, strings.Join(allowedTopLevel, ", "))
 		}
-		if info.Size() > largestFile {
-			t.Errorf("%s: %d bytes, at most %d belong into a repository", name, info.Size(), largestFile)
+		if info.Size() > maxFileSize {
+			t.Errorf("%s: %d bytes, at most %d belong into a repository", name, info.Size(), maxFileSize)
 		}
 		if !info.Mode().IsRegular() {
 			t.Errorf("%s is no regular file: %s", name, info.Mode())
@@ -68,7 +68,7 @@ func TestRepositoryHoldsOnlyWhatBelongsThere(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n, line := range bytes.Split(p, []byte("\n")) {
-			for _, f := range foreign {
+			for _, f := range forbiddenPatterns {
 				if found := f.at.Find(line); found != nil {
 					t.Errorf("%s:%d names %s: %s", name, n+1, f.what, bytes.TrimSpace(found))
 				}
@@ -77,9 +77,9 @@ func TestRepositoryHoldsOnlyWhatBelongsThere(t *testing.T) {
 	}
 }
 
-func TestForeignNamesAreFound(t *testing.T) {
+func TestForbiddenPatterns_Match(t *testing.T) {
 	for _, bad := range []string{"FROM quay" + ".io/x", "see https://ghcr" + ".io/a", "cd /root" + "/x", `"/home` + `/ana/src"`} {
-		if !slices.ContainsFunc(foreign, func(f struct {
+		if !slices.ContainsFunc(forbiddenPatterns, func(f struct {
 			what string
 			at   *regexp.Regexp
 		}) bool {

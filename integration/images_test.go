@@ -25,34 +25,34 @@ import (
 
 // disableReaper turns off the testcontainers reaper, whose image cannot be pulled
 // here. The tests remove their own containers.
-var withoutReaper = sync.OnceFunc(func() { os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true") })
+var disableReaper = sync.OnceFunc(func() { os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true") })
 
 // dockerClient connects to Docker, or skips the test if it is unavailable.
 func dockerClient(t testing.TB) *testcontainers.DockerClient {
 	t.Helper()
 	if runtime.GOOS != "linux" {
-		missing(t, "docker", "the images are built for the Linux engine on this host")
+		skipMissingDependency(t, "docker", "the images are built for the Linux engine on this host")
 	}
-	withoutReaper()
+	disableReaper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	cli, err := testcontainers.NewDockerClientWithOpts(ctx)
 	if err != nil {
-		missing(t, "docker", err.Error())
+		skipMissingDependency(t, "docker", err.Error())
 	}
 	t.Cleanup(func() { cli.Close() })
 	info, err := cli.Info(ctx, moby.InfoOptions{})
 	if err != nil {
-		missing(t, "docker", err.Error())
+		skipMissingDependency(t, "docker", err.Error())
 	}
-	publishedHere(info.Info.Name)
+	overrideHostIfLocal(info.Info.Name)
 	return cli
 }
 
 // overrideHostIfLocal tells testcontainers to use localhost if Docker runs on this
 // host. Inside a container, testcontainers would otherwise assume that Docker runs
 // outside it.
-func publishedHere(engineHost string) {
+func overrideHostIfLocal(engineHost string) {
 	const override = "TESTCONTAINERS_HOST_OVERRIDE"
 	if host, err := os.Hostname(); err == nil && host == engineHost && os.Getenv(override) == "" {
 		os.Setenv(override, "localhost")
@@ -72,7 +72,7 @@ const imageUser = 65532
 // unique tag. The image is removed when the test ends.
 func loadImage(t testing.TB, cli *testcontainers.DockerClient, title string, entrypoint []string, files ...layerFile) string {
 	t.Helper()
-	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(tarOf(t, files))), nil })
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(buildTar(t, files))), nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func loadImage(t testing.TB, cli *testcontainers.DockerClient, title string, ent
 	return tag.String()
 }
 
-func tarOf(t testing.TB, files []layerFile) []byte {
+func buildTar(t testing.TB, files []layerFile) []byte {
 	t.Helper()
 	var packed bytes.Buffer
 	w := tar.NewWriter(&packed)
@@ -139,12 +139,12 @@ func tarOf(t testing.TB, files []layerFile) []byte {
 }
 
 // layerFileFromRepo reads a repository file for use in an image.
-func inRepository(t testing.TB, path, as string) layerFile {
+func layerFileFromRepo(t testing.TB, path, as string) layerFile {
 	t.Helper()
-	return onDisk(t, filepath.Join(repository(t), filepath.FromSlash(path)), as, 0o644)
+	return layerFileFromPath(t, filepath.Join(repoRoot(t), filepath.FromSlash(path)), as, 0o644)
 }
 
-func onDisk(t testing.TB, path, as string, mode int64) layerFile {
+func layerFileFromPath(t testing.TB, path, as string, mode int64) layerFile {
 	t.Helper()
 	p, err := os.ReadFile(path)
 	if err != nil {
@@ -154,13 +154,13 @@ func onDisk(t testing.TB, path, as string, mode int64) layerFile {
 }
 
 // layerFileFromBuild builds an executable for use in an image.
-func binary(t testing.TB, build func() (string, error), as string) layerFile {
+func layerFileFromBuild(t testing.TB, build func() (string, error), as string) layerFile {
 	t.Helper()
 	path, err := build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return onDisk(t, path, as, 0o755)
+	return layerFileFromPath(t, path, as, 0o755)
 }
 
 func randomName() string {

@@ -15,7 +15,7 @@ import (
 
 // createVolumes creates a default storage class and n persistent disks, because the
 // test cluster has no provisioner.
-func volumes(c *kubetest.Cluster, n int) {
+func createVolumes(c *kubetest.Cluster, n int) {
 	manifests := `{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}, provisioner: kubernetes.io/no-provisioner}`
 	for i := range n {
 		manifests += fmt.Sprintf(`
@@ -27,31 +27,31 @@ func volumes(c *kubetest.Cluster, n int) {
 
 // runGuideCommands runs commands from the docs in a directory with the shipped
 // manifests. Nothing runs in the test cluster's pods, so kubectl exec is skipped.
-func typed(t *testing.T, c *kubetest.Cluster, commands string) {
+func runGuideCommands(t *testing.T, c *kubetest.Cluster, commands string) {
 	t.Helper()
 	dir := t.TempDir()
-	require(t, os.Symlink(filepath.Join(repository(t), "deployments"), filepath.Join(dir, "deployments")))
-	require(t, os.Symlink(penstock(t), filepath.Join(dir, "penstock")))
+	requireNoError(t, os.Symlink(filepath.Join(repoRoot(t), "deployments"), filepath.Join(dir, "deployments")))
+	requireNoError(t, os.Symlink(binaryPath(t), filepath.Join(dir, "penstock")))
 	kubectl := fmt.Sprintf("#!/bin/sh\n[ \"$1\" != exec ] || exit 0\nexec '%s/kubectl' \"$@\"\n", kubetest.Programs(t))
-	require(t, os.WriteFile(filepath.Join(dir, "kubectl"), []byte(kubectl), 0o755))
-	output(t, dir, []string{"KUBECONFIG=" + c.Kubeconfig, "PATH=" + dir + ":" + os.Getenv("PATH")}, "sh", "-eu", "-c", commands)
+	requireNoError(t, os.WriteFile(filepath.Join(dir, "kubectl"), []byte(kubectl), 0o755))
+	runCommand(t, dir, []string{"KUBECONFIG=" + c.Kubeconfig, "PATH=" + dir + ":" + os.Getenv("PATH")}, "sh", "-eu", "-c", commands)
 }
 
 // The test follows docs/on-kubernetes.md in a namespace with the restricted pod
 // security level.
-func TestPenstockRollsOutOnKubernetes(t *testing.T) {
+func TestKubernetes_InstallAndUpgrade(t *testing.T) {
 	t.Parallel()
 	for i, name := range []string{"one engine", "three engines"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kubetest.New(t)
 			c.Kubectl("label", "namespace", c.Namespace, "pod-security.kubernetes.io/enforce=restricted")
-			volumes(c, 6)
-			commands := block(t, "on-kubernetes.md", "sh", i)
+			createVolumes(c, 6)
+			commands := docsSnippet(t, "on-kubernetes.md", "sh", i)
 			if _, rest, found := strings.Cut(commands, "--namespace penstock\n"); found {
 				commands = rest // the test already has a namespace
 			}
-			typed(t, c, commands)
+			runGuideCommands(t, c, commands)
 			c.Kubectl("rollout", "status", "deployment/penstock-worker", "--timeout=3m")
 			// A new version replaces the pods one by one.
 			c.Kubectl("set", "image", "statefulset/penstock", "engine=penstock:next")
@@ -65,12 +65,12 @@ func TestPenstockRollsOutOnKubernetes(t *testing.T) {
 }
 
 // The test renders the kustomization in docs/on-kubernetes.md.
-func TestTheSettingsOfThePageCountOnKubernetes(t *testing.T) {
+func TestKubernetesPage_KustomizationApplies(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	require(t, os.Symlink(repository(t), filepath.Join(dir, "penstock")))
-	require(t, os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(block(t, "on-kubernetes.md", "yaml", 0)+block(t, "on-kubernetes.md", "yaml", 1)), 0o600))
-	got := output(t, dir, nil, filepath.Join(kubetest.Programs(t), "kubectl"), "kustomize", ".")
+	requireNoError(t, os.Symlink(repoRoot(t), filepath.Join(dir, "penstock")))
+	requireNoError(t, os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(docsSnippet(t, "on-kubernetes.md", "yaml", 0)+docsSnippet(t, "on-kubernetes.md", "yaml", 1)), 0o600))
+	got := runCommand(t, dir, nil, filepath.Join(kubetest.Programs(t), "kubectl"), "kustomize", ".")
 	for _, want := range []string{"image: registry.acme.example/penstock:1.0.0\n", "- --http-url=https://penstock.acme.example\n", "- --kinds=notify,scan,sample,deploy\n", "automountServiceAccountToken: true\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is not in\n%s", want, got)
@@ -79,25 +79,25 @@ func TestTheSettingsOfThePageCountOnKubernetes(t *testing.T) {
 }
 
 // The Helm chart and the kustomizations must render the same objects.
-func TestTheChartHasTheObjectsOfKustomize(t *testing.T) {
+func TestHelmChart_MatchesKustomize(t *testing.T) {
 	t.Parallel()
 	c := kubetest.New(t)
-	chart := filepath.Join(repository(t), "deployments", "kubernetes")
+	chart := filepath.Join(repoRoot(t), "deployments", "kubernetes")
 	objects := func(manifests string) map[string]any {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "manifests.yaml")
-		require(t, os.WriteFile(file, []byte(manifests), 0o600))
+		requireNoError(t, os.WriteFile(file, []byte(manifests), 0o600))
 		all := map[string]any{}
 		for d := json.NewDecoder(strings.NewReader(c.Kubectl("create", "--dry-run=client", "-o", "json", "-f", file))); d.More(); {
 			var o map[string]any
-			require(t, d.Decode(&o))
+			requireNoError(t, d.Decode(&o))
 			all[fmt.Sprint(o["kind"], "/", o["metadata"].(map[string]any)["name"])] = o
 		}
 		return all
 	}
 	helm := func(flags ...string) map[string]any {
 		t.Helper()
-		return objects(output(t, chart, nil, append([]string{filepath.Join(kubetest.Programs(t), "helm"), "template", "penstock", "."}, flags...)...))
+		return objects(runCommand(t, chart, nil, append([]string{filepath.Join(kubetest.Programs(t), "helm"), "template", "penstock", "."}, flags...)...))
 	}
 	for overlay, flag := range map[string]string{"single": "cluster=false", "cluster": "cluster=true"} {
 		want := objects(c.Kubectl("kustomize", filepath.Join(chart, overlay)))

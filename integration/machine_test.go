@@ -16,7 +16,7 @@ import (
 
 // skipMissingDependency skips a test because the machine lacks a dependency. The
 // test fails instead if $PENSTOCK_REQUIRE names the dependency.
-func missing(t testing.TB, what, why string) {
+func skipMissingDependency(t testing.TB, what, why string) {
 	t.Helper()
 	required := strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ",")
 	if slices.Contains(required, what) {
@@ -27,7 +27,7 @@ func missing(t testing.TB, what, why string) {
 
 // skipUnlessLong skips a slow or destructive test unless $PENSTOCK_LONG or
 // $PENSTOCK_ROUNDS is set.
-func long(t testing.TB) {
+func skipUnlessLong(t testing.TB) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" && os.Getenv("PENSTOCK_ROUNDS") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
@@ -35,7 +35,7 @@ func long(t testing.TB) {
 }
 
 // repoRoot returns the root directory of the checkout.
-func repository(t testing.TB) string {
+func repoRoot(t testing.TB) string {
 	t.Helper()
 	dir, err := filepath.Abs("..")
 	if err != nil {
@@ -48,7 +48,7 @@ func repository(t testing.TB) string {
 }
 
 // runCommand runs a program in dir and returns its stdout.
-func output(t testing.TB, dir string, env []string, args ...string) string {
+func runCommand(t testing.TB, dir string, env []string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
@@ -68,14 +68,14 @@ var buildNATS = sync.OnceValues(func() (string, error) { return buildStatic("git
 
 // buildForHost builds the binary with default flags, which reuses the packages
 // already compiled for the tests.
-var buildHere = sync.OnceValues(func() (string, error) { return buildWith("./cmd/penstock", nil) })
+var buildForHost = sync.OnceValues(func() (string, error) { return buildBinary("./cmd/penstock", nil) })
 
 func buildStatic(pkg string) (string, error) {
-	return buildWith(pkg, []string{"CGO_ENABLED=0", "GOOS=linux"}, "-trimpath", "-tags=timetzdata")
+	return buildBinary(pkg, []string{"CGO_ENABLED=0", "GOOS=linux"}, "-trimpath", "-tags=timetzdata")
 }
 
-func buildWith(pkg string, env []string, flags ...string) (string, error) {
-	dir, err := temporary()
+func buildBinary(pkg string, env []string, flags ...string) (string, error) {
+	dir, err := sharedTempDir()
 	if err != nil {
 		return "", err
 	}
@@ -89,22 +89,22 @@ func buildWith(pkg string, env []string, flags ...string) (string, error) {
 }
 
 // sharedTempDir creates a directory that is removed after all tests finish.
-func temporary() (string, error) {
+func sharedTempDir() (string, error) {
 	dir, err := os.MkdirTemp("", "penstock-build-")
-	atTheEnd(func() { os.RemoveAll(dir) })
+	afterAllTests(func() { os.RemoveAll(dir) })
 	return dir, err
 }
 
 // afterAllTests registers a function to run after all tests finish.
-func atTheEnd(do func()) {
-	end.mu.Lock()
-	defer end.mu.Unlock()
-	end.do = append(end.do, do)
+func afterAllTests(do func()) {
+	exitHooks.mu.Lock()
+	defer exitHooks.mu.Unlock()
+	exitHooks.funcs = append(exitHooks.funcs, do)
 }
 
-var end struct {
-	mu sync.Mutex
-	do []func()
+var exitHooks struct {
+	mu    sync.Mutex
+	funcs []func()
 }
 
 type buildError struct {
@@ -122,16 +122,16 @@ func TestMain(m *testing.M) {
 		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is always valid
 	}
 	code := m.Run()
-	for _, do := range end.do {
+	for _, do := range exitHooks.funcs {
 		do()
 	}
 	os.Exit(code)
 }
 
 // binaryPath returns the path of a freshly built Penstock executable.
-func penstock(t testing.TB) string {
+func binaryPath(t testing.TB) string {
 	t.Helper()
-	path, err := buildHere()
+	path, err := buildForHost()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,10 +30,10 @@ import (
 
 // docsSnippet returns the nth fenced code sample with the given info string in a
 // docs page.
-func block(t testing.TB, page, info string, n int) string {
+func docsSnippet(t testing.TB, page, info string, n int) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "docs", page))
-	require(t, err)
+	requireNoError(t, err)
 	found := regexp.MustCompile("(?ms)^```"+regexp.QuoteMeta(info)+"\n(.*?)^```$").FindAllStringSubmatch(string(text), -1)
 	if n >= len(found) {
 		t.Fatalf("docs/%s has %d blocks %q, block %d is wanted", page, len(found), info, n)
@@ -42,58 +42,58 @@ func block(t testing.TB, page, info string, n int) string {
 }
 
 // findNATSCLI returns the path of the nats client, or skips the test.
-func natsClient(t testing.TB) string {
+func findNATSCLI(t testing.TB) string {
 	t.Helper()
 	path, err := exec.LookPath(cmp.Or(os.Getenv("PENSTOCK_NATS_CLI"), "nats"))
 	if err != nil {
-		missing(t, "nats", "the nats command line client is not on PATH, and $PENSTOCK_NATS_CLI does not name it")
+		skipMissingDependency(t, "nats", "the nats command line client is not on PATH, and $PENSTOCK_NATS_CLI does not name it")
 	}
 	path, err = filepath.Abs(path)
-	require(t, err)
+	requireNoError(t, err)
 	return path
 }
 
 // shellEnv runs commands from the docs. It has a working directory, a PATH with
 // penstock (and optionally nats), and a running engine.
-type desk struct {
+type shellEnv struct {
 	t    testing.TB
 	dir  string
 	env  []string
 	conn *bus.Conn // connected as an administrator
 }
 
-func newDesk(t testing.TB, definitions string) *desk {
+func newShellEnv(t testing.TB, definitions string) *shellEnv {
 	t.Helper()
-	d := &desk{t: t, dir: t.TempDir()}
+	d := &shellEnv{t: t, dir: t.TempDir()}
 	bin, data, folder := filepath.Join(d.dir, "bin"), filepath.Join(d.dir, "data"), filepath.Join(d.dir, "workflows")
-	require(t, os.MkdirAll(bin, 0o755))
-	require(t, os.MkdirAll(folder, 0o755))
-	require(t, os.WriteFile(filepath.Join(folder, "checkout.yaml"), []byte(definitions), 0o644))
-	require(t, os.Symlink(penstock(t), filepath.Join(bin, "penstock")))
+	requireNoError(t, os.MkdirAll(bin, 0o755))
+	requireNoError(t, os.MkdirAll(folder, 0o755))
+	requireNoError(t, os.WriteFile(filepath.Join(folder, "checkout.yaml"), []byte(definitions), 0o644))
+	requireNoError(t, os.Symlink(binaryPath(t), filepath.Join(bin, "penstock")))
 	d.env = append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "PENSTOCK_DATA="+data,
 		"HOME="+d.dir, "XDG_CONFIG_HOME="+d.dir, "NATS_CONTEXT=", "NATS_URL=")
 
 	running.Engine(t, engine.Options{Dir: data, Owned: true, Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Workflows: []string{folder}})
 	admin, err := bus.ReadCredential(filepath.Join(data, engine.AdminFile))
-	require(t, err)
+	requireNoError(t, err)
 	d.conn, err = bus.Connect(t.Context(), admin)
-	require(t, err)
+	requireNoError(t, err)
 	t.Cleanup(d.conn.Close)
 	return d
 }
 
 // newShellEnvWithNATS is like newShellEnv, but adds the nats client to the PATH.
-func withNATS(t testing.TB, definitions string) *desk {
+func newShellEnvWithNATS(t testing.TB, definitions string) *shellEnv {
 	t.Helper()
-	client := natsClient(t)
-	d := newDesk(t, definitions)
-	require(t, os.Symlink(client, filepath.Join(d.dir, "bin", "nats")))
+	client := findNATSCLI(t)
+	d := newShellEnv(t, definitions)
+	requireNoError(t, os.Symlink(client, filepath.Join(d.dir, "bin", "nats")))
 	return d
 }
 
 // command returns a bash command for script. It runs in its own process group, so
 // that cancellation kills the whole pipeline.
-func (d *desk) command(ctx context.Context, script string) *exec.Cmd {
+func (d *shellEnv) command(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir, cmd.Env = d.dir, d.env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -103,7 +103,7 @@ func (d *desk) command(ctx context.Context, script string) *exec.Cmd {
 }
 
 // runScript runs script to completion and returns its combined output.
-func (d *desk) types(script string) string {
+func (d *shellEnv) runScript(script string) string {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), time.Minute)
 	defer cancel()
@@ -116,15 +116,15 @@ func (d *desk) types(script string) string {
 
 // startScript runs script in the background until the test ends, and returns its
 // output lines.
-func (d *desk) leaves(script string) <-chan string {
+func (d *shellEnv) startScript(script string) <-chan string {
 	d.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := d.command(ctx, script)
-	var trouble bytes.Buffer
-	cmd.Stderr = &trouble
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	out, err := cmd.StdoutPipe()
-	require(d.t, err)
-	require(d.t, cmd.Start())
+	requireNoError(d.t, err)
+	requireNoError(d.t, cmd.Start())
 	lines := make(chan string, 1000)
 	read := make(chan struct{})
 	go func() {
@@ -139,7 +139,7 @@ func (d *desk) leaves(script string) <-chan string {
 		<-read
 		_ = cmd.Wait() // it was killed
 		if d.t.Failed() {
-			d.t.Logf("%s\n%s", script, trouble.String())
+			d.t.Logf("%s\n%s", script, stderr.String())
 		}
 	})
 	return lines
@@ -147,25 +147,25 @@ func (d *desk) leaves(script string) <-chan string {
 
 // writeSampleEvent saves the sample CloudEvent from docs/events.md in the working
 // directory, with an ID derived from n.
-func (d *desk) event(n int) {
+func (d *shellEnv) writeSampleEvent(n int) {
 	d.t.Helper()
-	text := block(d.t, "events.md", "json event", 0)
+	text := docsSnippet(d.t, "events.md", "json event", 0)
 	if n > 0 {
 		text = strings.ReplaceAll(text, "merge-1042", fmt.Sprintf("merge-1042-%d", n))
 	}
-	require(d.t, os.WriteFile(filepath.Join(d.dir, "event.json"), []byte(text), 0o644))
+	requireNoError(d.t, os.WriteFile(filepath.Join(d.dir, "event.json"), []byte(text), 0o644))
 }
 
 // publishUntil repeatedly publishes the sample event with the documented command
 // until wanted accepts one of the listener's lines. It has to repeat because there
 // is no way to tell when the listener has subscribed.
-func (d *desk) publishUntil(lines <-chan string, wanted func(line string) bool) {
+func (d *shellEnv) publishUntil(lines <-chan string, wanted func(line string) bool) {
 	d.t.Helper()
-	publish := block(d.t, "events.md", "sh nats", 1)
+	publish := docsSnippet(d.t, "events.md", "sh nats", 1)
 	deadline := time.After(time.Minute)
 	for n := 0; ; n++ {
-		d.event(n)
-		if out := d.types(publish); !strings.Contains(out, "Stored in Stream: PENSTOCK_INGRESS_default") {
+		d.writeSampleEvent(n)
+		if out := d.runScript(publish); !strings.Contains(out, "Stored in Stream: PENSTOCK_INGRESS_default") {
 			d.t.Fatalf("%s says %s", publish, out)
 		}
 		again := time.After(2 * time.Second)
@@ -187,41 +187,41 @@ func (d *desk) publishUntil(lines <-chan string, wanted func(line string) bool) 
 	}
 }
 
-func TestTheNATSClientPublishesATriggerAndHearsTheNotification(t *testing.T) {
+func TestNATSCLI_PublishesTriggerAndReceivesNotification(t *testing.T) {
 	t.Parallel()
-	d := withNATS(t, block(t, "events.md", "yaml", 0))
-	d.types(block(t, "events.md", "sh nats", 0)) // creates the publisher's credential
-	heard := d.leaves(block(t, "events.md", "sh nats", 2))
+	d := newShellEnvWithNATS(t, docsSnippet(t, "events.md", "yaml", 0))
+	d.runScript(docsSnippet(t, "events.md", "sh nats", 0)) // creates the publisher's credential
+	heard := d.startScript(docsSnippet(t, "events.md", "sh nats", 2))
 	var notice *events.Happening
 	d.publishUntil(heard, func(line string) bool {
 		if !strings.HasPrefix(line, "{") {
 			return false
 		}
 		e, err := events.Parse(nil, []byte(line))
-		require(t, err)
+		requireNoError(t, err)
 		if e.Type != events.Notification {
 			t.Fatalf("heard %s, asked for notifications", e.Type)
 		}
 		notice, err = events.DecodeHappening(e)
-		require(t, err)
+		requireNoError(t, err)
 		return true
 	})
 	if notice.Workflow != "checkout" || notice.State != "approve" || notice.Title != "checkout 1f2e3d4" || notice.Content == "" {
 		t.Errorf("the notification is about something else: %+v", notice)
 	}
-	d.everythingEmittedIsDocumented()
+	d.assertEventsDocumented()
 }
 
-func TestTheShellBotOfThePageApprovesAndItsRefusalsSayWhy(t *testing.T) {
+func TestBotsPage_ShellBotApprovesAndReportsErrors(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("jq"); err != nil {
-		missing(t, "jq", "jq is not on PATH")
+		skipMissingDependency(t, "jq", "jq is not on PATH")
 	}
-	d := withNATS(t, block(t, "events.md", "yaml", 0))
-	d.types(block(t, "events.md", "sh nats", 0))
-	d.types("penstock auth user add releases-bot --out bot.json; penstock auth user add marta --out marta.json; penstock auth user add ana --out ana.json")
+	d := newShellEnvWithNATS(t, docsSnippet(t, "events.md", "yaml", 0))
+	d.runScript(docsSnippet(t, "events.md", "sh nats", 0))
+	d.runScript("penstock auth user add releases-bot --out bot.json; penstock auth user add marta --out marta.json; penstock auth user add ana --out ana.json")
 	var said []string
-	d.publishUntil(d.leaves(block(t, "bots.md", "sh bot", 0)), func(line string) bool {
+	d.publishUntil(d.startScript(docsSnippet(t, "bots.md", "sh bot", 0)), func(line string) bool {
 		said = append(said, line)
 		return strings.HasSuffix(line, "succeeded in state done")
 	})
@@ -232,36 +232,36 @@ func TestTheShellBotOfThePageApprovesAndItsRefusalsSayWhy(t *testing.T) {
 	// The engine returns the errors that the page documents.
 	var list events.RunList
 	_, err := d.conn.Request(t.Context(), events.VerbList, events.ListRuns{Status: "done"}, &list)
-	require(t, err)
+	requireNoError(t, err)
 	request := fmt.Sprintf(`{"id":"late","run":%q,"decision":"approved","content":"sha256:00"}`, list.Runs[0].ID)
-	out := d.types("nats --context ./ana.json request --raw penstock.api.u.ana.run.decide '" + request + "'")
+	out := d.runScript("nats --context ./ana.json request --raw penstock.api.u.ana.run.decide '" + request + "'")
 	if !strings.Contains(out, "the run has ended: succeeded") || !strings.Contains(out, `"code":"conflict"`) {
 		t.Errorf("a decision on a finished run: %s", out)
 	}
-	d.everythingEmittedIsDocumented()
+	d.assertEventsDocumented()
 }
 
-func TestTheHTTPBotOfThePageApproves(t *testing.T) {
+func TestBotsPage_HTTPBotApproves(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"curl", "jq"} {
 		if _, err := exec.LookPath(program); err != nil {
-			missing(t, program, program+" is not on PATH")
+			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
-	d := newDesk(t, block(t, "events.md", "yaml", 0))
-	d.types("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
-	fromTheStart := strings.Replace(block(t, "bots.md", "sh curl bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
-	lines := d.leaves(fromTheStart)
+	d := newShellEnv(t, docsSnippet(t, "events.md", "yaml", 0))
+	d.runScript("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
+	fromTheStart := strings.Replace(docsSnippet(t, "bots.md", "sh curl bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
+	lines := d.startScript(fromTheStart)
 	if first, second := <-lines, <-lines; first != "checkout 1f1f1f1 waits in approve" || second != "applied" {
 		t.Errorf("the bot says %q, %q", first, second)
 	}
 }
 
-func TestThePublisherOfThePageMayDoNothingElse(t *testing.T) {
+func TestEventsPage_PublisherCanOnlyPublish(t *testing.T) {
 	t.Parallel()
-	d := withNATS(t, block(t, "events.md", "yaml", 0))
-	d.types(block(t, "events.md", "sh nats", 0))
-	d.event(0)
+	d := newShellEnvWithNATS(t, docsSnippet(t, "events.md", "yaml", 0))
+	d.runScript(docsSnippet(t, "events.md", "sh nats", 0))
+	d.writeSampleEvent(0)
 	for name, script := range map[string]string{
 		"another's source":    "nats --context ./git.json publish --force-stdin penstock.ev.default.other.x < event.json",
 		"what is emitted":     "nats --context ./git.json --timeout 2s subscribe --count 1 'penstock.live.>'",
@@ -279,13 +279,13 @@ func TestThePublisherOfThePageMayDoNothingElse(t *testing.T) {
 // assertEventsDocumented checks every emitted event against docs/events.md. Each
 // type must have a row that names all of its data fields, except those common to all
 // run events.
-func (d *desk) everythingEmittedIsDocumented() {
+func (d *shellEnv) assertEventsDocumented() {
 	d.t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "docs", "events.md"))
-	require(d.t, err)
+	requireNoError(d.t, err)
 	var page events.EventPage
 	_, err = d.conn.Request(d.t.Context(), events.VerbEvents, events.ReadEvents{Limit: 500}, &page)
-	require(d.t, err)
+	requireNoError(d.t, err)
 	if len(page.Events) == 0 {
 		d.t.Fatal("there are no events")
 	}
@@ -293,7 +293,7 @@ func (d *desk) everythingEmittedIsDocumented() {
 		_, row, _ := strings.Cut(string(text), "\n| `"+events.ShortType(e.Type)+"` |")
 		row, _, _ = strings.Cut(row, "\n")
 		fields := map[string]any{}
-		require(d.t, json.Unmarshal(e.Data, &fields))
+		requireNoError(d.t, json.Unmarshal(e.Data, &fields))
 		for name := range fields {
 			if !strings.Contains(row+"`run` `workflow` `title` `record`", "`"+name+"`") {
 				d.t.Errorf("%s has a field %s that its row in docs/events.md does not name: %s", e.Type, name, e.Data)

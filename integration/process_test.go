@@ -28,12 +28,12 @@ import (
 // The tests run servers and workers as child processes so that they can kill them
 // abruptly. Each child is this test binary, started with a role.
 const (
-	roleVariable = "PENSTOCK_TEST_ROLE"
-	planVariable = "PENSTOCK_TEST_PLAN"
+	roleEnvVar   = "PENSTOCK_TEST_ROLE"
+	configEnvVar = "PENSTOCK_TEST_PLAN"
 )
 
 func init() {
-	role := os.Getenv(roleVariable)
+	role := os.Getenv(roleEnvVar)
 	if role == "" {
 		return
 	}
@@ -42,7 +42,7 @@ func init() {
 		fmt.Fprintln(os.Stderr, "no such role:", role)
 		os.Exit(2)
 	}
-	if err := run([]byte(os.Getenv(planVariable))); err != nil {
+	if err := run([]byte(os.Getenv(configEnvVar))); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -50,7 +50,7 @@ func init() {
 }
 
 // serverConfig configures a server child process.
-type serverPlan struct {
+type serverConfig struct {
 	Dir, Listen, Workflows    string
 	External, Sync, Instance  string
 	MaxStore                  int64
@@ -62,20 +62,20 @@ type serverPlan struct {
 }
 
 func serverProcess(plan []byte) error {
-	var p serverPlan
+	var p serverConfig
 	if err := json.Unmarshal(plan, &p); err != nil {
 		return err
 	}
 	var h slog.Handler = slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})
 	if p.KillAt != "" {
-		h = &killer{Handler: h, at: p.KillAt, killed: p.Killed}
+		h = &crashHandler{Handler: h, killAt: p.KillAt, killed: p.Killed}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	return serve(ctx, p, slog.New(h), func(nats string) { fmt.Println("ready", nats) })
+	return runEngine(ctx, p, slog.New(h), func(nats string) { fmt.Println("ready", nats) })
 }
 
-func serve(ctx context.Context, p serverPlan, log *slog.Logger, ready func(nats string)) error {
+func runEngine(ctx context.Context, p serverConfig, log *slog.Logger, ready func(nats string)) error {
 	o := engine.Options{Dir: p.Dir, Owned: true, Listen: p.Listen, HTTP: "none", MaxStore: p.MaxStore,
 		External: p.External, Sync: p.Sync, Instance: p.Instance, Heartbeat: p.Heartbeat, HeartbeatTimeout: p.HeartbeatLimit, Log: log}
 	if p.Workflows != "" {
@@ -96,21 +96,21 @@ func serve(ctx context.Context, p serverPlan, log *slog.Logger, ready func(nats 
 }
 
 // crashHandler is a log handler that kills its process at a given message.
-type killer struct {
+type crashHandler struct {
 	slog.Handler
-	at     string
+	killAt string
 	killed []string
 	once   sync.Once
 }
 
-func (k *killer) Enabled(context.Context, slog.Level) bool { return true }
+func (k *crashHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (k *killer) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == k.at {
+func (k *crashHandler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == k.killAt {
 		id := ""
 		r.Attrs(func(a slog.Attr) bool { id += "/" + a.Value.String(); return true })
 		if !slices.Contains(k.killed, id) {
-			k.once.Do(func() { die(id) })
+			k.once.Do(func() { crashNow(id) })
 			select {} // another goroutine is about to kill the process
 		}
 	}
@@ -120,12 +120,12 @@ func (k *killer) Handle(ctx context.Context, r slog.Record) error {
 	return k.Handler.Handle(ctx, r)
 }
 
-func (k *killer) WithAttrs(a []slog.Attr) slog.Handler {
-	return &killer{Handler: k.Handler.WithAttrs(a), at: k.at, killed: k.killed}
+func (k *crashHandler) WithAttrs(a []slog.Attr) slog.Handler {
+	return &crashHandler{Handler: k.Handler.WithAttrs(a), killAt: k.killAt, killed: k.killed}
 }
 
 // crashNow prints where and kills the process with SIGKILL.
-func die(where string) {
+func crashNow(where string) {
 	fmt.Println("killed", where)
 	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 	select {}
@@ -137,31 +137,31 @@ type process struct {
 	lines chan string   // standard output, line by line
 	ended chan struct{} // closed after the process has exited
 	err   error         // valid after ended is closed
-	log   *tail
+	log   *tailBuffer
 }
 
 // spawn starts this test binary in a role. The child is killed when the test ends.
 func spawn(t testing.TB, role string, plan any) *process {
 	t.Helper()
-	return spawnIn(t, nil, role, plan)
+	return spawnWrapped(t, nil, role, plan)
 }
 
 // spawnWrapped is like spawn, but runs the child through a wrapper command, which
 // must exec it.
-func spawnIn(t testing.TB, in []string, role string, plan any) *process {
+func spawnWrapped(t testing.TB, wrapper []string, role string, plan any) *process {
 	t.Helper()
 	p, err := json.Marshal(plan)
-	require(t, err)
+	requireNoError(t, err)
 	self, err := os.Executable()
-	require(t, err)
-	command := slices.Concat(in, []string{self})
-	x := &process{cmd: exec.Command(command[0], command[1:]...), lines: make(chan string, 100), ended: make(chan struct{}), log: &tail{}}
-	x.cmd.Env = append(os.Environ(), roleVariable+"="+role, planVariable+"="+string(p))
+	requireNoError(t, err)
+	command := slices.Concat(wrapper, []string{self})
+	x := &process{cmd: exec.Command(command[0], command[1:]...), lines: make(chan string, 100), ended: make(chan struct{}), log: &tailBuffer{}}
+	x.cmd.Env = append(os.Environ(), roleEnvVar+"="+role, configEnvVar+"="+string(p))
 	x.cmd.Stderr = x.log
 	x.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := x.cmd.StdoutPipe()
-	require(t, err)
-	require(t, x.cmd.Start())
+	requireNoError(t, err)
+	requireNoError(t, x.cmd.Start())
 	go func() {
 		for s := bufio.NewScanner(out); s.Scan(); {
 			x.lines <- s.Text()
@@ -190,7 +190,7 @@ func (x *process) kill() {
 // stop sends SIGTERM and returns the process's exit error.
 func (x *process) stop(t testing.TB) error {
 	t.Helper()
-	require(t, x.cmd.Process.Signal(syscall.SIGTERM))
+	requireNoError(t, x.cmd.Process.Signal(syscall.SIGTERM))
 	for range x.lines {
 	}
 	<-x.ended
@@ -199,31 +199,31 @@ func (x *process) stop(t testing.TB) error {
 
 // waitForLine waits for output that starts with prefix and returns the remainder. It
 // returns false if the process exits first.
-func (x *process) line(t testing.TB, what string) (string, bool) {
+func (x *process) waitForLine(t testing.TB, prefix string) (string, bool) {
 	t.Helper()
-	limit := time.After(patience)
+	limit := time.After(testTimeout)
 	for {
 		select {
 		case l, more := <-x.lines:
 			if !more {
 				return "", false
 			}
-			if rest, ok := strings.CutPrefix(l, what); ok {
+			if rest, ok := strings.CutPrefix(l, prefix); ok {
 				return strings.TrimSpace(rest), true
 			}
 		case <-limit:
-			t.Fatalf("the process did not say %q; its log:\n%s", what, x.log)
+			t.Fatalf("the process did not say %q; its log:\n%s", prefix, x.log)
 		}
 	}
 }
 
 // tailBuffer keeps the end of a log.
-type tail struct {
+type tailBuffer struct {
 	mu sync.Mutex
 	b  []byte
 }
 
-func (l *tail) Write(p []byte) (int, error) {
+func (l *tailBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.b = append(l.b, p...)
@@ -233,13 +233,13 @@ func (l *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (l *tail) String() string {
+func (l *tailBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return string(l.b)
 }
 
-var _ io.Writer = (*tail)(nil)
+var _ io.Writer = (*tailBuffer)(nil)
 
 // freeAddress returns a loopback address that stays free while a server restarts.
 // Its port is below both the ephemeral range and the range of the local deploy
@@ -248,7 +248,7 @@ func freeAddress(t testing.TB) string {
 	t.Helper()
 	for range 100 {
 		addr := fmt.Sprintf("127.0.0.1:%d", 10000+rand.IntN(9500))
-		if _, given := addresses.LoadOrStore(addr, true); given {
+		if _, given := usedAddresses.LoadOrStore(addr, true); given {
 			continue
 		}
 		l, err := net.Listen("tcp", addr)
@@ -262,45 +262,45 @@ func freeAddress(t testing.TB) string {
 }
 
 // usedAddresses holds the results of freeAddress.
-var addresses sync.Map
+var usedAddresses sync.Map
 
 // server is a Penstock server that a test can start, kill, and restart on the same
 // data.
 type server struct {
-	t     testing.TB
-	plan  serverPlan
-	proc  *process
-	apart *natsServer // nil if NATS is embedded
+	t            testing.TB
+	config       serverConfig
+	proc         *process
+	externalNATS *natsServer // nil if NATS is embedded
 }
 
 // newServer prepares a server with the given definitions. It does not start it.
-func newServer(t testing.TB, plan serverPlan, definitions string) *server {
+func newServer(t testing.TB, plan serverConfig, definitions string) *server {
 	t.Helper()
 	if plan.Dir == "" {
 		plan.Dir = filepath.Join(t.TempDir(), "data")
 	}
 	plan.Listen = freeAddress(t)
 	plan.Workflows = t.TempDir()
-	require(t, os.WriteFile(filepath.Join(plan.Workflows, "all.yaml"), []byte(definitions), 0o600))
-	s := &server{t: t, plan: plan}
+	requireNoError(t, os.WriteFile(filepath.Join(plan.Workflows, "all.yaml"), []byte(definitions), 0o600))
+	s := &server{t: t, config: plan}
 	return s
 }
 
 // start starts the server and waits until it is ready.
 func (s *server) start() {
 	s.t.Helper()
-	s.proc = spawn(s.t, "server", s.plan)
-	if alive, err := s.ready(); err != nil || !alive {
+	s.proc = spawn(s.t, "server", s.config)
+	if alive, err := s.waitReady(); err != nil || !alive {
 		s.t.Fatalf("the server ended before it was ready: %v\n%s", err, s.proc.log)
 	}
 }
 
 // waitReady waits until the server accepts requests. It returns false if the server
 // killed itself.
-func (s *server) ready() (bool, error) { return s.readyOf(s.proc) }
+func (s *server) waitReady() (bool, error) { return s.waitProcessReady(s.proc) }
 
-func (s *server) readyOf(proc *process) (bool, error) {
-	limit := time.After(patience)
+func (s *server) waitProcessReady(proc *process) (bool, error) {
+	limit := time.After(testTimeout)
 	for {
 		select {
 		case l, more := <-proc.lines:
@@ -311,7 +311,7 @@ func (s *server) readyOf(proc *process) (bool, error) {
 			case strings.HasPrefix(l, "ready"):
 				return true, nil
 			case strings.HasPrefix(l, "killed"):
-				s.buried(l)
+				s.recordCrash(l)
 				return false, nil
 			}
 		case <-limit:
@@ -321,8 +321,8 @@ func (s *server) readyOf(proc *process) (bool, error) {
 }
 
 // recordCrash saves the point at which the server killed itself.
-func (s *server) buried(line string) {
-	s.plan.Killed = append(s.plan.Killed, strings.TrimSpace(strings.TrimPrefix(line, "killed")))
+func (s *server) recordCrash(line string) {
+	s.config.Killed = append(s.config.Killed, strings.TrimSpace(strings.TrimPrefix(line, "killed")))
 	s.proc.kill()
 }
 
@@ -330,11 +330,11 @@ func (s *server) buried(line string) {
 // is called.
 func (s *server) keepAlive() (stop func()) {
 	leave, ended := make(chan struct{}), make(chan struct{})
-	first := spawn(s.t, "server", s.plan)
+	first := spawn(s.t, "server", s.config)
 	go func() {
 		defer close(ended)
-		for s.proc = first; ; s.proc = spawn(s.t, "server", s.plan) {
-			alive, err := s.ready()
+		for s.proc = first; ; s.proc = spawn(s.t, "server", s.config) {
+			alive, err := s.waitReady()
 			if err != nil {
 				s.t.Errorf("the server: %v\n%s", err, s.proc.log)
 				return
@@ -349,7 +349,7 @@ func (s *server) keepAlive() (stop func()) {
 					s.t.Errorf("the server ended by itself: %v\n%s", s.proc.err, s.proc.log)
 					return
 				}
-				s.buried(l)
+				s.recordCrash(l)
 			case <-leave:
 				return
 			}
@@ -361,10 +361,10 @@ func (s *server) keepAlive() (stop func()) {
 // connect connects with a credential, waiting for the server if necessary.
 func (s *server) connect(c *bus.Credential) *bus.Conn {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
 	defer cancel()
 	conn, err := bus.Connect(ctx, c, bus.Wait())
-	require(s.t, err)
+	requireNoError(s.t, err)
 	s.t.Cleanup(conn.Close)
 	return conn
 }
@@ -372,21 +372,21 @@ func (s *server) connect(c *bus.Credential) *bus.Conn {
 // credential reads a credential that the server wrote.
 func (s *server) credential(file string) *bus.Credential {
 	s.t.Helper()
-	c, err := bus.ReadCredential(filepath.Join(s.plan.Dir, file))
-	require(s.t, err)
+	c, err := bus.ReadCredential(filepath.Join(s.config.Dir, file))
+	requireNoError(s.t, err)
 	return c
 }
 
 // testTimeout is how long a test waits for anything before it fails. It is not a
 // performance expectation.
-const patience = 100 * time.Second
+const testTimeout = 100 * time.Second
 
 // eventually polls cond until it returns true, and fails the test after testTimeout.
-func eventually(t testing.TB, what string, is func() (bool, error)) {
+func eventually(t testing.TB, what string, cond func() (bool, error)) {
 	t.Helper()
 	var last error
-	for end := time.Now().Add(patience); time.Now().Before(end); {
-		ok, err := is()
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
+		ok, err := cond()
 		if ok {
 			return
 		}
@@ -397,12 +397,12 @@ func eventually(t testing.TB, what string, is func() (bool, error)) {
 			t.Fatalf("%s: %v", what, t.Context().Err())
 		}
 	}
-	t.Fatalf("%s: not within %v (last: %v)", what, patience, last)
+	t.Fatalf("%s: not within %v (last: %v)", what, testTimeout, last)
 }
 
 var errNotYet = errors.New("not yet")
 
-func require(t testing.TB, err error) {
+func requireNoError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 
 // testsByGuarantee lists, by package, the tests that cover each guarantee in
 // docs/reliability.md.
-var promises = map[string]map[string]string{
+var testsByGuarantee = map[string]map[string]string{
 	"I1": {
 		"integration": "TestKilledAtRandomMoments TestServerKilledAtEveryStepLosesNothing",
 		"engine/run":  "TestWhateverHappens",
@@ -128,28 +128,28 @@ var promises = map[string]map[string]string{
 }
 
 var (
-	promiseLine  = regexp.MustCompile(`(?m)^\| (I\d+) \|`)
-	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+	guaranteePattern = regexp.MustCompile(`(?m)^\| (I\d+) \|`)
+	testFuncPattern  = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 )
 
 // The test compares testsByGuarantee with docs/reliability.md and with the code.
-func TestEachPromiseIsHeldByTestsThatThereAre(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(repository(t), "docs", "reliability.md"))
-	require(t, err)
-	onPage := promiseLine.FindAllStringSubmatch(string(page), -1)
-	if len(onPage) != len(promises) {
-		t.Errorf("the page has %d promises, the table %d", len(onPage), len(promises))
+func TestGuarantees_AreCoveredByExistingTests(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "reliability.md"))
+	requireNoError(t, err)
+	onPage := guaranteePattern.FindAllStringSubmatch(string(page), -1)
+	if len(onPage) != len(testsByGuarantee) {
+		t.Errorf("the page has %d promises, the table %d", len(onPage), len(testsByGuarantee))
 	}
 	for _, m := range onPage {
-		if len(promises[m[1]]) == 0 {
+		if len(testsByGuarantee[m[1]]) == 0 {
 			t.Errorf("no test holds %s", m[1])
 		}
 	}
 	known := map[string][]string{}
-	for promise, packages := range promises {
+	for promise, packages := range testsByGuarantee {
 		for pkg, names := range packages {
 			if known[pkg] == nil {
-				known[pkg] = testsOf(t, pkg)
+				known[pkg] = listTestNames(t, pkg)
 			}
 			for _, name := range strings.Fields(names) {
 				if !slices.Contains(known[pkg], name) {
@@ -160,14 +160,14 @@ func TestEachPromiseIsHeldByTestsThatThereAre(t *testing.T) {
 	}
 }
 
-func testsOf(t *testing.T, pkg string) (names []string) {
+func listTestNames(t *testing.T, pkg string) (names []string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(repository(t), filepath.FromSlash(pkg), "*_test.go"))
-	require(t, err)
+	files, err := filepath.Glob(filepath.Join(repoRoot(t), filepath.FromSlash(pkg), "*_test.go"))
+	requireNoError(t, err)
 	for _, file := range files {
 		p, err := os.ReadFile(file)
-		require(t, err)
-		for _, m := range testFunction.FindAllStringSubmatch(string(p), -1) {
+		requireNoError(t, err)
+		for _, m := range testFuncPattern.FindAllStringSubmatch(string(p), -1) {
 			names = append(names, m[1])
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // stagedDefinitions builds the file "app" from a repository and deploys it to
 // staging, then to production. Each environment appends the deployed content to a
 // file.
-const stagedShop = `apiVersion: penstock/v1
+const stagedDefinitions = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -34,25 +34,25 @@ metadata: {name: production}
 spec: {promotesFrom: staging, target: {command: {apply: [sh, -c, 'cat "$PENSTOCK_FILE" >> LOGS/production']}}}
 `
 
-func TestTheCommandsOfTheRollbackPageWork(t *testing.T) {
+func TestRollbackPage_CommandsWork(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"jq", "git"} {
 		if _, err := exec.LookPath(program); err != nil {
-			missing(t, program, program+" is not on PATH")
+			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
 	const page = "rollback.md"
 	logs := t.TempDir()
-	d := newDesk(t, strings.ReplaceAll(stagedShop, "LOGS", logs))
-	d.leaves("penstock worker --work-dir work")
-	d.types("git init -q shop")
+	d := newShellEnv(t, strings.ReplaceAll(stagedDefinitions, "LOGS", logs))
+	d.startScript("penstock worker --work-dir work")
+	d.runScript("git init -q shop")
 	const run = "penstock run release --wait -i repository=$PWD/shop -i commit=$(git -C shop rev-parse HEAD)"
 	release := func(version string) {
-		d.types(fmt.Sprintf("echo %s > shop/app; git -C shop add app; git -C shop -c user.name=ana -c user.email=ana@acme.example commit -qm 'release %[1]s'; %s", version, run))
+		d.runScript(fmt.Sprintf("echo %s > shop/app; git -C shop add app; git -C shop -c user.name=ana -c user.email=ana@acme.example commit -qm 'release %[1]s'; %s", version, run))
 	}
 	prints := func(script string, wants ...string) {
 		t.Helper()
-		out := d.types(script)
+		out := d.runScript(script)
 		for _, want := range wants {
 			if !strings.Contains(out, want) {
 				t.Errorf("%s\ndoes not print %q:\n%s", script, want, out)
@@ -61,7 +61,7 @@ func TestTheCommandsOfTheRollbackPageWork(t *testing.T) {
 	}
 	deployed := func(environment, want string) {
 		t.Helper()
-		if got := strings.Join(strings.Fields(d.types("cat "+logs+"/"+environment)), " "); got != want {
+		if got := strings.Join(strings.Fields(d.runScript("cat "+logs+"/"+environment)), " "); got != want {
 			t.Fatalf("%s got %q, want %q", environment, got, want)
 		}
 	}
@@ -69,27 +69,27 @@ func TestTheCommandsOfTheRollbackPageWork(t *testing.T) {
 	release("v1")
 	prints("penstock rollback production || echo exit $?", "exit 3")
 	release("v2")
-	bad := strings.TrimSpace(d.types("penstock history production -o json | jq -r '.deployments[0].artifact[:19]'"))
+	bad := strings.TrimSpace(d.runScript("penstock history production -o json | jq -r '.deployments[0].artifact[:19]'"))
 	prints("penstock rollback production --dry-run", "Commits removed:  1", "release v2")
 	deployed("production", "v1 v2")
-	prints(block(t, page, "sh rollback", 0), "run succeeded")
+	prints(docsSnippet(t, page, "sh rollback", 0), "run succeeded")
 	deployed("production", "v1 v2 v1")
 	deployed("staging", "v1 v2")
-	prints(block(t, page, "sh compare", 0), "1 commit behind staging")
+	prints(docsSnippet(t, page, "sh compare", 0), "1 commit behind staging")
 	prints("penstock environments", "1 commit behind staging")
 
-	mark := strings.Split(strings.ReplaceAll(block(t, page, "sh mark", 0), "sha256:fcde2b2edba5", bad), "\n")
+	mark := strings.Split(strings.ReplaceAll(docsSnippet(t, page, "sh mark", 0), "sha256:fcde2b2edba5", bad), "\n")
 	prints(mark[0]+"\n"+mark[1], "corrupts orders")
 	prints("penstock history production", "rolled back, marked bad", "rollback")
 	prints(run+" || echo exit $?", "marked_bad", "exit 7")
 	prints(mark[2]+"\n"+mark[1], "no artifacts are marked")
 
-	prints(block(t, page, "sh restart", 0), "run succeeded")
+	prints(docsSnippet(t, page, "sh restart", 0), "run succeeded")
 	deployed("production", "v1 v2 v1 v1")
 
 	release("v3")
-	hold := strings.Split(block(t, page, "sh hold", 0), "\n")
+	hold := strings.Split(docsSnippet(t, page, "sh hold", 0), "\n")
 	prints("penstock watch $("+hold[0]+" -o json | jq -r .run); penstock environments", "run succeeded", "held by admin")
 	deployed("production", "v1 v2 v1 v1 v3 v1")
-	d.types(hold[1])
+	d.runScript(hold[1])
 }

@@ -21,7 +21,7 @@ import (
 
 // secretInputDefinitions passes a secret to tasks that try to leak it in every
 // possible way, before and after an approval, and to a child run.
-const secretive = `
+const secretInputDefinitions = `
 ---
 apiVersion: penstock/v1
 kind: TaskKind
@@ -57,23 +57,23 @@ spec:
 `
 
 // leakDetector holds a unique secret and searches for leaks of it.
-type canary struct {
-	t     *testing.T
-	value string
-	forms [][]byte
-	got   map[string]int // how often tasks received each URL
+type leakDetector struct {
+	t            *testing.T
+	value        string
+	encodings    [][]byte
+	receivedURLs map[string]int // how often tasks received each URL
 }
 
-func newCanary(t *testing.T) *canary {
-	c := &canary{t: t, value: "canary" + randomName() + randomName(), got: map[string]int{}}
-	c.forms = [][]byte{[]byte(c.value), []byte(c.value[:14]), []byte(base64.StdEncoding.EncodeToString([]byte(c.value))[:12])}
+func newLeakDetector(t *testing.T) *leakDetector {
+	c := &leakDetector{t: t, value: "canary" + randomName() + randomName(), receivedURLs: map[string]int{}}
+	c.encodings = [][]byte{[]byte(c.value), []byte(c.value[:14]), []byte(base64.StdEncoding.EncodeToString([]byte(c.value))[:12])}
 	return c
 }
 
 // assertNotIn fails the test if text contains the secret.
-func (c *canary) nowhere(where string, text []byte) {
+func (c *leakDetector) assertNotIn(where string, text []byte) {
 	c.t.Helper()
-	for _, form := range c.forms {
+	for _, form := range c.encodings {
 		if at := bytes.Index(text, form); at >= 0 {
 			c.t.Errorf("%s holds the secret: …%q…", where, text[max(0, at-60):min(len(text), at+60)])
 			return
@@ -83,38 +83,38 @@ func (c *canary) nowhere(where string, text []byte) {
 
 // assertNotInDir searches every file under dir for the secret. As a sanity check,
 // some file must contain marker.
-func (c *canary) notBelow(dir, there string) {
+func (c *leakDetector) assertNotInDir(dir, marker string) {
 	c.t.Helper()
 	found := false
-	require(c.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	requireNoError(c.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return nil // the file was just removed
 		}
 		if p, err := os.ReadFile(path); err == nil {
-			found = found || bytes.Contains(p, []byte(there))
-			c.nowhere(path, p)
+			found = found || bytes.Contains(p, []byte(marker))
+			c.assertNotIn(path, p)
 		}
 		return nil
 	}))
 	if !found {
-		c.t.Errorf("%s does not hold %s, which it must", dir, there)
+		c.t.Errorf("%s does not hold %s, which it must", dir, marker)
 	}
 }
 
 // assertNotInProcessArgs searches the arguments of all processes for the secret.
-func (c *canary) notInProcesses() {
+func (c *leakDetector) assertNotInProcessArgs() {
 	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range paths {
 		p, _ := os.ReadFile(path) // the process may have exited
-		c.nowhere(path, p)
+		c.assertNotIn(path, p)
 	}
 }
 
 // leakSecret is a task handler that writes the secret to every output that it has.
-func (c *canary) spill(_ context.Context, job *workers.Job) events.Result {
+func (c *leakDetector) leakSecret(_ context.Context, job *workers.Job) events.Result {
 	url, _ := job.With["url"].(string)
-	c.got[url]++
-	c.notInProcesses()
+	c.receivedURLs[url]++
+	c.assertNotInProcessArgs()
 	fmt.Fprintf(job.Stdout, "calling %s\n", url)
 	fmt.Fprintf(job.Stdout, "half of it %s", url[:20])
 	fmt.Fprintf(job.Stdout, "%s\nbasic %s\n", url[20:], base64.StdEncoding.EncodeToString([]byte("user:"+c.value)))
@@ -127,75 +127,75 @@ func (c *canary) spill(_ context.Context, job *workers.Job) events.Result {
 		Facts: map[string]any{"authorsReason": c.value}}
 }
 
-func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
-	for name, start := range map[string]func(testing.TB, serverPlan, string) *server{"embedded": newServer, "apart": newServerApart} {
+func TestSecretInput_DoesNotLeak(t *testing.T) {
+	for name, start := range map[string]func(testing.TB, serverConfig, string) *server{"embedded": newServer, "apart": newServerWithExternalNATS} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if name == "apart" && os.Getenv("PENSTOCK_LONG") == "" {
 				t.Skip("waits until the killed engine is given up: PENSTOCK_LONG=1 runs it")
 			}
-			c := newCanary(t)
-			definitions := strings.Replace(people+secretive, "allow: [run.read, run.start, run.approve, run.cancel, event.publish]", "allow: ['*']", 1)
+			c := newLeakDetector(t)
+			definitions := strings.Replace(rolesYAML+secretInputDefinitions, "allow: [run.read, run.start, run.approve, run.cancel, event.publish]", "allow: ['*']", 1)
 			if name == "apart" { // an external server allows only the task kinds in its configuration
 				definitions = strings.NewReplacer("name: spill", "name: make", "task: spill", "task: make").Replace(definitions)
 			}
-			s := start(t, serverPlan{}, definitions)
+			s := start(t, serverConfig{}, definitions)
 			s.start()
 			p := newClient(s)
-			cred, err := bus.ReadCredential(s.workerCredential())
-			require(t, err)
+			cred, err := bus.ReadCredential(s.workerCredentialFile())
+			requireNoError(t, err)
 			kind := map[string]string{"embedded": "spill", "apart": "make"}[name]
-			w, err := workers.New(workers.Options{Conn: workers.OnBus(s.connect(cred)), Kinds: map[string]workers.Handler{kind: workers.HandlerFunc(c.spill)}, Dir: t.TempDir(), Concurrency: 1})
-			require(t, err)
+			w, err := workers.New(workers.Options{Conn: workers.OnBus(s.connect(cred)), Kinds: map[string]workers.Handler{kind: workers.HandlerFunc(c.leakSecret)}, Dir: t.TempDir(), Concurrency: 1})
+			requireNoError(t, err)
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- w.Run(ctx) }()
 
-			_, err = p.ask(p.li, events.VerbStart, events.StartRun{ID: "none", Workflow: "secretive", Inputs: map[string]any{"name": "x"}}, nil)
-			says(t, fmt.Sprint(err), "needs secret inputs: token")
-			_, err = p.ask(p.li, events.VerbStart, events.StartRun{ID: "bad", Workflow: "secretive", Inputs: map[string]any{"name": "x", "token": "not " + c.value}}, nil)
-			says(t, fmt.Sprint(err), "does not match the pattern")
-			c.nowhere("the refusal", []byte(err.Error()))
+			_, err = p.request(p.li, events.VerbStart, events.StartRun{ID: "none", Workflow: "secretive", Inputs: map[string]any{"name": "x"}}, nil)
+			assertContains(t, fmt.Sprint(err), "needs secret inputs: token")
+			_, err = p.request(p.li, events.VerbStart, events.StartRun{ID: "bad", Workflow: "secretive", Inputs: map[string]any{"name": "x", "token": "not " + c.value}}, nil)
+			assertContains(t, fmt.Sprint(err), "does not match the pattern")
+			c.assertNotIn("the refusal", []byte(err.Error()))
 
 			var run events.RunView
 			begin := events.StartRun{ID: "1", Workflow: "secretive", Inputs: map[string]any{"name": "x", "token": c.value}}
-			p.must(p.li, events.VerbStart, begin, &run)
-			open := p.asked(run.ID)
+			p.mustRequest(p.li, events.VerbStart, begin, &run)
+			open := p.waitForApprovalRequest(run.ID)
 			s.proc.kill() // the secret must survive an engine restart
-			c.nowhere("the server's log", []byte(s.proc.log.String()))
+			c.assertNotIn("the server's log", []byte(s.proc.log.String()))
 			s.start()
-			p.must(p.marta, events.VerbDecide, events.Decide{ID: "yes", Run: run.ID, Decision: events.Approve, Content: open}, nil)
-			if v := p.untilDone(run.ID); v.Outcome != events.Succeeded {
+			p.mustRequest(p.marta, events.VerbDecide, events.Decide{ID: "yes", Run: run.ID, Decision: events.Approve, Content: open}, nil)
+			if v := p.waitDone(run.ID); v.Outcome != events.Succeeded {
 				t.Fatalf("the run ended %s: %+v", v.Outcome, v.Path)
 			}
 			for _, at := range []string{"first", "inner", "last"} {
-				if c.got["https://"+c.value+"@"+at] == 0 {
-					t.Errorf("no task got the address of %s: %v", at, len(c.got))
+				if c.receivedURLs["https://"+c.value+"@"+at] == 0 {
+					t.Errorf("no task got the address of %s: %v", at, len(c.receivedURLs))
 				}
 			}
 
 			// A retry needs the secret again if a remaining state uses it.
-			_, err = p.ask(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last"}, nil)
-			says(t, fmt.Sprint(err), "gone when a run has ended", "token")
-			p.must(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last", Secrets: map[string]string{"token": c.value}}, nil)
-			p.untilDone(run.ID)
+			_, err = p.request(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last"}, nil)
+			assertContains(t, fmt.Sprint(err), "gone when a run has ended", "token")
+			p.mustRequest(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last", Secrets: map[string]string{"token": c.value}}, nil)
+			p.waitDone(run.ID)
 
-			p.everything(c, run)
+			p.assertSecretNotInAPI(c, run)
 			stop()
-			require(t, <-ended)
-			c.notInProcesses()
-			stored := s.plan.Dir
-			if s.apart != nil {
-				stored = s.apart.plan.Store
+			requireNoError(t, <-ended)
+			c.assertNotInProcessArgs()
+			stored := s.config.Dir
+			if s.externalNATS != nil {
+				stored = s.externalNATS.config.Store
 			}
-			require(t, s.proc.stop(t))
-			c.nowhere("the server's log", []byte(s.proc.log.String()))
-			c.notBelow(stored, run.ID)
-			c.notBelow(s.plan.Dir, "penstock")
+			requireNoError(t, s.proc.stop(t))
+			c.assertNotIn("the server's log", []byte(s.proc.log.String()))
+			c.assertNotInDir(stored, run.ID)
+			c.assertNotInDir(s.config.Dir, "penstock")
 			var backup bytes.Buffer
-			_, err = engine.Backup(t.Context(), engine.Options{Dir: s.plan.Dir, Listen: "none", External: s.plan.External}, &backup)
-			require(t, err)
-			c.nowhere("the backup", backup.Bytes())
+			_, err = engine.Backup(t.Context(), engine.Options{Dir: s.config.Dir, Listen: "none", External: s.config.External}, &backup)
+			requireNoError(t, err)
+			c.assertNotIn("the backup", backup.Bytes())
 			if bytes.Contains(backup.Bytes(), []byte(events.BucketSecrets)) {
 				t.Error("the backup has the bucket of secrets")
 			}
@@ -205,11 +205,11 @@ func TestASecretInputIsNowhereButInItsTasks(t *testing.T) {
 
 // assertSecretNotInAPI reads a run through every API and searches the responses for
 // the secret.
-func (c *client) everything(secret *canary, run events.RunView) {
+func (c *client) assertSecretNotInAPI(secret *leakDetector, run events.RunView) {
 	c.t.Helper()
 	runs := []string{run.ID}
 	var view events.RunView
-	c.must(c.admin, events.VerbGet, events.GetRun{Run: run.ID}, &view)
+	c.mustRequest(c.admin, events.VerbGet, events.GetRun{Run: run.ID}, &view)
 	if token, _ := view.Inputs["token"].(string); !strings.HasPrefix(token, "(secret ") {
 		c.t.Errorf("the input is shown as %q", token)
 	}
@@ -220,9 +220,9 @@ func (c *client) everything(secret *canary, run events.RunView) {
 			events.VerbEval: events.EvalRun{Run: run, Expression: "inputs"}, events.VerbAuditLog: events.ReadAudit{}, events.VerbList: events.ListRuns{},
 			events.VerbTexts: events.ReadDefinitions{},
 		} {
-			answer, err := c.ask(c.admin, verb, request, nil)
-			require(c.t, err)
-			secret.nowhere(verb, answer.Result)
+			answer, err := c.request(c.admin, verb, request, nil)
+			requireNoError(c.t, err)
+			secret.assertNotIn(verb, answer.Result)
 			if verb == events.VerbOutput && (!bytes.Contains(answer.Result, []byte("calling https://***@")) || !bytes.Contains(answer.Result, []byte("half of it"))) {
 				c.t.Errorf("the output is %s", answer.Result)
 			}

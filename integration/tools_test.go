@@ -11,7 +11,7 @@ import (
 
 // fakeTerraformScript is used on machines without Terraform. It accepts the command
 // lines in docs/tools.md and records each apply in its state file.
-const terraform = `#!/bin/sh
+const fakeTerraformScript = `#!/bin/sh
 state=$(sed -n 's/.*path = "\(.*\)".*/\1/p' main.tf)
 touch "$state"
 case "$*" in
@@ -24,42 +24,42 @@ case "$*" in
 esac
 `
 
-func TestAPlanOfTerraformIsApprovedAndApplied(t *testing.T) {
+func TestTerraformPlan_IsApprovedAndApplied(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("git"); err != nil {
-		missing(t, "git", "git is not on PATH")
+		skipMissingDependency(t, "git", "git is not on PATH")
 	}
 	const page = "tools.md"
-	d := newDesk(t, block(t, page, "yaml", 6))
-	program := terraform
+	d := newShellEnv(t, docsSnippet(t, page, "yaml", 6))
+	program := fakeTerraformScript
 	if original, err := exec.LookPath("terraform"); err == nil {
 		program = fmt.Sprintf("#!/bin/sh\nCHECKPOINT_DISABLE=1 exec %q \"$@\"\n", original)
 	}
 	state := filepath.Join(d.dir, "state")
-	for name, text := range map[string]string{"bin/terraform": program, "infra/plan.sh": block(t, page, "sh plan.sh", 0), "infra/apply.sh": block(t, page, "sh apply.sh", 1),
+	for name, text := range map[string]string{"bin/terraform": program, "infra/plan.sh": docsSnippet(t, page, "sh plan.sh", 0), "infra/apply.sh": docsSnippet(t, page, "sh apply.sh", 1),
 		"infra/main.tf": fmt.Sprintf("terraform {\n  backend \"local\" {\n    path = %q\n  }\n}\nresource \"terraform_data\" \"shop\" {\n  input = timestamp()\n}\n", state)} {
 		file := filepath.Join(d.dir, name)
-		require(t, os.MkdirAll(filepath.Dir(file), 0o755))
-		require(t, os.WriteFile(file, []byte(text), 0o755))
+		requireNoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
+		requireNoError(t, os.WriteFile(file, []byte(text), 0o755))
 	}
-	d.types(`git init --quiet infra; cd infra; git add .; git -c user.name=Ana -c user.email=ana@acme.example commit --quiet -m shop`)
-	d.types("penstock auth user add marta --out marta.json")
-	d.leaves("penstock worker --kinds build,deploy,command")
+	d.runScript(`git init --quiet infra; cd infra; git add .; git -c user.name=Ana -c user.email=ana@acme.example commit --quiet -m shop`)
+	d.runScript("penstock auth user add marta --out marta.json")
+	d.startScript("penstock worker --kinds build,deploy,command")
 	for range 2 {
-		d.types("penstock run infrastructure --input repository=$PWD/infra --input commit=$(git -C infra rev-parse HEAD)")
+		d.runScript("penstock run infrastructure --input repository=$PWD/infra --input commit=$(git -C infra rev-parse HEAD)")
 	}
-	d.nth("approval.requested", 2) // both plans exist before either is applied
+	d.waitForEvent("approval.requested", 2) // both plans exist before either is applied
 	for i, want := range []string{"succeeded", "failed"} {
-		run := d.nth("approval.requested", i+1).Run
-		d.types("penstock --credential marta.json approve --yes " + run)
-		if ended := d.nth("run.finished", i+1); ended.Run != run || ended.Outcome != want {
-			t.Errorf("%s ended %s %+v\n%s", run, ended.Outcome, ended.Error, d.types("penstock logs "+run))
+		run := d.waitForEvent("approval.requested", i+1).Run
+		d.runScript("penstock --credential marta.json approve --yes " + run)
+		if ended := d.waitForEvent("run.finished", i+1); ended.Run != run || ended.Outcome != want {
+			t.Errorf("%s ended %s %+v\n%s", run, ended.Outcome, ended.Error, d.runScript("penstock logs "+run))
 		}
 	}
 	if text, err := os.ReadFile(state); err != nil || len(text) == 0 {
 		t.Errorf("nothing was applied: %v", err)
 	}
-	if out := d.types("penstock environments"); strings.Contains(out, "inconclusive") || !strings.Contains(out, "sha256:") {
+	if out := d.runScript("penstock environments"); strings.Contains(out, "inconclusive") || !strings.Contains(out, "sha256:") {
 		t.Errorf("after a stale plan:\n%s", out)
 	}
 }

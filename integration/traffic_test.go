@@ -11,9 +11,9 @@ import (
 
 // Clients continuously send requests, upload, stream events, and hold sockets open
 // while the application is upgraded and rolled back with every strategy.
-func TestNoRequestFailsWhileTheVersionChanges(t *testing.T) {
-	long(t)
-	cmd := exec.CommandContext(t.Context(), penstock(t), "bench", "--only", "B9", "--requests", "5000", "--dir", t.TempDir(), "-o", "json")
+func TestDeploy_NoFailedRequests(t *testing.T) {
+	skipUnlessLong(t)
+	cmd := exec.CommandContext(t.Context(), binaryPath(t), "bench", "--only", "B9", "--requests", "5000", "--dir", t.TempDir(), "-o", "json")
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -35,8 +35,8 @@ func TestNoRequestFailsWhileTheVersionChanges(t *testing.T) {
 // TestBenchMeasuresRollbacks checks that each rollback moves all traffic. It does
 // not check the speed.
 func TestBenchMeasuresRollbacks(t *testing.T) {
-	long(t)
-	out, err := exec.CommandContext(t.Context(), penstock(t), "bench", "--only", "B10", "--rounds", "1", "--dir", t.TempDir(), "-o", "json").Output()
+	skipUnlessLong(t)
+	out, err := exec.CommandContext(t.Context(), binaryPath(t), "bench", "--only", "B10", "--rounds", "1", "--dir", t.TempDir(), "-o", "json").Output()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -18,7 +18,7 @@ import (
 
 // accessibilityProblems returns the problems that would keep screen reader or
 // keyboard users from using a page. assertPageShows runs it on every page.
-func barriers(page string) (found []string) {
+func accessibilityProblems(page string) (found []string) {
 	root, err := html.Parse(strings.NewReader(page))
 	if err != nil {
 		return []string{err.Error()}
@@ -28,7 +28,7 @@ func barriers(page string) (found []string) {
 	count := map[string]int{}
 	for n := range root.Descendants() {
 		count[n.Data]++
-		if id := attr(n, "id"); id != "" {
+		if id := attrValue(n, "id"); id != "" {
 			if ids[id] != nil {
 				report("two elements have the id %s", id)
 			}
@@ -42,46 +42,46 @@ func barriers(page string) (found []string) {
 	}
 	level := 0
 	for n := range root.Descendants() {
-		if n.Type != html.ElementNode || has(n, "hidden") {
+		if n.Type != html.ElementNode || hasAttr(n, "hidden") {
 			continue
 		}
 		for _, to := range []string{"for", "aria-labelledby", "aria-describedby", "aria-controls", "href"} {
-			for id := range strings.FieldsSeq(attr(n, to)) {
+			for id := range strings.FieldsSeq(attrValue(n, to)) {
 				if at, local := strings.CutPrefix(id, "#"); (local || to != "href") && ids[at] == nil {
-					report("%s points to %s, which is not there", text(n), id)
+					report("%s points to %s, which is not there", spokenText(n), id)
 				}
 			}
 		}
 		switch n.Data {
 		case "html":
-			if attr(n, "lang") == "" {
+			if attrValue(n, "lang") == "" {
 				report("the page has no language")
 			}
 		case "title", "a", "button", "summary", "select", "textarea", "input", "nav", "dialog", "option":
-			if attr(n, "type") != "hidden" && n.Namespace == "" && nameOf(n, root, ids) == "" {
+			if attrValue(n, "type") != "hidden" && n.Namespace == "" && accessibleName(n, root, ids) == "" {
 				report("%s %v has no name", n.Data, n.Attr)
 			}
 		case "svg":
-			if attr(n, "aria-hidden") != "true" && nameOf(n, root, ids) == "" {
+			if attrValue(n, "aria-hidden") != "true" && accessibleName(n, root, ids) == "" {
 				report("a picture has no text: %v", n.Attr)
 			}
 		case "th":
-			if text(n) == "" {
-				report("a header cell of %s is empty", text(n.Parent))
+			if spokenText(n) == "" {
+				report("a header cell of %s is empty", spokenText(n.Parent))
 			}
 		case "tr":
 			if !slices.ContainsFunc(slices.Collect(n.ChildNodes()), func(c *html.Node) bool { return c.Data == "th" }) {
-				report("a row has no header cell: %s", text(n))
+				report("a row has no header cell: %s", spokenText(n))
 			}
 		case "h1", "h2", "h3", "h4":
 			now := int(n.Data[1] - '0')
 			if now > level+1 {
-				report("%s %q comes after h%d", n.Data, text(n), level)
+				report("%s %q comes after h%d", n.Data, spokenText(n), level)
 			}
 			level = now
 		}
-		if i, err := strconv.Atoi(attr(n, "tabindex")); err == nil && i > 0 {
-			report("%s is out of turn", text(n))
+		if i, err := strconv.Atoi(attrValue(n, "tabindex")); err == nil && i > 0 {
+			report("%s is out of turn", spokenText(n))
 		}
 	}
 	if count["header"] > 0 && !strings.Contains(page, `id="told" role="status"`) {
@@ -90,7 +90,7 @@ func barriers(page string) (found []string) {
 	return found
 }
 
-func attr(n *html.Node, key string) string {
+func attrValue(n *html.Node, key string) string {
 	for _, a := range n.Attr {
 		if a.Key == key {
 			return a.Val
@@ -99,40 +99,40 @@ func attr(n *html.Node, key string) string {
 	return ""
 }
 
-func has(n *html.Node, key string) bool {
+func hasAttr(n *html.Node, key string) bool {
 	return slices.ContainsFunc(n.Attr, func(a html.Attribute) bool { return a.Key == key })
 }
 
 // spokenText returns what a screen reader reads for an element.
-func text(n *html.Node) string {
+func spokenText(n *html.Node) string {
 	if n.Type == html.TextNode {
 		return strings.TrimSpace(n.Data)
 	}
-	if attr(n, "aria-hidden") == "true" || has(n, "hidden") {
+	if attrValue(n, "aria-hidden") == "true" || hasAttr(n, "hidden") {
 		return ""
 	}
-	parts := []string{attr(n, "aria-label")}
+	parts := []string{attrValue(n, "aria-label")}
 	for c := range n.ChildNodes() {
-		parts = append(parts, text(c))
+		parts = append(parts, spokenText(c))
 	}
 	return strings.TrimSpace(strings.Join(parts, " "))
 }
 
 // accessibleName returns the name that a screen reader announces for an element.
 // Placeholders do not count.
-func nameOf(n, root *html.Node, ids map[string]*html.Node) string {
-	if by := ids[attr(n, "aria-labelledby")]; by != nil {
-		return text(by)
+func accessibleName(n, root *html.Node, ids map[string]*html.Node) string {
+	if by := ids[attrValue(n, "aria-labelledby")]; by != nil {
+		return spokenText(by)
 	}
 	if n.Data == "nav" || n.Data == "dialog" {
-		return attr(n, "aria-label")
+		return attrValue(n, "aria-label")
 	}
-	name := text(n)
+	name := spokenText(n)
 	if slices.Contains([]string{"input", "select", "textarea"}, n.Data) {
-		name = attr(n, "aria-label")
+		name = attrValue(n, "aria-label")
 		for l := range root.Descendants() {
-			if l.Data == "label" && (attr(l, "for") != "" && attr(l, "for") == attr(n, "id") || slices.Contains(slices.Collect(n.Ancestors()), l)) {
-				name += text(l)
+			if l.Data == "label" && (attrValue(l, "for") != "" && attrValue(l, "for") == attrValue(n, "id") || slices.Contains(slices.Collect(n.Ancestors()), l)) {
+				name += spokenText(l)
 			}
 		}
 	}
@@ -140,18 +140,18 @@ func nameOf(n, root *html.Node, ids map[string]*html.Node) string {
 }
 
 var (
-	ruleCSS    = regexp.MustCompile(`([^{}]+)\{([^{}]*)\}`)
-	tokenCSS   = regexp.MustCompile(`(--[\w-]+):\s*([^;]+)`)
-	stateCSS   = regexp.MustCompile(`^\s*\.st\.(\w+), `)
-	commentCSS = regexp.MustCompile(`(?s)/\*.*?\*/`)
+	cssRulePattern    = regexp.MustCompile(`([^{}]+)\{([^{}]*)\}`)
+	cssTokenPattern   = regexp.MustCompile(`(--[\w-]+):\s*([^;]+)`)
+	cssStatusPattern  = regexp.MustCompile(`^\s*\.st\.(\w+), `)
+	cssCommentPattern = regexp.MustCompile(`(?s)/\*.*?\*/`)
 )
 
 // resolveColor returns the RGB values of a CSS color in light and dark mode. ok is
 // false for values that are not concrete colors, such as inherit.
-func colours(tokens map[string]string, value string) (both [2][3]float64, ok bool) {
+func resolveColor(tokens map[string]string, value string) (both [2][3]float64, ok bool) {
 	value = strings.TrimSpace(value)
 	if name, isVar := strings.CutPrefix(value, "var("); isVar {
-		return colours(tokens, tokens[strings.TrimSuffix(name, ")")])
+		return resolveColor(tokens, tokens[strings.TrimSuffix(name, ")")])
 	}
 	pair := []string{value, value}
 	if inner, isPair := strings.CutPrefix(value, "light-dark("); isPair {
@@ -172,7 +172,7 @@ func colours(tokens map[string]string, value string) (both [2][3]float64, ok boo
 }
 
 // contrastRatio returns the WCAG 2 ratio between two colors, from 1 to 21.
-func contrast(a, b [3]float64) float64 {
+func contrastRatio(a, b [3]float64) float64 {
 	light := func(c [3]float64) (sum float64) {
 		for i, part := range []float64{0.2126, 0.7152, 0.0722} {
 			v := c[i] / 255
@@ -189,29 +189,29 @@ func contrast(a, b [3]float64) float64 {
 	return (max(x, y) + 0.05) / (min(x, y) + 0.05)
 }
 
-func TestTextStandsOutInLightAndDark(t *testing.T) {
+func TestStylesheet_ContrastInLightAndDark(t *testing.T) {
 	t.Parallel()
 	file, err := staticFiles.ReadFile("static/console.css")
 	if err != nil {
 		t.Fatal(err)
 	}
-	sheet := commentCSS.ReplaceAllString(string(file), "")
+	sheet := cssCommentPattern.ReplaceAllString(string(file), "")
 	tokens := map[string]string{}
-	for _, m := range tokenCSS.FindAllStringSubmatch(sheet, -1) {
+	for _, m := range cssTokenPattern.FindAllStringSubmatch(sheet, -1) {
 		if _, ok := tokens[m[1]]; !ok {
 			tokens[m[1]] = m[2]
 		}
 	}
 	checked := 0
 	check := func(where, front, back string, least float64) {
-		f, ok := colours(tokens, front)
-		b, also := colours(tokens, back)
+		f, ok := resolveColor(tokens, front)
+		b, also := resolveColor(tokens, back)
 		if !ok || !also {
 			return
 		}
 		checked++
 		for i, scheme := range []string{"light", "dark"} {
-			if c := contrast(f[i], b[i]); c < least {
+			if c := contrastRatio(f[i], b[i]); c < least {
 				t.Errorf("%s: %s on %s has a contrast of %.2f in %s, and needs %.1f", where, front, back, c, scheme, least)
 			}
 		}
@@ -233,16 +233,16 @@ func TestTextStandsOutInLightAndDark(t *testing.T) {
 		check("the focus", "var(--water)", back, 3)
 	}
 	states := map[string]map[string]string{}
-	for _, rule := range ruleCSS.FindAllStringSubmatch(sheet, -1) {
-		if m := stateCSS.FindStringSubmatch(rule[1]); m != nil {
+	for _, rule := range cssRulePattern.FindAllStringSubmatch(sheet, -1) {
+		if m := cssStatusPattern.FindStringSubmatch(rule[1]); m != nil {
 			own := map[string]string{}
-			for _, token := range tokenCSS.FindAllStringSubmatch(rule[2], -1) {
+			for _, token := range cssTokenPattern.FindAllStringSubmatch(rule[2], -1) {
 				own[token[1]] = strings.TrimSpace(token[2])
 			}
 			states[m[1]] = own
 		}
 	}
-	for _, rule := range ruleCSS.FindAllStringSubmatch(sheet, -1) {
+	for _, rule := range cssRulePattern.FindAllStringSubmatch(sheet, -1) {
 		own := map[string]string{}
 		for part := range strings.SplitSeq(rule[2], ";") {
 			key, value, _ := strings.Cut(part, ":")
@@ -264,21 +264,21 @@ func TestTextStandsOutInLightAndDark(t *testing.T) {
 	}
 }
 
-func TestPagesHaveNoBarriers(t *testing.T) {
+func TestPages_AreAccessible(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	runs := []events.RunView{{ID: "r1", Title: "new prices", Workflow: "flow", Status: "waiting", Doing: events.DoingPeople, You: true, StartedAt: now, Since: &now, Until: &now, Step: 1, Steps: 3, Seats: []events.SeatView{{}}},
 		{ID: "r2", Title: "old prices", Workflow: "flow", Status: "running", StartedAt: now, Since: &now}, {ID: "r3", Workflow: "flow", Title: "no prices", Status: "done", Outcome: events.Failed, StartedAt: now, EndedAt: &now}}
-	rich := pagesOf(atShop(fake{events.VerbList: events.RunList{Runs: runs}, events.VerbOutput: events.Output{Done: true},
+	rich := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbList: events.RunList{Runs: runs}, events.VerbOutput: events.Output{Done: true},
 		events.VerbWorkflows:        events.Workflows{Workflows: []events.WorkflowView{{Name: "flow", Start: true, Inputs: []events.InputView{{Name: "commit", Type: "string"}, {Name: "fast", Type: "bool"}, {Name: "to", Type: "string", Enum: []any{"a", "b"}}}}}},
 		events.VerbAuditDefinitions: events.DefinitionLog{Changes: []events.DefinitionChange{{By: "ana", Definitions: []events.ChangedDefinition{{Kind: "Roles", Name: "acme"}}}}}}))
-	for _, h := range []http.Handler{rich, pagesOf(fake{events.VerbWorkflows: events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no workflow"}})} {
+	for _, h := range []http.Handler{rich, newTestConsole(fakeService{events.VerbWorkflows: events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no workflow"}})} {
 		for _, path := range []string{"/", "/runs", "/runs?status=done", "/jump", "/jump?q=prices", "/runs/new", "/runs/new?workflow=flow", "/workflows", "/workflows/flow", "/environments/shop/output", "/audit/definitions", "/measures", "/nowhere"} {
-			for _, b := range barriers(open(h, "marta's", path).Body.String()) {
+			for _, b := range accessibilityProblems(httpGet(h, "marta's", path).Body.String()) {
 				t.Errorf("%s: %s", path, b)
 			}
 		}
-		for _, b := range barriers(open(h, "", "/signin").Body.String()) {
+		for _, b := range accessibilityProblems(httpGet(h, "", "/signin").Body.String()) {
 			t.Errorf("signing in: %s", b)
 		}
 	}

@@ -27,7 +27,7 @@ type auditBody struct {
 	More    bool         // the period has older entries
 	Asked   auditFilter
 	Reviews []events.ReviewView // pending reviews of emergency overrides
-	Verdict verdict
+	Verdict verification
 	Denied  string // why the user cannot read the audit log
 }
 
@@ -38,7 +38,7 @@ type auditFilter struct {
 	Query                           template.URL // the same filters, encoded for links
 }
 
-func (f auditFilter) asks(from, to time.Time) events.ReadAudit {
+func (f auditFilter) toRequest(from, to time.Time) events.ReadAudit {
 	return events.ReadAudit{Environment: f.Environment, By: f.By, Kind: f.Kind, From: from, To: to}
 }
 
@@ -52,23 +52,23 @@ type auditEntry struct {
 // Limits of the audit log page. The log is read oldest first, so the default period
 // is only the last month to keep the page fast.
 const (
-	mostEntries = 500
-	auditDays   = 30
+	maxAuditEntries  = 500
+	defaultAuditDays = 30
 )
 
-func filterOf(v *visit) (f auditFilter, from, to time.Time) {
+func parseAuditFilter(v *userRequest) (f auditFilter, from, to time.Time) {
 	q := v.URL.Query()
 	f = auditFilter{strings.TrimSpace(q.Get("environment")), strings.TrimSpace(q.Get("by")), strings.TrimSpace(q.Get("kind")), q.Get("from"), q.Get("to"), q.Has("weaker"), ""}
 	from, to, err := events.Period(f.From, f.To)
 	if err != nil {
-		v.refuse(http.StatusUnprocessableEntity, "%v", err)
+		v.abortPage(http.StatusUnprocessableEntity, "%v", err)
 	}
 	if from.IsZero() {
 		end := time.Now().UTC()
 		if !to.IsZero() {
 			end = to
 		}
-		from = end.AddDate(0, 0, -auditDays).Truncate(24 * time.Hour)
+		from = end.AddDate(0, 0, -defaultAuditDays).Truncate(24 * time.Hour)
 		f.From = from.Format(time.DateOnly)
 		q.Set("from", f.From)
 	}
@@ -76,25 +76,25 @@ func filterOf(v *visit) (f auditFilter, from, to time.Time) {
 	return f, from, to
 }
 
-func auditLog(v *visit) page {
-	f, from, to := filterOf(v)
-	b := auditBody{Asked: f, Verdict: v.c.verified.last()}
-	b.read(v, f.asks(from, to))
-	if statusOf(v.refused) == http.StatusForbidden { // approvers can review overrides without access to the log
-		b.Denied, v.refused = v.refused.Error(), nil
+func auditLogPage(v *userRequest) page {
+	f, from, to := parseAuditFilter(v)
+	b := auditBody{Asked: f, Verdict: v.console.lastVerification.snapshot()}
+	b.loadEntries(v, f.toRequest(from, to))
+	if httpStatusOf(v.pageErr) == http.StatusForbidden { // approvers can review overrides without access to the log
+		b.Denied, v.pageErr = v.pageErr.Error(), nil
 	}
-	b.Reviews = need[events.Reviews](v, events.VerbReviews, events.ListReviews{}).Reviews
+	b.Reviews = queryRequired[events.Reviews](v, events.VerbReviews, events.ListReviews{}).Reviews
 	return page{Name: "audit", Title: "Audit", Command: "penstock audit log", Body: b}
 }
 
 // loadEntries loads the newest maxAuditEntries entries that match q.
-func (b *auditBody) read(v *visit, q events.ReadAudit) {
-	eachEntry(v, q, func(part []events.AuditEntry) {
+func (b *auditBody) loadEntries(v *userRequest, q events.ReadAudit) {
+	forEachAuditPage(v, q, func(part []events.AuditEntry) {
 		for _, e := range part {
-			b.Entries = append(b.Entries, auditEntry{e, didOf(e), aboutOf(e.What), false})
+			b.Entries = append(b.Entries, auditEntry{e, describeAuditAction(e), formatAuditFields(e.What), false})
 		}
-		if n := len(b.Entries); n > mostEntries {
-			b.Entries, b.More = b.Entries[n-mostEntries:], true
+		if n := len(b.Entries); n > maxAuditEntries {
+			b.Entries, b.More = b.Entries[n-maxAuditEntries:], true
 		}
 	})
 	slices.Reverse(b.Entries)
@@ -104,17 +104,17 @@ func (b *auditBody) read(v *visit, q events.ReadAudit) {
 }
 
 // forEachAuditPage calls fn with each page of the entries that match q.
-func eachEntry(v *visit, q events.ReadAudit, take func([]events.AuditEntry)) {
+func forEachAuditPage(v *userRequest, q events.ReadAudit, fn func([]events.AuditEntry)) {
 	for more := true; more; more = q.After != 0 {
-		part := need[events.AuditPage](v, events.VerbAuditLog, q)
-		take(part.Entries)
+		part := queryRequired[events.AuditPage](v, events.VerbAuditLog, q)
+		fn(part.Entries)
 		q.After = part.Next
 	}
 }
 
 // auditActionText maps a request verb to its past-tense description. Other verbs are
 // shown unchanged.
-var did = map[string]string{
+var auditActionText = map[string]string{
 	events.VerbApply:       "changed definitions",
 	events.VerbOwner:       "named the owner of the installation",
 	events.VerbAuthAdd:     "made a credential",
@@ -137,22 +137,22 @@ var did = map[string]string{
 	"session.begin":        "signed in",
 }
 
-func didOf(e events.AuditEntry) string {
+func describeAuditAction(e events.AuditEntry) string {
 	switch {
 	case e.Kind == "epoch" || e.Kind == "loss":
 		return "let a partition go on after a loss"
 	case e.Status != events.StatusApplied && e.Status != events.StatusAlready:
 		return "was refused " + e.Verb
 	}
-	return cmp.Or(did[e.Verb], e.Verb)
+	return cmp.Or(auditActionText[e.Verb], e.Verb)
 }
 
 // formatAuditFields formats the fields of a JSON request for display, omitting IDs
 // and digests.
-func aboutOf(what string) string {
+func formatAuditFields(request string) string {
 	var fields map[string]any
-	if json.Unmarshal([]byte(what), &fields) != nil {
-		return what
+	if json.Unmarshal([]byte(request), &fields) != nil {
+		return request
 	}
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -176,12 +176,12 @@ func aboutOf(what string) string {
 }
 
 // reviewOverride records the user's review of an emergency override.
-func reviewGlass(v *visit) (string, error) {
+func reviewOverride(v *userRequest) (string, error) {
 	r := events.ReviewRun{ID: commandID(v), Run: v.PostFormValue("run"), Environment: v.PostFormValue("environment"), Comment: strings.TrimSpace(v.PostFormValue("comment"))}
 	if r.Comment == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a review needs a comment that describes your findings")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "a review needs a comment that describes your findings")
 	}
-	_, err := v.tell(events.VerbReview, r)
+	_, err := v.callService(events.VerbReview, r)
 	return "/audit", err
 }
 
@@ -192,20 +192,20 @@ type definitionLogBody struct {
 	Name    string
 }
 
-func definitionLog(v *visit) page {
-	b := definitionChanges(v)
+func definitionLogPage(v *userRequest) page {
+	b := loadDefinitionChanges(v)
 	slices.Reverse(b.Changes)
 	return page{Name: "audit_definitions", Title: "Definition changes", Command: "penstock audit definitions", Body: b}
 }
 
 // loadDefinitionChanges loads all definition changes that match the URL's filters,
 // oldest first.
-func definitionChanges(v *visit) definitionLogBody {
-	f, from, to := filterOf(v)
+func loadDefinitionChanges(v *userRequest) definitionLogBody {
+	f, from, to := parseAuditFilter(v)
 	b := definitionLogBody{Asked: f, Name: strings.TrimSpace(v.URL.Query().Get("name"))}
 	q := events.ReadDefinitionLog{Kind: f.Kind, Name: b.Name, By: f.By, From: from, To: to, Weaker: f.Weaker}
 	for more := true; more; more = q.After != 0 {
-		part := need[events.DefinitionLog](v, events.VerbAuditDefinitions, q)
+		part := queryRequired[events.DefinitionLog](v, events.VerbAuditDefinitions, q)
 		b.Changes = append(b.Changes, part.Changes...)
 		q.After = part.Next
 	}
@@ -214,14 +214,14 @@ func definitionChanges(v *visit) definitionLogBody {
 
 // handleCSV registers a CSV download. It contains every row that matches the filters
 // of the corresponding audit page, oldest first.
-func (c *console) sheet(pattern, file string, write func(*visit, io.Writer) error) {
-	c.mux.HandleFunc(pattern, c.visited(func(w http.ResponseWriter, v *visit) {
+func (c *console) handleCSV(pattern, file string, write func(*userRequest, io.Writer) error) {
+	c.mux.HandleFunc(pattern, c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
 		var b bytes.Buffer
-		if err := write(v, &b); err != nil && v.refused == nil {
-			v.refused = err
+		if err := write(v, &b); err != nil && v.pageErr == nil {
+			v.pageErr = err
 		}
-		if v.refused != nil {
-			c.write(w, v.who.Name, v.failed(v.refused))
+		if v.pageErr != nil {
+			c.writePage(w, v.user.Name, v.errorPageWithSuggestion(v.pageErr))
 			return
 		}
 		w.Header().Set("Content-Type", "text/csv; charset=utf-8")
@@ -230,20 +230,20 @@ func (c *console) sheet(pattern, file string, write func(*visit, io.Writer) erro
 	}))
 }
 
-func auditSheet(v *visit, out io.Writer) error {
-	f, from, to := filterOf(v)
+func writeAuditCSV(v *userRequest, out io.Writer) error {
+	f, from, to := parseAuditFilter(v)
 	var all []events.AuditEntry
-	eachEntry(v, f.asks(from, to), func(part []events.AuditEntry) { all = append(all, part...) })
+	forEachAuditPage(v, f.toRequest(from, to), func(part []events.AuditEntry) { all = append(all, part...) })
 	return sheet.Audit(out, all)
 }
 
-func definitionSheet(v *visit, out io.Writer) error {
-	return sheet.Definitions(out, definitionChanges(v).Changes)
+func writeDefinitionsCSV(v *userRequest, out io.Writer) error {
+	return sheet.Definitions(out, loadDefinitionChanges(v).Changes)
 }
 
 // verification is the status and result of an audit verification that was started
 // from the console.
-type verdict struct {
+type verification struct {
 	By           string // the user who started it; empty if none has been started
 	Began, Ended time.Time
 	Report       events.AuditReport
@@ -252,48 +252,48 @@ type verdict struct {
 
 // sharedVerification holds the latest verification. All readers of the audit log
 // share it, because it is slow and its result does not depend on the user.
-type verified struct {
+type sharedVerification struct {
 	sync.Mutex
-	verdict
+	verification
 }
 
-func (o *verified) last() verdict {
+func (o *sharedVerification) snapshot() verification {
 	o.Lock()
 	defer o.Unlock()
-	return o.verdict
+	return o.verification
 }
 
 // verificationTimeout is the time limit for verifying the whole audit log.
-const longestVerdict = 12 * time.Hour
+const verificationTimeout = 12 * time.Hour
 
 // startVerification starts verifying all records in the background, unless a
 // verification is already running.
-func verifyAll(v *visit) (string, error) {
+func startVerification(v *userRequest) (string, error) {
 	q := events.VerifyAudit{All: true, ID: rand.Text(), Wait: 1}
-	o := &v.c.verified
+	o := &v.console.lastVerification
 	o.Lock()
 	defer o.Unlock()
 	if o.By != "" && o.Ended.IsZero() {
 		return "/audit", nil
 	}
-	a, err := v.tell(events.VerbAuditVerify, q)
+	a, err := v.callService(events.VerbAuditVerify, q)
 	if err != nil && a.Status != events.StatusBusy {
 		return "", err
 	}
-	o.verdict = verdict{By: v.who.Name, Began: time.Now()}
-	go v.c.verify(v.who, q)
+	o.verification = verification{By: v.user.Name, Began: time.Now()}
+	go v.console.awaitVerification(v.user, q)
 	return "/audit", nil
 }
 
 // awaitVerification polls until the verification finishes and stores its result.
-func (c *console) verify(who service.Principal, q events.VerifyAudit) {
-	ctx, cancel := context.WithTimeout(context.Background(), longestVerdict)
+func (c *console) awaitVerification(who service.Principal, q events.VerifyAudit) {
+	ctx, cancel := context.WithTimeout(context.Background(), verificationTimeout)
 	defer cancel()
-	q.Wait = answerTimeout.Milliseconds()
+	q.Wait = serviceTimeout.Milliseconds()
 	body, _ := json.Marshal(q) // cannot fail: the fields are simple values
 	a := events.Answer{Status: events.StatusBusy}
 	for a.Status == events.StatusBusy && ctx.Err() == nil {
-		a = c.o.Service.Handle(ctx, who, events.VerbAuditVerify, body)
+		a = c.opts.Service.Handle(ctx, who, events.VerbAuditVerify, body)
 		if a.Status == events.StatusBusy { // another verification may be running
 			select {
 			case <-ctx.Done():
@@ -301,11 +301,11 @@ func (c *console) verify(who service.Principal, q events.VerifyAudit) {
 			}
 		}
 	}
-	c.verified.Lock()
-	defer c.verified.Unlock()
-	o := &c.verified.verdict
+	c.lastVerification.Lock()
+	defer c.lastVerification.Unlock()
+	o := &c.lastVerification.verification
 	if o.Ended = time.Now(); a.Status != events.StatusApplied {
-		o.Failed = sentence(a.Reason)
+		o.Failed = toSentence(a.Reason)
 	} else if err := events.DecodeJSON(a.Result, &o.Report); err != nil {
 		o.Failed = http.StatusText(http.StatusInternalServerError) + ": " + err.Error()
 	}

@@ -12,29 +12,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestTheAuditLogIsReadInWordsNewestFirst(t *testing.T) {
+func TestAuditLog_ListsNewestFirst(t *testing.T) {
 	t.Parallel()
 	var q events.ReadAudit
 	log := events.AuditPage{Entries: []events.AuditEntry{
 		{Seq: 1, By: "admin", Verb: events.VerbAuthAdd, Status: events.StatusApplied, What: `{"id":"x","kind":"user","name":"ana"}`},
 		{Seq: 2, By: "ana", Verb: events.VerbEnvHold, Status: events.StatusError, Code: events.CodeDenied, Reason: "li may", Count: 3}}}
-	h := pagesOf(fake{events.VerbAuditLog: func(body []byte) any { keeps(&q)(body); return log }})
-	w := open(h, "marta's", "/audit?environment=shop&by=ana&from=2026-10-01&to=2026-10-31")
-	shows(t, w, "No verification has been run", "ana", "was refused environment.hold, 3 times", "li may", "admin", "made a credential", "kind: user · name: ana")
+	h := newTestConsole(fakeService{events.VerbAuditLog: func(body []byte) any { captureRequest(&q)(body); return log }})
+	w := httpGet(h, "marta's", "/audit?environment=shop&by=ana&from=2026-10-01&to=2026-10-31")
+	assertPageShows(t, w, "No verification has been run", "ana", "was refused environment.hold, 3 times", "li may", "admin", "made a credential", "kind: user · name: ana")
 	if q.Environment != "shop" || q.By != "ana" || !q.From.Equal(time.Date(2026, 10, 1, 0, 0, 0, 0, time.UTC)) || !q.To.Equal(time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC)) {
 		t.Errorf("asked for %+v", q)
 	}
-	if w := open(h, "marta's", "/audit?from=yesterday"); w.Code != 422 || !strings.Contains(w.Body.String(), "such as 2026-03-31") {
+	if w := httpGet(h, "marta's", "/audit?from=yesterday"); w.Code != 422 || !strings.Contains(w.Body.String(), "such as 2026-03-31") {
 		t.Errorf("a day that is none: %d", w.Code)
 	}
 }
 
-func TestTheAuditLogCanBeDownloadedWholeAsItIsShown(t *testing.T) {
+func TestAuditLog_CSVUsesSameFilters(t *testing.T) {
 	t.Parallel()
 	var asked []events.ReadAudit
-	h := pagesOf(fake{events.VerbAuditLog: func(body []byte) any {
+	h := newTestConsole(fakeService{events.VerbAuditLog: func(body []byte) any {
 		var q events.ReadAudit
-		keeps(&q)(body)
+		captureRequest(&q)(body)
 		asked = append(asked, q)
 		return []events.AuditPage{{Entries: []events.AuditEntry{{Seq: 1, By: "ana", Verb: events.VerbEnvHold, Reason: "=HYPERLINK(1)\n+2"}}, Next: 7}, {Entries: []events.AuditEntry{{Seq: 9, By: "li"}}}}[min(q.After, 1)]
 	}, events.VerbAuditDefinitions: events.DefinitionLog{Changes: []events.DefinitionChange{{By: "@ana", Definitions: []events.ChangedDefinition{{Kind: "Roles", Name: "acme"}, {Kind: "Workflow", Name: "shop"}},
@@ -42,11 +42,11 @@ func TestTheAuditLogCanBeDownloadedWholeAsItIsShown(t *testing.T) {
 	link := regexp.MustCompile(`href="(/audit[^"]*\.csv[^"]*)"`)
 	download := func(page string) [][]string {
 		t.Helper()
-		found := link.FindStringSubmatch(open(h, "marta's", page).Body.String())
+		found := link.FindStringSubmatch(httpGet(h, "marta's", page).Body.String())
 		if found == nil {
 			t.Fatalf("%s has no link to a table", page)
 		}
-		w := open(h, "marta's", html.UnescapeString(found[1]))
+		w := httpGet(h, "marta's", html.UnescapeString(found[1]))
 		rows, err := csv.NewReader(w.Body).ReadAll()
 		if err != nil || w.Code != 200 || !strings.HasPrefix(w.Header().Get("Content-Disposition"), "attachment") {
 			t.Fatalf("%s: %d %v %v", found[1], w.Code, w.Header(), err)
@@ -63,58 +63,58 @@ func TestTheAuditLogCanBeDownloadedWholeAsItIsShown(t *testing.T) {
 	if rows := download("/audit/definitions?name=acme&weaker"); len(rows) != 3 || rows[1][1] != "'@ana" || rows[2][7] != "shop" || rows[2][10] != "'-1 approval" {
 		t.Errorf("%q", rows)
 	}
-	if w := open(h, "marta's", "/audit.csv?from=yesterday"); w.Code != 422 || w.Header().Get("Content-Disposition") != "" {
+	if w := httpGet(h, "marta's", "/audit.csv?from=yesterday"); w.Code != 422 || w.Header().Get("Content-Disposition") != "" {
 		t.Errorf("a day that is none: %d %v", w.Code, w.Header())
 	}
 }
 
-func TestWhoMayNotReadTheAuditLogSeesWhyAndReviewsAllTheSame(t *testing.T) {
+func TestAuditLog_DeniedUserCanStillReview(t *testing.T) {
 	t.Parallel()
 	var review events.ReviewRun
-	h := pagesOf(fake{events.VerbAuditLog: events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "li may (people.yaml:3)"},
+	h := newTestConsole(fakeService{events.VerbAuditLog: events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "li may (people.yaml:3)"},
 		events.VerbReviews: events.Reviews{Reviews: []events.ReviewView{{Run: "r1", Title: "the fix", GlassView: events.GlassView{Environment: "shop", By: "ana", Reason: "it is down"}}}},
-		events.VerbReview:  keeps(&review)})
-	shows(t, open(h, "marta's", "/audit"), "You do not have access to the audit log", "li may (people.yaml:3)", "1 emergency override needs review", "ana used an emergency override", "it is down")
-	shows(t, send(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}}), "A review needs a comment")
-	if w := send(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}, "comment": {"it was right"}}); w.Code != 303 || review.Run != "r1" || review.Environment != "shop" || review.Comment != "it was right" {
+		events.VerbReview:  captureRequest(&review)})
+	assertPageShows(t, httpGet(h, "marta's", "/audit"), "You do not have access to the audit log", "li may (people.yaml:3)", "1 emergency override needs review", "ana used an emergency override", "it is down")
+	assertPageShows(t, postForm(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}}), "A review needs a comment")
+	if w := postForm(h, "/audit/review", url.Values{"run": {"r1"}, "environment": {"shop"}, "comment": {"it was right"}}); w.Code != 303 || review.Run != "r1" || review.Environment != "shop" || review.Comment != "it was right" {
 		t.Errorf("%d %+v", w.Code, review)
 	}
 }
 
-func TestAVerificationGoesOnUntilItHasAVerdict(t *testing.T) {
+func TestVerification_RunsInBackground(t *testing.T) {
 	t.Parallel()
 	asked, over := make(chan events.VerifyAudit), make(chan events.AuditReport)
-	h := pagesOf(fake{events.VerbAuditVerify: func(body []byte) any {
+	h := newTestConsole(fakeService{events.VerbAuditVerify: func(body []byte) any {
 		var q events.VerifyAudit
-		keeps(&q)(body)
+		captureRequest(&q)(body)
 		if q.Wait == 1 {
 			return events.Answer{Status: events.StatusBusy}
 		}
 		asked <- q
 		return <-over
 	}})
-	if w := send(h, "/audit/verify", nil); w.Code != 303 {
+	if w := postForm(h, "/audit/verify", nil); w.Code != 303 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
 	if q := <-asked; !q.All || q.ID == "" {
 		t.Errorf("asked for %+v", q)
 	}
-	shows(t, open(h, "marta's", "/audit"), "Verification in progress", "marta started it")
-	send(h, "/audit/verify", nil) // ignored: one is already running
+	assertPageShows(t, httpGet(h, "marta's", "/audit"), "Verification in progress", "marta started it")
+	postForm(h, "/audit/verify", nil) // ignored: one is already running
 	over <- events.AuditReport{Problems: []string{"run r1: record 3 was changed"}}
 	for limit := time.Now().Add(time.Minute); ; {
-		w := open(h, "marta's", "/audit")
+		w := httpGet(h, "marta's", "/audit")
 		if !strings.Contains(w.Body.String(), "Verification in progress") || time.Now().After(limit) {
-			shows(t, w, "Verification failed: 1 problem", "run r1: record 3 was changed")
+			assertPageShows(t, w, "Verification failed: 1 problem", "run r1: record 3 was changed")
 			return
 		}
 	}
 }
 
-func TestOnesOwnPageSaysWhatOneMayDo(t *testing.T) {
+func TestProfilePage_ListsPermissions(t *testing.T) {
 	t.Parallel()
 	grants := []events.Grant{{Who: "marta", May: []string{"run.read", "run.approve"}, For: "workflows shop-*", Roles: []string{"release-manager"}, File: "people.yaml", Line: 3}}
-	shows(t, open(pagesOf(fake{events.VerbAccess: events.Access{Grants: grants}}), "marta's", "/me"), "release-manager", "Sign out", "run.read, run.approve", "workflows shop-*", "people.yaml:3")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbAccess: events.Access{Grants: grants}}), "marta's", "/me"), "release-manager", "Sign out", "run.read, run.approve", "workflows shop-*", "people.yaml:3")
 	unknown := events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "no role names marta"}
-	shows(t, open(pagesOf(fake{events.VerbAccess: unknown}), "marta's", "/me"), "Sign out", "You have no role yet")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbAccess: unknown}), "marta's", "/me"), "Sign out", "You have no role yet")
 }

@@ -12,10 +12,10 @@ import (
 
 // windowCalendar is a chart of an environment's deployment windows for the next
 // calendarDays days.
-type calendar struct {
+type windowCalendar struct {
 	Days  []calendarDay
-	Bars  []bar    // open, closed or frozen
-	Words []string // a description of each window and freeze
+	Bars  []timelineBar // open, closed or frozen
+	Words []string      // a description of each window and freeze
 }
 
 // calendarDay is the axis label of one day in the chart.
@@ -33,11 +33,11 @@ const (
 
 // newWindowCalendar builds the chart for w. It returns nil if there are no windows
 // or freezes.
-func calendarOf(w *workflows.Windows, now time.Time) *calendar {
+func newWindowCalendar(w *workflows.Windows, now time.Time) *windowCalendar {
 	if w == nil || len(w.Allow)+len(w.Freeze) == 0 {
 		return nil
 	}
-	c := &calendar{Words: windowWords(w)}
+	c := &windowCalendar{Words: describeWindows(w)}
 	zone, err := workflows.Zone(w.Timezone)
 	if err != nil {
 		return c // the engine reports the invalid time zone in the environment's status
@@ -51,33 +51,33 @@ func calendarOf(w *workflows.Windows, now time.Time) *calendar {
 			d.Date = day.Format("2")
 		}
 		c.Days = append(c.Days, d)
-		c.draw(w, x, day, day.AddDate(0, 0, 1))
+		c.addDayBars(w, x, day, day.AddDate(0, 0, 1))
 	}
 	return c
 }
 
 // addDayBars adds a bar for each open, closed or frozen interval of one day.
-func (c *calendar) draw(w *workflows.Windows, x float64, from, to time.Time) {
+func (c *windowCalendar) addDayBars(w *workflows.Windows, x float64, from, to time.Time) {
 	whole := to.Sub(from).Hours()
 	for at := from; at.Before(to); {
-		door, end := env.LookAt(w, at), to
-		if !door.Until.IsZero() && door.Until.Before(to) {
-			end = door.Until
+		window, end := env.LookAt(w, at), to
+		if !window.Until.IsZero() && window.Until.Before(to) {
+			end = window.Until
 		}
 		class := "f-water"
-		if !door.Open {
+		if !window.Open {
 			class = "f-well"
-			if strings.HasPrefix(door.Reason, record.Frozen) {
+			if strings.HasPrefix(window.Reason, record.Frozen) {
 				class = "f-still"
 			}
 		}
-		c.Bars = append(c.Bars, bar{X: x + dayWidth*at.Sub(from).Hours()/whole, W: dayWidth * end.Sub(at).Hours() / whole, Class: class})
+		c.Bars = append(c.Bars, timelineBar{X: x + dayWidth*at.Sub(from).Hours()/whole, W: dayWidth * end.Sub(at).Hours() / whole, Class: class})
 		at = end
 	}
 }
 
 // describeWindows returns one line of text for each deployment window and freeze.
-func windowWords(w *workflows.Windows) (lines []string) {
+func describeWindows(w *workflows.Windows) (lines []string) {
 	in := " UTC"
 	if w.Timezone != "" {
 		in = " in " + w.Timezone

@@ -60,7 +60,7 @@ type Options struct {
 }
 
 // serviceTimeout is how long a page waits for a response from the service.
-const answerTimeout = 30 * time.Second
+const serviceTimeout = 30 * time.Second
 
 //go:embed static
 var staticFiles embed.FS
@@ -68,14 +68,14 @@ var staticFiles embed.FS
 // console serves the web console. Only its caches and the latest verification change
 // after New returns.
 type console struct {
-	o      Options
-	mux    *http.ServeMux
-	assets string // hash of the static files, for cache busting
-	read   readings
-	logs   outlines
+	opts            Options
+	mux             *http.ServeMux
+	assetVersion    string // hash of the static files, for cache busting
+	definitionCache catalogCache
+	logIndexes      logIndexCache
 
-	verified verified
-	provider *provider // nil if OpenID is not configured
+	lastVerification sharedVerification
+	provider         *oidcProvider // nil if OpenID is not configured
 }
 
 // New returns the HTTP handler for the console.
@@ -83,10 +83,10 @@ func New(o Options) http.Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	c := &console{o: o, mux: http.NewServeMux(), assets: digest(staticFiles), provider: newProvider(o.OIDC)}
-	c.mux.Handle("GET /static/", gzhttp.GzipHandler(http.HandlerFunc(c.static)))
-	c.sessions()
-	c.routes()
+	c := &console{opts: o, mux: http.NewServeMux(), assetVersion: hashFiles(staticFiles), provider: newOIDCProvider(o.OIDC)}
+	c.mux.Handle("GET /static/", gzhttp.GzipHandler(http.HandlerFunc(c.serveStatic)))
+	c.registerSessionRoutes()
+	c.registerRoutes()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
@@ -99,48 +99,48 @@ func New(o Options) http.Handler {
 }
 
 // registerRoutes registers all pages and form handlers.
-func (c *console) routes() {
-	c.runPages()
-	c.page("GET /{$}", home)
-	c.act("POST /asked/{run}", "asks", home, decideAtHome)
-	c.page("GET /runs", runsPage)
-	c.page("GET /runs/new", startForm)
-	c.page("GET /runs/{run}/canary", canaryPage)
-	c.act("POST /runs/new", "start", startForm, start)
-	c.jump()
-	c.page("GET /environments", environments)
-	c.page("GET /environments/{name}", environment)
-	c.page("GET /flags", flags)
-	c.act("POST /flags/{name}/off", "off", flags, flagOff)
-	c.act("POST /flags/{name}/on", "on", flags, flagOn)
-	c.page("GET /workflows", workflowList)
-	c.page("GET /workflows/{name}", workflow)
-	c.page("GET /definitions", definitions)
-	c.page("GET /definitions/{kind}/{name}", definition)
-	c.page("GET /server", server)
-	c.page("GET /audit", auditLog)
-	c.page("GET /audit/definitions", definitionLog)
-	c.sheet("GET /audit.csv", "audit.csv", auditSheet)
-	c.sheet("GET /audit/definitions.csv", "definitions.csv", definitionSheet)
-	c.page("GET /me", me)
-	c.page("GET /measures", measures)
-	c.act("POST /audit/verify", "verify", auditLog, verifyAll)
-	c.act("POST /audit/review", "review", auditLog, reviewGlass)
-	c.page("GET /environments/{name}/output", environmentOutput)
-	c.act("POST /environments/{name}/hold", "hold", environment, holdEnvironment)
-	c.act("POST /environments/{name}/unhold", "unhold", environment, unholdEnvironment)
-	c.act("POST /environments/{name}/free", "free", environment, freeEnvironment)
-	c.page("GET /environments/{name}/rollback", rollbackPage)
-	c.act("POST /environments/{name}/rollback", "rollback", rollbackPage, rollBack)
-	c.act("POST /environments/{name}/restart", "restart", environment, restartEnvironment)
-	c.act("POST /environments/{name}/mark", "mark", environment, markArtifact)
-	c.act("POST /environments/{name}/unmark", "unmark", environment, unmarkArtifact)
-	c.page("GET /", func(v *visit) page { return v.refuse(http.StatusNotFound, "page not found") })
+func (c *console) registerRoutes() {
+	c.registerRunRoutes()
+	c.handlePage("GET /{$}", homePage)
+	c.handleForm("POST /asked/{run}", "asks", homePage, decideFromHome)
+	c.handlePage("GET /runs", runsPage)
+	c.handlePage("GET /runs/new", startPage)
+	c.handlePage("GET /runs/{run}/canary", canaryPage)
+	c.handleForm("POST /runs/new", "start", startPage, startRun)
+	c.registerSearch()
+	c.handlePage("GET /environments", environmentsPage)
+	c.handlePage("GET /environments/{name}", environmentPage)
+	c.handlePage("GET /flags", flagsPage)
+	c.handleForm("POST /flags/{name}/off", "off", flagsPage, turnFlagOff)
+	c.handleForm("POST /flags/{name}/on", "on", flagsPage, turnFlagOn)
+	c.handlePage("GET /workflows", workflowsPage)
+	c.handlePage("GET /workflows/{name}", workflowPage)
+	c.handlePage("GET /definitions", definitionsPage)
+	c.handlePage("GET /definitions/{kind}/{name}", definitionPage)
+	c.handlePage("GET /server", serverPage)
+	c.handlePage("GET /audit", auditLogPage)
+	c.handlePage("GET /audit/definitions", definitionLogPage)
+	c.handleCSV("GET /audit.csv", "audit.csv", writeAuditCSV)
+	c.handleCSV("GET /audit/definitions.csv", "definitions.csv", writeDefinitionsCSV)
+	c.handlePage("GET /me", profilePage)
+	c.handlePage("GET /measures", doraPage)
+	c.handleForm("POST /audit/verify", "verify", auditLogPage, startVerification)
+	c.handleForm("POST /audit/review", "review", auditLogPage, reviewOverride)
+	c.handlePage("GET /environments/{name}/output", environmentOutputPage)
+	c.handleForm("POST /environments/{name}/hold", "hold", environmentPage, holdEnvironment)
+	c.handleForm("POST /environments/{name}/unhold", "unhold", environmentPage, unholdEnvironment)
+	c.handleForm("POST /environments/{name}/free", "free", environmentPage, unlockEnvironment)
+	c.handlePage("GET /environments/{name}/rollback", rollbackPage)
+	c.handleForm("POST /environments/{name}/rollback", "rollback", rollbackPage, rollBack)
+	c.handleForm("POST /environments/{name}/restart", "restart", environmentPage, restartEnvironment)
+	c.handleForm("POST /environments/{name}/mark", "mark", environmentPage, markArtifact)
+	c.handleForm("POST /environments/{name}/unmark", "unmark", environmentPage, unmarkArtifact)
+	c.handlePage("GET /", func(v *userRequest) page { return v.abortPage(http.StatusNotFound, "page not found") })
 }
 
 // serveStatic serves an embedded asset. Versioned URLs can be cached forever,
 // because the version changes with the files.
-func (c *console) static(w http.ResponseWriter, r *http.Request) {
+func (c *console) serveStatic(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("v") {
 		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	}
@@ -148,7 +148,7 @@ func (c *console) static(w http.ResponseWriter, r *http.Request) {
 }
 
 // hashFiles returns a short hash of the contents of all files.
-func digest(files fs.FS) string {
+func hashFiles(files fs.FS) string {
 	h := fnv.New64a()
 	_ = fs.WalkDir(files, ".", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
@@ -161,23 +161,23 @@ func digest(files fs.FS) string {
 }
 
 // userRequest is an HTTP request from a signed-in user.
-type visit struct {
+type userRequest struct {
 	*http.Request
-	c       *console
-	who     service.Principal
-	refused error // the first error that prevents rendering the page; see queryRequired
+	console *console
+	user    service.Principal
+	pageErr error // the first error that prevents rendering the page; see queryRequired
 }
 
 // queryService calls the service as the user and decodes the result. Errors are of
 // type *httpError.
-func ask[T any](v *visit, verb string, req any) (T, error) {
+func queryService[T any](v *userRequest, verb string, req any) (T, error) {
 	var result T
-	a, err := v.tell(verb, req)
+	a, err := v.callService(verb, req)
 	if err != nil || len(a.Result) == 0 {
 		return result, err
 	}
 	if err := events.DecodeJSON(a.Result, &result); err != nil {
-		return result, refuse(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
+		return result, httpErrorf(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
 	}
 	return result, nil
 }
@@ -185,52 +185,52 @@ func ask[T any](v *visit, verb string, req any) (T, error) {
 // queryRequired is like queryService for data that the page cannot be rendered
 // without. It stores the first error in v, which is then shown instead of the page.
 // Later calls return the zero value.
-func need[T any](v *visit, verb string, req any) (result T) {
-	if v.refused == nil {
-		result, v.refused = ask[T](v, verb, req)
+func queryRequired[T any](v *userRequest, verb string, req any) (result T) {
+	if v.pageErr == nil {
+		result, v.pageErr = queryService[T](v, verb, req)
 	}
 	return result
 }
 
 // abortPage records an error to show instead of the page, unless one is already
 // recorded, and returns an empty page.
-func (v *visit) refuse(status int, format string, args ...any) page {
-	if v.refused == nil {
-		v.refused = refuse(status, format, args...)
+func (v *userRequest) abortPage(status int, format string, args ...any) page {
+	if v.pageErr == nil {
+		v.pageErr = httpErrorf(status, format, args...)
 	}
 	return page{}
 }
 
 // callService sends a request to the service as the user and returns the raw
 // response. Form handlers use it for commands.
-func (v *visit) tell(verb string, req any) (events.Answer, error) {
+func (v *userRequest) callService(verb string, req any) (events.Answer, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
-		return events.Answer{}, refuse(http.StatusUnprocessableEntity, "%v", err)
+		return events.Answer{}, httpErrorf(http.StatusUnprocessableEntity, "%v", err)
 	}
-	ctx, cancel := context.WithTimeout(v.Context(), answerTimeout)
+	ctx, cancel := context.WithTimeout(v.Context(), serviceTimeout)
 	defer cancel()
-	a := v.c.o.Service.Handle(ctx, v.who, verb, body)
+	a := v.console.opts.Service.Handle(ctx, v.user, verb, body)
 	if a.Status == events.StatusApplied || a.Status == events.StatusAlready {
 		return a, nil
 	}
-	return a, &refusal{status: api.StatusOf(a), reason: cmp.Or(a.Reason, "the engine is busy; try again")}
+	return a, &httpError{status: api.StatusOf(a), reason: cmp.Or(a.Reason, "the engine is busy; try again")}
 }
 
 // httpError is a user-facing error with its HTTP status code.
-type refusal struct {
+type httpError struct {
 	status int
 	reason string
 }
 
-func (r *refusal) Error() string { return r.reason }
+func (r *httpError) Error() string { return r.reason }
 
-func refuse(status int, format string, args ...any) error {
-	return &refusal{status, fmt.Sprintf(format, args...)}
+func httpErrorf(status int, format string, args ...any) error {
+	return &httpError{status, fmt.Sprintf(format, args...)}
 }
 
 // toSentence capitalizes s and adds a period if it has no final punctuation.
-func sentence(s string) string {
+func toSentence(s string) string {
 	first, size := utf8.DecodeRuneInString(s)
 	if size == 0 {
 		return ""

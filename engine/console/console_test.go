@@ -15,14 +15,14 @@ import (
 
 // fakeService maps each verb to a canned response, or to a function that computes
 // one from the request body.
-type fake map[string]any
+type fakeService map[string]any
 
-func (f fake) Handle(_ context.Context, _ service.Principal, verb string, body []byte) events.Answer {
-	said := f[verb]
-	if answer, ok := said.(func(body []byte) any); ok {
-		said = answer(body)
+func (f fakeService) Handle(_ context.Context, _ service.Principal, verb string, body []byte) events.Answer {
+	response := f[verb]
+	if answer, ok := response.(func(body []byte) any); ok {
+		response = answer(body)
 	}
-	switch a := said.(type) {
+	switch a := response.(type) {
 	case nil:
 		return events.Answer{Status: events.StatusApplied}
 	case events.Answer:
@@ -36,7 +36,7 @@ func (f fake) Handle(_ context.Context, _ service.Principal, verb string, body [
 	}
 }
 
-func pagesOf(f fake) http.Handler {
+func newTestConsole(f fakeService) http.Handler {
 	signIn := func(_ context.Context, token, _ string) (string, error) { return token, nil }
 	return New(Options{Service: f, SignIn: signIn, Authenticate: func(token string) (events.Principal, bool) {
 		p, ok := map[string]events.Principal{"marta's": {Kind: "user", Name: "marta"}, "worker's": {Kind: "worker", Name: "w"}}[token]
@@ -45,11 +45,11 @@ func pagesOf(f fake) http.Handler {
 }
 
 // httpGet requests a page with the given session token.
-func open(h http.Handler, token, path string) *httptest.ResponseRecorder {
+func httpGet(h http.Handler, token, path string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest("GET", path, nil)
 	r.Header.Set("Accept", "text/html")
 	if token != "" {
-		r.AddCookie(&http.Cookie{Name: cookie, Value: token})
+		r.AddCookie(&http.Cookie{Name: sessionCookie, Value: token})
 	}
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
@@ -57,29 +57,29 @@ func open(h http.Handler, token, path string) *httptest.ResponseRecorder {
 }
 
 // postForm submits a form as marta.
-func send(h http.Handler, path string, form url.Values) *httptest.ResponseRecorder {
+func postForm(h http.Handler, path string, form url.Values) *httptest.ResponseRecorder {
 	r := httptest.NewRequest("POST", path, strings.NewReader(form.Encode()))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	r.AddCookie(&http.Cookie{Name: cookie, Value: "marta's"})
+	r.AddCookie(&http.Cookie{Name: sessionCookie, Value: "marta's"})
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	return w
 }
 
-func TestNothingIsShownWithoutSigningIn(t *testing.T) {
-	h := pagesOf(fake{})
+func TestConsole_RequiresSignIn(t *testing.T) {
+	h := newTestConsole(fakeService{})
 	for _, token := range []string{"", "nobody's", "worker's"} {
-		if w := open(h, token, "/runs?status=done"); w.Code != 303 || w.Header().Get("Location") != "/signin?to=%2Fruns%3Fstatus%3Ddone" {
+		if w := httpGet(h, token, "/runs?status=done"); w.Code != 303 || w.Header().Get("Location") != "/signin?to=%2Fruns%3Fstatus%3Ddone" {
 			t.Errorf("with the token %q: %d to %s", token, w.Code, w.Header().Get("Location"))
 		}
 	}
-	if w := open(h, "marta's", "/"); w.Code != 200 || !strings.Contains(w.Body.String(), "Signed in as marta") {
+	if w := httpGet(h, "marta's", "/"); w.Code != 200 || !strings.Contains(w.Body.String(), "Signed in as marta") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
-func TestSigningInGoesOnToTheSameServerOnly(t *testing.T) {
-	h := pagesOf(fake{})
+func TestSignIn_RedirectsOnlyToSameServer(t *testing.T) {
+	h := newTestConsole(fakeService{})
 	for to, want := range map[string]string{"/runs?q=a%20b": "/runs?q=a%20b", "": "/", "https://elsewhere.example/": "/", "//elsewhere.example/": "/", `/\elsewhere.example`: "/", "runs": "/"} {
 		r := httptest.NewRequest("POST", "/signin", strings.NewReader(url.Values{"token": {"marta's"}, "to": {to}}.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -91,24 +91,24 @@ func TestSigningInGoesOnToTheSameServerOnly(t *testing.T) {
 	}
 }
 
-func TestUsersTextStaysText(t *testing.T) {
-	h := pagesOf(fake{events.VerbList: events.RunList{Runs: []events.RunView{{ID: "r1", Title: `<script>alert(1)</script><!--live-->`}}}})
-	body := open(h, "marta's", "/").Body.String()
+func TestConsole_EscapesUserText(t *testing.T) {
+	h := newTestConsole(fakeService{events.VerbList: events.RunList{Runs: []events.RunView{{ID: "r1", Title: `<script>alert(1)</script><!--live-->`}}}})
+	body := httpGet(h, "marta's", "/").Body.String()
 	if strings.Contains(body, "<script>alert") || !strings.Contains(body, "&lt;script&gt;alert(1)") {
 		t.Errorf("a title is not escaped:\n%s", body)
 	}
 }
 
-func TestAPieceIsSentOnceAsLongAsItIsTheSame(t *testing.T) {
-	text := []byte(`<title> A &amp; B </title>` + pieceBegin + `runs" data-v="1">x` + pieceEnd + pieceBegin + `other" data-v="2">y` + pieceEnd)
+func TestEncodeUpdates_SkipsUnchangedFragments(t *testing.T) {
+	text := []byte(`<title> A &amp; B </title>` + fragmentStart + `runs" data-v="1">x` + fragmentEnd + fragmentStart + `other" data-v="2">y` + fragmentEnd)
 	seen := map[string]string{}
-	first := string(changes(text, seen))
+	first := string(encodeUpdates(text, seen))
 	for _, want := range []string{`data: {"id":"live-runs","v":"1","html":"x"}`, `data: {"id":"live-other","v":"2","html":"y"}`, `A \u0026 B`} {
 		if !strings.Contains(first, want) {
 			t.Errorf("%s is missing in\n%s", want, first)
 		}
 	}
-	if again := string(changes(text, seen)); again != string(comment) {
+	if again := string(encodeUpdates(text, seen)); again != string(keepAliveComment) {
 		t.Errorf("sent again: %s", again)
 	}
 }

@@ -16,24 +16,24 @@ import (
 
 // definitionsBody is the data for the page that lists the active definitions.
 type definitionsBody struct {
-	Kinds   []definitionKind
+	Kinds   []definitionGroup
 	Sources []events.DefinitionSource
 	Owner   string // the source that can apply any definition
 	Wide    int    // number of permissions that are broader than they appear while there is no owner
 }
 
 // definitionGroup holds the definitions of one kind.
-type definitionKind struct {
+type definitionGroup struct {
 	Kind        string
 	Definitions []events.Definition
 }
 
-func definitions(v *visit) page {
-	list := need[events.Definitions](v, events.VerbDefinitions, nil)
-	info := need[events.ServerInfo](v, events.VerbServer, nil)
+func definitionsPage(v *userRequest) page {
+	list := queryRequired[events.Definitions](v, events.VerbDefinitions, nil)
+	info := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
 	b := definitionsBody{Sources: info.Sources, Owner: info.Owner, Wide: info.Wide}
 	for _, kind := range workflows.Kinds() {
-		k := definitionKind{Kind: kind}
+		k := definitionGroup{Kind: kind}
 		for _, d := range list.Definitions {
 			if d.Kind == kind {
 				k.Definitions = append(k.Definitions, d)
@@ -54,46 +54,46 @@ type definitionBody struct {
 	Lines []sourceLine
 }
 
-func definition(v *visit) page {
+func definitionPage(v *userRequest) page {
 	q := events.ShowDefinition{Kind: v.PathValue("kind"), Name: v.PathValue("name"), Digest: v.URL.Query().Get("digest")}
-	d := need[events.ShownDefinition](v, events.VerbShowDefinition, q)
+	d := queryRequired[events.ShownDefinition](v, events.VerbShowDefinition, q)
 	if d.Kind == "" {
-		return v.refuse(http.StatusNotFound, "%s %s not found", q.Kind, q.Name)
+		return v.abortPage(http.StatusNotFound, "%s %s not found", q.Kind, q.Name)
 	}
 	slices.Reverse(d.Versions) // newest first
-	doc := documentOf(d.DefinitionText)
+	doc := toDocument(d.DefinitionText)
 	of := d.Kind + "/" + d.Name
 	command := "penstock show " + of
 	if q.Digest != "" {
-		command += "@" + short(d.Digest)
+		command += "@" + shortID(d.Digest)
 	}
-	return page{Name: "definition", Title: of, Tab: "/workflows", Command: command, Body: definitionBody{d, linesOf(&doc)}}
+	return page{Name: "definition", Title: of, Tab: "/workflows", Command: command, Body: definitionBody{d, sourceLines(&doc)}}
 }
 
 // serverBody is the data for the server status page, which lists engines and
 // workers.
 type serverBody struct {
 	events.ServerInfo
-	Pools    []pool
+	Pools    []workerPool
 	Unserved []workflows.Problem // tasks that no connected worker can run
 }
 
 // workerPool is a named group of workers and their slot usage.
-type pool struct {
+type workerPool struct {
 	Name        string
 	Workers     []events.WorkerInfo
 	Busy, Slots int
 }
 
-func server(v *visit) page {
-	info := need[events.ServerInfo](v, events.VerbServer, nil)
-	b := serverBody{ServerInfo: info, Unserved: v.inForce().unserved(&info)}
+func serverPage(v *userRequest) page {
+	info := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
+	b := serverBody{ServerInfo: info, Unserved: v.loadDefinitions().findUnservedTasks(&info)}
 	workers := slices.SortedFunc(slices.Values(info.Workers), func(a, b events.WorkerInfo) int {
 		return cmp.Or(strings.Compare(a.Pool, b.Pool), strings.Compare(a.Worker, b.Worker))
 	})
 	for _, w := range workers {
 		if n := len(b.Pools); n == 0 || b.Pools[n-1].Name != w.Pool {
-			b.Pools = append(b.Pools, pool{Name: w.Pool})
+			b.Pools = append(b.Pools, workerPool{Name: w.Pool})
 		}
 		p := &b.Pools[len(b.Pools)-1]
 		p.Workers, p.Busy, p.Slots = append(p.Workers, w), p.Busy+w.Busy, p.Slots+w.Slots
@@ -106,7 +106,7 @@ func (b serverBody) Trusted(w events.WorkerInfo) bool { return w.Trusts(b.TaskKe
 
 // findUnservedTasks returns a problem for each task that no connected worker can
 // run. If only is not empty, it checks just those workflows.
-func (f *inForce) unserved(info *events.ServerInfo, only ...string) (found []workflows.Problem) {
+func (f *activeDefinitions) findUnservedTasks(info *events.ServerInfo, only ...string) (found []workflows.Problem) {
 	serves := func(pool, kind, target string) bool {
 		return slices.ContainsFunc(info.Workers, func(w events.WorkerInfo) bool { return w.Pool == pool && w.Does(kind, target) })
 	}
@@ -120,30 +120,30 @@ func (f *inForce) unserved(info *events.ServerInfo, only ...string) (found []wor
 
 // activeDefinitions holds the parsed definitions that a user can read. Their
 // expressions are not compiled, because only the engine evaluates them.
-type inForce struct {
+type activeDefinitions struct {
 	List []events.Definition
 	*workflows.Catalog
-	documents []parse.Document
-	answers   sync.Map // see cachedQuery
+	documents  []parse.Document
+	queryCache sync.Map // see cachedQuery
 }
 
 // cachedQuery returns the result of load and caches it under key until the active
 // definitions change. Queries that read the audit log are too slow to repeat on
 // every page load.
-func known[T any](f *inForce, question string, ask func() (T, error)) (T, error) {
-	if answer, ok := f.answers.Load(question); ok {
+func cachedQuery[T any](f *activeDefinitions, key string, load func() (T, error)) (T, error) {
+	if answer, ok := f.queryCache.Load(key); ok {
 		return answer.(T), nil
 	}
-	answer, err := ask()
+	answer, err := load()
 	if err == nil {
-		f.answers.Store(question, answer)
+		f.queryCache.Store(key, answer)
 	}
 	return answer, err
 }
 
 // findDocument returns the source of a definition, or nil if it does not exist or
 // the user cannot read it.
-func (f *inForce) document(kind, name string) *parse.Document {
+func (f *activeDefinitions) findDocument(kind, name string) *parse.Document {
 	for i, d := range f.documents {
 		if d.Kind == kind && d.Name == name {
 			return &f.documents[i]
@@ -153,46 +153,46 @@ func (f *inForce) document(kind, name string) *parse.Document {
 }
 
 // maxCachedCatalogs is the maximum number of entries in a catalogCache.
-const mostRead = 16
+const maxCachedCatalogs = 16
 
 // catalogCache caches parsed definitions by user and catalog, so that a page load
 // does not parse every file again.
-type readings struct {
+type catalogCache struct {
 	sync.Mutex
-	by map[string]*inForce
+	entries map[string]*activeDefinitions
 }
 
-func (v *visit) inForce() *inForce {
-	list := need[events.Definitions](v, events.VerbDefinitions, nil)
+func (v *userRequest) loadDefinitions() *activeDefinitions {
+	list := queryRequired[events.Definitions](v, events.VerbDefinitions, nil)
 	text, _ := json.Marshal(list) // cannot fail: list was decoded from JSON
-	key := fmt.Sprintf("%+v %s", v.who, text)
-	kept := &v.c.read
-	kept.Lock()
-	f := kept.by[key]
-	kept.Unlock()
+	key := fmt.Sprintf("%+v %s", v.user, text)
+	cache := &v.console.definitionCache
+	cache.Lock()
+	f := cache.entries[key]
+	cache.Unlock()
 	if f != nil {
 		return f
 	}
-	set, _ := parse.LookAt(v.documents(list.Catalog)) // problems are shown on /definitions
-	f = &inForce{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents}
-	if v.refused != nil {
+	set, _ := parse.LookAt(v.fetchDocuments(list.Catalog)) // problems are shown on /definitions
+	f = &activeDefinitions{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents}
+	if v.pageErr != nil {
 		return f // do not cache an incomplete result
 	}
-	kept.Lock()
-	defer kept.Unlock()
-	if kept.by == nil || len(kept.by) >= mostRead {
-		kept.by = map[string]*inForce{}
+	cache.Lock()
+	defer cache.Unlock()
+	if cache.entries == nil || len(cache.entries) >= maxCachedCatalogs {
+		cache.entries = map[string]*activeDefinitions{}
 	}
-	kept.by[key] = f
+	cache.entries[key] = f
 	return f
 }
 
 // fetchDocuments returns the source of every definition in a catalog.
-func (v *visit) documents(catalog string) (docs []parse.Document) {
+func (v *userRequest) fetchDocuments(catalog string) (docs []parse.Document) {
 	for after := 0; ; {
-		page := need[events.DefinitionPage](v, events.VerbTexts, events.ReadDefinitions{Catalog: catalog, After: after})
+		page := queryRequired[events.DefinitionPage](v, events.VerbTexts, events.ReadDefinitions{Catalog: catalog, After: after})
 		for _, d := range page.Documents {
-			docs = append(docs, documentOf(d))
+			docs = append(docs, toDocument(d))
 		}
 		if page.Next <= after {
 			return docs
@@ -201,7 +201,7 @@ func (v *visit) documents(catalog string) (docs []parse.Document) {
 	}
 }
 
-func documentOf(d events.DefinitionText) parse.Document {
+func toDocument(d events.DefinitionText) parse.Document {
 	return parse.Document{Kind: d.Kind, Name: d.Name, Digest: d.Digest, Source: []byte(d.Text), Origin: workflows.Origin{
 		Digest: d.Digest, Source: d.Source, Commit: d.Commit, Author: d.Author, Pos: workflows.Pos{File: d.File, Line: max(d.Line, 1), Column: 1}}}
 }

@@ -12,29 +12,29 @@ import (
 )
 
 // doraBody is the data for the DORA metrics page.
-type measuresBody struct {
+type doraBody struct {
 	events.Measures
 	Asked   events.ReadMeasures
-	Periods []period
-	Figures []figure
-	Spent   []bar // a change's time in each state, split into waiting and working
-	Whole   int64 // total of Spent, in seconds
+	Periods []periodOption
+	Figures []doraMetric
+	Spent   []timelineBar // a change's time in each state, split into waiting and working
+	Whole   int64         // total of Spent, in seconds
 }
 
 // periodOption is a link that selects the time range to report on.
-type period struct {
+type periodOption struct {
 	Text, To string
 	Here     bool
 }
 
 // doraMetric is one of the four DORA metrics, with its weekly chart.
-type figure struct {
+type doraMetric struct {
 	Name, Value, Unit, Note string
-	Bars                    []figureBar
+	Bars                    []weekBar
 }
 
 // weekBar is one week's bar in a chart.
-type figureBar struct {
+type weekBar struct {
 	X, Y, W, H float64
 	Text       string
 	Last       bool
@@ -42,60 +42,60 @@ type figureBar struct {
 
 // reportingPeriods are the periods that the user can choose from. The second is the
 // default.
-var weeks = []struct {
+var reportingPeriods = []struct {
 	N    int
 	Text string
 }{{4, "4 weeks"}, {12, "12 weeks"}, {52, "1 year"}}
 
-func measures(v *visit) page {
-	q, chosen := v.URL.Query(), weeks[1].N
+func doraPage(v *userRequest) page {
+	q, chosen := v.URL.Query(), reportingPeriods[1].N
 	if text := q.Get("weeks"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > 520 {
-			return v.refuse(http.StatusUnprocessableEntity, "invalid number of weeks %q: must be between 1 and 520", text)
+			return v.abortPage(http.StatusUnprocessableEntity, "invalid number of weeks %q: must be between 1 and 520", text)
 		}
 		chosen = n
 	}
-	b := measuresBody{Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week",
+	b := doraBody{Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week",
 		From: time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -7*chosen)}}
-	b.Measures = need[events.Measures](v, events.VerbMeasures, b.Asked)
-	for _, w := range weeks {
+	b.Measures = queryRequired[events.Measures](v, events.VerbMeasures, b.Asked)
+	for _, w := range reportingPeriods {
 		to := url.Values{"weeks": {strconv.Itoa(w.N)}}
 		for name, value := range map[string]string{"environment": b.Asked.Environment, "service": b.Asked.Service} {
 			if value != "" {
 				to.Set(name, value)
 			}
 		}
-		b.Periods = append(b.Periods, period{w.Text, "?" + to.Encode(), w.N == chosen})
+		b.Periods = append(b.Periods, periodOption{w.Text, "?" + to.Encode(), w.N == chosen})
 	}
-	b.Figures = figuresOf(&b.Total)
-	b.spend()
+	b.Figures = formatDORAMetrics(&b.Total)
+	b.buildTimeBreakdown()
 	return page{Name: "measures", Title: "DORA metrics", Tab: "/measures", Command: fmt.Sprintf("penstock dora --since %dw", chosen), Body: b}
 }
 
 // formatDORAMetrics formats the four DORA metrics of a period for display.
-func figuresOf(m *events.Measure) []figure {
+func formatDORAMetrics(m *events.Measure) []doraMetric {
 	rate := func(share float64) string { return fmt.Sprintf("%.0f", 100*share) }
-	lead := figure{Name: "Lead time", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.LeadTime.Median) }, func(w *events.Measure) string { return spanText(w.LeadTime) })}
-	lead.Value, lead.Unit, lead.Note = spanFigure(m.LeadTime)
+	lead := doraMetric{Name: "Lead time", Bars: buildWeekBars(m.Weeks, func(w *events.Measure) float64 { return float64(w.LeadTime.Median) }, func(w *events.Measure) string { return formatMedian(w.LeadTime) })}
+	lead.Value, lead.Unit, lead.Note = formatSpanMetric(m.LeadTime)
 	if m.FromStart > 0 {
 		lead.Note = fmt.Sprintf("%d of %d are measured from the start of the run, because the commit time is unknown", m.FromStart, m.LeadTime.Of)
 	}
 	if m.UntimedCommits > 0 {
 		lead.Note = fmt.Sprintf("Covers %d of %d commits. No build reported the times of the others.", m.LeadTime.Of, m.LeadTime.Of+m.UntimedCommits)
 	}
-	back := figure{Name: "Time to restore", Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Recovery.Median) }, func(w *events.Measure) string { return spanText(w.Recovery) })}
-	back.Value, back.Unit, back.Note = spanFigure(m.Recovery)
+	restore := doraMetric{Name: "Time to restore", Bars: buildWeekBars(m.Weeks, func(w *events.Measure) float64 { return float64(w.Recovery.Median) }, func(w *events.Measure) string { return formatMedian(w.Recovery) })}
+	restore.Value, restore.Unit, restore.Note = formatSpanMetric(m.Recovery)
 	if m.Recovery.Of == 0 {
-		back.Note = "no failures to recover from"
+		restore.Note = "no failures to recover from"
 	}
-	all := []figure{
+	all := []doraMetric{
 		{Name: "Deployment frequency", Value: fmt.Sprintf("%.1f", m.PerWeek), Unit: "per week", Note: fmt.Sprint(m.Deployments, " in total"),
-			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return float64(w.Deployments) }, func(w *events.Measure) string { return fmt.Sprint(w.Deployments) })},
+			Bars: buildWeekBars(m.Weeks, func(w *events.Measure) float64 { return float64(w.Deployments) }, func(w *events.Measure) string { return fmt.Sprint(w.Deployments) })},
 		lead,
 		{Name: "Change failure rate", Value: rate(m.FailRate), Unit: "%", Note: fmt.Sprintf("%d of %d failed; %d counted as rework", m.Failed, m.Deployments, m.Rework),
-			Bars: barsOf(m.Weeks, func(w *events.Measure) float64 { return w.FailRate }, func(w *events.Measure) string { return rate(w.FailRate) + "%" })},
-		back,
+			Bars: buildWeekBars(m.Weeks, func(w *events.Measure) float64 { return w.FailRate }, func(w *events.Measure) string { return rate(w.FailRate) + "%" })},
+		restore,
 	}
 	if m.Few { // a rate from so few deployments would mislead
 		failed := &all[2]
@@ -105,25 +105,25 @@ func figuresOf(m *events.Measure) []figure {
 }
 
 // formatSpanMetric returns the value, unit and note that display a duration metric.
-func spanFigure(s events.Span) (value, unit, note string) {
+func formatSpanMetric(s events.Span) (value, unit, note string) {
 	switch {
 	case s.Of == 0:
 		return "–", "", ""
 	case s.Few:
-		return "–", "not enough data", "only " + plural(s.Of, "sample", "samples")
+		return "–", "not enough data", "only " + pluralize(s.Of, "sample", "samples")
 	}
-	return spanText(s), "median", "p90: " + took(time.Duration(s.Slow)*time.Second)
+	return formatMedian(s), "median", "p90: " + formatDuration(time.Duration(s.Slow)*time.Second)
 }
 
-func spanText(s events.Span) string { return spanOr(s, s.Median) }
+func formatMedian(s events.Span) string { return formatSpanValue(s, s.Median) }
 
 // formatSpanValue formats seconds, a statistic of s. It returns a dash if s has no
 // samples.
-func spanOr(s events.Span, seconds int64) string {
+func formatSpanValue(s events.Span, seconds int64) string {
 	if s.Of == 0 {
 		return "–"
 	}
-	return took(time.Duration(seconds) * time.Second)
+	return formatDuration(time.Duration(seconds) * time.Second)
 }
 
 // Dimensions of a weekly chart.
@@ -131,25 +131,25 @@ const (
 	chartWidth, chartTop, chartHeight = 260.0, 12.0, 60.0
 )
 
-func barsOf(weeks []events.Measure, value func(*events.Measure) float64, text func(*events.Measure) string) (bars []figureBar) {
-	most := 0.0
+func buildWeekBars(weeks []events.Measure, value func(*events.Measure) float64, text func(*events.Measure) string) (bars []weekBar) {
+	peak := 0.0
 	for i := range weeks {
-		most = max(most, value(&weeks[i]))
+		peak = max(peak, value(&weeks[i]))
 	}
 	step := chartWidth / float64(max(len(weeks), 1))
 	for i := range weeks {
 		w, h := &weeks[i], 1.0 // an empty week still gets a visible bar
-		if most > 0 {
-			h = max(h, chartHeight*value(w)/most)
+		if peak > 0 {
+			h = max(h, chartHeight*value(w)/peak)
 		}
-		bars = append(bars, figureBar{float64(i) * step, chartTop + chartHeight - h, step * 0.8, h, w.Week + ": " + text(w), i == len(weeks)-1})
+		bars = append(bars, weekBar{float64(i) * step, chartTop + chartHeight - h, step * 0.8, h, w.Week + ": " + text(w), i == len(weeks)-1})
 	}
 	return bars
 }
 
 // buildTimeBreakdown fills in the chart of median time per state, in workflow order,
 // and sorts the waits longest first.
-func (b *measuresBody) spend() {
+func (b *doraBody) buildTimeBreakdown() {
 	const width = 1000.0
 	type part struct {
 		class, text string
@@ -159,7 +159,7 @@ func (b *measuresBody) spend() {
 	for _, t := range b.Time {
 		for _, p := range []part{{"f-people", "waiting for approval", t.People.Median}, {"f-still", "queued", t.Queue.Median}, {"f-water", "running", t.Tasks.Median}} {
 			if p.seconds > 0 {
-				p.text = fmt.Sprintf("%s %s: %s, %s", t.Workflow, t.State, took(time.Duration(p.seconds)*time.Second), p.text)
+				p.text = fmt.Sprintf("%s %s: %s, %s", t.Workflow, t.State, formatDuration(time.Duration(p.seconds)*time.Second), p.text)
 				parts = append(parts, p)
 				b.Whole += p.seconds
 			}
@@ -168,7 +168,7 @@ func (b *measuresBody) spend() {
 	x := 0.0
 	for _, p := range parts {
 		w := width * float64(p.seconds) / float64(b.Whole)
-		b.Spent = append(b.Spent, bar{x, w, p.class, p.text})
+		b.Spent = append(b.Spent, timelineBar{x, w, p.class, p.text})
 		x += w
 	}
 	slices.SortStableFunc(b.Waits, func(a, c events.Wait) int { return int(c.Median - a.Median) })

@@ -17,47 +17,47 @@ import (
 
 // environmentBody is the data for an environment's page.
 type environmentBody struct {
-	place
+	environmentInfo
 	Last     *events.DeploymentView // the latest completed deployment
 	History  []pastDeployment
 	Older    bool // there are older deployments than those in History
 	Reverted bool // the live version is older than one that was deployed before it
-	Calendar *calendar
-	Rules    []placeRule
+	Calendar *windowCalendar
+	Rules    []environmentRule
 	Holder   *events.RunView // the run that holds the lock
-	Canary   []*metric       // the analysis metrics of that run's deployment
+	Canary   []*canaryMetric // the analysis metrics of that run's deployment
 	// The user's permissions.
-	Hold, Free, Retry right
+	Hold, Free, Retry accessCheck
 }
 
 // accessCheck is whether the user is allowed to perform an action, and why.
-type right struct {
+type accessCheck struct {
 	May bool
 	Why string
 }
 
 // environmentRule is a rule that a run must pass to enter an environment.
-type placeRule struct {
+type environmentRule struct {
 	*workflows.Rule
 	Of string // the policy that defines it; empty if the environment does
 }
 
-func environment(v *visit) page {
-	defs, list := v.inForce(), need[events.Environments](v, events.VerbEnvironments, nil)
+func environmentPage(v *userRequest) page {
+	defs, list := v.loadDefinitions(), queryRequired[events.Environments](v, events.VerbEnvironments, nil)
 	name := defs.Called(v.PathValue("name"))
 	i := slices.IndexFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == name })
 	if i < 0 {
-		return v.refuse(http.StatusNotFound, "environment %s not found", name)
+		return v.abortPage(http.StatusNotFound, "environment %s not found", name)
 	}
-	b := environmentBody{place: place{EnvironmentView: list.Environments[i], Definition: defs.Environments[name]}}
+	b := environmentBody{environmentInfo: environmentInfo{EnvironmentView: list.Environments[i], Definition: defs.Environments[name]}}
 	b.readHistory(v, defs)
 	if e := b.Definition; e != nil {
-		b.Calendar, b.Rules = calendarOf(e.Spec.Windows, time.Now()), defs.rules(e)
-		b.Hold, b.Free = v.may(defs, workflows.ActEnvHold, name), v.may(defs, workflows.ActEnvFree, name)
+		b.Calendar, b.Rules = newWindowCalendar(e.Spec.Windows, time.Now()), defs.rulesFor(e)
+		b.Hold, b.Free = v.checkAccess(defs, workflows.ActEnvHold, name), v.checkAccess(defs, workflows.ActEnvFree, name)
 	}
 	if b.EnvironmentView.Holder != "" {
-		if b.Holder = seen[events.RunView](v, events.VerbGet, b.EnvironmentView.Holder); b.Holder != nil && defs.analyses(b.Holder.Workflow) {
-			b.Canary, _ = metricsOf(v, b.Holder) // the page is still useful without the metrics
+		if b.Holder = tryQueryRun[events.RunView](v, events.VerbGet, b.EnvironmentView.Holder); b.Holder != nil && defs.mayHaveAnalysis(b.Holder.Workflow) {
+			b.Canary, _ = loadCanaryMetrics(v, b.Holder) // the page is still useful without the metrics
 		}
 	}
 	return page{Name: "environment", Title: name, Tab: "/environments", Command: "penstock history " + name, Body: b}
@@ -65,37 +65,37 @@ func environment(v *visit) page {
 
 // mayHaveAnalysis reports whether a workflow has a rollout with analysis. It also
 // returns true for a workflow that is no longer defined.
-func (f *inForce) analyses(workflow string) bool {
+func (f *activeDefinitions) mayHaveAnalysis(workflow string) bool {
 	w := f.Workflows[workflow]
 	return w == nil || slices.ContainsFunc(w.Ordered(), func(s *workflows.State) bool { d := s.Rollout(); return d != nil && len(d.Analysis) > 0 })
 }
 
 // tryQueryRun queries a run that the page can be rendered without. It returns nil on
 // any error, such as a deleted run or a missing permission.
-func seen[T any](v *visit, verb, run string) *T {
-	r, err := ask[T](v, verb, events.GetRun{Run: run})
+func tryQueryRun[T any](v *userRequest, verb, run string) *T {
+	r, err := queryService[T](v, verb, events.GetRun{Run: run})
 	if err != nil {
 		return nil
 	}
 	return &r
 }
 
-func (v *visit) may(defs *inForce, action, thing string) right {
-	a, err := known(defs, action+" "+thing, func() (events.Access, error) {
-		return ask[events.Access](v, events.VerbAccess, events.AskAccess{Action: action, Thing: thing})
+func (v *userRequest) checkAccess(defs *activeDefinitions, action, resource string) accessCheck {
+	a, err := cachedQuery(defs, action+" "+resource, func() (events.Access, error) {
+		return queryService[events.Access](v, events.VerbAccess, events.AskAccess{Action: action, Thing: resource})
 	})
 	if err != nil {
-		return right{Why: err.Error()}
+		return accessCheck{Why: err.Error()}
 	}
-	return right{a.Allowed != nil && *a.Allowed, a.Why}
+	return accessCheck{a.Allowed != nil && *a.Allowed, a.Why}
 }
 
 // rulesFor returns the requirements that a run must meet to enter e, including
 // those from policies.
-func (f *inForce) rules(e *workflows.Environment) (list []placeRule) {
+func (f *activeDefinitions) rulesFor(e *workflows.Environment) (list []environmentRule) {
 	add := func(rules []*workflows.Rule, of string) {
 		for _, r := range rules {
-			list = append(list, placeRule{r, of})
+			list = append(list, environmentRule{r, of})
 		}
 	}
 	add(e.Spec.Require, "")
@@ -121,9 +121,9 @@ type outputBody struct {
 
 type outputLine struct{ Instance, Text string }
 
-func environmentOutput(v *visit) page {
+func environmentOutputPage(v *userRequest) page {
 	b := outputBody{Name: v.PathValue("name")}
-	for _, chunk := range need[events.DeployedOutput](v, events.VerbEnvOutput, events.ReadDeployed{Environment: b.Name}).Chunks {
+	for _, chunk := range queryRequired[events.DeployedOutput](v, events.VerbEnvOutput, events.ReadDeployed{Environment: b.Name}).Chunks {
 		for text := range strings.Lines(chunk.Text) {
 			b.Lines = append(b.Lines, outputLine{chunk.Instance, strings.TrimRight(text, "\r\n")})
 		}
@@ -133,7 +133,7 @@ func environmentOutput(v *visit) page {
 
 // holdDurations are the options of the hold form. It offers durations instead of end
 // times so that users do not need to know the server's time zone.
-var holds = []struct {
+var holdDurations = []struct {
 	Text string
 	time.Duration
 }{
@@ -146,42 +146,42 @@ var holds = []struct {
 
 func environmentPath(name string) string { return "/environments/" + url.PathEscape(name) }
 
-func holdEnvironment(v *visit) (string, error) {
+func holdEnvironment(v *userRequest) (string, error) {
 	name := v.PathValue("name")
 	h := events.HoldEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))}
 	if h.Reason == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a hold needs a reason, which is shown on waiting runs")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "a hold needs a reason, which is shown on waiting runs")
 	}
 	if lasts := v.PostFormValue("for"); lasts != "" && lasts != "0s" {
 		d, err := time.ParseDuration(lasts)
 		if err != nil || d <= 0 {
-			return "", refuse(http.StatusUnprocessableEntity, "invalid hold duration %q", lasts)
+			return "", httpErrorf(http.StatusUnprocessableEntity, "invalid hold duration %q", lasts)
 		}
 		h.Until = time.Now().Add(d).UTC()
 	}
-	_, err := v.tell(events.VerbEnvHold, h)
+	_, err := v.callService(events.VerbEnvHold, h)
 	return environmentPath(name), err
 }
 
-func unholdEnvironment(v *visit) (string, error) {
+func unholdEnvironment(v *userRequest) (string, error) {
 	name := v.PathValue("name")
-	_, err := v.tell(events.VerbEnvUnhold, events.HoldEnvironment{ID: commandID(v), Environment: name, Hold: v.PostFormValue("hold"), Reason: strings.TrimSpace(v.PostFormValue("reason"))})
+	_, err := v.callService(events.VerbEnvUnhold, events.HoldEnvironment{ID: commandID(v), Environment: name, Hold: v.PostFormValue("hold"), Reason: strings.TrimSpace(v.PostFormValue("reason"))})
 	return environmentPath(name), err
 }
 
-func freeEnvironment(v *visit) (string, error) {
+func unlockEnvironment(v *userRequest) (string, error) {
 	name := v.PathValue("name")
-	_, err := v.tell(events.VerbEnvFree, events.FreeEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))})
+	_, err := v.callService(events.VerbEnvFree, events.FreeEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))})
 	return environmentPath(name), err
 }
 
 // secretFieldPrefix is the name prefix of form fields that contain secret inputs.
-const secretField = "secret."
+const secretFieldPrefix = "secret."
 
-func secretsOf(form url.Values) map[string]string {
+func secretsFromForm(form url.Values) map[string]string {
 	secrets := map[string]string{}
 	for name, values := range form {
-		if name, ok := strings.CutPrefix(name, secretField); ok && values[0] != "" {
+		if name, ok := strings.CutPrefix(name, secretFieldPrefix); ok && values[0] != "" {
 			secrets[name] = values[0]
 		}
 	}
@@ -191,13 +191,13 @@ func secretsOf(form url.Values) map[string]string {
 // promptForSecrets updates a submitted form so that it asks for the secret inputs
 // that the response reports as missing. Secret values are discarded when a run ends,
 // so the user must enter them again.
-func askSecrets(form url.Values, a events.Answer) {
+func promptForSecrets(form url.Values, a events.Answer) {
 	var needed events.SecretsNeeded
 	if json.Unmarshal(a.Result, &needed) == nil {
 		form["secrets"] = needed.Secrets
 	}
 	for name := range form {
-		if strings.HasPrefix(name, secretField) {
+		if strings.HasPrefix(name, secretFieldPrefix) {
 			delete(form, name) // never send a secret back to the browser
 		}
 	}
@@ -205,4 +205,4 @@ func askSecrets(form url.Values, a events.Answer) {
 
 // commandID returns the form's idempotency ID, so that submitting it twice sends the
 // same command. Forms in live fragments have no ID and get a random one.
-func commandID(v *visit) string { return cmp.Or(v.PostFormValue("id"), rand.Text()) }
+func commandID(v *userRequest) string { return cmp.Or(v.PostFormValue("id"), rand.Text()) }

@@ -14,8 +14,8 @@ import (
 
 // How many deployments the history lists by default, and on request.
 const (
-	someDeployments = 10
-	allDeployments  = 200
+	defaultHistoryLimit = 10
+	maxHistoryLimit     = 200
 )
 
 // pastDeployment is a row of an environment's history.
@@ -24,7 +24,7 @@ type pastDeployment struct {
 	Restorable bool // the user can roll back to it
 }
 
-var deploymentLooks = map[string]look{
+var deploymentBadges = map[string]badge{
 	events.DeploymentInProgress: {"work", "In progress", "work"},
 	events.DeploymentLive:       {"check", "Live", "good"},
 	events.DeploymentReplaced:   {"arrow", "Replaced", "still"},
@@ -33,8 +33,8 @@ var deploymentLooks = map[string]look{
 }
 
 // Look returns the badge for the deployment's status.
-func (d pastDeployment) Look() look {
-	return cmp.Or(deploymentLooks[d.Status], look{"flag", d.Status, "still"})
+func (d pastDeployment) Look() badge {
+	return cmp.Or(deploymentBadges[d.Status], badge{"flag", d.Status, "still"})
 }
 
 // KindLabel returns the kind, or "" for an ordinary deployment.
@@ -67,16 +67,16 @@ func (d pastDeployment) Unmarked() []events.ArtifactView {
 
 // readHistory loads the environment's deployments and marks those that the user can
 // roll back to.
-func (b *environmentBody) readHistory(v *visit, defs *inForce) {
-	limit := someDeployments
+func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
+	limit := defaultHistoryLimit
 	if v.URL.Query().Has("all") {
-		limit = allDeployments
+		limit = maxHistoryLimit
 	}
-	completed := need[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1}).Deployments
-	all := need[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1, All: true}).Deployments
+	completed := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1}).Deployments
+	all := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1, All: true}).Deployments
 	offerable := map[string]bool{} // by ID; each version once, and not the live one
 	if len(completed) > 0 {
-		b.Last, b.Reverted = &completed[0], reverted(completed)
+		b.Last, b.Reverted = &completed[0], isReverted(completed)
 		b.Retry = b.mayRedeploy(v, defs, b.Last.Workflow)
 		seen := map[string]bool{}
 		for _, d := range completed {
@@ -93,16 +93,16 @@ func (b *environmentBody) readHistory(v *visit, defs *inForce) {
 
 // mayRedeploy checks whether the user can roll back to, or restart, a deployment of
 // a workflow.
-func (b *environmentBody) mayRedeploy(v *visit, defs *inForce, workflow string) right {
+func (b *environmentBody) mayRedeploy(v *userRequest, defs *activeDefinitions, workflow string) accessCheck {
 	if e := b.Definition; e != nil && e.Spec.Rollback != nil && e.Spec.Rollback.Disabled {
-		return right{Why: cmp.Or(e.Spec.Rollback.Reason, "This environment does not allow rollbacks or restarts.")}
+		return accessCheck{Why: cmp.Or(e.Spec.Rollback.Reason, "This environment does not allow rollbacks or restarts.")}
 	}
-	return v.may(defs, workflows.ActRunRetry, workflow)
+	return v.checkAccess(defs, workflows.ActRunRetry, workflow)
 }
 
 // isReverted reports whether the live artifact was first deployed before another one
 // in the list, which is newest first.
-func reverted(list []events.DeploymentView) bool {
+func isReverted(list []events.DeploymentView) bool {
 	if list[0].Kind == events.KindRollback {
 		return true
 	}
@@ -116,16 +116,16 @@ func reverted(list []events.DeploymentView) bool {
 	})
 }
 
-func markArtifact(v *visit) (string, error) {
+func markArtifact(v *userRequest) (string, error) {
 	req := events.MarkArtifact{ID: commandID(v), Artifact: v.PostFormValue("artifact"), Reason: strings.TrimSpace(v.PostFormValue("reason"))}
 	if req.Reason == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "a mark needs a reason, which is shown to everyone who tries to deploy the artifact")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "a mark needs a reason, which is shown to everyone who tries to deploy the artifact")
 	}
-	_, err := v.tell(events.VerbArtifactMark, req)
+	_, err := v.callService(events.VerbArtifactMark, req)
 	return environmentPath(v.PathValue("name")), err
 }
 
-func unmarkArtifact(v *visit) (string, error) {
-	_, err := v.tell(events.VerbArtifactUnmark, events.UnmarkArtifact{ID: commandID(v), Artifact: v.PostFormValue("artifact")})
+func unmarkArtifact(v *userRequest) (string, error) {
+	_, err := v.callService(events.VerbArtifactUnmark, events.UnmarkArtifact{ID: commandID(v), Artifact: v.PostFormValue("artifact")})
 	return environmentPath(v.PathValue("name")), err
 }

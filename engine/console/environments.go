@@ -13,7 +13,7 @@ import (
 )
 
 // environmentInfo combines an environment's status with its definition.
-type place struct {
+type environmentInfo struct {
 	events.EnvironmentView
 	Service, Stage string                 // values of the service and stage labels
 	Definition     *workflows.Environment // nil if the definition was deleted
@@ -24,33 +24,33 @@ type place struct {
 type environmentsBody struct {
 	Stages   []string
 	Services []serviceRow
-	Others   []place
+	Others   []environmentInfo
 }
 
 // serviceRow is one service's row in the grid of environments.
 type serviceRow struct {
 	Name  string
-	Cells [][]place // by stage; a service can have several environments in a stage
+	Cells [][]environmentInfo // by stage; a service can have several environments in a stage
 }
 
-func environments(v *visit) page {
-	list, defs := need[events.Environments](v, events.VerbEnvironments, nil), v.inForce()
-	b, cells := environmentsBody{}, map[string]map[string][]place{}
+func environmentsPage(v *userRequest) page {
+	list, defs := queryRequired[events.Environments](v, events.VerbEnvironments, nil), v.loadDefinitions()
+	b, cells := environmentsBody{}, map[string]map[string][]environmentInfo{}
 	for _, e := range list.Environments {
-		p := placeOf(e, defs)
+		p := newEnvironmentInfo(e, defs)
 		if p.Service == "" || p.Stage == "" {
 			b.Others = append(b.Others, p)
 			continue
 		}
 		if cells[p.Service] == nil {
-			cells[p.Service] = map[string][]place{}
+			cells[p.Service] = map[string][]environmentInfo{}
 		}
 		cells[p.Service][p.Stage] = append(cells[p.Service][p.Stage], p)
 		if !slices.Contains(b.Stages, p.Stage) {
 			b.Stages = append(b.Stages, p.Stage)
 		}
 	}
-	defs.order(b.Stages)
+	defs.sortStages(b.Stages)
 	for _, service := range slices.Sorted(maps.Keys(cells)) {
 		row := serviceRow{Name: service}
 		for _, stage := range b.Stages {
@@ -62,8 +62,8 @@ func environments(v *visit) page {
 }
 
 // newEnvironmentInfo looks up the definition and labels of e.
-func placeOf(e events.EnvironmentView, defs *inForce) place {
-	p := place{EnvironmentView: e, Definition: defs.Environments[e.Name]}
+func newEnvironmentInfo(e events.EnvironmentView, defs *activeDefinitions) environmentInfo {
+	p := environmentInfo{EnvironmentView: e, Definition: defs.Environments[e.Name]}
 	if p.Definition != nil {
 		p.Service, p.Stage = p.Definition.Metadata.Labels["service"], p.Definition.Metadata.Labels["stage"]
 	}
@@ -71,9 +71,9 @@ func placeOf(e events.EnvironmentView, defs *inForce) place {
 }
 
 // sortStages sorts stages by how early workflows and promotions reach them.
-func (f *inForce) order(stages []string) {
+func (f *activeDefinitions) sortStages(stages []string) {
 	before := map[string]map[string]bool{}
-	passes := func(earlier, later string) {
+	addEdge := func(earlier, later string) {
 		if earlier != "" && earlier != later {
 			if before[later] == nil {
 				before[later] = map[string]bool{}
@@ -90,7 +90,7 @@ func (f *inForce) order(stages []string) {
 	for _, e := range f.Environments {
 		if p := e.Spec.Promotes(); p != nil {
 			for _, from := range p.Environments {
-				passes(stageOf(from), stageOf(e.Metadata.Name))
+				addEdge(stageOf(from), stageOf(e.Metadata.Name))
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func (f *inForce) order(stages []string) {
 			for _, environment := range to.Environments {
 				stage := stageOf(environment)
 				for _, earlier := range seen {
-					passes(earlier, stage)
+					addEdge(earlier, stage)
 				}
 				seen = append(seen, stage)
 			}
@@ -113,28 +113,28 @@ func (f *inForce) order(stages []string) {
 
 // Differences describes how the environment differs from the ones that it promotes
 // from.
-func (p place) Differences() []string { return render.Differences(p.Behind) }
+func (p environmentInfo) Differences() []string { return render.Differences(p.Behind) }
 
 // LiveVersion describes the live artifacts.
-func (p place) LiveVersion() string { return render.Version(p.Live) }
+func (p environmentInfo) LiveVersion() string { return render.Version(p.Live) }
 
 // Door returns the badge that shows whether the environment accepts deployments.
-func (p place) Door() look {
+func (p environmentInfo) Door() badge {
 	switch {
 	case p.Undefined:
-		return look{"warn", "Definition deleted", "still"}
+		return badge{"warn", "Definition deleted", "still"}
 	case p.Open:
-		return look{"check", "Open", "good"}
+		return badge{"check", "Open", "good"}
 	case len(p.Holds) > 0:
-		return look{"hold", "Held", "still"}
+		return badge{"hold", "Held", "still"}
 	case strings.HasPrefix(p.Closed, record.Frozen):
-		return look{"snow", "Frozen", "still"}
+		return badge{"snow", "Frozen", "still"}
 	}
-	return look{"clock", "Closed", "still"}
+	return badge{"clock", "Closed", "still"}
 }
 
 // Why returns the reason that the environment is closed to deployments.
-func (p place) Why() string {
+func (p environmentInfo) Why() string {
 	_, why, found := strings.Cut(p.Closed, ": ")
 	if !found {
 		why = p.Closed

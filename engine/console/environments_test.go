@@ -12,7 +12,7 @@ import (
 )
 
 // withDefinitions makes documents the active definitions of f and returns f.
-func defined(f fake, documents ...events.DefinitionText) fake {
+func withDefinitions(f fakeService, documents ...events.DefinitionText) fakeService {
 	var list []events.Definition
 	for _, d := range documents {
 		list = append(list, d.Definition)
@@ -22,16 +22,16 @@ func defined(f fake, documents ...events.DefinitionText) fake {
 	return f
 }
 
-func document(kind, name, rest string) events.DefinitionText {
+func newDefinitionText(kind, name, rest string) events.DefinitionText {
 	return events.DefinitionText{Definition: events.Definition{Kind: kind, Name: name, File: "all.yaml"}, Line: 10,
 		Text: "apiVersion: penstock/v1\nkind: " + kind + "\n" + rest}
 }
 
 // assertPageShows checks that a page is accessible and that its main element
 // contains texts in order.
-func shows(t *testing.T, w *httptest.ResponseRecorder, texts ...string) {
+func assertPageShows(t *testing.T, w *httptest.ResponseRecorder, texts ...string) {
 	t.Helper()
-	for _, b := range barriers(w.Body.String()) {
+	for _, b := range accessibilityProblems(w.Body.String()) {
 		t.Errorf("%d: %s", w.Code, b)
 	}
 	_, rest, _ := strings.Cut(w.Body.String(), "<main")
@@ -45,20 +45,20 @@ func shows(t *testing.T, w *httptest.ResponseRecorder, texts ...string) {
 	}
 }
 
-func TestEnvironmentsAreAGridByTheirLabels(t *testing.T) {
+func TestEnvironments_GridByLabels(t *testing.T) {
 	t.Parallel()
-	f := defined(fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{
+	f := withDefinitions(fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{
 		{Name: "a-prod", Open: true, Artifact: "sha256:aa", Run: "r1", Deployed: &events.DeploymentView{Title: "new prices", StartedBy: "ana"}}, {Name: "a-test", Closed: "held by li: upgrade", Holds: []events.HoldView{{By: "li"}}}, {Name: "plain", Open: true, Drift: "nothing runs"}}}},
-		document("Environment", "a-prod", "metadata: {name: a-prod, labels: {service: a, stage: production}}\nspec: {promotesFrom: a-test}"),
-		document("Environment", "a-test", "metadata: {name: a-test, labels: {service: a, stage: testing}}\nspec: {}"),
-		document("Environment", "plain", "metadata: {name: plain}\nspec: {}"))
-	shows(t, open(pagesOf(f), "marta's", "/environments"), "<b>testing</b>", "<b>production</b>", `href="/environments/a-test"`, "Held", "upgrade", `href="/environments/a-prod"`, "new prices", "ana", "Other environments", `href="/environments/plain"`, "Drift detected", "nothing runs")
-	shows(t, open(pagesOf(fake{}), "marta's", "/environments"), "No environments yet")
+		newDefinitionText("Environment", "a-prod", "metadata: {name: a-prod, labels: {service: a, stage: production}}\nspec: {promotesFrom: a-test}"),
+		newDefinitionText("Environment", "a-test", "metadata: {name: a-test, labels: {service: a, stage: testing}}\nspec: {}"),
+		newDefinitionText("Environment", "plain", "metadata: {name: plain}\nspec: {}"))
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/environments"), "<b>testing</b>", "<b>production</b>", `href="/environments/a-test"`, "Held", "upgrade", `href="/environments/a-prod"`, "new prices", "ana", "Other environments", `href="/environments/plain"`, "Drift detected", "nothing runs")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{}), "marta's", "/environments"), "No environments yet")
 }
 
-func atShop(more fake) fake {
+func fakeWithShopEnvironment(overrides fakeService) fakeService {
 	at := time.Date(2026, 12, 1, 9, 0, 0, 0, time.UTC)
-	f := fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Artifact: "sha256:aa", Run: "r3", Open: true, Drift: "1 of 2 instances healthy", RestartDue: true,
+	f := fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Artifact: "sha256:aa", Run: "r3", Open: true, Drift: "1 of 2 instances healthy", RestartDue: true,
 		Behind: []events.EnvironmentComparison{{With: "staging", Artifacts: []events.ArtifactComparison{{Here: &events.ArtifactView{}, There: &events.ArtifactView{}, Relation: events.RelationBehind, Commits: 3}}}}}}},
 		events.VerbEnvHistory: events.History{Deployments: []events.DeploymentView{
 			{ID: "d4", Artifact: "sha256:aaaa", Run: "r4", At: at.Add(4 * time.Hour), Title: "fourth", Kind: events.KindRollback, Status: events.DeploymentLive, Restores: "d1"},
@@ -66,35 +66,35 @@ func atShop(more fake) fake {
 			{ID: "d2", Artifact: "sha256:bbbb", Run: "r2", At: at.Add(time.Hour), EndedAt: new(at.Add(3 * time.Hour)), Title: "second", Status: events.DeploymentReplaced},
 			{ID: "d1", Artifact: "sha256:aaaa", Run: "r1", At: at, Title: "first", Status: events.DeploymentReplaced}}},
 		events.VerbAccess: events.Access{Allowed: new(true), Why: "people.yaml:3 gives it"}}
-	for verb, answer := range more {
+	for verb, answer := range overrides {
 		f[verb] = answer
 	}
-	return defined(f, document("Environment", "shop", "metadata: {name: shop}\nspec:\n  require: [{name: four eyes, expression: 'size(approvals) > 1'}]\n  windows: {freeze: [{from: 2026-12-18, to: 2027-01-04, reason: year end}]}"),
-		document("Policy", "all", "metadata: {name: all}\nspec: {require: [{name: scanned, expression: 'true'}]}"))
+	return withDefinitions(f, newDefinitionText("Environment", "shop", "metadata: {name: shop}\nspec:\n  require: [{name: four eyes, expression: 'size(approvals) > 1'}]\n  windows: {freeze: [{from: 2026-12-18, to: 2027-01-04, reason: year end}]}"),
+		newDefinitionText("Policy", "all", "metadata: {name: all}\nspec: {require: [{name: scanned, expression: 'true'}]}"))
 }
 
-func TestAnEnvironmentSaysWhatRanThereAndWhoMayEnter(t *testing.T) {
+func TestEnvironment_ShowsHistoryAndRequirements(t *testing.T) {
 	t.Parallel()
-	w := open(pagesOf(atShop(nil)), "marta's", "/environments/shop")
-	shows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
+	w := httpGet(newTestConsole(fakeWithShopEnvironment(nil)), "marta's", "/environments/shop")
+	assertPageShows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
 		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2 h 0 min", "/rollback?to=d2", "Mark as bad…",
 		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and lift holds", "people.yaml:3")
 	if n := strings.Count(w.Body.String(), "/rollback?to="); n != 1 {
 		t.Errorf("%d rollbacks are offered, but the other versions are live or marked", n)
 	}
-	denied := open(pagesOf(atShop(fake{events.VerbAccess: events.Access{Allowed: new(false), Why: "li may"}})), "marta's", "/environments/shop")
-	shows(t, denied, "You cannot place and lift holds", "li may")
+	denied := httpGet(newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbAccess: events.Access{Allowed: new(false), Why: "li may"}})), "marta's", "/environments/shop")
+	assertPageShows(t, denied, "You cannot place and lift holds", "li may")
 	if strings.Contains(denied.Body.String(), "<form method=\"post\" action=\"/environments") || strings.Contains(denied.Body.String(), "/rollback") {
 		t.Error("it offers what is not allowed")
 	}
-	if w := open(pagesOf(atShop(nil)), "marta's", "/environments/other"); w.Code != 404 {
+	if w := httpGet(newTestConsole(fakeWithShopEnvironment(nil)), "marta's", "/environments/other"); w.Code != 404 {
 		t.Errorf("an environment that is not there: %d", w.Code)
 	}
 }
 
 // captureRequest returns a handler that decodes the request into request and reports
 // success.
-func keeps[T any](request *T) func([]byte) any {
+func captureRequest[T any](request *T) func([]byte) any {
 	return func(body []byte) any {
 		if err := json.Unmarshal(body, request); err != nil {
 			return err
@@ -103,19 +103,19 @@ func keeps[T any](request *T) func([]byte) any {
 	}
 }
 
-func TestAnEnvironmentWhoseDefinitionIsGoneSaysSo(t *testing.T) {
+func TestEnvironment_DefinitionDeleted(t *testing.T) {
 	t.Parallel()
-	f := atShop(fake{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "old", Artifact: "sha256:aa", Run: "r3", Open: true, Undefined: true}}}})
-	shows(t, open(pagesOf(f), "marta's", "/environments/old"), "Definition deleted")
+	f := fakeWithShopEnvironment(fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "old", Artifact: "sha256:aa", Run: "r3", Open: true, Undefined: true}}}})
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/environments/old"), "Definition deleted")
 }
 
-func TestAHoldHasAReasonAndAnEnd(t *testing.T) {
+func TestHold_RequiresReasonAndSetsExpiry(t *testing.T) {
 	t.Parallel()
 	var hold events.HoldEnvironment
-	h := pagesOf(atShop(fake{events.VerbEnvHold: keeps(&hold)}))
-	shows(t, send(h, "/environments/shop/hold", url.Values{"for": {"1h0m0s"}}), "<details class=\"menu\" open>", "A hold needs a reason")
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbEnvHold: captureRequest(&hold)}))
+	assertPageShows(t, postForm(h, "/environments/shop/hold", url.Values{"for": {"1h0m0s"}}), "<details class=\"menu\" open>", "A hold needs a reason")
 	before := time.Now()
-	send(h, "/environments/shop/hold", url.Values{"for": {"1h0m0s"}, "reason": {"upgrade"}, "id": {"one"}})
+	postForm(h, "/environments/shop/hold", url.Values{"for": {"1h0m0s"}, "reason": {"upgrade"}, "id": {"one"}})
 	if hold.ID != "one" || hold.Reason != "upgrade" || hold.Until.Before(before.Add(time.Hour)) || hold.Until.After(time.Now().Add(time.Hour)) {
 		t.Errorf("held by %+v", hold)
 	}

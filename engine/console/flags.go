@@ -8,20 +8,20 @@ import (
 )
 
 // flagsPage lists every feature flag, with buttons to turn it off and on.
-func flags(v *visit) page {
-	return page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags", Body: need[events.Flags](v, events.VerbFlags, nil)}
+func flagsPage(v *userRequest) page {
+	return page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags", Body: queryRequired[events.Flags](v, events.VerbFlags, nil)}
 }
 
-func flagOff(v *visit) (string, error) {
+func turnFlagOff(v *userRequest) (string, error) {
 	if strings.TrimSpace(v.PostFormValue("reason")) == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "turning off a flag needs a reason, which is shown to users who try to release it")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "turning off a flag needs a reason, which is shown to users who try to release it")
 	}
 	return switchFlag(v, events.VerbFlagOff)
 }
 
-func flagOn(v *visit) (string, error) { return switchFlag(v, events.VerbFlagOn) }
+func turnFlagOn(v *userRequest) (string, error) { return switchFlag(v, events.VerbFlagOn) }
 
-func switchFlag(v *visit, verb string) (string, error) {
-	_, err := v.tell(verb, events.SwitchFlag{ID: commandID(v), Flag: v.PathValue("name"), Environment: v.PostFormValue("environment"), Reason: strings.TrimSpace(v.PostFormValue("reason"))})
+func switchFlag(v *userRequest, verb string) (string, error) {
+	_, err := v.callService(verb, events.SwitchFlag{ID: commandID(v), Flag: v.PathValue("name"), Environment: v.PostFormValue("environment"), Reason: strings.TrimSpace(v.PostFormValue("reason"))})
 	return "/flags", err
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestFlagsAreSwitchedWhereTheyAreShown(t *testing.T) {
+func TestFlags_ListAndTurnOff(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 12, 1, 9, 0, 0, 0, time.UTC)
 	asked := ""
-	f := fake{events.VerbFlags: events.Flags{Flags: []events.FlagView{
+	f := fakeService{events.VerbFlags: events.Flags{Flags: []events.FlagView{
 		{Name: "banner", Released: "on", Default: "off", Debt: "everybody has got on everywhere since 2026-10-01", Environments: []events.FlagPlaceView{{Environment: "production", Share: 100, Run: "r1", Since: &at}}},
 		{Name: "checkout", Released: "new", Default: "old", Targeting: []string{`on where context.plan == "<beta>"`}, Environments: []events.FlagPlaceView{
 			{Environment: "production", Share: 25, Holder: "r3", Off: &events.FlagOff{By: "ana", Reason: "payments fail", At: at}, May: []string{"on"}},
 			{Environment: "staging", Share: 50, Holder: "r2", May: []string{"off"}}}}}},
 		events.VerbFlagOff: func(body []byte) any { asked = string(body); return events.Answer{Status: events.StatusApplied} }}
-	shows(t, open(pagesOf(f), "marta's", "/flags"), "banner", "Everybody has got on everywhere", "100%", `href="/runs/r1"`, "checkout", "Users who get new", "Turned off", "ana", "payments fail", `href="/runs/r3"`, "Release paused", "Turn on…", "Turn on checkout for 25% of users in production?", "<code>new</code>", "50%", "Release in progress", "Turn off checkout for all users in staging?", "<code>old</code>", "&lt;beta&gt;")
-	shows(t, open(pagesOf(fake{}), "marta's", "/flags"), "No feature flags yet")
-	if w := send(pagesOf(f), "/flags/checkout/off", url.Values{"environment": {"staging"}}); w.Code != 422 || !strings.Contains(w.Body.String(), "needs a reason") || asked != "" {
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/flags"), "banner", "Everybody has got on everywhere", "100%", `href="/runs/r1"`, "checkout", "Users who get new", "Turned off", "ana", "payments fail", `href="/runs/r3"`, "Release paused", "Turn on…", "Turn on checkout for 25% of users in production?", "<code>new</code>", "50%", "Release in progress", "Turn off checkout for all users in staging?", "<code>old</code>", "&lt;beta&gt;")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{}), "marta's", "/flags"), "No feature flags yet")
+	if w := postForm(newTestConsole(f), "/flags/checkout/off", url.Values{"environment": {"staging"}}); w.Code != 422 || !strings.Contains(w.Body.String(), "needs a reason") || asked != "" {
 		t.Errorf("without a reason: %d, asked %s", w.Code, asked)
 	}
-	w := send(pagesOf(f), "/flags/checkout/off", url.Values{"environment": {"staging"}, "reason": {"it is slow"}, "id": {"1"}})
+	w := postForm(newTestConsole(f), "/flags/checkout/off", url.Values{"environment": {"staging"}, "reason": {"it is slow"}, "id": {"1"}})
 	if w.Code != 303 || w.Header().Get("Location") != "/flags" || !strings.Contains(asked, `"flag":"checkout","environment":"staging","reason":"it is slow"`) {
 		t.Errorf("%d to %s, asked %s", w.Code, w.Header().Get("Location"), asked)
 	}

@@ -17,9 +17,9 @@ import (
 )
 
 // badge is the icon, label and CSS color class that display a status.
-type look struct{ Icon, Word, Class string }
+type badge struct{ Icon, Word, Class string }
 
-var outcomes = map[string]look{
+var outcomeBadges = map[string]badge{
 	events.Succeeded:  {"check", "Succeeded", "good"},
 	events.Failed:     {"x", "Failed", "bad"},
 	events.Rejected:   {"ban", "Rejected", "bad"},
@@ -28,7 +28,7 @@ var outcomes = map[string]look{
 	events.Superseded: {"arrow", "Superseded", "still"},
 }
 
-var doings = map[string]look{
+var activityBadges = map[string]badge{
 	events.DoingPeople:   {"person", "Needs approval", "people"},
 	events.DoingWorking:  {"work", "Running", "work"},
 	events.DoingWatching: {"eye", "Monitoring", "work"},
@@ -41,38 +41,38 @@ var doings = map[string]look{
 }
 
 // runBadge returns the status badge of a run.
-func lookOf(r events.RunView) look {
+func runBadge(r events.RunView) badge {
 	switch {
 	case r.Status == run.StatusDone:
-		return cmp.Or(outcomes[r.Outcome], look{"flag", r.Outcome, "still"})
+		return cmp.Or(outcomeBadges[r.Outcome], badge{"flag", r.Outcome, "still"})
 	case r.You:
-		return look{"person", "Needs you", "people"}
+		return badge{"person", "Needs you", "people"}
 	case r.Doing == "" && r.Status == run.StatusWaiting:
-		return doings[events.DoingPeople]
+		return activityBadges[events.DoingPeople]
 	}
-	return cmp.Or(doings[r.Doing], doings[events.DoingWorking])
+	return cmp.Or(activityBadges[r.Doing], activityBadges[events.DoingWorking])
 }
 
 // statusReason returns a one-line explanation of a run's status. For an approval, it
 // names the roles that still have to approve.
-func reasonOf(r events.RunView) string {
+func statusReason(r events.RunView) string {
 	if _, cause, ok := strings.Cut(r.Short, ": "); ok && r.Status == run.StatusDone {
 		return cause // the badge already shows the outcome
 	}
-	missing := seatsMissing(r.Seats)
+	missing := describeMissingApprovers(r.Seats)
 	if missing == "" {
 		return cmp.Or(r.Short, r.State)
 	}
 	reason := "needs " + missing
 	if len(r.SeatsFor) > 0 {
-		reason += " for " + anded(fewer(r.SeatsFor, 3), "and")
+		reason += " for " + joinList(truncateList(r.SeatsFor, 3), "and")
 	}
 	return reason
 }
 
 // describeMissingApprovers describes the approvals that a quorum still needs, such
 // as "2 more release-managers".
-func seatsMissing(seats []events.SeatView) string {
+func describeMissingApprovers(seats []events.SeatView) string {
 	var missing []string
 	for _, s := range seats {
 		role := s.Role
@@ -83,21 +83,21 @@ func seatsMissing(seats []events.SeatView) string {
 			missing = append(missing, fmt.Sprint(s.Count-s.Taken, " more ", role))
 		}
 	}
-	return anded(missing, "and")
+	return joinList(missing, "and")
 }
 
 // maxProgressSegments is the maximum number of segments in a run's compact progress
 // bar.
-const mostPips = 12
+const maxProgressSegments = 12
 
 // progressSegments returns the CSS class of each segment of a run's compact progress
 // bar: "d" for a completed state, "n" for the current one and "" for an upcoming
 // one.
-func pips(r events.RunView) []string {
+func progressSegments(r events.RunView) []string {
 	if r.Steps < 1 {
 		return nil
 	}
-	all := make([]string, min(r.Steps, mostPips))
+	all := make([]string, min(r.Steps, maxProgressSegments))
 	at := (r.Step - 1) * len(all) / r.Steps
 	for i := range all {
 		switch {
@@ -111,37 +111,37 @@ func pips(r events.RunView) []string {
 }
 
 // templateFuncs are the functions available to all templates.
-var funcs = template.FuncMap{
-	"icon":     icon,
-	"since":    func(t time.Time) template.HTML { return counted("since", t) },
-	"until":    func(t time.Time) template.HTML { return counted("until", t) },
-	"clock":    clock,
-	"took":     took,
-	"short":    short,
-	"pips":     pips,
-	"look":     lookOf,
-	"reason":   reasonOf,
-	"sentence": sentence,
-	"tab": func(v view, to, icon, name string) tab {
-		return tab{to, icon, name, v.Tab == to, to == "/" && v.Name != "error", v.Waits}
+var templateFuncs = template.FuncMap{
+	"icon":     iconHTML,
+	"since":    func(t time.Time) template.HTML { return relativeTimeHTML("since", t) },
+	"until":    func(t time.Time) template.HTML { return relativeTimeHTML("until", t) },
+	"clock":    localTimeHTML,
+	"took":     formatDuration,
+	"short":    shortID,
+	"pips":     progressSegments,
+	"look":     runBadge,
+	"reason":   statusReason,
+	"sentence": toSentence,
+	"tab": func(v templateData, to, icon, name string) navTab {
+		return navTab{to, icon, name, v.Tab == to, to == "/" && v.Name != "error", v.Waits}
 	},
-	"holds":   func() any { return holds },
-	"span":    func(s events.Span) string { return spanOr(s, s.Median) },
-	"slow":    func(s events.Span) string { return spanOr(s, s.Slow) },
+	"holds":   func() any { return holdDurations },
+	"span":    func(s events.Span) string { return formatSpanValue(s, s.Median) },
+	"slow":    func(s events.Span) string { return formatSpanValue(s, s.Slow) },
 	"percent": func(share float64) string { return fmt.Sprintf("%.0f%%", 100*share) },
 	"lower":   strings.ToLower,
-	"pair":    func(a, b any) pair { return pair{a, b} },
+	"pair":    func(a, b any) templateArgs { return templateArgs{a, b} },
 	"newID":   rand.Text,
 	"initial": func(name string) string {
 		first, _ := utf8.DecodeRuneInString(name)
 		return string(unicode.ToUpper(first))
 	},
-	"plural": plural,
-	"said":   saidIn,
+	"plural": pluralize,
+	"said":   describeDecision,
 	"mark":   render.Mark,
 }
 
-func plural(n int, one, many string) string {
+func pluralize(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
@@ -149,10 +149,10 @@ func plural(n int, one, many string) string {
 }
 
 // templateArgs passes two values to a template.
-type pair struct{ A, B any }
+type templateArgs struct{ A, B any }
 
 // navTab is a link in the navigation bar.
-type tab struct {
+type navTab struct {
 	To, Icon, Name string
 	Here           bool
 	Count          bool // show a live count of pending approvals
@@ -160,29 +160,29 @@ type tab struct {
 }
 
 // iconHTML returns an SVG element for the named symbol in _icons.html.
-func icon(name string) template.HTML {
+func iconHTML(name string) template.HTML {
 	return template.HTML(`<svg class="i" aria-hidden="true"><use href="#i-` + template.HTMLEscapeString(name) + `"/></svg>`)
 }
 
 // relativeTimePattern matches a time element whose text the browser keeps up to
 // date.
-var counting = regexp.MustCompile(`(<time data-(?:since|until)="[^"]*">)[^<]*`)
+var relativeTimePattern = regexp.MustCompile(`(<time data-(?:since|until)="[^"]*">)[^<]*`)
 
 // relativeTimeHTML returns a time element that shows the time elapsed since t or
 // remaining until t. direction is "since" or "until".
-func counted(which string, t time.Time) template.HTML {
-	return template.HTML(fmt.Sprintf(`<time data-%s="%s">%s</time>`, which, t.UTC().Format(time.RFC3339), took(time.Since(t).Abs())))
+func relativeTimeHTML(direction string, t time.Time) template.HTML {
+	return template.HTML(fmt.Sprintf(`<time data-%s="%s">%s</time>`, direction, t.UTC().Format(time.RFC3339), formatDuration(time.Since(t).Abs())))
 }
 
 // localTimeHTML returns a time element that the browser converts to its own time
 // zone.
-func clock(t time.Time) template.HTML {
+func localTimeHTML(t time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time data-at="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("2 Jan 15:04 UTC")))
 }
 
 // formatDuration formats d for display. static/console.js must use the same format
 // when it updates relative times.
-func took(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	s := int(d / time.Second)
 	switch {
 	case s < 60:
@@ -197,7 +197,7 @@ func took(d time.Duration) string {
 
 // shortID abbreviates a digest, commit or run ID to 8 characters. An image reference
 // keeps its name as a prefix.
-func short(id string) string {
+func shortID(id string) string {
 	image := ""
 	if digest := events.ArtifactDigest(id); digest != id {
 		image, _, _ = strings.Cut(events.ShortArtifact(id), "@")
@@ -209,10 +209,10 @@ func short(id string) string {
 	return image + id[:min(len(id), 8)]
 }
 
-var digests = regexp.MustCompile(`^(sha\d+):([0-9a-f]+)$`)
+var digestPattern = regexp.MustCompile(`^(sha\d+):([0-9a-f]+)$`)
 
 func cutDigest(id string) (kind, hex string, ok bool) {
-	m := digests.FindStringSubmatch(id)
+	m := digestPattern.FindStringSubmatch(id)
 	if m == nil {
 		return "", "", false
 	}

@@ -13,42 +13,42 @@ import (
 // homeBody is the data for the home page, which lists the user's pending approvals
 // first.
 type homeBody struct {
-	First  *firstBody // set if the installation has no runs yet
-	Asks   []*asked
+	First  *onboardingBody // set if the installation has no runs yet
+	Asks   []*pendingApproval
 	More   int              // number of pending approvals that are not in Asks
 	Query  string           // query string that lists the runs that were just approved
 	Mine   []events.RunView // the user's active runs
 	Going  []events.RunView // other users' active runs
 	Failed []events.RunView // runs that failed since yesterday
 	Last   *events.RunView  // the newest finished run
-	Closed []place
+	Closed []environmentInfo
 	Open   int // number of environments that accept deployments
 }
 
 // maxHomeRuns limits both the runs that the home page loads per status and the
 // pending approvals that it shows.
-const mostListed = 50
+const maxHomeRuns = 50
 
 // maxOtherRuns is the maximum number of other users' active runs on the home page.
-const mostGoing = 10
+const maxOtherRuns = 10
 
-func home(v *visit) page {
+func homePage(v *userRequest) page {
 	p := page{Name: "home", Tab: "/", Command: "penstock runs"}
 	var b homeBody
 	lists := map[string][]events.RunView{}
 	for _, status := range []string{"waiting", "running", "done", events.Failed} {
-		lists[status] = need[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: mostListed}).Runs
+		lists[status] = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: maxHomeRuns}).Runs
 	}
 	if len(lists["waiting"])+len(lists["running"])+len(lists["done"]) == 0 {
-		if b.First = firstRun(v); b.First != nil {
+		if b.First = loadOnboarding(v); b.First != nil {
 			p.Title, p.Body = "Your first run", b
 			return p
 		}
 	}
-	environments := need[events.Environments](v, events.VerbEnvironments, nil)
-	asks, err := v.asked()
+	environments := queryRequired[events.Environments](v, events.VerbEnvironments, nil)
+	asks, err := v.listPendingRuns()
 	if err != nil {
-		v.refused = err
+		v.pageErr = err
 		return p
 	}
 	approved := v.URL.Query()["approved"]
@@ -56,24 +56,24 @@ func home(v *visit) page {
 	for _, r := range asks {
 		here[r.ID] = true
 	}
-	for _, id := range approved[max(0, len(approved)-mostDetailed):] {
-		if r, err := ask[events.RunView](v, events.VerbGet, events.GetRun{Run: id}); err == nil && !here[r.ID] && r.Status != run.StatusDone {
+	for _, id := range approved[max(0, len(approved)-maxDetailedApprovals):] {
+		if r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: id}); err == nil && !here[r.ID] && r.Status != run.StatusDone {
 			asks, here[r.ID] = append(asks, r), true
 		}
 	}
 	for _, r := range append(lists["waiting"], lists["running"]...) {
 		switch {
 		case here[r.ID]:
-		case v.wrote(r):
+		case v.isOwnRun(r):
 			b.Mine = append(b.Mine, r)
 		default:
 			b.Going = append(b.Going, r)
 		}
 	}
-	slices.SortStableFunc(asks, sooner)
-	b.More = max(0, len(asks)-mostListed)
+	slices.SortStableFunc(asks, compareByDeadline)
+	b.More = max(0, len(asks)-maxHomeRuns)
 	p.Waits = b.More
-	for _, a := range v.details(asks[:len(asks)-b.More], environments.Environments) {
+	for _, a := range v.loadPendingApprovals(asks[:len(asks)-b.More], environments.Environments) {
 		if a.You || a.Soon() {
 			b.Asks = append(b.Asks, a)
 		} else {
@@ -86,7 +86,7 @@ func home(v *visit) page {
 	if len(approved) > 0 {
 		b.Query = "?" + url.Values{"approved": approved}.Encode()
 	}
-	b.Going = b.Going[:min(len(b.Going), mostGoing)]
+	b.Going = b.Going[:min(len(b.Going), maxOtherRuns)]
 	yesterday := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -1)
 	b.Failed = slices.DeleteFunc(lists[events.Failed], func(r events.RunView) bool { return r.EndedAt == nil || r.EndedAt.Before(yesterday) })
 	if len(lists["done"]) > 0 {
@@ -96,28 +96,28 @@ func home(v *visit) page {
 		if e.Open {
 			b.Open++
 		} else if !e.Undefined {
-			b.Closed = append(b.Closed, place{EnvironmentView: e})
+			b.Closed = append(b.Closed, environmentInfo{EnvironmentView: e})
 		}
 	}
-	p.Title, p.Body, p.Address = b.title(p.Waits), b, "/"+b.Query
+	p.Title, p.Body, p.Address = b.pageTitle(p.Waits), b, "/"+b.Query
 	return p
 }
 
 // pageTitle summarizes the user's pending approvals or, if there are none, active
 // changes.
-func (b *homeBody) title(waits int) string {
+func (b *homeBody) pageTitle(pending int) string {
 	switch {
-	case waits > 0:
-		return plural(waits, "change needs your approval", "changes need your approval")
+	case pending > 0:
+		return pluralize(pending, "change needs your approval", "changes need your approval")
 	case len(b.Mine) > 0:
-		return plural(len(b.Mine), "of your changes is in progress", "of your changes are in progress")
+		return pluralize(len(b.Mine), "of your changes is in progress", "of your changes are in progress")
 	}
 	return "No pending approvals"
 }
 
 // compareByDeadline orders runs by expiration time. Runs that do not expire come
 // last, oldest first.
-func sooner(a, b events.RunView) int {
+func compareByDeadline(a, b events.RunView) int {
 	end := func(r events.RunView) time.Time {
 		if r.Until == nil {
 			return r.StartedAt.AddDate(100, 0, 0)
@@ -128,9 +128,9 @@ func sooner(a, b events.RunView) int {
 }
 
 // listPendingRuns returns all runs that are waiting for the user's decision.
-func (v *visit) asked() (all []events.RunView, err error) {
+func (v *userRequest) listPendingRuns() (all []events.RunView, err error) {
 	for q := (events.ListRuns{Status: run.StatusWaiting, Mine: true, Limit: 1000}); ; {
-		list, err := ask[events.RunList](v, events.VerbList, q)
+		list, err := queryService[events.RunList](v, events.VerbList, q)
 		for _, r := range list.Runs {
 			r.You = true // the service may not have had time to set it
 			all = append(all, r)
@@ -144,35 +144,35 @@ func (v *visit) asked() (all []events.RunView, err error) {
 
 // countPendingRuns returns the number of runs that are waiting for the user. It
 // ignores errors, because pages can be shown without the count.
-func (v *visit) waits() int {
-	all, _ := v.asked()
+func (v *userRequest) countPendingRuns() int {
+	all, _ := v.listPendingRuns()
 	return len(all)
 }
 
 // isOwnRun reports whether the user started the run or is an author of its change.
-func (v *visit) wrote(r events.RunView) bool {
-	return r.RequestedBy == v.who.Name || slices.Contains(r.Authors, v.who.Name)
+func (v *userRequest) isOwnRun(r events.RunView) bool {
+	return r.RequestedBy == v.user.Name || slices.Contains(r.Authors, v.user.Name)
 }
 
 // onboardingBody is the data for the setup checklist of a new installation. The page
 // updates as steps are completed.
-type firstBody struct {
+type onboardingBody struct {
 	Workflows []events.WorkflowView
 	Workers   []events.WorkerInfo
 }
 
 // loadOnboarding returns the setup checklist, or nil if the installation has runs
 // that the user cannot see.
-func firstRun(v *visit) *firstBody {
-	server := need[events.ServerInfo](v, events.VerbServer, nil)
+func loadOnboarding(v *userRequest) *onboardingBody {
+	server := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
 	if server.Runs > 0 {
 		return nil
 	}
-	return &firstBody{Workflows: need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}).Workflows, Workers: server.Workers}
+	return &onboardingBody{Workflows: queryRequired[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}).Workflows, Workers: server.Workers}
 }
 
 // Done describes how many of the four setup steps are complete.
-func (b *firstBody) Done() string {
+func (b *onboardingBody) Done() string {
 	n := 1
 	if len(b.Workflows) > 0 {
 		n++
@@ -184,7 +184,7 @@ func (b *firstBody) Done() string {
 }
 
 // Kinds returns the task kinds that the connected workers support.
-func (b *firstBody) Kinds() (all []string) {
+func (b *onboardingBody) Kinds() (all []string) {
 	for _, w := range b.Workers {
 		all = append(all, w.Kinds...)
 	}
@@ -193,6 +193,6 @@ func (b *firstBody) Kinds() (all []string) {
 }
 
 // Start returns the workflows that the user can start.
-func (b *firstBody) Start() []events.WorkflowView {
+func (b *onboardingBody) Start() []events.WorkflowView {
 	return slices.DeleteFunc(slices.Clone(b.Workflows), func(w events.WorkflowView) bool { return !w.Start })
 }

@@ -12,45 +12,45 @@ import (
 
 // pendingApproval is a run that is waiting for the user, with the details needed to
 // approve it from the home page.
-type asked struct {
+type pendingApproval struct {
 	events.RunView
-	Approval *approval
+	Approval *approvalPanel
 	Need     string
 	Said     string
-	Facts    []fact
+	Facts    []approvalFact
 	Unusual  bool // the user must open the run before approving it
 }
 
 // approvalFact is one line of information about the change to approve, such as its
 // test results.
-type fact struct{ Icon, Class, Text string }
+type approvalFact struct{ Icon, Class, Text string }
 
 // maxDetailedApprovals is the maximum number of runs for which the home page loads
 // approval details.
-const mostDetailed = 12
+const maxDetailedApprovals = 12
 
 // loadPendingApprovals returns a pendingApproval for each run and fills in the
 // first ones concurrently. envs is the current state of all environments.
-func (v *visit) details(runs []events.RunView, now []events.EnvironmentView) []*asked {
-	all := make([]*asked, len(runs))
-	var asking sync.WaitGroup
+func (v *userRequest) loadPendingApprovals(runs []events.RunView, envs []events.EnvironmentView) []*pendingApproval {
+	all := make([]*pendingApproval, len(runs))
+	var wg sync.WaitGroup
 	for i, r := range runs {
-		all[i] = &asked{RunView: r, Need: reasonOf(r) + ".", Unusual: true}
+		all[i] = &pendingApproval{RunView: r, Need: statusReason(r) + ".", Unusual: true}
 		if needs, ok := strings.CutPrefix(all[i].Need, "needs "); ok {
 			all[i].Need = "Needs " + needs
 		}
-		if i < mostDetailed {
-			asking.Go(func() { v.detail(all[i], now) })
+		if i < maxDetailedApprovals {
+			wg.Go(func() { v.loadApprovalDetails(all[i], envs) })
 		}
 	}
-	asking.Wait()
+	wg.Wait()
 	return all
 }
 
 // loadApprovalDetails fills in the approval, decisions and facts of a. It leaves a
 // unchanged if the run cannot be read.
-func (v *visit) detail(a *asked, now []events.EnvironmentView) {
-	run, why := seen[events.RunView](v, events.VerbGet, a.ID), seen[events.WhyView](v, events.VerbWhy, a.ID)
+func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.EnvironmentView) {
+	run, why := tryQueryRun[events.RunView](v, events.VerbGet, a.ID), tryQueryRun[events.WhyView](v, events.VerbWhy, a.ID)
 	if run == nil || why == nil {
 		return
 	}
@@ -60,7 +60,7 @@ func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 		return
 	}
 	b.State = b.Why.Waiting[i].State
-	if a.Approval = approvalOf(v, &b); a.Approval == nil {
+	if a.Approval = newApprovalPanel(v, &b); a.Approval == nil {
 		return
 	}
 	w := a.Approval.WaitReason
@@ -75,17 +75,17 @@ func (v *visit) detail(a *asked, now []events.EnvironmentView) {
 		approved = append(approved, d.By)
 	}
 	if len(approved) > 0 {
-		a.Said = anded(approved, "and") + " approved."
+		a.Said = joinList(approved, "and") + " approved."
 	}
 	for _, warning := range w.Warnings {
-		a.add(true, "warn", warning)
+		a.addFact(true, "warn", warning)
 	}
-	a.commits(v, &b)
-	a.found(v, &b, now)
+	a.addCommitFacts(v, &b)
+	a.addCheckFacts(v, &b, envs)
 }
 
-func (a *asked) add(bad bool, icon, text string) {
-	f := fact{icon, "", text}
+func (a *pendingApproval) addFact(bad bool, icon, text string) {
+	f := approvalFact{icon, "", text}
 	if icon == "check" {
 		f.Class = "good"
 	}
@@ -96,14 +96,14 @@ func (a *asked) add(bad bool, icon, text string) {
 }
 
 // addCommitFacts adds a summary of the changes that the run would deploy.
-func (a *asked) commits(v *visit, b *runBody) {
-	changes, _ := ask[events.Changes](v, events.VerbChanges, events.AskChanges{Run: a.ID})
+func (a *pendingApproval) addCommitFacts(v *userRequest, b *runBody) {
+	changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: a.ID})
 	for _, c := range changes.Changes {
 		if !slices.Contains(a.Approval.Environments, c.Environment) || c.Total == 0 && !c.Back {
 			continue
 		}
 		if c.Back {
-			a.add(true, "undo", "rolls back to an earlier commit")
+			a.addFact(true, "undo", "rolls back to an earlier commit")
 			return
 		}
 		var authors []string
@@ -112,64 +112,64 @@ func (a *asked) commits(v *visit, b *runBody) {
 				authors = append(authors, commit.Author)
 			}
 		}
-		a.add(false, "commit", fmt.Sprintf("%s by %s", plural(c.Total, "commit", "commits"), anded(fewer(authors, 3), "and")))
+		a.addFact(false, "commit", fmt.Sprintf("%s by %s", pluralize(c.Total, "commit", "commits"), joinList(truncateList(authors, 3), "and")))
 		return
 	}
 	if c := b.Commit(); c != "" {
-		text := "commit " + short(c)
+		text := "commit " + shortID(c)
 		if len(b.Run.Authors) > 0 {
-			text += " by " + anded(fewer(b.Run.Authors, 3), "and")
+			text += " by " + joinList(truncateList(b.Run.Authors, 3), "and")
 		}
-		a.add(false, "commit", text)
+		a.addFact(false, "commit", text)
 	}
 }
 
 // addCheckFacts adds the run's test and scan results. Scan findings are compared
 // with those of the version that is live in the target environment.
-func (a *asked) found(v *visit, b *runBody, now []events.EnvironmentView) {
-	is := resultsOf(&b.Run)
-	if is.tested {
-		if a.add(is.failed > 0, "check", plural(is.passed, "test", "tests")); is.failed > 0 {
-			a.Facts[len(a.Facts)-1].Text = fmt.Sprintf("%d of %d tests failed", is.failed, is.passed+is.failed)
+func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []events.EnvironmentView) {
+	current := sumCheckResults(&b.Run)
+	if current.tested {
+		if a.addFact(current.failed > 0, "check", pluralize(current.passed, "test", "tests")); current.failed > 0 {
+			a.Facts[len(a.Facts)-1].Text = fmt.Sprintf("%d of %d tests failed", current.failed, current.passed+current.failed)
 		}
 	}
-	if !is.scanned {
+	if !current.scanned {
 		return
 	}
-	grave := is.critical + is.high
-	if grave == 0 {
-		a.add(false, "check", "no high-severity findings")
+	severe := current.critical + current.high
+	if severe == 0 {
+		a.addFact(false, "check", "no high-severity findings")
 		return
 	}
-	text := plural(grave, "high-severity finding", "high-severity findings")
-	for _, e := range now {
+	text := pluralize(severe, "high-severity finding", "high-severity findings")
+	for _, e := range envs {
 		if !slices.Contains(a.Approval.Environments, e.Name) || e.Run == "" {
 			continue
 		}
-		if r, err := ask[events.RunView](v, events.VerbGet, events.GetRun{Run: e.Run}); err == nil {
-			if was := resultsOf(&r); was.scanned && is.critical <= was.critical && is.high <= was.high {
-				a.add(false, "check", text+", no more than in "+e.Name)
+		if r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: e.Run}); err == nil {
+			if was := sumCheckResults(&r); was.scanned && current.critical <= was.critical && current.high <= was.high {
+				a.addFact(false, "check", text+", no more than in "+e.Name)
 				return
 			}
 		}
 	}
-	a.add(true, "warn", text+": review before approving")
+	a.addFact(true, "warn", text+": review before approving")
 }
 
 // checkResults are the test and scan totals of a run, read from the outputs that the
 // built-in task kinds have in common.
-type results struct {
+type checkResults struct {
 	tested, scanned                bool
 	passed, failed, critical, high int
 }
 
-func resultsOf(r *events.RunView) (sum results) {
+func sumCheckResults(r *events.RunView) (sum checkResults) {
 	latest := map[string]map[string]any{} // only the last visit of each state counts
 	for _, s := range r.Path {
 		latest[s.State] = s.Outputs
 	}
 	for _, outputs := range latest {
-		for _, o := range withBranches(outputs) {
+		for _, o := range withBranchOutputs(outputs) {
 			number := func(name string) int { n, _ := o[name].(float64); return int(n) }
 			if _, ok := o["passed"].(float64); ok {
 				sum.tested, sum.passed, sum.failed = true, sum.passed+number("passed"), sum.failed+number("failed")
@@ -183,12 +183,14 @@ func resultsOf(r *events.RunView) (sum results) {
 }
 
 // Soon reports whether the user has approved and can still undo the approval.
-func (a *asked) Soon() bool { return a.Approval != nil && a.Approval.Mine != nil && a.Approval.Soon }
+func (a *pendingApproval) Soon() bool {
+	return a.Approval != nil && a.Approval.Mine != nil && a.Approval.Soon
+}
 
 // decideFromHome submits a decision from the home page and redirects back to it. The
 // URL lists the runs that were just approved, so that the page can offer Undo.
-func decideAtHome(v *visit) (string, error) {
-	if _, err := decide(v); err != nil {
+func decideFromHome(v *userRequest) (string, error) {
+	if _, err := submitDecision(v); err != nil {
 		return "", err
 	}
 	approved := slices.DeleteFunc(v.URL.Query()["approved"], func(id string) bool { return id == v.PathValue("run") })
@@ -198,5 +200,5 @@ func decideAtHome(v *visit) (string, error) {
 	if len(approved) == 0 {
 		return "/", nil
 	}
-	return "/?" + url.Values{"approved": approved[max(0, len(approved)-mostDetailed):]}.Encode(), nil
+	return "/?" + url.Values{"approved": approved[max(0, len(approved)-maxDetailedApprovals):]}.Encode(), nil
 }

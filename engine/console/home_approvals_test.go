@@ -13,7 +13,7 @@ import (
 // fakeWithPendingApproval returns a service with one run that is waiting for marta.
 // outputs are its test and scan results. If decided is true, she has just approved
 // it. Submitted decisions are stored in submitted.
-func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
+func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *events.Decide) fakeService {
 	r := events.RunView{ID: "r1", Title: "round totals", Status: "waiting", State: "approve", You: !decided, Short: "in other words",
 		Seats: []events.SeatView{{Role: "release-manager", Count: 2, Taken: 1}}, SeatsFor: []string{"production"},
 		Path: []events.Step{{State: "verify", Outputs: outputs}, {State: "approve", Kind: "approval", Visit: 1}}}
@@ -22,8 +22,8 @@ func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
 	}
 	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"},
 		Rules: []events.RuleReason{{Name: "quorum", Missing: "1 more release-manager"}}}
-	return fake{
-		events.VerbList: listed(map[string][]events.RunView{"waiting": {r}}),
+	return fakeService{
+		events.VerbList: listRunsByStatus(map[string][]events.RunView{"waiting": {r}}),
 		events.VerbGet: func(body []byte) any {
 			if strings.Contains(string(body), "before") { // the run that is live in production
 				return events.RunView{Path: []events.Step{{State: "scan", Outputs: map[string]any{"critical": 0, "high": 2}}}}
@@ -34,7 +34,7 @@ func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
 		events.VerbChanges:      events.Changes{Changes: []events.ChangeView{{Environment: "production", Total: 2, Commits: []events.Commit{{Author: "ana"}, {Author: "kofi"}}}}},
 		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "production", Run: "before", Open: true}}},
 		events.VerbDecide: func(body []byte) any {
-			if err := json.Unmarshal(body, said); err != nil {
+			if err := json.Unmarshal(body, submitted); err != nil {
 				return err
 			}
 			return nil
@@ -42,7 +42,7 @@ func asking(outputs map[string]any, decided bool, said *events.Decide) fake {
 	}
 }
 
-func TestOnlyWhatHasNothingUnusualIsApprovedAtHome(t *testing.T) {
+func TestHome_OffersApproveOnlyWithoutWarnings(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		outputs map[string]any
@@ -55,32 +55,32 @@ func TestOnlyWhatHasNothingUnusualIsApprovedAtHome(t *testing.T) {
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 3}}, false, "3 high-severity findings: review before approving"},
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high-severity findings"},
 	} {
-		body := open(pagesOf(asking(c.outputs, false, nil)), "marta's", "/").Body.String()
-		wants(t, body, c.fact, "Needs 1 more release-manager for production.", "2 commits by ana and kofi", `href="/runs/r1">Review`)
+		body := httpGet(newTestConsole(fakeWithPendingApproval(c.outputs, false, nil)), "marta's", "/").Body.String()
+		assertContainsAll(t, body, c.fact, "Needs 1 more release-manager for production.", "2 commits by ana and kofi", `href="/runs/r1">Review`)
 		if strings.Contains(body, `value="approve"`) != c.approve {
 			t.Errorf("%s: Approve is there: %v", c.fact, !c.approve)
 		}
 	}
 }
 
-func TestAnApprovalAtHomeCanBeTakenBackThere(t *testing.T) {
+func TestHome_UndoApproval(t *testing.T) {
 	t.Parallel()
 	var said events.Decide
 	form := url.Values{"state": {"approve"}, "id": {"approve-1-0"}, "content": {"sha256:1"}, "do": {"approve"}}
-	w := send(pagesOf(asking(nil, false, &said)), "/asked/r1", form)
+	w := postForm(newTestConsole(fakeWithPendingApproval(nil, false, &said)), "/asked/r1", form)
 	if w.Code != 303 || w.Header().Get("Location") != "/?approved=r1" || said.Run != "r1" || said.Content != "sha256:1" || said.NotBefore.IsZero() {
 		t.Fatalf("%d to %s, said %+v", w.Code, w.Header().Get("Location"), said)
 	}
-	h := pagesOf(asking(nil, true, &said))
-	body := open(h, "marta's", "/?approved=r1").Body.String()
-	wants(t, body, ">Undo<", `action="/asked/r1?approved=r1"`, "No pending approvals")
+	h := newTestConsole(fakeWithPendingApproval(nil, true, &said))
+	body := httpGet(h, "marta's", "/?approved=r1").Body.String()
+	assertContainsAll(t, body, ">Undo<", `action="/asked/r1?approved=r1"`, "No pending approvals")
 	form.Set("do", "withdraw")
-	if w := send(h, "/asked/r1?approved=r1", form); w.Header().Get("Location") != "/" || said.Decision != events.Withdraw {
+	if w := postForm(h, "/asked/r1?approved=r1", form); w.Header().Get("Location") != "/" || said.Decision != events.Withdraw {
 		t.Errorf("to %s, said %+v", w.Header().Get("Location"), said)
 	}
 	form.Set("do", "approve")
 	form.Set("content", "sha256:2")
-	if w := send(pagesOf(asking(nil, false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "changed after you loaded the page") {
+	if w := postForm(newTestConsole(fakeWithPendingApproval(nil, false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "changed after you loaded the page") {
 		t.Errorf("something else than was shown: %d %s", w.Code, w.Body)
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // listRunsByStatus returns a run.list handler that responds with the runs of the
 // requested status.
-func listed(runs map[string][]events.RunView) func([]byte) any {
+func listRunsByStatus(runs map[string][]events.RunView) func([]byte) any {
 	return func(body []byte) any {
 		var q events.ListRuns
 		if err := json.Unmarshal(body, &q); err != nil {
@@ -33,11 +33,11 @@ func listed(runs map[string][]events.RunView) func([]byte) any {
 	}
 }
 
-func TestWhatWaitsForMeComesFirstAndWhatEndsSoonestBeforeTheRest(t *testing.T) {
+func TestHome_ListsApprovalsFirstByDeadline(t *testing.T) {
 	t.Parallel()
 	in := func(d time.Duration) *time.Time { return new(time.Now().Add(d)) }
-	h := pagesOf(fake{
-		events.VerbList: listed(map[string][]events.RunView{
+	h := newTestConsole(fakeService{
+		events.VerbList: listRunsByStatus(map[string][]events.RunView{
 			"waiting": {{ID: "r1", Title: "later", Status: "waiting", Doing: events.DoingPeople, You: true, Until: in(5 * time.Hour)},
 				{ID: "r2", Title: "whenever", Status: "waiting", You: true, StartedAt: time.Now()}, {ID: "r3", Title: "soon", Status: "waiting", You: true, Until: in(time.Hour)},
 				{ID: "r4", Title: "of others", Status: "waiting", Doing: events.DoingPeople}},
@@ -47,8 +47,8 @@ func TestWhatWaitsForMeComesFirstAndWhatEndsSoonestBeforeTheRest(t *testing.T) {
 		}),
 		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "staging", Open: true}, {Name: "production", Closed: "frozen: year end"}}},
 	})
-	body := open(h, "marta's", "/").Body.String()
-	wants(t, body, "<title>3 changes need your approval · Penstock", `<span class="count">3<`, ">1 test failed<", "year end", "Frozen", `aria-label="state 2 of 3"`)
+	body := httpGet(h, "marta's", "/").Body.String()
+	assertContainsAll(t, body, "<title>3 changes need your approval · Penstock", `<span class="count">3<`, ">1 test failed<", "year end", "Frozen", `aria-label="state 2 of 3"`)
 	at := -1
 	for _, text := range []string{">soon<", ">later<", ">whenever<", ">Your changes<", ">written by marta<", ">Other active runs<", ">of others<"} {
 		next := strings.Index(body, text)
@@ -60,14 +60,14 @@ func TestWhatWaitsForMeComesFirstAndWhatEndsSoonestBeforeTheRest(t *testing.T) {
 	if strings.Contains(body, "broke long ago") || strings.Contains(body, "staging") {
 		t.Error("the page tells what nobody needs to know")
 	}
-	wants(t, open(h, "marta's", "/runs").Body.String(), "<title>(3) Runs", `<span class="count">3<`)
+	assertContainsAll(t, httpGet(h, "marta's", "/runs").Body.String(), "<title>(3) Runs", `<span class="count">3<`)
 }
 
 // The run that is waiting for marta is on the second page of results, after many
 // that are waiting for other users.
-func TestWhatWaitsForMeIsFoundBehindNewerRuns(t *testing.T) {
+func TestHome_FindsApprovalsBehindNewerRuns(t *testing.T) {
 	t.Parallel()
-	f := fake{events.VerbList: func(body []byte) any {
+	f := fakeService{events.VerbList: func(body []byte) any {
 		var q events.ListRuns
 		if err := json.Unmarshal(body, &q); err != nil {
 			return err
@@ -80,35 +80,35 @@ func TestWhatWaitsForMeIsFoundBehindNewerRuns(t *testing.T) {
 		}
 		return events.RunList{Runs: []events.RunView{{ID: "r9", Title: "of others", Status: q.Status}}, Next: "r9"}
 	}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "<title>1 change needs your approval", ">an old one<")
-	wants(t, open(pagesOf(f), "marta's", "/runs").Body.String(), "<title>(1) Runs")
+	assertContainsAll(t, httpGet(newTestConsole(f), "marta's", "/").Body.String(), "<title>1 change needs your approval", ">an old one<")
+	assertContainsAll(t, httpGet(newTestConsole(f), "marta's", "/runs").Body.String(), "<title>(1) Runs")
 }
 
-func TestAnInstallationWithoutRunsSaysWhatToDoFirst(t *testing.T) {
+func TestHome_ShowsOnboardingWithoutRuns(t *testing.T) {
 	t.Parallel()
-	f := fake{events.VerbServer: events.ServerInfo{}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "1 of 4 steps complete", "penstock init", "penstock worker")
-	f = fake{events.VerbServer: events.ServerInfo{Workers: []events.WorkerInfo{{Hello: events.Hello{Kinds: []string{"build"}}}}},
+	f := fakeService{events.VerbServer: events.ServerInfo{}}
+	assertContainsAll(t, httpGet(newTestConsole(f), "marta's", "/").Body.String(), "1 of 4 steps complete", "penstock init", "penstock worker")
+	f = fakeService{events.VerbServer: events.ServerInfo{Workers: []events.WorkerInfo{{Hello: events.Hello{Kinds: []string{"build"}}}}},
 		events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{{Name: "release", Start: true}}}}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "3 of 4 steps complete", "/runs/new?workflow=release")
+	assertContainsAll(t, httpGet(newTestConsole(f), "marta's", "/").Body.String(), "3 of 4 steps complete", "/runs/new?workflow=release")
 	f[events.VerbServer] = events.ServerInfo{Runs: 4}
-	wants(t, open(pagesOf(f), "marta's", "/").Body.String(), "No pending approvals", "No failed runs")
+	assertContainsAll(t, httpGet(newTestConsole(f), "marta's", "/").Body.String(), "No pending approvals", "No failed runs")
 }
 
 // The home page and its assets stay small even with a full list of pending
 // approvals.
-func TestTheFirstPageIsLight(t *testing.T) {
+func TestHomePage_StaysWithinSizeBudget(t *testing.T) {
 	t.Parallel()
 	var runs []events.RunView
-	for i := range mostListed {
+	for i := range maxHomeRuns {
 		runs = append(runs, events.RunView{ID: fmt.Sprintf("9bwemkk16qdq%04d", i), Title: fmt.Sprint("round totals to the cent, part ", i), Status: "waiting", You: true, Steps: 9, Step: 4,
 			Seats: []events.SeatView{{Role: "release-manager", Count: 2}}, SeatsFor: []string{"checkout-production"}})
 	}
-	h, sum := pagesOf(fake{events.VerbList: events.RunList{Runs: runs}}), 0
+	h, sum := newTestConsole(fakeService{events.VerbList: events.RunList{Runs: runs}}), 0
 	get := func(path string) string {
 		r := httptest.NewRequest("GET", path, nil)
 		r.Header.Set("Accept-Encoding", "gzip")
-		r.AddCookie(&http.Cookie{Name: cookie, Value: "marta's"})
+		r.AddCookie(&http.Cookie{Name: sessionCookie, Value: "marta's"})
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		sum += w.Body.Len()

@@ -30,15 +30,15 @@ type OIDC struct {
 }
 
 // oidcProvider is a client for an OpenID Connect issuer.
-type provider struct {
+type oidcProvider struct {
 	OIDC
 	client *http.Client
 
-	mu    sync.Mutex
-	found *oidc.Provider // nil until discovery succeeds
+	mu         sync.Mutex
+	discovered *oidc.Provider // nil until discovery succeeds
 }
 
-func newProvider(o OIDC) *provider {
+func newOIDCProvider(o OIDC) *oidcProvider {
 	if o.Issuer == "" {
 		return nil
 	}
@@ -46,16 +46,16 @@ func newProvider(o OIDC) *provider {
 	if len(o.Scopes) == 0 {
 		o.Scopes = []string{oidc.ScopeOpenID, "profile", "email"}
 	}
-	return &provider{OIDC: o, client: &http.Client{Timeout: 10 * time.Second}}
+	return &oidcProvider{OIDC: o, client: &http.Client{Timeout: 10 * time.Second}}
 }
 
 // discover fetches and caches the provider's discovery document. It runs on first
 // use, because the provider may start after the engine.
-func (p *provider) find() (*oidc.Provider, error) {
+func (p *oidcProvider) discover() (*oidc.Provider, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.found != nil {
-		return p.found, nil
+	if p.discovered != nil {
+		return p.discovered, nil
 	}
 	// The provider keeps the context to fetch signing keys, so it must never be
 	// canceled.
@@ -63,113 +63,113 @@ func (p *provider) find() (*oidc.Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("discovery failed for OpenID provider %s: %w", p.Issuer, err)
 	}
-	p.found = found
+	p.discovered = found
 	return found, nil
 }
 
-func (p *provider) config(found *oidc.Provider, back string) *oauth2.Config {
+func (p *oidcProvider) oauthConfig(found *oidc.Provider, redirectURL string) *oauth2.Config {
 	at := found.Endpoint()
-	var says struct {
+	var metadata struct {
 		Methods []string `json:"token_endpoint_auth_methods_supported"`
 	}
-	_ = found.Claims(&says) // discovery has already parsed this document
+	_ = found.Claims(&metadata) // discovery has already parsed this document
 	// Auto-detecting the auth style could send two requests, and an authorization code
 	// is valid only once.
 	at.AuthStyle = oauth2.AuthStyleInHeader
-	if p.Secret == "" || len(says.Methods) > 0 && !slices.Contains(says.Methods, "client_secret_basic") {
+	if p.Secret == "" || len(metadata.Methods) > 0 && !slices.Contains(metadata.Methods, "client_secret_basic") {
 		at.AuthStyle = oauth2.AuthStyleInParams
 	}
-	return &oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: at, RedirectURL: back, Scopes: p.Scopes}
+	return &oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: at, RedirectURL: redirectURL, Scopes: p.Scopes}
 }
 
 // signInAttempt is an OpenID sign-in that is in progress. It is stored in a cookie.
-type attempt struct {
+type signInAttempt struct {
 	State, Nonce, Verifier, To string
 }
 
 // The provider redirects users to callbackPath. attemptCookie stores the
 // signInAttempt for attemptTTL.
 const (
-	callback      = "/signin/callback"
-	attemptCookie = cookie + "-signin"
-	attemptLasts  = 10 * time.Minute
+	callbackPath  = "/signin/callback"
+	attemptCookie = sessionCookie + "-signin"
+	attemptTTL    = 10 * time.Minute
 )
 
 // baseURL returns the console's URL as the browser sees it.
-func (c *console) base(r *http.Request) string {
+func (c *console) baseURL(r *http.Request) string {
 	scheme := "http://"
 	if r.TLS != nil {
 		scheme = "https://"
 	}
-	return strings.TrimSuffix(cmp.Or(c.o.URL, scheme+r.Host), "/")
+	return strings.TrimSuffix(cmp.Or(c.opts.URL, scheme+r.Host), "/")
 }
 
 // redirectToProvider starts a sign-in by redirecting the user to the OpenID
 // provider.
-func (c *console) toProvider(w http.ResponseWriter, r *http.Request) {
-	found, err := c.provider.find()
+func (c *console) redirectToProvider(w http.ResponseWriter, r *http.Request) {
+	found, err := c.provider.discover()
 	if err != nil {
-		c.o.Log.Error("OpenID sign-in is unavailable", "error", err)
-		c.signInPage(w, r, sentence(err.Error()), http.StatusBadGateway)
+		c.opts.Log.Error("OpenID sign-in is unavailable", "error", err)
+		c.writeSignInPage(w, r, toSentence(err.Error()), http.StatusBadGateway)
 		return
 	}
-	a := attempt{State: oauth2.GenerateVerifier(), Nonce: oauth2.GenerateVerifier(), Verifier: oauth2.GenerateVerifier(), To: ownPath(r.FormValue("to"))}
+	a := signInAttempt{State: oauth2.GenerateVerifier(), Nonce: oauth2.GenerateVerifier(), Verifier: oauth2.GenerateVerifier(), To: safeRedirectPath(r.FormValue("to"))}
 	text, _ := json.Marshal(a) // cannot fail: all fields are strings
-	base := c.base(r)
-	setCookie(w, strings.HasPrefix(base, "https:"), attemptCookie, base64.RawURLEncoding.EncodeToString(text), int(attemptLasts.Seconds()))
-	at := c.provider.config(found, base+callback).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
+	base := c.baseURL(r)
+	setCookie(w, strings.HasPrefix(base, "https:"), attemptCookie, base64.RawURLEncoding.EncodeToString(text), int(attemptTTL.Seconds()))
+	at := c.provider.oauthConfig(found, base+callbackPath).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
 	http.Redirect(w, r, at, http.StatusSeeOther)
 }
 
 // handleOIDCCallback completes a sign-in when the provider redirects the user back.
-func (c *console) fromProvider(w http.ResponseWriter, r *http.Request) {
-	https := strings.HasPrefix(c.base(r), "https:")
-	a, err := attemptOf(r)
+func (c *console) handleOIDCCallback(w http.ResponseWriter, r *http.Request) {
+	https := strings.HasPrefix(c.baseURL(r), "https:")
+	a, err := readSignInAttempt(r)
 	setCookie(w, https, attemptCookie, "", -1)
 	if err == nil {
 		var who service.Login
-		if who, err = c.provider.prove(r, a, c.base(r)+callback); err == nil {
+		if who, err = c.provider.exchangeCode(r, a, c.baseURL(r)+callbackPath); err == nil {
 			var secret string
-			if secret, err = c.o.Login(r.Context(), who, agent(r)); err == nil {
-				setCookie(w, https, cookie, secret, 0)
-				http.Redirect(w, r, ownPath(a.To), http.StatusSeeOther)
+			if secret, err = c.opts.Login(r.Context(), who, userAgent(r)); err == nil {
+				setCookie(w, https, sessionCookie, secret, 0)
+				http.Redirect(w, r, safeRedirectPath(a.To), http.StatusSeeOther)
 				return
 			}
 		}
 	}
-	c.signInPage(w, r, sentence(err.Error()), http.StatusUnauthorized)
+	c.writeSignInPage(w, r, toSentence(err.Error()), http.StatusUnauthorized)
 }
 
-func attemptOf(r *http.Request) (a attempt, err error) {
-	again := errors.New("this sign-in was started in another browser or more than 10 minutes ago; sign in again")
-	text, err := base64.RawURLEncoding.DecodeString(cookieOf(r, attemptCookie))
+func readSignInAttempt(r *http.Request) (a signInAttempt, err error) {
+	errInvalid := errors.New("this sign-in was started in another browser or more than 10 minutes ago; sign in again")
+	text, err := base64.RawURLEncoding.DecodeString(cookieValue(r, attemptCookie))
 	if err != nil || json.Unmarshal(text, &a) != nil || a.State == "" || subtle.ConstantTimeCompare([]byte(a.State), []byte(r.FormValue("state"))) != 1 {
-		return a, again
+		return a, errInvalid
 	}
 	return a, nil
 }
 
 // exchangeCode redeems the callback's authorization code and returns the user's
 // identity.
-func (p *provider) prove(r *http.Request, a attempt, back string) (who service.Login, err error) {
+func (p *oidcProvider) exchangeCode(r *http.Request, a signInAttempt, redirectURL string) (who service.Login, err error) {
 	if refused := r.FormValue("error"); refused != "" {
 		return who, fmt.Errorf("the OpenID provider denied the sign-in: %s", cmp.Or(r.FormValue("error_description"), refused))
 	}
-	found, err := p.find()
+	found, err := p.discover()
 	if err != nil {
 		return who, err
 	}
 	ctx := oidc.ClientContext(r.Context(), p.client)
-	token, err := p.config(found, back).Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(a.Verifier))
+	token, err := p.oauthConfig(found, redirectURL).Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(a.Verifier))
 	if err != nil {
 		return who, fmt.Errorf("cannot exchange the authorization code with the OpenID provider: %w", err)
 	}
-	return p.proved(ctx, found, token, a.Nonce)
+	return p.verifyIDToken(ctx, found, token, a.Nonce)
 }
 
 // verifyIDToken verifies the ID token and its nonce, and returns the user's
 // identity.
-func (p *provider) proved(ctx context.Context, found *oidc.Provider, token *oauth2.Token, nonce string) (who service.Login, err error) {
+func (p *oidcProvider) verifyIDToken(ctx context.Context, found *oidc.Provider, token *oauth2.Token, nonce string) (who service.Login, err error) {
 	raw, _ := token.Extra("id_token").(string)
 	id, err := found.Verifier(&oidc.Config{ClientID: p.Client}).Verify(ctx, raw)
 	if err != nil {
@@ -182,17 +182,17 @@ func (p *provider) proved(ctx context.Context, found *oidc.Provider, token *oaut
 	if err := id.Claims(&claims); err != nil {
 		return who, fmt.Errorf("cannot read the claims in the OpenID provider's ID token: %w", err)
 	}
-	return p.login(id, claims)
+	return p.loginFromClaims(id, claims)
 }
 
 // loginFromClaims extracts the username and groups from the claims of an ID token.
-func (p *provider) login(id *oidc.IDToken, claims map[string]any) (who service.Login, err error) {
+func (p *oidcProvider) loginFromClaims(id *oidc.IDToken, claims map[string]any) (who service.Login, err error) {
 	who = service.Login{Issuer: id.Issuer, Subject: id.Subject}
 	who.Name, _ = claims[p.NameClaim].(string)
 	if who.Name == "" {
 		return who, fmt.Errorf("the OpenID provider returned no %q claim for this user; ask an administrator to add it or to choose another claim with --oidc-username-claim", p.NameClaim)
 	}
-	if verified, said := claims["email_verified"]; p.NameClaim == "email" && said && fmt.Sprint(verified) != "true" {
+	if verified, present := claims["email_verified"]; p.NameClaim == "email" && present && fmt.Sprint(verified) != "true" {
 		return who, fmt.Errorf("the OpenID provider has not verified the email address %s", who.Name)
 	}
 	switch groups := claims[p.GroupsClaim].(type) {
@@ -209,7 +209,7 @@ func (p *provider) login(id *oidc.IDToken, claims map[string]any) (who service.L
 }
 
 // displayName returns the issuer's hostname, or "" if p is nil.
-func (p *provider) host() string {
+func (p *oidcProvider) displayName() string {
 	if p == nil {
 		return ""
 	}
@@ -224,18 +224,18 @@ func (p *provider) host() string {
 // flow to the OpenID provider, so the client secret stays on the engine, and the CLI
 // receives a Penstock credential instead of the provider's token.
 
-const deviceGrant = "urn:ietf:params:oauth:grant-type:device_code"
+const deviceGrantType = "urn:ietf:params:oauth:grant-type:device_code"
 
 // handleDeviceAuth starts a CLI sign-in.
-func (c *console) device(w http.ResponseWriter, r *http.Request) {
-	found, err := c.provider.find()
+func (c *console) handleDeviceAuth(w http.ResponseWriter, r *http.Request) {
+	found, err := c.provider.discover()
 	if err != nil {
-		notIssued(w, "temporarily_unavailable", err)
+		writeOAuthError(w, "temporarily_unavailable", err)
 		return
 	}
-	config := c.provider.config(found, "")
+	config := c.provider.oauthConfig(found, "")
 	if config.Endpoint.DeviceAuthURL == "" {
-		notIssued(w, "unsupported_grant_type", errors.New("the OpenID provider does not support the device flow; create a CLI credential with penstock auth user add NAME"))
+		writeOAuthError(w, "unsupported_grant_type", errors.New("the OpenID provider does not support the device flow; create a CLI credential with penstock auth user add NAME"))
 		return
 	}
 	var more []oauth2.AuthCodeOption
@@ -244,51 +244,51 @@ func (c *console) device(w http.ResponseWriter, r *http.Request) {
 	}
 	begun, err := config.DeviceAuth(oidc.ClientContext(r.Context(), c.provider.client), more...)
 	if err != nil {
-		notIssued(w, "invalid_client", err)
+		writeOAuthError(w, "invalid_client", err)
 		return
 	}
-	answerJSON(w, http.StatusOK, begun)
+	writeJSON(w, http.StatusOK, begun)
 }
 
 // handleDeviceToken responds to the CLI's polling, and issues a credential once the
 // user has signed in.
-func (c *console) deviceToken(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-	found, err := c.provider.find()
+func (c *console) handleDeviceToken(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
+	found, err := c.provider.discover()
 	if err != nil {
-		notIssued(w, "temporarily_unavailable", err)
+		writeOAuthError(w, "temporarily_unavailable", err)
 		return
 	}
 	ctx := oidc.ClientContext(r.Context(), c.provider.client)
-	token, err := c.provider.config(found, "").Exchange(ctx, "", oauth2.SetAuthURLParam("grant_type", deviceGrant), oauth2.SetAuthURLParam("device_code", r.PostFormValue("device_code")))
-	if said := new(oauth2.RetrieveError); errors.As(err, &said) && said.ErrorCode != "" { // such as authorization_pending
-		notIssued(w, said.ErrorCode, errors.New(said.ErrorDescription))
+	token, err := c.provider.oauthConfig(found, "").Exchange(ctx, "", oauth2.SetAuthURLParam("grant_type", deviceGrantType), oauth2.SetAuthURLParam("device_code", r.PostFormValue("device_code")))
+	if oauthErr := new(oauth2.RetrieveError); errors.As(err, &oauthErr) && oauthErr.ErrorCode != "" { // such as authorization_pending
+		writeOAuthError(w, oauthErr.ErrorCode, errors.New(oauthErr.ErrorDescription))
 		return
 	}
 	if err != nil {
-		notIssued(w, "temporarily_unavailable", err)
+		writeOAuthError(w, "temporarily_unavailable", err)
 		return
 	}
-	who, err := c.provider.proved(ctx, found, token, "")
+	who, err := c.provider.verifyIDToken(ctx, found, token, "")
 	if err != nil {
-		notIssued(w, "access_denied", err)
+		writeOAuthError(w, "access_denied", err)
 		return
 	}
-	cred, err := c.o.LoginCommand(r.Context(), who, agent(r))
+	cred, err := c.opts.LoginCommand(r.Context(), who, userAgent(r))
 	if err != nil {
-		notIssued(w, "access_denied", err)
+		writeOAuthError(w, "access_denied", err)
 		return
 	}
-	answerJSON(w, http.StatusOK, map[string]any{"access_token": cred.Token, "token_type": "Bearer", "credential": cred})
+	writeJSON(w, http.StatusOK, map[string]any{"access_token": cred.Token, "token_type": "Bearer", "credential": cred})
 }
 
-func answerJSON(w http.ResponseWriter, status int, body any) {
+func writeJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 }
 
 // writeOAuthError writes an error response as defined in RFC 6749, section 5.2.
-func notIssued(w http.ResponseWriter, code string, why error) {
-	answerJSON(w, http.StatusBadRequest, map[string]string{"error": code, "error_description": why.Error()})
+func writeOAuthError(w http.ResponseWriter, code string, why error) {
+	writeJSON(w, http.StatusBadRequest, map[string]string{"error": code, "error_description": why.Error()})
 }

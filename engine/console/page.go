@@ -30,9 +30,9 @@ type page struct {
 	Address string // URL that reloads this page, if it differs from the request URL
 	Body    any
 
-	Waits   int // number of runs waiting for the user's decision
-	status  int
-	request string
+	Waits     int // number of runs waiting for the user's decision
+	status    int
+	requestID string
 	// After a failed form submission, Refused is the error message, At names the form,
 	// and Form holds the submitted values.
 	Refused, At string
@@ -40,7 +40,7 @@ type page struct {
 }
 
 // templateData is the value passed to a page's template.
-type view struct {
+type templateData struct {
 	page
 	Me      string
 	Now     time.Time
@@ -51,19 +51,19 @@ type view struct {
 
 // pageBuilder builds a page for a user. It calls the service as that user, so the
 // user's permissions determine the content.
-type maker func(*visit) page
+type pageBuilder func(*userRequest) page
 
 // handlePage registers a route. Requests that accept text/event-stream get live
 // updates instead of HTML.
-func (c *console) page(pattern string, make maker) {
-	show := gzhttp.GzipHandler(c.visited(func(w http.ResponseWriter, v *visit) {
-		p, err := v.make(make)
+func (c *console) handlePage(pattern string, build pageBuilder) {
+	show := gzhttp.GzipHandler(c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
+		p, err := v.buildPage(build)
 		if err != nil {
-			p = v.failed(err)
+			p = v.errorPageWithSuggestion(err)
 		}
-		c.write(w, v.who.Name, p)
+		c.writePage(w, v.user.Name, p)
 	}))
-	follow := c.visited(func(w http.ResponseWriter, v *visit) { c.follow(w, v, make) })
+	follow := c.requireSignIn(func(w http.ResponseWriter, v *userRequest) { c.streamUpdates(w, v, build) })
 	c.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
 			follow(w, r) // not compressed, because gzip would buffer the events
@@ -74,23 +74,23 @@ func (c *console) page(pattern string, make maker) {
 }
 
 // buildPage calls build and adds the user's count of pending approvals.
-func (v *visit) make(make maker) (page, error) {
-	v.refused = nil
-	p := make(v)
-	if v.refused == nil && p.Tab != "/" { // the home page sets the count itself
-		p.Waits = v.waits()
+func (v *userRequest) buildPage(build pageBuilder) (page, error) {
+	v.pageErr = nil
+	p := build(v)
+	if v.pageErr == nil && p.Tab != "/" { // the home page sets the count itself
+		p.Waits = v.countPendingRuns()
 	}
-	return p, v.refused
+	return p, v.pageErr
 }
 
 // handleForm registers a form handler. If do succeeds, the browser is redirected to
 // the URL that it returns. Otherwise the page is rebuilt, with the error next to the
 // form named formName.
-func (c *console) act(pattern, at string, again maker, do func(*visit) (to string, err error)) {
-	c.mux.HandleFunc(pattern, c.visited(func(w http.ResponseWriter, v *visit) {
-		v.Body = http.MaxBytesReader(w, v.Body, maxForm)
+func (c *console) handleForm(pattern, formName string, rebuild pageBuilder, do func(*userRequest) (to string, err error)) {
+	c.mux.HandleFunc(pattern, c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
+		v.Body = http.MaxBytesReader(w, v.Body, maxFormBytes)
 		if err := v.ParseForm(); err != nil {
-			c.write(w, v.who.Name, failed(refuse(http.StatusBadRequest, "cannot parse the form: %v", err)))
+			c.writePage(w, v.user.Name, errorPage(httpErrorf(http.StatusBadRequest, "cannot parse the form: %v", err)))
 			return
 		}
 		to, err := do(v)
@@ -98,20 +98,20 @@ func (c *console) act(pattern, at string, again maker, do func(*visit) (to strin
 			http.Redirect(w, v.Request, to, http.StatusSeeOther)
 			return
 		}
-		p, broken := v.make(again)
+		p, broken := v.buildPage(rebuild)
 		if broken != nil {
-			p = failed(err)
+			p = errorPage(err)
 		}
-		p.status, p.Refused, p.At, p.Form = statusOf(err), sentence(err.Error()), at, v.PostForm
-		c.write(w, v.who.Name, p)
+		p.status, p.Refused, p.At, p.Form = httpStatusOf(err), toSentence(err.Error()), formName, v.PostForm
+		c.writePage(w, v.user.Name, p)
 	}))
 }
 
 // maxFormBytes is the maximum size of a form submission.
-const maxForm = 1 << 20
+const maxFormBytes = 1 << 20
 
-func statusOf(err error) int {
-	if r := new(refusal); errors.As(err, &r) {
+func httpStatusOf(err error) int {
+	if r := new(httpError); errors.As(err, &r) {
 		return r.status
 	}
 	return http.StatusInternalServerError
@@ -119,11 +119,11 @@ func statusOf(err error) int {
 
 // writePage renders p completely before sending it, so that a template failure
 // results in an error response.
-func (c *console) write(w http.ResponseWriter, me string, p page) {
-	p.request = w.Header().Get("X-Request-Id")
-	text, err := c.render(me, p)
+func (c *console) writePage(w http.ResponseWriter, username string, p page) {
+	p.requestID = w.Header().Get("X-Request-Id")
+	text, err := c.renderPage(username, p)
 	if err != nil {
-		c.o.Log.Error("cannot render console page", "page", p.Name, "error", err)
+		c.opts.Log.Error("cannot render console page", "page", p.Name, "error", err)
 		http.Error(w, "Cannot render the page. See the engine's log for details.", http.StatusInternalServerError)
 		return
 	}
@@ -134,9 +134,9 @@ func (c *console) write(w http.ResponseWriter, me string, p page) {
 	_, _ = w.Write(text) // fails only if the client has disconnected
 }
 
-func (c *console) render(me string, p page) ([]byte, error) {
+func (c *console) renderPage(username string, p page) ([]byte, error) {
 	var b bytes.Buffer
-	err := templates()[p.Name].ExecuteTemplate(&b, "layout", view{page: p, Me: me, Now: time.Now().UTC(), Assets: c.assets, Version: c.o.Version, Request: p.request})
+	err := templates()[p.Name].ExecuteTemplate(&b, "layout", templateData{page: p, Me: username, Now: time.Now().UTC(), Assets: c.assetVersion, Version: c.opts.Version, Request: p.requestID})
 	return b.Bytes(), err
 }
 
@@ -146,9 +146,9 @@ var templateFiles embed.FS
 // templates returns the page templates by name. They are parsed on first use,
 // because most commands never render a page. Files that start with an underscore are
 // shared by all pages.
-var templates = sync.OnceValue(readPages)
+var templates = sync.OnceValue(parseTemplates)
 
-func readPages() map[string]*template.Template {
+func parseTemplates() map[string]*template.Template {
 	all := map[string]*template.Template{}
 	names, err := fs.Glob(templateFiles, "pages/[a-z]*.html")
 	if err != nil {
@@ -156,7 +156,7 @@ func readPages() map[string]*template.Template {
 	}
 	for _, file := range names {
 		t := template.New("")
-		t.Funcs(funcs).Funcs(template.FuncMap{"live": func(name string, data any) (template.HTML, error) { return piece(t, name, data) }})
+		t.Funcs(templateFuncs).Funcs(template.FuncMap{"live": func(name string, data any) (template.HTML, error) { return renderFragment(t, name, data) }})
 		all[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(t.ParseFS(templateFiles, "pages/_*.html", file))
 	}
 	return all
@@ -165,35 +165,35 @@ func readPages() map[string]*template.Template {
 // renderFragment renders the named template as a live fragment, wrapped in an
 // element with a matching ID and a content hash. The hash ignores the text of
 // relative times, so the passage of time alone causes no update.
-func piece(t *template.Template, name string, data any) (template.HTML, error) {
+func renderFragment(t *template.Template, name string, data any) (template.HTML, error) {
 	var b bytes.Buffer
 	if err := t.ExecuteTemplate(&b, name, data); err != nil {
 		return "", err
 	}
 	h := fnv.New64a()
-	_, _ = h.Write(counting.ReplaceAll(b.Bytes(), []byte("$1")))
-	mark := strconv.FormatUint(h.Sum64(), 36)
-	return template.HTML(pieceBegin + name + `" data-v="` + mark + `">` + b.String() + pieceEnd), nil
+	_, _ = h.Write(relativeTimePattern.ReplaceAll(b.Bytes(), []byte("$1")))
+	version := strconv.FormatUint(h.Sum64(), 36)
+	return template.HTML(fragmentStart + name + `" data-v="` + version + `">` + b.String() + fragmentEnd), nil
 }
 
 // errorBody is the data for the error page: the error, a next step and a suggested
 // link.
 type errorBody struct {
 	What, Do string
-	Near     *hit
+	Near     *searchResult
 }
 
 // errorHints maps an HTTP status to the next step shown on the error page.
-var todo = map[int]string{
+var errorHints = map[int]string{
 	http.StatusNotFound:            "The link may be incomplete or belong to another server.",
 	http.StatusServiceUnavailable:  "Reload the page in a moment.",
 	http.StatusInternalServerError: "See the engine's log for details.",
 }
 
 // errorPage returns the page that reports err.
-func failed(err error) page {
-	status := statusOf(err)
-	b := errorBody{What: sentence(err.Error()), Do: todo[status]}
+func errorPage(err error) page {
+	status := httpStatusOf(err)
+	b := errorBody{What: toSentence(err.Error()), Do: errorHints[status]}
 	if status == http.StatusForbidden { // the reason starts with a username, which must not be capitalized
 		b = errorBody{"You do not have access to this page.", err.Error() + ".", nil}
 	}
@@ -202,11 +202,11 @@ func failed(err error) page {
 
 // errorPageWithSuggestion is like errorPage, but suggests a similar URL if the
 // requested one is unknown or invalid.
-func (v *visit) failed(err error) page {
-	p := failed(err)
+func (v *userRequest) errorPageWithSuggestion(err error) page {
+	p := errorPage(err)
 	if p.status == http.StatusNotFound || p.status == http.StatusUnprocessableEntity {
 		b := p.Body.(errorBody)
-		b.Near = v.near()
+		b.Near = v.suggestSimilar()
 		p.Body = b
 	}
 	return p
@@ -214,18 +214,18 @@ func (v *visit) failed(err error) page {
 
 // suggestSimilar returns the run, environment or workflow whose URL is closest to
 // the requested one, or nil.
-func (v *visit) near() *hit {
+func (v *userRequest) suggestSimilar() *searchResult {
 	part := strings.Split(strings.Trim(v.URL.Path, "/"), "/")
 	if len(part) < 2 {
 		return nil
 	}
-	var all []hit
-	names := map[string]hit{}
+	var all []searchResult
+	names := map[string]searchResult{}
 	switch part[0] {
 	case "runs":
-		all = v.newest()
+		all = v.recentRunResults()
 	case "environments", "workflows":
-		all = v.named()
+		all = v.definitionResults()
 	}
 	for _, h := range all {
 		if at, ok := strings.CutPrefix(h.To, "/"+part[0]+"/"); ok {

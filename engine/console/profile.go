@@ -9,23 +9,23 @@ import (
 )
 
 // profileBody is the data for the signed-in user's profile page.
-type meBody struct {
+type profileBody struct {
 	Admin  bool // the user signed in with an administrator credential
 	Roles  []string
 	Groups []string // groups reported by the identity provider
 	Grants []events.Grant
 }
 
-func me(v *visit) page {
-	access := need[events.Access](v, events.VerbAccess, events.AskAccess{Who: v.who.Name})
-	if statusOf(v.refused) == http.StatusNotFound { // a new user has no role yet
-		v.refused = nil
+func profilePage(v *userRequest) page {
+	access := queryRequired[events.Access](v, events.VerbAccess, events.AskAccess{Who: v.user.Name})
+	if httpStatusOf(v.pageErr) == http.StatusNotFound { // a new user has no role yet
+		v.pageErr = nil
 	}
-	b := meBody{Admin: v.who.Kind == bus.KindAdmin, Groups: v.who.Groups, Grants: access.Grants}
+	b := profileBody{Admin: v.user.Kind == bus.KindAdmin, Groups: v.user.Groups, Grants: access.Grants}
 	for _, g := range access.Grants {
 		b.Roles = append(b.Roles, g.Roles...)
 	}
 	slices.Sort(b.Roles)
 	b.Roles = slices.Compact(b.Roles)
-	return page{Name: "me", Title: v.who.Name, Command: "penstock access " + v.who.Name, Body: b}
+	return page{Name: "me", Title: v.user.Name, Command: "penstock access " + v.user.Name, Body: b}
 }

@@ -21,15 +21,15 @@ type rollbackBody struct {
 	Problem string   // why there is no plan
 }
 
-func rollbackPage(v *visit) page {
+func rollbackPage(v *userRequest) page {
 	b := rollbackBody{Name: v.PathValue("name"), To: v.FormValue("to")}
 	p := page{Name: "rollback", Title: "Roll back " + b.Name, Tab: "/environments", Command: "penstock rollback " + b.Name + " --dry-run", Body: &b}
 	if b.To != "" {
 		p.Command += " --to " + b.To
 	}
 	var err error
-	if b.Plan, err = ask[events.RollbackPlan](v, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: b.Name, To: b.To}); err != nil {
-		b.Problem, p.status = err.Error(), statusOf(err)
+	if b.Plan, err = queryService[events.RollbackPlan](v, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: b.Name, To: b.To}); err != nil {
+		b.Problem, p.status = err.Error(), httpStatusOf(err)
 		return p
 	}
 	b.Summary = render.Rollback(&b.Plan)
@@ -38,34 +38,34 @@ func rollbackPage(v *visit) page {
 }
 
 // rollBack starts the rollback that the page showed.
-func rollBack(v *visit) (string, error) {
+func rollBack(v *userRequest) (string, error) {
 	req := events.RollbackEnvironment{ID: commandID(v), Environment: v.PathValue("name"), To: v.PostFormValue("to"), Expect: v.PostFormValue("expect"),
-		Hold: v.PostFormValue("hold") != "", Reason: strings.TrimSpace(v.PostFormValue("reason")), Secrets: secretsOf(v.PostForm)}
+		Hold: v.PostFormValue("hold") != "", Reason: strings.TrimSpace(v.PostFormValue("reason")), Secrets: secretsFromForm(v.PostForm)}
 	switch {
 	case req.Expect == "":
-		return "", refuse(http.StatusConflict, "nothing was rolled back. Review this summary first")
+		return "", httpErrorf(http.StatusConflict, "nothing was rolled back. Review this summary first")
 	case req.Reason == "":
-		return "", refuse(http.StatusUnprocessableEntity, "a rollback needs a reason")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "a rollback needs a reason")
 	}
 	return redeploy(v, events.VerbEnvRollback, req)
 }
 
-func restartEnvironment(v *visit) (string, error) {
+func restartEnvironment(v *userRequest) (string, error) {
 	name := v.PathValue("name")
-	req := events.RestartEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason")), Secrets: secretsOf(v.PostForm)}
+	req := events.RestartEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason")), Secrets: secretsFromForm(v.PostForm)}
 	return redeploy(v, events.VerbEnvRestart, req)
 }
 
 // redeploy requests a rollback or restart and returns the URL of its run.
-func redeploy(v *visit, verb string, req any) (string, error) {
-	answer, err := v.tell(verb, req)
-	askSecrets(v.PostForm, answer)
+func redeploy(v *userRequest, verb string, req any) (string, error) {
+	answer, err := v.callService(verb, req)
+	promptForSecrets(v.PostForm, answer)
 	if err != nil {
 		return "", err
 	}
 	var started events.Redeployment
 	if err := events.DecodeJSON(answer.Result, &started); err != nil {
-		return "", refuse(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
+		return "", httpErrorf(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
 	}
 	return "/runs/" + url.PathEscape(started.Run.ID), nil
 }

@@ -16,21 +16,21 @@ var shopPlan = events.RollbackPlan{ID: "plan-1", Environment: "shop", MayHold: t
 
 // captureRedeploy returns a handler that records a request and responds with a new
 // run.
-func startsRun[T any](request *T) func([]byte) any {
+func captureRedeploy[T any](request *T) func([]byte) any {
 	return func(body []byte) any {
-		keeps(request)(body)
+		captureRequest(request)(body)
 		return events.Redeployment{Run: events.RunView{ID: "r9"}}
 	}
 }
 
 func TestRollbackPage_ShowsTheSummary(t *testing.T) {
 	t.Parallel()
-	shows(t, open(pagesOf(fake{events.VerbEnvRollbackPlan: shopPlan}), "marta's", "/environments/shop/rollback?to=d1"),
+	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbEnvRollbackPlan: shopPlan}), "marta's", "/environments/shop/rollback?to=d1"),
 		"Current version", "sha256:bbbb", "Roll back to", "sha256:aaaa", "Commits removed", "raise &lt;b&gt;prices", "Tasks not undone", "migrate", "1 more lead", "li can approve",
 		`name="to" value="d1"`, `name="expect" value="plan-1"`, `name="secret.token"`, `name="hold"`)
 	plan := shopPlan
 	plan.MayHold = false
-	if w := open(pagesOf(fake{events.VerbEnvRollbackPlan: plan}), "marta's", "/environments/shop/rollback"); strings.Contains(w.Body.String(), `name="hold"`) {
+	if w := httpGet(newTestConsole(fakeService{events.VerbEnvRollbackPlan: plan}), "marta's", "/environments/shop/rollback"); strings.Contains(w.Body.String(), `name="hold"`) {
 		t.Error("the hold is offered without the permission")
 	}
 }
@@ -38,8 +38,8 @@ func TestRollbackPage_ShowsTheSummary(t *testing.T) {
 func TestRollbackPage_WithoutAPlan(t *testing.T) {
 	t.Parallel()
 	none := events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "shop has no earlier version"}
-	w := open(pagesOf(fake{events.VerbEnvRollbackPlan: none}), "marta's", "/environments/shop/rollback")
-	shows(t, w, "shop has no earlier version", "Nothing was rolled back")
+	w := httpGet(newTestConsole(fakeService{events.VerbEnvRollbackPlan: none}), "marta's", "/environments/shop/rollback")
+	assertPageShows(t, w, "shop has no earlier version", "Nothing was rolled back")
 	if w.Code != 404 || strings.Contains(w.Body.String(), `name="expect"`) {
 		t.Errorf("status %d, or the form is offered", w.Code)
 	}
@@ -48,13 +48,13 @@ func TestRollbackPage_WithoutAPlan(t *testing.T) {
 func TestRollback_LeadsToTheNewRun(t *testing.T) {
 	t.Parallel()
 	var req events.RollbackEnvironment
-	h := pagesOf(fake{events.VerbEnvRollbackPlan: shopPlan, events.VerbEnvRollback: startsRun(&req)})
-	shows(t, send(h, "/environments/shop/rollback", url.Values{"run": {"r1"}, "reason": {"no summary was shown"}}), "Review this summary first", "Current version")
-	shows(t, send(h, "/environments/shop/rollback", url.Values{"expect": {"plan-1"}}), "A rollback needs a reason")
+	h := newTestConsole(fakeService{events.VerbEnvRollbackPlan: shopPlan, events.VerbEnvRollback: captureRedeploy(&req)})
+	assertPageShows(t, postForm(h, "/environments/shop/rollback", url.Values{"run": {"r1"}, "reason": {"no summary was shown"}}), "Review this summary first", "Current version")
+	assertPageShows(t, postForm(h, "/environments/shop/rollback", url.Values{"expect": {"plan-1"}}), "A rollback needs a reason")
 	if req.ID != "" {
 		t.Fatalf("an incomplete form requested %+v", req)
 	}
-	w := send(h, "/environments/shop/rollback", url.Values{"id": {"one"}, "to": {"d1"}, "expect": {"plan-1"}, "hold": {"true"}, "reason": {"wrong prices"}, "secret.token": {"hunter2"}})
+	w := postForm(h, "/environments/shop/rollback", url.Values{"id": {"one"}, "to": {"d1"}, "expect": {"plan-1"}, "hold": {"true"}, "reason": {"wrong prices"}, "secret.token": {"hunter2"}})
 	if w.Header().Get("Location") != "/runs/r9" || req.ID != "one" || req.To != "d1" || req.Expect != "plan-1" || !req.Hold || req.Reason != "wrong prices" || req.Secrets["token"] != "hunter2" {
 		t.Errorf("%d to %s with %+v", w.Code, w.Header().Get("Location"), req)
 	}
@@ -63,7 +63,7 @@ func TestRollback_LeadsToTheNewRun(t *testing.T) {
 func TestRestart_LeadsToTheNewRun(t *testing.T) {
 	t.Parallel()
 	var req events.RestartEnvironment
-	w := send(pagesOf(atShop(fake{events.VerbEnvRestart: startsRun(&req)})), "/environments/shop/restart", url.Values{"reason": {"new certificates"}})
+	w := postForm(newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbEnvRestart: captureRedeploy(&req)})), "/environments/shop/restart", url.Values{"reason": {"new certificates"}})
 	if w.Header().Get("Location") != "/runs/r9" || req.Environment != "shop" || req.Reason != "new certificates" {
 		t.Errorf("%d to %s with %+v", w.Code, w.Header().Get("Location"), req)
 	}
@@ -72,10 +72,10 @@ func TestRestart_LeadsToTheNewRun(t *testing.T) {
 func TestRedeploy_AsksForSecretsAndShowsNone(t *testing.T) {
 	t.Parallel()
 	needs := events.Answer{Status: events.StatusRefused, Code: events.CodeInvalid, Reason: "the secret input key is missing", Result: json.RawMessage(`{"secrets":["key"]}`)}
-	h := pagesOf(atShop(fake{events.VerbEnvRollbackPlan: shopPlan, events.VerbEnvRollback: needs, events.VerbEnvRestart: needs}))
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbEnvRollbackPlan: shopPlan, events.VerbEnvRollback: needs, events.VerbEnvRestart: needs}))
 	for _, action := range []string{"rollback", "restart"} {
-		w := send(h, "/environments/shop/"+action, url.Values{"expect": {"plan-1"}, "reason": {"again"}, "secret.token": {"hunter2"}})
-		shows(t, w, "The secret input key is missing.", `name="secret.key"`)
+		w := postForm(h, "/environments/shop/"+action, url.Values{"expect": {"plan-1"}, "reason": {"again"}, "secret.token": {"hunter2"}})
+		assertPageShows(t, w, "The secret input key is missing.", `name="secret.key"`)
 		if body := w.Body.String(); strings.Contains(body, "hunter2") || !strings.Contains(body, `value="again"`) {
 			t.Errorf("%s: the page contains a secret, or lost the reason", action)
 		}
@@ -86,10 +86,10 @@ func TestMarkAndClear(t *testing.T) {
 	t.Parallel()
 	var mark events.MarkArtifact
 	var unmark events.UnmarkArtifact
-	h := pagesOf(atShop(fake{events.VerbArtifactMark: keeps(&mark), events.VerbArtifactUnmark: keeps(&unmark)}))
-	shows(t, send(h, "/environments/shop/mark", url.Values{"artifact": {"sha256:bbbb"}}), "A mark needs a reason")
-	send(h, "/environments/shop/mark", url.Values{"artifact": {"sha256:bbbb"}, "reason": {"loses orders"}})
-	send(h, "/environments/shop/unmark", url.Values{"artifact": {"sha256:cccc"}})
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbArtifactMark: captureRequest(&mark), events.VerbArtifactUnmark: captureRequest(&unmark)}))
+	assertPageShows(t, postForm(h, "/environments/shop/mark", url.Values{"artifact": {"sha256:bbbb"}}), "A mark needs a reason")
+	postForm(h, "/environments/shop/mark", url.Values{"artifact": {"sha256:bbbb"}, "reason": {"loses orders"}})
+	postForm(h, "/environments/shop/unmark", url.Values{"artifact": {"sha256:cccc"}})
 	if mark.Artifact != "sha256:bbbb" || mark.Reason != "loses orders" || unmark.Artifact != "sha256:cccc" {
 		t.Errorf("marked %+v, cleared %+v", mark, unmark)
 	}
@@ -101,8 +101,8 @@ func TestRunPage_OffersBreakGlassWhileAnApprovalWaits(t *testing.T) {
 	run := events.RunView{ID: "r9", Title: "roll back shop", Workflow: "release", Status: "waiting", State: "approve", Redeploy: events.KindRollback, Reason: "wrong prices", Waiting: []events.WaitReason{
 		{State: "approve", What: "approval", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "lead", Count: 1}}, Warnings: []string{warning}}}}
 	for role, want := range map[string]string{"oncall": `value="glass"`, "developer": "Requires the role oncall."} {
-		f := defined(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbMe: events.Me{Roles: []string{role}}},
-			document("Environment", "shop", "metadata: {name: shop}\nspec: {breakGlass: {roles: [oncall]}}"))
-		shows(t, open(pagesOf(f), "marta's", "/runs/r9"), want, "wrong prices", warning)
+		f := withDefinitions(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbMe: events.Me{Roles: []string{role}}},
+			newDefinitionText("Environment", "shop", "metadata: {name: shop}\nspec: {breakGlass: {roles: [oncall]}}"))
+		assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r9"), want, "wrong prices", warning)
 	}
 }

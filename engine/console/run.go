@@ -17,54 +17,54 @@ import (
 type runBody struct {
 	Run   events.RunView
 	Why   events.WhyView
-	Say   say
-	Way   []stop
-	Spent spent
+	Say   statusBanner
+	Way   []progressNode
+	Spent timeBreakdown
 	// State is the selected state: the one in the URL, or else defaultState.
 	State    string
 	Shown    events.Step // the last visit to that state; zero if the run has not entered it
-	Approval *approval
+	Approval *approvalPanel
 	Log      *logPage
-	Happened []told
-	Deeds    []deed
+	Happened []activityItem
+	Deeds    []runAction
 	Drawing  template.HTML
 	Brings   []events.ChangeView // the commits that the approval would deploy
 }
 
 // registerRunRoutes registers the pages and form handlers for a run.
-func (c *console) runPages() {
-	c.page("GET /runs/{run}", runPage)
-	c.page("GET /runs/{run}/record", recordPage)
-	c.act("POST /runs/{run}/decide", "decide", runPage, decide)
-	c.act("POST /runs/{run}/do", "do", runPage, doRun)
-	c.mux.HandleFunc("GET /runs/{run}/lines", c.visited(logLines))
-	c.mux.HandleFunc("GET /runs/{run}/output", c.visited(wholeLog))
+func (c *console) registerRunRoutes() {
+	c.handlePage("GET /runs/{run}", runPage)
+	c.handlePage("GET /runs/{run}/record", recordPage)
+	c.handleForm("POST /runs/{run}/decide", "decide", runPage, submitDecision)
+	c.handleForm("POST /runs/{run}/do", "do", runPage, performRunAction)
+	c.mux.HandleFunc("GET /runs/{run}/lines", c.requireSignIn(serveLogLines))
+	c.mux.HandleFunc("GET /runs/{run}/output", c.requireSignIn(serveLogDownload))
 }
 
-func runPage(v *visit) page {
+func runPage(v *userRequest) page {
 	name := events.GetRun{Run: v.PathValue("run")}
-	b := runBody{Run: need[events.RunView](v, events.VerbGet, name), Why: need[events.WhyView](v, events.VerbWhy, name)}
-	if v.refused != nil {
+	b := runBody{Run: queryRequired[events.RunView](v, events.VerbGet, name), Why: queryRequired[events.WhyView](v, events.VerbWhy, name)}
+	if v.pageErr != nil {
 		return page{}
 	}
-	b.Say, b.Way, b.Spent = sayOf(&b), wayOf(&b.Run), spentOf(&b.Run)
-	b.State = cmp.Or(v.FormValue("state"), shownFirst(&b.Run))
+	b.Say, b.Way, b.Spent = newStatusBanner(&b), buildProgress(&b.Run), newTimeBreakdown(&b.Run)
+	b.State = cmp.Or(v.FormValue("state"), defaultState(&b.Run))
 	for _, s := range b.Run.Path {
 		if s.State == b.Top() {
 			b.Shown = s
 		}
 	}
-	if b.Approval = approvalOf(v, &b); b.Approval != nil {
-		changes, _ := ask[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // optional: the page still shows the digests
+	if b.Approval = newApprovalPanel(v, &b); b.Approval != nil {
+		changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // optional: the page still shows the digests
 		b.Brings = slices.DeleteFunc(changes.Changes, func(c events.ChangeView) bool { return !slices.Contains(b.Approval.Environments, c.Environment) })
 	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // log lines have their own stream
 		from, _ := strconv.Atoi(v.FormValue("from")) // 0 selects the end of the log
-		b.Log = &logPage{Run: b.Run.ID, State: b.State, Good: b.Shown.Outcome == events.Succeeded, Parts: partsOf(&b.Run, b.State)}
+		b.Log = &logPage{Run: b.Run.ID, State: b.State, Good: b.Shown.Outcome == events.Succeeded, Parts: branchPaths(&b.Run, b.State)}
 		readLog(v, b.Log, from)
 	}
-	b.Happened = happenedIn(v, b.Run.ID)
-	b.Deeds = deedsOf(v, &b.Run)
-	if d, err := ask[events.Drawing](v, events.VerbDrawing, events.Draw{Run: b.Run.ID, Embedded: true, Links: "/runs/" + url.PathEscape(b.Run.ID) + "?state="}); err == nil {
+	b.Happened = loadActivity(v, b.Run.ID)
+	b.Deeds = availableActions(v, &b.Run)
+	if d, err := queryService[events.Drawing](v, events.VerbDrawing, events.Draw{Run: b.Run.ID, Embedded: true, Links: "/runs/" + url.PathEscape(b.Run.ID) + "?state="}); err == nil {
 		b.Drawing = template.HTML(d.SVG) // safe: the engine generates the SVG and escapes names
 	}
 	return page{Name: "run", Title: b.Run.Title, Tab: "/runs", Command: "penstock why " + b.Run.ID, Run: b.Run.ID,
@@ -97,9 +97,9 @@ func (b runBody) Top() string {
 }
 
 // Address returns the URL of the run's page with the given state selected.
-func (b runBody) Address(state string) string { return runAddress(b.Run.ID, state) }
+func (b runBody) Address(state string) string { return runStateURL(b.Run.ID, state) }
 
-func runAddress(run, state string) string {
+func runStateURL(run, state string) string {
 	return "/runs/" + url.PathEscape(run) + "?" + url.Values{"state": {state}}.Encode()
 }
 
@@ -116,7 +116,7 @@ func (b runBody) Commit() string {
 
 // defaultState returns the state to select when the URL names none: the latest one
 // that is active or has failed, or else the last one before the final state.
-func shownFirst(r *events.RunView) string {
+func defaultState(r *events.RunView) string {
 	last := r.State
 	for _, s := range slices.Backward(r.Path) {
 		if s.Kind == "final" {
@@ -133,7 +133,7 @@ func shownFirst(r *events.RunView) string {
 }
 
 // activityItem is an event in a run's activity list.
-type told struct {
+type activityItem struct {
 	At         time.Time
 	Tone, Icon string
 	Text       string
@@ -142,28 +142,28 @@ type told struct {
 }
 
 // activityEventTypes are the event types shown in a run's activity list.
-var interesting = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
+var activityEventTypes = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.RunHeard, events.RunEmitted, events.StateLeft, events.GateEvaluated, events.ApprovalRequested, events.ApprovalDecided, events.ApprovalRefused, events.ApprovalStale,
 	events.ApprovalEscalated, events.CommandRefused, events.EnvironmentClosed, events.EnvironmentDeployed, events.GlassBroken, events.GlassReviewed,
 	events.DeploymentStep, events.DeploymentJudged, events.DeploymentSkipped, events.DeploymentWarning, events.EffectUndone, events.ChildStarted}
 
 // maxActivityItems limits the activity list. The record page has the full history.
-const happenedMost = 200
+const maxActivityItems = 200
 
 // loadActivity returns the activity list of a run, newest first.
-func happenedIn(v *visit, id string) (all []told) {
-	got := need[events.EventPage](v, events.VerbEvents, events.ReadEvents{Run: id, Whole: true, Types: interesting, Limit: happenedMost})
+func loadActivity(v *userRequest, id string) (all []activityItem) {
+	got := queryRequired[events.EventPage](v, events.VerbEvents, events.ReadEvents{Run: id, Whole: true, Types: activityEventTypes, Limit: maxActivityItems})
 	for i := range got.Events {
 		if h, err := events.DecodeHappening(&got.Events[i]); err == nil {
-			all = append(all, tell(&got.Events[i], h))
+			all = append(all, newActivityItem(&got.Events[i], h))
 		}
 	}
 	slices.Reverse(all)
 	return all
 }
 
-func tell(e *events.Event, h *events.Happening) told {
-	t := told{At: e.Time, Icon: "arrow", Text: run.Happened(e.Type, *h), environment: h.Environment}
+func newActivityItem(e *events.Event, h *events.Happening) activityItem {
+	t := activityItem{At: e.Time, Icon: "arrow", Text: run.Happened(e.Type, *h), environment: h.Environment}
 	switch e.Type {
 	case events.RunStarted:
 		t.Icon = "play"

@@ -11,61 +11,61 @@ import (
 )
 
 // runAction is a button that acts on a whole run, such as Retry or Cancel.
-type deed struct {
+type runAction struct {
 	Do, Name, Icon, Class string
 	Says                  string   // explanation of the effect
 	Reason                bool     // a reason is required
 	Choose                string   // name of the form field that selects from Among
 	Among                 []string // the options; the first is the default
 	Why                   string   // why the user is not allowed to do it; empty if allowed
-	action                string
+	permission            string
 }
 
 // availableActions returns the actions that apply to a run in its current state.
-func deedsOf(v *visit, r *events.RunView) (deeds []deed) {
+func availableActions(v *userRequest, r *events.RunView) (runActions []runAction) {
 	entered := enteredStates(r)
 	held := slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "held" && w.Environment == "" }) // held by a condition, not by a window or a flag
 	if (r.Status == "done" && r.Outcome != events.Succeeded || held) && len(entered) > 0 {
-		deeds = append(deeds, deed{Do: "retry", Name: "Retry", Icon: "undo", Choose: "from", Among: entered, action: workflows.ActRunRetry,
+		runActions = append(runActions, runAction{Do: "retry", Name: "Retry", Icon: "undo", Choose: "from", Among: entered, permission: workflows.ActRunRetry,
 			Says: "Restarts this run from the selected state, with the workflow version that it started with. Approvals that no longer apply are requested again."})
 	}
 	if r.Status != "done" {
-		if glass, why := overridable(v, r); len(glass) > 0 {
-			deeds = append(deeds, deed{Do: "glass", Name: "Emergency override", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: why,
+		if glass, why := overridableEnvironments(v, r); len(glass) > 0 {
+			runActions = append(runActions, runAction{Do: "glass", Name: "Emergency override", Icon: "warn", Class: "no", Reason: true, Choose: "environment", Among: glass, Why: why,
 				Says: "Lets this run bypass the environment's rules, deployment windows and holds. The override is recorded permanently, and another user must review it."})
 		}
 		if slices.ContainsFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == "paused" }) {
-			deeds = append(deeds, deed{Do: "resume", Name: "Resume", Icon: "play", action: workflows.ActRunPause, Says: "Continues the run from where it was paused."})
+			runActions = append(runActions, runAction{Do: "resume", Name: "Resume", Icon: "play", permission: workflows.ActRunPause, Says: "Continues the run from where it was paused."})
 		} else {
-			deeds = append(deeds, deed{Do: "pause", Name: "Pause", Icon: "pause", action: workflows.ActRunPause, Says: "No new tasks start until the run is resumed. Running tasks continue."})
+			runActions = append(runActions, runAction{Do: "pause", Name: "Pause", Icon: "pause", permission: workflows.ActRunPause, Says: "No new tasks start until the run is resumed. Running tasks continue."})
 		}
-		deeds = append(deeds, deed{Do: "cancel", Name: "Cancel", Icon: "x", Class: "no", Reason: true, action: workflows.ActRunCancel,
+		runActions = append(runActions, runAction{Do: "cancel", Name: "Cancel", Icon: "x", Class: "no", Reason: true, permission: workflows.ActRunCancel,
 			Says: "Ends the run and rolls back its unfinished changes to environments. This cannot be undone."})
 	}
 	actions := map[string]bool{}
-	for _, d := range deeds {
-		if d.action != "" {
-			actions[d.action] = true
+	for _, d := range runActions {
+		if d.permission != "" {
+			actions[d.permission] = true
 		}
 	}
 	if len(actions) == 0 {
-		return deeds
+		return runActions
 	}
 	// Ignore errors: the check fails for a deleted workflow, but its runs still accept
 	// commands.
-	may, _ := ask[events.Access](v, events.VerbAccess, events.AskAccess{Actions: sortedKeys(actions), Thing: r.Workflow})
-	for i := range deeds {
-		d := &deeds[i]
-		if why, barred := may.Cannot[d.action]; barred {
-			d.Why = sentence("permission denied: " + why)
+	may, _ := queryService[events.Access](v, events.VerbAccess, events.AskAccess{Actions: sortedKeys(actions), Thing: r.Workflow})
+	for i := range runActions {
+		d := &runActions[i]
+		if why, barred := may.Cannot[d.permission]; barred {
+			d.Why = toSentence("permission denied: " + why)
 		}
 	}
-	return deeds
+	return runActions
 }
 
 // Barred returns the actions that the user is not allowed to perform.
-func (b runBody) Barred() []deed {
-	return slices.DeleteFunc(slices.Clone(b.Deeds), func(d deed) bool { return d.Why == "" })
+func (b runBody) Barred() []runAction {
+	return slices.DeleteFunc(slices.Clone(b.Deeds), func(d runAction) bool { return d.Why == "" })
 }
 
 // enteredStates returns the states that a run can be retried from, most recent
@@ -82,7 +82,7 @@ func enteredStates(r *events.RunView) (names []string) {
 // overridableEnvironments returns the environments that a run is waiting to enter
 // and that allow an emergency override. If the user can override any of them, it
 // returns only those. Otherwise whyNot names the missing role.
-func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
+func overridableEnvironments(v *userRequest, r *events.RunView) (names []string, whyNot string) {
 	var waitsFor []string
 	for _, w := range r.Waiting {
 		switch w.What {
@@ -97,8 +97,8 @@ func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
 	if len(waitsFor) == 0 {
 		return nil, ""
 	}
-	defs := v.inForce()
-	me, err := ask[events.Me](v, events.VerbMe, nil)
+	defs := v.loadDefinitions()
+	me, err := queryService[events.Me](v, events.VerbMe, nil)
 	var denied, roles []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(waitsFor))) {
 		e := defs.Environments[defs.Called(name)]
@@ -114,34 +114,34 @@ func overridable(v *visit, r *events.RunView) (names []string, whyNot string) {
 	case len(names) > 0:
 		return names, ""
 	case err != nil:
-		return denied, sentence(err.Error())
+		return denied, toSentence(err.Error())
 	}
-	return denied, "Requires the role " + anded(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
+	return denied, "Requires the role " + joinList(slices.Compact(slices.Sorted(slices.Values(roles))), "or") + "."
 }
 
 // performRunAction sends the runAction selected in the form to the engine.
-func doRun(v *visit) (string, error) {
+func performRunAction(v *userRequest) (string, error) {
 	run, id, reason := v.PathValue("run"), "console-"+v.PostFormValue("id"), strings.TrimSpace(v.PostFormValue("reason"))
 	do := v.PostFormValue("do")
 	if reason == "" && (do == "cancel" || do == "glass") {
-		return "", refuse(http.StatusUnprocessableEntity, "enter a reason, which is saved in the run's record")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "enter a reason, which is saved in the run's record")
 	}
 	var err error
 	switch do {
 	case "cancel":
-		_, err = v.tell(events.VerbCancel, events.CancelRun{ID: id, Run: run, Reason: reason})
+		_, err = v.callService(events.VerbCancel, events.CancelRun{ID: id, Run: run, Reason: reason})
 	case "pause":
-		_, err = v.tell(events.VerbPause, events.PauseRun{ID: id, Run: run, Reason: reason})
+		_, err = v.callService(events.VerbPause, events.PauseRun{ID: id, Run: run, Reason: reason})
 	case "resume":
-		_, err = v.tell(events.VerbResume, events.PauseRun{ID: id, Run: run, Reason: reason})
+		_, err = v.callService(events.VerbResume, events.PauseRun{ID: id, Run: run, Reason: reason})
 	case "retry":
 		var a events.Answer
-		a, err = v.tell(events.VerbRetry, events.RetryRun{ID: id, Run: run, From: v.PostFormValue("from"), Reason: reason, Ask: true, Secrets: secretsOf(v.PostForm)})
-		askSecrets(v.PostForm, a)
+		a, err = v.callService(events.VerbRetry, events.RetryRun{ID: id, Run: run, From: v.PostFormValue("from"), Reason: reason, Ask: true, Secrets: secretsFromForm(v.PostForm)})
+		promptForSecrets(v.PostForm, a)
 	case "glass":
-		_, err = v.tell(events.VerbBreakGlass, events.BreakGlass{ID: id, Run: run, Environment: v.PostFormValue("environment"), Reason: reason})
+		_, err = v.callService(events.VerbBreakGlass, events.BreakGlass{ID: id, Run: run, Environment: v.PostFormValue("environment"), Reason: reason})
 	default:
-		err = refuse(http.StatusBadRequest, "unknown action %q", do)
+		err = httpErrorf(http.StatusBadRequest, "unknown action %q", do)
 	}
 	return "/runs/" + url.PathEscape(run), err
 }

@@ -13,11 +13,11 @@ import (
 )
 
 // undoWindow is how long a user can undo an approval before it takes effect.
-const takeBack = 10 * time.Second
+const undoWindow = 10 * time.Second
 
 // approvalPanel is the data for the panel that shows approvers and their
 // decisions, while a run is waiting for them and afterward.
-type approval struct {
+type approvalPanel struct {
 	events.WaitReason
 	Open    bool
 	Said    []events.DecisionView // each user's latest decision
@@ -31,8 +31,8 @@ type approval struct {
 
 // newApprovalPanel returns the panel for the selected state, or nil if that state
 // has no approval.
-func approvalOf(v *visit, b *runBody) *approval {
-	a := &approval{}
+func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
+	a := &approvalPanel{}
 	visit := 0
 	for _, s := range b.Run.Path {
 		if s.State == b.State && s.Kind == "approval" {
@@ -47,12 +47,12 @@ func approvalOf(v *visit, b *runBody) *approval {
 	if visit == 0 && !a.Open {
 		return nil
 	}
-	said := 0
+	decisionCount := 0
 	for _, d := range b.Run.Decisions {
 		if d.State != b.State || visit > 0 && d.Visit != visit || d.Decision == events.Escalate || d.Decision == events.NameAuthors {
 			continue
 		}
-		if said++; visit == 0 && a.Since != nil && d.At.Before(*a.Since) {
+		if decisionCount++; visit == 0 && a.Since != nil && d.At.Before(*a.Since) {
 			continue // belongs to an earlier canary step
 		}
 		a.Said = append(slices.DeleteFunc(a.Said, func(old events.DecisionView) bool { return old.By == d.By }), d)
@@ -69,18 +69,18 @@ func approvalOf(v *visit, b *runBody) *approval {
 		}
 	}
 	bound, _ := json.Marshal(a.Bound) // cannot fail: a map of strings
-	a.Shown, a.Attempt = string(bound), fmt.Sprintf("%s-%d-%d", b.State, visit, said)
+	a.Shown, a.Attempt = string(bound), fmt.Sprintf("%s-%d-%d", b.State, visit, decisionCount)
 	return a
 }
 
 // submitDecision sends the decision in the form to the engine. An approval is
 // deferred by undoWindow so that it can be undone, unless the request would expire
 // first.
-func decide(v *visit) (string, error) {
+func submitDecision(v *userRequest) (string, error) {
 	d := events.Decide{ID: "console-" + v.PostFormValue("do") + "-" + v.PostFormValue("id"), Run: v.PathValue("run"), State: v.PostFormValue("state"),
 		Comment: strings.TrimSpace(v.PostFormValue("comment")), Content: v.PostFormValue("content")}
-	to := runAddress(d.Run, d.State) + "#decide"
-	why, err := ask[events.WhyView](v, events.VerbWhy, events.GetRun{Run: d.Run})
+	to := runStateURL(d.Run, d.State) + "#decide"
+	why, err := queryService[events.WhyView](v, events.VerbWhy, events.GetRun{Run: d.Run})
 	if err != nil {
 		return "", err
 	}
@@ -90,33 +90,33 @@ func decide(v *visit) (string, error) {
 	}
 	switch do := v.PostFormValue("do"); do {
 	case "approve":
-		d.Decision, d.NotBefore = events.Defer, time.Now().Add(takeBack)
+		d.Decision, d.NotBefore = events.Defer, time.Now().Add(undoWindow)
 		if open.Until != nil && !d.NotBefore.Before(*open.Until) {
 			d.Decision, d.NotBefore = events.Approve, time.Time{}
 		}
 	case "reject", "changes":
 		d.Decision = map[string]string{"reject": events.Reject, "changes": events.RequestChanges}[do]
 		if d.Comment == "" {
-			return "", refuse(http.StatusUnprocessableEntity, "enter a comment that explains your decision to the authors of the change")
+			return "", httpErrorf(http.StatusUnprocessableEntity, "enter a comment that explains your decision to the authors of the change")
 		}
 	case "delegate":
 		d.Decision, d.To, d.Content = events.Delegate, v.PostFormValue("to"), ""
 	case "withdraw":
 		d.Decision, d.Content = events.Withdraw, ""
 	default:
-		return "", refuse(http.StatusBadRequest, "unknown decision %q", do)
+		return "", httpErrorf(http.StatusBadRequest, "unknown decision %q", do)
 	}
 	if d.Content != "" && open.Content != "" && d.Content != open.Content {
-		return "", refuse(http.StatusConflict, "your decision was not recorded, because the request changed after you loaded the page: %s. Review it and decide again",
-			strings.Join(differences(v.PostFormValue("shown"), open.Bound), "; "))
+		return "", httpErrorf(http.StatusConflict, "your decision was not recorded, because the request changed after you loaded the page: %s. Review it and decide again",
+			strings.Join(describeBoundChanges(v.PostFormValue("shown"), open.Bound), "; "))
 	}
-	_, err = v.tell(events.VerbDecide, d)
+	_, err = v.callService(events.VerbDecide, d)
 	return to, err
 }
 
 // describeDecision returns the verb phrase that follows the user's name, such as
 // "requested changes".
-func saidIn(d events.DecisionView) string {
+func describeDecision(d events.DecisionView) string {
 	switch d.Decision {
 	case events.RequestChanges:
 		return "requested changes"
@@ -130,14 +130,14 @@ func saidIn(d events.DecisionView) string {
 
 // describeBoundChanges lists the values that differ between shown, the JSON that the
 // form was rendered with, and current.
-func differences(shown string, now map[string]string) (changes []string) {
+func describeBoundChanges(shown string, current map[string]string) (changes []string) {
 	before := map[string]string{}
 	_ = json.Unmarshal([]byte(shown), &before) // on error, every value counts as new
 	all := maps.Clone(before)
-	maps.Copy(all, now)
+	maps.Copy(all, current)
 	for _, path := range sortedKeys(all) {
-		if was, is := before[path], now[path]; was != is {
-			changes = append(changes, fmt.Sprintf("%s changed from %s to %s", path, orNothing(was), orNothing(is)))
+		if was, is := before[path], current[path]; was != is {
+			changes = append(changes, fmt.Sprintf("%s changed from %s to %s", path, valueOrNone(was), valueOrNone(is)))
 		}
 	}
 	if len(changes) == 0 {
@@ -146,7 +146,7 @@ func differences(shown string, now map[string]string) (changes []string) {
 	return changes
 }
 
-func orNothing(text string) string {
+func valueOrNone(text string) string {
 	if text == "" {
 		return "(none)"
 	}

@@ -16,15 +16,15 @@ import (
 
 // canaryMetric holds the samples of one analysis query of a deployment or flag
 // release.
-type metric struct {
+type canaryMetric struct {
 	State, Name string
 	Pass        string // the condition that a sample must meet
 	Users       bool   // compares users with and without a flag, instead of two versions
-	Samples     []sample
+	Samples     []metricSample
 }
 
 // metricSample is one measurement of a canaryMetric.
-type sample struct {
+type metricSample struct {
 	At              time.Time
 	Value, Baseline *float64
 	Verdict         string // verdictPassed, verdictFailed or verdictInconclusive
@@ -39,30 +39,30 @@ const (
 )
 
 // Failed reports whether the sample counts as a failure of the analysis.
-func (s sample) Failed() bool { return s.Verdict == verdictFailed }
+func (s metricSample) Failed() bool { return s.Verdict == verdictFailed }
 
 // canaryBody is the data for the page that shows a run's canary metrics.
 type canaryBody struct {
 	Run     events.RunView
-	Metrics []*metric
+	Metrics []*canaryMetric
 }
 
-func canaryPage(v *visit) page {
-	r := need[events.RunView](v, events.VerbGet, events.GetRun{Run: v.PathValue("run")})
-	metrics, err := metricsOf(v, &r)
-	if v.refused == nil {
-		v.refused = err
+func canaryPage(v *userRequest) page {
+	r := queryRequired[events.RunView](v, events.VerbGet, events.GetRun{Run: v.PathValue("run")})
+	metrics, err := loadCanaryMetrics(v, &r)
+	if v.pageErr == nil {
+		v.pageErr = err
 	}
 	return page{Name: "canary", Title: "Canary metrics for " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, metrics}}
 }
 
 // loadCanaryMetrics reads all samples from a run's records.
-func metricsOf(v *visit, r *events.RunView) (all []*metric, err error) {
+func loadCanaryMetrics(v *userRequest, r *events.RunView) (all []*canaryMetric, err error) {
 	if !slices.ContainsFunc(r.Path, func(s events.Step) bool { return s.Kind == "deploy" || s.Kind == "release" }) {
 		return nil, nil
 	}
 	for q := (events.GetRun{Run: r.ID}); ; {
-		part, err := ask[events.Records](v, events.VerbRecords, q)
+		part, err := queryService[events.Records](v, events.VerbRecords, q)
 		if err != nil {
 			return nil, err
 		}
@@ -71,7 +71,7 @@ func metricsOf(v *visit, r *events.RunView) (all []*metric, err error) {
 			if err != nil {
 				return nil, err
 			}
-			all = measured(all, rec)
+			all = appendSamples(all, rec)
 		}
 		if part.Next <= q.After {
 			return all, nil
@@ -82,47 +82,49 @@ func metricsOf(v *visit, r *events.RunView) (all []*metric, err error) {
 
 // appendSamples adds the samples in r to all. Entering a state again discards its
 // earlier samples.
-func measured(all []*metric, r *record.Record) []*metric {
+func appendSamples(all []*canaryMetric, r *record.Record) []*canaryMetric {
 	for _, e := range r.Events {
 		dot := max(0, strings.LastIndex(e.Data.State, "."))
 		state, name := e.Data.State[:dot], strings.TrimPrefix(e.Data.State[dot:], ".")
 		switch {
 		case e.Type == events.StateEntered:
-			all = slices.DeleteFunc(all, func(m *metric) bool { return m.State == e.Data.State || strings.HasPrefix(m.State, e.Data.State+".") })
+			all = slices.DeleteFunc(all, func(m *canaryMetric) bool {
+				return m.State == e.Data.State || strings.HasPrefix(m.State, e.Data.State+".")
+			})
 		case e.Type == events.TaskFinished && e.Data.Kind == "sample":
-			i := slices.IndexFunc(all, func(m *metric) bool { return m.State == state && m.Name == name })
+			i := slices.IndexFunc(all, func(m *canaryMetric) bool { return m.State == state && m.Name == name })
 			if i < 0 {
-				i, all = len(all), append(all, &metric{State: state, Name: name})
+				i, all = len(all), append(all, &canaryMetric{State: state, Name: name})
 			}
-			all[i].add(r, e.Data)
+			all[i].addSample(r, e.Data)
 		}
 	}
 	return all
 }
 
-func (m *metric) add(r *record.Record, h events.Happening) {
-	s := sample{At: time.UnixMilli(r.T).UTC(), Value: valueOf(h.Outputs["value"]), Baseline: valueOf(h.Outputs["baseline"]), Verdict: verdictInconclusive}
+func (m *canaryMetric) addSample(r *record.Record, h events.Happening) {
+	s := metricSample{At: time.UnixMilli(r.T).UTC(), Value: parseFiniteFloat(h.Outputs["value"]), Baseline: parseFiniteFloat(h.Outputs["baseline"]), Verdict: verdictInconclusive}
 	if h.Error != nil {
 		s.Why = h.Error.Message
 	}
-	var pass, fail, either bool
+	var pass, fail, passRuleOnly bool
 	for _, d := range r.Decisions {
-		held, _ := d.Value.(bool)
+		result, _ := d.Value.(bool)
 		switch {
 		case !strings.Contains(d.Rule, ".analysis["):
 		case strings.HasSuffix(d.Rule, ".pass"):
-			m.Pass, pass = d.Source, held
+			m.Pass, pass = d.Source, result
 			m.Users = strings.Contains(d.Rule, ".release.")
 			s.Why = cmp.Or(s.Why, d.Error)
-			either = d.Error == ""
+			passRuleOnly = d.Error == ""
 		case strings.HasSuffix(d.Rule, ".fail"):
-			fail, either = held, false
+			fail, passRuleOnly = result, false
 			s.Why = cmp.Or(s.Why, d.Error)
 		}
 	}
 	switch {
 	case s.Why != "":
-	case fail, either && !pass: // without a fail rule, a sample that does not pass has failed
+	case fail, passRuleOnly && !pass: // without a fail rule, a sample that does not pass has failed
 		s.Verdict = verdictFailed
 	case pass:
 		s.Verdict = verdictPassed
@@ -130,7 +132,7 @@ func (m *metric) add(r *record.Record, h events.Happening) {
 	m.Samples = append(m.Samples, s)
 }
 
-func valueOf(v any) *float64 {
+func parseFiniteFloat(v any) *float64 {
 	f, err := strconv.ParseFloat(fmt.Sprint(v), 64)
 	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
 		return nil
@@ -139,10 +141,10 @@ func valueOf(v any) *float64 {
 }
 
 // Last returns the formatted value of the latest sample.
-func (m *metric) Last() string { return m.Samples[len(m.Samples)-1].Text() }
+func (m *canaryMetric) Last() string { return m.Samples[len(m.Samples)-1].Text() }
 
 // Text returns the formatted value of the sample.
-func (s sample) Text() string {
+func (s metricSample) Text() string {
 	if s.Value == nil {
 		return "no value"
 	}
@@ -150,43 +152,43 @@ func (s sample) Text() string {
 }
 
 // Old returns the formatted baseline value, or "" if there is none.
-func (s sample) Old() string {
+func (s metricSample) Old() string {
 	if s.Baseline == nil {
 		return ""
 	}
-	return sample{Value: s.Baseline}.Text()
+	return metricSample{Value: s.Baseline}.Text()
 }
 
 // Words returns a text alternative to the chart, for screen readers.
-func (m *metric) Words() string {
+func (m *canaryMetric) Words() string {
 	counts := map[string]int{}
 	for _, s := range m.Samples {
 		counts[s.Verdict]++
 	}
-	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, plural(len(m.Samples), "sample", "samples"), counts[verdictPassed], counts[verdictFailed], m.Last())
+	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, pluralize(len(m.Samples), "sample", "samples"), counts[verdictPassed], counts[verdictFailed], m.Last())
 }
 
 // lineChart is the SVG geometry of a metric in a 300 by 54 box.
-type chart struct {
+type lineChart struct {
 	Line, Old string // SVG paths of the values and the baseline
 	Limit     string
-	Points    []point
+	Points    []chartPoint
 }
 
-type point struct {
+type chartPoint struct {
 	X, Y float64
 	Bad  bool
 }
 
 // thresholdPattern matches a rule that compares a sample's value with a constant.
-var bound = regexp.MustCompile(`^\s*value\s*[<>]=?\s*([0-9.]+)\s*$`)
+var thresholdPattern = regexp.MustCompile(`^\s*value\s*[<>]=?\s*([0-9.]+)\s*$`)
 
 // Chart plots the samples over time. The y-axis starts at 0 unless a value is
 // negative.
-func (m *metric) Chart() (c chart) {
+func (m *canaryMetric) Chart() (c lineChart) {
 	low, high := 0.0, 0.0
 	limit := math.NaN()
-	if b := bound.FindStringSubmatch(m.Pass); b != nil {
+	if b := thresholdPattern.FindStringSubmatch(m.Pass); b != nil {
 		limit, _ = strconv.ParseFloat(b[1], 64)
 		high = limit
 	}
@@ -213,7 +215,7 @@ func (m *metric) Chart() (c chart) {
 		}
 		if s.Value != nil {
 			c.Line = next(c.Line, x, y(*s.Value))
-			c.Points = append(c.Points, point{x, y(*s.Value), s.Failed()})
+			c.Points = append(c.Points, chartPoint{x, y(*s.Value), s.Failed()})
 		}
 	}
 	return c

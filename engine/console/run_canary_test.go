@@ -10,7 +10,7 @@ import (
 )
 
 // sampleRecord returns a stored record for a finished sample task.
-func sampled(t *testing.T, v int64, h events.Happening, rules ...record.Decision) events.StoredRecord {
+func sampleRecord(t *testing.T, v int64, h events.Happening, rules ...record.Decision) events.StoredRecord {
 	t.Helper()
 	h.Kind, h.State = "sample", "production.errors"
 	p, err := json.Marshal(record.Record{Format: record.FormatVersion, V: v, T: 1_796_000_000_000 + v*30_000, Decisions: rules, Events: []record.Emitted{{Type: events.TaskFinished, Data: h}}, State: []byte("{}")})
@@ -20,18 +20,18 @@ func sampled(t *testing.T, v int64, h events.Happening, rules ...record.Decision
 	return events.StoredRecord{Seq: uint64(v), Record: p}
 }
 
-func TestTheReleaseOfAFlagComparesUsers(t *testing.T) {
+func TestCanary_FlagReleaseComparesUsers(t *testing.T) {
 	t.Parallel()
 	with := record.Decision{Rule: "spec.states.production.release.analysis[0].pass", Source: "value <= baseline", Value: true}
 	run := events.RunView{ID: "r9", Title: "new checkout", Workflow: "reveal", Path: []events.Step{{State: "production", Kind: "release"}},
 		Waiting: []events.WaitReason{{State: "production", What: "analysis", Environment: "new-checkout@production", Summary: "25 % of users get new-checkout in production; step 2 of 3: analyze for 1h"}}}
-	h := pagesOf(atShop(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbRecords: events.Records{
-		Records: []events.StoredRecord{sampled(t, 1, events.Happening{Outcome: events.Succeeded, Outputs: map[string]any{"value": 0.1, "baseline": 0.2}}, with)}}}))
-	shows(t, open(h, "marta's", "/runs/r9/canary"), `<th scope="col">Flag on</th><th scope="col">Flag off</th>`, "<td>passed")
-	shows(t, open(h, "marta's", "/runs/r9"), "25 % of users get new-checkout in production")
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbRecords: events.Records{
+		Records: []events.StoredRecord{sampleRecord(t, 1, events.Happening{Outcome: events.Succeeded, Outputs: map[string]any{"value": 0.1, "baseline": 0.2}}, with)}}}))
+	assertPageShows(t, httpGet(h, "marta's", "/runs/r9/canary"), `<th scope="col">Flag on</th><th scope="col">Flag off</th>`, "<td>passed")
+	assertPageShows(t, httpGet(h, "marta's", "/runs/r9"), "25 % of users get new-checkout in production")
 }
 
-func TestACanaryIsDrawnFromTheSamplesInItsRecord(t *testing.T) {
+func TestCanary_ChartsRecordedSamples(t *testing.T) {
 	t.Parallel()
 	rule := func(name, source string, held bool) record.Decision {
 		return record.Decision{Rule: "spec.states.production.deploy.analysis[0]." + name, Source: source, Value: held}
@@ -40,21 +40,21 @@ func TestACanaryIsDrawnFromTheSamplesInItsRecord(t *testing.T) {
 		return events.Happening{Outcome: events.Succeeded, Outputs: map[string]any{"value": v, "baseline": 0.002}}
 	}
 	parts := []events.Records{
-		{Next: 2, Records: []events.StoredRecord{sampled(t, 1, value(0.001), rule("pass", "value < 0.01", true), rule("fail", "value > 0.05", false)),
-			sampled(t, 2, value(0.2), rule("pass", "value < 0.01", false), rule("fail", "value > 0.05", true))}},
-		{Records: []events.StoredRecord{sampled(t, 3, value(0.03), rule("pass", "value < 0.01", false), rule("fail", "value > 0.05", false)),
-			sampled(t, 4, events.Happening{Outcome: events.Failed, Error: &events.TaskError{Message: "<no> answer"}}),
-			sampled(t, 5, value(0.004), rule("pass", "value < 0.01", true))}},
+		{Next: 2, Records: []events.StoredRecord{sampleRecord(t, 1, value(0.001), rule("pass", "value < 0.01", true), rule("fail", "value > 0.05", false)),
+			sampleRecord(t, 2, value(0.2), rule("pass", "value < 0.01", false), rule("fail", "value > 0.05", true))}},
+		{Records: []events.StoredRecord{sampleRecord(t, 3, value(0.03), rule("pass", "value < 0.01", false), rule("fail", "value > 0.05", false)),
+			sampleRecord(t, 4, events.Happening{Outcome: events.Failed, Error: &events.TaskError{Message: "<no> answer"}}),
+			sampleRecord(t, 5, value(0.004), rule("pass", "value < 0.01", true))}},
 	}
 	run := events.RunView{ID: "r9", Title: "faster", Path: []events.Step{{State: "production", Kind: "deploy"}}}
-	h := pagesOf(atShop(fake{events.VerbGet: run, events.VerbRecords: func(body []byte) any {
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbGet: run, events.VerbRecords: func(body []byte) any {
 		var q events.GetRun
-		keeps(&q)(body)
+		captureRequest(&q)(body)
 		return parts[min(q.After, 1)]
 	}, events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Holder: "r9", Open: true}}}}))
 	for _, path := range []string{"/runs/r9/canary", "/environments/shop"} {
-		w := open(h, "marta's", path)
-		shows(t, w, "errors: 0.004", "value &lt; 0.01", "5 samples, of which 2 passed and 1 failed",
+		w := httpGet(h, "marta's", path)
+		assertPageShows(t, w, "errors: 0.004", "value &lt; 0.01", "5 samples, of which 2 passed and 1 failed",
 			`<path class="limit" d="M0 51.5h300"/>`, `<path class="line" d="M0.0 53.8L75.0 4.0L`, `<th scope="col">Old version</th>`, "0.002", "&lt;no&gt; answer")
 		if n := strings.Count(w.Body.String(), "inconclusive"); n != 2 {
 			t.Errorf("%s: %d samples are inconclusive", path, n)

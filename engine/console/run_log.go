@@ -18,10 +18,10 @@ import (
 )
 
 // logPageBytes is the maximum amount of output on one page.
-const logBytes = 64 << 10
+const logPageBytes = 64 << 10
 
 // maxLogChunks is the maximum number of output chunks to read per request.
-const logMost = 1000
+const maxLogChunks = 1000
 
 // logPage is one page of a state's output: either its end, or the part that starts
 // at a given line.
@@ -35,7 +35,7 @@ type logPage struct {
 	Error      int  // number of the first line that looks like an error
 	Parts      []string
 	Removed    int // retention in days, if the output has been deleted
-	at         mark
+	position   logPosition
 }
 
 type logLine struct {
@@ -46,18 +46,18 @@ type logLine struct {
 
 // logPosition is a position in a state's output: a read cursor and the number of the
 // preceding line.
-type mark struct {
-	after uint64
-	line  int
-	size  int // in bytes
+type logPosition struct {
+	cursor uint64
+	line   int
+	offset int // in bytes
 }
 
-func (p mark) String() string { return fmt.Sprintf("%d.%d", p.after, p.line) }
+func (p logPosition) String() string { return fmt.Sprintf("%d.%d", p.cursor, p.line) }
 
-func placeIn(text string) (p mark) {
+func parseLogPosition(text string) (p logPosition) {
 	cursor, number, _ := strings.Cut(text, ".")
-	p.after, _ = strconv.ParseUint(cursor, 10, 64) // invalid input selects the start of the log
-	if p.after > 0 {
+	p.cursor, _ = strconv.ParseUint(cursor, 10, 64) // invalid input selects the start of the log
+	if p.cursor > 0 {
 		p.line, _ = strconv.Atoi(number)
 	}
 	p.line = max(0, p.line)
@@ -66,59 +66,59 @@ func placeIn(text string) (p mark) {
 
 // readLog fills p with the page that starts at line from, or with the last page if
 // from is 0.
-func readLog(v *visit, p *logPage, from int) {
-	o := outlineOf(v, p.Run, p.State)
-	p.From, p.Error, p.at = from > 0, o.err, o.before(from)
-	until, more := time.Now().Add(lookingInto), true
+func readLog(v *userRequest, p *logPage, from int) {
+	o := updateLogIndex(v, p.Run, p.State)
+	p.From, p.Error, p.position = from > 0, o.firstErrorLine, o.startPosition(from)
+	until, more := time.Now().Add(logScanBudget), true
 	for more && !p.Full && time.Now().Before(until) {
-		more = p.read(v, 0)
-		p.cut(from)
+		more = p.readMore(v, 0)
+		p.trimToPage(from)
 	}
 	if from == 0 && len(p.Lines) == 0 { // the output that was indexed may have been deleted
-		p.at = mark{}
-		more = p.read(v, 0)
+		p.position = logPosition{}
+		more = p.readMore(v, 0)
 	}
 	p.Full = p.Full || more
-	p.clean()
+	p.formatLines()
 }
 
 // readMore appends the next lines and reports whether more may follow. It waits up
 // to waitMillis for new output.
-func (p *logPage) read(v *visit, wait int64) (more bool) {
-	out := need[events.Output](v, events.VerbOutput, events.ReadOutput{Run: p.Run, State: p.State, After: p.at.after, Limit: logMost, Wait: wait})
-	if v.refused != nil {
+func (p *logPage) readMore(v *userRequest, waitMillis int64) (more bool) {
+	out := queryRequired[events.Output](v, events.VerbOutput, events.ReadOutput{Run: p.Run, State: p.State, After: p.position.cursor, Limit: maxLogChunks, Wait: waitMillis})
+	if v.pageErr != nil {
 		return false
 	}
 	for _, c := range out.Chunks {
-		p.at.size += len(c.Text)
+		p.position.offset += len(c.Text)
 		for line := range strings.Lines(c.Text) {
-			p.at.line++
-			p.Lines = append(p.Lines, logLine{N: p.at.line, Text: line})
+			p.position.line++
+			p.Lines = append(p.Lines, logLine{N: p.position.line, Text: line})
 		}
 	}
 	p.Removed, p.Done = out.RemovedAfter, out.Done
-	more, p.at.after = out.Next != p.at.after, out.Next
+	more, p.position.cursor = out.Next != p.position.cursor, out.Next
 	return more
 }
 
 // formatLines prepares raw lines for display: it sets their IDs, strips control
 // characters and flags errors.
-func (p *logPage) clean() {
+func (p *logPage) formatLines() {
 	for i := range p.Lines {
 		l := &p.Lines[i]
-		l.ID, l.Text = p.State+"-L"+strconv.Itoa(l.N), lineText(l.Text)
-		l.Bad = !p.Good && tellsError(l.Text)
+		l.ID, l.Text = p.State+"-L"+strconv.Itoa(l.N), sanitizeLine(l.Text)
+		l.Bad = !p.Good && looksLikeError(l.Text)
 	}
 }
 
 // trimToPage keeps one page of lines, starting at line from. If from is 0, it keeps
 // the last page.
-func (p *logPage) cut(from int) {
+func (p *logPage) trimToPage(from int) {
 	size := 0
 	if from > 0 {
-		p.Lines = p.Lines[min(len(p.Lines), max(0, from-p.at.line+len(p.Lines)-1)):]
+		p.Lines = p.Lines[min(len(p.Lines), max(0, from-p.position.line+len(p.Lines)-1)):]
 		for i, line := range p.Lines {
-			if size += len(line.Text); size > logBytes && i > 0 {
+			if size += len(line.Text); size > logPageBytes && i > 0 {
 				p.Lines, p.Full = p.Lines[:i], true
 				return
 			}
@@ -126,7 +126,7 @@ func (p *logPage) cut(from int) {
 		return
 	}
 	for i, line := range slices.Backward(p.Lines) {
-		if size += len(line.Text); size > logBytes && i < len(p.Lines)-1 {
+		if size += len(line.Text); size > logPageBytes && i < len(p.Lines)-1 {
 			p.Lines = p.Lines[i+1:]
 			return
 		}
@@ -144,13 +144,13 @@ func (p *logPage) Earlier() int {
 // Later returns the first line of the next page.
 func (p *logPage) Later() int {
 	if len(p.Lines) == 0 {
-		return p.at.line + 1
+		return p.position.line + 1
 	}
 	return p.Lines[len(p.Lines)-1].N + 1
 }
 
 // contextLines is the number of lines shown above a linked line.
-const linesBefore = 20
+const contextLines = 20
 
 // ToError returns the URL of the first line that looks like an error.
 func (p *logPage) ToError() string {
@@ -158,7 +158,7 @@ func (p *logPage) ToError() string {
 	if slices.ContainsFunc(p.Lines, func(l logLine) bool { return l.N == p.Error }) {
 		return to
 	}
-	return p.To(max(1, p.Error-linesBefore)) + to
+	return p.To(max(1, p.Error-contextLines)) + to
 }
 
 // To returns the URL of the page of output that starts at line.
@@ -167,7 +167,7 @@ func (p *logPage) To(line int) string {
 }
 
 // Next returns the encoded position that follows this page.
-func (p *logPage) Next() string { return p.at.String() }
+func (p *logPage) Next() string { return p.position.String() }
 
 // Feed returns the URL that the browser polls for new lines. The browser appends a
 // position to it.
@@ -182,7 +182,7 @@ func (p *logPage) Whole() string {
 
 // sanitizeLine removes escape sequences and control characters from a line of
 // output, along with text that a carriage return overwrote.
-func lineText(line string) string {
+func sanitizeLine(line string) string {
 	line = strings.TrimRight(line, "\r\n")
 	line = line[strings.LastIndexByte(line, '\r')+1:]
 	return strings.Map(func(r rune) rune {
@@ -196,13 +196,13 @@ func lineText(line string) string {
 // serveLogLines is the long-polling endpoint that returns the lines after a
 // position. The Penstock-Next header holds the next position, and is omitted once
 // the output is complete.
-func logLines(w http.ResponseWriter, v *visit) {
-	p := &logPage{Run: v.PathValue("run"), State: v.FormValue("state"), at: placeIn(v.FormValue("from"))}
-	if p.read(v, idle.Milliseconds()); v.refused != nil {
-		http.Error(w, v.refused.Error(), statusOf(v.refused))
+func serveLogLines(w http.ResponseWriter, v *userRequest) {
+	p := &logPage{Run: v.PathValue("run"), State: v.FormValue("state"), position: parseLogPosition(v.FormValue("from"))}
+	if p.readMore(v, liveIdleTimeout.Milliseconds()); v.pageErr != nil {
+		http.Error(w, v.pageErr.Error(), httpStatusOf(v.pageErr))
 		return
 	}
-	p.clean()
+	p.formatLines()
 	var b bytes.Buffer
 	if err := templates()["run"].ExecuteTemplate(&b, "lines", p); err != nil {
 		http.Error(w, "cannot render the log lines", http.StatusInternalServerError)
@@ -216,12 +216,12 @@ func logLines(w http.ResponseWriter, v *visit) {
 }
 
 // serveLogDownload sends a state's raw output so far as a file.
-func wholeLog(w http.ResponseWriter, v *visit) {
+func serveLogDownload(w http.ResponseWriter, v *userRequest) {
 	run, state := v.PathValue("run"), v.FormValue("state")
 	for after, begun := uint64(0), false; ; {
-		out, err := ask[events.Output](v, events.VerbOutput, events.ReadOutput{Run: run, State: state, After: after, Limit: logMost})
+		out, err := queryService[events.Output](v, events.VerbOutput, events.ReadOutput{Run: run, State: state, After: after, Limit: maxLogChunks})
 		if err != nil && !begun {
-			http.Error(w, err.Error(), statusOf(err))
+			http.Error(w, err.Error(), httpStatusOf(err))
 			return
 		} else if err != nil {
 			panic(http.ErrAbortHandler) // otherwise the truncated file would look complete
@@ -229,7 +229,7 @@ func wholeLog(w http.ResponseWriter, v *visit) {
 		if !begun {
 			begun = true
 			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-			w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", fileName(run+"-"+state)+".log"))
+			w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", sanitizeFileName(run+"-"+state)+".log"))
 		}
 		for _, c := range out.Chunks {
 			if _, err := io.WriteString(w, c.Text); err != nil {
@@ -245,7 +245,7 @@ func wholeLog(w http.ResponseWriter, v *visit) {
 
 // sanitizeFileName replaces characters that are unsafe in a file name with
 // underscores.
-func fileName(s string) string {
+func sanitizeFileName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < 128 && (unicode.IsLetter(r) || unicode.IsDigit(r) || r == '-' || r == '.') {
 			return r
@@ -256,7 +256,7 @@ func fileName(s string) string {
 
 // branchPaths returns the paths of a state's branches, each of which has its own
 // output.
-func partsOf(r *events.RunView, state string) (parts []string) {
+func branchPaths(r *events.RunView, state string) (parts []string) {
 	state, _, _ = strings.Cut(state, ".")
 	for _, s := range r.Path {
 		if s.State == state && (s.Kind == "parallel" || s.Kind == "forEach") {
@@ -277,86 +277,86 @@ func partsOf(r *events.RunView, state string) (parts []string) {
 
 // logIndex records positions in a log, so that a page can be read without scanning
 // from the start.
-type outline struct {
-	places []mark // ascending, and at most one request apart
-	err    int    // 0 if no line looks like an error
+type logIndex struct {
+	positions      []logPosition // ascending, and at most one request apart
+	firstErrorLine int           // 0 if no line looks like an error
 }
 
 // startPosition returns the position to read from for the page that starts at line,
 // or for the last page if line is 0.
-func (o outline) before(line int) mark {
-	last := o.places[len(o.places)-1]
-	for _, p := range slices.Backward(o.places) {
-		if line > 0 && p.line < line || line == 0 && last.size-p.size >= logBytes {
+func (o logIndex) startPosition(line int) logPosition {
+	last := o.positions[len(o.positions)-1]
+	for _, p := range slices.Backward(o.positions) {
+		if line > 0 && p.line < line || line == 0 && last.offset-p.offset >= logPageBytes {
 			return p
 		}
 	}
-	return mark{}
+	return logPosition{}
 }
 
 // maxLogIndexes is the maximum number of entries in a logIndexCache.
-const mostOutlines = 1000
+const maxLogIndexes = 1000
 
-type outlines struct {
+type logIndexCache struct {
 	sync.Mutex
-	of map[string]outline
+	entries map[string]logIndex
 }
 
 // logScanBudget limits the time that one request spends scanning a long log. The
 // next request continues where it stopped.
-const lookingInto = time.Second
+const logScanBudget = time.Second
 
 // updateLogIndex extends the cached index of a log with any new output and returns
 // it.
-func outlineOf(v *visit, run, state string) outline {
-	kept, key := &v.c.logs, run+" "+state
-	kept.Lock()
-	o, ok := kept.of[key]
-	kept.Unlock()
+func updateLogIndex(v *userRequest, run, state string) logIndex {
+	cache, key := &v.console.logIndexes, run+" "+state
+	cache.Lock()
+	o, ok := cache.entries[key]
+	cache.Unlock()
 	if !ok {
-		o.places = []mark{{}}
+		o.positions = []logPosition{{}}
 	}
-	for until := time.Now().Add(lookingInto); time.Now().Before(until); {
-		p := logPage{Run: run, State: state, at: o.places[len(o.places)-1]}
-		more := p.read(v, 0)
-		for i := 0; i < len(p.Lines) && o.err == 0; i++ {
-			if l := p.Lines[i]; mayTellError(l.Text) && tellsError(lineText(l.Text)) {
-				o.err = l.N
+	for until := time.Now().Add(logScanBudget); time.Now().Before(until); {
+		p := logPage{Run: run, State: state, position: o.positions[len(o.positions)-1]}
+		more := p.readMore(v, 0)
+		for i := 0; i < len(p.Lines) && o.firstErrorLine == 0; i++ {
+			if l := p.Lines[i]; hasErrorSubstring(l.Text) && looksLikeError(sanitizeLine(l.Text)) {
+				o.firstErrorLine = l.N
 			}
 		}
 		if !more {
 			break
 		}
-		if last := len(o.places) - 1; last > 0 && p.at.size-o.places[last-1].size < logBytes {
-			o.places = o.places[:last]
+		if last := len(o.positions) - 1; last > 0 && p.position.offset-o.positions[last-1].offset < logPageBytes {
+			o.positions = o.positions[:last]
 		}
-		o.places = append(slices.Clip(o.places), p.at) // copy, because other requests share the slice
+		o.positions = append(slices.Clip(o.positions), p.position) // copy, because other requests share the slice
 	}
-	if v.refused != nil {
+	if v.pageErr != nil {
 		return o
 	}
-	kept.Lock()
-	defer kept.Unlock()
-	if kept.of == nil || len(kept.of) >= mostOutlines {
-		kept.of = map[string]outline{}
+	cache.Lock()
+	defer cache.Unlock()
+	if cache.entries == nil || len(cache.entries) >= maxLogIndexes {
+		cache.entries = map[string]logIndex{}
 	}
-	kept.of[key] = o
+	cache.entries[key] = o
 	return o
 }
 
 var (
-	anError = regexp.MustCompile(`(?i)(?:^|[\s\[(:])(?:error|err!|fatal|panic|fail|failed|failure|exception|traceback)(?:[\s:!,\])\[]|$)|[a-z](?:Error|Exception)\b`)
-	noError = regexp.MustCompile(`(?i)\b(?:0|no|without) (?:error|fail)\w*|\b(?:error|fail)\w*\s*[:=]\s*0\b`)
+	errorPattern      = regexp.MustCompile(`(?i)(?:^|[\s\[(:])(?:error|err!|fatal|panic|fail|failed|failure|exception|traceback)(?:[\s:!,\])\[]|$)|[a-z](?:Error|Exception)\b`)
+	zeroErrorsPattern = regexp.MustCompile(`(?i)\b(?:0|no|without) (?:error|fail)\w*|\b(?:error|fail)\w*\s*[:=]\s*0\b`)
 )
 
 // looksLikeError reports whether a line of output contains a common error keyword,
 // ignoring phrases such as "0 errors".
-func tellsError(line string) bool {
-	return anError.MatchString(line) && anError.MatchString(strings.Join(noError.Split(line, -1), ""))
+func looksLikeError(line string) bool {
+	return errorPattern.MatchString(line) && errorPattern.MatchString(strings.Join(zeroErrorsPattern.Split(line, -1), ""))
 }
 
 // hasErrorSubstring is a cheap prefilter for looksLikeError.
-func mayTellError(line string) bool {
+func hasErrorSubstring(line string) bool {
 	line = strings.ToLower(line)
 	return slices.ContainsFunc([]string{"err", "fail", "fatal", "panic", "exception", "traceback"}, func(word string) bool { return strings.Contains(line, word) })
 }

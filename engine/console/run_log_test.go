@@ -17,21 +17,21 @@ import (
 
 // fakeLogService serves build output that consists of one 1 KB line per chunk. Line
 // number errorLine contains an error.
-type printed struct {
-	fake
-	chunks, wrong int
+type fakeLogService struct {
+	fakeService
+	chunks, errorLine int
 }
 
-func (p printed) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
+func (p fakeLogService) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
 	if verb != events.VerbOutput {
-		return p.fake.Handle(ctx, who, verb, body)
+		return p.fakeService.Handle(ctx, who, verb, body)
 	}
 	var req events.ReadOutput
 	if err := json.Unmarshal(body, &req); err != nil {
 		panic(err)
 	}
 	out := events.Output{Next: req.After}
-	words := map[int]string{p.wrong: "error: "}
+	words := map[int]string{p.errorLine: "error: "}
 	for i := int(req.After); i < p.chunks && len(out.Chunks) < req.Limit; i++ {
 		out.Chunks = append(out.Chunks, events.OutputChunk{State: "build", Chunk: events.Chunk{Text: fmt.Sprintf("%d %s%s\n", i+1, words[i+1], strings.Repeat("x", 1000))}})
 		out.Next++
@@ -41,22 +41,22 @@ func (p printed) Handle(ctx context.Context, who service.Principal, verb string,
 	return events.Answer{Status: events.StatusApplied, Result: result}
 }
 
-func TestALongLogBeginsAtItsEndAndCanBeReadFromItsBeginning(t *testing.T) {
+func TestLog_OpensAtEndAndPaginates(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, readsALongLog) // with a fake clock, logScanBudget cannot expire on a slow machine
+	synctest.Test(t, testLogPagination) // with a fake clock, logScanBudget cannot expire on a slow machine
 }
 
-func readsALongLog(t *testing.T) {
+func testLogPagination(t *testing.T) {
 	const chunks, wrong = 2000, 1234
-	f := waitingRun()
-	h := New(Options{Service: printed{f, chunks, wrong}, Authenticate: func(string) (events.Principal, bool) { return events.Principal{Kind: "user", Name: "marta"}, true }})
+	f := fakeWithWaitingRun()
+	h := New(Options{Service: fakeLogService{f, chunks, wrong}, Authenticate: func(string) (events.Principal, bool) { return events.Principal{Kind: "user", Name: "marta"}, true }})
 	read := func(to string, line int) string {
 		t.Helper()
-		w := open(h, "marta's", to)
-		if size := w.Body.Len(); size > 4*logBytes {
+		w := httpGet(h, "marta's", to)
+		if size := w.Body.Len(); size > 4*logPageBytes {
 			t.Fatalf("the page has %d bytes", size)
 		}
-		shows(t, w, fmt.Sprintf(`href="#build-L%d" aria-label="line %[1]d">%[1]d</a>%[1]d `, line))
+		assertPageShows(t, w, fmt.Sprintf(`href="#build-L%d" aria-label="line %[1]d">%[1]d</a>%[1]d `, line))
 		return w.Body.String()
 	}
 	// link returns the URL of the link with the given text.
@@ -86,25 +86,25 @@ func readsALongLog(t *testing.T) {
 	if anchor != fmt.Sprintf("build-L%d", wrong) {
 		t.Errorf("the first error is at %s#%s", to, anchor)
 	}
-	shows(t, open(h, "marta's", to), fmt.Sprintf(`<li id="build-L%d" class="err">`, wrong))
+	assertPageShows(t, httpGet(h, "marta's", to), fmt.Sprintf(`<li id="build-L%d" class="err">`, wrong))
 }
 
-func TestALineTellsOfAnErrorInTheWordsOfPrograms(t *testing.T) {
+func TestLooksLikeError(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{"Error: no such file", "--- FAIL: TestTotals (0.00s)", "main.go:7:2: error: x", "npm ERR! code 1", "error[E0308]: mismatched types",
 		"panic: runtime error", "java.lang.NullPointerException: x", "Traceback (most recent call last):", "FAILED", "3 failed, 0 errors", "make: *** [all] Error 1"} {
-		if !tellsError(line) {
+		if !looksLikeError(line) {
 			t.Errorf("%q tells of an error", line)
 		}
 	}
 	for _, line := range []string{"ok  	shop/error	0.1s", "212 passed, 0 failed", "errors: 0", "failed: 0", "no errors", "compiling error_handler.go", "without failures"} {
-		if tellsError(line) {
+		if looksLikeError(line) {
 			t.Errorf("%q tells of no error", line)
 		}
 	}
 }
 
-func TestWhatOnlyATerminalObeysIsNoPartOfALine(t *testing.T) {
+func TestSanitizeLine(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"\x1b[31;1mred\x1b[0m and\tplain\r\n": "red and\tplain",
@@ -112,7 +112,7 @@ func TestWhatOnlyATerminalObeysIsNoPartOfALine(t *testing.T) {
 		"\x1b]0;title\x07bell\x07\x00":        "bell",
 		"a\u202eb <b>":                        "ab <b>",
 	} {
-		if got := lineText(line); got != want {
+		if got := sanitizeLine(line); got != want {
 			t.Errorf("%q reads %q, not %q", line, got, want)
 		}
 	}

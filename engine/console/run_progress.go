@@ -10,7 +10,7 @@ import (
 )
 
 // progressNode is a state in the progress diagram of a run.
-type stop struct {
+type progressNode struct {
 	State string
 	Class string // "done", "now people gate", "next"
 	Icon  string
@@ -22,43 +22,43 @@ type stop struct {
 
 // Limits on the nodes shown before and after the current state.
 const (
-	stopsBefore = 5
-	stopsAfter  = 4
+	maxNodesBefore = 5
+	maxNodesAfter  = 4
 )
 
 // buildProgress returns the completed, current and upcoming states of a run. If the
 // run returned to an earlier state, the states in between are omitted; the activity
 // list still shows them.
-func wayOf(r *events.RunView) []stop {
-	var done []stop
+func buildProgress(r *events.RunView) []progressNode {
+	var done []progressNode
 	for i, s := range r.Path {
-		if again := slices.IndexFunc(done, func(d stop) bool { return d.State == s.State }); again >= 0 {
+		if again := slices.IndexFunc(done, func(d progressNode) bool { return d.State == s.State }); again >= 0 {
 			done = done[:again]
 		}
-		done = append(done, passed(r, s, i == len(r.Path)-1))
+		done = append(done, enteredNode(r, s, i == len(r.Path)-1))
 	}
-	var next []stop
+	var next []progressNode
 	for _, a := range r.Ahead {
-		n := stop{State: a.State, Class: "next", Icon: iconOf(a.Kind), Is: "not started"}
+		n := progressNode{State: a.State, Class: "next", Icon: stateIcon(a.Kind), Is: "not started"}
 		if a.Kind == "approval" {
 			n.Class += " gate"
 		}
 		next = append(next, n)
 	}
-	if more := len(done) - stopsBefore - 1; more > 1 {
-		done = append([]stop{{Class: "done", Fold: more, Is: "completed"}}, done[more:]...)
+	if more := len(done) - maxNodesBefore - 1; more > 1 {
+		done = append([]progressNode{{Class: "done", Fold: more, Is: "completed"}}, done[more:]...)
 	}
-	if more := len(next) - stopsAfter; more > 1 {
-		next = slices.Concat(next[:stopsAfter-1], []stop{{Class: "next", Fold: more, Is: "not started"}}, next[len(next)-1:])
+	if more := len(next) - maxNodesAfter; more > 1 {
+		next = slices.Concat(next[:maxNodesAfter-1], []progressNode{{Class: "next", Fold: more, Is: "not started"}}, next[len(next)-1:])
 	}
 	return append(done, next...)
 }
 
 // enteredNode returns the node for a state that the run has entered.
-func passed(r *events.RunView, s events.Step, last bool) stop {
-	p := stop{State: s.State, Class: "done", Icon: "check", Is: "completed"}
+func enteredNode(r *events.RunView, s events.Step, last bool) progressNode {
+	p := progressNode{State: s.State, Class: "done", Icon: "check", Is: "completed"}
 	if s.LeftAt != nil && s.Kind != "final" {
-		p.Small = append(p.Small, took(s.LeftAt.Sub(s.EnteredAt)))
+		p.Small = append(p.Small, formatDuration(s.LeftAt.Sub(s.EnteredAt)))
 	}
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
@@ -73,7 +73,7 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 			p.Class = "next"
 		}
 	case last && r.Status != "done":
-		p.Icon, p.Is, p.Since = iconOf(s.Kind), "current state", &s.EnteredAt
+		p.Icon, p.Is, p.Since = stateIcon(s.Kind), "current state", &s.EnteredAt
 		p.Class = "now work"
 		if r.Status == "waiting" {
 			p.Class = "now people"
@@ -82,7 +82,7 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 		p.Icon = "person"
 		p.Small = append(p.Small, strings.Join(approvedBy(r, s), ", "))
 	}
-	if facts := factsOf(s.Outputs); facts != "" {
+	if facts := summarizeChecks(s.Outputs); facts != "" {
 		p.Small = append(p.Small, facts)
 	}
 	if s.Kind == "approval" {
@@ -91,7 +91,7 @@ func passed(r *events.RunView, s events.Step, last bool) stop {
 	return p
 }
 
-func iconOf(kind string) string {
+func stateIcon(kind string) string {
 	switch kind {
 	case "approval":
 		return "person"
@@ -119,9 +119,9 @@ func approvedBy(r *events.RunView, s events.Step) (who []string) {
 
 // summarizeChecks summarizes the test and scan results in the outputs of the
 // built-in task kinds, such as "212 tests, 0 critical".
-func factsOf(outputs map[string]any) string {
+func summarizeChecks(outputs map[string]any) string {
 	var facts []string
-	for _, o := range withBranches(outputs) {
+	for _, o := range withBranchOutputs(outputs) {
 		if passed, ok := o["passed"].(float64); ok {
 			if failed, _ := o["failed"].(float64); failed > 0 {
 				facts = append(facts, fmt.Sprintf("%.0f of %.0f tests failed", failed, passed+failed))
@@ -138,7 +138,7 @@ func factsOf(outputs map[string]any) string {
 
 // withBranchOutputs returns a state's outputs followed by those of each of its
 // branches.
-func withBranches(outputs map[string]any) []map[string]any {
+func withBranchOutputs(outputs map[string]any) []map[string]any {
 	all := []map[string]any{outputs}
 	for _, name := range sortedKeys(outputs) {
 		if o, ok := outputs[name].(map[string]any); ok {
@@ -150,21 +150,21 @@ func withBranches(outputs map[string]any) []map[string]any {
 
 // timeBreakdown is a chart of how long a run was in each state. It is 1000 units
 // wide.
-type spent struct {
-	Bars  []bar
+type timeBreakdown struct {
+	Bars  []timelineBar
 	Work  time.Duration // time in all states other than approvals
 	Wait  time.Duration // time waiting for approvals
 	Words string        // text alternative for screen readers
 }
 
 // timelineBar is one segment of a horizontal time chart.
-type bar struct {
+type timelineBar struct {
 	X, W        float64
 	Class, Text string
 }
 
-func spentOf(r *events.RunView) spent {
-	var s spent
+func newTimeBreakdown(r *events.RunView) timeBreakdown {
+	var s timeBreakdown
 	var all time.Duration
 	until := func(p events.Step) time.Time {
 		if p.LeftAt != nil {
@@ -184,7 +184,7 @@ func spentOf(r *events.RunView) spent {
 		if p.Kind == "final" || d < all/500 {
 			continue
 		}
-		b := bar{X: x, W: max(2, 1000*float64(d)/float64(all)-2), Class: "f-water", Text: p.State + ": " + took(d)}
+		b := timelineBar{X: x, W: max(2, 1000*float64(d)/float64(all)-2), Class: "f-water", Text: p.State + ": " + formatDuration(d)}
 		switch p.Kind {
 		case "approval":
 			b.Class = "f-people"

@@ -17,30 +17,30 @@ type recordBody struct {
 }
 
 // recordsPerPage is the page size of the record page.
-const recordsShown = 20
+const recordsPerPage = 20
 
 // recordPage verifies a run and shows its records.
-func recordPage(v *visit) page {
+func recordPage(v *userRequest) page {
 	name := events.GetRun{Run: v.PathValue("run")}
-	b := recordBody{Run: need[events.WhyView](v, events.VerbWhy, name).Run}
+	b := recordBody{Run: queryRequired[events.WhyView](v, events.VerbWhy, name).Run}
 	to := "/runs/" + url.PathEscape(b.Run.ID) + "/record"
 	p := page{Name: "record", Title: "Record of " + b.Run.Title, Tab: "/runs", Command: "penstock audit verify " + b.Run.ID, Run: b.Run.ID}
 	if strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // the page has no live fragments, so skip the verification
 		p.Body = b
 		return p
 	}
-	b.Verdict = need[events.Verification](v, events.VerbVerify, name)
+	b.Verdict = queryRequired[events.Verification](v, events.VerbVerify, name)
 	last := b.Run.Records
 	if before, err := strconv.ParseInt(v.FormValue("before"), 10, 64); err == nil && before > 1 {
 		last = min(last, before-1)
 	}
-	for n := last; n > max(0, last-recordsShown); n-- {
-		if at := need[events.WhyView](v, events.VerbWhy, events.GetRun{Run: b.Run.ID, At: n}); at.At != nil {
+	for n := last; n > max(0, last-recordsPerPage); n-- {
+		if at := queryRequired[events.WhyView](v, events.VerbWhy, events.GetRun{Run: b.Run.ID, At: n}); at.At != nil {
 			b.Records = append(b.Records, *at.At)
 		}
 	}
-	if last > recordsShown {
-		b.Older = to + "?before=" + strconv.FormatInt(last-recordsShown+1, 10)
+	if last > recordsPerPage {
+		b.Older = to + "?before=" + strconv.FormatInt(last-recordsPerPage+1, 10)
 	}
 	p.Body = b
 	return p

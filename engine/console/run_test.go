@@ -13,25 +13,25 @@ import (
 )
 
 // recordingService is a fakeService that records its requests.
-type listener struct {
-	fake
-	heard map[string]json.RawMessage // the last request for each verb
+type recordingService struct {
+	fakeService
+	requests map[string]json.RawMessage // the last request for each verb
 }
 
-func (l listener) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
-	l.heard[verb] = body
-	return l.fake.Handle(ctx, who, verb, body)
+func (l recordingService) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
+	l.requests[verb] = body
+	return l.fakeService.Handle(ctx, who, verb, body)
 }
 
 // fakeWithWaitingRun returns a service with a run that is waiting for approval from
 // marta and li.
-func waitingRun() fake {
+func fakeWithWaitingRun() fakeService {
 	at := time.Now().Add(-time.Hour)
 	left := at.Add(time.Minute)
 	w := events.WaitReason{State: "approve", What: "approval", Summary: "waits for approval: 2 more lead", Missing: []string{"2 more lead"}, Can: []string{"li", "marta"},
 		Cannot: []string{"ana wrote this change, and its authors may not approve it"}, Content: "sha256:now", Bound: map[string]string{"build.digest": "sha256:b"},
 		Seats: []events.SeatView{{Role: "lead", Count: 2}}, Rules: []events.RuleReason{{Name: "quorum", Missing: "2 more lead"}}}
-	return fake{
+	return fakeService{
 		events.VerbGet: events.RunView{ID: "r1", Title: "shop: <b>new</b> prices", Workflow: "shop", Status: "waiting", State: "approve", RequestedBy: "ana", StartedAt: at,
 			Waiting: []events.WaitReason{w}, Path: []events.Step{
 				{State: "build", Kind: "task", Visit: 1, Outcome: "succeeded", EnteredAt: at, LeftAt: &left, Outputs: map[string]any{"passed": 212}},
@@ -42,100 +42,100 @@ func waitingRun() fake {
 	}
 }
 
-func TestARunSaysFirstWhatItWaitsForAndThenItsWay(t *testing.T) {
+func TestRun_ShowsStatusThenProgress(t *testing.T) {
 	t.Parallel()
-	w := open(pagesOf(waitingRun()), "marta's", "/runs/r1")
+	w := httpGet(newTestConsole(fakeWithWaitingRun()), "marta's", "/runs/r1")
 	if w.Code != 200 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	shows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Needs 2 more leads. You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
+	assertPageShows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Needs 2 more leads. You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
 		"Approvers", "2 more lead", `value="approve"`, "ana wrote this change", "build.digest", "sha256:b", "Activity")
 }
 
-func TestACanaryThatAsksPeopleSaysWhatWasMeasuredAndWhatComesNext(t *testing.T) {
+func TestRun_CanaryApprovalShowsMetricsAndNextStep(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	asked := at.Add(30 * time.Minute)
 	w := events.WaitReason{State: "production", What: "approval", Summary: "waits for approval of step 4 of 5 in shop: 1 more sre; metric errors 0.002 (old version 0.003) pass; then weight 100",
 		Missing: []string{"1 more sre"}, Can: []string{"marta"}, Content: "sha256:now", Since: &asked, Environment: "shop", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "sre", Count: 1}}}
-	said := func(by string, at time.Time) events.DecisionView {
+	approvalBy := func(by string, at time.Time) events.DecisionView {
 		return events.DecisionView{State: "production", Visit: 1, By: by, Decision: events.Approve, At: at}
 	}
 	run := events.RunView{ID: "r1", Workflow: "shop", Status: "waiting", State: "production", StartedAt: at, Waiting: []events.WaitReason{w}, Path: []events.Step{{State: "production", Kind: "deploy", Visit: 1, EnteredAt: at}},
-		Decisions: []events.DecisionView{said("zoe", at.Add(time.Minute)), said("li", asked.Add(time.Minute))}} // zoe approved an earlier step
-	page := open(pagesOf(fake{events.VerbGet: run, events.VerbWhy: events.WhyView{You: "marta", Waiting: []events.WaitReason{w}}, events.VerbEvents: events.EventPage{}}), "marta's", "/runs/r1")
-	shows(t, page, "Needs 1 more sre. You can approve.", "step 4 of 5", "old version 0.003", "then weight 100", "/runs/r1/canary", "<b>li</b> approved", `value="production-0-2"`)
+		Decisions: []events.DecisionView{approvalBy("zoe", at.Add(time.Minute)), approvalBy("li", asked.Add(time.Minute))}} // zoe approved an earlier step
+	page := httpGet(newTestConsole(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{You: "marta", Waiting: []events.WaitReason{w}}, events.VerbEvents: events.EventPage{}}), "marta's", "/runs/r1")
+	assertPageShows(t, page, "Needs 1 more sre. You can approve.", "step 4 of 5", "old version 0.003", "then weight 100", "/runs/r1/canary", "<b>li</b> approved", `value="production-0-2"`)
 	if strings.Contains(page.Body.String(), "<b>zoe</b>") {
 		t.Error("it shows who approved an earlier step")
 	}
 }
 
-func TestWhoCannotApproveGetsNoButtonAndTheReason(t *testing.T) {
+func TestRun_IneligibleUserSeesReasonAndNoButton(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	why := f[events.VerbWhy].(events.WhyView)
 	why.You = "ana"
 	f[events.VerbWhy] = why
-	w := open(pagesOf(f), "marta's", "/runs/r1")
-	shows(t, w, "Eligible approvers: li and marta.", "ana wrote this change")
+	w := httpGet(newTestConsole(f), "marta's", "/runs/r1")
+	assertPageShows(t, w, "Eligible approvers: li and marta.", "ana wrote this change")
 	if strings.Contains(w.Body.String(), `value="approve"`) {
 		t.Error("there is a button to approve")
 	}
 }
 
-func TestAnApprovalCountsAfterTenSecondsAndOnlyForWhatWasShown(t *testing.T) {
+func TestApprove_IsDeferredAndBoundToShownContent(t *testing.T) {
 	t.Parallel()
-	l := listener{waitingRun(), map[string]json.RawMessage{}}
+	l := recordingService{fakeWithWaitingRun(), map[string]json.RawMessage{}}
 	h := New(Options{Service: l, Authenticate: func(string) (events.Principal, bool) { return events.Principal{Kind: "user", Name: "marta"}, true }})
 	form := url.Values{"do": {"approve"}, "state": {"approve"}, "id": {"1"}, "content": {"sha256:now"}, "comment": {" fine "}}
 	before := time.Now()
-	if w := send(h, "/runs/r1/decide", form); w.Code != 303 || w.Header().Get("Location") != "/runs/r1?state=approve#decide" {
+	if w := postForm(h, "/runs/r1/decide", form); w.Code != 303 || w.Header().Get("Location") != "/runs/r1?state=approve#decide" {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
 	var d events.Decide
-	if err := json.Unmarshal(l.heard[events.VerbDecide], &d); err != nil {
+	if err := json.Unmarshal(l.requests[events.VerbDecide], &d); err != nil {
 		t.Fatal(err)
 	}
-	if ahead := d.NotBefore.Sub(before); d.Decision != events.Defer || d.Content != "sha256:now" || d.Comment != "fine" || ahead < takeBack || ahead > takeBack+time.Minute {
+	if ahead := d.NotBefore.Sub(before); d.Decision != events.Defer || d.Content != "sha256:now" || d.Comment != "fine" || ahead < undoWindow || ahead > undoWindow+time.Minute {
 		t.Errorf("decided %+v", d)
 	}
 
-	delete(l.heard, events.VerbDecide)
+	delete(l.requests, events.VerbDecide)
 	form.Set("content", "sha256:before")
 	form.Set("shown", `{"build.digest":"sha256:a"}`)
-	w := send(h, "/runs/r1/decide", form)
-	if w.Code != 409 || l.heard[events.VerbDecide] != nil {
-		t.Errorf("%d, decided %s", w.Code, l.heard[events.VerbDecide])
+	w := postForm(h, "/runs/r1/decide", form)
+	if w.Code != 409 || l.requests[events.VerbDecide] != nil {
+		t.Errorf("%d, decided %s", w.Code, l.requests[events.VerbDecide])
 	}
-	shows(t, w, "Approvers", "Your decision was not recorded", "build.digest changed from sha256:a to sha256:b", " fine ", `value="approve"`)
+	assertPageShows(t, w, "Approvers", "Your decision was not recorded", "build.digest changed from sha256:a to sha256:b", " fine ", `value="approve"`)
 }
 
-func TestARejectionNeedsAReason(t *testing.T) {
+func TestReject_RequiresComment(t *testing.T) {
 	t.Parallel()
-	w := send(pagesOf(waitingRun()), "/runs/r1/decide", url.Values{"do": {"reject"}, "state": {"approve"}, "content": {"sha256:now"}})
+	w := postForm(newTestConsole(fakeWithWaitingRun()), "/runs/r1/decide", url.Values{"do": {"reject"}, "state": {"approve"}, "content": {"sha256:now"}})
 	if w.Code != 422 {
 		t.Errorf("%d", w.Code)
 	}
-	shows(t, w, `role="alert"`, "Enter a comment that explains")
+	assertPageShows(t, w, `role="alert"`, "Enter a comment that explains")
 }
 
-func TestAnApprovalCanBeLeftToSomebodyElseOrAskForChanges(t *testing.T) {
+func TestDecision_DelegateOrRequestChanges(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	why := f[events.VerbWhy].(events.WhyView)
 	why.Waiting[0].People = []events.PersonView{{User: "ana", Code: events.CannotAuthor}, {User: "kofi", Code: events.CannotRole}, {User: "li", Can: true}, {User: "marta", Can: true}}
-	l := listener{f, map[string]json.RawMessage{}}
+	l := recordingService{f, map[string]json.RawMessage{}}
 	h := New(Options{Service: l, Authenticate: func(string) (events.Principal, bool) { return events.Principal{Kind: "user", Name: "marta"}, true }})
-	shows(t, open(h, "marta's", "/runs/r1"), `value="changes"`, "<option>kofi</option><option>li</option></select>", `value="delegate"`)
+	assertPageShows(t, httpGet(h, "marta's", "/runs/r1"), `value="changes"`, "<option>kofi</option><option>li</option></select>", `value="delegate"`)
 	for do, want := range map[string]events.Decide{
 		"delegate": {Decision: events.Delegate, To: "li", Comment: "back on Monday"},
 		"changes":  {Decision: events.RequestChanges, Content: "sha256:now", Comment: "back on Monday"},
 	} {
-		if w := send(h, "/runs/r1/decide", url.Values{"do": {do}, "to": {"li"}, "state": {"approve"}, "content": {"sha256:now"}, "comment": {"back on Monday"}}); w.Code != 303 {
+		if w := postForm(h, "/runs/r1/decide", url.Values{"do": {do}, "to": {"li"}, "state": {"approve"}, "content": {"sha256:now"}, "comment": {"back on Monday"}}); w.Code != 303 {
 			t.Fatalf("%d %s", w.Code, w.Body)
 		}
 		var d events.Decide
-		if err := json.Unmarshal(l.heard[events.VerbDecide], &d); err != nil {
+		if err := json.Unmarshal(l.requests[events.VerbDecide], &d); err != nil {
 			t.Fatal(err)
 		}
 		if d.Decision != want.Decision || d.To != want.To || d.Content != want.Content || d.Comment != want.Comment {
@@ -144,18 +144,18 @@ func TestAnApprovalCanBeLeftToSomebodyElseOrAskForChanges(t *testing.T) {
 	}
 }
 
-func TestWhatCanBeDoneIsOfferedToWhoMayAndExplainedToOthers(t *testing.T) {
+func TestRunActions_FollowPermissions(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
-	w := open(pagesOf(f), "marta's", "/runs/r1")
-	shows(t, w, `value="pause"`, `value="cancel"`)
+	f := fakeWithWaitingRun()
+	w := httpGet(newTestConsole(f), "marta's", "/runs/r1")
+	assertPageShows(t, w, `value="pause"`, `value="cancel"`)
 	asked := 0
 	f[events.VerbAccess] = func([]byte) any {
 		asked++
 		return events.Access{Cannot: map[string]string{"run.cancel": "only li may"}}
 	}
-	w = open(pagesOf(f), "marta's", "/runs/r1")
-	shows(t, w, "Unavailable actions", "Cancel", "only li may")
+	w = httpGet(newTestConsole(f), "marta's", "/runs/r1")
+	assertPageShows(t, w, "Unavailable actions", "Cancel", "only li may")
 	if strings.Contains(w.Body.String(), `value="cancel"`) {
 		t.Error("there is a button to cancel")
 	}
@@ -164,27 +164,27 @@ func TestWhatCanBeDoneIsOfferedToWhoMayAndExplainedToOthers(t *testing.T) {
 	}
 }
 
-func TestARunWhoseWorkflowIsGoneCanBeCancelled(t *testing.T) {
+func TestRunActions_AvailableAfterWorkflowDeleted(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	f[events.VerbAccess] = events.Answer{Status: events.StatusRefused, Code: events.CodeInvalid, Reason: "there is no release; known: ship"}
-	shows(t, open(pagesOf(f), "marta's", "/runs/r1"), `value="pause"`, `value="cancel"`)
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `value="pause"`, `value="cancel"`)
 }
 
-func TestARefusedCommandComesBackAtItsFormWithWhatWasTyped(t *testing.T) {
+func TestRunActions_ErrorKeepsFormInput(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	f[events.VerbCancel] = events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "the run is already being cancelled, by li"}
-	w := send(pagesOf(f), "/runs/r1/do", url.Values{"do": {"cancel"}, "id": {"1"}, "reason": {"wrong <commit>"}})
+	w := postForm(newTestConsole(f), "/runs/r1/do", url.Values{"do": {"cancel"}, "id": {"1"}, "reason": {"wrong <commit>"}})
 	if w.Code != 409 {
 		t.Errorf("%d", w.Code)
 	}
-	shows(t, w, `id="do-cancel" open`, "The run is already being cancelled, by li.", `value="wrong &lt;commit&gt;"`)
+	assertPageShows(t, w, `id="do-cancel" open`, "The run is already being cancelled, by li.", `value="wrong &lt;commit&gt;"`)
 }
 
-func TestARetryAsksForTheSecretInputsThatAreGone(t *testing.T) {
+func TestRetry_PromptsForDiscardedSecrets(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	r := f[events.VerbGet].(events.RunView)
 	r.Status, r.Outcome = "done", "failed"
 	f[events.VerbGet] = r
@@ -199,20 +199,20 @@ func TestARetryAsksForTheSecretInputsThatAreGone(t *testing.T) {
 		return nil
 	}
 	form := url.Values{"do": {"retry"}, "id": {"1"}, "from": {"build"}}
-	w := send(pagesOf(f), "/runs/r1/do", form)
-	shows(t, w, `id="do-retry" open`, "It needs these again: token.", "<option selected>build</option>", `name="secret.token" type="password"`)
+	w := postForm(newTestConsole(f), "/runs/r1/do", form)
+	assertPageShows(t, w, `id="do-retry" open`, "It needs these again: token.", "<option selected>build</option>", `name="secret.token" type="password"`)
 	form.Set("secret.token", "hunter22")
-	if w := send(pagesOf(f), "/runs/r1/do", form); w.Code != 303 || got.Secrets["token"] != "hunter22" || got.From != "build" {
+	if w := postForm(newTestConsole(f), "/runs/r1/do", form); w.Code != 303 || got.Secrets["token"] != "hunter22" || got.From != "build" {
 		t.Errorf("%d, asked %+v", w.Code, got)
 	}
 }
 
-func TestARunThatHasEndedShowsWhereItsTimeWent(t *testing.T) {
+func TestRun_ShowsTimeBreakdownWhenFinished(t *testing.T) {
 	t.Parallel()
-	f := waitingRun()
+	f := fakeWithWaitingRun()
 	r := f[events.VerbGet].(events.RunView)
 	end := r.Path[1].EnteredAt.Add(3 * time.Minute)
 	r.Status, r.Outcome, r.EndedAt, r.Path[1].LeftAt, r.Path[1].Outcome = "done", "succeeded", &end, &end, "succeeded"
 	f[events.VerbGet] = r
-	shows(t, open(pagesOf(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1 min", `class="f-people" x="250.0" width="748.0"`, "1 min running", "3 min waiting for approval")
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1 min", `class="f-people" x="250.0" width="748.0"`, "1 min running", "3 min waiting for approval")
 }

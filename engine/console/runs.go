@@ -14,33 +14,33 @@ type runsBody struct {
 	Next         string // URL of the next page of older runs
 	First        string // URL of the first page; empty on that page
 	Asked        events.ListRuns
-	Chips        []chip
+	Chips        []filterChip
 	Workflows    []string
 	Environments []string
 }
 
 // filterChip is a one-click filter above the run list.
-type chip struct {
-	look
+type filterChip struct {
+	badge
 	To   string
 	Here bool
 }
 
 // runsPage lists runs. Its query parameters are the same as the API's.
-func runsPage(v *visit) page {
+func runsPage(v *userRequest) page {
 	q := v.URL.Query()
 	b := runsBody{Asked: events.ListRuns{Workflow: q.Get("workflow"), Status: q.Get("status"), Mine: q.Get("mine") == "true", By: strings.TrimSpace(q.Get("by")),
 		Environment: q.Get("environment"), Text: strings.TrimSpace(q.Get("text")), Cursor: q.Get("cursor"), Limit: 50}}
-	list := need[events.RunList](v, events.VerbList, b.Asked)
+	list := queryRequired[events.RunList](v, events.VerbList, b.Asked)
 	b.Runs = list.Runs
 	if list.Next != "" {
-		b.Next = with(q, "cursor", list.Next)
+		b.Next = runsURL(q, "cursor", list.Next)
 	}
 	if b.Asked.Cursor != "" {
-		b.First = with(q, "cursor", "")
+		b.First = runsURL(q, "cursor", "")
 	}
-	b.Chips = chips(q, b.Asked, v.who.Name)
-	for _, h := range v.named() {
+	b.Chips = buildFilterChips(q, b.Asked, v.user.Name)
+	for _, h := range v.definitionResults() {
 		switch h.What {
 		case "workflow":
 			b.Workflows = append(b.Workflows, h.Name)
@@ -48,37 +48,37 @@ func runsPage(v *visit) page {
 			b.Environments = append(b.Environments, h.Name)
 		}
 	}
-	return page{Name: "runs", Title: "Runs", Tab: "/runs", Command: command(b.Asked), Body: b}
+	return page{Name: "runs", Title: "Runs", Tab: "/runs", Command: runsCommand(b.Asked), Body: b}
 }
 
 // buildFilterChips returns a filterChip for each common filter.
-func chips(q url.Values, asked events.ListRuns, me string) (all []chip) {
+func buildFilterChips(q url.Values, current events.ListRuns, username string) (all []filterChip) {
 	for _, c := range []struct {
-		look
+		badge
 		status, mine string
-	}{{look{Word: "All"}, "", ""}, {look{"person", "Needs you", "people"}, "", "true"}, {look{"person", "Needs approval", "people"}, "waiting", ""},
-		{look{"work", "Running", "work"}, "running", ""}, {outcomes[events.Failed], events.Failed, ""}, {outcomes[events.Succeeded], events.Succeeded, ""}} {
-		all = append(all, chip{c.look, with(q, "status", c.status, "mine", c.mine), c.status == asked.Status && (c.mine != "") == asked.Mine})
+	}{{badge{Word: "All"}, "", ""}, {badge{"person", "Needs you", "people"}, "", "true"}, {badge{"person", "Needs approval", "people"}, "waiting", ""},
+		{badge{"work", "Running", "work"}, "running", ""}, {outcomeBadges[events.Failed], events.Failed, ""}, {outcomeBadges[events.Succeeded], events.Succeeded, ""}} {
+		all = append(all, filterChip{c.badge, runsURL(q, "status", c.status, "mine", c.mine), c.status == current.Status && (c.mine != "") == current.Mine})
 	}
-	by := me
-	if asked.By == me {
+	by := username
+	if current.By == username {
 		by = "" // a second click clears the filter
 	}
-	return append(all, chip{look{"commit", "Yours", "still"}, with(q, "by", by), asked.By == me})
+	return append(all, filterChip{badge{"commit", "Yours", "still"}, runsURL(q, "by", by), current.By == username})
 }
 
 // runsURL returns the URL of the first page of the run list for query q, after
 // applying the name-value pairs in overrides. An empty value removes a filter.
-func with(q url.Values, change ...string) string {
+func runsURL(q url.Values, overrides ...string) string {
 	to := url.Values{}
 	for key, values := range q {
 		if key != "cursor" && cmp.Or(values...) != "" {
 			to[key] = values
 		}
 	}
-	for i := 0; i < len(change); i += 2 {
-		if to.Del(change[i]); change[i+1] != "" {
-			to.Set(change[i], change[i+1])
+	for i := 0; i < len(overrides); i += 2 {
+		if to.Del(overrides[i]); overrides[i+1] != "" {
+			to.Set(overrides[i], overrides[i+1])
 		}
 	}
 	if len(to) == 0 {
@@ -88,24 +88,24 @@ func with(q url.Values, change ...string) string {
 }
 
 // runsCommand returns the CLI invocation that lists the same runs.
-func command(q events.ListRuns) string {
+func runsCommand(q events.ListRuns) string {
 	line := "penstock runs"
 	if q.Workflow != "" {
-		line += " " + quoted(q.Workflow)
+		line += " " + shellQuote(q.Workflow)
 	}
 	if q.Mine {
 		line += " --mine"
 	}
 	for _, f := range [][2]string{{"status", q.Status}, {"by", q.By}, {"environment", q.Environment}, {"text", q.Text}} {
 		if f[1] != "" {
-			line += " --" + f[0] + " " + quoted(f[1])
+			line += " --" + f[0] + " " + shellQuote(f[1])
 		}
 	}
 	return line
 }
 
 // shellQuote quotes word for a POSIX shell, if necessary.
-func quoted(word string) string {
+func shellQuote(word string) string {
 	if strings.Trim(word, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@") == "" {
 		return word
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestTheAddressOfTheListSaysWhichRuns(t *testing.T) {
+func TestRunList_FiltersFromURL(t *testing.T) {
 	t.Parallel()
 	var asked events.ListRuns
-	h := pagesOf(fake{events.VerbList: func(body []byte) any {
+	h := newTestConsole(fakeService{events.VerbList: func(body []byte) any {
 		var q events.ListRuns
 		if err := json.Unmarshal(body, &q); err != nil {
 			return err
@@ -20,13 +20,13 @@ func TestTheAddressOfTheListSaysWhichRuns(t *testing.T) {
 		}
 		return events.RunList{Runs: []events.RunView{{ID: "r7", Title: "mail: fewer retries", Status: "done", Outcome: "superseded"}}, Next: "r7"}
 	}, events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{{Name: "mail"}}}})
-	body := open(h, "marta's", "/runs?workflow=mail&status=done&cursor=r9&by=ana&environment=production&text=it's&mine=").Body.String()
+	body := httpGet(h, "marta's", "/runs?workflow=mail&status=done&cursor=r9&by=ana&environment=production&text=it's&mine=").Body.String()
 	if asked.Workflow != "mail" || asked.Status != "done" || asked.Cursor != "r9" ||
 		asked.By != "ana" || asked.Environment != "production" || asked.Text != "it's" || asked.Mine {
 		t.Errorf("asked for %+v", asked)
 	}
-	wants(t, body, "mail: fewer retries", "Superseded", `penstock runs mail --status done --by ana --environment production --text &#39;it&#39;\&#39;&#39;s&#39;`,
+	assertContainsAll(t, body, "mail: fewer retries", "Superseded", `penstock runs mail --status done --by ana --environment production --text &#39;it&#39;\&#39;&#39;s&#39;`,
 		`&amp;cursor=r7&amp;environment=production&amp;status=done&amp;text=it%27s&amp;workflow=mail" rel="next"`, "<option selected>mail</option>", `value="ana"`)
-	body = open(h, "marta's", "/runs?workflow=mail&status=failed&cursor=r9").Body.String()
-	wants(t, body, `href="/runs?workflow=mail">All`, `href="/runs?mine=true&amp;workflow=mail"`, `href="/runs?by=marta&amp;status=failed&amp;workflow=mail"`)
+	body = httpGet(h, "marta's", "/runs?workflow=mail&status=failed&cursor=r9").Body.String()
+	assertContainsAll(t, body, `href="/runs?workflow=mail">All`, `href="/runs?mine=true&amp;workflow=mail"`, `href="/runs?by=marta&amp;status=failed&amp;workflow=mail"`)
 }

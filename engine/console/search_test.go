@@ -9,7 +9,7 @@ import (
 )
 
 // searchFixture is a service with a run, an environment and a workflow.
-var shop = fake{
+var searchFixture = fakeService{
 	events.VerbList:         events.RunList{Runs: []events.RunView{{ID: "v0x6vkp5", Title: "shop: <b>totals</b>", RequestedBy: "ana", Status: "running"}}},
 	events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop-production", Commit: "4f3f3a4"}}},
 	events.VerbWorkflows:    events.Workflows{Workflows: []events.WorkflowView{{Name: "release shop", Start: true}}},
@@ -22,9 +22,9 @@ var shop = fake{
 	},
 }
 
-func TestOneJumpsToWhateverHasAllWords(t *testing.T) {
+func TestSearch_MatchesAllWords(t *testing.T) {
 	t.Parallel()
-	h := pagesOf(shop)
+	h := newTestConsole(searchFixture)
 	for typed, want := range map[string]string{
 		"SHOP+totals": `href="/runs/v0x6vkp5"><span dir="auto">shop: &lt;b&gt;totals`,
 		"ana":         `href="/runs/v0x6vkp5"`,
@@ -34,30 +34,30 @@ func TestOneJumpsToWhateverHasAllWords(t *testing.T) {
 		"failed":      `href="/runs?status=failed"`,
 		"":            `href="/measures"`,
 	} {
-		body := open(h, "marta's", "/jump/hits?q="+typed).Body.String()
+		body := httpGet(h, "marta's", "/jump/hits?q="+typed).Body.String()
 		if !strings.Contains(body, want) || !strings.Contains(body, `id="hit0" role="option"`) {
 			t.Errorf("%q finds\n%s", typed, body)
 		}
 	}
-	if body := open(h, "marta's", "/jump?q=no+such+thing").Body.String(); !strings.Contains(body, "No results match all of these words") {
+	if body := httpGet(h, "marta's", "/jump?q=no+such+thing").Body.String(); !strings.Contains(body, "No results match all of these words") {
 		t.Errorf("the page without a script: %s", body)
 	}
 }
 
-func TestAWrongAddressSaysWhatMayBeMeant(t *testing.T) {
+func TestNotFound_SuggestsSimilarURL(t *testing.T) {
 	t.Parallel()
-	h := pagesOf(shop)
+	h := newTestConsole(searchFixture)
 	for path, want := range map[string]string{
 		"/runs/v0x6vkq5/x":               `href="/runs/v0x6vkp5"`,
 		"/runs/v0x6aaaaaaaaaaaaaa/x":     `href="/runs/v0x6vkp5"`,
 		"/environments/shop-prodction/x": `href="/environments/shop-production"`,
 		"/workflows/release%20shp/x":     `href="/workflows/release%20shop"`,
 	} {
-		if w := open(h, "marta's", path); w.Code != 404 || !strings.Contains(w.Body.String(), want) {
+		if w := httpGet(h, "marta's", path); w.Code != 404 || !strings.Contains(w.Body.String(), want) {
 			t.Errorf("%s: %d without %s", path, w.Code, want)
 		}
 	}
-	if body := open(h, "marta's", "/runs/zzzz/x").Body.String(); strings.Contains(body, "Did you mean") {
+	if body := httpGet(h, "marta's", "/runs/zzzz/x").Body.String(); strings.Contains(body, "Did you mean") {
 		t.Error("an id like no other is like one")
 	}
 }

@@ -22,24 +22,24 @@ import (
 type startBody struct {
 	Choice   []events.WorkflowView
 	Workflow *events.WorkflowView
-	Fields   []*field
+	Fields   []*inputField
 	ID       string // idempotency ID, so that submitting the form twice starts one run
 	Again    *events.RunView
 }
 
 // inputFieldPrefix is the name prefix of form fields that contain workflow inputs.
-const inputName = "in."
+const inputFieldPrefix = "in."
 
 // startPage shows the form that starts a workflow. The URL can prefill it with
 // values (in.NAME=VALUE) or with the inputs of an earlier run (again=ID).
-func startForm(v *visit) page {
+func startPage(v *userRequest) page {
 	name, b := v.FormValue("workflow"), startBody{ID: cmp.Or(v.PostFormValue("id"), rand.Text())}
 	if id := v.FormValue("again"); id != "" {
-		r := need[events.RunView](v, events.VerbGet, events.GetRun{Run: id})
+		r := queryRequired[events.RunView](v, events.VerbGet, events.GetRun{Run: id})
 		b.Again, name = &r, cmp.Or(name, r.Workflow)
 	}
-	list := need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name})
-	if v.refused != nil {
+	list := queryRequired[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name})
+	if v.pageErr != nil {
 		return page{}
 	}
 	if name == "" {
@@ -48,39 +48,39 @@ func startForm(v *visit) page {
 	}
 	b.Workflow = &list.Workflows[0]
 	for _, in := range b.Workflow.Inputs {
-		b.Fields = append(b.Fields, newField(in, b.Again, v))
+		b.Fields = append(b.Fields, newInputField(in, b.Again, v))
 	}
 	return page{Name: "start", Title: "Start " + name, Tab: "/runs", Address: "/runs/new?workflow=" + url.QueryEscape(name), Body: b}
 }
 
 // startRun starts a run from the submitted form and returns its URL.
-func start(v *visit) (string, error) {
+func startRun(v *userRequest) (string, error) {
 	name := v.PostFormValue("workflow")
 	if name == "" {
-		return "", refuse(http.StatusUnprocessableEntity, "choose a workflow first")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "choose a workflow first")
 	}
-	list, err := ask[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name})
+	list, err := queryService[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name})
 	if err != nil {
 		return "", err
 	}
 	inputs, wrong := map[string]any{}, 0
-	said := fnv.New64a() // resubmitting with different inputs must start a new run
+	inputHash := fnv.New64a() // resubmitting with different inputs must start a new run
 	for _, in := range list.Workflows[0].Inputs {
-		f := newField(in, nil, v)
+		f := newInputField(in, nil, v)
 		if f.Problem != "" {
 			wrong++
 		}
-		if value, given := f.given(); given {
+		if value, given := f.submittedValue(); given {
 			inputs[in.Name] = value
 			if !in.Secret {
-				fmt.Fprintf(said, "%q %q ", in.Name, f.Value)
+				fmt.Fprintf(inputHash, "%q %q ", in.Name, f.Value)
 			}
 		}
 	}
 	if wrong > 0 && list.Workflows[0].Start {
-		return "", refuse(http.StatusUnprocessableEntity, "the run was not started. Fix the errors below")
+		return "", httpErrorf(http.StatusUnprocessableEntity, "the run was not started. Fix the errors below")
 	}
-	r, err := ask[events.RunView](v, events.VerbStart, events.StartRun{ID: fmt.Sprintf("%.60s-%x", v.PostFormValue("id"), said.Sum64()), Workflow: name, Inputs: inputs})
+	r, err := queryService[events.RunView](v, events.VerbStart, events.StartRun{ID: fmt.Sprintf("%.60s-%x", v.PostFormValue("id"), inputHash.Sum64()), Workflow: name, Inputs: inputs})
 	if err != nil {
 		return "", err
 	}
@@ -88,7 +88,7 @@ func start(v *visit) (string, error) {
 }
 
 // inputField is the form control for one workflow input.
-type field struct {
+type inputField struct {
 	events.InputView
 	Value   string // the text in the field; always empty for a secret
 	Problem string // validation error
@@ -98,9 +98,9 @@ type field struct {
 
 // newInputField fills a field from the submitted form, an earlier run or the input's
 // default, in that order. It validates submitted values as the engine would.
-func newField(in events.InputView, again *events.RunView, v *visit) *field {
-	f := &field{InputView: in}
-	typed, ok := v.Form[inputName+in.Name]
+func newInputField(in events.InputView, earlierRun *events.RunView, v *userRequest) *inputField {
+	f := &inputField{InputView: in}
+	typed, ok := v.Form[inputFieldPrefix+in.Name]
 	f.absent = !ok
 	switch {
 	case ok && in.Secret:
@@ -108,19 +108,19 @@ func newField(in events.InputView, again *events.RunView, v *visit) *field {
 	case ok: // a checkbox submits "false", followed by "true" if it is checked
 		f.Value = strings.ReplaceAll(typed[len(typed)-1], "\r\n", "\n")
 	case in.Secret:
-	case again != nil && again.Inputs[in.Name] != nil:
-		f.Value = f.text(again.Inputs[in.Name])
+	case earlierRun != nil && earlierRun.Inputs[in.Name] != nil:
+		f.Value = f.formatValue(earlierRun.Inputs[in.Name])
 	default:
-		f.Value = f.text(in.Default)
+		f.Value = f.formatValue(in.Default)
 	}
 	if v.Method == "POST" {
-		f.Problem = f.problem()
+		f.Problem = f.validate()
 	}
 	return f
 }
 
 // Kind returns the type of form control to render.
-func (f *field) Kind() string {
+func (f *inputField) Kind() string {
 	switch {
 	case f.Secret:
 		return "secret"
@@ -137,10 +137,10 @@ func (f *field) Kind() string {
 }
 
 // Required reports whether the field must have a value.
-func (f *field) Required() bool { return f.Default == nil }
+func (f *inputField) Required() bool { return f.Default == nil }
 
 // Hint returns help text for types that need a specific format.
-func (f *field) Hint() string {
+func (f *inputField) Hint() string {
 	switch {
 	case f.Secret:
 		return "Secret: visible only to the run's tasks."
@@ -160,7 +160,7 @@ func (f *field) Hint() string {
 
 // Match returns the value of the HTML pattern attribute. Browsers match the whole
 // value, but the engine accepts a match anywhere in it.
-func (f *field) Match() string {
+func (f *inputField) Match() string {
 	if f.Pattern == "" {
 		return ""
 	}
@@ -168,15 +168,15 @@ func (f *field) Match() string {
 }
 
 // Choices returns the formatted values of an enum.
-func (f *field) Choices() (all []string) {
+func (f *inputField) Choices() (all []string) {
 	for _, v := range f.Enum {
-		all = append(all, f.text(v))
+		all = append(all, f.formatValue(v))
 	}
 	return all
 }
 
 // formatValue formats v as a user would type it into the field.
-func (f *field) text(v any) string {
+func (f *inputField) formatValue(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return ""
@@ -187,17 +187,17 @@ func (f *field) text(v any) string {
 		for i, line := range v {
 			s, ok := line.(string)
 			if lines[i] = s; !ok || s == "" || strings.TrimSpace(s) != s || strings.ContainsAny(s, "\n[") {
-				return jsonText(v)
+				return toJSON(v)
 			}
 		}
 		if f.Type == "list(string)" {
 			return strings.Join(lines, "\n")
 		}
 	}
-	return jsonText(v)
+	return toJSON(v)
 }
 
-func jsonText(v any) string {
+func toJSON(v any) string {
 	b, _ := json.Marshal(v) // cannot fail: v was decoded from JSON
 	return string(b)
 }
@@ -205,7 +205,7 @@ func jsonText(v any) string {
 // submittedValue returns the value to send to the engine, if any. An empty field is
 // omitted so that its default applies, except for an optional free-form string,
 // which can be empty.
-func (f *field) given() (any, bool) {
+func (f *inputField) submittedValue() (any, bool) {
 	switch {
 	case f.Secret:
 		return f.secret, f.secret != ""
@@ -225,8 +225,8 @@ func (f *field) given() (any, bool) {
 
 // validate returns the error message that the engine would give for the submitted
 // value, or "" if it is valid.
-func (f *field) problem() string {
-	value, given := f.given()
+func (f *inputField) validate() string {
+	value, given := f.submittedValue()
 	if !given {
 		if f.Required() {
 			return "This field is required."
@@ -242,5 +242,5 @@ func (f *field) problem() string {
 		return ""
 	}
 	_, reason, _ := strings.Cut(err.Error(), fmt.Sprintf("input %q", f.Name))
-	return sentence(strings.TrimLeft(reason, ": "))
+	return toSentence(strings.TrimLeft(reason, ": "))
 }

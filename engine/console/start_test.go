@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-var release = events.WorkflowView{Name: "release", Start: true, Inputs: []events.InputView{
+var releaseWorkflow = events.WorkflowView{Name: "release", Start: true, Inputs: []events.InputView{
 	{Name: "commit", Type: "string", Pattern: "^[0-9a-f]{4}$", Description: "the commit"},
 	{Name: "title", Type: "string", Default: "a change"},
 	{Name: "size", Type: "string", Enum: []any{"small", "large"}, Default: "small"},
@@ -22,9 +22,9 @@ var release = events.WorkflowView{Name: "release", Start: true, Inputs: []events
 
 // fakeRecordingStarts returns a service that offers releaseWorkflow and appends each
 // start request to starts.
-func starter(starts *[]events.StartRun) fake {
-	return fake{
-		events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{release}},
+func fakeRecordingStarts(starts *[]events.StartRun) fakeService {
+	return fakeService{
+		events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{releaseWorkflow}},
 		events.VerbGet: events.RunView{ID: "r1", Workflow: "release", Title: "the one before",
 			Inputs: map[string]any{"commit": "beef", "services": []any{"shop"}, "key": "a mask", "gone": 1}},
 		events.VerbStart: func(body []byte) any {
@@ -38,7 +38,7 @@ func starter(starts *[]events.StartRun) fake {
 	}
 }
 
-func wants(t *testing.T, body string, texts ...string) {
+func assertContainsAll(t *testing.T, body string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(body, text) {
@@ -47,32 +47,32 @@ func wants(t *testing.T, body string, texts ...string) {
 	}
 }
 
-func TestAFormHasAFieldForEachInput(t *testing.T) {
+func TestStartForm_HasFieldPerInput(t *testing.T) {
 	t.Parallel()
-	h := pagesOf(starter(nil))
-	wants(t, open(h, "marta's", "/runs/new?workflow=release&in.commit=cafe").Body.String(),
+	h := newTestConsole(fakeRecordingStarts(nil))
+	assertContainsAll(t, httpGet(h, "marta's", "/runs/new?workflow=release&in.commit=cafe").Body.String(),
 		`name="in.commit" value="cafe"`, `pattern=".*(?:^[0-9a-f]{4}$).*"`, "The commit.", `value="a change"`, "<option selected>small</option>",
 		`type="number" step="1" value="3"`, `value="true" checked`, "\nshop\nmail</textarea>", `name="in.key" type="password"`)
-	again := open(h, "marta's", "/runs/new?again=r1").Body.String()
-	wants(t, again, `name="in.commit" value="beef"`, "\nshop</textarea>", "the one before")
+	again := httpGet(h, "marta's", "/runs/new?again=r1").Body.String()
+	assertContainsAll(t, again, `name="in.commit" value="beef"`, "\nshop</textarea>", "the one before")
 	if strings.Contains(again, "a mask") {
 		t.Error("a secret is filled in")
 	}
 }
 
-func TestAFormStartsOneRun(t *testing.T) {
+func TestStartForm_IsIdempotent(t *testing.T) {
 	t.Parallel()
 	var starts []events.StartRun
-	h := pagesOf(starter(&starts))
+	h := newTestConsole(fakeRecordingStarts(&starts))
 	form := url.Values{"id": {"f1"}, "workflow": {"release"}, "in.commit": {"cafe"}, "in.title": {""}, "in.size": {"large"}, "in.parts": {"4"},
 		"in.quiet": {"false", "true"}, "in.services": {"shop\r\n mail \r\n\r\n"}, "in.key": {"open sesame"}}
 	for range 2 {
-		if w := send(h, "/runs/new", form); w.Code != 303 || w.Header().Get("Location") != "/runs/r2" {
+		if w := postForm(h, "/runs/new", form); w.Code != 303 || w.Header().Get("Location") != "/runs/r2" {
 			t.Fatalf("%d %s", w.Code, w.Body)
 		}
 	}
 	form.Set("in.parts", "5")
-	send(h, "/runs/new", form)
+	postForm(h, "/runs/new", form)
 	want := map[string]any{"commit": "cafe", "title": "", "size": "large", "parts": "4", "quiet": "true", "services": []any{"shop", "mail"}, "key": "open sesame"}
 	if len(starts) != 3 || !reflect.DeepEqual(starts[0].Inputs, want) {
 		t.Fatalf("%+v", starts)
@@ -82,28 +82,28 @@ func TestAFormStartsOneRun(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongIsSaidAtTheField(t *testing.T) {
+func TestStartForm_ShowsFieldErrors(t *testing.T) {
 	t.Parallel()
 	var starts []events.StartRun
-	w := send(pagesOf(starter(&starts)), "/runs/new", url.Values{"id": {"f1"}, "workflow": {"release"}, "in.commit": {"master"},
+	w := postForm(newTestConsole(fakeRecordingStarts(&starts)), "/runs/new", url.Values{"id": {"f1"}, "workflow": {"release"}, "in.commit": {"master"},
 		"in.title": {"<b>mine</b>"}, "in.parts": {"many"}, "in.key": {""}})
 	if w.Code != 422 || len(starts) != 0 {
 		t.Errorf("%d, started %v", w.Code, starts)
 	}
-	wants(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "where int is declared", "This field is required.", `name="id" value="f1"`)
+	assertContainsAll(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "where int is declared", "This field is required.", `name="id" value="f1"`)
 }
 
-func TestWhoMayNotStartIsToldWhy(t *testing.T) {
+func TestStartForm_ExplainsDeniedAccess(t *testing.T) {
 	t.Parallel()
-	barred := release
+	barred := releaseWorkflow
 	barred.Start, barred.WhyNot = false, "ana may: people.yaml:3"
-	body := open(pagesOf(fake{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred}}}), "marta's", "/runs/new?workflow=release").Body.String()
-	wants(t, body, "You cannot start this workflow", "ana may: people.yaml:3.")
+	body := httpGet(newTestConsole(fakeService{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred}}}), "marta's", "/runs/new?workflow=release").Body.String()
+	assertContainsAll(t, body, "You cannot start this workflow", "ana may: people.yaml:3.")
 	if strings.Contains(body, "in.commit") {
 		t.Error("there is a form")
 	}
-	body = open(pagesOf(fake{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred, {Name: "mail", Start: true}}}}), "marta's", "/runs/new").Body.String()
-	if wants(t, body, "/runs/new?workflow=mail"); strings.Contains(body, "workflow=release") {
+	body = httpGet(newTestConsole(fakeService{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred, {Name: "mail", Start: true}}}}), "marta's", "/runs/new").Body.String()
+	if assertContainsAll(t, body, "/runs/new?workflow=mail"); strings.Contains(body, "workflow=release") {
 		t.Error("one may choose what one may not start")
 	}
 }

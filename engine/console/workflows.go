@@ -21,8 +21,8 @@ type workflowRow struct {
 	To []string // the environments that it deploys to
 }
 
-func workflowList(v *visit) page {
-	list, defs := need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}), v.inForce()
+func workflowsPage(v *userRequest) page {
+	list, defs := queryRequired[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}), v.loadDefinitions()
 	var rows []workflowRow
 	for _, w := range list.Workflows {
 		row := workflowRow{WorkflowView: w}
@@ -43,23 +43,23 @@ func workflowList(v *visit) page {
 type workflowBody struct {
 	events.WorkflowView
 	Drawing template.HTML
-	States  []stateText
+	States  []stateSource
 	Lines   []sourceLine
 	Origin  workflows.Origin
-	lastChange
+	workflowChange
 	Runs []events.RunView
 
 	Problems []workflows.Problem // tasks that no connected worker can run
 }
 
 // workflowChange describes the most recent change to a workflow's definition.
-type lastChange struct {
+type workflowChange struct {
 	Last    *events.DefinitionVersion // when the current version was applied, and by whom
 	Meaning []events.Meaning          // the effects of the change, if the user can read them
 }
 
 // stateSource is the YAML source of one state.
-type stateText struct {
+type stateSource struct {
 	Name, Text string
 	Line       int
 	Page       string // URL of the template that defines the state; empty if the workflow does
@@ -72,29 +72,29 @@ type sourceLine struct {
 }
 
 // maxWorkflowRuns is the number of recent runs listed on a workflow's page.
-const someRuns = 8
+const maxWorkflowRuns = 8
 
-func workflow(v *visit) page {
+func workflowPage(v *userRequest) page {
 	name := v.PathValue("name")
-	list, defs := need[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name}), v.inForce()
-	w, doc := defs.Workflows[name], defs.document(workflows.KindWorkflow, name)
+	list, defs := queryRequired[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{Workflow: name}), v.loadDefinitions()
+	w, doc := defs.Workflows[name], defs.findDocument(workflows.KindWorkflow, name)
 	if len(list.Workflows) == 0 || w == nil || doc == nil {
-		return v.refuse(http.StatusNotFound, "workflow %s not found", name)
+		return v.abortPage(http.StatusNotFound, "workflow %s not found", name)
 	}
-	b := workflowBody{WorkflowView: list.Workflows[0], Origin: doc.Origin, Lines: linesOf(doc), States: defs.statesOf(w, doc)}
+	b := workflowBody{WorkflowView: list.Workflows[0], Origin: doc.Origin, Lines: sourceLines(doc), States: defs.stateSources(w, doc)}
 	b.Drawing = template.HTML(graph.SVGIn(w, graph.Trace{}, graph.Frame{Embedded: true, Link: func(state string) string { return "#s-" + state }}))
-	info := need[events.ServerInfo](v, events.VerbServer, nil)
-	b.Problems = defs.unserved(&info, name)
-	b.Runs = need[events.RunList](v, events.VerbList, events.ListRuns{Workflow: name, Limit: someRuns}).Runs
-	b.lastChange, _ = known(defs, "change "+name, func() (lastChange, error) { return v.lastChange(name), v.refused })
+	info := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
+	b.Problems = defs.findUnservedTasks(&info, name)
+	b.Runs = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Workflow: name, Limit: maxWorkflowRuns}).Runs
+	b.workflowChange, _ = cachedQuery(defs, "change "+name, func() (workflowChange, error) { return v.loadLastChange(name), v.pageErr })
 	if b.Last == nil || b.Last.Since == nil { // not in the audit log yet, so do not cache it
-		defs.answers.Delete("change " + name)
+		defs.queryCache.Delete("change " + name)
 	}
 	return page{Name: "workflow", Title: name, Tab: "/workflows", Command: "penstock show " + name, Body: b}
 }
 
-func (v *visit) lastChange(name string) (b lastChange) {
-	shown := need[events.ShownDefinition](v, events.VerbShowDefinition, events.ShowDefinition{Kind: workflows.KindWorkflow, Name: name})
+func (v *userRequest) loadLastChange(name string) (b workflowChange) {
+	shown := queryRequired[events.ShownDefinition](v, events.VerbShowDefinition, events.ShowDefinition{Kind: workflows.KindWorkflow, Name: name})
 	if len(shown.Versions) == 0 {
 		return b
 	}
@@ -102,7 +102,7 @@ func (v *visit) lastChange(name string) (b lastChange) {
 	if b.Last.Since == nil {
 		return b
 	}
-	log, err := ask[events.DefinitionLog](v, events.VerbAuditDefinitions, events.ReadDefinitionLog{Kind: workflows.KindWorkflow, Name: name,
+	log, err := queryService[events.DefinitionLog](v, events.VerbAuditDefinitions, events.ReadDefinitionLog{Kind: workflows.KindWorkflow, Name: name,
 		From: *b.Last.Since, To: b.Last.Since.Add(time.Millisecond)})
 	if err != nil {
 		return b // the audit log requires permission to read all runs
@@ -119,7 +119,7 @@ func (v *visit) lastChange(name string) (b lastChange) {
 }
 
 // sourceLines returns the lines of a document, numbered as in its file.
-func linesOf(doc *parse.Document) (lines []sourceLine) {
+func sourceLines(doc *parse.Document) (lines []sourceLine) {
 	first := cmp.Or(doc.Origin.Pos.Line, 1)
 	for i, text := range strings.Split(strings.TrimRight(string(doc.Source), "\n"), "\n") {
 		lines = append(lines, sourceLine{first + i, strings.TrimRight(text, "\r")})
@@ -129,19 +129,19 @@ func linesOf(doc *parse.Document) (lines []sourceLine) {
 
 // stateSources extracts the source of each state from a workflow and the templates
 // that it extends.
-func (f *inForce) statesOf(w *workflows.Workflow, doc *parse.Document) (states []stateText) {
+func (f *activeDefinitions) stateSources(w *workflows.Workflow, doc *parse.Document) (states []stateSource) {
 	docs, pages := []*parse.Document{doc}, []string{""}
 	templates, _ := f.Extended(w)
 	for _, name := range templates {
-		docs = append(docs, f.document(workflows.KindWorkflowTemplate, name))
+		docs = append(docs, f.findDocument(workflows.KindWorkflowTemplate, name))
 		pages = append(pages, "/definitions/"+workflows.KindWorkflowTemplate+"/"+name)
 	}
 	for _, s := range w.Ordered() {
 		at := w.Origin.Place("spec.states." + s.Name)
 		for i, doc := range docs {
-			lines := linesOf(doc)
+			lines := sourceLines(doc)
 			if from := at.Line - lines[0].Number; doc.Origin.Pos.File == at.File && from >= 0 && from < len(lines) {
-				states = append(states, stateText{s.Name, block(lines[from:]), at.Line, pages[i]})
+				states = append(states, stateSource{s.Name, indentedBlock(lines[from:]), at.Line, pages[i]})
 				break
 			}
 		}
@@ -151,7 +151,7 @@ func (f *inForce) statesOf(w *workflows.Workflow, doc *parse.Document) (states [
 
 // indentedBlock returns the first line and the more deeply indented lines that
 // follow it, with the first line's indentation removed.
-func block(lines []sourceLine) string {
+func indentedBlock(lines []sourceLine) string {
 	indent := func(s string) int { return len(s) - len(strings.TrimLeft(s, " ")) }
 	own := indent(lines[0].Text)
 	var b bytes.Buffer

@@ -9,10 +9,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// ErrUnknown is an aggregate of a type that a newer version has written.
+// ErrUnknown means that a record has an aggregate type that only a newer version
+// knows.
 var ErrUnknown = errors.New("unknown record type")
 
-// Load reads the state of an aggregate of any type, runs included, from a record.
+// Load decodes the stored state of an aggregate of any type, including runs.
 func Load(typ string, state []byte) (any, error) {
 	switch typ {
 	case record.Run:
@@ -33,8 +34,8 @@ func Load(typ string, state []byte) (any, error) {
 	return nil, fmt.Errorf("%w %q; upgrade Penstock", ErrUnknown, typ)
 }
 
-// Step decides what an input does to an aggregate that is no run. prev is nil for
-// a new one.
+// Step applies an input to an aggregate other than a run. prev is nil for a new
+// aggregate.
 func Step(cat *workflows.Catalog, typ, id string, prev any, v int64, in record.Input, now int64) (Transition, error) {
 	switch typ {
 	case record.Environment:

@@ -1,22 +1,23 @@
-// Package env holds the other aggregates beside the run, as pure as it: the
-// environment with its lock, and the incoming event with what it started.
+// Package env implements the aggregates other than the run, such as environments
+// with their locks and incoming events. Like package run, it is deterministic and
+// performs no I/O.
 //
-// An environment is given to one run at a time, in the order in which runs
-// asked, each time with a number that only grows: the fence that targets
-// compare. A grant that its run does not take goes to the next. What a run
-// says it deployed is remembered. A run that ended without knowing what it
-// left there keeps the lock until a person frees it; the run is told.
+// An environment's lock is granted to one run at a time, in request order. Each
+// grant has an increasing number, which targets use as a fencing token. If a run
+// does not accept its grant, the next run gets the lock. The environment stores what
+// each run reports as deployed. A run that ends with an unknown result keeps the
+// lock until a user unlocks the environment, which notifies the run.
 //
-// It grants nothing while its windows are closed or a person holds it, except
-// to a run for which the glass was broken. Runs that want to know are told
-// whether it is open, and again whenever that changes. It remembers which
-// artifacts succeeded in it, and answers who asks.
+// No lock is granted while the windows are closed or a hold is active, except to a
+// run with an emergency override. Subscribed runs are told whether the environment
+// is open, and again whenever that changes. The environment also records which
+// artifacts succeeded in it, and responds to queries about them.
 //
-// An environment owns the history of its deployments, which the run that holds
-// the lock reports. Rollbacks and restarts overtake the queue.
+// An environment owns the history of its deployments, which the run that holds the
+// lock reports. Rollbacks and restarts move to the front of the queue.
 //
-// An event is recorded once, by source and id, with the definitions that were
-// looked at, the runs that it starts, or why it starts none.
+// An event is recorded once, by source and ID, with the definitions that were
+// evaluated and the runs that it starts, or the reasons why it starts none.
 package env
 
 import (
@@ -30,8 +31,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Transition is what a step decided; see run.Transition. State is *Environment
-// or *Event.
+// Transition is the result of a step; see run.Transition. State is a pointer to the
+// aggregate's state, such as *Environment or *Event.
 type Transition struct {
 	Record    bool
 	Answer    record.Answer
@@ -46,30 +47,30 @@ type Environment struct {
 	Now  int64  `json:"t"`
 	Line
 	Deployed *record.Deployment `json:"deployed,omitempty"`
-	Seen     []Seen             `json:"seen,omitempty"` // people's commands, while they could be repeated
+	Seen     []Seen             `json:"seen,omitempty"` // recent user commands, kept to detect retries
 
-	Holds     []Hold         `json:"holds,omitempty"`     // what keeps everything out, oldest first
-	Lookers   []Looker       `json:"lookers,omitempty"`   // runs that want to know whether it is open
+	Holds     []Hold         `json:"holds,omitempty"`     // active holds, oldest first
+	Lookers   []Looker       `json:"lookers,omitempty"`   // runs that are subscribed to whether the environment is open
 	Succeeded []Success      `json:"succeeded,omitempty"` // artifacts that succeeded here, newest first
-	Asked     []record.Proof `json:"asked,omitempty"`     // what runs want to know to have succeeded here, and has not yet
-	NextAt    int64          `json:"next,omitempty"`      // when it wants a timer input, in milliseconds
-	Flag      *Flag          `json:"flag,omitempty"`      // of the place of a flag: what users get
+	Asked     []record.Proof `json:"asked,omitempty"`     // pending queries for artifacts that have not succeeded here yet
+	NextAt    int64          `json:"next,omitempty"`      // when the next timer input is due, in Unix milliseconds
+	Flag      *Flag          `json:"flag,omitempty"`      // for a flag placement: the flag's status
 
 	History  *History  `json:"history,omitempty"`  // nil for a flag, and in records of data format 1; see Versions
 	Watchers []Watcher `json:"watchers,omitempty"` // oldest first
 	Received []string  `json:"received,omitempty"` // IDs of the latest reports and watch requests
 
-	spec   *workflows.Environment // its active definition; nil if there is none
-	clock  int64                  // of the input; see onWall
-	called string                 // its present name, for people
-	inFile int                    // of the place of a flag: what its file gives users where no run has
+	spec              *workflows.Environment // its active definition; nil if there is none
+	inputClock        int64                  // wall-clock time from the input; see wallClock
+	displayName       string                 // the environment's current name
+	definedPercentage int                    // for a flag placement: the percentage that applies until a run releases the flag
 }
 
-// onWall is the time on the wall, by which windows and holds go. Now may be
-// ahead of it, since Now never goes back.
-func (e *Environment) onWall() int64 { return cmp.Or(e.clock, e.Now) }
+// wallClock returns the wall-clock time, which windows and holds use. Now can be
+// ahead of it, because Now never decreases.
+func (e *Environment) wallClock() int64 { return cmp.Or(e.inputClock, e.Now) }
 
-// Seen is a command of a person that was answered.
+// Seen is a processed user command and its response, kept to detect retries.
 type Seen struct {
 	ID     string        `json:"id"`
 	By     string        `json:"by"`
@@ -77,55 +78,56 @@ type Seen struct {
 	Answer record.Answer `json:"a"`
 }
 
-// remember is how long a person's command is known again, in milliseconds;
-// none is valid longer.
-const remember = 15 * 60 * 1000
+// commandDedupWindowMillis is how long a command ID is kept to detect retries. No
+// command is valid for longer.
+const commandDedupWindowMillis = 15 * 60 * 1000
 
-// Those that are remembered stand in every record of the environment, so there
-// are bounds: for all of them, and for those of one person, who must not shut
-// out the others.
-const maxSeen, maxSeenOf = 400, 100
+// Recent commands are stored in every record of the environment, so their number is
+// limited. The per-user limit keeps one user from locking out the others.
+const maxRecentCommands, maxRecentCommandsPerUser = 400, 100
 
-// crowded says why no more commands are taken of a person, or "".
-func (e *Environment) crowded(cat *workflows.Catalog, by string) string {
+// commandLimitReason returns why no more commands are accepted from a user, or "".
+func (e *Environment) commandLimitReason(cat *workflows.Catalog, by string) string {
 	theirs := 0
 	for _, s := range e.Seen {
 		if s.By == by || cat.Person(s.By) == cat.Person(by) {
 			theirs++
 		}
 	}
-	if theirs < maxSeenOf && len(e.Seen) < maxSeen {
+	if theirs < maxRecentCommandsPerUser && len(e.Seen) < maxRecentCommands {
 		return ""
 	}
 	return fmt.Sprintf("too many requests: environment %s received %d commands within %d minutes, %d of them from %s; try again later",
-		e.called, len(e.Seen), remember/60_000, theirs, by)
+		e.displayName, len(e.Seen), commandDedupWindowMillis/60_000, theirs, by)
 }
 
-// maxReceived is how many messages are recognized when a run resends them after a crash.
-const maxReceived = 16
+// maxReceivedIDs is the number of message IDs kept to detect messages that a run
+// resends after a crash.
+const maxReceivedIDs = 16
 
-// isRepeat reports whether a run's message was already recorded, and remembers it otherwise.
-func (e *Environment) isRepeat(in record.Input) bool {
+// checkDuplicate reports whether a run's message was already recorded, and otherwise
+// stores its ID.
+func (e *Environment) checkDuplicate(in record.Input) bool {
 	if in.ID != "" && slices.Contains(e.Received, in.ID) {
 		return true
 	}
-	e.Received = append(slices.Clone(e.Received[max(0, len(e.Received)-maxReceived+1):]), in.ID)
+	e.Received = append(slices.Clone(e.Received[max(0, len(e.Received)-maxReceivedIDs+1):]), in.ID)
 	return false
 }
 
-// LoadEnvironment reads a state from a record.
+// LoadEnvironment decodes the state stored in a record.
 func LoadEnvironment(p []byte) (*Environment, error) {
 	var e Environment
 	return &e, json.Unmarshal(p, &e)
 }
 
-// StepEnvironment decides what an input does to an environment; prev is nil
-// for one that nobody has asked for yet. name is its name.
+// StepEnvironment applies an input to the environment with the given name. prev is
+// nil if it has no record yet.
 func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v int64, in record.Input, now int64) Transition {
 	e := &Environment{Name: name}
 	if prev != nil {
 		e = new(*prev)
-		e.Line = prev.Line.copied()
+		e.Line = prev.Line.clone()
 		e.Holds, e.Lookers, e.Asked = slices.Clone(prev.Holds), slices.Clone(prev.Lookers), slices.Clone(prev.Asked)
 		e.Watchers = slices.Clone(prev.Watchers)
 	}
@@ -133,7 +135,7 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 	if _, _, flag := workflows.CutFlagPlace(name); !flag {
 		e.History = e.Versions(e.spec).clone()
 	}
-	e.Now, e.clock, e.called, e.inFile = max(now, e.Now), in.Clock, cat.Called(name), shareOfFile(cat, name)
+	e.Now, e.inputClock, e.displayName, e.definedPercentage = max(now, e.Now), in.Clock, cat.Called(name), definedFlagPercentage(cat, name)
 	e.Seen = slices.DeleteFunc(slices.Clone(e.Seen), func(s Seen) bool { return s.Until < e.Now })
 	t := &Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: e}
 	skip := func(status, code, reason string) {
@@ -145,31 +147,31 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 	}
 	switch in.Kind {
 	case record.InEnvRequest:
-		if !e.request(in.Request) {
+		if !e.enqueueRun(in.Request) {
 			skip(events.StatusAlready, "", "")
 		}
 	case record.InEnvRelease:
-		if !e.release(in.Release) {
+		if !e.releaseLock(in.Release) {
 			skip(events.StatusStale, "", "the run does not hold this environment's lock")
 		}
 	case record.InEnvReport:
-		if e.isRepeat(in) {
+		if e.checkDuplicate(in) {
 			skip(events.StatusAlready, "", "")
 		} else if !e.applyReport(in.Report) {
 			skip(events.StatusStale, "", "the run does not hold this environment's lock")
 		}
 	case record.InEnvWatch:
-		if e.isRepeat(in) {
+		if e.checkDuplicate(in) {
 			skip(events.StatusAlready, "", "")
 		} else {
 			e.addWatcher(in.Watch)
 		}
 	case record.InEnvResumed:
-		// Targets reject a grant below the highest that they have seen, which may be among the
-		// lost records. Seconds since 1970 are above it, also after a second restore.
+		// Targets reject a grant below the highest that they have seen, which may be among
+		// the lost records. Unix seconds are higher than that, even after a second restore.
 		e.Last = max(e.Last, e.Now/1000)
 	case record.InFlagShare:
-		if status, reason := e.share(in.Share, t, v); status != events.StatusApplied {
+		if status, reason := e.setFlagPercentage(in.Share, t, v); status != events.StatusApplied {
 			skip(status, "", reason)
 		}
 	case record.InEnvFree, record.InEnvHold, record.InEnvUnhold, record.InFlagOff, record.InFlagOn:
@@ -181,55 +183,56 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 			skip(a.Status, a.Code, a.Reason)
 			break
 		}
-		crowded := e.crowded(cat, in.By)
-		if crowded != "" && in.Kind != record.InEnvFree { // which somebody may wait for
-			skip(events.StatusBusy, "", crowded)
+		limitReason := e.commandLimitReason(cat, in.By)
+		if limitReason != "" && in.Kind != record.InEnvFree { // an unlock is always accepted, because runs may be waiting for it
+			skip(events.StatusBusy, "", limitReason)
 			break
 		}
-		e.command(cat, in, t, v)
-		if a := t.Answer; crowded != "" && a.Status != events.StatusApplied {
+		e.runCommand(cat, in, t, v)
+		if a := t.Answer; limitReason != "" && a.Status != events.StatusApplied {
 			skip(a.Status, a.Code, a.Reason)
 			break
 		}
-		e.Seen = append(e.Seen, Seen{ID: in.ID, By: in.By, Until: e.Now + remember, Answer: t.Answer})
+		e.Seen = append(e.Seen, Seen{ID: in.ID, By: in.By, Until: e.Now + commandDedupWindowMillis, Answer: t.Answer})
 	case record.InSendAnswer:
-		e.lost(in.Sent)
-		if !e.answered(in.Sent, e.Now, environmentGrant) {
+		e.unsubscribeIfDeclined(in.Sent)
+		if !e.handleResponse(in.Sent, e.Now, environmentGrant) {
 			skip(events.StatusAlready, "", "")
 		}
 	case record.InEnvLook:
-		if !e.look(in.Request) {
+		if !e.subscribe(in.Request) {
 			skip(events.StatusAlready, "", "")
 		}
 	case record.InEnvProve:
-		if !e.prove(in.Proof) {
+		if !e.handleProofRequest(in.Proof) {
 			skip(events.StatusAlready, "", "")
 		}
-	case record.InTimer: // recorded when it changes anything
+	case record.InTimer: // recorded only if it changes something
 	default:
 		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("an environment does not accept %q requests", in.Kind))
 	}
 	if t.Record {
-		e.endHolds(t, v)
+		e.expireHolds(t, v)
 		e.updateProofs()
 		e.notifyWatchers()
 		e.archiveDeployments()
 		d := e.Door(e.spec)
 		e.grantNext(d)
 		e.preemptCanary(d)
-		e.announce(e.spec, d, cat.Digest)
+		e.broadcastStatus(e.spec, d, cat.Digest)
 	}
-	if in.Kind == record.InTimer && !e.changed(prev) {
+	if in.Kind == record.InTimer && !e.changedSince(prev) {
 		skip(events.StatusStale, "", "nothing has changed")
 	}
 	return *t
 }
 
-// request puts a run at the end of the queue; false when it is known already.
-// A run that has looked and now asks is told as one that waits.
-func (e *Environment) request(r *record.EnvRequest) bool {
-	told := e.forget(r.Run)
-	asked := e.ask(r.Run, r.State, e.Now, environmentGrant)
+// enqueueRun adds a run to the lock queue. It returns false for a duplicate request.
+// A status subscriber that requests the lock is notified as a queued run from then
+// on.
+func (e *Environment) enqueueRun(r *record.EnvRequest) bool {
+	lastStatus := e.unsubscribe(r.Run)
+	asked := e.enqueue(r.Run, r.State, e.Now, environmentGrant)
 	for i := range e.Queue {
 		q := &e.Queue[i]
 		if q.Run != r.Run {
@@ -238,18 +241,19 @@ func (e *Environment) request(r *record.EnvRequest) bool {
 		broken := r.Glass && !q.Glass
 		q.Glass = q.Glass || r.Glass
 		if asked {
-			q.Told, q.Priority = told, r.Priority
+			q.Told, q.Priority = lastStatus, r.Priority
 		}
 		return asked || broken
 	}
 	if h := e.Holder; h != nil && h.Run == r.Run && h.Again && r.Glass && !h.Glass {
-		h.Glass = true // it still waits if it does not take the grant, and then with broken glass
+		h.Glass = true // if the run declines the grant, it is queued again with the override
 		return true
 	}
 	return asked
 }
 
-// environmentGrant finds the grant that a message of an environment gives.
+// environmentGrant returns the grant number in a message from an environment, if it
+// has one.
 func environmentGrant(in *record.Input) (int64, bool) {
 	if in.Granted == nil {
 		return 0, false
@@ -257,20 +261,20 @@ func environmentGrant(in *record.Input) (int64, bool) {
 	return in.Granted.Grant, true
 }
 
-// release takes the lock from its holder, or a request out of the queue.
-func (e *Environment) release(r *record.EnvRelease) bool {
+// releaseLock releases the holder's lock, or removes a request from the queue.
+func (e *Environment) releaseLock(r *record.EnvRelease) bool {
 	granted := int64(0)
 	if e.Holder != nil {
 		granted = e.Holder.Since
 	}
-	held, ok := e.give(r.Run, r.Grant)
+	held, ok := e.releaseOrDequeue(r.Run, r.Grant)
 	if held && len(r.Undone) > 0 {
-		e.takeBack(r.Run, r.Undone, granted)
+		e.removeUndoneSuccesses(r.Run, r.Undone, granted)
 	}
 	if held && r.Deployed != nil {
 		e.Deployed = r.Deployed
-		e.reconcile(r.Deployed)
-		e.succeedAll(r)
+		e.recordUnreportedDeployment(r.Deployed)
+		e.recordSuccesses(r)
 	}
 	if held {
 		e.closeDeployments(r.Grant, false)
@@ -279,28 +283,28 @@ func (e *Environment) release(r *record.EnvRelease) bool {
 	}
 	n := len(e.Lookers)
 	if r.Grant == 0 {
-		e.forget(r.Run)
+		e.unsubscribe(r.Run)
 	}
 	return ok || len(e.Lookers) < n
 }
 
-// command does what a person asks for, or refuses it and says why.
-func (e *Environment) command(cat *workflows.Catalog, in record.Input, t *Transition, v int64) {
+// runCommand authorizes and executes a user command, or rejects it with a reason.
+func (e *Environment) runCommand(cat *workflows.Catalog, in record.Input, t *Transition, v int64) {
 	in.By = cat.Person(in.By)
 	roles := cat.RolesOf(in.By, in.Groups...)
 	if in.Admin {
 		roles = append(roles, workflows.AdministratorR)
 	}
-	action, what, do := workflows.ActEnvHold, "place a hold on environment "+e.called, e.hold
+	action, what, do := workflows.ActEnvHold, "place a hold on environment "+e.displayName, e.addHold
 	switch in.Kind {
 	case record.InEnvFree:
-		action, what, do = workflows.ActEnvFree, "unlock environment "+e.called, e.free
+		action, what, do = workflows.ActEnvFree, "unlock environment "+e.displayName, e.forceUnlock
 	case record.InEnvUnhold:
-		what, do = "remove holds from environment "+e.called, e.unhold
+		what, do = "remove holds from environment "+e.displayName, e.removeHolds
 	case record.InFlagOff:
-		what, do = "turn off flag "+e.called, e.switchOff
+		what, do = "turn off flag "+e.displayName, e.turnFlagOff
 	case record.InFlagOn:
-		what, do = "turn on flag "+e.called, e.switchOn
+		what, do = "turn on flag "+e.displayName, e.turnFlagOn
 	}
 	code, reason := events.CodeDenied, in.By+" is not allowed to "+what
 	if cat.PermitsWidely(roles, action, workflows.EnvironmentOf(e.Name)) {
@@ -308,41 +312,45 @@ func (e *Environment) command(cat *workflows.Catalog, in record.Input, t *Transi
 	}
 	if reason != "" {
 		t.Answer = record.Answer{Status: events.StatusRefused, Code: code, Reason: reason}
-		e.happened(t, v, events.CommandRefused, in.By, reason, 0)
+		e.emitEvent(t, v, events.CommandRefused, in.By, reason, 0)
 	}
 }
 
-// free lets a person decide that the holder, which has ended without knowing
-// what it left here, does not hold the environment any more.
-func (e *Environment) free(in record.Input, t *Transition, v int64) (refusal string) {
+// forceUnlock lets a user take the lock from a run that ended with an unknown
+// result.
+func (e *Environment) forceUnlock(in record.Input, t *Transition, v int64) (refusal string) {
 	if e.Holder == nil {
-		return "environment " + e.called + " is not locked"
+		return "environment " + e.displayName + " is not locked"
 	}
 	t.Events = append(t.Events, record.Emitted{Type: events.EnvironmentReleased,
 		Data: events.Happening{Environment: e.Name, Grant: e.Holder.Grant, Run: e.Holder.Run, By: in.By, Reason: "unlocked manually", Record: v}})
-	e.tell(e.Holder.Run, record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: e.Name, Grant: e.Holder.Grant}})
+	e.sendToRun(e.Holder.Run, record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: e.Name, Grant: e.Holder.Grant}})
 	e.closeDeployments(e.Holder.Grant, true)
 	e.Holder = nil
-	e.replaced(nil)
+	e.endSoaksReplacedBy(nil)
 	return ""
 }
 
-// tell tells a run something, until it answers.
-func (e *Environment) tell(run string, in record.Input) { e.send(record.Environment, e.Name, run, in) }
+// sendToRun adds a message for a run to the outbox, where it stays until it is
+// answered.
+func (e *Environment) sendToRun(run string, in record.Input) {
+	e.send(record.Environment, e.Name, run, in)
+}
 
-// grantNext gives a free environment to the run that has waited longest. While
-// it is closed only those enter for which the glass was broken.
+// grantNext grants a free lock to the first eligible run in the queue. While the
+// environment is closed, only runs with an emergency override are eligible.
 func (e *Environment) grantNext(common Door) {
 	e.sortQueue()
-	if h := e.next(e.Now, func(h Holder) bool { return h.Glass || e.doorOf(h, common).Open }); h != nil {
-		h.Told, h.Off = "", e.switchedOff()
-		e.tell(h.Run, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: e.Name, Grant: h.Grant, Deployed: e.there(), Off: h.Off,
+	if h := e.promoteNext(e.Now, func(h Holder) bool { return h.Glass || e.statusFor(h, common).Open }); h != nil {
+		h.Told, h.Off = "", e.flagOffReason()
+		e.sendToRun(h.Run, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: e.Name, Grant: h.Grant, Deployed: e.currentDeployment(), Off: h.Off,
 			Versions: e.History.versions()}})
 	}
 }
 
-// Summary is what stands of the state in the head of its record. There are
-// few environments, and all of each is looked at.
+// Summary returns the parts of the state that are stored in the record header.
+// Environments are always loaded, because there are few of them and their whole
+// state is queried.
 func (e *Environment) Summary() record.Summary {
 	return record.Summary{Due: e.NextDeadline(), Busy: true}
 }

@@ -21,23 +21,23 @@ type Event struct {
 	Cause   events.Cause  `json:"cause"`
 	Now     int64         `json:"t"`
 	Runs    []string      `json:"runs,omitempty"`
-	Tell    []string      `json:"tell,omitempty"`    // runs that listen for it and are still to be told, one after the other
-	Reasons []string      `json:"reasons,omitempty"` // what matched, or why not
+	Tell    []string      `json:"tell,omitempty"`    // listening runs that have not been signaled yet; they are signaled one at a time
+	Reasons []string      `json:"reasons,omitempty"` // which triggers matched, or why they did not
 	Outbox  []record.Send `json:"outbox,omitempty"`
 
-	By  string          `json:"by,omitempty"`  // who published it, while runs are to be told
-	Raw json.RawMessage `json:"raw,omitempty"` // the event, as long
+	By  string          `json:"by,omitempty"`  // the publisher; kept while Tell is not empty
+	Raw json.RawMessage `json:"raw,omitempty"` // the event; kept while Tell is not empty
 }
 
-// maxListening is how many runs are told of an event.
-const maxListening = 5000
+// maxSignaledRuns is the maximum number of listening runs that receive one event.
+const maxSignaledRuns = 5000
 
-// maxDepth is how many runs can start each other by events that they send, one
-// after the other: more is a circle.
-const maxDepth = 20
+// maxEventChainDepth is the maximum length of a chain of runs that start each other
+// through emitted events. A longer chain is treated as a cycle.
+const maxEventChainDepth = 20
 
-// Messages are those that wait for an answer: first runs that it starts, then
-// one after the other those that listen for it.
+// Messages returns the messages that await a response: first the starts of triggered
+// runs, then the signals to listening runs, one at a time.
 func (e *Event) Messages() []record.Send {
 	if len(e.Outbox) > 0 || len(e.Tell) == 0 {
 		return e.Outbox
@@ -51,22 +51,23 @@ func (e *Event) signalID(run string) string {
 	return record.Derive("signal", e.By, e.Cause.Source, e.Cause.ID, run)
 }
 
-// Summary is what stands of the state in the head of its record.
+// Summary returns the parts of the state that are stored in the record header.
 func (e *Event) Summary() record.Summary { return record.Summary{Busy: len(e.Messages()) > 0} }
 
-// LoadEvent reads a state from a record.
+// LoadEvent decodes the state stored in a record.
 func LoadEvent(p []byte) (*Event, error) {
 	var e Event
 	return &e, json.Unmarshal(p, &e)
 }
 
-// StepEvent decides what an incoming event starts.
+// StepEvent applies an input to an incoming event, which determines the runs that it
+// starts.
 func StepEvent(cat *workflows.Catalog, prev *Event, v int64, in record.Input, now int64) Transition {
 	if !in.Complete() {
 		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("incomplete %q request", in.Kind)}, State: prev}
 	}
 	if in.Kind == record.InSendAnswer && prev != nil {
-		return answeredEvent(prev, v, in.Sent, now)
+		return handleEventResponse(prev, v, in.Sent, now)
 	}
 	if in.Kind != record.InEvent {
 		return Transition{Answer: record.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Sprintf("an event does not accept %q requests", in.Kind)}, State: prev}
@@ -74,37 +75,37 @@ func StepEvent(cat *workflows.Catalog, prev *Event, v int64, in record.Input, no
 	if prev != nil {
 		return Transition{Answer: record.Answer{Status: events.StatusAlready}, State: prev}
 	}
-	m := &matcher{cat: cat, e: &Event{Now: now}, v: v, by: in.By}
-	m.t = Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: m.e}
-	m.match(in, now)
-	return m.t
+	m := &triggerMatcher{cat: cat, event: &Event{Now: now}, version: v, publisher: in.By}
+	m.transition = Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: m.event}
+	m.matchTriggers(in, now)
+	return m.transition
 }
 
-// matcher looks for the triggers that fit one event.
-type matcher struct {
-	cat     *workflows.Catalog
-	e       *Event
-	v       int64
-	by      string // who published the event: a user, or "event:<publisher>"
-	t       Transition
-	refused bool
+// triggerMatcher finds the triggers that match one event.
+type triggerMatcher struct {
+	cat        *workflows.Catalog
+	event      *Event
+	version    int64
+	publisher  string // a user, or "event:<publisher>"
+	transition Transition
+	hasErrors  bool
 }
 
-func (m *matcher) match(in record.Input, now int64) {
+func (m *triggerMatcher) matchTriggers(in record.Input, now int64) {
 	var ev events.Event
 	if in.Bad != "" {
-		m.e.Reasons = []string{in.Bad}
+		m.event.Reasons = []string{in.Bad}
 		m.emit(events.EventRefused)
 		return
 	}
 	if err := json.Unmarshal(in.Event, &ev); err != nil {
-		m.e.Reasons = []string{"not a CloudEvent: " + err.Error()}
+		m.event.Reasons = []string{"not a CloudEvent: " + err.Error()}
 		m.emit(events.EventRefused)
 		return
 	}
-	m.e.Cause = events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type, Depth: in.Depth}
-	if in.Depth > maxDepth {
-		m.e.Reasons = []string{fmt.Sprintf("%d runs have triggered each other in a chain of events, which is the limit", maxDepth)}
+	m.event.Cause = events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type, Depth: in.Depth}
+	if in.Depth > maxEventChainDepth {
+		m.event.Reasons = []string{fmt.Sprintf("%d runs have triggered each other in a chain of events, which is the limit", maxEventChainDepth)}
 		m.emit(events.EventRefused)
 		return
 	}
@@ -113,49 +114,50 @@ func (m *matcher) match(in record.Input, now int64) {
 		wf := m.cat.Workflows[name]
 		for i, trig := range wf.Spec.Triggers {
 			if trig.Schedule == nil && workflows.Match(trig.Event, ev.Type) {
-				m.fire(wf, i, &ev, scope)
+				m.fireTrigger(wf, i, &ev, scope)
 			}
 		}
 	}
-	m.tell(in.Listening, in.Event)
-	if len(m.e.Reasons) == 0 {
-		m.e.Reasons = []string{fmt.Sprintf("no workflow has a trigger for events of type %s", ev.Type)}
+	m.queueSignals(in.Listening, in.Event)
+	if len(m.event.Reasons) == 0 {
+		m.event.Reasons = []string{fmt.Sprintf("no workflow has a trigger for events of type %s", ev.Type)}
 	}
-	m.conclude()
+	m.emitResult()
 }
 
-// tell tells runs that listen for the event. Whether it counts is theirs to say.
-func (m *matcher) tell(runs []string, raw json.RawMessage) {
+// queueSignals schedules a signal for each listening run. Each run evaluates its own
+// conditions.
+func (m *triggerMatcher) queueSignals(runs []string, raw json.RawMessage) {
 	if len(runs) == 0 {
 		return
 	}
-	if over := len(runs) - maxListening; over > 0 {
-		runs = runs[:maxListening]
-		m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("%d more runs are listening for it but exceed the delivery limit", over))
+	if over := len(runs) - maxSignaledRuns; over > 0 {
+		runs = runs[:maxSignaledRuns]
+		m.event.Reasons = append(m.event.Reasons, fmt.Sprintf("%d more runs are listening for it but exceed the delivery limit", over))
 	}
-	m.e.Tell, m.e.By, m.e.Raw = runs, m.by, raw
+	m.event.Tell, m.event.By, m.event.Raw = runs, m.publisher, raw
 	names := strings.Join(runs[:min(len(runs), 5)], ", ")
 	if len(runs) > 5 {
 		names += " and others"
 	}
-	m.e.Reasons = append(m.e.Reasons, fmt.Sprintf("delivered to %s listening for it: %s", render.Count(len(runs), "run"), names))
+	m.event.Reasons = append(m.event.Reasons, fmt.Sprintf("delivered to %s listening for it: %s", render.Count(len(runs), "run"), names))
 }
 
-// conclude tells what came of the event.
-func (m *matcher) conclude() {
+// emitResult emits whether the event was matched, rejected or ignored.
+func (m *triggerMatcher) emitResult() {
 	switch {
-	case len(m.e.Runs) > 0 || len(m.e.Tell) > 0:
+	case len(m.event.Runs) > 0 || len(m.event.Tell) > 0:
 		m.emit(events.EventMatched)
-	case m.refused:
+	case m.hasErrors:
 		m.emit(events.EventRefused)
 	default:
 		m.emit(events.EventIgnored)
 	}
 }
 
-// fire starts a run of a trigger for an event of its type. A rule or an input that
-// cannot be evaluated starts nothing and is told.
-func (m *matcher) fire(wf *workflows.Workflow, i int, ev *events.Event, scope map[string]any) {
+// fireTrigger starts a run for a trigger whose event type matches. If its condition
+// or an input cannot be evaluated, it starts nothing and records the reason.
+func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.Event, scope map[string]any) {
 	name, trig := wf.Metadata.Name, wf.Spec.Triggers[i]
 	what := trig.Event
 	if trig.Schedule != nil {
@@ -163,16 +165,16 @@ func (m *matcher) fire(wf *workflows.Workflow, i int, ev *events.Event, scope ma
 	}
 	where := fmt.Sprintf("%s, trigger %d (%s)", name, i+1, what)
 	if trig.When != nil {
-		in := record.Cut(lookup(scope), trig.When.Program.Refs())
+		in := record.Cut(scopeLookup(scope), trig.When.Program.Refs())
 		ok, err := trig.When.Bool(context.Background(), in)
 		d := record.Decision{Rule: fmt.Sprintf("spec.triggers[%d].when", i), Source: trig.When.Source, Of: "Workflow/" + name, Inputs: in.Clone(), Value: ok}
 		if err != nil {
 			d.Value, d.Error = nil, err.Error()
-			m.reject(where + ": cannot evaluate its condition: " + err.Error())
+			m.recordError(where + ": cannot evaluate its condition: " + err.Error())
 		} else if !ok {
-			m.e.Reasons = append(m.e.Reasons, where+": its condition is false: "+trig.When.Source)
+			m.event.Reasons = append(m.event.Reasons, where+": its condition is false: "+trig.When.Source)
 		}
-		m.t.Decisions = append(m.t.Decisions, d)
+		m.transition.Decisions = append(m.transition.Decisions, d)
 		if !ok {
 			return
 		}
@@ -182,48 +184,48 @@ func (m *matcher) fire(wf *workflows.Workflow, i int, ev *events.Event, scope ma
 		_, err = run.ReadInputs(wf, inputs, false)
 	}
 	if err != nil {
-		m.reject(where + ": " + err.Error())
+		m.recordError(where + ": " + err.Error())
 		return
 	}
-	// By its publisher too: a person may claim any source, and must not take
-	// the place of the event that the source itself publishes.
-	id := record.Derive("run", m.by, ev.Source, ev.ID, name, i)
-	m.e.Runs = append(m.e.Runs, id)
-	m.e.Reasons = append(m.e.Reasons, where+" starts run "+id)
-	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: &m.e.Cause}
+	// The ID includes the publisher, because a user can claim any source and must not be
+	// able to preempt the event that the real source publishes.
+	id := record.Derive("run", m.publisher, ev.Source, ev.ID, name, i)
+	m.event.Runs = append(m.event.Runs, id)
+	m.event.Reasons = append(m.event.Reasons, where+" starts run "+id)
+	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: &m.event.Cause}
 	if !ev.Time.IsZero() {
 		start.EventAt = ev.Time.UnixMilli()
 	}
-	m.e.Outbox = append(m.e.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
-		ID: record.Derive("send", "event", m.by, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.by, Start: start}})
+	m.event.Outbox = append(m.event.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
+		ID: record.Derive("send", "event", m.publisher, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.publisher, Start: start}})
 }
 
-// triggerInputs evaluates a trigger's inputs. One that reads what the event
-// does not have is left out, so that its default counts; any other error is
-// one.
+// triggerInputs evaluates the inputs of a trigger. An input that reads a field which
+// the event lacks is omitted, so that its default applies. Any other failure is an
+// error.
 func triggerInputs(trig *workflows.Trigger, scope map[string]any) (record.Values, error) {
 	inputs := record.Values{}
 	for _, name := range slices.Sorted(maps.Keys(trig.Inputs)) {
 		d := trig.Inputs[name]
-		v, err := d.Eval(context.Background(), record.Cut(lookup(scope), d.Refs()))
+		v, err := d.Eval(context.Background(), record.Cut(scopeLookup(scope), d.Refs()))
 		switch {
 		case err == nil:
 			inputs[name] = workflows.Normal(v)
-		case !absent(scope, d.Refs()):
+		case !hasMissingRef(scope, d.Refs()):
 			return nil, fmt.Errorf("cannot evaluate input %q: %w", name, err)
 		}
 	}
 	return inputs, nil
 }
 
-// absent reports whether something that is read is not in the scope.
-func absent(scope map[string]any, refs [][]string) bool {
+// hasMissingRef reports whether any of the references is missing from the scope.
+func hasMissingRef(scope map[string]any, refs [][]string) bool {
 	return slices.ContainsFunc(refs, func(ref []string) bool {
 		var v any = scope
 		for _, name := range ref {
 			m, ok := v.(map[string]any)
 			if !ok {
-				return false // something is there, of another shape
+				return false // present, but not a map
 			}
 			if v, ok = m[name]; !ok {
 				return true
@@ -233,28 +235,28 @@ func absent(scope map[string]any, refs [][]string) bool {
 	})
 }
 
-func (m *matcher) reject(reason string) {
-	m.refused = true
-	m.e.Reasons = append(m.e.Reasons, reason)
+func (m *triggerMatcher) recordError(reason string) {
+	m.hasErrors = true
+	m.event.Reasons = append(m.event.Reasons, reason)
 }
 
-func (m *matcher) emit(typ string) {
-	m.t.Events = append(m.t.Events, record.Emitted{Type: typ, Data: events.Happening{
-		Cause: &m.e.Cause, Runs: m.e.Runs, Reasons: m.e.Reasons, Record: m.v}})
+func (m *triggerMatcher) emit(typ string) {
+	m.transition.Events = append(m.transition.Events, record.Emitted{Type: typ, Data: events.Happening{
+		Cause: &m.event.Cause, Runs: m.event.Runs, Reasons: m.event.Reasons, Record: m.version}})
 }
 
-func lookup(scope map[string]any) func(string) (any, bool) {
+func scopeLookup(scope map[string]any) func(string) (any, bool) {
 	return func(name string) (any, bool) { v, ok := scope[name]; return v, ok }
 }
 
-// Scope is what a trigger's expressions see.
+// Scope returns the variables that a trigger's expressions can read.
 func Scope(ev *events.Event, now int64) map[string]any {
 	return map[string]any{"event": run.EventScope(ev), "now": time.UnixMilli(now).UTC()}
 }
 
-// answeredEvent takes the answer of a run that the event started, or that was
-// told of it. One that does not listen any more is no fault.
-func answeredEvent(prev *Event, v int64, sent *record.Sent, now int64) Transition {
+// handleEventResponse processes the response of a run that the event started or
+// signaled. A run that no longer listens is not an error.
+func handleEventResponse(prev *Event, v int64, sent *record.Sent, now int64) Transition {
 	e := new(*prev)
 	e.Now = max(now, e.Now)
 	t := Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: e}

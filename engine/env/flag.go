@@ -8,25 +8,24 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Flag is what users get of a flag, in the place of the flag in an environment
-// (see workflows.FlagPlace).
+// Flag is the status of a feature flag in one environment (see workflows.FlagPlace).
 type Flag struct {
-	Share int    `json:"share"`         // percentage of the users who get the released variant
-	Run   string `json:"run,omitempty"` // that gave it to them
-	At    int64  `json:"t"`             // since when
-	Off   *Off   `json:"off,omitempty"` // nobody gets it, whatever the share is
+	Share int    `json:"share"`         // percentage of users who get the released variant
+	Run   string `json:"run,omitempty"` // the run that set the percentage
+	At    int64  `json:"t"`             // when it was set
+	Off   *Off   `json:"off,omitempty"` // if set, no user gets the released variant, regardless of Share
 }
 
-// Off says who has switched a flag off.
+// Off records who turned a flag off.
 type Off struct {
 	By     string `json:"by"`
 	Reason string `json:"why,omitempty"`
 	At     int64  `json:"t"`
 }
 
-// text returns the stored sentence for a flag that is off. It is compared with the
+// describe returns the stored sentence for a flag that is off. It is compared with the
 // one that was last sent to a run, so it must not be reworded.
-func (o *Off) text() string {
+func (o *Off) describe() string {
 	text := "it was switched off by " + o.By
 	if o.Reason != "" {
 		text += ": " + o.Reason
@@ -34,29 +33,29 @@ func (o *Off) text() string {
 	return text
 }
 
-// Users is the percentage of the users who get the flag of a place now. e is its
-// state, nil for one that nobody has asked for yet.
+// Users returns the percentage of users who currently get the flag of a placement. e
+// is the placement's state, and may be nil.
 func (e *Environment) Users(cat *workflows.Catalog, place string) int {
 	if e == nil {
-		return shareOfFile(cat, place)
+		return definedFlagPercentage(cat, place)
 	}
-	return e.Flag.users(shareOfFile(cat, place))
+	return e.Flag.effectivePercentage(definedFlagPercentage(cat, place))
 }
 
-// users is Users, where the file of the flag says something of the environment.
-func (f *Flag) users(file int) int {
+// effectivePercentage is like Users, given the percentage in the flag's definition.
+func (f *Flag) effectivePercentage(defined int) int {
 	switch {
 	case f == nil:
-		return file
+		return defined
 	case f.Off != nil:
 		return 0
 	case f.Run == "": // no run has released it
-		return file
+		return defined
 	}
 	return f.Share
 }
 
-func shareOfFile(cat *workflows.Catalog, place string) int {
+func definedFlagPercentage(cat *workflows.Catalog, place string) int {
 	flag, in, ok := workflows.CutFlagPlace(place)
 	if f := cat.Flags[flag]; ok && f != nil {
 		for name, share := range f.Spec.Shares {
@@ -68,9 +67,9 @@ func shareOfFile(cat *workflows.Catalog, place string) int {
 	return 0
 }
 
-// there is what a run finds that gets the lock: what is deployed, or what users
-// have of the flag.
-func (e *Environment) there() *record.Deployment {
+// currentDeployment returns what is reported to a run that gets the lock: the
+// current deployment, or the current release of the flag.
+func (e *Environment) currentDeployment() *record.Deployment {
 	flag, _, ok := workflows.CutFlagPlace(e.Name)
 	switch {
 	case !ok:
@@ -81,17 +80,17 @@ func (e *Environment) there() *record.Deployment {
 	return &record.Deployment{Run: e.Flag.Run, Artifact: flag, At: e.Flag.At, Share: e.Flag.Share}
 }
 
-// share gives the flag to a share of the users, as the run says that has the lock.
-// Of a flag that is off, nobody gets it before it is on again.
-func (e *Environment) share(s *record.FlagShare, t *Transition, v int64) (status, reason string) {
+// setFlagPercentage sets the flag's percentage for the run that holds the lock. If
+// the flag is off, the percentage takes effect once it is turned on.
+func (e *Environment) setFlagPercentage(s *record.FlagShare, t *Transition, v int64) (status, reason string) {
 	_, _, ok := workflows.CutFlagPlace(e.Name)
 	switch {
 	case !ok:
-		return events.StatusRefused, "no flag found in " + e.called
+		return events.StatusRefused, "no flag found in " + e.displayName
 	case e.Holder == nil || e.Holder.Run != s.Run || e.Holder.Grant != s.Grant:
 		return events.StatusStale, "the run does not hold this flag's lock"
 	case s.Undo && (e.Flag == nil || e.Flag.Run != s.Run):
-		return events.StatusAlready, "" // it has nothing of this run
+		return events.StatusAlready, "" // nothing of this run is left to undo
 	case !s.Undo && e.Flag != nil && e.Flag.Share == s.Share && e.Flag.Run == s.Run:
 		return events.StatusAlready, ""
 	}
@@ -103,21 +102,22 @@ func (e *Environment) share(s *record.FlagShare, t *Transition, v int64) (status
 		now.Off = e.Flag.Off
 	}
 	e.Flag = &now
-	e.flagChanged(t, v, "", "")
+	e.emitFlagChanged(t, v, "", "")
 	return events.StatusApplied, ""
 }
 
-// switchedOff says who has switched off the flag of a place, and why; "" where it is on.
-func (e *Environment) switchedOff() string {
+// flagOffReason describes who turned the flag off and why, or returns "" if it is
+// on.
+func (e *Environment) flagOffReason() string {
 	if e.Flag == nil || e.Flag.Off == nil {
 		return ""
 	}
-	return e.Flag.Off.text()
+	return e.Flag.Off.describe()
 }
 
-// switchOff gives everybody the default at once, until somebody switches the flag
+// turnFlagOff immediately serves the default to all users, until the flag is turned
 // on again.
-func (e *Environment) switchOff(in record.Input, t *Transition, v int64) string {
+func (e *Environment) turnFlagOff(in record.Input, t *Transition, v int64) string {
 	flag, _, ok := workflows.CutFlagPlace(e.Name)
 	now := Flag{At: e.Now}
 	if e.Flag != nil {
@@ -125,31 +125,31 @@ func (e *Environment) switchOff(in record.Input, t *Transition, v int64) string 
 	}
 	switch {
 	case !ok:
-		return "no flag found in " + e.called
+		return "no flag found in " + e.displayName
 	case now.Off != nil:
-		return fmt.Sprintf("flag %s is already off: %s", flag, now.Off.text())
+		return fmt.Sprintf("flag %s is already off: %s", flag, now.Off.describe())
 	}
-	now.Off = &Off{By: in.By, Reason: in.Hold.Reason, At: e.onWall()}
+	now.Off = &Off{By: in.By, Reason: in.Hold.Reason, At: e.wallClock()}
 	e.Flag = &now
-	e.flagChanged(t, v, in.By, in.Hold.Reason)
+	e.emitFlagChanged(t, v, in.By, in.Hold.Reason)
 	return ""
 }
 
-// switchOn gives users back what they had when the flag was switched off.
-func (e *Environment) switchOn(in record.Input, t *Transition, v int64) string {
+// turnFlagOn restores the percentage of a flag that was turned off.
+func (e *Environment) turnFlagOn(in record.Input, t *Transition, v int64) string {
 	if e.Flag == nil || e.Flag.Off == nil {
-		return "flag " + e.called + " is not turned off"
+		return "flag " + e.displayName + " is not turned off"
 	}
 	now := *e.Flag
 	now.Off = nil
 	e.Flag = &now
-	e.flagChanged(t, v, in.By, in.Hold.Reason)
+	e.emitFlagChanged(t, v, in.By, in.Hold.Reason)
 	return ""
 }
 
-func (e *Environment) flagChanged(t *Transition, v int64, by, reason string) {
+func (e *Environment) emitFlagChanged(t *Transition, v int64, by, reason string) {
 	flag, in, _ := workflows.CutFlagPlace(e.Name)
-	share := e.Flag.users(e.inFile)
+	share := e.Flag.effectivePercentage(e.definedPercentage)
 	t.Events = append(t.Events, record.Emitted{Type: events.FlagChanged,
 		Data: events.Happening{Flag: flag, Environment: in, Share: &share, Run: e.Flag.Run, By: by, Reason: reason, Record: v}})
 }

@@ -9,32 +9,32 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Key is the state of a concurrency key: one run at a time goes on with it.
-// Runs wait in the order in which they asked. One that supersedes takes the
-// place of all that wait, never of the one that goes on; one that rejects does
-// not wait. Both are told at once.
+// Key is the state of a concurrency key, which one run holds at a time. Runs wait in
+// request order. A run with the supersede policy replaces all waiting runs, but
+// never the holder. A run with the reject policy does not wait. In both cases, the
+// denied runs are notified immediately.
 type Key struct {
 	Name string `json:"name"`
 	Now  int64  `json:"t"`
 	Line
 }
 
-// Summary is what stands of the state in the head of its record.
+// Summary returns the parts of the state that are stored in the record header.
 func (k *Key) Summary() record.Summary { return record.Summary{Busy: len(k.Messages()) > 0} }
 
-// LoadKey reads a state from a record.
+// LoadKey decodes the state stored in a record.
 func LoadKey(p []byte) (*Key, error) {
 	var k Key
 	return &k, json.Unmarshal(p, &k)
 }
 
-// StepKey decides what an input does to a concurrency key; prev is nil for one
-// that nobody has asked for yet. name is the key's text.
+// StepKey applies an input to the concurrency key with the given name. prev is nil
+// if it has no record yet.
 func StepKey(name string, prev *Key, in record.Input, now int64) Transition {
 	k := &Key{Name: name}
 	if prev != nil {
 		k = new(*prev)
-		k.Line = prev.Line.copied()
+		k.Line = prev.Line.clone()
 	}
 	k.Now = max(now, k.Now)
 	t := Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: k}
@@ -45,15 +45,15 @@ func StepKey(name string, prev *Key, in record.Input, now int64) Transition {
 	case !in.Complete():
 		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 	case in.Kind == record.InKeyRequest:
-		if !k.request(in.Key) {
+		if !k.handleRequest(in.Key) {
 			skip(events.StatusAlready, "", "")
 		}
 	case in.Kind == record.InKeyRelease:
-		if _, ok := k.give(in.Key.Run, in.Key.Grant); !ok {
+		if _, ok := k.releaseOrDequeue(in.Key.Run, in.Key.Grant); !ok {
 			skip(events.StatusStale, "", "the run does not hold this key")
 		}
 	case in.Kind == record.InSendAnswer:
-		if !k.answered(in.Sent, k.Now, keyGrant) {
+		if !k.handleResponse(in.Sent, k.Now, keyGrant) {
 			skip(events.StatusAlready, "", "")
 		}
 	default:
@@ -65,7 +65,7 @@ func StepKey(name string, prev *Key, in record.Input, now int64) Transition {
 	return t
 }
 
-// keyGrant finds the grant that a message of a key gives.
+// keyGrant returns the grant number in a message from a key, if it has one.
 func keyGrant(in *record.Input) (int64, bool) {
 	if in.Kind != record.InKeyGranted {
 		return 0, false
@@ -73,14 +73,15 @@ func keyGrant(in *record.Input) (int64, bool) {
 	return in.Key.Grant, true
 }
 
-// request takes a run's request; false when it is known already.
-func (k *Key) request(c *record.Claim) bool {
+// handleRequest processes a run's request for the key. It returns false for a
+// duplicate.
+func (k *Key) handleRequest(c *record.Claim) bool {
 	waits := len(k.Queue) > 0 || k.Holder != nil && k.Holder.Run != c.Run
 	if c.Policy == workflows.PolicyReject && waits && k.Place(c.Run) == 0 {
-		k.deny(Holder{Run: c.Run, Asked: c.Asked}, record.Taken, k.ahead())
+		k.sendDenial(Holder{Run: c.Run, Asked: c.Asked}, record.Taken, k.holderOrNext())
 		return true
 	}
-	if !k.ask(c.Run, "", k.Now, keyGrant) {
+	if !k.enqueue(c.Run, "", k.Now, keyGrant) {
 		return false
 	}
 	if at := k.Place(c.Run); at > 0 {
@@ -89,7 +90,7 @@ func (k *Key) request(c *record.Claim) bool {
 	if c.Policy == workflows.PolicySupersede && k.Place(c.Run) > 0 {
 		for _, h := range k.Queue {
 			if h.Run != c.Run {
-				k.deny(h, record.Superseded, c.Run)
+				k.sendDenial(h, record.Superseded, c.Run)
 			}
 		}
 		k.Queue = []Holder{k.Queue[k.Place(c.Run)-1]}
@@ -97,22 +98,22 @@ func (k *Key) request(c *record.Claim) bool {
 	return true
 }
 
-// ahead is the run that has the key, or would get it next.
-func (k *Key) ahead() string {
+// holderOrNext returns the run that holds the key, or else the first in the queue.
+func (k *Key) holderOrNext() string {
 	if k.Holder != nil {
 		return k.Holder.Run
 	}
 	return k.Queue[0].Run
 }
 
-func (k *Key) deny(h Holder, reason, holder string) {
+func (k *Key) sendDenial(h Holder, reason, holder string) {
 	k.send(record.Key, k.Name, h.Run, record.Input{Kind: record.InKeyDenied,
 		Key: &record.Claim{Key: k.Name, Run: h.Run, Asked: h.Asked, Reason: reason, Holder: holder}})
 }
 
-// grantNext gives a free key to the run that has waited longest.
+// grantNext grants a free key to the run that has waited longest.
 func (k *Key) grantNext() {
-	if h := k.next(k.Now, nil); h != nil {
+	if h := k.promoteNext(k.Now, nil); h != nil {
 		k.send(record.Key, k.Name, h.Run, record.Input{Kind: record.InKeyGranted, Key: &record.Claim{Key: k.Name, Run: h.Run, Grant: h.Grant}})
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Line is what an environment and a concurrency key have in common: one run
-// has it, others wait in the order in which they asked, and every grant has a
-// number that only grows. What is sent to runs stays until they answer.
+// Line is the lock and wait queue that environments and concurrency keys share. One
+// run holds the lock, the others wait in request order, and every grant has an
+// increasing number. Messages to runs stay in the outbox until they are answered.
 type Line struct {
 	Last   int64         `json:"last"` // number of the newest grant
 	Holder *Holder       `json:"holder,omitempty"`
@@ -18,30 +18,30 @@ type Line struct {
 	Sent   int64         `json:"sent,omitempty"`
 }
 
-// Holder is a run that has the environment or key, or waits for it.
+// Holder is a run that holds or waits for an environment or key.
 type Holder struct {
 	Run   string `json:"run"`
 	State string `json:"state,omitempty"`
 	Grant int64  `json:"grant,omitempty"`
-	Since int64  `json:"since"`           // milliseconds
-	Asked int64  `json:"asked,omitempty"` // number of its request for a key
-	// Again says that the run asked once more before it answered its grant:
-	// if it does not take that one, it still waits.
+	Since int64  `json:"since"`           // Unix milliseconds
+	Asked int64  `json:"asked,omitempty"` // sequence number of its request for a key
+	// Again is true if the run sent another request before it responded to its grant. If
+	// it declines that grant, it is queued again.
 	Again bool   `json:"again,omitempty"`
-	Glass bool   `json:"glass,omitempty"` // a person has broken the glass: it enters although the environment is closed
-	Told  string `json:"told,omitempty"`  // what it was told last of whether the environment is open
-	Off   string `json:"off,omitempty"`   // and of who has switched off the flag that it releases
+	Glass bool   `json:"glass,omitempty"` // it has an emergency override, so it may enter a closed environment
+	Told  string `json:"told,omitempty"`  // the open or closed status last sent to it
+	Off   string `json:"off,omitempty"`   // the flag-off reason last sent to it
 
-	Priority  *record.Priority `json:"priority,omitempty"`  // of a rollback or restart
+	Priority  *record.Priority `json:"priority,omitempty"`  // set for a rollback or restart
 	Preempted bool             `json:"preempted,omitempty"` // it was asked to cancel its canary
 }
 
-// granted finds the number of the grant that a message is about; ok is false
-// for a message about something else.
-type granted func(in *record.Input) (grant int64, ok bool)
+// grantExtractor returns the grant number in a message. ok is false if the message
+// is not a grant.
+type grantExtractor func(in *record.Input) (grant int64, ok bool)
 
-// copied is a line that a step may change.
-func (l Line) copied() Line {
+// clone returns a copy that a step can modify.
+func (l Line) clone() Line {
 	l.Queue, l.Outbox = slices.Clone(l.Queue), slices.Clone(l.Outbox)
 	if l.Holder != nil {
 		l.Holder = new(*l.Holder)
@@ -49,13 +49,14 @@ func (l Line) copied() Line {
 	return l
 }
 
-// ask puts a run at the end of the queue; false when it is known already.
-func (l *Line) ask(run, state string, now int64, of granted) bool {
+// enqueue adds a run to the end of the queue. It returns false for a duplicate
+// request.
+func (l *Line) enqueue(run, state string, now int64, grantOf grantExtractor) bool {
 	if slices.ContainsFunc(l.Queue, func(h Holder) bool { return h.Run == run }) {
 		return false
 	}
 	if h := l.Holder; h != nil && h.Run == run {
-		if h.Again || !l.unanswered(h.Grant, of) {
+		if h.Again || !l.isGrantPending(h.Grant, grantOf) {
 			return false
 		}
 		l.Holder = new(*h)
@@ -66,17 +67,17 @@ func (l *Line) ask(run, state string, now int64, of granted) bool {
 	return true
 }
 
-// unanswered reports whether a run has not said yet that it takes a grant.
-func (l *Line) unanswered(grant int64, of granted) bool {
+// isGrantPending reports whether a run has not responded to a grant yet.
+func (l *Line) isGrantPending(grant int64, grantOf grantExtractor) bool {
 	return slices.ContainsFunc(l.Outbox, func(m record.Send) bool {
-		n, ok := of(&m.Input)
+		n, ok := grantOf(&m.Input)
 		return ok && n == grant
 	})
 }
 
-// give takes the grant from its holder: held. Without a grant (0) it takes a
-// request out of the queue. ok is false when there was neither.
-func (l *Line) give(run string, grant int64) (held, ok bool) {
+// releaseOrDequeue releases the holder's grant, in which case held is true. If grant
+// is 0, it removes the run from the queue instead. ok is false if it did neither.
+func (l *Line) releaseOrDequeue(run string, grant int64) (held, ok bool) {
 	if l.Holder != nil && l.Holder.Run == run && l.Holder.Grant == grant {
 		l.Holder = nil
 		return true, true
@@ -86,9 +87,9 @@ func (l *Line) give(run string, grant int64) (held, ok bool) {
 	return false, len(l.Queue) < n
 }
 
-// answered takes a run's answer to what was sent to it: one that does not take
-// its grant does not hold it. ok is false when nothing waits for that answer.
-func (l *Line) answered(sent *record.Sent, now int64, of granted) (ok bool) {
+// handleResponse processes a run's response to an outbox message. A run that
+// declines its grant loses the lock. ok is false if no message awaits the response.
+func (l *Line) handleResponse(sent *record.Sent, now int64, grantOf grantExtractor) (ok bool) {
 	i := slices.IndexFunc(l.Outbox, func(m record.Send) bool { return m.Input.ID == sent.ID })
 	if i < 0 {
 		return false
@@ -96,7 +97,7 @@ func (l *Line) answered(sent *record.Sent, now int64, of granted) (ok bool) {
 	m := l.Outbox[i]
 	l.Outbox = slices.Delete(l.Outbox, i, i+1)
 	taken := sent.Status == events.StatusApplied || sent.Status == events.StatusAlready
-	grant, about := of(&m.Input)
+	grant, about := grantOf(&m.Input)
 	if h := l.Holder; !taken && about && h != nil && h.Grant == grant {
 		l.Holder = nil
 		if h.Again {
@@ -106,13 +107,14 @@ func (l *Line) answered(sent *record.Sent, now int64, of granted) (ok bool) {
 	return true
 }
 
-// next makes the run that has waited longest, of those that may, the holder
-// when there is none; it gives the new holder, or nil. may is nil for all.
-func (l *Line) next(now int64, may func(Holder) bool) *Holder {
+// promoteNext makes the first eligible run in the queue the holder if the lock is
+// free, and returns the new holder or nil. If eligible is nil, every run is
+// eligible.
+func (l *Line) promoteNext(now int64, eligible func(Holder) bool) *Holder {
 	if l.Holder != nil {
 		return nil
 	}
-	i := slices.IndexFunc(l.Queue, func(h Holder) bool { return may == nil || may(h) })
+	i := slices.IndexFunc(l.Queue, func(h Holder) bool { return eligible == nil || eligible(h) })
 	if i < 0 {
 		return nil
 	}
@@ -123,27 +125,28 @@ func (l *Line) next(now int64, may func(Holder) bool) *Holder {
 	return l.Holder
 }
 
-// send tells a run something, until it answers. what and name are those of the
-// sender.
-func (l *Line) send(what, name, run string, in record.Input) {
+// send adds a message for a run to the outbox, where it stays until it is answered.
+// senderType and name identify the sender.
+func (l *Line) send(senderType, name, run string, in record.Input) {
 	l.Sent++
-	in.ID, in.By = record.Derive("send", what, name, l.Sent), by(what)+":"+name
+	in.ID, in.By = record.Derive("send", senderType, name, l.Sent), senderPrefix(senderType)+":"+name
 	l.Outbox = append(l.Outbox, record.Send{To: record.Run, ID: run, Input: in})
 }
 
-// by is how the record names a sender of this type.
-func by(what string) string {
-	if what == record.Environment {
+// senderPrefix returns the prefix of Input.By for a sender of the given aggregate
+// type.
+func senderPrefix(aggregate string) string {
+	if aggregate == record.Environment {
 		return "environment"
 	}
-	return what
+	return aggregate
 }
 
-// Messages are those that wait for an answer.
+// Messages returns the messages that await a response.
 func (l *Line) Messages() []record.Send { return l.Outbox }
 
-// Place is where a run stands in the queue, 1 for the next one; 0 when it
-// does not wait.
+// Place returns the 1-based position of a run in the queue, or 0 if it is not
+// queued.
 func (l *Line) Place(run string) int {
 	return 1 + slices.IndexFunc(l.Queue, func(h Holder) bool { return h.Run == run })
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// maxMarks is how many marks one digest can have.
+// maxMarks is the maximum number of marks on one digest.
 const maxMarks = 20
 
 // Marks is the state of an aggregate that holds the marks on one digest. The
@@ -20,7 +20,7 @@ type Marks struct {
 	Seen  []string      `json:"seen,omitempty"` // IDs of the latest commands, to detect retries
 }
 
-// Summary returns the head of the record.
+// Summary returns the parts of the state that are stored in the record header.
 func (m *Marks) Summary() record.Summary { return record.Summary{} }
 
 func loadMarks(state []byte) (*Marks, error) {
@@ -53,7 +53,8 @@ func stepMarks(digest string, prev *Marks, v int64, in record.Input, now int64) 
 	return Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, Events: []record.Emitted{event}, State: m}
 }
 
-// add adds a mark. It replaces an earlier one of the same person for the same environments.
+// add adds a mark. It replaces an earlier mark by the same user for the same
+// environments.
 func (m *Marks) add(mark record.Mark) (code, reason string) {
 	m.Marks = slices.DeleteFunc(m.Marks, func(o record.Mark) bool { return o.By == mark.By && slices.Equal(o.Environments, mark.Environments) })
 	if len(m.Marks) >= maxMarks {

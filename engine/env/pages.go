@@ -23,7 +23,7 @@ type Page struct {
 // PageID returns the ID of an environment's n-th page, counted from 1.
 func PageID(environment string, n int) string { return fmt.Sprintf("%s/%d", environment, n) }
 
-// Summary returns the head of the page's record.
+// Summary returns the parts of the state that are stored in the record header.
 func (p *Page) Summary() record.Summary { return record.Summary{} }
 
 func loadPage(state []byte) (*Page, error) {

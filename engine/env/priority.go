@@ -9,10 +9,10 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// DoorFor is Door for a rollback or restart, which may skip the windows, its own
-// hold, and the holds of earlier rollbacks, which its own takes over from.
+// DoorFor is like Door, but for a rollback or restart. It may bypass the windows,
+// its own hold, and the holds of earlier rollbacks, which its own hold replaces.
 func (e *Environment) DoorFor(spec *workflows.Environment, p record.Priority) Door {
-	view := Environment{Now: e.Now, clock: e.clock}
+	view := Environment{Now: e.Now, inputClock: e.inputClock}
 	own := slices.IndexFunc(e.Holds, func(h Hold) bool { return p.Hold != "" && h.ID == p.Hold })
 	for i, h := range e.Holds {
 		if i > own || !strings.HasPrefix(h.ID, record.RollbackHold) {
@@ -25,8 +25,9 @@ func (e *Environment) DoorFor(spec *workflows.Environment, p record.Priority) Do
 	return view.Door(spec)
 }
 
-// doorOf returns the door for a waiting run. common is the door for ordinary runs.
-func (e *Environment) doorOf(h Holder, common Door) Door {
+// statusFor returns whether the environment is open to a queued run. common is the
+// status for ordinary runs.
+func (e *Environment) statusFor(h Holder, common Door) Door {
 	if h.Priority == nil {
 		return common
 	}
@@ -55,9 +56,9 @@ func (e *Environment) preemptCanary(common Door) {
 		return
 	}
 	for _, q := range e.Queue {
-		if q.Priority != nil && q.Priority.Preempt && (q.Glass || e.doorOf(q, common).Open) {
+		if q.Priority != nil && q.Priority.Preempt && (q.Glass || e.statusFor(q, common).Open) {
 			h.Preempted = true
-			e.tell(h.Run, record.Input{Kind: record.InPreempt, Preemption: &record.Preemption{Environment: e.Name, Grant: h.Grant, Run: q.Run, By: q.Priority.By}})
+			e.sendToRun(h.Run, record.Input{Kind: record.InPreempt, Preemption: &record.Preemption{Environment: e.Name, Grant: h.Grant, Run: q.Run, By: q.Priority.By}})
 			return
 		}
 	}

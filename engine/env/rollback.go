@@ -39,16 +39,16 @@ type Selector struct {
 	History *History
 	// Deployments yields the whole history, newest first. It is read only as far as needed.
 	Deployments iter.Seq[record.DeploymentEntry]
-	Marked      func(artifact string) bool // reports whether a mark keeps an artifact out
+	Marked      func(artifact string) bool // reports whether an artifact is marked as bad
 }
 
 // Previous selects the version for a plain rollback. During a deployment, or after
 // one with an unknown result, that is the live version. It never selects a version
 // that was rolled back or is marked as bad.
 func (s Selector) Previous() (Selection, error) {
-	current := s.current()
+	current := s.deploymentToRevert()
 	if current == nil {
-		return s.beforeStop()
+		return s.selectBeforeStop()
 	}
 	changed, replaced := current.Artifacts, current.Replaces
 	for d := range s.Deployments {
@@ -70,8 +70,8 @@ func (s Selector) Previous() (Selection, error) {
 	return s.selectBefore(current, changed)
 }
 
-// beforeStop selects what was live before the environment was stopped.
-func (s Selector) beforeStop() (Selection, error) {
+// selectBeforeStop selects what was live before the environment was stopped.
+func (s Selector) selectBeforeStop() (Selection, error) {
 	for _, d := range slices.Backward(s.History.Recent) {
 		if d.Kind == events.KindStop && d.LiveAt > 0 && !d.Undone && len(d.Replaces) > 0 {
 			return s.selectBefore(nil, s.namesReplacedBy(&d, record.Artifact{}, d.Replaces))
@@ -86,7 +86,7 @@ func (s Selector) beforeStop() (Selection, error) {
 // current has replaced, in the deployments with the given IDs, or is about to replace.
 func (s Selector) namesReplacedBy(current *record.DeploymentEntry, unnamed record.Artifact, ids []string) (named []record.Artifact) {
 	add := func(a record.Artifact) {
-		if a.Name != "" && replaces(s.Spec, unnamed, a) && !slices.ContainsFunc(named, func(n record.Artifact) bool { return n.Name == a.Name }) {
+		if a.Name != "" && sharesSlot(s.Spec, unnamed, a) && !slices.ContainsFunc(named, func(n record.Artifact) bool { return n.Name == a.Name }) {
 			named = append(named, a)
 		}
 	}
@@ -111,9 +111,9 @@ func (s Selector) namesReplacedBy(current *record.DeploymentEntry, unnamed recor
 	return named
 }
 
-// current returns the deployment that a rollback reverts: an unfinished one, or
-// else the live one whose version is newest.
-func (s Selector) current() *record.DeploymentEntry {
+// deploymentToRevert returns the deployment that a rollback reverts: an unfinished
+// one, or else the live one whose version is newest.
+func (s Selector) deploymentToRevert() *record.DeploymentEntry {
 	for _, d := range slices.Backward(s.History.Recent) {
 		if d.LiveAt > 0 && !d.Undone {
 			break
@@ -123,7 +123,7 @@ func (s Selector) current() *record.DeploymentEntry {
 		}
 	}
 	var newest *record.DeploymentEntry
-	for _, d := range s.live() {
+	for _, d := range s.liveDeployments() {
 		if newest == nil || d.Origin().Seq > newest.Origin().Seq {
 			newest = &d
 		}
@@ -131,8 +131,8 @@ func (s Selector) current() *record.DeploymentEntry {
 	return newest
 }
 
-// live returns the deployments that have a live artifact, newest first.
-func (s Selector) live() (live []record.DeploymentEntry) {
+// liveDeployments returns the deployments that have a live artifact, newest first.
+func (s Selector) liveDeployments() (live []record.DeploymentEntry) {
 	missing := map[string]bool{}
 	for _, l := range s.History.Live {
 		missing[l.Deployment] = true
@@ -168,14 +168,14 @@ func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record
 			continue
 		}
 		restored := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
-			return len(changed) > 0 && !slices.ContainsFunc(changed, func(c record.Artifact) bool { return replaces(s.Spec, c, a) })
+			return len(changed) > 0 && !slices.ContainsFunc(changed, func(c record.Artifact) bool { return sharesSlot(s.Spec, c, a) })
 		})
-		if len(restored) == 0 || slices.ContainsFunc(restored, func(a record.Artifact) bool { return s.excluded(a, d) }) || sameVersion(current, d, restored) {
+		if len(restored) == 0 || slices.ContainsFunc(restored, func(a record.Artifact) bool { return s.isExcluded(a, d) }) || sameVersion(current, d, restored) {
 			continue
 		}
 		sel.Sources, sel.Artifacts = append(sel.Sources, d), append(sel.Artifacts, restored...)
 		changed = slices.DeleteFunc(changed, func(c record.Artifact) bool {
-			return slices.ContainsFunc(restored, func(a record.Artifact) bool { return replaces(s.Spec, c, a) })
+			return slices.ContainsFunc(restored, func(a record.Artifact) bool { return sharesSlot(s.Spec, c, a) })
 		})
 		if len(changed) == 0 {
 			break
@@ -196,8 +196,8 @@ func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record
 	return sel, nil
 }
 
-// excluded reports whether an artifact of d was rolled back or is marked as bad.
-func (s Selector) excluded(a record.Artifact, d record.DeploymentEntry) bool {
+// isExcluded reports whether an artifact of d was rolled back or is marked as bad.
+func (s Selector) isExcluded(a record.Artifact, d record.DeploymentEntry) bool {
 	return s.Marked(a.Ref) || slices.ContainsFunc(s.History.RolledBack, func(r record.RolledBack) bool { return r.Matches(a.Ref, d.Settings) })
 }
 
@@ -214,7 +214,7 @@ func sameVersion(current *record.DeploymentEntry, d record.DeploymentEntry, rest
 
 // ByID selects the newest completed deployment whose ID, or whose run's ID, starts with prefix.
 func (s Selector) ByID(prefix string) (Selection, error) {
-	sel := Selection{Current: s.current()}
+	sel := Selection{Current: s.deploymentToRevert()}
 	for d := range s.Deployments {
 		if d.LiveAt == 0 || len(d.Artifacts) == 0 || !strings.HasPrefix(d.ID, prefix) && !strings.HasPrefix(d.Run, prefix) {
 			continue
@@ -232,7 +232,7 @@ func (s Selector) ByID(prefix string) (Selection, error) {
 		return sel, ErrNoVersion
 	}
 	if sel.Current != nil && sel.Current.LiveAt > 0 && !s.losesArtifact(*sel.Current, sel.Artifacts) {
-		live := s.live()
+		live := s.liveDeployments()
 		if i := slices.IndexFunc(live, func(d record.DeploymentEntry) bool { return s.losesArtifact(d, sel.Artifacts) }); i >= 0 {
 			sel.Current = &live[i]
 		}
@@ -243,17 +243,17 @@ func (s Selector) ByID(prefix string) (Selection, error) {
 // losesArtifact reports whether deploying some artifacts replaces a live artifact of d.
 func (s Selector) losesArtifact(d record.DeploymentEntry, artifacts []record.Artifact) bool {
 	return slices.ContainsFunc(s.History.Live, func(l record.LiveArtifact) bool {
-		return l.Deployment == d.ID && slices.ContainsFunc(artifacts, func(a record.Artifact) bool { return replaces(s.Spec, l.Artifact, a) })
+		return l.Deployment == d.ID && slices.ContainsFunc(artifacts, func(a record.Artifact) bool { return sharesSlot(s.Spec, l.Artifact, a) })
 	})
 }
 
 // Live selects the version for a restart: the newest live deployment, or the last
 // version that was live if the environment is stopped.
 func (s Selector) Live() (Selection, error) {
-	live := s.live()
+	live := s.liveDeployments()
 	if len(live) == 0 {
 		s.Marked = func(string) bool { return false } // a mark never blocks a restart
-		return s.beforeStop()
+		return s.selectBeforeStop()
 	}
 	d := live[0]
 	artifacts := slices.DeleteFunc(slices.Clone(d.Artifacts), func(a record.Artifact) bool {
@@ -282,8 +282,8 @@ func (h *History) lastDeployed(name string) *record.DeploymentEntry {
 	return nil
 }
 
-// RestartDue reports whether a live artifact was last deployed or restarted with
-// another fingerprint of the target than the given one.
+// RestartDue reports whether a live artifact was last deployed or restarted with a
+// target fingerprint other than the given one.
 func (h *History) RestartDue(target string) bool {
 	return slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool {
 		last := h.lastDeployed(l.Name)

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestTimesOfAScheduleAreThoseOfTheClockOnTheWall(t *testing.T) {
+func TestNextTime_UsesLocalTime(t *testing.T) {
 	for _, c := range []struct {
 		what, cron, zone, after string
 		want                    []string
@@ -56,9 +56,9 @@ func TestTimesOfAScheduleAreThoseOfTheClockOnTheWall(t *testing.T) {
 	}
 }
 
-func TestAScheduleHasAFirstDayAndLeavesDaysOut(t *testing.T) {
+func TestSchedule_StartDateAndExceptions(t *testing.T) {
 	s := &workflows.Schedule{Cron: "*/30 9 * * 5", Timezone: "Europe/Helsinki", From: "2027-01-08", Except: []string{"2027-01-15", "2027-01-22"}}
-	at := moment(t, "2026-12-24T00:00:00Z")
+	at := mustParseTime(t, "2026-12-24T00:00:00Z")
 	for _, want := range []string{"2027-01-08T07:00:00Z", "2027-01-08T07:30:00Z", "2027-01-29T07:00:00Z"} {
 		next, err := env.NextFiring(s, at)
 		if err != nil || next.UTC().Format(time.RFC3339) != want {
@@ -66,20 +66,20 @@ func TestAScheduleHasAFirstDayAndLeavesDaysOut(t *testing.T) {
 		}
 		at = next
 	}
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
-	c.apply(strings.ReplaceAll(nightly, "cron: '0 2 * * 1-5'", "cron: '0 2 * * 1-5', from: '2027-03-09', except: ['2027-05-05']"), "")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	if c.next() != "2027-03-09T00:00:00Z" {
-		t.Errorf("it fires first at %s", c.next())
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
+	c.applyDefinitions(strings.ReplaceAll(nightlyWorkflow, "cron: '0 2 * * 1-5'", "cron: '0 2 * * 1-5', from: '2027-03-09', except: ['2027-05-05']"), "")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	if c.nextFiring() != "2027-03-09T00:00:00Z" {
+		t.Errorf("it fires first at %s", c.nextFiring())
 	}
 	c.now = c.now.AddDate(0, 2, 0)
-	c.do(record.Input{Kind: record.InTimer})
+	c.applyInput(record.Input{Kind: record.InTimer})
 	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-05-03T23:00:00Z" {
 		t.Errorf("the latest of the missed times is left out: %+v", c.state.Outbox)
 	}
 }
 
-func TestAScheduleFiresOnTheDaysOfARule(t *testing.T) {
+func TestSchedule_RecurrenceRule(t *testing.T) {
 	fridays := workflows.Schedule{Cron: "0,30 9 * * *", RRule: "FREQ=WEEKLY;INTERVAL=2;BYDAY=FR", Timezone: "Europe/Helsinki"}
 	first, second, except := fridays, fridays, fridays
 	first.From, second.From = "2027-01-08", "2027-01-15"
@@ -92,12 +92,12 @@ func TestAScheduleFiresOnTheDaysOfARule(t *testing.T) {
 		{first, "2026-12-24T00:00:00Z", []string{"2027-01-08T07:00:00Z", "2027-01-08T07:30:00Z", "2027-01-22T07:00:00Z"}},
 		{second, "2026-12-24T00:00:00Z", []string{"2027-01-15T07:00:00Z", "2027-01-15T07:30:00Z", "2027-01-29T07:00:00Z"}},
 		{except, "2026-12-24T00:00:00Z", []string{"2027-02-05T07:00:00Z"}},
-		{first, "2027-03-20T00:00:00Z", []string{"2027-04-02T06:00:00Z"}}, // the clock was set, and the phase stays
+		{first, "2027-03-20T00:00:00Z", []string{"2027-04-02T06:00:00Z"}}, // a daylight saving change does not shift the interval
 		{workflows.Schedule{Cron: "0 9 * * *", RRule: "FREQ=MONTHLY;BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1"}, "2027-01-08T00:00:00Z", []string{"2027-01-29T09:00:00Z", "2027-02-26T09:00:00Z"}},
 		{workflows.Schedule{Cron: "0 9 13 * *", RRule: "FREQ=WEEKLY;BYDAY=FR"}, "2027-01-08T00:00:00Z", []string{"2027-08-13T09:00:00Z"}},
 		{workflows.Schedule{Cron: "0 9 * * 1", RRule: "FREQ=WEEKLY;BYDAY=FR"}, "2027-01-08T00:00:00Z", []string{"never"}},
 	} {
-		at := moment(t, c.from)
+		at := mustParseTime(t, c.from)
 		for _, want := range c.want {
 			next, err := env.NextFiring(&c.s, at)
 			got := next.UTC().Format(time.RFC3339)
@@ -110,20 +110,20 @@ func TestAScheduleFiresOnTheDaysOfARule(t *testing.T) {
 			at = next
 		}
 	}
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
-	c.apply(strings.ReplaceAll(nightly, "cron: '0 2 * * 1-5'", "cron: '0 2 * * *', rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=FR', from: '2027-03-12'"), "")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	if c.next() != "2027-03-12T00:00:00Z" {
-		t.Errorf("it fires first at %s", c.next())
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
+	c.applyDefinitions(strings.ReplaceAll(nightlyWorkflow, "cron: '0 2 * * 1-5'", "cron: '0 2 * * *', rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=FR', from: '2027-03-12'"), "")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	if c.nextFiring() != "2027-03-12T00:00:00Z" {
+		t.Errorf("it fires first at %s", c.nextFiring())
 	}
-	c.now = moment(t, "2027-05-05T12:00:00Z")
-	c.do(record.Input{Kind: record.InTimer})
-	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-04-22T23:00:00Z" || c.next() != "2027-05-06T23:00:00Z" {
-		t.Errorf("of the missed times it fires for %+v, and next at %s", c.state.Outbox, c.next())
+	c.now = mustParseTime(t, "2027-05-05T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InTimer})
+	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-04-22T23:00:00Z" || c.nextFiring() != "2027-05-06T23:00:00Z" {
+		t.Errorf("of the missed times it fires for %+v, and next at %s", c.state.Outbox, c.nextFiring())
 	}
 }
 
-func TestTheNextTimeAndTheLatestOneAgree(t *testing.T) {
+func TestNextTime_ConsistentWithLastTime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cron := rapid.SampledFrom([]string{"* * * * *", "*/7 * * * *", "30 1-3 * * *", "0 3 * * 0", "15 2 1,15 * *", "5 4 * 3,10 *"}).Draw(t, "cron")
 		zone := rapid.SampledFrom([]string{"", "Europe/Helsinki", "America/New_York", "Australia/Lord_Howe", "Asia/Kathmandu"}).Draw(t, "zone")
@@ -141,7 +141,7 @@ func TestTheNextTimeAndTheLatestOneAgree(t *testing.T) {
 	})
 }
 
-const nightly = `apiVersion: penstock/v1
+const nightlyWorkflow = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: nightly}
 spec:
@@ -157,23 +157,24 @@ spec:
     released: {final: succeeded}
 `
 
-// clockwork is a schedule; every input goes through its stored state.
-type clockwork struct {
-	t     *testing.T
-	cat   *workflows.Catalog
-	state *env.Schedule
-	v     int64
-	now   time.Time
+// scheduleFixture drives a schedule. Its state is encoded and decoded after every
+// input.
+type scheduleFixture struct {
+	t       *testing.T
+	cat     *workflows.Catalog
+	state   *env.Schedule
+	version int64
+	now     time.Time
 }
 
-func newClockwork(t *testing.T, now string) *clockwork {
-	c := &clockwork{t: t}
+func newScheduleFixture(t *testing.T, now string) *scheduleFixture {
+	c := &scheduleFixture{t: t}
 	c.now, _ = time.Parse(time.RFC3339, now)
-	c.apply(nightly, "a1b2c3")
+	c.applyDefinitions(nightlyWorkflow, "a1b2c3")
 	return c
 }
 
-func (c *clockwork) apply(text, commit string) {
+func (c *scheduleFixture) applyDefinitions(text, commit string) {
 	set, problems := parse.Files([]parse.File{{Name: "w.yaml", Content: []byte(text), Commit: commit}})
 	if parse.Failed(problems) {
 		c.t.Fatal(parse.Text(problems))
@@ -181,37 +182,37 @@ func (c *clockwork) apply(text, commit string) {
 	c.cat = set.Catalog()
 }
 
-func (c *clockwork) do(in record.Input) env.Transition {
+func (c *scheduleFixture) applyInput(in record.Input) env.Transition {
 	c.t.Helper()
-	tr := env.StepSchedule(c.cat, "nightly/1", c.state, c.v+1, in, c.now.UnixMilli())
+	tr := env.StepSchedule(c.cat, "nightly/1", c.state, c.version+1, in, c.now.UnixMilli())
 	if tr.Record {
-		c.v++
-		c.state = stored(c.t, tr.State, env.LoadSchedule)
+		c.version++
+		c.state = roundTripState(c.t, tr.State, env.LoadSchedule)
 	}
 	return tr
 }
 
-func (c *clockwork) next() string {
+func (c *scheduleFixture) nextFiring() string {
 	if c.state.NextDeadline() == 0 {
 		return "never"
 	}
 	return time.UnixMilli(c.state.NextDeadline()).UTC().Format(time.RFC3339)
 }
 
-func TestAScheduleStartsARunWhenItsTimeHasCome(t *testing.T) {
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	if c.next() != "2027-03-08T00:00:00Z" {
-		t.Fatalf("it fires at %s", c.next())
+func TestSchedule_StartsRunWhenDue(t *testing.T) {
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	if c.nextFiring() != "2027-03-08T00:00:00Z" {
+		t.Fatalf("it fires at %s", c.nextFiring())
 	}
-	if tr := c.do(record.Input{Kind: record.InScheduleSet}); tr.Record || tr.Answer.Status != events.StatusAlready {
+	if tr := c.applyInput(record.Input{Kind: record.InScheduleSet}); tr.Record || tr.Answer.Status != events.StatusAlready {
 		t.Errorf("set again: %+v", tr.Answer)
 	}
-	if tr := c.do(record.Input{Kind: record.InTimer}); tr.Record {
+	if tr := c.applyInput(record.Input{Kind: record.InTimer}); tr.Record {
 		t.Errorf("too early: %+v", tr.Answer)
 	}
 	c.now = time.UnixMilli(c.state.NextDeadline())
-	tr := c.do(record.Input{Kind: record.InTimer})
+	tr := c.applyInput(record.Input{Kind: record.InTimer})
 	if len(tr.Events) != 1 || tr.Events[0].Type != events.EventMatched || len(c.state.Outbox) != 1 {
 		t.Fatalf("%+v", tr)
 	}
@@ -220,67 +221,67 @@ func TestAScheduleStartsARunWhenItsTimeHasCome(t *testing.T) {
 		c.state.Outbox[0].Input.By != "event:schedule:nightly/1" || start.Cause.Type != events.ScheduleFired {
 		t.Errorf("it starts %+v, cause %+v", start, start.Cause)
 	}
-	if c.next() != "2027-03-09T00:00:00Z" {
-		t.Errorf("then it fires at %s", c.next())
+	if c.nextFiring() != "2027-03-09T00:00:00Z" {
+		t.Errorf("then it fires at %s", c.nextFiring())
 	}
-	c.do(record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: c.state.Outbox[0].Input.ID, Status: events.StatusError, Reason: "no room"}})
+	c.applyInput(record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: c.state.Outbox[0].Input.ID, Status: events.StatusError, Reason: "no room"}})
 	if len(c.state.Outbox) != 0 || !slices.ContainsFunc(c.state.Reasons, func(r string) bool { return strings.Contains(r, "was not started: no room") }) {
 		t.Errorf("%+v", c.state)
 	}
 }
 
-func TestTimesThatWereMissedFireOnceForTheLatest(t *testing.T) {
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
-	c.do(record.Input{Kind: record.InScheduleSet})
+func TestSchedule_MissedTimesFireOnce(t *testing.T) {
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
 	c.now = c.now.AddDate(0, 2, 0)
-	c.do(record.Input{Kind: record.InTimer})
+	c.applyInput(record.Input{Kind: record.InTimer})
 	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-05-04T23:00:00Z" ||
 		!strings.Contains(strings.Join(c.state.Reasons, "\n"), "no engine ran at its times since 2027-03-08T00:00:00Z") {
 		t.Errorf("%+v\n%v", c.state.Outbox, c.state.Reasons)
 	}
-	if tr := c.do(record.Input{Kind: record.InTimer}); tr.Record {
+	if tr := c.applyInput(record.Input{Kind: record.InTimer}); tr.Record {
 		t.Errorf("it fires again: %+v", tr)
 	}
 }
 
-func TestAScheduleThatIsGoneOrChangedFiresAsTheFilesSay(t *testing.T) {
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	c.apply(strings.ReplaceAll(nightly, "0 2 * * 1-5", "30 4 * * *"), "")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	if c.next() != "2027-03-06T02:30:00Z" {
-		t.Errorf("changed, it fires at %s", c.next())
+func TestSchedule_FollowsDefinitionChanges(t *testing.T) {
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	c.applyDefinitions(strings.ReplaceAll(nightlyWorkflow, "0 2 * * 1-5", "30 4 * * *"), "")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	if c.nextFiring() != "2027-03-06T02:30:00Z" {
+		t.Errorf("changed, it fires at %s", c.nextFiring())
 	}
-	at := strings.Index(nightly, "    - schedule")
-	c.apply(nightly[:at]+nightly[strings.Index(nightly, "  initial"):], "")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	if c.next() != "never" {
-		t.Errorf("taken away, it fires at %s", c.next())
+	at := strings.Index(nightlyWorkflow, "    - schedule")
+	c.applyDefinitions(nightlyWorkflow[:at]+nightlyWorkflow[strings.Index(nightlyWorkflow, "  initial"):], "")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	if c.nextFiring() != "never" {
+		t.Errorf("taken away, it fires at %s", c.nextFiring())
 	}
 }
 
-func TestSchedulesOfACatalogAreKnownByWorkflowAndIndex(t *testing.T) {
-	c := newClockwork(t, "2027-03-05T12:00:00Z")
+func TestScheduleIDs(t *testing.T) {
+	c := newScheduleFixture(t, "2027-03-05T12:00:00Z")
 	if ids := env.ScheduleIDs(c.cat); !slices.Equal(ids, []string{"nightly/1"}) {
 		t.Error(ids)
 	}
 }
 
-// A clock that was ahead has put the next time off; it is set anew when the
-// definitions are looked at next.
-func TestAScheduleGoesByTheTimeOnTheWall(t *testing.T) {
-	c := newClockwork(t, "2027-03-25T12:00:00Z")
-	c.do(record.Input{Kind: record.InScheduleSet})
-	wall := moment(t, "2027-03-05T12:00:00Z")
-	c.do(record.Input{Kind: record.InScheduleSet, Clock: wall.UnixMilli()})
-	if c.next() != "2027-03-08T00:00:00Z" {
-		t.Fatalf("it fires at %s", c.next())
+// A clock that was ahead postponed the next firing. It is corrected when the
+// definitions are next applied.
+func TestSchedule_UsesWallClock(t *testing.T) {
+	c := newScheduleFixture(t, "2027-03-25T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InScheduleSet})
+	wall := mustParseTime(t, "2027-03-05T12:00:00Z")
+	c.applyInput(record.Input{Kind: record.InScheduleSet, Clock: wall.UnixMilli()})
+	if c.nextFiring() != "2027-03-08T00:00:00Z" {
+		t.Fatalf("it fires at %s", c.nextFiring())
 	}
-	if tr := c.do(record.Input{Kind: record.InTimer, Clock: wall.UnixMilli()}); tr.Record {
+	if tr := c.applyInput(record.Input{Kind: record.InTimer, Clock: wall.UnixMilli()}); tr.Record {
 		t.Errorf("too early: %+v", tr.Answer)
 	}
-	c.do(record.Input{Kind: record.InTimer, Clock: c.state.NextDeadline()})
-	if len(c.state.Outbox) != 1 || c.next() != "2027-03-09T00:00:00Z" {
-		t.Errorf("%d runs start, and the next time is %s", len(c.state.Outbox), c.next())
+	c.applyInput(record.Input{Kind: record.InTimer, Clock: c.state.NextDeadline()})
+	if len(c.state.Outbox) != 1 || c.nextFiring() != "2027-03-09T00:00:00Z" {
+		t.Errorf("%d runs start, and the next time is %s", len(c.state.Outbox), c.nextFiring())
 	}
 }

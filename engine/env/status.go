@@ -10,17 +10,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Looker is a run that wants to know whether the environment is open.
+// Looker is a run that is subscribed to whether the environment is open.
 type Looker struct {
 	Run   string `json:"run"`
 	State string `json:"state,omitempty"`
-	Told  string `json:"told,omitempty"`  // what it was told last
-	Rules bool   `json:"rules,omitempty"` // rules keep it out: it is told of new definitions only
-	Defs  string `json:"defs,omitempty"`  // digest of the definitions that were in force when it was told last
+	Told  string `json:"told,omitempty"`  // the status last sent to it
+	Rules bool   `json:"rules,omitempty"` // rules block the run, so it is notified only of definition changes
+	Defs  string `json:"defs,omitempty"`  // digest of the active definitions when it was last updated
 }
 
-// look notes a run that wants to know; false when it is known already.
-func (e *Environment) look(r *record.EnvRequest) bool {
+// subscribe adds a status subscriber. It returns false for a duplicate request.
+func (e *Environment) subscribe(r *record.EnvRequest) bool {
 	i := slices.IndexFunc(e.Lookers, func(l Looker) bool { return l.Run == r.Run })
 	if i >= 0 && (e.Lookers[i].Rules == r.Rules || r.Rules) {
 		return false
@@ -33,38 +33,38 @@ func (e *Environment) look(r *record.EnvRequest) bool {
 	return true
 }
 
-// forget drops a run from those that want to know, and gives what it was told.
-func (e *Environment) forget(run string) (told string) {
+// unsubscribe removes a status subscriber and returns the status last sent to it.
+func (e *Environment) unsubscribe(run string) (lastStatus string) {
 	e.Lookers = slices.DeleteFunc(e.Lookers, func(l Looker) bool {
 		if l.Run == run {
-			told = l.Told
+			lastStatus = l.Told
 		}
 		return l.Run == run
 	})
-	return told
+	return lastStatus
 }
 
-// lost drops a run that does not want to enter any more: it does not take what
-// it is told.
-func (e *Environment) lost(sent *record.Sent) {
+// unsubscribeIfDeclined removes a subscriber or watcher that declined a message,
+// because it no longer wants to enter.
+func (e *Environment) unsubscribeIfDeclined(sent *record.Sent) {
 	i := slices.IndexFunc(e.Outbox, func(m record.Send) bool { return m.Input.ID == sent.ID })
 	taken := sent.Status == events.StatusApplied || sent.Status == events.StatusAlready
 	if i >= 0 && !taken && e.Outbox[i].Input.EnvState != nil {
-		e.forget(e.Outbox[i].ID)
+		e.unsubscribe(e.Outbox[i].ID)
 	}
 	if i >= 0 && !taken && e.Outbox[i].Input.Watch != nil {
 		e.removeWatcher(e.Outbox[i].ID)
 	}
 }
 
-// Door tells whether the environment lets anything in now: no person holds it
-// and its windows are open. spec is its definition; nil where there is none.
+// Door returns whether the environment is open now, which requires that it has no
+// holds and its windows are open. spec is its definition, and may be nil.
 func (e *Environment) Door(spec *workflows.Environment) Door {
 	var windows *workflows.Windows
 	if spec != nil {
 		windows = spec.Spec.Windows
 	}
-	now := time.UnixMilli(e.onWall()).UTC()
+	now := time.UnixMilli(e.wallClock()).UTC()
 	d := LookAt(windows, now)
 	if len(e.Holds) == 0 {
 		return d
@@ -79,7 +79,7 @@ func (e *Environment) Door(spec *workflows.Environment) Door {
 	closed := closedDoor(e.Holds[0].closure())
 	closed.Again = d.Again
 	if !ends {
-		return closed // windows or not, until a person takes the hold away
+		return closed // closed until a user removes the hold, regardless of the windows
 	}
 	if then := LookAt(windows, over); then.Open {
 		closed.Until = over
@@ -89,9 +89,9 @@ func (e *Environment) Door(spec *workflows.Environment) Door {
 	return closed
 }
 
-// state is the door as a run is told of it, and a text that is the same as
-// long as there is nothing new to tell.
-func (e *Environment) state(d Door) (*record.EnvState, string) {
+// statusMessage converts d to the message for a run. It also returns a key that
+// changes only when the status does.
+func (e *Environment) statusMessage(d Door) (*record.EnvState, string) {
 	s := &record.EnvState{Environment: e.Name, Open: d.Open, Reason: d.Reason, Closure: d.Closure}
 	if d.Open {
 		return s, "open"
@@ -102,18 +102,18 @@ func (e *Environment) state(d Door) (*record.EnvState, string) {
 	return s, fmt.Sprintf("%s, until %d", s.Reason, s.Until)
 }
 
-// announce tells everybody who waits whether the environment is open, where
-// that is news, and sets when to look again. Who looks is told of new
-// definitions too.
-func (e *Environment) announce(spec *workflows.Environment, d Door, defs string) {
+// broadcastStatus sends the environment's status to the waiting runs for which it
+// has changed, and schedules the next check. Subscribers are also notified of
+// definition changes.
+func (e *Environment) broadcastStatus(spec *workflows.Environment, d Door, defs string) {
 	e.NextAt = 0
-	state, text := e.state(d)
+	state, text := e.statusMessage(d)
 	for i := range e.Lookers {
 		l := &e.Lookers[i]
 		news := !l.Rules && l.Told != text || l.Defs != "" && l.Defs != defs
 		l.Defs = defs
 		if news {
-			e.tellState(l.Run, *state)
+			e.sendStatus(l.Run, *state)
 		}
 		if !l.Rules {
 			l.Told = text
@@ -121,38 +121,37 @@ func (e *Environment) announce(spec *workflows.Environment, d Door, defs string)
 	}
 	for i := range e.Queue {
 		q := &e.Queue[i]
-		door := e.doorOf(*q, d)
-		if state, text := e.state(door); !q.Glass && q.Told != text && (!door.Open || q.Told != "") {
+		door := e.statusFor(*q, d)
+		if state, text := e.statusMessage(door); !q.Glass && q.Told != text && (!door.Open || q.Told != "") {
 			q.Told = text
-			e.tellState(q.Run, *state)
+			e.sendStatus(q.Run, *state)
 		}
 		if q.Priority != nil {
-			e.wake(door.Until)
+			e.scheduleTimer(door.Until)
 		}
 	}
-	ends := e.announceEnd(spec)
+	ends := e.notifyHolder(spec)
 	if len(e.Queue) > 0 || slices.ContainsFunc(e.Lookers, func(l Looker) bool { return !l.Rules }) {
-		e.wake(d.Until)
-		e.wake(d.Again)
+		e.scheduleTimer(d.Until)
+		e.scheduleTimer(d.Again)
 	}
-	e.wake(ends)
+	e.scheduleTimer(ends)
 	for _, h := range e.Holds {
 		if h.Until > 0 {
-			e.wake(time.UnixMilli(h.Until))
+			e.scheduleTimer(time.UnixMilli(h.Until))
 		}
 	}
 	for _, q := range e.Asked {
 		if q.Until > 0 {
-			e.wake(time.UnixMilli(q.Until))
+			e.scheduleTimer(time.UnixMilli(q.Until))
 		}
 	}
 }
 
-// announceEnd tells the holder that the window in which it works has ended,
-// where that means something to it, and that another one has begun; and that
-// somebody has switched off the flag that it releases, or on again. It gives the
-// time of the next change.
-func (e *Environment) announceEnd(spec *workflows.Environment) time.Time {
+// notifyHolder tells the lock holder when its window closes, if that affects it, and
+// when the next one opens. It also reports when the flag being released is turned
+// off or on. It returns the time of the next change.
+func (e *Environment) notifyHolder(spec *workflows.Environment) time.Time {
 	h := e.Holder
 	if h == nil {
 		return time.Time{}
@@ -160,17 +159,17 @@ func (e *Environment) announceEnd(spec *workflows.Environment) time.Time {
 	d, atEnd := Door{Open: true}, ""
 	if spec != nil && spec.Spec.Windows != nil && !h.Glass && (h.Priority == nil || !h.Priority.SkipWindows) {
 		if atEnd = spec.Spec.Windows.AtEnd; atEnd == "hold" || atEnd == "undo" {
-			d = LookAt(spec.Spec.Windows, time.UnixMilli(e.onWall())) // a hold keeps out; it does not stop what goes on
+			d = LookAt(spec.Spec.Windows, time.UnixMilli(e.wallClock())) // a hold blocks new runs but does not stop the holder
 		}
 	}
-	state, text := e.state(d)
+	state, text := e.statusMessage(d)
 	if !d.Open {
 		state.AtEnd = atEnd
 	}
-	state.Off = e.switchedOff()
+	state.Off = e.flagOffReason()
 	if h.Told != text && (!d.Open || h.Told != "") || h.Off != state.Off {
 		h.Told, h.Off = text, state.Off
-		e.tellState(h.Run, *state)
+		e.sendStatus(h.Run, *state)
 	}
 	if d.Until.IsZero() {
 		return d.Again
@@ -178,27 +177,28 @@ func (e *Environment) announceEnd(spec *workflows.Environment) time.Time {
 	return d.Until
 }
 
-func (e *Environment) tellState(run string, s record.EnvState) {
+func (e *Environment) sendStatus(run string, s record.EnvState) {
 	s.N = e.Sent + 1
-	e.tell(run, record.Input{Kind: record.InEnvState, EnvState: &s})
+	e.sendToRun(run, record.Input{Kind: record.InEnvState, EnvState: &s})
 }
 
-// changed reports whether a timer has made a difference: a deadline has passed,
-// or definitions that were put in force open or close the environment.
-func (e *Environment) changed(prev *Environment) bool {
-	return prev != nil && (prev.NextAt > 0 && prev.NextAt <= e.onWall() || prev.NextAt != e.NextAt || prev.Sent != e.Sent)
+// changedSince reports whether a timer input had any effect: a deadline has passed,
+// or new definitions have opened or closed the environment.
+func (e *Environment) changedSince(prev *Environment) bool {
+	return prev != nil && (prev.NextAt > 0 && prev.NextAt <= e.wallClock() || prev.NextAt != e.NextAt || prev.Sent != e.Sent)
 }
 
-// Waited reports whether anybody wants to enter.
+// Waited reports whether any run is waiting to enter.
 func (e *Environment) Waited() bool { return len(e.Lookers) > 0 || len(e.Queue) > 0 }
 
-// wake asks for a timer at a time, unless one stands before it.
-func (e *Environment) wake(at time.Time) {
-	if ms := at.UnixMilli(); !at.IsZero() && ms > e.onWall() && (e.NextAt == 0 || ms < e.NextAt) {
+// scheduleTimer requests a timer input at a time, unless an earlier one is
+// scheduled.
+func (e *Environment) scheduleTimer(at time.Time) {
+	if ms := at.UnixMilli(); !at.IsZero() && ms > e.wallClock() && (e.NextAt == 0 || ms < e.NextAt) {
 		e.NextAt = ms
 	}
 }
 
-// NextDeadline is the time on the wall at which the environment wants a timer
-// input, in milliseconds, or 0 when it waits for none.
+// NextDeadline returns the wall-clock time at which the environment needs a timer
+// input, in Unix milliseconds, or 0 if there is none.
 func (e *Environment) NextDeadline() int64 { return e.NextAt }

@@ -17,9 +17,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// door is a lock whose environment has windows: open on Mondays from 9 to 16.
-func door(t *testing.T, atEnd string) *lock {
-	l := newLock(t)
+// newWindowedEnv returns an environment that is open on Mondays from 09:00 to 16:00.
+func newWindowedEnv(t *testing.T, atEnd string) *envFixture {
+	l := newEnvFixture(t)
 	cat := *l.cat
 	cat.Environments = map[string]*workflows.Environment{"production": {Metadata: workflows.Metadata{Name: "production"}, Spec: workflows.EnvironmentSpec{
 		Windows: &workflows.Windows{Allow: []*workflows.AllowWindow{{Days: []string{"mon"}, From: "09:00", To: "16:00"}}, AtEnd: atEnd}}}}
@@ -27,20 +27,25 @@ func door(t *testing.T, atEnd string) *lock {
 	return l
 }
 
-func (l *lock) at(s string) *lock { l.now = moment(l.t, s).UnixMilli() - 1; return l }
-
-func (l *lock) look(run string) env.Transition {
-	return l.do(record.Input{ID: "l" + run, Kind: record.InEnvLook, Request: &record.EnvRequest{Run: run, State: "s"}})
+func (l *envFixture) setTime(s string) *envFixture {
+	l.now = mustParseTime(l.t, s).UnixMilli() - 1
+	return l
 }
 
-func (l *lock) timer() env.Transition { return l.do(record.Input{Kind: record.InTimer}) }
-
-func (l *lock) hold(id, by, reason string, until time.Time) env.Transition {
-	return l.do(record.Input{ID: id, Kind: record.InEnvHold, By: by, Hold: &events.HoldEnvironment{ID: id, Environment: "production", Reason: reason, Until: until}})
+func (l *envFixture) subscribe(run string) env.Transition {
+	return l.applyInput(record.Input{ID: "l" + run, Kind: record.InEnvLook, Request: &record.EnvRequest{Run: run, State: "s"}})
 }
 
-// told gives what is under way to runs, and answers all of it.
-func (l *lock) told(want ...string) {
+func (l *envFixture) fireTimer() env.Transition {
+	return l.applyInput(record.Input{Kind: record.InTimer})
+}
+
+func (l *envFixture) placeHold(id, by, reason string, until time.Time) env.Transition {
+	return l.applyInput(record.Input{ID: id, Kind: record.InEnvHold, By: by, Hold: &events.HoldEnvironment{ID: id, Environment: "production", Reason: reason, Until: until}})
+}
+
+// expectMessages checks the pending messages to runs, and answers all of them.
+func (l *envFixture) expectMessages(want ...string) {
 	l.t.Helper()
 	var got []string
 	for len(l.state.Outbox) > 0 {
@@ -70,198 +75,198 @@ func (l *lock) told(want ...string) {
 			}
 			got = append(got, s)
 		}
-		l.answer(events.StatusApplied)
+		l.answerNext(events.StatusApplied)
 	}
 	if !slices.Equal(got, want) {
 		l.t.Errorf("told %q, want %q", got, want)
 	}
 }
 
-const outside = "outside its windows (mon 09:00–16:00 UTC)"
+const outsideWindowsReason = "outside its windows (mon 09:00–16:00 UTC)"
 
-func TestNothingIsGrantedOutsideAWindow(t *testing.T) {
-	l := door(t, "").at("2026-01-05T08:00:00Z") // a Monday
-	l.request("a")
-	l.request("b")
-	l.holds("", 0, "a", "b")
-	l.told("a closed: "+outside+" until Mon 09:00", "b closed: "+outside+" until Mon 09:00")
-	status(t, l.timer(), events.StatusStale, false)
-	if want := moment(t, "2026-01-05T09:00:00Z").UnixMilli(); l.state.NextDeadline() != want {
+func TestEnvironment_NoGrantOutsideWindow(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T08:00:00Z") // a Monday
+	l.requestLock("a")
+	l.requestLock("b")
+	l.expectHolder("", 0, "a", "b")
+	l.expectMessages("a closed: "+outsideWindowsReason+" until Mon 09:00", "b closed: "+outsideWindowsReason+" until Mon 09:00")
+	expectStatus(t, l.fireTimer(), events.StatusStale, false)
+	if want := mustParseTime(t, "2026-01-05T09:00:00Z").UnixMilli(); l.state.NextDeadline() != want {
 		t.Errorf("it wants a timer at %d, not at %d", l.state.NextDeadline(), want)
 	}
-	l.at("2026-01-05T09:00:00Z")
-	status(t, l.timer(), events.StatusApplied, true)
-	l.holds("a", 1, "b")
-	l.told("a is granted 1", "b open")
-	l.at("2026-01-05T16:00:00Z").release("a", 1, &record.Deployment{Run: "a", Artifact: "sha256:aa"})
-	l.holds("", 0, "b")
-	l.told("b closed: " + outside + " until Mon 09:00")
-	l.at("2026-01-12T10:00:00Z").timer()
-	l.told("b is granted 2 where sha256:aa is")
+	l.setTime("2026-01-05T09:00:00Z")
+	expectStatus(t, l.fireTimer(), events.StatusApplied, true)
+	l.expectHolder("a", 1, "b")
+	l.expectMessages("a is granted 1", "b open")
+	l.setTime("2026-01-05T16:00:00Z").releaseLock("a", 1, &record.Deployment{Run: "a", Artifact: "sha256:aa"})
+	l.expectHolder("", 0, "b")
+	l.expectMessages("b closed: " + outsideWindowsReason + " until Mon 09:00")
+	l.setTime("2026-01-12T10:00:00Z").fireTimer()
+	l.expectMessages("b is granted 2 where sha256:aa is")
 }
 
-func TestARunThatLooksIsToldWheneverItChanges(t *testing.T) {
-	l := door(t, "").at("2026-01-05T08:00:00Z")
-	l.look("a")
-	status(t, l.look("a"), events.StatusAlready, false)
-	l.told("a closed: " + outside + " until Mon 09:00")
-	l.at("2026-01-05T09:00:00Z").timer()
-	l.told("a open")
-	l.hold("h1", "jonas", "an incident", time.Time{})
-	l.told("a closed: held by jonas: an incident")
-	l.request("a")
-	l.told()
-	l.holds("", 0, "a")
-	l.do(record.Input{ID: "u1", Kind: record.InEnvUnhold, By: "jonas", Hold: &events.HoldEnvironment{Environment: "production", Hold: "h1"}})
-	l.told("a is granted 1")
-	l.look("b")
-	l.at("2026-01-05T16:00:00Z").timer()
-	l.do(record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: l.state.Outbox[1].Input.ID, Status: events.StatusStale}})
+func TestEnvironment_NotifiesSubscriberOfStatusChanges(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T08:00:00Z")
+	l.subscribe("a")
+	expectStatus(t, l.subscribe("a"), events.StatusAlready, false)
+	l.expectMessages("a closed: " + outsideWindowsReason + " until Mon 09:00")
+	l.setTime("2026-01-05T09:00:00Z").fireTimer()
+	l.expectMessages("a open")
+	l.placeHold("h1", "jonas", "an incident", time.Time{})
+	l.expectMessages("a closed: held by jonas: an incident")
+	l.requestLock("a")
+	l.expectMessages()
+	l.expectHolder("", 0, "a")
+	l.applyInput(record.Input{ID: "u1", Kind: record.InEnvUnhold, By: "jonas", Hold: &events.HoldEnvironment{Environment: "production", Hold: "h1"}})
+	l.expectMessages("a is granted 1")
+	l.subscribe("b")
+	l.setTime("2026-01-05T16:00:00Z").fireTimer()
+	l.applyInput(record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: l.state.Outbox[1].Input.ID, Status: events.StatusStale}})
 	if len(l.state.Lookers) != 0 {
 		t.Error("a run that does not want to enter any more is still told")
 	}
 }
 
-func TestARunThatLooksIsToldOfNewDefinitions(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
-	l.look("a")
-	l.request("b")
-	l.told("a open", "b is granted 1")
-	status(t, l.timer(), events.StatusStale, false)
+func TestEnvironment_NotifiesSubscriberOfNewDefinitions(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
+	l.subscribe("a")
+	l.requestLock("b")
+	l.expectMessages("a open", "b is granted 1")
+	expectStatus(t, l.fireTimer(), events.StatusStale, false)
 	cat := *l.cat
 	cat.Digest = "sha256:another"
 	l.cat = &cat
-	status(t, l.timer(), events.StatusApplied, true)
-	l.told("a open")
-	status(t, l.timer(), events.StatusStale, false)
+	expectStatus(t, l.fireTimer(), events.StatusApplied, true)
+	l.expectMessages("a open")
+	expectStatus(t, l.fireTimer(), events.StatusStale, false)
 }
 
-func TestARunThatRulesKeepOutIsToldOfNewDefinitionsOnly(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
+func TestEnvironment_RuleBlockedSubscriberGetsOnlyDefinitionChanges(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
 	rules := record.Input{ID: "r", Kind: record.InEnvLook, Request: &record.EnvRequest{Run: "a", State: "s", Rules: true}}
-	status(t, l.do(rules), events.StatusApplied, true)
-	status(t, l.do(rules), events.StatusAlready, false)
-	l.told()
+	expectStatus(t, l.applyInput(rules), events.StatusApplied, true)
+	expectStatus(t, l.applyInput(rules), events.StatusAlready, false)
+	l.expectMessages()
 	if l.state.NextDeadline() != 0 {
 		t.Error("it wants a timer for a run that does not wait for a window")
 	}
-	l.hold("h", "jonas", "x", time.Time{})
-	l.told()
+	l.placeHold("h", "jonas", "x", time.Time{})
+	l.expectMessages()
 	cat := *l.cat
 	cat.Digest = "sha256:another"
 	l.cat = &cat
-	status(t, l.timer(), events.StatusApplied, true)
-	l.told("a closed: held by jonas: x")
-	l.look("a") // its rules hold now
-	l.told("a closed: held by jonas: x")
+	expectStatus(t, l.fireTimer(), events.StatusApplied, true)
+	l.expectMessages("a closed: held by jonas: x")
+	l.subscribe("a") // its rules pass now
+	l.expectMessages("a closed: held by jonas: x")
 }
 
-func TestAHoldEndsWithItsTimeOrByHand(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
-	tr := l.hold("1", "ana", "", time.Time{})
+func TestHold_ExpiresOrIsRemoved(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
+	tr := l.placeHold("1", "ana", "", time.Time{})
 	if tr.Answer.Code != events.CodeDenied || tr.Answer.Reason != "ana may not hold the environment production" || tr.Events[0].Type != events.CommandRefused {
 		t.Errorf("%+v", tr)
 	}
-	status(t, l.hold("2", "jonas", "", moment(t, "2026-01-05T09:00:00Z")), events.StatusRefused, true)
-	tr = l.hold("3", "jonas", "a migration", moment(t, "2026-01-05T11:00:00Z"))
+	expectStatus(t, l.placeHold("2", "jonas", "", mustParseTime(t, "2026-01-05T09:00:00Z")), events.StatusRefused, true)
+	tr = l.placeHold("3", "jonas", "a migration", mustParseTime(t, "2026-01-05T11:00:00Z"))
 	if tr.Events[0].Type != events.EnvironmentHeld || tr.Events[0].Data.Deadline == nil {
 		t.Errorf("%+v", tr.Events)
 	}
-	status(t, l.hold("3", "jonas", "a migration", moment(t, "2026-01-05T11:00:00Z")), events.StatusAlready, false)
-	l.request("a")
-	l.told("a closed: held by jonas: a migration until Mon 11:00")
-	tr = l.at("2026-01-05T11:00:00Z").timer()
+	expectStatus(t, l.placeHold("3", "jonas", "a migration", mustParseTime(t, "2026-01-05T11:00:00Z")), events.StatusAlready, false)
+	l.requestLock("a")
+	l.expectMessages("a closed: held by jonas: a migration until Mon 11:00")
+	tr = l.setTime("2026-01-05T11:00:00Z").fireTimer()
 	if tr.Events[0].Type != events.EnvironmentUnheld || !strings.Contains(tr.Events[0].Data.Reason, "its time is over") {
 		t.Errorf("%+v", tr.Events)
 	}
-	l.told("a is granted 1")
+	l.expectMessages("a is granted 1")
 	unhold := func(id, hold string) env.Transition {
-		return l.do(record.Input{ID: id, Kind: record.InEnvUnhold, By: "jonas", Hold: &events.HoldEnvironment{Environment: "production", Hold: hold}})
+		return l.applyInput(record.Input{ID: id, Kind: record.InEnvUnhold, By: "jonas", Hold: &events.HoldEnvironment{Environment: "production", Hold: hold}})
 	}
-	status(t, unhold("4", ""), events.StatusRefused, true)
-	l.hold("5", "jonas", "", time.Time{})
-	status(t, unhold("6", "9"), events.StatusRefused, true)
-	status(t, unhold("7", ""), events.StatusApplied, true)
+	expectStatus(t, unhold("4", ""), events.StatusRefused, true)
+	l.placeHold("5", "jonas", "", time.Time{})
+	expectStatus(t, unhold("6", "9"), events.StatusRefused, true)
+	expectStatus(t, unhold("7", ""), events.StatusApplied, true)
 }
 
-func TestAHoldIsThatOfThePersonWhoseCredentialItWas(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
-	status(t, l.hold("1", "jonas-phone", "a migration", time.Time{}), events.StatusApplied, true)
-	l.request("a")
-	l.told("a closed: held by jonas: a migration")
+func TestHold_AttributedToCredentialOwner(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
+	expectStatus(t, l.placeHold("1", "jonas-phone", "a migration", time.Time{}), events.StatusApplied, true)
+	l.requestLock("a")
+	l.expectMessages("a closed: held by jonas: a migration")
 }
 
-func TestAHoldThatEndsOutsideTheWindowsOpensWithThem(t *testing.T) {
-	l := door(t, "").at("2026-01-05T15:00:00Z")
-	l.hold("1", "jonas", "x", moment(t, "2026-01-05T20:00:00Z"))
-	l.request("a")
-	l.told("a closed: held by jonas: x until Mon 09:00")
+func TestHold_ExpiringOutsideWindowOpensAtNextWindow(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T15:00:00Z")
+	l.placeHold("1", "jonas", "x", mustParseTime(t, "2026-01-05T20:00:00Z"))
+	l.requestLock("a")
+	l.expectMessages("a closed: held by jonas: x until Mon 09:00")
 }
 
-func TestBrokenGlassEntersAClosedEnvironment(t *testing.T) {
-	l := door(t, "").at("2026-01-06T10:00:00Z")
-	l.request("a")
-	l.request("b")
-	l.told("a closed: "+outside+" until Mon 09:00", "b closed: "+outside+" until Mon 09:00")
+func TestBreakGlass_EntersClosedEnvironment(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-06T10:00:00Z")
+	l.requestLock("a")
+	l.requestLock("b")
+	l.expectMessages("a closed: "+outsideWindowsReason+" until Mon 09:00", "b closed: "+outsideWindowsReason+" until Mon 09:00")
 	glass := record.Input{ID: "g", Kind: record.InEnvRequest, Request: &record.EnvRequest{Run: "b", State: "s", Glass: true}}
-	status(t, l.do(glass), events.StatusApplied, true)
-	l.holds("b", 1, "a")
-	l.told("b is granted 1")
-	l.do(record.Input{ID: "g2", Kind: record.InEnvRequest, Request: &record.EnvRequest{Run: "c", Glass: true}})
-	l.holds("b", 1, "a", "c") // the lock is never passed
-	l.release("b", 1, nil)
-	l.holds("c", 2, "a")
+	expectStatus(t, l.applyInput(glass), events.StatusApplied, true)
+	l.expectHolder("b", 1, "a")
+	l.expectMessages("b is granted 1")
+	l.applyInput(record.Input{ID: "g2", Kind: record.InEnvRequest, Request: &record.EnvRequest{Run: "c", Glass: true}})
+	l.expectHolder("b", 1, "a", "c") // an override never bypasses the lock
+	l.releaseLock("b", 1, nil)
+	l.expectHolder("c", 2, "a")
 }
 
-func TestTheHolderIsToldWhenItsWindowEnds(t *testing.T) {
+func TestEnvironment_NotifiesHolderWhenWindowCloses(t *testing.T) {
 	for _, c := range []struct {
-		atEnd string
-		told  []string
-	}{{"", nil}, {"finish", nil}, {"hold", []string{"a closed: " + outside + " until Mon 09:00, hold"}}, {"undo", []string{"a closed: " + outside + " until Mon 09:00, undo"}}} {
-		l := door(t, c.atEnd).at("2026-01-05T15:00:00Z")
-		l.request("a")
-		l.told("a is granted 1")
-		if (l.state.NextDeadline() > 0) != (c.told != nil) {
+		atEnd        string
+		wantMessages []string
+	}{{"", nil}, {"finish", nil}, {"hold", []string{"a closed: " + outsideWindowsReason + " until Mon 09:00, hold"}}, {"undo", []string{"a closed: " + outsideWindowsReason + " until Mon 09:00, undo"}}} {
+		l := newWindowedEnv(t, c.atEnd).setTime("2026-01-05T15:00:00Z")
+		l.requestLock("a")
+		l.expectMessages("a is granted 1")
+		if (l.state.NextDeadline() > 0) != (c.wantMessages != nil) {
 			t.Errorf("%q: it wants a timer at %d", c.atEnd, l.state.NextDeadline())
 		}
-		l.hold("1", "jonas", "x", time.Time{})
-		l.told() // a hold keeps out; what is in goes on
-		l.at("2026-01-05T16:00:00Z").timer()
-		l.told(c.told...)
-		l.at("2026-01-12T09:00:00Z").timer()
-		if c.told != nil {
-			c.told = []string{"a open"}
+		l.placeHold("1", "jonas", "x", time.Time{})
+		l.expectMessages() // a hold blocks new runs but does not stop the holder
+		l.setTime("2026-01-05T16:00:00Z").fireTimer()
+		l.expectMessages(c.wantMessages...)
+		l.setTime("2026-01-12T09:00:00Z").fireTimer()
+		if c.wantMessages != nil {
+			c.wantMessages = []string{"a open"}
 		}
-		l.told(c.told...)
+		l.expectMessages(c.wantMessages...)
 	}
 }
 
-func TestAnArtifactIsProvenByWhatSucceededThere(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
+func TestProof_RequiresSuccessInEnvironment(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
 	ask := func(run, artifact string) env.Transition {
-		return l.do(record.Input{ID: run + artifact, Kind: record.InEnvProve, Proof: &record.Proof{Run: run, Environment: "production", Artifact: artifact}})
+		return l.applyInput(record.Input{ID: run + artifact, Kind: record.InEnvProve, Proof: &record.Proof{Run: run, Environment: "production", Artifact: artifact}})
 	}
 	deploy := func(run, artifact string) {
-		l.request(run)
-		l.release(run, l.state.Holder.Grant, &record.Deployment{Run: run, Artifact: artifact})
+		l.requestLock(run)
+		l.releaseLock(run, l.state.Holder.Grant, &record.Deployment{Run: run, Artifact: artifact})
 		l.state.Outbox = nil
 	}
 	ask("a", "sha256:aa")
-	status(t, ask("a", "sha256:aa"), events.StatusAlready, false)
-	l.told(`a proven false by ""`)
-	l.request("b")
-	l.release("b", 1, &record.Deployment{Run: "b", Artifact: "sha256:aa"})
-	l.told("b is granted 1", `a proven true by "b"`)
+	expectStatus(t, ask("a", "sha256:aa"), events.StatusAlready, false)
+	l.expectMessages(`a proven false by ""`)
+	l.requestLock("b")
+	l.releaseLock("b", 1, &record.Deployment{Run: "b", Artifact: "sha256:aa"})
+	l.expectMessages("b is granted 1", `a proven true by "b"`)
 	ask("c", "sha256:aa")
-	l.told(`c proven true by "b"`)
-	l.request("b")
-	l.do(record.Input{ID: "back", Kind: record.InEnvRelease, Release: &record.EnvRelease{Run: "b", Grant: l.state.Holder.Grant, Undone: []string{"sha256:aa"}}})
+	l.expectMessages(`c proven true by "b"`)
+	l.requestLock("b")
+	l.applyInput(record.Input{ID: "back", Kind: record.InEnvRelease, Release: &record.EnvRelease{Run: "b", Grant: l.state.Holder.Grant, Undone: []string{"sha256:aa"}}})
 	l.state.Outbox = nil
 	ask("d", "sha256:aa")
-	l.told(`d proven false by ""`)
-	deploy("e", "registry.acme.example/shop@sha256:cc") // an image is known by its digest, whatever registry it comes from
+	l.expectMessages(`d proven false by ""`)
+	deploy("e", "registry.acme.example/shop@sha256:cc") // an image is identified by its digest, regardless of the registry
 	ask("f", "mirror.acme.example/shop@sha256:cc")
-	l.told(`f proven true by "e"`)
+	l.expectMessages(`f proven true by "e"`)
 	for i := range 250 {
 		deploy("r", fmt.Sprint("sha256:", i))
 	}
@@ -271,15 +276,15 @@ func TestAnArtifactIsProvenByWhatSucceededThere(t *testing.T) {
 	}
 }
 
-// TestRunsEnterOneAtATimeInTheirOrder gives an environment random inputs and
-// keeps a plain list beside it.
-func TestRunsEnterOneAtATimeInTheirOrder(t *testing.T) {
-	cat := door(t, "").cat
-	start := moment(t, "2026-01-05T08:00:00Z").UnixMilli()
+// TestEnvironment_LockMatchesFIFOModel applies random inputs to an environment and
+// compares it with a simple queue model.
+func TestEnvironment_LockMatchesFIFOModel(t *testing.T) {
+	cat := newWindowedEnv(t, "").cat
+	start := mustParseTime(t, "2026-01-05T08:00:00Z").UnixMilli()
 	rapid.Check(t, func(r *rapid.T) {
 		var e *env.Environment
 		now, v, id, last := start, int64(0), 0, int64(0)
-		var waiting []string // in the order of asking
+		var waiting []string // in request order
 		glass, held := map[string]bool{}, 0
 		holder, grant := "", int64(0)
 		for range rapid.IntRange(1, 60).Draw(r, "inputs") {
@@ -291,7 +296,7 @@ func TestRunsEnterOneAtATimeInTheirOrder(t *testing.T) {
 				g := rapid.IntRange(0, 5).Draw(r, "glass") == 0
 				in.Kind, in.Request = record.InEnvRequest, &record.EnvRequest{Run: run, Glass: g}
 				if run == holder {
-					continue // it has it
+					continue // it already holds the lock
 				}
 				if !slices.Contains(waiting, run) {
 					waiting, glass[run] = append(waiting, run), false
@@ -313,7 +318,7 @@ func TestRunsEnterOneAtATimeInTheirOrder(t *testing.T) {
 				now += int64(rapid.IntRange(1, 600).Draw(r, "minutes")) * 60_000
 				in.Kind = record.InTimer
 				if e == nil || e.NextDeadline() == 0 || e.NextDeadline() > now {
-					continue // nobody fires a timer that is not asked for
+					continue // the engine fires only requested timers
 				}
 			}
 			tr := env.StepEnvironment(cat, "production", e, v+1, in, now)
@@ -326,7 +331,7 @@ func TestRunsEnterOneAtATimeInTheirOrder(t *testing.T) {
 					r.Fatal(err)
 				}
 				v++
-				for len(e.Outbox) > 0 { // every run takes what it is told
+				for len(e.Outbox) > 0 { // every run accepts its messages
 					sent := record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: e.Outbox[0].Input.ID, Status: events.StatusApplied}}
 					e = env.StepEnvironment(cat, "production", e, v+1, sent, now).State.(*env.Environment)
 					v++
@@ -357,17 +362,18 @@ func TestRunsEnterOneAtATimeInTheirOrder(t *testing.T) {
 	})
 }
 
-// What people may repeat is remembered in every record of an environment.
-func TestAnEnvironmentThatPeopleFloodStaysSmallAndCanBeFreed(t *testing.T) {
-	l := door(t, "")
-	l.at("2026-03-02T10:00:00Z")
-	l.do(record.Input{ID: "e1", Kind: record.InEnvRequest, Request: &record.EnvRequest{Run: "r1", State: "s"}})
+// Recent commands are stored in every record of an environment, so they must be
+// limited.
+func TestEnvironment_CommandFloodIsBoundedAndUnlockStillWorks(t *testing.T) {
+	l := newWindowedEnv(t, "")
+	l.setTime("2026-03-02T10:00:00Z")
+	l.applyInput(record.Input{ID: "e1", Kind: record.InEnvRequest, Request: &record.EnvRequest{Run: "r1", State: "s"}})
 	order := func(i int, by string) record.Answer {
 		in := record.Input{ID: fmt.Sprint("f", i), Kind: record.InEnvHold, By: by, Admin: true, Hold: &events.HoldEnvironment{ID: fmt.Sprint("f", i), Environment: "production", Reason: "a look"}}
 		if i%2 == 1 {
 			in.Kind = record.InEnvUnhold
 		}
-		return l.do(in).Answer
+		return l.applyInput(in).Answer
 	}
 	for i := range 1000 {
 		order(i, "bot")
@@ -385,7 +391,7 @@ func TestAnEnvironmentThatPeopleFloodStaysSmallAndCanBeFreed(t *testing.T) {
 		t.Errorf("the state has %d bytes: %v", len(p), err)
 	}
 	free := func(id string) record.Answer {
-		return l.do(record.Input{ID: id, Kind: record.InEnvFree, By: "root", Admin: true}).Answer
+		return l.applyInput(record.Input{ID: id, Kind: record.InEnvFree, By: "root", Admin: true}).Answer
 	}
 	if a := free("free"); a.Status != events.StatusApplied {
 		t.Errorf("who frees it is answered %+v", a)
@@ -399,74 +405,74 @@ func TestAnEnvironmentThatPeopleFloodStaysSmallAndCanBeFreed(t *testing.T) {
 	}
 }
 
-// A clock that was ahead leaves records that are ahead of the time on the wall.
-// Windows and holds go by the wall all the same.
-func TestWindowsAndHoldsGoByTheTimeOnTheWall(t *testing.T) {
-	l := door(t, "").at("2026-01-19T10:00:00Z") // a Monday, and open; on the wall it is a Friday
-	wall := moment(t, "2026-01-09T10:00:00Z")
+// A clock that was ahead leaves records with future timestamps. Windows and holds
+// must still use the wall clock.
+func TestEnvironment_WindowsAndHoldsUseWallClock(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-19T10:00:00Z") // logical time is an open Monday, but the wall clock says Friday
+	wall := mustParseTime(t, "2026-01-09T10:00:00Z")
 	ask := func(run string, clock time.Time) {
-		l.do(record.Input{ID: "r" + run, Kind: record.InEnvRequest, Clock: clock.UnixMilli(), Request: &record.EnvRequest{Run: run, State: "s"}})
+		l.applyInput(record.Input{ID: "r" + run, Kind: record.InEnvRequest, Clock: clock.UnixMilli(), Request: &record.EnvRequest{Run: run, State: "s"}})
 	}
 	ask("a", wall)
-	l.holds("", 0, "a")
-	if want := moment(t, "2026-01-12T09:00:00Z").UnixMilli(); l.state.NextDeadline() != want {
+	l.expectHolder("", 0, "a")
+	if want := mustParseTime(t, "2026-01-12T09:00:00Z").UnixMilli(); l.state.NextDeadline() != want {
 		t.Errorf("it wants a timer at %v", time.UnixMilli(l.state.NextDeadline()).UTC())
 	}
-	until := moment(t, "2026-01-12T12:00:00Z")
-	held := l.do(record.Input{ID: "h", Kind: record.InEnvHold, By: "jonas", Clock: wall.UnixMilli(),
+	until := mustParseTime(t, "2026-01-12T12:00:00Z")
+	held := l.applyInput(record.Input{ID: "h", Kind: record.InEnvHold, By: "jonas", Clock: wall.UnixMilli(),
 		Hold: &events.HoldEnvironment{ID: "h", Environment: "production", Until: until}})
-	status(t, held, events.StatusApplied, true)
-	l.do(record.Input{Kind: record.InTimer, Clock: until.Add(-time.Hour).UnixMilli()})
-	l.holds("", 0, "a")
-	l.do(record.Input{Kind: record.InTimer, Clock: until.UnixMilli()})
-	l.holds("a", 1)
+	expectStatus(t, held, events.StatusApplied, true)
+	l.applyInput(record.Input{Kind: record.InTimer, Clock: until.Add(-time.Hour).UnixMilli()})
+	l.expectHolder("", 0, "a")
+	l.applyInput(record.Input{Kind: record.InTimer, Clock: until.UnixMilli()})
+	l.expectHolder("a", 1)
 }
 
-func TestAnArtifactSoaksWhileNothingTakesItsPlace(t *testing.T) {
-	l := door(t, "").at("2026-01-05T10:00:00Z")
+func TestProof_SoakTimeRunsUntilArtifactIsReplaced(t *testing.T) {
+	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
 	ask := func(run, artifact string) {
-		l.do(record.Input{ID: run + artifact, Kind: record.InEnvProve,
+		l.applyInput(record.Input{ID: run + artifact, Kind: record.InEnvProve,
 			Proof: &record.Proof{Run: run, Environment: "production", Artifact: artifact, Soak: (2 * time.Hour).Milliseconds()}})
 	}
 	deploy := func(at, artifact, repository string, undone ...string) {
-		l.at(at)
-		l.request("d")
+		l.setTime(at)
+		l.requestLock("d")
 		l.state.Outbox = nil
 		r := &record.EnvRelease{Run: "d", Grant: l.state.Holder.Grant, Undone: undone}
 		if artifact != "undone" {
 			r.Deployed = &record.Deployment{Run: "d", Artifact: artifact, Source: record.Source{Repository: repository, Commit: "c"}}
 		}
-		l.do(record.Input{ID: fmt.Sprint("back", r.Grant), Kind: record.InEnvRelease, Release: r})
+		l.applyInput(record.Input{ID: fmt.Sprint("back", r.Grant), Kind: record.InEnvRelease, Release: r})
 	}
 	ask("r", "a1")
-	l.told(`r proven false by ""`) // it is not there
+	l.expectMessages(`r proven false by ""`) // not deployed yet
 	deploy("2026-01-05T10:00:00Z", "a1", "shop")
-	l.told(`r proven false by "" until 12:00`)
-	deploy("2026-01-05T10:30:00Z", "a1", "shop") // once more: it stays where it is
+	l.expectMessages(`r proven false by "" until 12:00`)
+	deploy("2026-01-05T10:30:00Z", "a1", "shop") // redeploying the same artifact does not restart the soak
 	deploy("2026-01-05T11:00:00Z", "b1", "other")
-	l.told()
+	l.expectMessages()
 	deploy("2026-01-05T11:59:00Z", "a2", "shop")
-	l.told(`r proven false by ""`)
-	l.at("2026-01-05T12:30:00Z").timer()
-	l.told()
+	l.expectMessages(`r proven false by ""`)
+	l.setTime("2026-01-05T12:30:00Z").fireTimer()
+	l.expectMessages()
 	deploy("2026-01-05T13:00:00Z", "a1", "shop")
-	l.told(`r proven false by "" until 15:00`)
-	deploy("2026-01-05T13:30:00Z", "undone", "", "a3") // a3 was there for a while
-	l.told(`r proven false by "" until 15:30`)
+	l.expectMessages(`r proven false by "" until 15:00`)
+	deploy("2026-01-05T13:30:00Z", "undone", "", "a3") // a3 replaced it temporarily
+	l.expectMessages(`r proven false by "" until 15:30`)
 	if at := time.UnixMilli(l.state.NextDeadline()).UTC().Format("15:04"); at != "15:30" {
 		t.Errorf("it wants a timer at %s", at)
 	}
-	l.at("2026-01-05T15:31:00Z").timer()
-	l.told(`r proven true by "d"`)
+	l.setTime("2026-01-05T15:31:00Z").fireTimer()
+	l.expectMessages(`r proven true by "d"`)
 	deploy("2026-01-05T15:40:00Z", "a4", "shop")
 	ask("s", "a1")
-	l.told(`s proven true by "d"`)         // it ran there for long enough
-	deploy("2026-01-05T15:50:00Z", "", "") // what is there is stopped
+	l.expectMessages(`s proven true by "d"`) // it had already soaked long enough
+	deploy("2026-01-05T15:50:00Z", "", "")   // stops the environment
 	ask("s", "b1")
-	l.told(`s proven true by "d"`)
+	l.expectMessages(`s proven true by "d"`)
 	ask("s", "a4")
-	l.told(`s proven false by ""`)
+	l.expectMessages(`s proven false by ""`)
 	deploy("2026-01-05T15:55:00Z", "undone", "", "a1")
 	ask("t", "a1")
-	l.told(`t proven false by ""`) // it was taken back
+	l.expectMessages(`t proven false by ""`) // it was rolled back
 }

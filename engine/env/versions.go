@@ -14,10 +14,10 @@ import (
 
 // Every record of an environment holds its whole state, so these lists are bounded.
 const (
-	maxRolledBack = 50
-	maxTasks      = 50
-	maxLive       = 50                      // artifacts of different names or repositories
-	maxAncestors  = 2 * events.MaxAncestors // of a live commit
+	maxRolledBack    = 50
+	maxTasks         = 50
+	maxLiveArtifacts = 50                      // artifacts of different names or repositories
+	maxAncestors     = 2 * events.MaxAncestors // per live commit
 )
 
 // History is what an environment knows about its deployments.
@@ -29,14 +29,14 @@ type History struct {
 
 	RolledBack []record.RolledBack `json:"rolledBack,omitempty"` // newest first
 	Tasks      []record.TaskEntry  `json:"tasks,omitempty"`      // oldest first
-	// TasksAfter is the grant after which Tasks is complete.
+	// TasksAfter is the grant number after which Tasks is complete.
 	TasksAfter int64 `json:"tasksAfter,omitempty"`
-	// Imported is the last deployment that was stored in data format 1. Its run
-	// leads to the ones before it.
+	// Imported is the last deployment that was stored in data format 1. Earlier ones are
+	// found through its run.
 	Imported *record.Deployment `json:"imported,omitempty"`
 }
 
-// clone returns a copy that a step may change.
+// clone returns a copy that a step can modify.
 func (h *History) clone() *History {
 	c := *h
 	c.Live, c.Recent = slices.Clone(h.Live), slices.Clone(h.Recent)
@@ -69,8 +69,8 @@ func (e *Environment) Versions(spec *workflows.Environment) *History {
 	h.Live = append(h.Live, live(d.Run, d.Artifact, d.Source, d.At))
 	for i, s := range e.Succeeded { // other repositories run alongside it
 		other := live(s.Run, s.Artifact, s.Source, s.At)
-		taken := slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return replaces(spec, l.Artifact, other.Artifact) })
-		if e.since(i) > 0 && !taken {
+		taken := slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return sharesSlot(spec, l.Artifact, other.Artifact) })
+		if e.runningSince(i) > 0 && !taken {
 			h.Live = append(h.Live, other)
 		}
 	}
@@ -78,8 +78,8 @@ func (e *Environment) Versions(spec *workflows.Environment) *History {
 	return h
 }
 
-// replaces reports whether deploying one of two artifacts replaces the other.
-func replaces(spec *workflows.Environment, a, b record.Artifact) bool {
+// sharesSlot reports whether deploying one of two artifacts replaces the other.
+func sharesSlot(spec *workflows.Environment, a, b record.Artifact) bool {
 	if spec != nil {
 		for kind, settings := range spec.Spec.Target {
 			if settings, _ := settings.(map[string]any); targets.SingleArtifact(kind, settings) {
@@ -90,8 +90,8 @@ func replaces(spec *workflows.Environment, a, b record.Artifact) bool {
 	return runs.SameSlot(a, b)
 }
 
-// entry returns a recent deployment, or nil.
-func (h *History) entry(id string) *record.DeploymentEntry {
+// findRecent returns the recent deployment with the given ID, or nil.
+func (h *History) findRecent(id string) *record.DeploymentEntry {
 	for i := range h.Recent {
 		if h.Recent[i].ID == id {
 			return &h.Recent[i]
@@ -147,7 +147,7 @@ func (e *Environment) recordTask(t record.TaskEntry) {
 // repeated report changes nothing.
 func (e *Environment) recordDeployment(report record.DeploymentEntry, ancestry map[string]events.CommitAncestry) {
 	h := e.History
-	d := h.entry(report.ID)
+	d := h.findRecent(report.ID)
 	if report.Status == events.DeploymentRolledBack {
 		if d != nil && d.Status != report.Status {
 			e.undoDeployment(d)
@@ -203,8 +203,8 @@ func (e *Environment) makeLive(d *record.DeploymentEntry, ancestry map[string]ev
 		if a.Unchanged && changesAny { // it stays with the deployment that changed it last
 			continue
 		}
-		replaced := h.removeLive(func(l record.LiveArtifact) bool { return replaces(e.spec, l.Artifact, *a) })
-		added, removed = append(added, e.liveArtifact(d, a, replaced, ancestry[a.Source.Commit])), append(removed, replaced...)
+		replaced := h.removeLive(func(l record.LiveArtifact) bool { return sharesSlot(e.spec, l.Artifact, *a) })
+		added, removed = append(added, e.newLiveArtifact(d, a, replaced, ancestry[a.Source.Commit])), append(removed, replaced...)
 	}
 	if d.Kind == events.KindStop {
 		removed, h.Live = h.Live, nil
@@ -215,15 +215,15 @@ func (e *Environment) makeLive(d *record.DeploymentEntry, ancestry map[string]ev
 		}
 	}
 	h.Live = append(h.Live, added...)
-	h.Live = h.Live[max(0, len(h.Live)-maxLive):]
+	h.Live = h.Live[max(0, len(h.Live)-maxLiveArtifacts):]
 	h.RolledBack = slices.DeleteFunc(h.RolledBack, func(r record.RolledBack) bool {
 		return slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return r.Matches(a.Ref, d.Settings) })
 	})
 	for _, l := range removed {
-		e.retire(l, d)
+		e.retireArtifact(l, d)
 	}
 	for _, id := range requested {
-		if old := h.entry(id); old != nil && !h.HasLive(id) && reverts(d, old.Origin()) {
+		if old := h.findRecent(id); old != nil && !h.HasLive(id) && revertsOrigin(d, old.Origin()) {
 			e.rollBackEntry(old, d)
 		}
 	}
@@ -241,9 +241,9 @@ func (h *History) removeLive(match func(record.LiveArtifact) bool) (removed []re
 	return removed
 }
 
-// liveArtifact orders an artifact of d against the ones that it replaces, and
+// newLiveArtifact orders an artifact of d against the ones that it replaces, and
 // returns it with all of its known ancestors.
-func (e *Environment) liveArtifact(d *record.DeploymentEntry, a *record.Artifact, replaced []record.LiveArtifact, ancestry events.CommitAncestry) record.LiveArtifact {
+func (e *Environment) newLiveArtifact(d *record.DeploymentEntry, a *record.Artifact, replaced []record.LiveArtifact, ancestry events.CommitAncestry) record.LiveArtifact {
 	ancestors, since := ancestry.Ancestors, d.LiveAt
 	a.Depth, a.Descends = cmp.Or(ancestry.Depth, a.Depth), false
 	for _, l := range replaced {
@@ -272,24 +272,24 @@ func mergeAncestors(newer, older string) string {
 	return newer
 }
 
-// reverts reports whether d restores a version that first went live before origin.
-// Rolling forward again reverts nothing.
-func reverts(d *record.DeploymentEntry, origin record.Origin) bool {
+// revertsOrigin reports whether d restores a version that first went live before
+// origin. Rolling forward again reverts nothing.
+func revertsOrigin(d *record.DeploymentEntry, origin record.Origin) bool {
 	return d.Kind == events.KindRollback && d.Restores != nil && d.Restores.ID != origin.ID && d.Restores.Seq <= origin.Seq
 }
 
-// retire records that d has replaced or rolled back a live artifact.
-func (e *Environment) retire(l record.LiveArtifact, d *record.DeploymentEntry) {
+// retireArtifact records that d has replaced or rolled back a live artifact.
+func (e *Environment) retireArtifact(l record.LiveArtifact, d *record.DeploymentEntry) {
 	h := e.History
 	if !slices.Contains(d.Replaces, l.Deployment) {
 		d.Replaces = append(d.Replaces, l.Deployment)
 	}
-	old := h.entry(l.Deployment)
+	old := h.findRecent(l.Deployment)
 	if old == nil { // imported
 		old = &record.DeploymentEntry{ID: l.Deployment, Artifacts: []record.Artifact{l.Artifact}}
 	}
 	switch {
-	case reverts(d, old.Origin()):
+	case revertsOrigin(d, old.Origin()):
 		e.rollBackEntry(old, d)
 	case old.Status == events.DeploymentLive && !h.HasLive(old.ID):
 		old.Status, old.EndedAt, old.EndedBy = events.DeploymentReplaced, d.LiveAt, d.Run
@@ -299,16 +299,16 @@ func (e *Environment) retire(l record.LiveArtifact, d *record.DeploymentEntry) {
 // rollBackEntry records that the rollback d has reverted old.
 func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 	h := e.History
-	for entry := old; entry != nil && entry.LiveAt > 0 && !h.HasLive(entry.ID); entry = h.entry(entry.Replaces[0]) {
+	for entry := old; entry != nil && entry.LiveAt > 0 && !h.HasLive(entry.ID); entry = h.findRecent(entry.Replaces[0]) {
 		if entry.Status != events.DeploymentRolledBack {
 			entry.Status, entry.EndedAt, entry.EndedBy = events.DeploymentRolledBack, d.LiveAt, d.Run
 		}
-		if entry.Kind != events.KindRestart || len(entry.Replaces) == 0 { // a restart stands for the deployment before it
+		if entry.Kind != events.KindRestart || len(entry.Replaces) == 0 { // a restart represents the deployment before it
 			break
 		}
 	}
 	for _, a := range old.Artifacts {
-		restored := slices.ContainsFunc(d.Artifacts, func(b record.Artifact) bool { return replaces(e.spec, a, b) })
+		restored := slices.ContainsFunc(d.Artifacts, func(b record.Artifact) bool { return sharesSlot(e.spec, a, b) })
 		settingsOnly := h.isLive(a.Ref)
 		if !restored || settingsOnly && old.Settings == d.Settings {
 			continue
@@ -316,7 +316,7 @@ func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 		h.addRolledBack(record.RolledBack{Deployment: old.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 			Settings: old.Settings, SettingsOnly: settingsOnly, By: d.Run, At: d.LiveAt})
 		if !settingsOnly {
-			e.revoke(a.Ref, record.RevokedRolledBack)
+			e.revokeSuccess(a.Ref, record.RevokedRolledBack)
 		}
 	}
 }
@@ -334,7 +334,7 @@ func (e *Environment) undoDeployment(d *record.DeploymentEntry) {
 	d.Status, d.Undone, d.Unknown, d.EndedAt, d.EndedBy = events.DeploymentRolledBack, true, false, e.Now, d.Run
 	removed := h.removeLive(func(l record.LiveArtifact) bool { return l.Deployment == d.ID })
 	for _, id := range d.Replaces {
-		old := h.entry(id)
+		old := h.findRecent(id)
 		if old == nil {
 			old = h.importedEntry(id)
 		}
@@ -346,7 +346,7 @@ func (e *Environment) undoDeployment(d *record.DeploymentEntry) {
 		if !h.isLive(a.Ref) && d.Kind == events.KindDeploy {
 			h.addRolledBack(record.RolledBack{Deployment: d.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 				Settings: d.Settings, Undone: true, By: d.Run, At: e.Now})
-			e.revoke(a.Ref, record.RevokedRolledBack)
+			e.revokeSuccess(a.Ref, record.RevokedRolledBack)
 		}
 	}
 }
@@ -360,12 +360,13 @@ func (h *History) importedEntry(id string) *record.DeploymentEntry {
 	return &record.DeploymentEntry{ID: id, Run: d.Run, LiveAt: d.At, Artifacts: []record.Artifact{{Ref: d.Artifact, Source: d.Source}}}
 }
 
-// restoreLive makes the artifacts of an earlier deployment live again where their place is free.
+// restoreLive makes the artifacts of an earlier deployment live again, unless
+// another live artifact occupies their slot.
 func (e *Environment) restoreLive(d *record.DeploymentEntry) {
 	h := e.History
 	others := slices.Clone(h.Live)
 	for _, a := range d.Artifacts {
-		if slices.ContainsFunc(others, func(l record.LiveArtifact) bool { return replaces(e.spec, l.Artifact, a) }) {
+		if slices.ContainsFunc(others, func(l record.LiveArtifact) bool { return sharesSlot(e.spec, l.Artifact, a) }) {
 			continue
 		}
 		h.Live = append(h.Live, record.LiveArtifact{Artifact: a, Deployment: d.ID, Run: d.Run, Workflow: d.Workflow, Since: d.LiveAt, EventAt: d.EventAt,
@@ -402,9 +403,10 @@ func (h *History) Ancestry(artifact string) (ancestry events.CommitAncestry) {
 	return ancestry
 }
 
-// reconcile records a deployment that a run names when it releases the lock but
-// has not reported. That happens if the run got the lock from an earlier release.
-func (e *Environment) reconcile(d *record.Deployment) {
+// recordUnreportedDeployment records a deployment that a run names when it releases
+// the lock but has not reported. That happens if the run got the lock under an
+// earlier version of Penstock.
+func (e *Environment) recordUnreportedDeployment(d *record.Deployment) {
 	h := e.History
 	if h == nil || d.Artifact == "" && len(h.Live) == 0 || h.isLive(d.Artifact) {
 		return
@@ -418,7 +420,7 @@ func (e *Environment) reconcile(d *record.Deployment) {
 }
 
 // closeDeployments ends the deployments that are in progress when a grant ends. If a
-// person has freed the lock, what they left is unknown, and no release will name
+// user unlocked the environment, their result is unknown, and no release will name
 // the ones that completed.
 func (e *Environment) closeDeployments(grant int64, freed bool) {
 	if e.History == nil {
@@ -448,7 +450,7 @@ func (e *Environment) Scope() record.Values {
 	}
 	l := live[len(live)-1]
 	scope["artifact"], scope["artifacts"], scope["run"], scope["at"] = l.Ref, named, l.Run, time.UnixMilli(l.Since).UTC()
-	if len(named) > 1 { // no one artifact stands for the others
+	if len(named) > 1 { // no single artifact represents the others
 		delete(scope, "artifact")
 	}
 	mixed := len(named) > 1 && slices.ContainsFunc(live, func(o record.LiveArtifact) bool { return o.Source != l.Source })

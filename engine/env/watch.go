@@ -17,8 +17,8 @@ type Watcher struct {
 	Run        string             `json:"run"`
 	Candidates []record.Candidate `json:"candidates"`
 	Verdicts   []record.Verdict   `json:"verdicts,omitempty"` // the last ones that it was sent
-	// Known means that Verdicts is what the run has. After a new request it is not if
-	// the run has assumed a downgrade from its build.
+	// Known is true if Verdicts matches what the run has. After a new request, it is
+	// false if the run has assumed a downgrade based on its build.
 	Known bool `json:"known,omitempty"`
 }
 
@@ -52,7 +52,7 @@ func (e *Environment) notifyWatchers() {
 			continue
 		}
 		w.Verdicts, w.Known = verdicts, true
-		e.tell(w.Run, record.Input{Kind: record.InVerdicts, Watch: &record.Watch{Run: w.Run, Environment: e.Name, Verdicts: verdicts, N: e.Sent + 1}})
+		e.sendToRun(w.Run, record.Input{Kind: record.InVerdicts, Watch: &record.Watch{Run: w.Run, Environment: e.Name, Verdicts: verdicts, N: e.Sent + 1}})
 	}
 }
 

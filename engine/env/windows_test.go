@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func moment(t testing.TB, s string) time.Time {
+func mustParseTime(t testing.TB, s string) time.Time {
 	t.Helper()
 	at, err := time.Parse(time.RFC3339, s)
 	if err != nil {
@@ -24,7 +24,7 @@ func moment(t testing.TB, s string) time.Time {
 	return at
 }
 
-func week(days, from, to string) *workflows.AllowWindow {
+func allowWindow(days, from, to string) *workflows.AllowWindow {
 	w := &workflows.AllowWindow{From: from, To: to}
 	if days != "" {
 		w.Days = strings.Split(days, " ")
@@ -32,13 +32,13 @@ func week(days, from, to string) *workflows.AllowWindow {
 	return w
 }
 
-func TestWhenAnEnvironmentIsOpen(t *testing.T) {
-	office := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{week("mon tue wed thu", "09:00", "16:00")}}
+func TestLookAt_OpenAndClosed(t *testing.T) {
+	office := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{allowWindow("mon tue wed thu", "09:00", "16:00")}}
 	frozen := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: office.Allow, Freeze: []*workflows.FreezeWindow{
 		{From: "2026-12-18", To: "2027-01-04", Reason: "year end"},
 		{RRule: "FREQ=MONTHLY;BYMONTHDAY=-1", For: workflows.Duration(24 * time.Hour), Reason: "month-end close"}}}
-	night := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{week("sat", "23:00", "05:00")}}
-	gap := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{week("", "03:15", "03:45")}}
+	night := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{allowWindow("sat", "23:00", "05:00")}}
+	gap := &workflows.Windows{Timezone: "Europe/Helsinki", Allow: []*workflows.AllowWindow{allowWindow("", "03:15", "03:45")}}
 	weekend := func(zone, rule string, d time.Duration) *workflows.Windows {
 		return &workflows.Windows{Timezone: zone, Freeze: []*workflows.FreezeWindow{{RRule: rule, For: workflows.Duration(d)}}}
 	}
@@ -49,7 +49,7 @@ func TestWhenAnEnvironmentIsOpen(t *testing.T) {
 		name    string
 		windows *workflows.Windows
 		at      string
-		reason  string // part of it; "" where it is open
+		reason  string // a substring of the reason; "" if open
 		until   string
 	}{
 		{"no windows", nil, "2026-01-05T00:00:00Z", "", ""},
@@ -81,7 +81,7 @@ func TestWhenAnEnvironmentIsOpen(t *testing.T) {
 		{"a zone that there is not", &workflows.Windows{Timezone: "Mars/Base"}, "2026-01-05T00:00:00Z", `its windows cannot be read: there is no time zone "Mars/Base"`, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := env.LookAt(c.windows, moment(t, c.at))
+			d := env.LookAt(c.windows, mustParseTime(t, c.at))
 			if d.Open != (c.reason == "") || !strings.Contains(d.Reason, c.reason) {
 				t.Errorf("open %v, because %q; want %q", d.Open, d.Reason, c.reason)
 			}
@@ -96,7 +96,7 @@ func TestWhenAnEnvironmentIsOpen(t *testing.T) {
 	}
 }
 
-func TestWindowsThatCannotBeReadSayWhy(t *testing.T) {
+func TestCheckWindows_InvalidWindows(t *testing.T) {
 	day := workflows.Duration(24 * time.Hour)
 	for _, c := range []struct {
 		windows workflows.Windows
@@ -124,8 +124,9 @@ func TestWindowsThatCannotBeReadSayWhy(t *testing.T) {
 	}
 }
 
-// What check accepts the engine reads: else an environment is closed for good.
-func TestRulesThatCheckAcceptsCanBeRead(t *testing.T) {
+// The engine must be able to parse every rule that validation accepts, or the
+// environment would stay closed forever.
+func TestCheckWindows_AcceptsValidatedRules(t *testing.T) {
 	part := func(r *rapid.T, key string, values ...string) string {
 		if v := rapid.SampledFrom(append(values, "")).Draw(r, key); v != "" {
 			return ";" + key + "=" + v
@@ -149,13 +150,13 @@ func TestRulesThatCheckAcceptsCanBeRead(t *testing.T) {
 	})
 }
 
-// A rule that counts from a day gives what the same rule with that day as DTSTART gives.
-func TestAFreezeCountsFromItsFirstDay(t *testing.T) {
+// A rule with a start date must give the same days as that rule with DTSTART.
+func TestNextFreezes_CountsFromStartDate(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		rule := rapid.SampledFrom([]string{"FREQ=DAILY", "FREQ=WEEKLY;BYDAY=MO,FR", "FREQ=WEEKLY;WKST=SU;BYDAY=SU,TU", "FREQ=MONTHLY;BYMONTHDAY=1,-1", "FREQ=MONTHLY;BYDAY=2TU", "FREQ=YEARLY;BYMONTH=2,7;BYMONTHDAY=28"}).Draw(r, "rule")
 		rule += fmt.Sprintf(";INTERVAL=%d", rapid.IntRange(1, 7).Draw(r, "interval"))
-		from := civilDay(2020, 1, 1).AddDate(0, 0, rapid.IntRange(0, 3000).Draw(r, "from"))
-		at := civilDay(2020, 1, 1).AddDate(0, 0, rapid.IntRange(0, 3000).Draw(r, "at"))
+		from := utcDate(2020, 1, 1).AddDate(0, 0, rapid.IntRange(0, 3000).Draw(r, "from"))
+		at := utcDate(2020, 1, 1).AddDate(0, 0, rapid.IntRange(0, 3000).Draw(r, "at"))
 		o, err := rrule.StrToROption(rule)
 		if err != nil {
 			t.Fatal(err)
@@ -168,7 +169,7 @@ func TestAFreezeCountsFromItsFirstDay(t *testing.T) {
 		var want []time.Time
 		for next := whole.Iterator(); len(want) < 5; {
 			day, _ := next()
-			if !day.Before(at.Add(10 * 365 * 24 * time.Hour)) { // nobody is told of what is so far away
+			if !day.Before(at.Add(10 * 365 * 24 * time.Hour)) { // beyond the search horizon
 				break
 			}
 			if !day.Before(at) {
@@ -186,72 +187,73 @@ func TestAFreezeCountsFromItsFirstDay(t *testing.T) {
 	})
 }
 
-// clockRule is a rule that comes again, and the same in plain Go.
-type clockRule struct {
-	rrule string
-	is    func(time.Time) bool // of a civil day, as midnight UTC
+// recurrenceCase is a recurrence rule and an equivalent Go predicate.
+type recurrenceCase struct {
+	rrule      string
+	matchesDay func(time.Time) bool // takes a date as midnight UTC
 }
 
-var clockRules = []clockRule{
+var recurrenceCases = []recurrenceCase{
 	{"FREQ=MONTHLY;BYMONTHDAY=-1", func(d time.Time) bool { return d.AddDate(0, 0, 1).Day() == 1 }},
 	{"FREQ=WEEKLY;BYDAY=FR,SU", func(d time.Time) bool { return d.Weekday() == time.Friday || d.Weekday() == time.Sunday }},
-	{"FREQ=DAILY;INTERVAL=3", func(d time.Time) bool { return int(d.Sub(civilDay(2000, 1, 1)).Hours())/24%3 == 0 }},
+	{"FREQ=DAILY;INTERVAL=3", func(d time.Time) bool { return int(d.Sub(utcDate(2000, 1, 1)).Hours())/24%3 == 0 }},
 	{"FREQ=WEEKLY;INTERVAL=2;BYDAY=TU", func(d time.Time) bool {
-		return d.Weekday() == time.Tuesday && int(d.Sub(civilDay(2000, 1, 3)).Hours())/24/7%2 == 0
+		return d.Weekday() == time.Tuesday && int(d.Sub(utcDate(2000, 1, 3)).Hours())/24/7%2 == 0
 	}},
 	{"FREQ=YEARLY;BYMONTH=3,10;BYDAY=-1SU", func(d time.Time) bool {
 		return (d.Month() == 3 || d.Month() == 10) && d.Weekday() == time.Sunday && d.AddDate(0, 0, 7).Month() != d.Month()
 	}},
 }
 
-func civilDay(y, m, d int) time.Time { return time.Date(y, time.Month(m), d, 0, 0, 0, 0, time.UTC) }
+func utcDate(y, m, d int) time.Time { return time.Date(y, time.Month(m), d, 0, 0, 0, 0, time.UTC) }
 
-// oracle looks at every minute of some days, at the clock on the wall alone.
-type oracle struct {
-	loc    *time.Location
-	w      *workflows.Windows
-	rules  []clockRule // of the freezes, in order; the zero one for dates
-	began  map[string]time.Time
-	minute time.Time
+// windowOracle is a brute-force implementation of windows that checks the local time
+// of every minute.
+type windowOracle struct {
+	loc       *time.Location
+	windows   *workflows.Windows
+	rules     []recurrenceCase // one per freeze; the zero value for a date range
+	dayStarts map[string]time.Time
+	minute    time.Time
 }
 
-// walk goes on to the next minute and notes where days begin.
-func (o *oracle) walk(t time.Time) {
+// advanceTo moves to a minute and records when each day starts.
+func (o *windowOracle) advanceTo(t time.Time) {
 	o.minute = t
 	day := t.In(o.loc).Format(time.DateOnly)
-	if _, known := o.began[day]; !known {
-		o.began[day] = t
+	if _, known := o.dayStarts[day]; !known {
+		o.dayStarts[day] = t
 	}
 }
 
-func (o *oracle) open() bool {
+func (o *windowOracle) isOpen() bool {
 	local := o.minute.In(o.loc)
-	for i, f := range o.w.Freeze {
-		if o.rules[i].is == nil {
+	for i, f := range o.windows.Freeze {
+		if o.rules[i].matchesDay == nil {
 			if day := local.Format(time.DateOnly); day >= f.From && day <= f.To {
 				return false
 			}
 			continue
 		}
 		whole, rest := int(f.For.D()/(24*time.Hour)), f.For.D()%(24*time.Hour)
-		for day, began := range o.began {
+		for day, began := range o.dayStarts {
 			d, _ := time.Parse(time.DateOnly, day)
-			if !o.rules[i].is(d) || o.minute.Before(began) {
+			if !o.rules[i].matchesDay(d) || o.minute.Before(began) {
 				continue
 			}
-			last, seen := o.began[d.AddDate(0, 0, whole).Format(time.DateOnly)]
-			if !seen || o.minute.Before(last.Add(rest)) { // its whole days are not over
+			last, seen := o.dayStarts[d.AddDate(0, 0, whole).Format(time.DateOnly)]
+			if !seen || o.minute.Before(last.Add(rest)) { // the freeze has not ended yet
 				return false
 			}
 		}
 	}
-	if len(o.w.Allow) == 0 {
+	if len(o.windows.Allow) == 0 {
 		return true
 	}
 	names := []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 	today, yesterday := names[local.Weekday()], names[(local.Weekday()+6)%7]
 	clock := local.Format("15:04")
-	for _, a := range o.w.Allow {
+	for _, a := range o.windows.Allow {
 		on := func(day string) bool { return len(a.Days) == 0 || slices.Contains(a.Days, day) }
 		if a.To > a.From && on(today) && clock >= a.From && clock < a.To {
 			return true
@@ -263,8 +265,8 @@ func (o *oracle) open() bool {
 	return false
 }
 
-func TestWindowsAreWhatTheClockOnTheWallSays(t *testing.T) {
-	// moments around which clocks change
+func TestLookAt_MatchesMinuteByMinuteOracle(t *testing.T) {
+	// Times around clock changes.
 	changes := []struct{ zone, around string }{
 		{"UTC", "2026-02-28T00:00:00Z"}, {"Europe/Helsinki", "2026-03-29T00:00:00Z"}, {"Europe/Helsinki", "2026-10-25T00:00:00Z"},
 		{"America/New_York", "2026-11-01T05:00:00Z"}, {"Australia/Lord_Howe", "2026-04-04T15:00:00Z"}, {"Asia/Beirut", "2026-03-28T22:00:00Z"},
@@ -277,18 +279,18 @@ func TestWindowsAreWhatTheClockOnTheWallSays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		around := moment(t, c.around)
+		around := mustParseTime(t, c.around)
 		w := &workflows.Windows{Timezone: c.zone}
-		o := &oracle{loc: loc, w: w, began: map[string]time.Time{}}
+		o := &windowOracle{loc: loc, windows: w, dayStarts: map[string]time.Time{}}
 		for range rapid.IntRange(0, 2).Draw(r, "allow") {
 			a := &workflows.AllowWindow{From: clock.Draw(r, "from"), To: clock.Draw(r, "to")}
 			a.Days = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"sun", "mon", "fri", "sat"}), 0, 3, rapid.ID).Draw(r, "days")
 			w.Allow = append(w.Allow, a)
 		}
 		for range rapid.IntRange(0, 2).Draw(r, "freeze") {
-			f, rule := &workflows.FreezeWindow{}, clockRule{}
+			f, rule := &workflows.FreezeWindow{}, recurrenceCase{}
 			if rapid.Bool().Draw(r, "recurs") {
-				rule = rapid.SampledFrom(clockRules).Draw(r, "rule")
+				rule = rapid.SampledFrom(recurrenceCases).Draw(r, "rule")
 				f.RRule, f.For = rule.rrule, workflows.Duration(time.Duration(rapid.IntRange(1, 40).Draw(r, "hours"))*time.Hour)
 			} else {
 				from := around.AddDate(0, 0, rapid.IntRange(-2, 2).Draw(r, "day"))
@@ -298,16 +300,16 @@ func TestWindowsAreWhatTheClockOnTheWallSays(t *testing.T) {
 		}
 		at := around.Add(time.Duration(rapid.IntRange(-48*60, 48*60).Draw(r, "at")) * time.Minute)
 		for m := at.Add(-5 * 24 * time.Hour); !m.After(at); m = m.Add(time.Minute) {
-			o.walk(m)
+			o.advanceTo(m)
 		}
-		delete(o.began, at.Add(-5*24*time.Hour).In(loc).Format(time.DateOnly)) // its beginning was not seen
+		delete(o.dayStarts, at.Add(-5*24*time.Hour).In(loc).Format(time.DateOnly)) // the oracle did not see the start of that day
 		d := env.LookAt(w, at)
-		if d.Open != o.open() {
-			r.Fatalf("at %v open is %v (%s), by the clock %v", at.In(loc), d.Open, d.Reason, o.open())
+		if d.Open != o.isOpen() {
+			r.Fatalf("at %v open is %v (%s), by the clock %v", at.In(loc), d.Open, d.Reason, o.isOpen())
 		}
 		end := at.Add(4 * 24 * time.Hour)
 		for m := at.Add(time.Minute); m.Before(end); m = m.Add(time.Minute) {
-			if o.walk(m); o.open() != d.Open {
+			if o.advanceTo(m); o.isOpen() != d.Open {
 				if !d.Until.Equal(m) {
 					r.Fatalf("at %v open is %v until %v, by the clock until %v", at.In(loc), d.Open, d.Until.In(loc), m.In(loc))
 				}
@@ -320,7 +322,7 @@ func TestWindowsAreWhatTheClockOnTheWallSays(t *testing.T) {
 	})
 }
 
-func TestTheNextFreezeIsKnown(t *testing.T) {
+func TestNextFreeze(t *testing.T) {
 	w := &workflows.Windows{Timezone: "Europe/Helsinki", Freeze: []*workflows.FreezeWindow{
 		{From: "2026-12-18", To: "2027-01-04", Reason: "year end"}, {From: "2026-11-27", To: "2026-11-27", Reason: "sales"}}}
 	for at, want := range map[string]string{"2026-11-01": "sales", "2026-11-27": "sales", "2026-11-28": "year end", "2027-01-04": "year end", "2027-01-05": ""} {

@@ -10,14 +10,15 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// TestMain lets the machine have other time zones than the binary: its Helsinki
-// is at UTC. All tests of schedules and windows go by those of the binary.
+// TestMain installs a system time zone database in which Helsinki is at UTC. The
+// tests of schedules and windows then pass only if the code uses the zones embedded
+// in the binary.
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "zones")
 	if err == nil {
 		err = os.Mkdir(filepath.Join(dir, "Europe"), 0o700)
 	}
-	if err == nil { // the shortest form of a zone without rules
+	if err == nil { // a minimal zone file without transitions
 		data := append([]byte("TZif"), make([]byte, 40)...)
 		data[39], data[43] = 1, 4
 		data = append(append(data, make([]byte, 6)...), "UTC\x00"...)
@@ -35,8 +36,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func TestExpressionsKnowTheZonesOfTheBinary(t *testing.T) {
-	at := moment(t, "2026-07-01T12:34:00Z")
+func TestExpressions_UseEmbeddedTimeZones(t *testing.T) {
+	at := mustParseTime(t, "2026-07-01T12:34:00Z")
 	if loc, err := time.LoadLocation("Europe/Helsinki"); err != nil || at.In(loc).Hour() != 12 {
 		t.Fatalf("the machine's zones are not replaced: %v %v", at.In(loc), err)
 	}

@@ -1,10 +1,10 @@
-// Package evidence makes an archive of all that there is about a run, and
-// verifies one without a server: records, the definitions that they were decided
-// by, reports, and a page for people.
+// Package evidence creates an archive of everything about a run, and verifies such
+// archives without a server. An archive contains the records, the definitions that
+// they were produced with, reports, and an HTML summary.
 //
-// An archive is a zip file. manifest.json names every other file with its digest,
-// and manifest.sig signs it with the engine's key. Its last bytes are the digest
-// of all before them, so that no byte of it changes unnoticed.
+// An archive is a zip file. manifest.json lists every other file with its digest,
+// and manifest.sig signs the manifest with the engine's key. The archive ends with
+// the digest of all preceding bytes, so that any change is detected.
 package evidence
 
 import (
@@ -27,90 +27,94 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// format is the newest form of an archive that this version reads, and the one
-// that it writes. An archive contains stored records, so it has their format: an
-// older verifier then asks for a newer version instead of reporting bad records.
-const format = record.FormatVersion
+// archiveFormat is the archive format that this version writes, and the newest that
+// it reads. An archive contains stored records, so it has their format: an older
+// verifier then asks for a newer version instead of reporting bad records.
+const archiveFormat = record.FormatVersion
 
-// Evidence is what an archive is made of.
+// Evidence is the content of an archive.
 type Evidence struct {
 	Manifest
-	Records  map[string][][]byte                // of each run, as they are stored, oldest first
-	Catalogs map[string][]events.DefinitionText // definitions that were in force, by the digest of all; without text where a run has nothing to do with one
-	Reports  map[string][]byte                  // of tests and scans, by digest
+	Records  map[string][][]byte                // stored records by run, oldest first
+	Catalogs map[string][]events.DefinitionText // documents by catalog digest; those that the run does not use have no text
+	Reports  map[string][]byte                  // test and scan reports, by digest
 }
 
-// Manifest says what an archive holds.
+// Manifest describes the content of an archive.
 type Manifest struct {
 	Format       int       `json:"format"`
 	Run          string    `json:"run"`
 	Installation string    `json:"installation,omitempty"`
-	Version      string    `json:"version"` // of the Penstock that made it
+	Version      string    `json:"version"` // the Penstock version that created the archive
 	At           time.Time `json:"at"`
-	By           string    `json:"by"`                // who asked for it
-	Runs         []Run     `json:"runs"`              // the run, and those that it has started
-	Missing      []string  `json:"missing,omitempty"` // what there was no more, in words
+	By           string    `json:"by"`                // who requested it
+	Runs         []Run     `json:"runs"`              // the run and its descendants
+	Missing      []string  `json:"missing,omitempty"` // descriptions of data that was no longer available
 	Files        []File    `json:"files"`
 }
 
-// Run is where the records of a run end.
+// Run is the number of records of a run and the hash of the last one.
 type Run struct {
 	ID      string `json:"id"`
 	Records int    `json:"records"`
-	Head    string `json:"head"` // hash of the last one
+	Head    string `json:"head"` // hash of the last record
 }
 
-// File is a file of the archive.
+// File is a file in the archive.
 type File struct {
 	Name   string `json:"name"`
 	Size   int    `json:"size"`
 	SHA256 string `json:"sha256"`
 }
 
-// signature is manifest.sig.
+// signature is the content of manifest.sig.
 type signature struct {
-	Key       string `json:"key"` // public, ed25519, base64: as the server tells it
+	Key       string `json:"key"` // Ed25519 public key in base64, as the server reports it
 	Signature string `json:"signature"`
 }
 
 const (
 	manifestFile  = "manifest.json"
 	signatureFile = "manifest.sig"
-	pageFile      = "summary.html"
+	summaryFile   = "summary.html"
 
-	sealLength = 2 * sha256.Size
-	sealed     = "penstock evidence sha256:" // before the seal, in the archive's comment
+	checksumLength = 2 * sha256.Size
+	checksumPrefix = "penstock evidence sha256:" // precedes the checksum in the zip comment
 )
 
-func sum(p []byte) string { h := sha256.Sum256(p); return hex.EncodeToString(h[:]) }
+func sha256Hex(p []byte) string { h := sha256.Sum256(p); return hex.EncodeToString(h[:]) }
 
-// signed is what the key signs. Tasks that it signs begin otherwise.
-func signed(manifest []byte) []byte { return []byte("penstock evidence\n" + sum(manifest) + "\n") }
+// signedMessage returns the bytes to sign for a manifest. Its prefix differs from
+// that of tasks, which are signed with the same key.
+func signedMessage(manifest []byte) []byte {
+	return []byte("penstock evidence\n" + sha256Hex(manifest) + "\n")
+}
 
-// Write gives the archive, signed.
+// Write returns the signed archive.
 func Write(e *Evidence, key ed25519.PrivateKey) ([]byte, error) {
-	files, err := e.files()
+	files, err := e.contentFiles()
 	if err != nil {
 		return nil, err
 	}
 	m := e.Manifest
-	m.Format, m.Files = format, nil
+	m.Format, m.Files = archiveFormat, nil
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		m.Files = append(m.Files, File{name, len(files[name]), sum(files[name])})
+		m.Files = append(m.Files, File{name, len(files[name]), sha256Hex(files[name])})
 	}
 	if files[manifestFile], err = json.MarshalIndent(m, "", " "); err != nil {
 		return nil, err
 	}
 	sig := signature{base64.StdEncoding.EncodeToString(key.Public().(ed25519.PublicKey)),
-		base64.StdEncoding.EncodeToString(ed25519.Sign(key, signed(files[manifestFile])))}
+		base64.StdEncoding.EncodeToString(ed25519.Sign(key, signedMessage(files[manifestFile])))}
 	if files[signatureFile], err = json.Marshal(sig); err != nil {
 		return nil, err
 	}
-	return pack(files, m.At)
+	return writeZip(files, m.At)
 }
 
-// files are all but the manifest.
-func (e *Evidence) files() (map[string][]byte, error) {
+// contentFiles returns the files of the archive, except for the manifest and its
+// signature.
+func (e *Evidence) contentFiles() (map[string][]byte, error) {
 	files := map[string][]byte{}
 	for id, records := range e.Records {
 		files["runs/"+id+".jsonl"] = append(bytes.Join(records, []byte("\n")), '\n')
@@ -119,7 +123,7 @@ func (e *Evidence) files() (map[string][]byte, error) {
 		list := make([]events.DefinitionText, len(docs))
 		for i, d := range docs {
 			if d.Text != "" {
-				files["definitions/"+hexOf(d.Digest)+".yaml"] = []byte(d.Text)
+				files["definitions/"+digestHex(d.Digest)+".yaml"] = []byte(d.Text)
 			}
 			list[i], list[i].Text = d, ""
 		}
@@ -127,20 +131,20 @@ func (e *Evidence) files() (map[string][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		files["definitions/"+hexOf(digest)+".json"] = p
+		files["definitions/"+digestHex(digest)+".json"] = p
 	}
 	for digest, p := range e.Reports {
-		files["reports/"+hexOf(digest)] = p
+		files["reports/"+digestHex(digest)] = p
 	}
 	var err error
-	files[pageFile], err = e.page()
+	files[summaryFile], err = e.renderSummary()
 	return files, err
 }
 
-func hexOf(digest string) string { return strings.TrimPrefix(digest, "sha256:") }
+func digestHex(digest string) string { return strings.TrimPrefix(digest, "sha256:") }
 
-// pack makes the zip file.
-func pack(files map[string][]byte, at time.Time) ([]byte, error) {
+// writeZip returns a zip file that ends with its own checksum.
+func writeZip(files map[string][]byte, at time.Time) ([]byte, error) {
 	var out bytes.Buffer
 	z := zip.NewWriter(&out)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -152,27 +156,28 @@ func pack(files map[string][]byte, at time.Time) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if err := errors.Join(z.SetComment(sealed+strings.Repeat("0", sealLength)), z.Close()); err != nil {
+	if err := errors.Join(z.SetComment(checksumPrefix+strings.Repeat("0", checksumLength)), z.Close()); err != nil {
 		return nil, err
 	}
 	p := out.Bytes()
-	copy(p[len(p)-sealLength:], sum(p[:len(p)-sealLength]))
+	copy(p[len(p)-checksumLength:], sha256Hex(p[:len(p)-checksumLength]))
 	return p, nil
 }
 
-// maxSize bounds what an archive may unpack to: a small one could be endless.
-const maxSize = 1 << 30
+// maxUnpackedBytes limits the uncompressed size of an archive, to guard against zip
+// bombs.
+const maxUnpackedBytes = 1 << 30
 
-// unpack reads the zip file. whole tells that no byte of it was changed.
-func unpack(p []byte) (files map[string][]byte, whole bool, err error) {
+// readZip extracts a zip file. intact reports whether its trailing checksum matches.
+func readZip(p []byte) (files map[string][]byte, intact bool, err error) {
 	z, err := zip.NewReader(bytes.NewReader(p), int64(len(p)))
 	if err != nil {
 		return nil, false, fmt.Errorf("not a valid zip file: %w", err)
 	}
-	whole = strings.HasPrefix(z.Comment, sealed) && len(z.Comment) == len(sealed)+sealLength &&
-		string(p[len(p)-sealLength:]) == sum(p[:len(p)-sealLength])
+	intact = strings.HasPrefix(z.Comment, checksumPrefix) && len(z.Comment) == len(checksumPrefix)+checksumLength &&
+		string(p[len(p)-checksumLength:]) == sha256Hex(p[:len(p)-checksumLength])
 	files = map[string][]byte{}
-	left := int64(maxSize)
+	left := int64(maxUnpackedBytes)
 	for _, f := range z.File {
 		if _, twice := files[f.Name]; twice {
 			return nil, false, fmt.Errorf("the archive contains %q twice", f.Name)
@@ -183,9 +188,9 @@ func unpack(p []byte) (files map[string][]byte, whole bool, err error) {
 		}
 		content, err := io.ReadAll(io.LimitReader(r, left+1))
 		if left -= int64(len(content)); err == nil && left < 0 {
-			err = fmt.Errorf("the archive unpacks to more than %d bytes", maxSize)
+			err = fmt.Errorf("the archive unpacks to more than %d bytes", maxUnpackedBytes)
 		}
-		if errors.Is(err, zip.ErrChecksum) { // the manifest tells the same of it
+		if errors.Is(err, zip.ErrChecksum) { // the manifest check reports this file
 			err = nil
 		}
 		if err != nil {
@@ -193,5 +198,5 @@ func unpack(p []byte) (files map[string][]byte, whole bool, err error) {
 		}
 		files[f.Name] = content
 	}
-	return files, whole, nil
+	return files, intact, nil
 }

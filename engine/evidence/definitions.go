@@ -10,39 +10,39 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// compiler gives the definitions of an archive as they were in force. A document
-// that several catalogs have is compiled once.
-type compiler struct {
-	listed   map[string][]events.DefinitionText
-	cache    parse.Cache
-	compiled map[string]*catalog
+// catalogCompiler compiles the catalogs of an archive. A document that is in several
+// catalogs is compiled once.
+type catalogCompiler struct {
+	documents map[string][]events.DefinitionText
+	cache     parse.Cache
+	compiled  map[string]*compiledCatalog
 }
 
-// catalog is one of them, or why there is none.
-type catalog struct {
+// compiledCatalog is the result of compiling one catalog.
+type compiledCatalog struct {
 	*workflows.Catalog
-	set *parse.Set // so that the cache remembers
+	set *parse.Set // keeps the cache entries alive
 	err error
 }
 
-func newCompiler(listed map[string][]events.DefinitionText) *compiler {
-	return &compiler{listed: listed, compiled: map[string]*catalog{}}
+func newCatalogCompiler(listed map[string][]events.DefinitionText) *catalogCompiler {
+	return &catalogCompiler{documents: listed, compiled: map[string]*compiledCatalog{}}
 }
 
-// catalog gives the definitions with a digest. Each document must be what the
-// digest says; those that the run has nothing to do with are left out.
-func (c *compiler) catalog(digest string) (*workflows.Catalog, error) {
+// loadCatalog returns the catalog with the given digest. Each document must match
+// its digest. Documents that the run does not use are omitted.
+func (c *catalogCompiler) loadCatalog(digest string) (*workflows.Catalog, error) {
 	if known := c.compiled[digest]; known != nil {
 		return known.Catalog, known.err
 	}
-	made := &catalog{}
+	made := &compiledCatalog{}
 	made.Catalog, made.set, made.err = c.compile(digest)
 	c.compiled[digest] = made
 	return made.Catalog, made.err
 }
 
-func (c *compiler) compile(digest string) (*workflows.Catalog, *parse.Set, error) {
-	listed, ok := c.listed[digest]
+func (c *catalogCompiler) compile(digest string) (*workflows.Catalog, *parse.Set, error) {
+	listed, ok := c.documents[digest]
 	if !ok {
 		return nil, nil, fmt.Errorf("the definitions %s are not in the archive", digest)
 	}
@@ -57,7 +57,7 @@ func (c *compiler) compile(digest string) (*workflows.Catalog, *parse.Set, error
 	if got := parse.Digest(all); got != digest {
 		return nil, nil, fmt.Errorf("the list of definitions %s was modified: its digest is %s", digest, got)
 	}
-	set, _ := c.cache.Load(docs, docs) // they were in force, whatever this version finds wrong with them
+	set, _ := c.cache.Load(docs, docs) // the documents were active, so ignore any problems that this version finds
 	for _, d := range set.Documents {
 		if !slices.ContainsFunc(docs, func(o parse.Document) bool { return o.Kind == d.Kind && o.Name == d.Name && o.Digest == d.Digest }) {
 			return nil, nil, fmt.Errorf("definition %s/%s was modified: its digest is %s", d.Kind, d.Name, d.Digest)
@@ -68,13 +68,13 @@ func (c *compiler) compile(digest string) (*workflows.Catalog, *parse.Set, error
 	return &cat, set, nil
 }
 
-// lookup is a run.Lookup.
-func (c *compiler) lookup(started, inForce, workflow string) (run.Definitions, error) {
-	pinned, err := c.catalog(started)
+// lookupDefinitions implements run.Lookup.
+func (c *catalogCompiler) lookupDefinitions(started, active, workflow string) (run.Definitions, error) {
+	pinned, err := c.loadCatalog(started)
 	if err != nil {
 		return run.Definitions{}, err
 	}
-	now, err := c.catalog(inForce)
+	now, err := c.loadCatalog(active)
 	if err != nil {
 		return run.Definitions{}, err
 	}

@@ -22,7 +22,7 @@ import (
 
 var update = flag.Bool("update", false, "write the archive of the first version anew, which only a test of it may need")
 
-const definitions = `apiVersion: penstock/v1
+const testDefinitions = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -46,25 +46,26 @@ metadata: {name: hidden}
 spec: {url: 'generic://token-of-somebody-else'}
 `
 
-var key = ed25519.NewKeyFromSeed(bytes.Repeat([]byte{7}, 32))
+var signingKey = ed25519.NewKeyFromSeed(bytes.Repeat([]byte{7}, 32))
 
-// core is the version of the core that the records name.
-var core = run.CoreVersion
+// recordedCoreVersion is the core version that the test records contain.
+var recordedCoreVersion = run.CoreVersion
 
-func public(k ed25519.PrivateKey) string {
+func encodePublicKey(k ed25519.PrivateKey) string {
 	return base64.StdEncoding.EncodeToString(k.Public().(ed25519.PublicKey))
 }
 
-// released is evidence of a run that ana has started and approver has approved.
-func released(t testing.TB, approver string) *Evidence {
+// approvedRunEvidence returns the evidence of a run that ana started and approver
+// approved.
+func approvedRunEvidence(t testing.TB, approver string) *Evidence {
 	t.Helper()
-	set, problems := parse.Files([]parse.File{{Name: "d.yaml", Content: []byte(definitions)}})
+	set, problems := parse.Files([]parse.File{{Name: "d.yaml", Content: []byte(testDefinitions)}})
 	if parse.Failed(problems) {
 		t.Fatal(parse.Text(problems))
 	}
 	cat := set.Catalog()
 	e := &Evidence{Manifest: Manifest{Run: "r1", Version: "v1", At: time.UnixMilli(1e12), By: "aino", Runs: []Run{{ID: "r1"}}},
-		Records: map[string][][]byte{}, Catalogs: map[string][]events.DefinitionText{}, Reports: map[string][]byte{"sha256:" + sum([]byte("all is well")): []byte("all is well")}}
+		Records: map[string][][]byte{}, Catalogs: map[string][]events.DefinitionText{}, Reports: map[string][]byte{"sha256:" + sha256Hex([]byte("all is well")): []byte("all is well")}}
 	for _, d := range set.Documents {
 		text := events.DefinitionText{Definition: events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: "d.yaml"}, Line: d.Origin.Pos.Line, Text: string(d.Source)}
 		if d.Kind == "Channel" {
@@ -88,7 +89,7 @@ func released(t testing.TB, approver string) *Evidence {
 			t.Fatal(err)
 		}
 		sum := state.Summary()
-		r := record.Record{Aggregate: record.Run, ID: "r1", V: int64(of.Records), Prev: of.Head, T: at, Summary: &sum, Catalog: cat.Digest, Core: core,
+		r := record.Record{Aggregate: record.Run, ID: "r1", V: int64(of.Records), Prev: of.Head, T: at, Summary: &sum, Catalog: cat.Digest, Core: recordedCoreVersion,
 			In: in, Answer: tr.Answer, Decisions: tr.Decisions, Events: tr.Events, Tasks: tr.Tasks, State: stored}
 		p, err := r.Encode()
 		if err != nil {
@@ -102,7 +103,7 @@ func released(t testing.TB, approver string) *Evidence {
 	return e
 }
 
-func written(t testing.TB, e *Evidence, key ed25519.PrivateKey) []byte {
+func mustWrite(t testing.TB, e *Evidence, key ed25519.PrivateKey) []byte {
 	t.Helper()
 	p, err := Write(e, key)
 	if err != nil {
@@ -111,7 +112,7 @@ func written(t testing.TB, e *Evidence, key ed25519.PrivateKey) []byte {
 	return p
 }
 
-func verified(t testing.TB, p []byte, trusted ...string) *Report {
+func mustVerify(t testing.TB, p []byte, trusted ...string) *Report {
 	t.Helper()
 	r, err := Verify(p, trusted...)
 	if err != nil {
@@ -120,23 +121,23 @@ func verified(t testing.TB, p []byte, trusted ...string) *Report {
 	return r
 }
 
-func TestEvidenceIsVerifiedWithoutAServer(t *testing.T) {
-	p := written(t, released(t, "li"), key)
-	r := verified(t, p, public(key))
+func TestVerify_ValidArchive(t *testing.T) {
+	p := mustWrite(t, approvedRunEvidence(t, "li"), signingKey)
+	r := mustVerify(t, p, encodePublicKey(signingKey))
 	if !r.OK || !strings.Contains(strings.Join(r.Holds, "\n"), "2 records follow each other") || r.Run != "r1" || r.By != "aino" {
 		t.Errorf("%+v", r)
 	}
 	if text := strings.Join(r.Unproven, "\n"); !strings.Contains(text, "made all of this anew") && !strings.Contains(text, "make all of this anew") || !strings.Contains(text, "in other runs") || !strings.Contains(text, "clock") {
 		t.Errorf("it does not say what it cannot prove: %s", text)
 	}
-	if r := verified(t, p); !r.OK || !strings.Contains(strings.Join(r.Unproven, "\n"), "whose key that is") {
+	if r := mustVerify(t, p); !r.OK || !strings.Contains(strings.Join(r.Unproven, "\n"), "whose key that is") {
 		t.Errorf("without a key that is trusted: %+v", r)
 	}
-	files, _, err := unpack(p)
+	files, _, err := readZip(p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	page := string(files[pageFile])
+	page := string(files[summaryFile])
 	for _, bad := range []string{"<script", "<b>", "\u202e"} {
 		if strings.Contains(page, bad) {
 			t.Errorf("the page has %q of a user", bad)
@@ -154,18 +155,18 @@ func TestEvidenceIsVerifiedWithoutAServer(t *testing.T) {
 	}
 }
 
-// Any byte of the archive that is another one is found, and any of a file in it
-// also when the archive was packed anew.
-func TestEveryChangeOfAByteIsFound(t *testing.T) {
-	p := written(t, released(t, "li"), key)
+// A change to any byte of the archive is detected, as is a change to any file in a
+// repacked archive.
+func TestVerify_DetectsChangedBytes(t *testing.T) {
+	p := mustWrite(t, approvedRunEvidence(t, "li"), signingKey)
 	for i := range p {
 		p[i] ^= 1 << (i % 8)
-		if _, whole, err := unpack(p); err == nil && whole {
+		if _, whole, err := readZip(p); err == nil && whole {
 			t.Fatalf("byte %d of the archive was changed, and nothing noticed", i)
 		}
 		p[i] ^= 1 << (i % 8)
 	}
-	files, _, err := unpack(p)
+	files, _, err := readZip(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +180,7 @@ func TestEveryChangeOfAByteIsFound(t *testing.T) {
 		for _, i := range at {
 			files[name] = bytes.Clone(good)
 			files[name][i] ^= 1 << rng.IntN(8)
-			anew, err := pack(files, time.UnixMilli(1e12))
+			anew, err := writeZip(files, time.UnixMilli(1e12))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -189,11 +190,11 @@ func TestEveryChangeOfAByteIsFound(t *testing.T) {
 		}
 		files[name] = good
 	}
-	for _, name := range []string{manifestFile, signatureFile} { // which no digest is for
+	for _, name := range []string{manifestFile, signatureFile} { // no digest covers these files
 		for i := range files[name] {
 			bit := byte(1) << rng.IntN(8)
 			files[name][i] ^= bit
-			if r := (&Report{}); r.sign(files, files[manifestFile], nil) == nil {
+			if r := (&Report{}); r.verifySignature(files, files[manifestFile], nil) == nil {
 				t.Fatalf("byte %d of %s was changed, and the signature fits", i, name)
 			}
 			files[name][i] ^= bit
@@ -201,15 +202,15 @@ func TestEveryChangeOfAByteIsFound(t *testing.T) {
 	}
 }
 
-func TestWhatIsMissingOrAddedIsFound(t *testing.T) {
-	files, _, err := unpack(written(t, released(t, "li"), key))
+func TestVerify_DetectsMissingOrAddedFiles(t *testing.T) {
+	files, _, err := readZip(mustWrite(t, approvedRunEvidence(t, "li"), signingKey))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		less := maps.Clone(files)
 		delete(less, name)
-		p, err := pack(less, time.Now())
+		p, err := writeZip(less, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -218,38 +219,38 @@ func TestWhatIsMissingOrAddedIsFound(t *testing.T) {
 		}
 	}
 	files["more.txt"] = []byte("x")
-	p, err := pack(files, time.Now())
+	p, err := writeZip(files, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := verified(t, p); r.OK {
+	if r := mustVerify(t, p); r.OK {
 		t.Error("a file was added, and nothing noticed")
 	}
 }
 
-// Who changes a record and makes all digests and the signature anew is found by
-// the decision, which comes out otherwise, or by the key.
-func TestForgedEvidenceIsFound(t *testing.T) {
+// A forger can recompute all digests and the signature, but is detected by the
+// replay or by the untrusted key.
+func TestVerify_DetectsForgery(t *testing.T) {
 	forger := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{9}, 32))
-	e := released(t, "li")
+	e := approvedRunEvidence(t, "li")
 	last := &e.Records["r1"][1]
 	*last = bytes.ReplaceAll(*last, []byte(`"value":true`), []byte(`"value":null`))
 	e.Runs[0].Head = record.Hash(*last)
-	if r := verified(t, written(t, e, forger)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "decided again, its decisions differ") {
+	if r := mustVerify(t, mustWrite(t, e, forger)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "decided again, its decisions differ") {
 		t.Errorf("a changed decision: %+v", r)
 	}
-	if r := verified(t, written(t, released(t, "li"), forger), public(key)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "none of those that you trust") {
+	if r := mustVerify(t, mustWrite(t, approvedRunEvidence(t, "li"), forger), encodePublicKey(signingKey)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "none of those that you trust") {
 		t.Errorf("another key: %+v", r)
 	}
 }
 
-// Evidence is kept for years: what an earlier version has written is verified.
-func TestOldEvidenceIsVerified(t *testing.T) {
-	const file = "testdata/format-1.zip" // as the first version made it
+// Evidence is kept for years, so archives from earlier versions must still verify.
+func TestVerify_OldArchiveFormat(t *testing.T) {
+	const file = "testdata/format-1.zip" // written by the first version
 	if *update {
-		defer func(is int) { core = is }(core)
-		core = 1
-		if err := os.WriteFile(file, written(t, released(t, "li"), key), 0o644); err != nil {
+		defer func(is int) { recordedCoreVersion = is }(recordedCoreVersion)
+		recordedCoreVersion = 1
+		if err := os.WriteFile(file, mustWrite(t, approvedRunEvidence(t, "li"), signingKey), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -257,17 +258,17 @@ func TestOldEvidenceIsVerified(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := verified(t, p, public(key)); !r.OK {
+	if r := mustVerify(t, p, encodePublicKey(signingKey)); !r.OK {
 		t.Errorf("%+v", r)
 	}
 }
 
-func TestWhatIsNoEvidenceSaysSo(t *testing.T) {
-	zip, err := pack(map[string][]byte{"a.txt": []byte("a")}, time.Now())
+func TestVerify_RejectsInvalidArchives(t *testing.T) {
+	zip, err := writeZip(map[string][]byte{"a.txt": []byte("a")}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, err := pack(map[string][]byte{manifestFile: []byte(`{"format": 99}`)}, time.Now())
+	newer, err := writeZip(map[string][]byte{manifestFile: []byte(`{"format": 99}`)}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

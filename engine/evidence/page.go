@@ -18,16 +18,17 @@ import (
 )
 
 //go:embed summary.html
-var summary string
+var summaryHTML string
 
-// page is the template of the page for people, which has no scripts. Whatever
-// users wrote is escaped.
-var page = template.Must(template.New(pageFile).Funcs(template.FuncMap{"time": stamp, "text": plain}).Parse(summary))
+// summaryTemplate renders the HTML summary. The page has no scripts, and all
+// user-supplied text is escaped.
+var summaryTemplate = template.Must(template.New(summaryFile).Funcs(template.FuncMap{"time": formatUTC, "text": stripControlChars}).Parse(summaryHTML))
 
-func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
+func formatUTC(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
-// plain leaves out of a text what would show it as something else.
-func plain(s string) string {
+// stripControlChars removes control and bidirectional characters that could disguise
+// text.
+func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r) {
 			return -1
@@ -36,53 +37,53 @@ func plain(s string) string {
 	}, s)
 }
 
-// told is a run as the page tells it.
-type told struct {
+// runSummary is the template data for one run.
+type runSummary struct {
 	events.RunView
 	Short   string
 	Records []events.RecordWhy
-	People  []word
-	Roles   []held
+	People  []userAction
+	Roles   []roleSnapshot
 	Used    []events.DefinitionText
 }
 
-// word is what a person did.
-type word struct {
+// userAction is a command that a user sent to a run.
+type userAction struct {
 	At                      time.Time
 	By, Roles, What, Answer string
 }
 
-// held says who held a role since a record.
-type held struct {
+// roleSnapshot lists the members of each role from a given time onward.
+type roleSnapshot struct {
 	Since time.Time
 	Who   []string
 }
 
-// page makes the page for people.
-func (e *Evidence) page() ([]byte, error) {
-	definitions := newCompiler(e.Catalogs)
+// renderSummary renders the HTML summary.
+func (e *Evidence) renderSummary() ([]byte, error) {
+	definitions := newCatalogCompiler(e.Catalogs)
 	data := struct {
 		*Evidence
-		Told    []*told
+		Told    []*runSummary
 		Reports []string
 	}{Evidence: e, Reports: slices.Sorted(maps.Keys(e.Reports))}
 	for _, of := range e.Runs {
 		if of.Records == 0 {
 			continue
 		}
-		t, err := e.tell(of.ID, definitions)
+		t, err := e.summarizeRun(of.ID, definitions)
 		if err != nil {
 			return nil, fmt.Errorf("run %s: %w", of.ID, err)
 		}
 		data.Told = append(data.Told, t)
 	}
 	var out bytes.Buffer
-	err := page.Execute(&out, data)
+	err := summaryTemplate.Execute(&out, data)
 	return out.Bytes(), err
 }
 
-func (e *Evidence) tell(id string, definitions *compiler) (*told, error) {
-	t := &told{}
+func (e *Evidence) summarizeRun(id string, definitions *catalogCompiler) (*runSummary, error) {
+	t := &runSummary{}
 	var last *run.State
 	var r *record.Record
 	var d run.Definitions
@@ -95,16 +96,16 @@ func (e *Evidence) tell(id string, definitions *compiler) (*told, error) {
 		if last, err = run.Load(r.State); err != nil {
 			return nil, err
 		}
-		if d, err = definitions.lookup(last.Catalog, r.Catalog, last.Workflow); err != nil {
+		if d, err = definitions.lookupDefinitions(last.Catalog, r.Catalog, last.Workflow); err != nil {
 			return nil, err
 		}
 		why := run.ExplainRecord(d, r)
 		t.Records = append(t.Records, *why)
-		if who := people(r); who != "" {
-			t.People = append(t.People, word{why.Time, who, rolesIn(r), why.Cause, why.Answer})
+		if who := actingUser(r); who != "" {
+			t.People = append(t.People, userAction{why.Time, who, actingRoles(r), why.Cause, why.Answer})
 		}
 		if d.Now != now {
-			t.holds(why.Time, d.Now)
+			t.addRoleSnapshot(why.Time, d.Now)
 		}
 		now = d.Now
 	}
@@ -117,19 +118,19 @@ func (e *Evidence) tell(id string, definitions *compiler) (*told, error) {
 	return t, nil
 }
 
-// people names the person who gave a record's input; "" where that was nobody.
-func people(r *record.Record) string {
+// actingUser returns the user who sent a record's input, or "" if no user did.
+func actingUser(r *record.Record) string {
 	switch r.In.Kind {
 	case record.InStart, record.InDecide, record.InCancel, record.InPause, record.InResume, record.InRetry, record.InBreakGlass, record.InReview:
-		if !strings.Contains(r.In.By, ":") { // an event or a run
+		if !strings.Contains(r.In.By, ":") { // names with a colon are events or runs
 			return r.In.By
 		}
 	}
 	return ""
 }
 
-// rolesIn are the roles with which somebody decided.
-func rolesIn(r *record.Record) string {
+// actingRoles returns the roles with which the sender of a record's input acted.
+func actingRoles(r *record.Record) string {
 	for _, e := range r.Events {
 		if e.Data.By == r.In.By && len(e.Data.Roles) > 0 {
 			return strings.Join(e.Data.Roles, ", ")
@@ -138,8 +139,9 @@ func rolesIn(r *record.Record) string {
 	return ""
 }
 
-// holds notes who holds which role from a time on, where that is news.
-func (t *told) holds(since time.Time, c *workflows.Catalog) {
+// addRoleSnapshot records the members of each role from a given time onward, if they
+// have changed.
+func (t *runSummary) addRoleSnapshot(since time.Time, c *workflows.Catalog) {
 	var who []string
 	for _, doc := range c.Roles {
 		for _, role := range slices.Sorted(maps.Keys(doc.Spec.Roles)) {
@@ -148,6 +150,6 @@ func (t *told) holds(since time.Time, c *workflows.Catalog) {
 		}
 	}
 	if n := len(t.Roles); n == 0 || !slices.Equal(t.Roles[n-1].Who, who) {
-		t.Roles = append(t.Roles, held{since, who})
+		t.Roles = append(t.Roles, roleSnapshot{since, who})
 	}
 }

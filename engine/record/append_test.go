@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events/wire/wiretest"
 )
 
-func TestWhatIsAppendedIsPlainJSON(t *testing.T) {
+func TestAppendJSON_MatchesMarshal(t *testing.T) {
 	wiretest.Same[record.Record](t)
 	wiretest.Same[record.Answer](t)
 	wiretest.Same[record.Emitted](t)

@@ -25,8 +25,8 @@ var comparedParts = []struct{ key, name string }{{"ans", "response"}, {"dec", "d
 
 // Differences describes how a stored record with version v differs from its replay.
 // It ignores the positions of expressions, because files can be renamed.
-func Differences(stored []byte, v int64, again Outcome) (problems []string) {
-	problems, _ = Compare(stored, v, again)
+func Differences(stored []byte, v int64, replayed Outcome) (problems []string) {
+	problems, _ = Compare(stored, v, replayed)
 	return problems
 }
 
@@ -98,7 +98,7 @@ func differences(stored, replayed map[string]json.RawMessage, v int64) (problems
 	for _, part := range comparedParts {
 		a, b := stored[part.key], replayed[part.key]
 		if !bytes.Equal(a, b) && !bytes.Equal(sourcePosition.ReplaceAll(a, nil), sourcePosition.ReplaceAll(b, nil)) {
-			problems = append(problems, fmt.Sprintf("record %d: the replay differs in its %s: stored %s, replayed %s", v, part.name, excerpt(a, b), excerpt(b, a)))
+			problems = append(problems, fmt.Sprintf("record %d: the replay differs in its %s: stored %s, replayed %s", v, part.name, diffExcerpt(a, b), diffExcerpt(b, a)))
 		}
 	}
 	return problems
@@ -108,8 +108,8 @@ func differences(stored, replayed map[string]json.RawMessage, v int64) (problems
 // formats it, and " (file:line)" after a name.
 var sourcePosition = regexp.MustCompile(`[^":\\]*:[0-9]+:[0-9]+: | \([^"()\\]*:[0-9]+\)`)
 
-// excerpt returns the part of a around its first difference from b.
-func excerpt(a, b []byte) string {
+// diffExcerpt returns the part of a around its first difference from b.
+func diffExcerpt(a, b []byte) string {
 	i := 0
 	for i < len(a) && i < len(b) && a[i] == b[i] {
 		i++

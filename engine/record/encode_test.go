@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func sample() *record.Record {
+func sampleRecord() *record.Record {
 	state, _ := json.Marshal(map[string]any{"id": "r1", "note": "<a> & \u2028 \"b\"", "path": []string{"build", "verify.test"}})
 	return &record.Record{Aggregate: record.Run, ID: "r1", V: 7, Prev: "abc", Catalog: "sha256:1", T: 1_700_000_000_000, Engine: "e",
 		In:     record.Input{ID: "i", Kind: record.InAttemptStart, By: "worker:<w>", Attempt: &record.Attempt{Task: "t", Worker: "w"}},
@@ -19,8 +19,8 @@ func sample() *record.Record {
 		State:  state}
 }
 
-func TestRecordIsStoredAsItsPlainJSON(t *testing.T) {
-	for name, r := range map[string]*record.Record{"full": sample(), "without state": {Aggregate: record.Event, ID: "e", V: 1}} {
+func TestEncode_MatchesMarshal(t *testing.T) {
+	for name, r := range map[string]*record.Record{"full": sampleRecord(), "without state": {Aggregate: record.Event, ID: "e", V: 1}} {
 		got, err := r.Encode()
 		if err != nil {
 			t.Fatal(err)
@@ -42,7 +42,7 @@ func TestRecordIsStoredAsItsPlainJSON(t *testing.T) {
 }
 
 func BenchmarkEncode(b *testing.B) {
-	r := sample()
+	r := sampleRecord()
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := r.Encode(); err != nil {

@@ -8,60 +8,60 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Head is what stands at the front of a record: enough to know an aggregate
-// that nothing is to be done for, without reading its state.
+// Head is the header of a record. It has enough information to index an idle
+// aggregate without decoding its state.
 type Head struct {
 	Aggregate string
 	ID        string
 	V         int64
 	Prev      string
 	T         int64
-	// Old says that the record was written before there were summaries: what
-	// Summary would say must be found out from the state.
+	// Old is true if the record predates summaries, so Summary must be derived from the
+	// state.
 	Old bool
 	Summary
-	Catalog string // digest of the definitions in force that it was decided with
+	Catalog string // digest of the definitions that were active for the record
 }
 
-// Summary is what a start and an index of aggregates want to know of a state.
-// It is derived from the state, with which it is written.
+// Summary is the part of a state that startup and the aggregate index need. It is
+// derived from the state and stored with it.
 type Summary struct {
-	// Due is the next time at which the aggregate wants a timer input, in
-	// milliseconds, 0 for none.
+	// Due is the time at which the aggregate next needs a timer input, in Unix
+	// milliseconds, or 0 if there is none.
 	Due int64 `json:"due,omitempty"`
-	// Busy says that whoever takes the aggregate over needs its state: it has
-	// messages to send or attempts to watch, or others look at all of it.
+	// Busy is true if a new partition owner must load the aggregate's state, because it
+	// has messages to send or attempts to monitor, or because others query all of it.
 	Busy bool `json:"busy,omitempty"`
 
-	// The following are of a run only.
+	// The following fields apply only to runs.
 
 	Workflow string   `json:"wf,omitempty"`
-	Status   string   `json:"s,omitempty"`  // as for people: running, waiting or done
-	Outcome  string   `json:"o,omitempty"`  // of one that is done
-	Started  int64    `json:"t0,omitempty"` // milliseconds
-	Parent   string   `json:"up,omitempty"` // the run that waits for this one
-	Listen   []string `json:"l,omitempty"`  // types of events that it listens for
-	Untold   bool     `json:"u,omitempty"`  // a channel has not got a message
-	Review   string   `json:"g,omitempty"`  // of broken glass: ReviewWaits or ReviewLate, "" when nothing waits for a review
+	Status   string   `json:"s,omitempty"`  // running, waiting or done
+	Outcome  string   `json:"o,omitempty"`  // set once the run is done
+	Started  int64    `json:"t0,omitempty"` // Unix milliseconds
+	Parent   string   `json:"up,omitempty"` // ID of the parent run
+	Listen   []string `json:"l,omitempty"`  // event types that the run listens for
+	Untold   bool     `json:"u,omitempty"`  // a notification was not delivered
+	Review   string   `json:"g,omitempty"`  // review status of emergency overrides: ReviewWaits, ReviewLate, or "" if none is pending
 }
 
-// What a Summary says of broken glass that nobody has reviewed.
+// Values of Summary.Review.
 const (
 	ReviewWaits = "waits"
-	ReviewLate  = "late" // the time for it is over
+	ReviewLate  = "late" // the review deadline has passed
 )
 
-// DecodeHead reads the front of a stored record. What stands behind it is not
-// looked at, but for its very end.
+// DecodeHead decodes the header of a stored record. It ignores the rest, except for
+// checking the last byte.
 func DecodeHead(p []byte) (Head, error) {
 	if len(p) == 0 || p[len(p)-1] != '}' {
 		return Head{}, errors.New("record: unexpected end of data")
 	}
-	s := scan{p: p, ok: true}
+	s := headScanner{remaining: p, ok: true}
 	var h Head
-	format := s.head(&h)
+	format := s.readHead(&h)
 	if !s.ok {
-		return decodeHead(p)
+		return decodeHeadSlow(p)
 	}
 	if format < 1 || format > FormatVersion {
 		return Head{}, &FormatError{Aggregate: h.Aggregate, ID: h.ID, Format: int(format)}
@@ -69,8 +69,9 @@ func DecodeHead(p []byte) (Head, error) {
 	return h, nil
 }
 
-// decodeHead reads a head that is not written as Encode writes it.
-func decodeHead(p []byte) (Head, error) {
+// decodeHeadSlow decodes a header that does not have the exact layout that Encode
+// writes.
+func decodeHeadSlow(p []byte) (Head, error) {
 	r, err := Decode(p)
 	if err != nil {
 		return Head{}, err
@@ -78,7 +79,7 @@ func decodeHead(p []byte) (Head, error) {
 	return r.Head(), nil
 }
 
-// Head gives what DecodeHead gives of the stored record.
+// Head returns the same header that DecodeHead returns for the stored record.
 func (r *Record) Head() Head {
 	h := Head{Aggregate: r.Aggregate, ID: r.ID, V: r.V, Prev: r.Prev, T: r.T, Old: r.Summary == nil, Catalog: r.Catalog}
 	if r.Summary != nil {
@@ -87,106 +88,106 @@ func (r *Record) Head() Head {
 	return h
 }
 
-// scan reads the JSON that Encode writes, key by key in the order of the
-// fields. It is ok until something is written otherwise.
-type scan struct {
-	p  []byte
-	ok bool
+// headScanner is a fast parser for the JSON that Encode writes, with keys in field
+// order. ok becomes false as soon as the input deviates from that layout.
+type headScanner struct {
+	remaining []byte
+	ok        bool
 }
 
-// head reads up to the summary and gives the format.
-func (s *scan) head(h *Head) int64 {
-	s.must(`{"f":`)
-	format := s.number()
-	s.must(`,"agg":`)
-	h.Aggregate = common(s.text())
-	s.must(`,"id":`)
-	h.ID = string(s.text())
-	s.must(`,"v":`)
-	h.V = s.number()
-	if s.may(`,"prev":`) {
-		h.Prev = string(s.text())
+// readHead reads the header into h and returns the record's format.
+func (s *headScanner) readHead(h *Head) int64 {
+	s.expect(`{"f":`)
+	format := s.readInt()
+	s.expect(`,"agg":`)
+	h.Aggregate = intern(s.readString())
+	s.expect(`,"id":`)
+	h.ID = string(s.readString())
+	s.expect(`,"v":`)
+	h.V = s.readInt()
+	if s.accept(`,"prev":`) {
+		h.Prev = string(s.readString())
 	}
-	s.must(`,"t":`)
-	h.T = s.number()
-	s.must(`,"h":{`) // a record without it takes the long way
-	s.summary(&h.Summary)
-	if s.may(`,"cat":`) {
-		h.Catalog = string(s.text())
+	s.expect(`,"t":`)
+	h.T = s.readInt()
+	s.expect(`,"h":{`) // a record without a summary takes the slow path
+	s.readSummary(&h.Summary)
+	if s.accept(`,"cat":`) {
+		h.Catalog = string(s.readString())
 	}
-	s.must(`,"`) // there is always more
+	s.expect(`,"`) // more fields always follow
 	return format
 }
 
-// summary reads the fields of a Summary.
-func (s *scan) summary(h *Summary) {
-	if s.key(`"due":`) {
-		h.Due = s.number()
+// readSummary reads the fields of a Summary.
+func (s *headScanner) readSummary(h *Summary) {
+	if s.acceptKey(`"due":`) {
+		h.Due = s.readInt()
 	}
-	if s.key(`"busy":`) {
-		s.must("true")
+	if s.acceptKey(`"busy":`) {
+		s.expect("true")
 		h.Busy = true
 	}
-	if s.key(`"wf":`) {
-		h.Workflow = string(s.text())
+	if s.acceptKey(`"wf":`) {
+		h.Workflow = string(s.readString())
 	}
-	if s.key(`"s":`) {
-		h.Status = common(s.text())
+	if s.acceptKey(`"s":`) {
+		h.Status = intern(s.readString())
 	}
-	if s.key(`"o":`) {
-		h.Outcome = common(s.text())
+	if s.acceptKey(`"o":`) {
+		h.Outcome = intern(s.readString())
 	}
-	if s.key(`"t0":`) {
-		h.Started = s.number()
+	if s.acceptKey(`"t0":`) {
+		h.Started = s.readInt()
 	}
-	if s.key(`"up":`) {
-		h.Parent = string(s.text())
+	if s.acceptKey(`"up":`) {
+		h.Parent = string(s.readString())
 	}
-	if s.key(`"l":[`) {
-		for more := true; more && s.ok; more = s.may(",") {
-			h.Listen = append(h.Listen, string(s.text()))
+	if s.acceptKey(`"l":[`) {
+		for more := true; more && s.ok; more = s.accept(",") {
+			h.Listen = append(h.Listen, string(s.readString()))
 		}
-		s.must("]")
+		s.expect("]")
 	}
-	if s.key(`"u":`) {
-		s.must("true")
+	if s.acceptKey(`"u":`) {
+		s.expect("true")
 		h.Untold = true
 	}
-	if s.key(`"g":`) {
-		h.Review = common(s.text())
+	if s.acceptKey(`"g":`) {
+		h.Review = intern(s.readString())
 	}
-	s.must("}")
+	s.expect("}")
 }
 
-// key reads the key of a field that may be missing, and the comma before it.
-func (s *scan) key(key string) bool {
-	rest, _ := bytes.CutPrefix(s.p, []byte{','})
+// acceptKey consumes an optional key and the comma before it, and reports whether
+// the key was present.
+func (s *headScanner) acceptKey(key string) bool {
+	rest, _ := bytes.CutPrefix(s.remaining, []byte{','})
 	rest, found := bytes.CutPrefix(rest, []byte(key))
 	if found {
-		s.p = rest
+		s.remaining = rest
 	}
 	return found
 }
 
-func (s *scan) may(text string) bool {
-	if len(s.p) < len(text) || string(s.p[:len(text)]) != text {
+func (s *headScanner) accept(text string) bool {
+	if len(s.remaining) < len(text) || string(s.remaining[:len(text)]) != text {
 		return false
 	}
-	s.p = s.p[len(text):]
+	s.remaining = s.remaining[len(text):]
 	return true
 }
 
-func (s *scan) must(text string) { s.ok = s.may(text) && s.ok }
+func (s *headScanner) expect(text string) { s.ok = s.accept(text) && s.ok }
 
-// text reads a string in which nothing is escaped, of bytes that JSON leaves
-// as they are.
-func (s *scan) text() []byte {
-	s.must(`"`)
-	for i, c := range s.p {
+// readString reads a string that contains only unescaped printable ASCII.
+func (s *headScanner) readString() []byte {
+	s.expect(`"`)
+	for i, c := range s.remaining {
 		switch {
 		case c == '"':
-			text := s.p[:i]
-			s.p = s.p[i+1:]
+			text := s.remaining[:i]
+			s.remaining = s.remaining[i+1:]
 			return text
 		case c < ' ', c == '\\', c >= 0x7f:
 			s.ok = false
@@ -197,24 +198,25 @@ func (s *scan) text() []byte {
 	return nil
 }
 
-func (s *scan) number() int64 {
+func (s *headScanner) readInt() int64 {
 	i := 0
-	for i < len(s.p) && (s.p[i] == '-' || s.p[i] >= '0' && s.p[i] <= '9') {
+	for i < len(s.remaining) && (s.remaining[i] == '-' || s.remaining[i] >= '0' && s.remaining[i] <= '9') {
 		i++
 	}
-	n, err := strconv.ParseInt(string(s.p[:i]), 10, 64)
+	n, err := strconv.ParseInt(string(s.remaining[:i]), 10, 64)
 	s.ok = s.ok && err == nil
-	s.p = s.p[i:]
+	s.remaining = s.remaining[i:]
 	return n
 }
 
-// words stand in many heads.
-var words = []string{Run, Environment, Event, Key, Schedule, "running", "waiting", "done", events.Succeeded, events.Failed, events.TimedOut,
+// internedStrings are the strings that occur in many headers.
+var internedStrings = []string{Run, Environment, Event, Key, Schedule, "running", "waiting", "done", events.Succeeded, events.Failed, events.TimedOut,
 	events.Cancelled, events.Rejected, events.Expired, events.Superseded, ReviewWaits, ReviewLate}
 
-// common makes a string, of one of words without a copy.
-func common(text []byte) string {
-	for _, w := range words {
+// intern converts text to a string, without allocating if it is one of
+// internedStrings.
+func intern(text []byte) string {
+	for _, w := range internedStrings {
 		if string(text) == w {
 			return w
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// summarized are records with all kinds of heads.
-func summarized() map[string]*record.Record {
+// recordsWithHeaders returns records with a variety of headers.
+func recordsWithHeaders() map[string]*record.Record {
 	with := func(s *record.Summary) *record.Record {
-		r := sample()
+		r := sampleRecord()
 		r.Summary = s
 		return r
 	}
@@ -22,15 +22,15 @@ func summarized() map[string]*record.Record {
 	first := with(&record.Summary{})
 	first.Prev, first.V = "", 1
 	return map[string]*record.Record{
-		"old": sample(), "empty": with(&record.Summary{}), "first": first, "quoted": quoted,
+		"old": sampleRecord(), "empty": with(&record.Summary{}), "first": first, "quoted": quoted,
 		"waiting": with(&record.Summary{Due: 1_700_000_000_001, Workflow: "release", Status: "waiting", Started: 1_700_000_000_000}),
 		"all":     with(&record.Summary{Due: -1, Busy: true, Workflow: "w", Status: "done", Outcome: "odd", Started: 1, Parent: "p", Listen: []string{"a.*", "b"}, Untold: true, Review: record.ReviewLate}),
 		"ears":    with(&record.Summary{Listen: []string{"x"}}), "busy": with(&record.Summary{Busy: true}),
 	}
 }
 
-func TestTheHeadOfARecordSaysWhatTheRecordDoes(t *testing.T) {
-	for name, r := range summarized() {
+func TestDecodeHead_MatchesFullDecode(t *testing.T) {
+	for name, r := range recordsWithHeaders() {
 		p, err := r.Encode()
 		if err != nil {
 			t.Fatal(err)
@@ -48,9 +48,9 @@ func TestTheHeadOfARecordSaysWhatTheRecordDoes(t *testing.T) {
 	}
 }
 
-// TestTheHeadIsReadWithoutTheRest fails when a head is read by way of the
-// whole record, whose rest is no JSON here.
-func TestTheHeadIsReadWithoutTheRest(t *testing.T) {
+// TestDecodeHead_IgnoresBody uses a record whose body is invalid JSON, so it fails
+// if the whole record is decoded.
+func TestDecodeHead_IgnoresBody(t *testing.T) {
 	got, err := record.DecodeHead([]byte(`{"f":1,"agg":"run","id":"r1","v":2,"prev":"ab","t":3,"h":{"due":4,"wf":"w","s":"waiting","t0":5},"state":{]}`))
 	want := record.Head{Aggregate: record.Run, ID: "r1", V: 2, Prev: "ab", T: 3, Summary: record.Summary{Due: 4, Workflow: "w", Status: "waiting", Started: 5}}
 	if d := cmp.Diff(want, got); err != nil || d != "" {
@@ -58,7 +58,7 @@ func TestTheHeadIsReadWithoutTheRest(t *testing.T) {
 	}
 }
 
-func TestAHeadThatCannotBeReadIsAnError(t *testing.T) {
+func TestDecodeHead_InvalidInput(t *testing.T) {
 	for _, bad := range []string{``, `{`, `[]`, `{"f":0}`, `{"f":1,"agg":"run","id":"r1","v":2,"t":3,"h":{}`, `{"f":1,"agg":"run","id":"r1","v":2,"t":3,"h":{"due":"x"}}`,
 		`{"f":1,"agg":"run","id":"r1","v":99999999999999999999,"t":3,"h":{}}`} {
 		if h, err := record.DecodeHead([]byte(bad)); err == nil {
@@ -74,7 +74,7 @@ func TestAHeadThatCannotBeReadIsAnError(t *testing.T) {
 }
 
 func FuzzDecodeHead(f *testing.F) {
-	for _, r := range summarized() {
+	for _, r := range recordsWithHeaders() {
 		p, err := r.Encode()
 		if err != nil {
 			f.Fatal(err)
@@ -82,7 +82,7 @@ func FuzzDecodeHead(f *testing.F) {
 		f.Add(p)
 	}
 	f.Fuzz(func(t *testing.T, p []byte) {
-		_, _ = record.DecodeHead(p) // whatever it is, it is no panic
+		_, _ = record.DecodeHead(p) // must not panic
 		r, err := record.Decode(p)
 		if err != nil || !json.Valid(r.State) {
 			return
@@ -106,7 +106,7 @@ func FuzzDecodeHead(f *testing.F) {
 }
 
 func BenchmarkDecodeHead(b *testing.B) {
-	p, err := summarized()["waiting"].Encode()
+	p, err := recordsWithHeaders()["waiting"].Encode()
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -1,17 +1,17 @@
-// Package record is the form of what Penstock never loses: the record of one
+// Package record defines Penstock's durable storage format. A record is one
 // transition of one aggregate.
 //
-// An aggregate is a thing with a life of its own and a log subject of its own:
-// a run, an environment, an incoming event. Its records have the versions
-// 1..n without gap. Each holds its cause (Input), what was answered, what was
-// decided and on which facts, what happened (Events), what is to be done
-// (Commands) and the new state, so that one message is the whole transition
-// and the newest one is all that is needed to go on. Prev is the hash of the
-// record before, so that a hole, a change or a lost tail shows.
+// An aggregate is an entity with its own lifecycle and log subject, such as a run,
+// an environment or an incoming event. Its records have the versions 1..n without
+// gaps. Each holds the input, the response, the evaluated rules with their inputs,
+// the emitted events, the tasks to publish and the new state. One message is
+// therefore a whole transition, and the newest one is all that is needed to
+// continue. Prev is the hash of the previous record, which reveals gaps, changes and
+// a lost tail.
 //
-// The stored form is JSON. Fields are added, never renamed or given another
-// meaning; a record whose Format is higher than FormatVersion must stop its
-// reader, never be skipped.
+// Records are stored as JSON. Fields may be added, but are never renamed or given a
+// different meaning. A reader that finds a record whose Format is higher than
+// FormatVersion must stop rather than skip it.
 package record
 
 import (
@@ -33,7 +33,7 @@ import (
 // environments own their deployments.
 const FormatVersion = 2
 
-// Types of aggregates.
+// Aggregate types.
 const (
 	Run         = "run"
 	Environment = "env"
@@ -44,60 +44,60 @@ const (
 	Marks       = "marks" // the marks on one digest
 )
 
-// Record is one transition as it is stored.
+// Record is the stored form of one transition.
 type Record struct {
 	Format    int             `json:"f"`
 	Aggregate string          `json:"agg"`
 	ID        string          `json:"id"`
 	V         int64           `json:"v"`
 	Prev      string          `json:"prev,omitempty"` // Hash of version V-1; empty for 1
-	T         int64           `json:"t"`              // logical time, milliseconds since 1970 UTC
-	Summary   *Summary        `json:"h,omitempty"`    // of State; up to here it is the head
-	Catalog   string          `json:"cat,omitempty"`  // digest of the definitions in force that it was decided with
+	T         int64           `json:"t"`              // logical time in Unix milliseconds
+	Summary   *Summary        `json:"h,omitempty"`    // summary of State; the header ends here
+	Catalog   string          `json:"cat,omitempty"`  // digest of the definitions that were active for this transition
 	Engine    string          `json:"eng,omitempty"`  // instance that wrote it
-	Core      int             `json:"core,omitempty"` // version of the core that decided it (run.CoreVersion)
+	Core      int             `json:"core,omitempty"` // version of the core that produced it (run.CoreVersion)
 	In        Input           `json:"in"`
 	Answer    Answer          `json:"ans"`
 	Decisions []Decision      `json:"dec,omitempty"`
 	Events    []Emitted       `json:"ev,omitempty"`
-	Tasks     []*events.Task  `json:"tasks,omitempty"` // to be published
+	Tasks     []*events.Task  `json:"tasks,omitempty"` // tasks to publish
 	State     json.RawMessage `json:"state" wire:"compact"`
 }
 
-// Answer is what the cause of a record was answered.
+// Answer is the response to a record's input.
 type Answer struct {
 	Status string `json:"status"`
 	Code   string `json:"code,omitempty"`
 	Reason string `json:"reason,omitempty"`
 }
 
-// Decision is a rule that was evaluated: on these inputs it gave this.
-// Evaluated again on them, it must give the same.
+// Decision is one evaluation of a rule, with its inputs and result. Replaying it on
+// the same inputs must give the same result.
 type Decision struct {
-	Rule   string `json:"rule"`            // where the rule stands: "states.verify.gate.tests.require"
+	Rule   string `json:"rule"`            // location of the rule, such as "states.verify.gate.tests.require"
 	Source string `json:"src"`             // the expression
-	Of     string `json:"of"`              // whose rule: "Workflow/checkout-release", "Environment/production"
-	Inputs Values `json:"in,omitempty"`    // all that the expression reads, and no more
+	Of     string `json:"of"`              // the owning definition, such as "Workflow/checkout-release" or "Environment/production"
+	Inputs Values `json:"in,omitempty"`    // exactly the values that the expression reads
 	Value  any    `json:"value,omitempty"` // nil when Error is set
 	Error  string `json:"error,omitempty"`
 }
 
-// Emitted is an event as the core emits it. The relay makes the envelope: id
-// and source are derived from the record, so a repeat is the same event.
+// Emitted is an event as the core emits it. The relay adds the envelope. Its ID and
+// source are derived from the record, so publishing it again produces a duplicate.
 type Emitted struct {
 	Type string           `json:"type"`
 	Data events.Happening `json:"data"`
 }
 
-// Send is a command from one aggregate to another. It stays in the sender's
-// state until its answer is an input of the sender.
+// Send is a message from one aggregate to another. It stays in the sender's state
+// until the sender receives the response as an input.
 type Send struct {
-	To    string `json:"to"` // type of the aggregate
-	ID    string `json:"id"` // its identity
+	To    string `json:"to"` // aggregate type of the recipient
+	ID    string `json:"id"` // ID of the recipient
 	Input Input  `json:"in"`
 }
 
-// AppendJSON appends what json.Marshal gives, in less time.
+// AppendJSON appends the same bytes as json.Marshal, but faster.
 func (r *Record) AppendJSON(b []byte) ([]byte, error)  { return wire.Append(b, r) }
 func (a *Answer) AppendJSON(b []byte) ([]byte, error)  { return wire.Append(b, a) }
 func (e *Emitted) AppendJSON(b []byte) ([]byte, error) { return wire.Append(b, e) }
@@ -105,20 +105,20 @@ func (in *Input) AppendJSON(b []byte) ([]byte, error)  { return wire.Append(b, i
 func (a *Attempt) AppendJSON(b []byte) ([]byte, error) { return wire.Append(b, a) }
 func (s *Summary) AppendJSON(b []byte) ([]byte, error) { return wire.Append(b, s) }
 
-// Hash is the identity of a stored record: the hex sha256 of its bytes.
+// Hash returns the hex SHA-256 of a stored record, which identifies it.
 func Hash(stored []byte) string {
 	h := sha256.Sum256(stored)
 	return hex.EncodeToString(h[:])
 }
 
-// Encode gives the stored form. State, which is the largest part, is JSON
-// already, as its AppendJSON or json.Marshal gives it, and is put in as it is.
+// Encode returns the stored form of the record. State, the largest part, must
+// already be JSON from its AppendJSON or json.Marshal, and is copied verbatim.
 func (r *Record) Encode() ([]byte, error) {
 	r.Format = FormatVersion
 	return r.AppendJSON(make([]byte, 0, 1024+2*len(r.State)))
 }
 
-// Decode reads a stored record.
+// Decode decodes a stored record.
 func Decode(p []byte) (*Record, error) {
 	var r Record
 	if err := json.Unmarshal(p, &r); err != nil {
@@ -130,8 +130,8 @@ func Decode(p []byte) (*Record, error) {
 	return &r, nil
 }
 
-// FormatError is a record of a form that this code does not know. Its
-// partition must stop: whoever wrote it knew something that we do not.
+// FormatError reports a record in an unknown format. Its partition must stop,
+// because this version cannot interpret the record safely.
 type FormatError struct {
 	Aggregate, ID string
 	Format        int
@@ -141,22 +141,22 @@ func (e *FormatError) Error() string {
 	return fmt.Sprintf("the record of %s %s has data format %d, but this version of Penstock supports up to %d; upgrade Penstock", e.Aggregate, e.ID, e.Format, FormatVersion)
 }
 
-// Event gives the CloudEvent of one of the record's events. Its id is derived
-// from the record, so that a repeat is the same event.
+// Event returns the record's i-th event as a CloudEvent. Its ID is derived from the
+// record, so publishing it again produces a duplicate.
 func (r *Record) Event(i int) (events.Event, error) {
 	e, _, err := r.Told(i, nil)
 	return e, err
 }
 
-// Told is Event with the names by which people call environments, where called
-// gives them, and the one that the event is about.
-func (r *Record) Told(i int, called func(string) string) (e events.Event, environment string, err error) {
+// Told is like Event, but maps environment names through displayName if that is not
+// nil. It also returns the environment that the event concerns.
+func (r *Record) Told(i int, displayName func(string) string) (e events.Event, environment string, err error) {
 	h := &r.Events[i].Data
-	if called != nil {
+	if displayName != nil {
 		h = new(*h)
-		h.Environment, h.Environments = called(h.Environment), slices.Clone(h.Environments)
+		h.Environment, h.Environments = displayName(h.Environment), slices.Clone(h.Environments)
 		for i, name := range h.Environments {
-			h.Environments[i] = called(name)
+			h.Environments[i] = displayName(name)
 		}
 	}
 	data, err := h.AppendJSON(make([]byte, 0, 512))
@@ -164,36 +164,37 @@ func (r *Record) Told(i int, called func(string) string) (e events.Event, enviro
 		Type: r.Events[i].Type, Subject: r.ID, Time: time.UnixMilli(r.T), DataContentType: "application/json", Data: data}, h.Environment, err
 }
 
-// Derive gives an identifier that depends on parts only: 16 characters of
-// lower-case base32 without look-alikes.
+// Derive returns a deterministic ID for parts: 16 lowercase base32 characters,
+// excluding look-alikes.
 //
-// Different parts give different identifiers, wherever one ends.
+// Part boundaries are significant, so ("ab", "c") and ("a", "bc") give different
+// IDs.
 func Derive(parts ...any) string {
 	var room [256]byte
 	b := room[:0]
 	for _, p := range parts {
 		switch x := p.(type) {
 		case string:
-			b = appendPart(b, x)
+			b = appendEscapedPart(b, x)
 		case int:
 			b = strconv.AppendInt(b, int64(x), 10)
 		case int64:
 			b = strconv.AppendInt(b, x, 10)
 		default:
-			b = appendPart(b, fmt.Sprint(p))
+			b = appendEscapedPart(b, fmt.Sprint(p))
 		}
 		b = append(b, 0)
 	}
 	sum := sha256.Sum256(b)
-	out := make([]byte, derivedLength)
+	out := make([]byte, derivedIDLength)
 	for i := range out {
-		out[i] = derivedAlphabet[sum[i]&31]
+		out[i] = derivedIDAlphabet[sum[i]&31]
 	}
 	return string(out)
 }
 
-// appendPart appends a part so that its end does not stand in it.
-func appendPart(b []byte, part string) []byte {
+// appendEscapedPart appends a part with the separator byte escaped.
+func appendEscapedPart(b []byte, part string) []byte {
 	for i := range len(part) {
 		switch c := part[i]; c {
 		case 0:
@@ -208,11 +209,11 @@ func appendPart(b []byte, part string) []byte {
 }
 
 const (
-	derivedLength   = 16
-	derivedAlphabet = "0123456789abcdefghjkmnpqrstvwxyz"
+	derivedIDLength   = 16
+	derivedIDAlphabet = "0123456789abcdefghjkmnpqrstvwxyz"
 )
 
-// IsDerived reports whether a text has the form of what Derive gives.
+// IsDerived reports whether s has the format of an ID from Derive.
 func IsDerived(s string) bool {
-	return len(s) == derivedLength && strings.Trim(s, derivedAlphabet) == ""
+	return len(s) == derivedIDLength && strings.Trim(s, derivedIDAlphabet) == ""
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-func TestValuesKeepTheirTypes(t *testing.T) {
+func TestValues_RoundTripPreservesTypes(t *testing.T) {
 	v := record.Values{
 		"int": int64(3), "big": int64(math.MaxInt64), "small": int64(math.MinInt64), "whole": 3.0, "half": 0.5, "huge": 1e300, "tiny": 5e-324,
 		"minus": math.Copysign(0, -1), "inf": math.Inf(1), "less": math.Inf(-1), "nan": math.NaN(), "yes": true, "nil": nil, "text": "<&>\u2028\x00",
@@ -69,7 +69,7 @@ func FuzzValues(f *testing.F) {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	r := sample()
+	r := sampleRecord()
 	p, err := r.Encode()
 	if err != nil {
 		f.Fatal(err)
@@ -84,7 +84,7 @@ func FuzzDecodeRecord(f *testing.F) {
 		}
 		again, err := r.Encode()
 		if err != nil {
-			return // an envelope within that is none, such as a time beyond the year 9999
+			return // some decoded values cannot be encoded, such as a time after the year 9999
 		}
 		if _, err := record.Decode(again); err != nil {
 			t.Fatalf("a record that was read and stored cannot be read: %v", err)
@@ -92,8 +92,8 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-func TestARecordIsReadAsItWasStored(t *testing.T) {
-	r := sample()
+func TestRecord_RoundTrip(t *testing.T) {
+	r := sampleRecord()
 	p, err := r.Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func TestARecordIsReadAsItWasStored(t *testing.T) {
 	}
 }
 
-func TestAnUnknownFormStopsTheReader(t *testing.T) {
+func TestDecode_UnknownFormat(t *testing.T) {
 	_, err := record.Decode([]byte(`{"f":99,"agg":"run","id":"r9"}`))
 	var format *record.FormatError
 	if !errors.As(err, &format) || format.Format != 99 || format.ID != "r9" || !strings.Contains(err.Error(), "newer version") {
@@ -124,7 +124,7 @@ func TestAnUnknownFormStopsTheReader(t *testing.T) {
 	}
 }
 
-func TestIdentifiersDependOnTheirPartsAlone(t *testing.T) {
+func TestDerive_DeterministicAndUnambiguous(t *testing.T) {
 	if a, b := record.Derive("run", "s", "1", "w", 0), record.Derive("run", "s", "1", "w", 0); a != b || len(a) != 16 {
 		t.Errorf("the same parts give %s and %s", a, b)
 	}
@@ -138,7 +138,7 @@ func TestIdentifiersDependOnTheirPartsAlone(t *testing.T) {
 	}
 }
 
-func TestCutGivesWhatIsReadAndChangesNothing(t *testing.T) {
+func TestCut_ReturnsReferencedValuesWithoutMutation(t *testing.T) {
 	scope := func() map[string]any {
 		return map[string]any{"a": map[string]any{"b": map[string]any{"c": int64(1), "d": int64(2)}, "e": "x"}, "f": int64(3), "g": []any{int64(1)}}
 	}
@@ -171,7 +171,7 @@ func TestCutGivesWhatIsReadAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestCloneSharesNothing(t *testing.T) {
+func TestValues_CloneIsDeep(t *testing.T) {
 	v := record.Values{"m": map[string]any{"l": []any{int64(1)}}}
 	c := v.Clone()
 	c["m"].(map[string]any)["l"].([]any)[0] = int64(2)
@@ -183,7 +183,7 @@ func TestCloneSharesNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyFiniteNumbersArePlain(t *testing.T) {
+func TestPlain_RejectsNonFiniteNumbers(t *testing.T) {
 	for _, v := range []any{nil, 1.5, int64(1), "x", []any{map[string]any{"a": 1.0}}} {
 		if !record.Plain(v) {
 			t.Errorf("%v is not plain", v)
@@ -196,7 +196,7 @@ func TestOnlyFiniteNumbersArePlain(t *testing.T) {
 	}
 }
 
-func TestAnInputIsCompleteWithTheFieldOfItsKind(t *testing.T) {
+func TestInput_Complete(t *testing.T) {
 	for _, kind := range []string{record.InStart, record.InAttemptStart, record.InAttemptFinish, record.InAttemptLost, record.InDecide, record.InCancel,
 		record.InGranted, record.InFreed, record.InSendAnswer, record.InEnvRequest, record.InEnvRelease} {
 		if (&record.Input{Kind: kind}).Complete() {
@@ -210,7 +210,7 @@ func TestAnInputIsCompleteWithTheFieldOfItsKind(t *testing.T) {
 	}
 }
 
-func TestTextIsForPeople(t *testing.T) {
+func TestText_FormatsValues(t *testing.T) {
 	for _, c := range []struct {
 		v    any
 		want string
@@ -223,7 +223,7 @@ func TestTextIsForPeople(t *testing.T) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	p, err := sample().Encode()
+	p, err := sampleRecord().Encode()
 	if err != nil {
 		b.Fatal(err)
 	}

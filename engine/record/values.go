@@ -14,18 +14,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Values is a tree of the plain values that expressions know, by name. Its
-// JSON keeps their types, so that a rule that is evaluated again sees what it
-// saw: a double is always written with a point or an exponent, and what JSON
-// has no form for as {"$time": "…"}, {"$duration": "…"} or {"$double": "…"}
-// (not a number, or infinite). A name that begins with $ gets another one
-// before it, so that nobody's data reads as one of these.
+// Values is a tree of expression values by name. Its JSON encoding preserves their
+// types, so that a replayed rule sees the same values. A double always has a decimal
+// point or an exponent. Values that JSON cannot represent are written as {"$time":
+// "…"}, {"$duration": "…"} or {"$double": "…"} (NaN or infinity). A name that starts
+// with $ is escaped with another $, so that user data is never mistaken for one of
+// these.
 type Values map[string]any
 
-// MarshalJSON writes names in order.
+// MarshalJSON encodes the values with sorted keys.
 func (v Values) MarshalJSON() ([]byte, error) { return v.AppendJSON(nil) }
 
-// AppendJSON appends what MarshalJSON gives.
+// AppendJSON appends the result of MarshalJSON to b.
 func (v Values) AppendJSON(b []byte) ([]byte, error) {
 	if v == nil {
 		return append(b, "null"...), nil
@@ -66,7 +66,7 @@ func appendValue(b []byte, v any) ([]byte, error) {
 	return append(b, p...), err
 }
 
-// appendDouble writes a double so that it is read as one.
+// appendDouble appends a double in a form that decodes as a double.
 func appendDouble(b []byte, x float64) []byte {
 	if math.IsNaN(x) || math.IsInf(x, 0) {
 		return fmt.Appendf(b, `{"$double":"%v"}`, x)
@@ -98,7 +98,7 @@ func appendMap(b []byte, m map[string]any) ([]byte, error) {
 	return append(b, '}'), nil
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (v *Values) UnmarshalJSON(p []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(p))
 	dec.UseNumber()
@@ -110,11 +110,11 @@ func (v *Values) UnmarshalJSON(p []byte) error {
 		*v = nil
 		return nil
 	}
-	*v = restoreNames(raw)
+	*v = decodeMap(raw)
 	return nil
 }
 
-func restore(v any) any {
+func decodeValue(v any) any {
 	switch x := v.(type) {
 	case json.Number:
 		if i, err := strconv.ParseInt(x.String(), 10, 64); err == nil {
@@ -124,21 +124,21 @@ func restore(v any) any {
 		return f
 	case []any:
 		for i, e := range x {
-			x[i] = restore(e)
+			x[i] = decodeValue(e)
 		}
 	case map[string]any:
 		if len(x) == 1 {
-			if special, ok := restoreSpecial(x); ok {
+			if special, ok := decodeTaggedValue(x); ok {
 				return special
 			}
 		}
-		return restoreNames(x)
+		return decodeMap(x)
 	}
 	return v
 }
 
-// restoreSpecial reads a value that JSON has no form for.
-func restoreSpecial(x map[string]any) (any, bool) {
+// decodeTaggedValue decodes a $time, $duration or $double object.
+func decodeTaggedValue(x map[string]any) (any, bool) {
 	for name, v := range x {
 		s, _ := v.(string)
 		switch name {
@@ -156,19 +156,20 @@ func restoreSpecial(x map[string]any) (any, bool) {
 	return nil, false
 }
 
-func restoreNames(x map[string]any) map[string]any {
+func decodeMap(x map[string]any) map[string]any {
 	out := make(map[string]any, len(x))
 	for k, e := range x {
 		if strings.HasPrefix(k, "$$") {
 			k = k[1:]
 		}
-		out[k] = restore(e)
+		out[k] = decodeValue(e)
 	}
 	return out
 }
 
-// Plain reports whether v has a form in ordinary JSON: no double in it is
-// infinite or not a number. What leaves for others must be plain.
+// Plain reports whether v can be represented in standard JSON, which requires that
+// it contains no NaN or infinity. Values that are sent to other systems must be
+// plain.
 func Plain(v any) bool {
 	switch x := v.(type) {
 	case float64:
@@ -185,53 +186,53 @@ func Plain(v any) bool {
 	return true
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (v Values) Clone() Values {
 	if v == nil {
 		return nil
 	}
-	return clone(map[string]any(v)).(map[string]any)
+	return cloneValue(map[string]any(v)).(map[string]any)
 }
 
-func clone(v any) any {
+func cloneValue(v any) any {
 	switch x := v.(type) {
 	case map[string]any:
 		out := make(map[string]any, len(x))
 		for k, e := range x {
-			out[k] = clone(e)
+			out[k] = cloneValue(e)
 		}
 		return out
 	case []any:
 		out := make([]any, len(x))
 		for i, e := range x {
-			out[i] = clone(e)
+			out[i] = cloneValue(e)
 		}
 		return out
 	}
 	return v
 }
 
-// Cut gives the part of scope that refs name: what an expression with these
-// references reads, and no more. A chain that ends early is cut where it ends,
-// so that asking whether something is there gives the same answer.
-// What it gives shares values with scope and changes none of them.
+// Cut returns exactly the part of a scope that an expression with the given
+// references reads. A reference to a missing field keeps its existing prefix, so
+// that presence tests give the same result. The result shares values with the scope
+// and modifies none of them.
 func Cut(lookup func(name string) (any, bool), refs [][]string) Values {
 	out := Values{}
 	for i, ref := range refs {
-		if covered(refs, i) {
+		if isRefCovered(refs, i) {
 			continue
 		}
 		if v, ok := lookup(ref[0]); ok {
-			graft(out, ref, v)
+			copyRefValue(out, ref, v)
 		}
 	}
 	return out
 }
 
-// covered reports whether another chain asks for all that chain i asks for:
-// it begins it, or is the same and stands before it. Of the chains that are
-// left none begins another, so that graft never writes into what it copied.
-func covered(refs [][]string, i int) bool {
+// isRefCovered reports whether reference i is redundant, because another reference
+// is a prefix of it or an earlier duplicate. No remaining reference is a prefix of
+// another, so copyRefValue never writes into a value that it has copied.
+func isRefCovered(refs [][]string, i int) bool {
 	for j, other := range refs {
 		if j != i && len(other) <= len(refs[i]) && (len(other) < len(refs[i]) || j < i) && slices.Equal(other, refs[i][:len(other)]) {
 			return true
@@ -240,8 +241,8 @@ func covered(refs [][]string, i int) bool {
 	return false
 }
 
-// graft copies the value at the end of the chain from v into dst.
-func graft(dst map[string]any, ref []string, v any) {
+// copyRefValue copies the value at the path ref from v into dst.
+func copyRefValue(dst map[string]any, ref []string, v any) {
 	src, isMap := v.(map[string]any)
 	if len(ref) == 1 || !isMap {
 		dst[ref[0]] = v
@@ -253,11 +254,11 @@ func graft(dst map[string]any, ref []string, v any) {
 		dst[ref[0]] = sub
 	}
 	if next, there := src[ref[1]]; there {
-		graft(sub, ref[1:], next)
+		copyRefValue(sub, ref[1:], next)
 	}
 }
 
-// Text is a value for people.
+// Text formats a value for display.
 func Text(v any) string {
 	switch x := v.(type) {
 	case nil:

@@ -32,7 +32,7 @@ type DeploymentEntry struct {
 	Status    string     `json:"status"` // events.DeploymentLive and others
 	Run       string     `json:"run"`
 	Workflow  string     `json:"wf,omitempty"`
-	Path      string     `json:"path,omitempty"` // of the task that deploys
+	Path      string     `json:"path,omitempty"` // path of the deploy task
 	Grant     int64      `json:"grant,omitempty"`
 	Artifacts []Artifact `json:"artifacts,omitempty"` // sorted by name; none for a stop
 	Settings  string     `json:"settings,omitempty"`  // fingerprint of the deploy settings
@@ -53,7 +53,7 @@ type DeploymentEntry struct {
 	// It is empty if there was nothing to compare.
 	Order    string   `json:"order,omitempty"`
 	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before it
-	Restores *Origin  `json:"restores,omitempty"` // of a rollback or restart
+	Restores *Origin  `json:"restores,omitempty"` // set for a rollback or restart
 
 	// Change is nil if these facts must be read from the run, as for imported deployments.
 	Change *DeployedChange `json:"change,omitempty"`
@@ -116,8 +116,8 @@ type TaskEntry struct {
 type LiveArtifact struct {
 	Artifact
 	Deployment string `json:"deployment"`          // ID of the deployment that put it there
-	Run        string `json:"run"`                 // of that deployment
-	Workflow   string `json:"wf,omitempty"`        // likewise
+	Run        string `json:"run"`                 // ID of that deployment's run
+	Workflow   string `json:"wf,omitempty"`        // name of that run's workflow
 	Since      int64  `json:"since"`               // when it went live
 	EventAt    int64  `json:"eventAt,omitempty"`   // see DeploymentEntry.EventAt
 	Ancestors  string `json:"ancestors,omitempty"` // see events.CommitAncestry.Ancestors
@@ -130,11 +130,11 @@ type RolledBack struct {
 	Name       string `json:"name,omitempty"`
 	Digest     string `json:"digest"`
 	Commit     string `json:"commit,omitempty"`
-	Depth      int    `json:"depth,omitempty"` // of the commit
+	Depth      int    `json:"depth,omitempty"` // depth of the commit
 	Settings   string `json:"settings,omitempty"`
 	// SettingsOnly means that the digest stayed live with other settings.
 	SettingsOnly bool   `json:"settingsOnly,omitempty"`
-	Undone       bool   `json:"undone,omitempty"` // by its own run, not by a person
+	Undone       bool   `json:"undone,omitempty"` // rolled back by its own run, not by a user
 	By           string `json:"by"`               // the run that rolled it back
 	At           int64  `json:"t"`
 }
@@ -155,7 +155,7 @@ type Versions struct {
 type Candidate struct {
 	Artifact
 	Run       string `json:"run"`
-	Exempt    bool   `json:"exempt,omitempty"` // of a retry, rollback or restart: it is never outdated
+	Exempt    bool   `json:"exempt,omitempty"` // a retry, rollback or restart, which is never outdated
 	Workflow  string `json:"wf"`
 	Settings  string `json:"settings,omitempty"`
 	StartedAt int64  `json:"t0"`                // when the run, or its topmost parent, started
@@ -193,9 +193,9 @@ func (v Verdict) NeedsNotice() bool {
 type Watch struct {
 	Run         string      `json:"run"`
 	Environment string      `json:"env"`
-	Candidates  []Candidate `json:"candidates,omitempty"` // of a request
-	Verdicts    []Verdict   `json:"verdicts,omitempty"`   // of a report: only candidates that are older or outdated
-	N           int64       `json:"n,omitempty"`          // of a report: increases with each one
+	Candidates  []Candidate `json:"candidates,omitempty"` // in a request
+	Verdicts    []Verdict   `json:"verdicts,omitempty"`   // in a report: only candidates that are older or outdated
+	N           int64       `json:"n,omitempty"`          // in a report: sequence number
 }
 
 // Priority lets a rollback or restart overtake the runs that wait for an environment.
@@ -232,7 +232,7 @@ type Redeploy struct {
 	Target    string     `json:"target"`            // ID of the deployment whose version is deployed
 	Current   string     `json:"current,omitempty"` // ID of the deployment that is rolled back or restarted
 	Artifacts []Artifact `json:"artifacts"`
-	Path      string     `json:"path"` // of the original deploy task
+	Path      string     `json:"path"` // path of the original deploy task
 	Strategy  string     `json:"strategy"`
 	// With has the recorded settings. Those that read the environment or a secret
 	// input are evaluated again.

@@ -8,22 +8,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// admit checks the tasks that have just received an environment's lock against its
-// versions, ends those that must not start, and returns the others. It runs once
+// admitTasks checks the tasks that have just received an environment's lock against
+// its versions, ends those that must not start, and returns the others. It runs once
 // for each grant, so nothing is skipped between a migration and its deployment.
-func (x *step) admit(g *record.Granted, waiting []*Task) []*Task {
+func (x *step) admitTasks(g *record.Granted, waiting []*Task) []*Task {
 	if g.Versions == nil {
 		return waiting
 	}
 	x.startTracking(g)
 	delete(x.s.Orders, g.Environment)
 	return slices.DeleteFunc(waiting, func(t *Task) bool {
-		if x.undoes(t) || t.Resumes != "" || t.Closing {
+		if x.isUndo(t) || t.Resumes != "" || t.Closing {
 			return false
 		}
 		outcome, err := x.checkAdmission(t, g.Versions)
 		if err != nil {
-			x.end(t, outcome, nil, err)
+			x.endTask(t, outcome, nil, err)
 		}
 		return err != nil
 	})
@@ -38,7 +38,7 @@ func (x *step) checkAdmission(t *Task, versions *record.Versions) (outcome strin
 	var outdated, warnings []record.Verdict
 	deployments := x.deploymentsOf(t)
 	for _, w := range deployments {
-		verdicts := x.judgeDeployment(w, versions)
+		verdicts := x.compareWithLive(w, versions)
 		for _, v := range verdicts {
 			if err := x.checkMarks(t.Env, v.Ref); err != nil {
 				return events.Failed, err
@@ -57,8 +57,9 @@ func (x *step) checkAdmission(t *Task, versions *record.Versions) (outcome strin
 	return "", nil
 }
 
-// judgeDeployment compares each artifact of a deployment with the versions of its environment.
-func (x *step) judgeDeployment(w plannedWork, versions *record.Versions) (verdicts []record.Verdict) {
+// compareWithLive compares each artifact of a deployment with the versions of its
+// environment.
+func (x *step) compareWithLive(w plannedWork, versions *record.Versions) (verdicts []record.Verdict) {
 	for _, c := range x.candidatesOf(w) {
 		verdicts = append(verdicts, Judge(c, versions))
 	}
@@ -68,7 +69,7 @@ func (x *step) judgeDeployment(w plannedWork, versions *record.Versions) (verdic
 // deploymentsOf returns a task's own deployment, or else those that follow it.
 func (x *step) deploymentsOf(t *Task) []plannedWork {
 	if !t.Deploys {
-		return x.deploymentsAhead(t.Env)
+		return x.upcomingDeployments(t.Env)
 	}
 	if w := x.workOf(t); w.body != nil && artifactData(w.body) != nil {
 		return []plannedWork{w}
@@ -76,9 +77,10 @@ func (x *step) deploymentsOf(t *Task) []plannedWork {
 	return nil
 }
 
-// deploymentsAhead returns the deployments to an environment that follow if all goes well.
-func (x *step) deploymentsAhead(env string) (ahead []plannedWork) {
-	for _, st := range x.statesAhead(true) {
+// upcomingDeployments returns the deployments to an environment that follow if every
+// state succeeds.
+func (x *step) upcomingDeployments(env string) (ahead []plannedWork) {
+	for _, st := range x.reachableStates(true) {
 		for _, w := range x.plannedDeployments(st) {
 			if w.env == env {
 				ahead = append(ahead, w)
@@ -95,7 +97,7 @@ func (x *step) skipOutdated(path, env string, v record.Verdict) *events.TaskErro
 	return &events.TaskError{Code: events.CodeOutdated, Message: reason}
 }
 
-// recordWarnings keeps the warnings of a deployment for why, and emits each once.
+// recordWarnings stores the warnings of a deployment for Why, and emits each once.
 func (x *step) recordWarnings(t *Task, verdicts []record.Verdict) {
 	for _, v := range verdicts {
 		order := x.s.Orders[t.Env]
@@ -103,14 +105,14 @@ func (x *step) recordWarnings(t *Task, verdicts []record.Verdict) {
 			continue
 		}
 		order.Verdicts = append(slices.Clip(order.Verdicts), v)
-		set(&x.s.Orders, t.Env, order)
+		setEntry(&x.s.Orders, t.Env, order)
 		if x.s.Redeploy == nil || v.Unplanned {
 			x.emit(events.DeploymentWarning, events.Happening{State: t.Path, Environment: t.Env, Artifact: v.Ref, Reason: x.warningText(t.Env, v)})
 		}
 	}
 }
 
-// checkMarks returns an error if a mark keeps an artifact out of an environment.
+// checkMarks returns an error if an artifact is marked as bad for an environment.
 func (x *step) checkMarks(env, artifact string) *events.TaskError {
 	if r := x.s.Redeploy; r != nil && r.Kind == events.KindRestart {
 		return nil
@@ -118,7 +120,7 @@ func (x *step) checkMarks(env, artifact string) *events.TaskError {
 	for _, m := range x.in.Marks {
 		if m.Covers(env) && SameArtifact(m.Digest, artifact) {
 			return &events.TaskError{Code: events.CodeMarkedBad, Message: fmt.Sprintf("%s cannot enter %s because %s marked it as bad (%s). Deploy another version, or clear the mark",
-				shortText(artifact), x.d.Now.Called(env), m.By, m.Reason)}
+				abbreviate(artifact), x.d.Now.Called(env), m.By, m.Reason)}
 		}
 	}
 	return nil
@@ -127,16 +129,16 @@ func (x *step) checkMarks(env, artifact string) *events.TaskError {
 // blockDeployment ends a deployment whose next attempt must not be published, and
 // reports whether it did. A mark also stops a canary at its next weight.
 func (x *step) blockDeployment(t *Task) bool {
-	if !t.Deploys || t.Of != "" || t.Lost != "" || x.isStop(t) {
+	if !t.Deploys || t.Of != "" || t.Lost != "" || x.isStopTask(t) {
 		return false
 	}
 	for _, a := range x.artifactsOf(t) {
 		if err := x.checkMarks(t.Env, a.Ref); err != nil {
-			x.drop(t, events.Failed, err)
+			x.dropTask(t, events.Failed, err)
 			return true
 		}
 		if v := x.verdictOn(t.Env, a); v.Outdated && !x.s.Retried { // an earlier task under this lock ran for another deployment
-			x.end(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
+			x.endTask(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
 			return true
 		}
 	}
@@ -148,21 +150,21 @@ func isOutdated(outcome string, err *events.TaskError) bool {
 	return outcome == events.Superseded && err != nil && err.Code == events.CodeOutdated
 }
 
-// recheckPromotion asks again for the proofs that let a run into an environment,
-// because an artifact may have been rolled back while the run waited. It reports
-// whether the run has to wait for the responses, which it does with the lock.
+// recheckPromotion requests the promotion proofs for an environment again, because
+// an artifact may have been rolled back while the run waited. It reports whether the
+// run must wait for the responses, which it does while holding the lock.
 func (x *step) recheckPromotion(g *record.Granted) bool {
 	env := g.Environment
-	p := x.promotion(env)
+	p := x.promotionSpec(env)
 	if g.Versions == nil || p == nil || x.s.Glass[env] != nil {
 		return false
 	}
 	var keys []string
 	for _, artifact := range x.artifactsFor(env) {
-		for _, from := range x.known(p.Environments...) {
-			key := soakKey(from, artifact, p.Soak.D().Milliseconds())
+		for _, from := range x.stableEnvNames(p.Environments...) {
+			key := soakProofKey(from, artifact, p.Soak.D().Milliseconds())
 			proof := x.s.Proofs[key]
-			if proof == nil || !proof.Proven && !x.rechecking(key) || proof.By == x.s.ID && x.s.Put[from] != nil { // nothing changes there while the run has that lock
+			if proof == nil || !proof.Proven && !x.isRechecking(key) || proof.By == x.s.ID && x.s.Put[from] != nil { // nothing changes there while the run has that lock
 				continue
 			}
 			keys = append(keys, key)
@@ -176,13 +178,13 @@ func (x *step) recheckPromotion(g *record.Granted) bool {
 		}
 	}
 	if len(keys) > 0 {
-		set(&x.s.Rechecks, env, keys)
+		setEntry(&x.s.Rechecks, env, keys)
 	}
 	return len(keys) > 0
 }
 
-// rechecking reports whether a proof was requested again and has no response yet.
-func (x *step) rechecking(key string) bool {
+// isRechecking reports whether a proof was requested again and has no response yet.
+func (x *step) isRechecking(key string) bool {
 	for _, keys := range x.s.Rechecks {
 		if slices.Contains(keys, key) {
 			return true
@@ -199,9 +201,9 @@ func (x *step) finishRecheck(key string) {
 			continue
 		}
 		delete(x.s.Rechecks, env)
-		working := slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Env == env && t.Status != taskLocked && t.Status != taskDone })
-		if x.s.Grants[env] > 0 && !working && (x.paused() || !x.cleared(env)) {
-			x.release(env)
+		working := slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Env == env && t.Status != taskAwaitingEnv && t.Status != taskDone })
+		if x.s.Grants[env] > 0 && !working && (x.isPaused() || !x.mayEnter(env)) {
+			x.releaseLock(env)
 		}
 	}
 }

@@ -13,49 +13,50 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// An analysis takes a sample of each metric every so often, as short tasks of
-// the kind sample, and judges each one: it passes, it fails, or it is neither.
-// A rule that errs, or a sample that nobody could take, is neither.
+// An analysis samples each metric periodically, using short tasks of kind sample.
+// Each sample passes, fails or is inconclusive. A sample is inconclusive if its rule
+// cannot be evaluated or no worker could take it.
 
 const (
-	sampleStart   = time.Minute // a sample that no worker took by then is none
-	sampleTimeout = time.Minute
-	maxSamples    = 100 // kept of a metric, the latest ones
+	sampleStartTimeout = time.Minute // a sample is inconclusive if no worker has taken it by then
+	sampleTimeout      = time.Minute
+	maxSamples         = 100 // most recent samples kept per metric
 )
 
-// Verdicts on a sample.
+// Sample verdicts.
 const (
-	samplePass    = "pass"
-	sampleFail    = "fail"
-	sampleNeither = "inconclusive"
+	samplePass         = "pass"
+	sampleFail         = "fail"
+	sampleInconclusive = "inconclusive"
 )
 
-// beginAnalysis begins an analysis of some length.
+// beginAnalysis starts an analysis step that lasts for d.
 func (x *step) beginAnalysis(t *Task, d time.Duration) {
 	t.Status = taskAnalyzing
 	t.Roll.Began, t.Roll.Until = x.now, x.now+d.Milliseconds()
 	t.Roll.Metrics = map[string]*Metric{}
-	for _, m := range x.metrics(t, false) {
+	for _, m := range x.analysisMetrics(t, false) {
 		t.Roll.Metrics[m.Name] = &Metric{}
-		t.Roll.next(m, x.now)
+		t.Roll.scheduleSample(m, x.now)
 	}
 }
 
-// metrics are those of a deployment that are watched through all steps, or the others.
-func (x *step) metrics(t *Task, watched bool) (some []*workflows.Metric) {
-	if d := x.deployOf(t); d != nil {
+// analysisMetrics returns a deployment's watched metrics, which are evaluated during
+// all steps, or its other metrics.
+func (x *step) analysisMetrics(t *Task, watched bool) (selected []*workflows.Metric) {
+	if d := x.deploySpec(t); d != nil {
 		for _, m := range d.Analysis {
 			if m.Watch == watched {
-				some = append(some, m)
+				selected = append(selected, m)
 			}
 		}
 	}
-	return some
+	return selected
 }
 
-// next plans the next sample of a metric: a whole number of periods after the
-// beginning, up to the end.
-func (r *Roll) next(m *workflows.Metric, now int64) {
+// scheduleSample schedules the next sample of a metric at a whole number of
+// intervals after the start, unless that is after the end.
+func (r *Roll) scheduleSample(m *workflows.Metric, now int64) {
 	began, until := r.Began, r.Until
 	if m.Watch {
 		began, until = r.Watch.Began, math.MaxInt64
@@ -65,19 +66,20 @@ func (r *Roll) next(m *workflows.Metric, now int64) {
 	if at > until {
 		at = 0
 	}
-	r.seen(m).NextAt = at
+	r.metricState(m).NextAt = at
 }
 
-// seen is what was seen of a metric.
-func (r *Roll) seen(m *workflows.Metric) *Metric {
+// metricState returns the samples collected for a metric.
+func (r *Roll) metricState(m *workflows.Metric) *Metric {
 	if m.Watch {
 		return r.Watch.Metrics[m.Name]
 	}
 	return r.Metrics[m.Name]
 }
 
-// goOn moves the times of an analysis by as long as it stood still.
-func (r *Roll) goOn(now int64) {
+// resumeTimers shifts the times of a step by the duration for which it was
+// suspended.
+func (r *Roll) resumeTimers(now int64) {
 	d := now - r.Stopped
 	r.Began, r.Until, r.Stopped, r.Late = r.Began+d, r.Until+d, 0, false
 	for _, m := range r.Metrics {
@@ -87,64 +89,64 @@ func (r *Roll) goOn(now int64) {
 	}
 }
 
-func (x *step) takeSamples(t *Task, metrics []*workflows.Metric) {
+func (x *step) queueDueSamples(t *Task, metrics []*workflows.Metric) {
 	for _, m := range metrics {
-		if seen := t.Roll.seen(m); seen.NextAt > 0 && seen.NextAt <= x.now {
-			seen.NextAt = 0 // until this one is there
-			x.sample(t, m)
+		if seen := t.Roll.metricState(m); seen.NextAt > 0 && seen.NextAt <= x.now {
+			seen.NextAt = 0 // rescheduled when this sample ends
+			x.queueSample(t, m)
 		}
 	}
 }
 
-// sample asks for one measurement.
-func (x *step) sample(t *Task, m *workflows.Metric) {
+// queueSample creates a task for one measurement.
+func (x *step) queueSample(t *Task, m *workflows.Metric) {
 	x.s.Parts++
-	t.Roll.seen(m).Asked++
+	t.Roll.metricState(m).Asked++
 	s := &Task{Path: t.Path + "." + m.Name, Of: t.Path, Part: x.s.Parts, Kind: "sample", Pool: t.Pool, Runs: events.RunsRepeatable, Attempt: 1,
-		With: x.sampleWith(t, m)}
+		With: x.sampleInputs(t, m)}
 	x.s.Tasks = append(x.s.Tasks, s)
-	x.queue(s)
+	x.queueTask(s)
 }
 
-// sampleEnded judges a sample that was taken, or could not be.
-func (x *step) sampleEnded(s *Task, outputs record.Values) {
-	t := x.s.taskAt(s.Of)
-	if t == nil || t.Roll == nil || x.cancelling() {
+// handleSampleEnd evaluates a finished sample task, whether or not it succeeded.
+func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
+	t := x.s.taskByPath(s.Of)
+	if t == nil || t.Roll == nil || x.isCanceling() {
 		return
 	}
-	i := slices.IndexFunc(x.deployOf(t).Analysis, func(m *workflows.Metric) bool { return t.Path+"."+m.Name == s.Path })
+	i := slices.IndexFunc(x.deploySpec(t).Analysis, func(m *workflows.Metric) bool { return t.Path+"."+m.Name == s.Path })
 	if i < 0 {
 		return // unreachable unless the definition is not the pinned one
 	}
-	m := x.deployOf(t).Analysis[i]
-	if m.Watch && !t.watched() || !m.Watch && t.Status != taskAnalyzing {
+	m := x.deploySpec(t).Analysis[i]
+	if m.Watch && !t.isWatched() || !m.Watch && t.Status != taskAnalyzing {
 		return
 	}
-	seen := t.Roll.seen(m)
+	seen := t.Roll.metricState(m)
 	if s.Outcome == events.Succeeded {
-		x.judgeSample(t, i, outputs)
+		x.recordSample(t, i, outputs)
 	} else {
-		seen.Last, seen.Why = sampleNeither, "sampling failed: "+s.Error.Message
+		seen.Last, seen.Why = sampleInconclusive, "sampling failed: "+s.Error.Message
 	}
-	if seen.Last == sampleNeither {
+	if seen.Last == sampleInconclusive {
 		seen.Neither++
 	}
 	now := x.now
-	if t.Roll.Stopped > 0 && !m.Watch { // its time stands still
+	if t.Roll.Stopped > 0 && !m.Watch { // the analysis timer is suspended
 		now = t.Roll.Stopped
 	}
-	t.Roll.next(m, now)
+	t.Roll.scheduleSample(m, now)
 	if m.Watch {
-		x.judgeWatch(t)
+		x.evaluateWatch(t)
 		return
 	}
-	x.judgeAnalysis(t)
+	x.evaluateAnalysis(t)
 }
 
-// judgeSample judges a sample by the rules of its metric.
-func (x *step) judgeSample(t *Task, i int, outputs record.Values) {
-	m := x.deployOf(t).Analysis[i]
-	seen, began := t.Roll.seen(m), t.Roll.Began
+// recordSample stores a sample and evaluates it with the rules of its metric.
+func (x *step) recordSample(t *Task, i int, outputs record.Values) {
+	m := x.deploySpec(t).Analysis[i]
+	seen, began := t.Roll.metricState(m), t.Roll.Began
 	if m.Watch {
 		began = t.Roll.Watch.Began
 	}
@@ -162,18 +164,18 @@ func (x *step) judgeSample(t *Task, i int, outputs record.Values) {
 	if b, ok := outputs["baseline"].(float64); ok {
 		extra["baseline"], seen.Baseline = b, &b
 	}
-	seen.Last, seen.Why = x.verdict(t, m, fmt.Sprintf("spec.states.%s.%s.analysis[%d]", t.definedAt(), t.Kind, i), extra)
+	seen.Last, seen.Why = x.sampleVerdict(t, m, fmt.Sprintf("spec.states.%s.%s.analysis[%d]", t.definitionPath(), t.Kind, i), extra)
 	if seen.Last == sampleFail {
 		seen.Failed++
 	}
 }
 
-// verdict says what the rules of a metric make of a sample, and why where it
-// is neither.
-func (x *step) verdict(t *Task, m *workflows.Metric, path string, extra map[string]any) (verdict, why string) {
-	pass, err := x.rule(m.Pass, path+".pass", extra)
+// sampleVerdict returns the verdict of a metric's rules on a sample, with a reason
+// if it is inconclusive.
+func (x *step) sampleVerdict(t *Task, m *workflows.Metric, path string, extra map[string]any) (verdict, why string) {
+	pass, err := x.evalWorkflowRule(m.Pass, path+".pass", extra)
 	if err != nil {
-		return sampleNeither, err.Error()
+		return sampleInconclusive, err.Error()
 	}
 	if m.Fail == nil {
 		if pass {
@@ -181,89 +183,92 @@ func (x *step) verdict(t *Task, m *workflows.Metric, path string, extra map[stri
 		}
 		return sampleFail, ""
 	}
-	fail, err := x.rule(m.Fail, path+".fail", extra)
+	fail, err := x.evalWorkflowRule(m.Fail, path+".fail", extra)
 	switch {
 	case err != nil:
-		return sampleNeither, err.Error()
+		return sampleInconclusive, err.Error()
 	case fail:
 		return sampleFail, ""
 	case pass:
 		return samplePass, ""
 	}
-	return sampleNeither, "it meets neither the pass nor the fail condition"
+	return sampleInconclusive, "it meets neither the pass nor the fail condition"
 }
 
-// judgeAnalysis ends the analysis when it is decided: too many samples of a
-// metric have failed, or its time is over and the last samples are there.
-func (x *step) judgeAnalysis(t *Task) {
+// evaluateAnalysis ends the analysis once its result is known: too many samples of a
+// metric have failed, or the period is over and the last samples have arrived.
+func (x *step) evaluateAnalysis(t *Task) {
 	if t.Status != taskAnalyzing {
 		return
 	}
 	var failed, open []string
-	for _, m := range x.metrics(t, false) {
+	for _, m := range x.analysisMetrics(t, false) {
 		seen := t.Roll.Metrics[m.Name]
 		switch {
 		case seen.Failed > m.Failures:
 			failed = append(failed, t.metricText(m, seen))
-		case x.unheard(t, seen):
+		case x.isFirstDeployWithoutData(t, seen):
 		case seen.Last != samplePass && seen.Last != sampleFail, seen.Neither > m.MayBeInconclusive():
 			open = append(open, t.metricText(m, seen))
 		}
 	}
 	switch {
 	case len(failed) > 0:
-		x.judged(t, events.Failed, failed)
-		x.undoRoll(t, events.Failed, x.analysisFailed(t, failed))
+		x.emitAnalysisResult(t, events.Failed, failed)
+		x.abortRollout(t, events.Failed, x.analysisError(t, failed))
 	case x.now < t.Roll.Until, t.Roll.Stopped > 0:
-	case x.sampling(t):
+	case x.hasPendingSample(t):
 		t.Roll.Late = true
 	case len(open) > 0:
-		x.analysisInconclusive(t, open)
+		x.endAnalysisInconclusive(t, open)
 	default:
 		var passed []string
-		for _, m := range x.metrics(t, false) {
+		for _, m := range x.analysisMetrics(t, false) {
 			passed = append(passed, t.metricText(m, t.Roll.Metrics[m.Name]))
 		}
-		x.judged(t, events.Succeeded, passed)
-		x.stepDone(t)
+		x.emitAnalysisResult(t, events.Succeeded, passed)
+		x.nextRolloutStep(t)
 	}
 }
 
-func (x *step) analysisFailed(t *Task, why []string) *events.TaskError {
-	return &events.TaskError{Code: "analysis_failed", Message: "analysis failed" + x.atStep(t) + ": " + joinLines(why)}
+func (x *step) analysisError(t *Task, why []string) *events.TaskError {
+	return &events.TaskError{Code: "analysis_failed", Message: "analysis failed" + x.atStep(t) + ": " + joinWithSemicolons(why)}
 }
 
-// analysisInconclusive ends a deployment where it is: people judge it.
-func (x *step) analysisInconclusive(t *Task, why []string) {
+// endAnalysisInconclusive ends a deployment without rolling it back, so that a user
+// can decide.
+func (x *step) endAnalysisInconclusive(t *Task, why []string) {
 	x.stopSamples(t)
-	x.judged(t, events.Inconclusive, why)
-	x.end(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "analysis was inconclusive" + x.atStep(t) + ": " + joinLines(why)})
+	x.emitAnalysisResult(t, events.Inconclusive, why)
+	x.endTask(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "analysis was inconclusive" + x.atStep(t) + ": " + joinWithSemicolons(why)})
 }
 
-// unheard reports whether a metric never had a value in a deployment that
-// replaces nothing. That has no users yet who could be measured, so it goes on;
-// a flag has the users of what is deployed.
-func (x *step) unheard(t *Task, seen *Metric) bool {
+// isFirstDeployWithoutData reports whether a metric has never had a value in a
+// deployment that replaces nothing. Such a deployment has no users to measure yet,
+// so it continues. This does not apply to a flag, whose application already has
+// users.
+func (x *step) isFirstDeployWithoutData(t *Task, seen *Metric) bool {
 	e := x.effectOf(t)
-	return len(seen.Samples) == 0 && e != nil && e.there() && e.Previous == "" && !t.releases()
+	return len(seen.Samples) == 0 && e != nil && e.hasDeployedStep() && e.Previous == "" && !t.isFlagRelease()
 }
 
-func (x *step) judged(t *Task, outcome string, why []string) {
+func (x *step) emitAnalysisResult(t *Task, outcome string, why []string) {
 	x.emit(events.DeploymentJudged, events.Happening{State: t.Path, Environment: t.Env, Outcome: outcome, Reasons: why})
 }
 
-// sampling reports whether a sample of the present analysis is under way.
-func (x *step) sampling(t *Task) bool {
-	return slices.ContainsFunc(x.metrics(t, false), func(m *workflows.Metric) bool {
-		s := x.s.taskAt(t.Path + "." + m.Name)
+// hasPendingSample reports whether a sample of the current analysis is still in
+// progress.
+func (x *step) hasPendingSample(t *Task) bool {
+	return slices.ContainsFunc(x.analysisMetrics(t, false), func(m *workflows.Metric) bool {
+		s := x.s.taskByPath(t.Path + "." + m.Name)
 		return s != nil && s.Status != taskDone
 	})
 }
 
-// stopSamples tells the samples of a deployment to stop.
+// stopSamples cancels the sample tasks of a deployment.
 func (x *step) stopSamples(t *Task) {
 	for _, s := range x.s.Tasks {
-		if s.Of == t.Path && !x.undoes(s) {
+		if s.Of == t.Path && !x.isUndo(s) {
 			x.cancelTask(s)
 		}
 	}
@@ -280,12 +285,12 @@ func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 		s += " at " + record.Text(seen.Samples[n-1])
 	}
 	if baseline := "old version"; seen.Baseline != nil {
-		if t.releases() {
+		if t.isFlagRelease() {
 			baseline = "other users"
 		}
 		s += fmt.Sprintf(" (%s %s)", baseline, record.Text(*seen.Baseline))
 	}
-	s += prefixed(" because ", seen.Why)
+	s += prefixIfSet(" because ", seen.Why)
 	if seen.Failed > 0 {
 		s += fmt.Sprintf(", with %s and %d allowed", render.Count(seen.Failed, "failure"), m.Failures)
 	}
@@ -295,27 +300,28 @@ func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 	return s
 }
 
-// sampleWith is what a sample is told: the question, how long it looks back, and
-// by what the new version and the one before it can be told apart.
-func (x *step) sampleWith(t *Task, m *workflows.Metric) record.Values {
-	with := record.Values{"query": texts(m.Query), "metric": m.Name, "artifact": t.Artifact, "window": m.Every.D().String()}
-	if t.releases() {
-		with["version"], with["baseline"] = x.variants(t.Env)
+// sampleInputs returns the inputs of a sample task: the query, the lookback window,
+// and the attributes that distinguish the new version from the previous one.
+func (x *step) sampleInputs(t *Task, m *workflows.Metric) record.Values {
+	with := record.Values{"query": toAnyMap(m.Query), "metric": m.Name, "artifact": t.Artifact, "window": m.Every.D().String()}
+	if t.isFlagRelease() {
+		with["version"], with["baseline"] = x.flagVariantAttrs(t.Env)
 		return with
 	}
-	with["version"] = versionOf(t.Artifact, x.sourceOf(t.Artifact))
+	with["version"] = versionAttrs(t.Artifact, x.sourceOf(t.Artifact))
 	if e := x.effectOf(t); e != nil && e.Previous != "" {
 		var s record.Source
 		if e.Before != nil && SameArtifact(e.Before.Artifact, e.Previous) {
 			s = e.Before.Source
 		}
-		with["baseline"] = versionOf(e.Previous, s)
+		with["baseline"] = versionAttrs(e.Previous, s)
 	}
 	return with
 }
 
-// variants describes what users with a flag get, and others.
-func (x *step) variants(place string) (on, off map[string]any) {
+// flagVariantAttrs returns the attributes that identify the users for whom a flag is
+// on, and those for whom it is off.
+func (x *step) flagVariantAttrs(place string) (on, off map[string]any) {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(place))
 	spec := &workflows.FlagSpec{}
 	if f := x.d.Now.Flags[flag]; f != nil {
@@ -327,8 +333,9 @@ func (x *step) variants(place string) (on, off map[string]any) {
 	return users(spec.On()), users(spec.Off())
 }
 
-// versionOf describes an artifact by the names that rules of environments know.
-func versionOf(artifact string, s record.Source) map[string]any {
+// versionAttrs describes an artifact with the field names that environment rules
+// use.
+func versionAttrs(artifact string, s record.Source) map[string]any {
 	v := map[string]any{"digest": events.ArtifactDigest(artifact)}
 	for name, text := range map[string]string{"repository": s.Repository, "commit": s.Commit, "branch": s.Branch, "tag": s.Tag} {
 		if text != "" {

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events/wire/wiretest"
 )
 
-func TestWhatIsAppendedIsPlainJSON(t *testing.T) {
+func TestAppendJSON_MatchesMarshal(t *testing.T) {
 	wiretest.Same[run.State](t)
 	wiretest.Same[run.Visited](t)
 	wiretest.Same[run.Task](t)

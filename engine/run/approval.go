@@ -14,124 +14,128 @@ import (
 )
 
 func init() {
-	kinds["approval"] = kind{
+	stateKinds["approval"] = stateKind{
 		begin: func(x *step, st *workflows.State) {
-			x.ask(x.known(st.Approval.Environments...), st.Approval.Expires.D(), false)
+			x.openStateApproval(x.stableEnvNames(st.Approval.Environments...), st.Approval.Expires.D(), false)
 		},
-		over: func(x *step, _ *workflows.State) (string, *events.TaskError, bool) { return x.approvalOutcome() },
+		outcome: func(x *step, _ *workflows.State) (string, *events.TaskError, bool) { return x.approvalOutcome() },
 	}
 }
 
-// ask opens an approval at the present state. Where nobody needs to say
-// anything, nobody is asked: it closes at once.
-func (x *step) ask(envs []string, expires time.Duration, implicit bool) {
-	x.open(&Approval{State: x.s.At, Visit: x.s.Visit, Implicit: implicit, Envs: envs}, expires)
+// openStateApproval opens an approval for the current state. If no decision is
+// needed, nobody is notified and the approval closes immediately.
+func (x *step) openStateApproval(envs []string, expires time.Duration, implicit bool) {
+	x.openApproval(&Approval{State: x.s.At, Visit: x.s.Visit, Implicit: implicit, Envs: envs}, expires)
 }
 
-func (x *step) open(a *Approval, expires time.Duration) {
+func (x *step) openApproval(a *Approval, expires time.Duration) {
 	a.AskedAt = x.now
 	if expires > 0 {
 		a.Expires = x.now + expires.Milliseconds()
 	}
-	x.remindLater(a)
-	a.Content, a.Bound = x.content(a)
-	x.keepVotes(a)
+	x.scheduleReminders(a)
+	a.Content, a.Bound = x.approvalContent(a)
+	x.inheritVotes(a)
 	x.s.Open = a
-	if a.Unasked = len(x.barred(a)) > 0; a.Unasked {
+	if a.Unasked = len(x.blockingRules(a)) > 0; a.Unasked {
 		return
 	}
-	if missing := x.missing(a); len(missing) > 0 {
-		x.request(a, missing)
+	if missing := x.unmetRequirements(a); len(missing) > 0 {
+		x.emitApprovalRequested(a, missing)
 	}
 }
 
-// barred tells which rules of an approval's environments keep it open whatever
-// people say. As long as there are any, nobody is asked.
-func (x *step) barred(a *Approval) []string {
-	defer func(mute bool) { x.mute = mute }(x.mute)
-	x.mute = true
+// blockingRules returns the failing environment rules that no decision can satisfy.
+// Approvers are not notified while there are any.
+func (x *step) blockingRules(a *Approval) []string {
+	defer func(mute bool) { x.dryRun = mute }(x.dryRun)
+	x.dryRun = true
 	var missing []string
 	for _, env := range a.Envs {
-		for _, message := range x.unmet(env, false) {
+		for _, message := range x.failingRules(env, false) {
 			missing = append(missing, a.qualify(message, x.d.Now.Called(env)))
 		}
 	}
 	return missing
 }
 
-// askLater asks people for an approval as soon as only they keep it open.
-func (x *step) askLater(a *Approval) {
+// requestIfUnblocked requests a deferred approval once only decisions are missing.
+func (x *step) requestIfUnblocked(a *Approval) {
 	was := a.Unasked
-	if a.Unasked = len(x.barred(a)) > 0; a.Unasked || !was {
+	if a.Unasked = len(x.blockingRules(a)) > 0; a.Unasked || !was {
 		return
 	}
-	if missing := x.missing(a); len(missing) > 0 {
-		x.request(a, missing)
+	if missing := x.unmetRequirements(a); len(missing) > 0 {
+		x.emitApprovalRequested(a, missing)
 	}
 }
 
-// request tells people that an approval waits for them, and for what.
-func (x *step) request(a *Approval, missing []string) {
+// emitApprovalRequested announces that an approval is pending and what it still
+// needs.
+func (x *step) emitApprovalRequested(a *Approval, missing []string) {
 	x.emit(events.ApprovalRequested, events.Happening{State: a.State, Visit: a.Visit, Environments: a.About(), Missing: missing,
 		Content: a.Content, Deadline: timePtr(a.Expires)})
 }
 
-// cannot says why a person's decision would not count for an approval, or "".
-func (x *step) cannot(a *Approval, who string, roles []string) string {
-	return x.refusal(a, who, roles, x.authorsKnown())
+// ineligibleReason returns why a user's decision would not count toward an approval,
+// or "".
+func (x *step) ineligibleReason(a *Approval, who string, roles []string) string {
+	return x.ineligibleReasonWith(a, who, roles, x.authorsKnown())
 }
 
-// refusal is cannot, where known tells whether it is known who wrote the change.
-func (x *step) refusal(a *Approval, who string, roles []string, known bool) string {
-	_, why := x.refused(a, who, roles, known)
+// ineligibleReasonWith is like ineligibleReason, but the caller states whether the
+// authors of the change are known.
+func (x *step) ineligibleReasonWith(a *Approval, who string, roles []string, known bool) string {
+	_, why := x.checkEligibility(a, who, roles, known)
 	return why
 }
 
-// refused is refusal with a word for the reason.
-func (x *step) refused(a *Approval, who string, roles []string, known bool) (code, why string) {
+// checkEligibility is like ineligibleReasonWith, but also returns a reason code.
+func (x *step) checkEligibility(a *Approval, who string, roles []string, known bool) (code, why string) {
 	if !x.mayApprove(a, roles) {
 		return events.CannotPermission, deniedText(who, roles, "approve runs of "+x.s.Workflow)
 	}
-	spec := x.spec(a)
+	spec := x.approvalSpec(a)
 	if spec == nil {
 		return "", ""
 	}
 	for _, ex := range spec.Exclude {
 		switch {
 		case ex == "authors" && !known:
-			return events.CannotAuthors, x.whyNoAuthors() + ", and authors cannot approve their own change"
-		case ex == "authors" && slices.Contains(x.authors(), x.eyes(who)):
-			return events.CannotAuthor, fmt.Sprintf("%s is an author of this change%s", who, bracketed(x.s.AuthorsOf))
-		case ex == "starter" && x.eyes(who) == x.s.starter() && !keptVote(a, who):
+			return events.CannotAuthors, x.unknownAuthorsReason() + ", and authors cannot approve their own change"
+		case ex == "authors" && slices.Contains(x.currentAuthorNames(), x.canonicalVoter(who)):
+			return events.CannotAuthor, fmt.Sprintf("%s is an author of this change%s", who, parenthesize(x.s.AuthorsOf))
+		case ex == "starter" && x.canonicalVoter(who) == x.s.starter() && !hasInheritedVote(a, who):
 			return events.CannotStarter, fmt.Sprintf("%s started this run", who)
-		case x.eyes(x.nameOf(ex)) == x.eyes(who):
+		case x.canonicalVoter(x.currentUserName(ex)) == x.canonicalVoter(who):
 			return events.CannotExcluded, fmt.Sprintf("the workflow excludes %s from this approval", who)
 		}
 	}
 	if spec.Rule == nil && len(x.environmentRules(a.Envs)) == 0 {
-		if why = x.noSeat(spec, who, roles); why != "" {
+		if why = x.noSeatReason(spec, who, roles); why != "" {
 			return events.CannotRole, why
 		}
 	}
 	return "", ""
 }
 
-// keptVote reports whether a person's last vote is one that a restart took over.
-// Requesting the restart does not void it.
-func keptVote(a *Approval, who string) bool {
-	vote, _ := lastWord(a.Said, who)
+// hasInheritedVote reports whether a user's last vote is one that a restart
+// inherited. Requesting the restart does not void it.
+func hasInheritedVote(a *Approval, who string) bool {
+	vote, _ := latestDecision(a.Said, who)
 	return vote.Kept && vote.Lapsed == ""
 }
 
-// noSeat says that a holder of roles can fill no seat of a quorum, or "".
-func (x *step) noSeat(spec *workflows.Approval, who string, roles []string) string {
+// noSeatReason returns why a user with the given roles cannot fill any seat of the
+// quorum, or "".
+func (x *step) noSeatReason(spec *workflows.Approval, who string, roles []string) string {
 	if spec == nil || len(spec.Quorum) == 0 || slices.ContainsFunc(spec.Quorum, func(q *workflows.Seat) bool { return slices.Contains(roles, q.Role) }) {
 		return ""
 	}
 	return fmt.Sprintf("%s has %s, but approvers need the role %s", who, heldRolesText(roles), quorumRoles(spec.Quorum))
 }
 
-// mayApprove reports whether holders of roles may decide on an approval.
+// mayApprove reports whether the roles grant permission to decide on an approval.
 func (x *step) mayApprove(a *Approval, roles []string) bool {
 	return x.d.Now.Permits(roles, workflows.ActRunApprove, workflows.ApprovalOf(x.d.Workflow, a.About()))
 }
@@ -154,10 +158,11 @@ func rolesText(roles []string) string {
 	return joinWords(roles)
 }
 
-// spec is the approval's definition; nil for one that an environment asks for.
-func (x *step) spec(a *Approval) *workflows.Approval {
+// approvalSpec returns the definition of an approval, or nil for one that an
+// environment's rules require.
+func (x *step) approvalSpec(a *Approval) *workflows.Approval {
 	if a.Step > 0 {
-		return x.specOfStep(a)
+		return x.stepApprovalSpec(a)
 	}
 	if st := x.d.Workflow.Spec.States[a.State]; st != nil && !a.Implicit {
 		return st.Approval
@@ -165,50 +170,51 @@ func (x *step) spec(a *Approval) *workflows.Approval {
 	return nil
 }
 
-// lacking tells in words what an approval lacks of the workflow's own quorum
-// and rule.
-func (x *step) lacking(a *Approval) (missing []string) {
-	spec := x.spec(a)
-	if spec == nil || x.automatic(a) {
+// unmetWorkflowRequirements describes what an approval still needs to satisfy the
+// workflow's own quorum and rule.
+func (x *step) unmetWorkflowRequirements(a *Approval) (missing []string) {
+	spec := x.approvalSpec(a)
+	if spec == nil || x.isAutoApproved(a) {
 		return nil
 	}
-	yes := inForce(a.Said, events.Approve, x.now)
-	for i, empty := range seated(spec.Quorum, yes) {
+	yes := activeDecisions(a.Said, events.Approve, x.now)
+	for i, empty := range unfilledSeats(spec.Quorum, yes) {
 		if empty > 0 {
 			missing = append(missing, render.MissingApprovals(events.SeatView{Role: spec.Quorum[i].Role, Count: spec.Quorum[i].Count, Taken: spec.Quorum[i].Count - empty}))
 		}
 	}
 	if spec.Rule != nil {
-		ok, err := x.rule(spec.Rule, approvalPath(a, "rule"), x.approvalScope(a))
+		ok, err := x.evalWorkflowRule(spec.Rule, approvalPath(a, "rule"), x.approvalScope(a))
 		if err != nil {
-			missing = append(missing, "the approval rule cannot be evaluated"+x.because(err))
+			missing = append(missing, "the approval rule cannot be evaluated"+x.errorSuffix(err))
 		} else if !ok {
-			missing = append(missing, x.message(spec.Message, x.approvalScope(a), "needs "+spec.Rule.Source))
+			missing = append(missing, x.renderMessage(spec.Message, x.approvalScope(a), "needs "+spec.Rule.Source))
 		}
 	}
 	if len(spec.Quorum) == 0 && spec.Rule == nil && len(x.environmentRules(a.Envs)) == 0 && len(yes) == 0 {
 		missing = append(missing, "needs 1 approval")
 	}
 	if last := len(missing) - 1; last >= 0 && spec.Rule == nil {
-		missing[last] += bracketed(x.message(spec.Message, x.approvalScope(a), ""))
+		missing[last] += parenthesize(x.renderMessage(spec.Message, x.approvalScope(a), ""))
 	}
 	return missing
 }
 
-// assess tells whether an approval is complete, and in words what is missing.
-func (x *step) assess(a *Approval) (complete bool, missing []string) {
-	missing = x.lacking(a)
+// evaluateApproval reports whether an approval is complete, and describes what is
+// missing.
+func (x *step) evaluateApproval(a *Approval) (complete bool, missing []string) {
+	missing = x.unmetWorkflowRequirements(a)
 	for _, r := range x.environmentRules(a.Envs) {
-		said := slices.Concat(x.approvalsFor(r.env), a.Said)
-		if ok, why := x.environmentRule(r, said); !ok {
-			missing = append(missing, a.qualify(why, r.name))
+		said := slices.Concat(x.votesForEnvironment(r.env), a.Said)
+		if ok, why := x.evalEnvironmentRule(r, said); !ok {
+			missing = append(missing, a.qualify(why, r.envName))
 		}
 	}
-	for _, d := range inForce(a.Said, events.RequestChanges, x.now) {
-		missing = append(missing, cmp.Or(prefixed(d.User+" requested changes: ", d.Comment), d.User+" requested changes"))
+	for _, d := range activeDecisions(a.Said, events.RequestChanges, x.now) {
+		missing = append(missing, cmp.Or(prefixIfSet(d.User+" requested changes: ", d.Comment), d.User+" requested changes"))
 	}
-	if err := x.rejectError; err != nil && x.spec(a) != nil {
-		missing = append(missing, "the reject rule cannot be evaluated"+x.because(err))
+	if err := x.rejectError; err != nil && x.approvalSpec(a) != nil {
+		missing = append(missing, "the reject rule cannot be evaluated"+x.errorSuffix(err))
 	}
 	return len(missing) == 0, missing
 }
@@ -221,14 +227,14 @@ func (a *Approval) qualify(message, environment string) string {
 	return message
 }
 
-func prefixed(prefix, s string) string {
+func prefixIfSet(prefix, s string) string {
 	if s == "" {
 		return ""
 	}
 	return prefix + s
 }
 
-func bracketed(s string) string {
+func parenthesize(s string) string {
 	if s == "" {
 		return ""
 	}
@@ -246,75 +252,78 @@ func approvalPath(a *Approval, key string) string {
 	return "spec.states." + a.State + ".approval." + key
 }
 
-// automatic reports whether the workflow's own quorum and rule are not needed.
-// A condition that errs asks people.
-func (x *step) automatic(a *Approval) bool {
-	spec := x.spec(a)
+// isAutoApproved reports whether the auto condition waives the workflow's own quorum
+// and rule. A condition that cannot be evaluated waives nothing.
+func (x *step) isAutoApproved(a *Approval) bool {
+	spec := x.approvalSpec(a)
 	if spec == nil || spec.Auto == nil {
 		return false
 	}
-	ok, err := x.rule(spec.Auto, approvalPath(a, "auto"), x.approvalScope(a))
+	ok, err := x.evalWorkflowRule(spec.Auto, approvalPath(a, "auto"), x.approvalScope(a))
 	return ok && err == nil
 }
 
-// rejected tells whether what people said ends the approval, and whose word it is.
-func (x *step) rejected(a *Approval) (Decision, bool) {
-	no := inForce(a.Said, events.Reject, x.now)
+// findRejection returns the decision that rejects the approval, and whether there is
+// one.
+func (x *step) findRejection(a *Approval) (Decision, bool) {
+	no := activeDecisions(a.Said, events.Reject, x.now)
 	x.rejectError = nil
 	if len(no) == 0 {
 		return Decision{}, false
 	}
-	if spec := x.spec(a); spec != nil && spec.Reject != nil {
-		ok, err := x.rule(spec.Reject, approvalPath(a, "reject"), x.approvalScope(a))
+	if spec := x.approvalSpec(a); spec != nil && spec.Reject != nil {
+		ok, err := x.evalWorkflowRule(spec.Reject, approvalPath(a, "reject"), x.approvalScope(a))
 		x.rejectError = err
 		return no[len(no)-1], ok && err == nil
 	}
 	return no[0], true
 }
 
-// missing tells in words what an approval still needs; it decides nothing.
-func (x *step) missing(a *Approval) []string {
-	defer func(mute bool) { x.mute = mute }(x.mute)
-	x.mute = true
-	x.rejected(a)
-	_, missing := x.assess(a)
+// unmetRequirements describes what an approval still needs, without recording any
+// rule decisions.
+func (x *step) unmetRequirements(a *Approval) []string {
+	defer func(mute bool) { x.dryRun = mute }(x.dryRun)
+	x.dryRun = true
+	x.findRejection(a)
+	_, missing := x.evaluateApproval(a)
 	return missing
 }
 
-// approvalsFor gives the words in force of approvals that this run was given
-// for an environment, as long as what they approved is still what would be
+// votesForEnvironment returns the active votes of the run's completed approvals for
+// an environment, provided that the approved content is still what would be
 // deployed.
-func (x *step) approvalsFor(env string) []Decision {
+func (x *step) votesForEnvironment(env string) []Decision {
 	var said []Decision
 	for _, a := range x.s.Given {
 		if !slices.Contains(a.Envs, env) {
 			continue
 		}
-		if content, _ := x.content(a); content == a.Content {
-			a = x.today(a)
-			said = slices.Concat(said, inForce(a.Said, events.Approve, x.now), inForce(a.Said, events.Reject, x.now))
+		if content, _ := x.approvalContent(a); content == a.Content {
+			a = x.withCurrentVotes(a)
+			said = slices.Concat(said, activeDecisions(a.Said, events.Approve, x.now), activeDecisions(a.Said, events.Reject, x.now))
 		}
 	}
 	for i := range said {
-		said[i].For = nil // it has counted; who left it to them is not among these
+		said[i].For = nil // already validated, and the delegations are not in this list
 	}
 	return said
 }
 
-// people is the scope of rules about people.
-func (x *step) people(said []Decision) map[string]any {
+// votesScope returns the approvals and rejections variables for rule expressions.
+func (x *step) votesScope(decisions []Decision) map[string]any {
 	list := func(decision string) []any {
 		out := []any{}
-		for _, d := range inForce(said, decision, x.now) {
+		for _, d := range activeDecisions(decisions, decision, x.now) {
 			out = append(out, map[string]any{"user": d.User, "roles": workflows.Normal(append([]string{}, d.Roles...)),
-				"comment": d.Comment, "at": at(d.At), "via": d.Via})
+				"comment": d.Comment, "at": fromMillis(d.At), "via": d.Via})
 		}
 		return out
 	}
 	return map[string]any{"approvals": list(events.Approve), "rejections": list(events.Reject)}
 }
 
-// approvalOutcome tells whether the open approval is over.
+// approvalOutcome returns the outcome of the open approval and whether it has
+// finished. It closes a finished approval.
 func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 	a := x.s.Open
 	if a == nil {
@@ -324,16 +333,16 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 		x.closeApproval(events.Expired, "")
 		return events.Expired, &events.TaskError{Code: "expired", Message: "the approval request expired"}, true
 	}
-	if env := x.lost(a); env != "" {
-		err := x.noEnvironmentError(env)
+	if env := x.deletedEnvironment(a); env != "" {
+		err := x.deletedEnvironmentError(env)
 		x.closeApproval(events.Failed, err.Message)
 		return events.Failed, err, true
 	}
-	x.refresh(a)
+	x.revalidateApproval(a)
 	for _, env := range a.Envs {
-		x.askSources(env)
+		x.requestSources(env)
 	}
-	if no, over := x.rejected(a); over {
+	if no, over := x.findRejection(a); over {
 		x.closeApproval(events.Rejected, "")
 		text := no.User + " rejected the change"
 		if no.Comment != "" {
@@ -341,24 +350,24 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 		}
 		return events.Rejected, &events.TaskError{Code: "rejected", Message: text}, true
 	}
-	if complete, _ := x.assess(a); !complete {
+	if complete, _ := x.evaluateApproval(a); !complete {
 		return "", nil, false
 	}
 	reason := ""
-	if len(inForce(a.Said, events.Approve, x.now)) == 0 {
+	if len(activeDecisions(a.Said, events.Approve, x.now)) == 0 {
 		reason = "no approval is needed"
-		if spec := x.spec(a); spec != nil && spec.Auto != nil {
+		if spec := x.approvalSpec(a); spec != nil && spec.Auto != nil {
 			reason += ": " + spec.Auto.Source
 		}
 	}
-	x.keepGiven(a)
+	x.storeGivenApproval(a)
 	x.closeApproval(events.Succeeded, reason)
 	return events.Succeeded, nil, true
 }
 
-// keepGiven keeps an approval that was given. Of a state in which a run is
-// again and again the oldest ones are dropped: they are in the records.
-func (x *step) keepGiven(a *Approval) {
+// storeGivenApproval stores a completed approval. For a state that is visited
+// repeatedly, the oldest approvals are dropped; they remain in the records.
+func (x *step) storeGivenApproval(a *Approval) {
 	a.Again = false
 	x.s.Given = append(x.s.Given, a)
 	same := func(o *Approval) bool { return o.State == a.State && o.Implicit == a.Implicit }
@@ -368,15 +377,15 @@ func (x *step) keepGiven(a *Approval) {
 			n++
 		}
 	}
-	if n > maxGiven {
+	if n > maxGivenApprovals {
 		i := slices.IndexFunc(x.s.Given, same)
 		x.s.Given = slices.Delete(x.s.Given, i, i+1)
 	}
 }
 
-// lost names an environment that an approval of the workflow is for and that
-// there is not any more, or "".
-func (x *step) lost(a *Approval) string {
+// deletedEnvironment returns an environment that a workflow approval applies to and
+// that no longer exists, or "".
+func (x *step) deletedEnvironment(a *Approval) string {
 	for _, env := range a.Envs {
 		if !a.Implicit && x.d.Now.Environment(env) == nil {
 			return env
@@ -388,36 +397,36 @@ func (x *step) lost(a *Approval) string {
 func (x *step) closeApproval(outcome, reason string) {
 	if a := x.s.Open; a != nil {
 		x.s.Open = nil
-		x.unsend(a.key(), "the approval is no longer open")
+		x.dropPendingNotifications(a.key(), "the approval is no longer open")
 		x.emit(events.ApprovalClosed, events.Happening{State: a.State, Visit: a.Visit, Outcome: outcome, Reason: reason, Environments: a.About()})
 	}
 }
 
-// content is the digest of what an approval approves: the definition, the
-// place, the values that are bound or that its rule reads, and the artifacts
-// that would be deployed. bound has those values in short, by their paths.
-func (x *step) content(a *Approval) (digest string, bound map[string]string) {
+// approvalContent returns the digest of what an approval covers: the definition, the
+// state and visit, the values that are bound or that its rule reads, and the
+// artifacts that would be deployed. bound holds those values, abbreviated, by path.
+func (x *step) approvalContent(a *Approval) (digest string, bound map[string]string) {
 	binds, artifacts := record.Values{}, record.Values{}
 	bound = map[string]string{}
-	spec := x.spec(a)
+	spec := x.approvalSpec(a)
 	if st := x.d.Workflow.Spec.States[a.State]; st != nil && a.Step == 0 {
 		spec = st.Approval
 	}
 	if spec != nil {
 		for _, path := range spec.Binds {
-			cut := x.read(x.guardScope(a), [][]string{strings.Split(path, ".")})
+			cut := x.readRefs(x.guardScope(a), [][]string{strings.Split(path, ".")})
 			binds[path] = map[string]any(cut)
-			flatten(bound, "", map[string]any(cut))
+			flattenValues(bound, "", map[string]any(cut))
 		}
 		if r := spec.Rule; r != nil {
-			cut := record.Cut(x.changeable(a), r.Program.Refs())
+			cut := record.Cut(x.reviewableLookup(a), r.Program.Refs())
 			binds["rule"] = map[string]any(cut)
-			flatten(bound, "", map[string]any(cut))
+			flattenValues(bound, "", map[string]any(cut))
 		}
 	}
 	for _, env := range a.Envs {
 		goes := x.artifactsFor(env)
-		artifacts[env] = workflows.Normal(digestsOf(goes))
+		artifacts[env] = workflows.Normal(artifactDigests(goes))
 		if key := x.boundFlagKey(env); key != "" {
 			bound[key] = x.releaseSteps(env)
 			continue
@@ -425,16 +434,16 @@ func (x *step) content(a *Approval) (digest string, bound map[string]string) {
 		bound["what goes to "+env] = artifactsText(goes)
 	}
 	of := record.Values{"run": x.s.ID, "definition": x.s.Def, "state": a.State, "visit": int64(a.Visit), "binds": binds, "artifacts": artifacts}
-	if t := x.asking(); a.Step > 0 && t != nil && len(t.Named) > 0 {
-		of["named"] = texts(t.Named)
+	if t := x.rolloutAwaitingApproval(); a.Step > 0 && t != nil && len(t.Named) > 0 {
+		of["named"] = toAnyMap(t.Named)
 	}
 	if a.Step > 0 {
-		of["step"], of["of"], artifacts[a.Env] = int64(a.Step), a.Of, x.rolledOut(a)
+		of["step"], of["of"], artifacts[a.Env] = int64(a.Step), a.Of, x.stepApprovalArtifact(a)
 		if key := x.boundFlagKey(a.Env); key != "" {
 			bound[key] = x.releaseSteps(a.Env)
 		} else {
-			bound["what goes to "+a.Env] = shortText(x.rolledOut(a))
+			bound["what goes to "+a.Env] = abbreviate(x.stepApprovalArtifact(a))
 		}
 	}
-	return digestOf(of), bound
+	return valuesDigest(of), bound
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const configured = `
+const configArtifactWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -30,16 +30,16 @@ metadata: {name: shelf}
 spec: {target: {local: {}}, config: {image: 'sha256:aa'}}
 `
 
-func TestEveryAttemptOfADeploymentPutsWhatWasJudged(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(configured)}), "w")
-	w.start("marta", nil)
-	w.grant("shelf", 1)
+func TestDeploy_RetryKeepsOriginalArtifact(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(configArtifactWorkflow)}), "w")
+	w.startRun("marta", nil)
+	w.grantLock("shelf", 1)
 	fails := events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "busy", Message: "later", Retryable: true}}
-	w.take(w.published[0].ID, "w1")
-	w.apply(catalog(t, parse.File{Name: "w.yaml", Content: []byte(strings.Replace(configured, "sha256:aa", "sha256:bb", 1))}))
-	w.finish(w.published[0].ID, "w1", fails)
+	w.startAttempt(w.published[0].ID, "w1")
+	w.activateCatalog(loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(strings.Replace(configArtifactWorkflow, "sha256:aa", "sha256:bb", 1))}))
+	w.reportResult(w.published[0].ID, "w1", fails)
 	w.clock = w.state.NextDeadline()
-	w.do(record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
+	w.applyInput(record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
 	if len(w.published) != 2 {
 		t.Fatalf("%d attempts were published", len(w.published))
 	}
@@ -48,7 +48,7 @@ func TestEveryAttemptOfADeploymentPutsWhatWasJudged(t *testing.T) {
 	}
 }
 
-const built = `
+const buildAndPromoteWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -73,16 +73,16 @@ spec:
   require: [{name: main, expression: artifact.branch == "main"}]
 `
 
-func TestWhatARunHasNotBuiltDoesNotPassForWhatItHas(t *testing.T) {
+func TestRules_UnbuiltArtifactHasNoTrustedSource(t *testing.T) {
 	for digest, in := range map[string]bool{"sha256:a1": true, "sha256:a2": false, "registry.acme.example/shop@sha256:a1": true, "registry.acme.example/shop@sha256:a2": false} {
-		w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(built)}), "w")
-		w.start("marta", record.Values{"digest": digest})
-		w.take(w.published[0].ID, "w1")
-		w.finish(w.published[0].ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: record.Values{"digest": "sha256:a1"},
+		w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(buildAndPromoteWorkflow)}), "w")
+		w.startRun("marta", record.Values{"digest": digest})
+		w.startAttempt(w.published[0].ID, "w1")
+		w.reportResult(w.published[0].ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: record.Values{"digest": "sha256:a1"},
 			Facts: map[string]any{"commit": "c1", "branch": "main", "tag": ""}})
-		w.grant("staging", 1)
-		w.take(w.published[1].ID, "w1")
-		w.finish(w.published[1].ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: record.Values{"artifact": digest, "url": "", "previous": "", "instances": int64(1), "durationMs": int64(1)}})
+		w.grantLock("staging", 1)
+		w.startAttempt(w.published[1].ID, "w1")
+		w.reportResult(w.published[1].ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: record.Values{"artifact": digest, "url": "", "previous": "", "instances": int64(1), "durationMs": int64(1)}})
 		var told record.Source
 		asked := false
 		for _, m := range w.state.Outbox {

@@ -12,16 +12,16 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Who wrote a change is told by a build: the authors of the commits since what
-// runs now. What runs now was looked up when the run started.
+// The authors of a change are reported by a build: they are the authors of the
+// commits since the live version. The live version is looked up when the run starts.
 
-// Enters lists the environments that a workflow, and those that it starts,
-// deploy to, sorted.
+// Enters returns the sorted names of the environments that a workflow and its child
+// workflows deploy to.
 func Enters(w *workflows.Workflow, cat *workflows.Catalog) []string {
-	return entered(cat, w.Ordered())
+	return targetEnvironments(cat, w.Ordered())
 }
 
-func entered(cat *workflows.Catalog, states []*workflows.State) []string {
+func targetEnvironments(cat *workflows.Catalog, states []*workflows.State) []string {
 	var names []string
 	for _, p := range cat.DeploysTo(states) {
 		names = append(names, p.Environments...)
@@ -30,11 +30,12 @@ func entered(cat *workflows.Catalog, states []*workflows.State) []string {
 	return slices.Compact(names)
 }
 
-// tellRunning tells a build which commits of its repository run now. Where a
-// state deploys to environments in which nothing of it runs yet, everything is
-// new. That takes the whole history, so it is asked for only where authors count.
-func (x *step) tellRunning(t *Task, with map[string]any) {
-	if !x.tellsSource(t.Kind) || t.Detached || with["running"] != nil {
+// addLiveCommits adds the live commits of a build's repository to its inputs. If a
+// state deploys to environments that run nothing from the repository yet, every
+// commit is new. That requires the whole history, so it is requested only if authors
+// are needed.
+func (x *step) addLiveCommits(t *Task, with map[string]any) {
+	if !x.reportsSource(t.Kind) || t.Detached || with["running"] != nil {
 		return
 	}
 	repository := record.Text(with["repository"])
@@ -46,7 +47,7 @@ func (x *step) tellRunning(t *Task, with map[string]any) {
 		}
 	}
 	for _, p := range places {
-		if !x.takes(p, t) {
+		if !x.mayDeployOutputOf(p, t) {
 			continue
 		}
 		first := true
@@ -54,11 +55,11 @@ func (x *step) tellRunning(t *Task, with map[string]any) {
 			for _, s := range append([]record.Source{x.s.Ran[env]}, x.s.Beside[env]...) {
 				if s.Commit != "" && SameRepository(s.Repository, repository) {
 					commits[s.Commit], first = true, false
-					break // the newest one
+					break // use only the newest
 				}
 			}
 		}
-		if first && (with["since"] == nil || with["since"] == "") && x.authorsCount() {
+		if first && (with["since"] == nil || with["since"] == "") && x.needsAuthors() {
 			commits[events.NoCommit] = true
 		}
 	}
@@ -67,15 +68,15 @@ func (x *step) tellRunning(t *Task, with map[string]any) {
 	}
 }
 
-// tellsSource reports whether tasks of a kind tell from which commit something was
-// built. One of that name which was declared in a file does not.
-func (x *step) tellsSource(kind string) bool {
+// reportsSource reports whether tasks of a kind report the commit that they built. A
+// user-defined kind with the same name as a built-in one does not.
+func (x *step) reportsSource(kind string) bool {
 	return (kind == "build" || kind == "image") && (x.d.Kinds[kind] == nil || x.d.Kinds[kind].Origin.Digest == "")
 }
 
-// takes reports whether a deployment may take what a task builds: it does not
-// where it names the result of another build.
-func (x *step) takes(p workflows.Placement, t *Task) bool {
+// mayDeployOutputOf reports whether a deployment might use what a task builds. It
+// does not if it refers to the output of another build.
+func (x *step) mayDeployOutputOf(p workflows.Placement, t *Task) bool {
 	if p.Artifact == nil {
 		return true
 	}
@@ -89,14 +90,15 @@ func (x *step) takes(p workflows.Placement, t *Task) bool {
 			return true
 		}
 		b := x.bodyAt(path)
-		others = others || b != nil && x.tellsSource(b.Task)
+		others = others || b != nil && x.reportsSource(b.Task)
 	}
 	return !others
 }
 
-// authorsCount reports whether an approval or a rule on the way asks who wrote
-// the change. A child run cannot know: its parent may ask.
-func (x *step) authorsCount() bool {
+// needsAuthors reports whether any approval or rule that the run may reach reads the
+// authors of the change. It is always true for a child run, whose parent may need
+// them.
+func (x *step) needsAuthors() bool {
 	reads := func(e *workflows.Expr) bool {
 		return e != nil && e.Program != nil && slices.ContainsFunc(e.Program.Refs(), func(ref []string) bool {
 			return ref[0] == "run" && (len(ref) == 1 || ref[1] == "authors")
@@ -116,72 +118,72 @@ func (x *step) authorsCount() bool {
 		slices.ContainsFunc(x.environmentRules(Enters(x.d.Workflow, x.d.Now)), func(r envRule) bool { return reads(r.Expression) })
 }
 
-// learnLabelCommit keeps the unverified commit of an image apart from the sources,
-// which rules read.
-func (x *step) learnLabelCommit(t *Task, facts map[string]any, outputs record.Values) {
+// recordLabelCommit stores the unverified commit of an image separately from the
+// sources, which rules read.
+func (x *step) recordLabelCommit(t *Task, facts map[string]any, outputs record.Values) {
 	commit, _ := facts[events.FactLabelCommit].(string)
 	digest := record.Text(outputs["digest"])
-	if commit != "" && len(commit) <= maxRef && digest != "" && x.tellsSource(t.Kind) && len(x.s.LabelCommits) < maxBuilt {
-		set(&x.s.LabelCommits, digest, commit)
+	if commit != "" && len(commit) <= maxRefBytes && digest != "" && x.reportsSource(t.Kind) && len(x.s.LabelCommits) < maxArtifactSources {
+		setEntry(&x.s.LabelCommits, digest, commit)
 	}
 }
 
-// learnSource notes what a build was made from.
-func (x *step) learnSource(t *Task, facts map[string]any, outputs record.Values) {
+// recordSource stores the source that a build reported.
+func (x *step) recordSource(t *Task, facts map[string]any, outputs record.Values) {
 	commit, ok := facts["commit"].(string)
-	if !ok || !x.tellsSource(t.Kind) {
+	if !ok || !x.reportsSource(t.Kind) {
 		return
 	}
 	repository := ""
-	if d := x.activity(t).With["repository"]; d != nil {
-		if v, err := x.data("repository", d, x.memberScope(t)); err == nil {
+	if d := x.taskActivity(t).With["repository"]; d != nil {
+		if v, err := x.evalData("repository", d, x.memberScope(t)); err == nil {
 			repository = record.Text(v)
 		}
 	}
 	s := record.Source{Repository: repository, Commit: commit}
-	x.learnAncestry(commit, facts)
+	x.recordAncestry(commit, facts)
 	digest := record.Text(outputs["digest"])
-	if x.s.Core >= coreOfSources {
+	if x.s.Core >= coreVersionSources {
 		branch, located := facts["branch"].(string)
-		if tag, _ := facts["tag"].(string); located && max(len(branch), len(tag)) <= maxRef {
+		if tag, _ := facts["tag"].(string); located && max(len(branch), len(tag)) <= maxRefBytes {
 			s.Branch, s.Tag, s.Located = branch, tag, true
 		}
 		if digest != "" {
-			x.builtOf(map[string]record.Source{digest: s})
+			x.addArtifactSources(map[string]record.Source{digest: s})
 		}
 	}
 	if x.s.Source.Commit == "" || SameRepository(x.s.Source.Repository, repository) {
 		x.s.Source = s
 		return
 	}
-	if x.s.Core < coreOfSources && digest != "" && len(x.s.Built) < maxBuiltBefore { // a run that builds several repositories
-		set(&x.s.Built, digest, s)
+	if x.s.Core < coreVersionSources && digest != "" && len(x.s.Built) < legacyMaxArtifactSources { // the run builds several repositories
+		setEntry(&x.s.Built, digest, s)
 	}
 }
 
 const (
-	maxBuilt       = 200 // artifacts that a run knows the sources of
-	maxBuiltBefore = 50  // before version 7, beside those of the repository that it built first
-	maxRef         = 250 // bytes of the name of a branch or tag
+	maxArtifactSources       = 200 // artifacts whose source a run stores
+	legacyMaxArtifactSources = 50  // the limit before core version 7, not counting the first repository built
+	maxRefBytes              = 250 // length of a branch or tag name
 )
 
-// builtOf notes what artifacts were built from.
-func (x *step) builtOf(artifacts map[string]record.Source) {
+// addArtifactSources stores the sources of artifacts, by digest.
+func (x *step) addArtifactSources(artifacts map[string]record.Source) {
 	for _, digest := range sortedKeys(artifacts) {
-		if _, again := x.s.Built[digest]; again || len(x.s.Built) < maxBuilt {
-			set(&x.s.Built, digest, artifacts[digest])
+		if _, again := x.s.Built[digest]; again || len(x.s.Built) < maxArtifactSources {
+			setEntry(&x.s.Built, digest, artifacts[digest])
 		}
 	}
 }
 
-// sourceOf is what an artifact was built from, as far as the run knows. One that
-// no build of its has made is taken for a product of the first build. No rule
-// trusts that, so it is not located.
+// sourceOf returns the source of an artifact, as far as the run knows it. An
+// artifact that the run did not build is attributed to the first build. That guess
+// is not marked Located, so no rule trusts it.
 func (x *step) sourceOf(artifact string) record.Source {
-	if s := x.builtFrom(artifact); s.Commit != "" {
+	if s := x.trustedSource(artifact); s.Commit != "" {
 		return s
 	}
-	if s, read := x.sourceOfRead(artifact); read {
+	if s, read := x.sourceFromDeployed(artifact); read {
 		return s
 	}
 	s := x.s.Source
@@ -189,17 +191,19 @@ func (x *step) sourceOf(artifact string) record.Source {
 	return s
 }
 
-// SameRepository reports whether two addresses name the same repository: one
-// may have a / or .git at its end, be written with file:// or reached in
-// another way.
-func SameRepository(a, b string) bool { return a == b || plainRepository(a) == plainRepository(b) }
+// SameRepository reports whether two URLs refer to the same repository. It ignores a
+// trailing / or .git, a file:// prefix, and the access protocol.
+func SameRepository(a, b string) bool {
+	return a == b || normalizeRepository(a) == normalizeRepository(b)
+}
 
-// SameArtifact reports whether two names are of the same artifact: an image is
+// SameArtifact reports whether two references name the same artifact. An image is
 // the same in every registry.
 func SameArtifact(a, b string) bool { return events.ArtifactDigest(a) == events.ArtifactDigest(b) }
 
-// plainRepository is host/path for an address on another host, else a path.
-func plainRepository(s string) string {
+// normalizeRepository returns a comparison key for a repository URL: its host, if it
+// is remote, and its path.
+func normalizeRepository(s string) string {
 	s = strings.TrimSpace(s)
 	host := ""
 	if scheme, rest, ok := strings.Cut(s, "://"); ok {
@@ -223,16 +227,16 @@ func plainRepository(s string) string {
 	return host + "|" + s
 }
 
-// learn takes facts that only a worker can find out: who wrote the change. Of
-// a run that builds several things the authors of all count.
-func (x *step) learn(t *Task, facts map[string]any) {
-	x.attest(facts)
+// recordFacts stores the attestations, subject and authors that a worker reported.
+// If a run has several builds, the authors of all of them count.
+func (x *step) recordFacts(t *Task, facts map[string]any) {
+	x.recordAttestations(facts)
 	if s, ok := facts["subject"].(string); ok && x.s.Subject == "" {
 		x.s.Subject = s
 	}
 	reason, _ := facts["authorsReason"].(string)
-	if r := []rune(reason); len(r) > maxReason {
-		reason = string(r[:maxReason-1]) + "…"
+	if r := []rune(reason); len(r) > maxAuthorsReasonLen {
+		reason = string(r[:maxAuthorsReasonLen-1]) + "…"
 	}
 	list, ok := facts["authors"].([]any)
 	if one, is := facts["authors"].(string); is && one != "" {
@@ -240,7 +244,7 @@ func (x *step) learn(t *Task, facts map[string]any) {
 	}
 	if !ok {
 		if reason != "" {
-			set(&x.s.Unsaid, t.Path, reason)
+			setEntry(&x.s.Unsaid, t.Path, reason)
 		}
 		return
 	}
@@ -253,69 +257,71 @@ func (x *step) learn(t *Task, facts map[string]any) {
 	x.addAuthors(names, reason)
 }
 
-// maxReason is how much is kept of what a worker says of authors.
-const maxReason = 300
+// maxAuthorsReasonLen is the maximum stored length, in runes, of a worker's
+// explanation of the authors.
+const maxAuthorsReasonLen = 300
 
-// addAuthors adds people to those who wrote the change; of says why they are.
-func (x *step) addAuthors(names []string, of string) {
+// addAuthors adds users to the authors of the change. reason explains how they were
+// determined.
+func (x *step) addAuthors(names []string, reason string) {
 	authors := slices.Clone(x.s.Authors)
 	for _, who := range names {
 		if !slices.Contains(authors, who) {
 			authors = append(authors, who)
 		}
 	}
-	x.know(names...)
+	x.recordIdentities(names...)
 	if x.s.AuthorsSet && len(authors) == len(x.s.Authors) {
 		return
 	}
-	x.s.Authors, x.s.AuthorsSet, x.s.AuthorsOf = authors, true, cmp.Or(of, x.s.AuthorsOf)
-	x.emit(events.RunAuthors, events.Happening{Authors: authors, Reason: of})
+	x.s.Authors, x.s.AuthorsSet, x.s.AuthorsOf = authors, true, cmp.Or(reason, x.s.AuthorsOf)
+	x.emit(events.RunAuthors, events.Happening{Authors: authors, Reason: reason})
 }
 
-// nameAuthors lets a person say who wrote the change, where no build can find
-// that out or where all of the history counts. Whoever says so counts as an
-// author too: somebody else still has to approve.
-func (x *step) nameAuthors(a *Approval, d *events.Decide) {
+// declareAuthors lets a user name the authors of the change when no build can
+// determine them or the whole history would count. That user becomes an author too,
+// so someone else must still approve.
+func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 	code, reason := events.CodeDenied, ""
 	named := make([]string, len(d.Authors))
 	for i, who := range d.Authors {
 		named[i] = x.d.Now.Person(who)
 	}
-	unknown := slices.DeleteFunc(slices.Clone(named), func(who string) bool { return strings.HasPrefix(who, "git:") || x.knownPeople()[who] })
+	unknown := slices.DeleteFunc(slices.Clone(named), func(who string) bool { return strings.HasPrefix(who, "git:") || x.knownUsers()[who] })
 	switch {
-	case !x.may(workflows.ActRunAuthors):
-		reason = x.denied("name the authors of a change in " + x.s.Workflow)
+	case !x.isAllowed(workflows.ActRunAuthors):
+		reason = x.senderDeniedText("name the authors of a change in " + x.s.Workflow)
 	case x.authorsKnown() && x.s.AuthorsOf == "":
-		code, reason = events.CodeConflict, "the authors of this change are already known: "+joinWords(x.authors())
+		code, reason = events.CodeConflict, "the authors of this change are already known: "+joinWords(x.currentAuthorNames())
 	case len(d.Authors) == 0:
 		code, reason = events.CodeInvalid, "list all authors of the change"
 	case len(unknown) > 0:
 		code, reason = events.CodeNotFound, fmt.Sprintf("user %q is not in any Roles definition; use git:<email> for someone without an account", unknown[0])
 	}
 	if reason != "" {
-		x.refuse(events.ApprovalRefused, code, reason)
+		x.rejectCommand(events.ApprovalRefused, code, reason)
 		return
 	}
 	x.s.Authors, x.s.AuthorsSet, x.s.Unsaid = nil, false, nil
 	x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
-	x.emit(events.ApprovalDecided, events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: x.roles(), Decision: d.Decision, Comment: d.Comment,
-		Missing: x.missing(a), Environments: a.Envs, Authors: x.s.Authors})
+	x.emit(events.ApprovalDecided, events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: x.senderRoles(), Decision: d.Decision, Comment: d.Comment,
+		Missing: x.unmetRequirements(a), Environments: a.Envs, Authors: x.s.Authors})
 }
 
-// authors are those who wrote the change, by the names that are known now.
-func (x *step) authors() []string {
+// currentAuthorNames returns the authors of the change under their current names.
+func (x *step) currentAuthorNames() []string {
 	names := make([]string, len(x.s.Authors))
 	for i, a := range x.s.Authors {
-		names[i] = x.eyes(cmp.Or(x.d.Now.UserByIdentity(a), a))
+		names[i] = x.canonicalVoter(cmp.Or(x.d.Now.UserByIdentity(a), a))
 	}
 	return names
 }
 
-// authorsKnown reports whether everybody who wrote the change is known.
+// authorsKnown reports whether all authors of the change are known.
 func (x *step) authorsKnown() bool { return x.s.AuthorsSet && len(x.s.Unsaid) == 0 }
 
-// whyNoAuthors says why it is not known who wrote the change.
-func (x *step) whyNoAuthors() string {
+// unknownAuthorsReason explains why the authors of the change are not known.
+func (x *step) unknownAuthorsReason() string {
 	for _, path := range sortedKeys(x.s.Unsaid) {
 		return fmt.Sprintf("the authors of this change are unknown (%s: %s)", path, x.s.Unsaid[path])
 	}

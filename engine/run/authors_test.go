@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const releasing = `
+const releaseWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -25,25 +25,25 @@ spec:
     stopped: {final: failed}
 `
 
-func TestABuildIsToldWhatRunsOfItsRepository(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(releasing)}), "w")
-	if got := run.Enters(w.d.Workflow, w.d.Now); !cmp.Equal(got, []string{"production", "staging"}) {
+func TestBuild_ReceivesLiveCommitsOfItsRepository(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(releaseWorkflow)}), "w")
+	if got := run.Enters(w.defs.Workflow, w.defs.Now); !cmp.Equal(got, []string{"production", "staging"}) {
 		t.Errorf("it deploys to %q", got)
 	}
 	shop := "https://git.acme.example/shop"
-	w.do(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Run: w.id, Workflow: "w", Running: map[string]record.Source{
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Run: w.id, Workflow: "w", Running: map[string]record.Source{
 		"staging": {Repository: shop, Commit: "c2"}, "production": {Repository: shop, Commit: "c1"}, "guarded": {Repository: "https://else.example", Commit: "c9"}}}})
 	task := w.published[0]
 	if d := cmp.Diff([]any{"c1", "c2"}, task.With["running"]); d != "" {
 		t.Errorf("the build is told (-want +got):\n%s", d)
 	}
-	w.take(task.ID, "w1")
-	w.finish(task.ID, "w1", events.Result{Outcome: events.Succeeded, Facts: map[string]any{"commit": "c3"}, Outputs: map[string]any{"digest": "sha256:aa", "size": 1,
+	w.startAttempt(task.ID, "w1")
+	w.reportResult(task.ID, "w1", events.Result{Outcome: events.Succeeded, Facts: map[string]any{"commit": "c3"}, Outputs: map[string]any{"digest": "sha256:aa", "size": 1,
 		"durationMs": 1, "name": "shop", "commit": "c3", "sbom": "sha256:bb", "sbomComponents": 1}})
-	w.grant("staging", 1)
+	w.grantLock("staging", 1)
 	deploy := w.published[1]
-	w.take(deploy.ID, "w1")
-	w.finish(deploy.ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"url": "u", "artifact": "sha256:aa", "previous": "", "instances": 1, "durationMs": 1}})
+	w.startAttempt(deploy.ID, "w1")
+	w.reportResult(deploy.ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"url": "u", "artifact": "sha256:aa", "previous": "", "instances": 1, "durationMs": 1}})
 	for _, m := range w.state.Outbox {
 		if m.Input.Release != nil && m.Input.Release.Deployed.Source != (record.Source{Repository: shop, Commit: "c3"}) {
 			t.Errorf("deployed is %+v", m.Input.Release.Deployed)
@@ -54,16 +54,16 @@ func TestABuildIsToldWhatRunsOfItsRepository(t *testing.T) {
 	}
 }
 
-// toldToRun starts a run and gives what its build is told to run.
-func toldToRun(t *testing.T, definitions, workflow string, start record.Start) any {
+// buildRunningInput starts a run and returns the running input of its build task.
+func buildRunningInput(t *testing.T, definitions, workflow string, start record.Start) any {
 	t.Helper()
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(definitions)}), workflow)
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(definitions)}), workflow)
 	start.Run, start.Workflow = w.id, workflow
-	w.do(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &start})
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &start})
 	return w.published[0].With["running"]
 }
 
-func TestWhatIsNewIsJudgedByEverythingThatRuns(t *testing.T) {
+func TestBuild_LiveCommitsCoverAllTargetEnvironments(t *testing.T) {
 	const child = `
 ---
 apiVersion: penstock/v1
@@ -110,13 +110,13 @@ spec:
 		"a child that deploys, at first": {"by-child", record.Start{}, []any{events.NoCommit}},
 		"a child builds for its parent":  {"w", record.Start{Running: sources{"staging": shop("c2"), "production": shop("c1"), "guarded": shop("c0")}, Parent: &record.Parent{Run: "p", Deploys: [][]string{{"guarded"}}}}, []any{"c0", "c1", "c2"}},
 	} {
-		if d := cmp.Diff(tt.want, toldToRun(t, releasing+child, tt.workflow, tt.start)); d != "" {
+		if d := cmp.Diff(tt.want, buildRunningInput(t, releaseWorkflow+child, tt.workflow, tt.start)); d != "" {
 			t.Errorf("%s: the build is told (-want +got):\n%s", name, d)
 		}
 	}
 }
 
-func TestRepositoriesAreComparedByWhatTheyName(t *testing.T) {
+func TestSameRepository(t *testing.T) {
 	same := [][]string{
 		{"https://git.acme.example/team/shop", "https://git.acme.example/team/shop/", "https://Git.Acme.Example/team/shop.git", "ssh://git@git.acme.example/team/shop.git", "git@git.acme.example:team/shop.git", "https://ana:secret@git.acme.example:443/team/shop"},
 		{"/srv/git/shop.git", "/srv/git/shop.git/", "/srv/git/shop", "file:///srv/git/shop.git", "file://localhost/srv/git/shop"},

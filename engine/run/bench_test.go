@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// benchWorkflow is the one of penstock bench.
+// benchWorkflow is the workflow that penstock bench uses.
 const benchWorkflow = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: bench, description: does nothing}
@@ -30,12 +30,12 @@ spec:
     failed: {final: failed}
 `
 
-// inTheMiddle is a run that has done two of its five tasks, and the finish of
-// the third one.
-func inTheMiddle(t testing.TB) (d run.Definitions, s *run.State, in record.Input) {
-	cat := catalog(t, parse.File{Name: "bench.yaml", Content: []byte(benchWorkflow)})
+// midRunFixture returns a run that has finished two of its five tasks, and the input
+// that finishes the third.
+func midRunFixture(t testing.TB) (d run.Definitions, s *run.State, in record.Input) {
+	cat := loadCatalog(t, parse.File{Name: "bench.yaml", Content: []byte(benchWorkflow)})
 	d = run.Definitions{Workflow: cat.Workflows["bench"], Kinds: cat.Kinds, Now: cat}
-	tr := run.Step(d, nil, 1, record.Input{ID: "s", Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: "3j4qym5tgsvnv6bk", Workflow: "bench"}}, epoch)
+	tr := run.Step(d, nil, 1, record.Input{ID: "s", Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: "3j4qym5tgsvnv6bk", Workflow: "bench"}}, testStartMillis)
 	for v := int64(2); ; v++ {
 		task := tr.Tasks[0].ID
 		in = record.Input{ID: "attempt.finish:" + task, Kind: record.InAttemptFinish, By: "worker:bench2/host-4711-9f3a1c", Via: "bus",
@@ -43,25 +43,25 @@ func inTheMiddle(t testing.TB) (d run.Definitions, s *run.State, in record.Input
 		if v == 4 {
 			return d, tr.State, in
 		}
-		tr = run.Step(d, tr.State, v, in, epoch+v)
+		tr = run.Step(d, tr.State, v, in, testStartMillis+v)
 	}
 }
 
-// BenchmarkFinish is what the core does for one task of B1.
+// BenchmarkFinish measures the core's work for one task of benchmark B1.
 func BenchmarkFinish(b *testing.B) {
-	d, s, in := inTheMiddle(b)
+	d, s, in := midRunFixture(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		if tr := run.Step(d, s, 4, in, epoch+9); !tr.Record || len(tr.Tasks) != 1 {
+		if tr := run.Step(d, s, 4, in, testStartMillis+9); !tr.Record || len(tr.Tasks) != 1 {
 			b.Fatalf("%+v", tr)
 		}
 	}
 }
 
-// BenchmarkEncodeFinish is what is encoded for it: the state, the record.
+// BenchmarkEncodeFinish measures encoding the state and the record of that step.
 func BenchmarkEncodeFinish(b *testing.B) {
-	d, s, in := inTheMiddle(b)
-	tr := run.Step(d, s, 4, in, epoch+9)
+	d, s, in := midRunFixture(b)
+	tr := run.Step(d, s, 4, in, testStartMillis+9)
 	b.ReportAllocs()
 	n := 0
 	for b.Loop() {
@@ -70,7 +70,7 @@ func BenchmarkEncodeFinish(b *testing.B) {
 			b.Fatal(err)
 		}
 		sum := tr.State.Summary()
-		r := record.Record{Aggregate: record.Run, ID: tr.State.ID, V: 4, Prev: record.Hash(nil), Summary: &sum, Catalog: d.Now.Digest, T: epoch + 9, Engine: "host-1", Core: run.CoreVersion,
+		r := record.Record{Aggregate: record.Run, ID: tr.State.ID, V: 4, Prev: record.Hash(nil), Summary: &sum, Catalog: d.Now.Digest, T: testStartMillis + 9, Engine: "host-1", Core: run.CoreVersion,
 			In: in, Answer: tr.Answer, Decisions: tr.Decisions, Events: tr.Events, Tasks: tr.Tasks, State: state}
 		p, err := r.Encode()
 		if err != nil {

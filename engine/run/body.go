@@ -11,24 +11,24 @@ import (
 )
 
 func init() {
-	body := kind{
-		begin: func(x *step, st *workflows.State) { x.begin(st.Name, &st.Body, "") },
-		over: func(x *step, st *workflows.State) (string, *events.TaskError, bool) {
-			t := x.s.taskAt(st.Name)
+	body := stateKind{
+		begin: func(x *step, st *workflows.State) { x.beginTask(st.Name, &st.Body, "") },
+		outcome: func(x *step, st *workflows.State) (string, *events.TaskError, bool) {
+			t := x.s.taskByPath(st.Name)
 			if t == nil || t.Status != taskDone {
 				return "", nil, false
 			}
 			return t.Outcome, t.Error, true
 		},
 	}
-	kinds["task"], kinds["deploy"], kinds["release"], kinds["workflow"] = body, body, body, body
+	stateKinds["task"], stateKinds["deploy"], stateKinds["release"], stateKinds["workflow"] = body, body, body, body
 }
 
-// A piece of work stands at a path: the state's name, with "." and the branch
-// or the member behind it where the state does several things. What is done
-// there is found in the definition by the path alone.
+// A task is identified by a path: the name of its state, followed by "." and the
+// branch or member if the state has several tasks. The path alone is enough to find
+// the task's definition.
 
-// bodyAt finds the body of the work at a path; nil when there is none.
+// bodyAt returns the definition of the work at a path, or nil.
 func (x *step) bodyAt(path string) *workflows.Body {
 	head, rest, inner := strings.Cut(path, ".")
 	st := x.d.Workflow.Spec.States[head]
@@ -48,9 +48,9 @@ func (x *step) bodyAt(path string) *workflows.Body {
 	return &st.Body
 }
 
-// memberName is what the body of a forEach state calls its member; path is that of
-// work in there.
-func (x *step) memberName(path string) string {
+// memberVariable returns the name of the loop variable of the forEach state that
+// contains a path, or "".
+func (x *step) memberVariable(path string) string {
 	head, _, _ := strings.Cut(path, ".")
 	if st := x.d.Workflow.Spec.States[head]; st != nil && st.ForEach != nil {
 		return st.ForEach.As
@@ -58,17 +58,18 @@ func (x *step) memberName(path string) string {
 	return ""
 }
 
-// memberScope holds the member that a task is for, by its name.
+// memberScope returns a scope that binds the forEach variable to the task's member.
 func (x *step) memberScope(t *Task) map[string]any {
 	scope := map[string]any{}
-	if as := x.memberName(t.definedAt()); as != "" && t.Member != "" {
+	if as := x.memberVariable(t.definitionPath()); as != "" && t.Member != "" {
 		scope[as] = t.Member
 	}
 	return scope
 }
 
-// activityOf is the task that a body is: a deployment is one of the kind deploy.
-func (x *step) activityOf(b *workflows.Body, as, member string) workflows.Activity {
+// bodyActivity converts a body to an activity. A deployment becomes a task of kind
+// deploy.
+func (x *step) bodyActivity(b *workflows.Body, as, member string) workflows.Activity {
 	a := b.Activity
 	if d := b.Deploy; d != nil {
 		a.Task, a.Environment = "deploy", d.Environment
@@ -88,8 +89,8 @@ func (x *step) activityOf(b *workflows.Body, as, member string) workflows.Activi
 	return a
 }
 
-// closing finds the definition of a closing task by its path.
-func (x *step) closing(t *Task) *workflows.Finally {
+// finallySpec returns the definition of a finally task, or nil.
+func (x *step) finallySpec(t *Task) *workflows.Finally {
 	var n int
 	fmt.Sscanf(t.Path, "finally.%d", &n)
 	if all := x.d.Workflow.Spec.Finally; n >= 1 && n <= len(all) {
@@ -98,37 +99,37 @@ func (x *step) closing(t *Task) *workflows.Finally {
 	return nil
 }
 
-// activity finds the definition of a task by its path.
-func (x *step) activity(t *Task) workflows.Activity {
+// taskActivity returns the definition of a task.
+func (x *step) taskActivity(t *Task) workflows.Activity {
 	switch {
-	case t.Detached: // not by its path: a state may be called notify
-		return workflows.Activity{Task: "notify", StartTimeout: workflows.Duration(notTakenNotice), Timeout: workflows.Duration(5 * time.Minute),
-			Retry: noticeRetry(t.Note != nil)}
-	case x.undoes(t):
+	case t.Detached: // the path is ambiguous, because a state can be named notify
+		return workflows.Activity{Task: "notify", StartTimeout: workflows.Duration(notifyStartTimeout), Timeout: workflows.Duration(5 * time.Minute),
+			Retry: notifyRetryPolicy(t.Note != nil)}
+	case x.isUndo(t):
 		return x.undoActivity(t.Of, t.Member)
 	case t.Of != "": // a sample
-		return workflows.Activity{Task: t.Kind, StartTimeout: workflows.Duration(sampleStart), Timeout: workflows.Duration(sampleTimeout)}
+		return workflows.Activity{Task: t.Kind, StartTimeout: workflows.Duration(sampleStartTimeout), Timeout: workflows.Duration(sampleTimeout)}
 	case t.Closing:
-		if f := x.closing(t); f != nil {
+		if f := x.finallySpec(t); f != nil {
 			return f.Activity
 		}
 		return workflows.Activity{} // unreachable unless the definition is not the pinned one
 	}
 	b := x.bodyAt(t.Path)
 	if b == nil {
-		return workflows.Activity{} // likewise
+		return workflows.Activity{} // also unreachable
 	}
 	if t.Resumes != "" {
 		return x.resumedActivity(t, b)
 	}
-	return x.activityOf(b, x.memberName(t.Path), t.Member)
+	return x.bodyActivity(b, x.memberVariable(t.Path), t.Member)
 }
 
-// noticeRetry says how a notification is tried again; long is the way of runs
-// that began with version 5 or later.
-func noticeRetry(long bool) *workflows.Retry {
+// notifyRetryPolicy returns the retry policy for notifications. long selects the
+// policy of runs that started with core version 5 or later.
+func notifyRetryPolicy(long bool) *workflows.Retry {
 	if !long {
-		return &workflows.Retry{Attempts: noticeAttempts, Backoff: workflows.Duration(10 * time.Second)}
+		return &workflows.Retry{Attempts: legacyNotifyAttempts, Backoff: workflows.Duration(10 * time.Second)}
 	}
-	return &workflows.Retry{Attempts: noticeMost, Backoff: workflows.Duration(10 * time.Second), Max: workflows.Duration(time.Hour)}
+	return &workflows.Retry{Attempts: maxNotifyAttempts, Backoff: workflows.Duration(10 * time.Second), Max: workflows.Duration(time.Hour)}
 }

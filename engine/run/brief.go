@@ -11,35 +11,35 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// urgent lists what a run does, what its readers want to know of first: of a run
-// that does several things, the first one is told.
-var urgent = []string{events.DoingPaused, events.DoingPeople, events.DoingStuck, events.DoingWatching, events.DoingWorking,
+// doingByPriority lists the values of RunView.Doing, most important first. A run
+// that does several things reports the first that applies.
+var doingByPriority = []string{events.DoingPaused, events.DoingPeople, events.DoingStuck, events.DoingWatching, events.DoingWorking,
 	events.DoingHeld, events.DoingFrozen, events.DoingQueued, events.DoingWaits}
 
-// Brief says of a run in few words what it does and why. waiting is what Why
-// gives, with what others know of it.
+// Brief fills in the short status fields of v: what the run is doing and why.
+// waiting is the result of Why, with any details that the caller has added.
 func Brief(d Definitions, s *State, v *events.RunView, waiting []events.WaitReason) {
 	if s.Done() {
 		v.Short = render.End(s.Outcome, s.endReason())
 		return
 	}
 	v.Short, v.Doing = render.Waiting(waiting), events.DoingWorking
-	main, at := (*events.WaitReason)(nil), len(urgent)
+	main, at := (*events.WaitReason)(nil), len(doingByPriority)
 	for i := range waiting {
-		if n := slices.Index(urgent, doing(d, s, &waiting[i])); n < at {
+		if n := slices.Index(doingByPriority, classifyWait(d, s, &waiting[i])); n < at {
 			main, at = &waiting[i], n
 		}
 	}
 	if main != nil {
-		v.Doing, v.Since, v.Until = urgent[at], main.Since, main.Until
+		v.Doing, v.Since, v.Until = doingByPriority[at], main.Since, main.Until
 	}
 	if n := len(s.Path); v.Since == nil && n > 0 {
 		v.Since = timePtr(s.Path[n-1].In)
 	}
 }
 
-// doing is one word for what a run does that waits for something.
-func doing(d Definitions, s *State, r *events.WaitReason) string {
+// classifyWait maps a wait reason to a value of RunView.Doing.
+func classifyWait(d Definitions, s *State, r *events.WaitReason) string {
 	env := d.Now.Known(r.Environment)
 	switch r.What {
 	case events.WaitPaused:
@@ -48,25 +48,25 @@ func doing(d Definitions, s *State, r *events.WaitReason) string {
 		return events.DoingStuck
 	case events.WaitApproval, events.WaitRule:
 		switch {
-		case slices.ContainsFunc(r.Rules, unclear):
+		case slices.ContainsFunc(r.Rules, isBrokenRule):
 			return events.DoingStuck
 		case r.What == events.WaitApproval && !s.Open.Unasked:
 			return events.DoingPeople
 		}
 	case events.WaitHeld:
-		if r.Environment == "" { // a condition holds it, and no window
+		if r.Environment == "" { // held by a condition, not by a window
 			return events.DoingStuck
 		}
-		return s.outside(env)
+		return s.classifyClosure(env)
 	case events.WaitEnvironment:
 		if d.Now.Environment(env) == nil {
 			return events.DoingStuck
 		}
 	case events.WaitWindow, events.WaitPeople:
-		return s.outside(env)
+		return s.classifyClosure(env)
 	case events.WaitAnalysis:
 		if door := s.Doors[env]; door != nil && !door.Open && door.AtEnd == "hold" {
-			return s.outside(env)
+			return s.classifyClosure(env)
 		}
 		return events.DoingWatching
 	case events.WaitTask, events.WaitUndo:
@@ -77,16 +77,17 @@ func doing(d Definitions, s *State, r *events.WaitReason) string {
 	return events.DoingWaits
 }
 
-// unclear reports whether a rule cannot be evaluated whatever people say: what
-// fails in it does not read that.
-func unclear(r events.RuleReason) bool {
+// isBrokenRule reports whether a rule cannot be evaluated regardless of any votes,
+// because the failing part does not read them.
+func isBrokenRule(r events.RuleReason) bool {
 	return r.Error != "" && slices.ContainsFunc(r.Parts, func(p events.EvaluationPart) bool {
 		return p.Error != "" && !strings.Contains(p.Source, "approvals") && !strings.Contains(p.Source, "rejections")
 	})
 }
 
-// outside is one word for what keeps a run out of an environment.
-func (s *State) outside(env string) string {
+// classifyClosure returns the value of RunView.Doing for a run that an environment
+// is keeping out.
+func (s *State) classifyClosure(env string) string {
 	switch door := s.Doors[env]; {
 	case s.Off[env] != "":
 		return events.DoingHeld
@@ -99,12 +100,12 @@ func (s *State) outside(env string) string {
 	return events.DoingWaits
 }
 
-// Progress tells how far a run is on the shortest way to success: it is in state
-// step of steps. Where no way leads there any more, it is the last state from
-// which one did. Both are 0 where that is not known.
+// Progress returns the position of a run on the shortest path to success, as step of
+// steps. If success is no longer reachable, it uses the last state from which it
+// was. Both are 0 if the position is unknown.
 func Progress(w *workflows.Workflow, s *State) (step, steps int) {
 	ahead := ToSuccess(w)
-	behind := distances(w, func(name string, _ *workflows.State) bool { return name == w.Spec.Initial }, false)
+	behind := stateDistances(w, func(name string, _ *workflows.State) bool { return name == w.Spec.Initial }, false)
 	at := s.At
 	for _, p := range slices.Backward(s.Path) {
 		if _, leads := ahead[at]; leads {
@@ -120,14 +121,15 @@ func Progress(w *workflows.Workflow, s *State) (step, steps int) {
 	return done + 1, done + 1 + left
 }
 
-// ToSuccess counts the transitions to success from each state from which a run can succeed.
+// ToSuccess returns the number of transitions to success from each state that can
+// reach it.
 func ToSuccess(w *workflows.Workflow) map[string]int {
-	return distances(w, func(_ string, st *workflows.State) bool { return st.Final == events.Succeeded }, true)
+	return stateDistances(w, func(_ string, st *workflows.State) bool { return st.Final == events.Succeeded }, true)
 }
 
-// distances counts the transitions from some states to each one that can be
-// reached; back goes against the transitions.
-func distances(w *workflows.Workflow, from func(string, *workflows.State) bool, back bool) map[string]int {
+// stateDistances returns the number of transitions from the states that from selects
+// to each reachable state. If back is true, it follows transitions in reverse.
+func stateDistances(w *workflows.Workflow, from func(string, *workflows.State) bool, back bool) map[string]int {
 	next, far := map[string][]string{}, map[string]int{}
 	var reached []string
 	for _, name := range sortedKeys(w.Spec.States) {
@@ -155,27 +157,28 @@ func distances(w *workflows.Workflow, from func(string, *workflows.State) bool, 
 	return far
 }
 
-// CanApprove reports whether an approval that the sender of an input gives would
-// count now.
+// CanApprove reports whether an approval from the sender of an input would count
+// now.
 func CanApprove(d Definitions, s *State, in record.Input, now int64) bool {
 	if s.Open == nil || s.Open.Unasked {
 		return false
 	}
-	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, as: in.By, now: max(now, s.Now), mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, credential: in.By, now: max(now, s.Now), dryRun: true}
 	x.in.Decide = &events.Decide{Decision: events.Approve, Content: s.Open.Content}
-	x.rename()
-	x.lapse(x.s.Open)
-	x.in.By = x.eyes(d.Now.Person(x.as))
-	roles, instead := x.decidingRoles(x.s.Open, x.in.By, x.roles())
-	approved := slices.ContainsFunc(inForce(x.s.Open.Said, events.Approve, x.now), func(w Decision) bool { return w.User == x.in.By })
-	if _, reason := x.untimely(x.s.Open, x.in.Decide); approved || reason != "" {
+	x.updateUserNames()
+	x.revokeIneligibleVotes(x.s.Open)
+	x.in.By = x.canonicalVoter(d.Now.Person(x.credential))
+	roles, instead := x.effectiveRoles(x.s.Open, x.in.By, x.senderRoles())
+	approved := slices.ContainsFunc(activeDecisions(x.s.Open.Said, events.Approve, x.now), func(w Decision) bool { return w.User == x.in.By })
+	if _, reason := x.checkDecisionCurrent(x.s.Open, x.in.Decide); approved || reason != "" {
 		return false
 	}
-	_, reason := x.objection(x.s.Open, x.in.Decide, roles, instead)
+	_, reason := x.checkDecisionAllowed(x.s.Open, x.in.Decide, roles, instead)
 	return reason == ""
 }
 
-// Concerns reports whether a run has been in an environment, or wants to enter it.
+// Concerns reports whether a run has entered an environment or is waiting to enter
+// it.
 func (s *State) Concerns(env string) bool {
 	_, has := s.Grants[env]
 	_, looks := s.Doors[env]

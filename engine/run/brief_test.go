@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestProgressIsOnTheShortestWayToSuccess(t *testing.T) {
+func TestProgress_UsesShortestPathToSuccess(t *testing.T) {
 	w := &workflows.Workflow{}
 	w.Spec.Initial = "build"
 	w.Spec.States = map[string]*workflows.State{

@@ -7,20 +7,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// cancel stops the run: what runs is told to stop, what waits is dropped. Then
-// it goes on from the state onCancel, if there is one; cancelled once more
-// there, it ends. When the outcome stands already, closing tasks are stopped.
-func (x *step) cancel(c *events.CancelRun) {
+// cancelRun stops the run: running tasks are told to stop, and waiting tasks are
+// dropped. The run then continues from the onCancel state, if there is one; a second
+// cancellation ends it. If the outcome is already decided, it stops the finally
+// tasks.
+func (x *step) cancelRun(c *events.CancelRun) {
 	running := x.s.Phase == phaseRunning
 	switch {
 	case x.s.Done():
-		x.refuse(events.CommandRefused, events.CodeConflict, x.alreadyEndedText())
+		x.rejectCommand(events.CommandRefused, events.CodeConflict, x.alreadyEndedText())
 		return
-	case running && x.cancelling() || !running && x.s.Cancel != nil && x.stopping():
-		x.refuse(events.CommandRefused, events.CodeConflict, "the run is already being canceled by "+x.s.Cancel.By)
+	case running && x.isCanceling() || !running && x.s.Cancel != nil && x.allTasksStopping():
+		x.rejectCommand(events.CommandRefused, events.CodeConflict, "the run is already being canceled by "+x.s.Cancel.By)
 		return
-	case !(x.s.Parent != nil && x.in.By == "run:"+x.s.Parent.Run) && !x.may(workflows.ActRunCancel):
-		x.refuse(events.CommandRefused, events.CodeDenied, x.denied("cancel runs of "+x.s.Workflow))
+	case !(x.s.Parent != nil && x.in.By == "run:"+x.s.Parent.Run) && !x.isAllowed(workflows.ActRunCancel):
+		x.rejectCommand(events.CommandRefused, events.CodeDenied, x.senderDeniedText("cancel runs of "+x.s.Workflow))
 		return
 	}
 	switch c0 := x.s.Cancel; {
@@ -30,53 +31,55 @@ func (x *step) cancel(c *events.CancelRun) {
 		x.s.Cancel = new(*c0)
 		x.s.Cancel.Through, x.s.Cancel.Last = false, true
 	}
-	x.stopAll()
+	x.stopCanceledRun()
 }
 
-// stopAll stops a run that was cancelled, wherever it is.
-func (x *step) stopAll() {
+// stopCanceledRun stops a canceled run, whether it is working or still waiting for
+// its concurrency key.
+func (x *step) stopCanceledRun() {
 	x.s.Paused, x.s.Leaving = nil, nil
 	if x.waitsForKey() {
-		x.endUnbegun(events.Cancelled, nil)
+		x.endBeforeStart(events.Cancelled, nil)
 		return
 	}
 	x.stopWork()
 }
 
-// cancelling reports whether the run stops because of a cancel.
-func (x *step) cancelling() bool { return x.s.Cancel != nil && !x.s.Cancel.Through }
+// isCanceling reports whether the run is stopping because it was canceled.
+func (x *step) isCanceling() bool { return x.s.Cancel != nil && !x.s.Cancel.Through }
 
-// stopping reports whether all that still goes on was told to stop.
-func (x *step) stopping() bool {
+// allTasksStopping reports whether every unfinished task has been told to stop.
+func (x *step) allTasksStopping() bool {
 	return !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool {
-		return !t.Detached && t.Status != taskDone && t.Status != taskCancelling && t.Status != taskStopping
+		return !t.Detached && t.Status != taskDone && t.Status != taskCancelling && t.Status != taskChildStopping
 	})
 }
 
-// stopped goes on when the work of a cancelled run has stopped: to onCancel, or
-// to the end, where deployments that were not finished are undone by now.
-func (x *step) stopped(err *events.TaskError) {
+// completeCancel continues a canceled run whose work has stopped: it enters onCancel
+// or ends the run. In the latter case, unfinished deployments have already been
+// rolled back.
+func (x *step) completeCancel(err *events.TaskError) {
 	to := x.d.Workflow.Spec.OnCancel
 	if x.s.Cancel.Last {
 		to = ""
 	}
 	if to != "" {
-		if why := x.forbidden(to, ""); why != nil {
+		if why := x.checkInvariants(to, ""); why != nil {
 			to, err = "", &events.TaskError{Code: events.CodeInvariant, Message: why.Error()}
 		}
 	}
-	x.left(events.Cancelled, err, to)
+	x.recordStateExit(events.Cancelled, err, to)
 	if to == "" {
-		x.finish(events.Cancelled, err)
+		x.finishRun(events.Cancelled, err)
 		return
 	}
 	x.s.Cancel = new(*x.s.Cancel)
 	x.s.Cancel.Through = true
-	x.enter(to)
+	x.enterState(to)
 }
 
-// undoFault is why something that a cancelled run left could not be undone.
-func (x *step) undoFault() *events.TaskError {
+// cancelUndoError returns the error of a failed rollback after cancellation, or nil.
+func (x *step) cancelUndoError() *events.TaskError {
 	if u := x.s.Undoing; u != nil && u.Cancel {
 		return u.Error
 	}

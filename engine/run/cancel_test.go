@@ -19,42 +19,41 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// A cancelled run ends within this time of the last cancel that it took, by the
-// periods of the definitions that are simulated.
-const cancelled = int64(12 * time.Hour / time.Millisecond)
+// cancelDeadlineMillis is the time within which a run must end after its last
+// accepted cancellation, given the timeouts of the simulated definitions.
+const cancelDeadlineMillis = int64(12 * time.Hour / time.Millisecond)
 
-// TestACancelEndsWhateverItFinds brings runs into whatever state, as
-// TestWhateverHappens does, cancels all of them, and lets nothing happen from
-// then on but what happens without people: messages arrive, time passes, and
-// workers are silent, lost, late or in the way.
-func TestACancelEndsWhateverItFinds(t *testing.T) {
+// TestCancel_EndsRunsInAnySimulatedState drives runs into random states, as
+// TestSimulation_RandomHistories does, and cancels them all. After that, no user
+// acts: messages arrive, time passes, and workers are silent, lost, late or failing.
+func TestCancel_EndsRunsInAnySimulatedState(t *testing.T) {
 	cats := simCatalogs(t)
-	checks(t, 60)
+	setRapidChecks(t, 60)
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, cats)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
-			s.act()
+			s.randomAction()
 		}
 		worker := rapid.SampledFrom([]string{"silent", "lost", "late", "refusing"}).Draw(t, "worker")
 		began := s.clock
 		for n := 1; ; n++ {
 			s.cancelAll()
-			s.alone(worker)
-			if !slices.ContainsFunc(s.worlds, func(w *world) bool { return !w.state.Done() }) {
+			s.runUnattended(worker)
+			if !slices.ContainsFunc(s.runs, func(w *runFixture) bool { return !w.state.Done() }) {
 				break
 			}
-			// Where the workflow goes on from onCancel, and in what tidies up,
-			// the run may wait for people or workers again, and is cancelled again.
-			for _, w := range s.worlds {
-				again := n == 1 && (w.d.Workflow.Spec.OnCancel != "" || w.state.Phase != "running") || n == 2 && w.state.Phase != "running"
+			// In onCancel and in finally tasks, the run may wait for users or workers again, so
+			// it is canceled again.
+			for _, w := range s.runs {
+				again := n == 1 && (w.defs.Workflow.Spec.OnCancel != "" || w.state.Phase != "running") || n == 2 && w.state.Phase != "running"
 				if !w.state.Done() && !again {
 					t.Fatalf("%s of %s has not ended %s after cancel %d, with workers that are %s: it is %s at %s, waits for %+v, cancelled %+v; tasks: %s outbox: %+v",
-						w.id, w.state.Workflow, time.Duration(s.clock-began)*time.Millisecond, n, worker, w.state.Phase, w.state.At, w.why(), w.state.Cancel, tasksText(w.state), w.state.Outbox)
+						w.id, w.state.Workflow, time.Duration(s.clock-began)*time.Millisecond, n, worker, w.state.Phase, w.state.At, w.waitReasons(), w.state.Cancel, tasksText(w.state), w.state.Outbox)
 				}
 			}
 		}
-		for _, w := range s.worlds {
-			w.verify()
+		for _, w := range s.runs {
+			w.verifyRecords()
 		}
 	})
 }
@@ -66,26 +65,26 @@ func tasksText(s *run.State) (text string) {
 	return text
 }
 
-// cancelAll has a person cancel every run.
+// cancelAll cancels every run on behalf of a user.
 func (s *sim) cancelAll() {
-	for _, w := range s.worlds {
+	for _, w := range s.runs {
 		s.seq++
 		id := fmt.Sprint("c", s.seq)
 		done := w.state.Done()
-		a := s.do(w, record.Input{ID: id, Kind: record.InCancel, By: "marta", Cancel: &events.CancelRun{ID: id, Run: w.id}})
+		a := s.stepRun(w, record.Input{ID: id, Kind: record.InCancel, By: "marta", Cancel: &events.CancelRun{ID: id, Run: w.id}})
 		if !done && a.Status != events.StatusApplied && w.state.Cancel == nil {
 			s.t.Fatalf("a cancel of %s is answered %+v", w.id, a)
 		}
 	}
 }
 
-// alone lets messages arrive and time pass until everything has ended, or
-// nothing more happens by itself.
-func (s *sim) alone(worker string) {
-	for until := s.clock + cancelled; s.clock < until; {
+// runUnattended delivers messages and advances time until every run has ended or no
+// more progress is possible.
+func (s *sim) runUnattended(worker string) {
+	for until := s.clock + cancelDeadlineMillis; s.clock < until; {
 		s.deliverAll()
 		if worker == "refusing" {
-			s.finishAll()
+			s.failRunningTasks()
 		}
 		next := int64(0)
 		soonest := func(due int64) {
@@ -93,10 +92,10 @@ func (s *sim) alone(worker string) {
 				next = due
 			}
 		}
-		for _, w := range s.worlds {
+		for _, w := range s.runs {
 			if worker == "lost" {
 				for _, task := range slices.Sorted(maps.Keys(w.state.Running())) {
-					s.do(w, attempt(record.InAttemptLost, task, w.state.Running()[task], nil))
+					s.stepRun(w, attemptInput(record.InAttemptLost, task, w.state.Running()[task], nil))
 				}
 			}
 			if !w.state.Done() {
@@ -104,7 +103,7 @@ func (s *sim) alone(worker string) {
 			}
 		}
 		if next == 0 {
-			if from, _ := s.outboxes(); len(from) > 0 {
+			if from, _ := s.pendingMessages(); len(from) > 0 {
 				continue
 			}
 			break
@@ -113,24 +112,24 @@ func (s *sim) alone(worker string) {
 			break
 		}
 		s.clock = max(s.clock, next)
-		for _, w := range s.worlds {
+		for _, w := range s.runs {
 			if due := w.state.NextDeadline(); due > 0 && due <= s.clock {
-				s.do(w, record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
+				s.stepRun(w, record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
 			}
 		}
-		s.wake()
-		s.look()
+		s.fireEnvironmentTimers()
+		s.checkInvariants()
 	}
 	if worker == "late" {
-		s.finishAll()
+		s.failRunningTasks()
 		s.deliverAll()
 	}
 }
 
-// deliverAll delivers what runs and environments have to tell each other.
+// deliverAll delivers the pending messages between runs and environments.
 func (s *sim) deliverAll() {
 	for range 50 {
-		from, what := s.outboxes()
+		from, what := s.pendingMessages()
 		if len(from) == 0 {
 			return
 		}
@@ -140,33 +139,33 @@ func (s *sim) deliverAll() {
 	}
 }
 
-// finishAll has the workers of all that runs say that it failed.
-func (s *sim) finishAll() {
-	for _, w := range s.worlds {
+// failRunningTasks reports every running task as failed.
+func (s *sim) failRunningTasks() {
+	for _, w := range s.runs {
 		for _, task := range slices.Sorted(maps.Keys(w.state.Running())) {
-			r := result(events.Failed)
-			s.do(w, attempt(record.InAttemptFinish, task, w.state.Running()[task], &r))
+			r := resultWithOutputs(events.Failed)
+			s.stepRun(w, attemptInput(record.InAttemptFinish, task, w.state.Running()[task], &r))
 		}
 	}
 }
 
-// TestACancelEndsWhateverATranscriptShows cancels the run of each transcript
-// after each line of its script, and lets time pass.
-func TestACancelEndsWhateverATranscriptShows(t *testing.T) {
+// TestCancel_EndsRunAtEveryTranscriptLine cancels the run of each transcript after
+// each line of its script, and advances time.
+func TestCancel_EndsRunAtEveryTranscriptLine(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no transcripts: %v", err)
 	}
-	tried := map[string]bool{} // statuses of tasks that were cancelled
+	tried := map[string]bool{} // statuses that tasks had when their run was canceled
 	for _, name := range names {
 		t.Run(strings.TrimSuffix(filepath.Base(name), ".txtar"), func(t *testing.T) {
 			ar, err := txtar.ParseFile(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := &player{world: newWorld(t, catalog(t, parse.File{Name: "workflow.yaml", Content: []byte(file(ar, "workflow.yaml"))}), "w"), ar: ar}
-			for i, line := range strings.Split(strings.TrimSpace(file(ar, "script")), "\n") {
-				p.command(words(line))
+			p := &scriptPlayer{runFixture: newRunFixture(t, loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(archiveFile(ar, "workflow.yaml"))}), "w"), archive: ar}
+			for i, line := range strings.Split(strings.TrimSpace(archiveFile(ar, "script")), "\n") {
+				p.runCommand(splitWords(line))
 				if p.state == nil || p.state.Done() {
 					continue
 				}
@@ -176,12 +175,12 @@ func TestACancelEndsWhateverATranscriptShows(t *testing.T) {
 				for _, worker := range []string{"silent", "lost", "late", "refusing"} {
 					w := p.fork()
 					for n := 1; !w.state.Done(); n++ {
-						w.cancel(n)
-						w.alone(worker)
-						again := n == 1 && (w.d.Workflow.Spec.OnCancel != "" || w.state.Phase != "running") || n == 2 && w.state.Phase != "running"
+						w.cancelAsAdmin(n)
+						w.runUnattended(worker)
+						again := n == 1 && (w.defs.Workflow.Spec.OnCancel != "" || w.state.Phase != "running") || n == 2 && w.state.Phase != "running"
 						if !w.state.Done() && !again {
 							t.Fatalf("line %d (%s), then cancel %d with workers that are %s: at %s it is %s at %s, waits for %+v; tasks: %s", i+1, line, n, worker, clockText(w.clock),
-								w.state.Phase, w.state.At, w.why(), tasksText(w.state))
+								w.state.Phase, w.state.At, w.waitReasons(), tasksText(w.state))
 						}
 					}
 				}
@@ -195,41 +194,41 @@ func TestACancelEndsWhateverATranscriptShows(t *testing.T) {
 	}
 }
 
-// fork is a copy of the world, which goes another way.
-func (w *world) fork() *world {
+// fork returns an independent copy of the fixture.
+func (w *runFixture) fork() *runFixture {
 	f := *w
-	f.stored, f.published, f.tasks = slices.Clip(w.stored), slices.Clip(w.published), maps.Clone(w.tasks)
+	f.records, f.published, f.tasks = slices.Clip(w.records), slices.Clip(w.published), maps.Clone(w.tasks)
 	for path := range f.tasks {
 		f.tasks[path] = slices.Clip(f.tasks[path])
 	}
 	return &f
 }
 
-func (w *world) cancel(n int) {
+func (w *runFixture) cancelAsAdmin(n int) {
 	w.t.Helper()
 	id := fmt.Sprint("last", n)
-	a := w.do(record.Input{ID: id, Kind: record.InCancel, By: "root", Admin: true, Cancel: &events.CancelRun{ID: id, Run: w.id}}).Answer
+	a := w.applyInput(record.Input{ID: id, Kind: record.InCancel, By: "root", Admin: true, Cancel: &events.CancelRun{ID: id, Run: w.id}}).Answer
 	if a.Status != events.StatusApplied && w.state.Cancel == nil {
 		w.t.Fatalf("a cancel is answered %+v", a)
 	}
 }
 
-// alone lets time pass until the run has ended, or nothing more happens by
-// itself. What the run tells others is answered, and its children end when
-// they are told to.
-func (w *world) alone(worker string) {
-	until := w.clock + cancelled
+// runUnattended advances time until the run has ended or no more progress is
+// possible. The run's messages are answered, and its children end when they are told
+// to.
+func (w *runFixture) runUnattended(worker string) {
+	until := w.clock + cancelDeadlineMillis
 	for turn := 0; ; turn++ {
 		if turn > 200 {
-			w.t.Fatalf("at %s it goes round and round at %s, with workers that are %s: %+v; tasks: %s", clockText(w.clock), w.state.At, worker, w.why(), tasksText(w.state))
+			w.t.Fatalf("at %s it goes round and round at %s, with workers that are %s: %+v; tasks: %s", clockText(w.clock), w.state.At, worker, w.waitReasons(), tasksText(w.state))
 		}
-		w.tell()
+		w.simulatePeers()
 		for _, task := range slices.Sorted(maps.Keys(w.state.Running())) {
-			switch r := result(events.Failed); worker {
+			switch r := resultWithOutputs(events.Failed); worker {
 			case "lost":
-				w.do(attempt(record.InAttemptLost, task, w.state.Running()[task], nil))
+				w.applyInput(attemptInput(record.InAttemptLost, task, w.state.Running()[task], nil))
 			case "refusing":
-				w.do(attempt(record.InAttemptFinish, task, w.state.Running()[task], &r))
+				w.applyInput(attemptInput(record.InAttemptFinish, task, w.state.Running()[task], &r))
 			}
 		}
 		next := w.state.NextDeadline()
@@ -238,30 +237,30 @@ func (w *world) alone(worker string) {
 		}
 		if next > 0 && next <= until {
 			w.clock = max(w.clock, next)
-			w.do(record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
+			w.applyInput(record.Input{ID: "timer", Kind: record.InTimer, By: "engine"})
 		}
 	}
 	for _, task := range slices.Sorted(maps.Keys(w.state.Running())) {
-		if r := result(events.Failed); worker == "late" {
-			w.do(attempt(record.InAttemptFinish, task, w.state.Running()[task], &r))
+		if r := resultWithOutputs(events.Failed); worker == "late" {
+			w.applyInput(attemptInput(record.InAttemptFinish, task, w.state.Running()[task], &r))
 		}
 	}
-	w.tell()
+	w.simulatePeers()
 }
 
-// tell has what the run sends arrive: it gets the environments that it waits
-// for, and children that were told to stop do.
-func (w *world) tell() {
+// simulatePeers answers the run's messages, grants the locks that it waits for, and
+// ends the children that it has told to stop.
+func (w *runFixture) simulatePeers() {
 	for len(w.state.Outbox) > 0 {
 		m := w.state.Outbox[0]
-		w.do(record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: &record.Sent{ID: m.Input.ID, Status: events.StatusApplied}})
+		w.applyInput(record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: &record.Sent{ID: m.Input.ID, Status: events.StatusApplied}})
 	}
 	for _, task := range w.state.Tasks {
 		switch {
 		case task.Status == "locked" && task.Before == "" && w.state.Grants[task.Env] == 0:
-			w.grant(task.Env, w.state.Taken[task.Env]+1)
+			w.grantLock(task.Env, w.state.Taken[task.Env]+1)
 		case task.Status == "stopping":
-			w.do(record.Input{ID: "ended:" + task.ID, Kind: record.InChildEnded, By: "run:" + task.Child,
+			w.applyInput(record.Input{ID: "ended:" + task.ID, Kind: record.InChildEnded, By: "run:" + task.Child,
 				Child: &record.ChildEnded{Run: task.Child, Task: task.ID, Outcome: events.Cancelled}})
 		}
 	}

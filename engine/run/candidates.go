@@ -13,11 +13,12 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// maxAncestry is for how many commits a run keeps ancestry.
-const maxAncestry = 20
+// maxAncestryCommits is the number of commits whose ancestry a run stores.
+const maxAncestryCommits = 20
 
-// learnAncestry keeps the ancestry that a build reported. A fact in another form is ignored.
-func (x *step) learnAncestry(commit string, facts map[string]any) {
+// recordAncestry stores the ancestry that a build reported. A malformed fact is
+// ignored.
+func (x *step) recordAncestry(commit string, facts map[string]any) {
 	var a events.CommitAncestry
 	encoded, err := json.Marshal(facts[events.FactAncestry])
 	if facts[events.FactAncestry] == nil || err != nil || json.Unmarshal(encoded, &a) != nil {
@@ -29,8 +30,8 @@ func (x *step) learnAncestry(commit string, facts map[string]any) {
 
 func (x *step) addAncestry(byCommit map[string]events.CommitAncestry) {
 	for _, commit := range sortedKeys(byCommit) {
-		if len(x.s.Ancestry) < maxAncestry {
-			set(&x.s.Ancestry, commit, byCommit[commit])
+		if len(x.s.Ancestry) < maxAncestryCommits {
+			setEntry(&x.s.Ancestry, commit, byCommit[commit])
 		}
 	}
 }
@@ -97,12 +98,13 @@ func (x *step) plannedDeployments(st *workflows.State) (planned []plannedWork) {
 	return planned
 }
 
-// workOf returns the work that a task does. Its body is nil if no state defines it.
+// workOf returns the work that a task performs. Its body is nil if no state defines
+// it.
 func (x *step) workOf(t *Task) plannedWork {
-	w := plannedWork{env: t.Env, as: x.memberName(t.definedAt()), member: t.Member}
+	w := plannedWork{env: t.Env, as: x.memberVariable(t.definitionPath()), member: t.Member}
 	if !t.Closing {
-		w.body = x.bodyAt(t.definedAt())
-	} else if f := x.closing(t); f != nil {
+		w.body = x.bodyAt(t.definitionPath())
+	} else if f := x.finallySpec(t); f != nil {
 		w.body = &workflows.Body{Activity: f.Activity}
 	}
 	return w
@@ -121,12 +123,12 @@ func (x *step) candidatesOf(w plannedWork) (candidates []record.Candidate) {
 	data, scope := artifactData(w.body), w.scope()
 	scope["env"] = x.envScope(w.env)
 	for _, name := range sortedKeys(data) {
-		c := record.Candidate{Artifact: record.Artifact{Name: name}, Run: x.s.ID, Workflow: x.s.Workflow, Settings: x.settingsOf(w),
+		c := record.Candidate{Artifact: record.Artifact{Name: name}, Run: x.s.ID, Workflow: x.s.Workflow, Settings: x.settingsFingerprint(w),
 			StartedAt: x.s.rootStartedAt(), ByEvent: x.s.Cause != nil, EventAt: x.s.EventAt, Exempt: x.s.Retried || x.s.Redeploy != nil}
 		if r := x.s.Redeploy; r != nil && r.Kind == events.KindRollback {
 			c.Reverts = r.Current
 		}
-		if v, err := x.data(name, data[name], scope); err == nil && v != nil {
+		if v, err := x.evalData(name, data[name], scope); err == nil && v != nil {
 			c.Artifact = x.artifactOf(name, strings.TrimSpace(record.Text(v)))
 			c.Ancestry = x.ancestryOf(c.Artifact)
 		}
@@ -143,10 +145,10 @@ func (s *State) rootStartedAt() int64 {
 	return s.StartedAt
 }
 
-// settingsOf returns a fingerprint of a deployment's settings: their text and the
-// inputs and outputs that they read. Values that a rollback does not restore, or
-// that differ in every run, are left out.
-func (x *step) settingsOf(w plannedWork) string {
+// settingsFingerprint returns a fingerprint of a deployment's settings: their text
+// and the inputs and outputs that they read. Values that a rollback does not
+// restore, or that differ in every run, are left out.
+func (x *step) settingsFingerprint(w plannedWork) string {
 	if x.s.Redeploy != nil {
 		return x.s.Redeploy.Settings
 	}
@@ -161,9 +163,9 @@ func (x *step) settingsOf(w plannedWork) string {
 		refs := slices.DeleteFunc(slices.Clone(d.Refs()), func(ref []string) bool {
 			return ref[0] == "env" || ref[0] == "run" || ref[0] == "now" || ref[0] == workflows.DeployedScope || readsSecret(x.d.Workflow, ref)
 		})
-		settings[name] = []any{workflows.Normal(d.Value), map[string]any(record.Cut(x.lookup(w.scope()), refs))}
+		settings[name] = []any{workflows.Normal(d.Value), map[string]any(record.Cut(x.scopeLookup(w.scope()), refs))}
 	}
-	return record.Derive(digestOf(settings), strings.Join(a.Secrets, ","))
+	return record.Derive(valuesDigest(settings), strings.Join(a.Secrets, ","))
 }
 
 // readsSecret reports whether a reference can reach a secret input.
@@ -184,12 +186,12 @@ func TargetFingerprint(e *workflows.Environment) string {
 	if e == nil {
 		return ""
 	}
-	return record.Derive(digestOf(record.Values{"target": workflows.Normal(mapOr(e.Spec.Target)), "config": workflows.Normal(mapOr(e.Spec.Config)), "secrets": texts(e.Spec.Secrets)}))
+	return record.Derive(valuesDigest(record.Values{"target": workflows.Normal(orEmptyMap(e.Spec.Target)), "config": workflows.Normal(orEmptyMap(e.Spec.Config)), "secrets": toAnyMap(e.Spec.Secrets)}))
 }
 
-// statesAhead returns the current state and those that it can lead to, nearest
+// reachableStates returns the current state and those that it can lead to, nearest
 // first. With successOnly, only transitions after success are followed.
-func (x *step) statesAhead(successOnly bool) []*workflows.State {
+func (x *step) reachableStates(successOnly bool) []*workflows.State {
 	var states []*workflows.State
 	seen := map[string]bool{}
 	visit := func(name string) {
@@ -212,14 +214,15 @@ func (x *step) statesAhead(successOnly bool) []*workflows.State {
 }
 
 // LockedArtifacts returns the digests that a run could deploy to the environments
-// whose lock it has, or gets with an input. The owner looks up their marks.
+// whose lock it holds or receives with the input. The partition owner uses them to
+// look up marks.
 func LockedArtifacts(d Definitions, s *State, in record.Input) []string {
 	if s == nil || len(s.Grants) == 0 && in.Granted == nil {
 		return nil
 	}
-	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, now: s.Now, mute: true}
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), in: in, now: s.Now, dryRun: true}
 	digests := map[string]bool{}
-	for _, st := range x.statesAhead(false) {
+	for _, st := range x.reachableStates(false) {
 		for _, w := range x.plannedDeployments(st) {
 			if s.Grants[w.env] > 0 || in.Granted != nil && in.Granted.Environment == w.env {
 				for _, c := range x.candidatesOf(w) {

@@ -30,9 +30,9 @@ func (x *step) recordChecks(outcome string, err *events.TaskError, next string) 
 			}
 			worked = true
 			if t.Deploys { // a deployment that failed says nothing about the one before it
-				failed = failed || t.Outcome == events.Succeeded && (gateFailed || x.cancelling())
+				failed = failed || t.Outcome == events.Succeeded && (gateFailed || x.isCanceling())
 			} else {
-				failed = failed || t.Outcome != events.Succeeded || gateFailed || x.cancelling()
+				failed = failed || t.Outcome != events.Succeeded || gateFailed || x.isCanceling()
 			}
 		}
 		switch {
@@ -44,10 +44,11 @@ func (x *step) recordChecks(outcome string, err *events.TaskError, next string) 
 	}
 }
 
-// rejectsResult reports whether a transition has judged the result of the current
-// state like a gate: it leads only to failure, although another could have succeeded.
+// rejectsResult reports whether a transition has acted like a gate on the result of
+// the current state: it leads only to failure, although another transition could
+// have led to success.
 func (x *step) rejectsResult(next string) bool {
-	return x.s.Leaving == nil && next != "" && slices.ContainsFunc(x.state().Arms(), func(arm *workflows.Transition) bool {
+	return x.s.Leaving == nil && next != "" && slices.ContainsFunc(x.currentState().Arms(), func(arm *workflows.Transition) bool {
 		return arm.Takes(events.Succeeded) && arm.To != next && x.canSucceed(arm.To, map[string]bool{})
 	}) && !x.canSucceed(next, map[string]bool{})
 }
@@ -79,19 +80,19 @@ func (x *step) canSucceed(name string, seen map[string]bool) bool {
 // recordFailedBranches applies failed branches before their locks are released early.
 func (x *step) recordFailedBranches() {
 	for _, t := range x.s.Tasks {
-		if x.tracks(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) {
+		if x.isTracking(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) {
 			x.failChecks(t.Env)
 		}
 	}
 }
 
 func (x *step) failChecks(env string) {
-	artifacts := x.ownArtifacts(env)
+	artifacts := x.deployedArtifacts(env)
 	if len(artifacts) == 0 {
 		return
 	}
 	if !slices.Contains(x.s.FailedChecks[env], x.s.At) {
-		set(&x.s.FailedChecks, env, append(slices.Clip(x.s.FailedChecks[env]), x.s.At))
+		setEntry(&x.s.FailedChecks, env, append(slices.Clip(x.s.FailedChecks[env]), x.s.At))
 	}
 	for _, artifact := range artifacts {
 		x.setCheck(env, artifact, true, false)
@@ -109,12 +110,13 @@ func (x *step) passChecks(env string) {
 		return
 	}
 	delete(x.s.FailedChecks, env)
-	for _, artifact := range x.ownArtifacts(env) {
+	for _, artifact := range x.deployedArtifacts(env) {
 		x.setCheck(env, artifact, false, true)
 	}
 }
 
-// setCheck sets what the environment learns about an artifact when the lock is released.
+// setCheck sets the check result for an artifact that is reported to the environment
+// when the lock is released.
 func (x *step) setCheck(env, artifact string, failed, passed bool) {
 	update := func(list []string, listed bool) []string {
 		list = slices.DeleteFunc(slices.Clone(list), func(a string) bool { return SameArtifact(a, artifact) })
@@ -131,17 +133,17 @@ func (x *step) setCheck(env, artifact string, failed, passed bool) {
 	x.s.Tracked[env] = tracked
 }
 
-// forgetProofs drops what proves that an artifact succeeded in an environment. The
-// environment still responds to the requests that are open.
+// forgetProofs deletes the proofs that an artifact succeeded in an environment. The
+// environment still responds to pending requests.
 func (x *step) forgetProofs(env, artifact string) {
 	maps.DeleteFunc(x.s.Proofs, func(_ string, p *record.Proof) bool {
 		return p.Environment == env && SameArtifact(p.Artifact, artifact) && (p.Soak == 0 || p.Proven)
 	})
 }
 
-// ownArtifacts returns the artifacts that the run has deployed to an environment
-// and has not replaced itself.
-func (x *step) ownArtifacts(env string) (artifacts []string) {
+// deployedArtifacts returns the artifacts that the run has deployed to an
+// environment and has not replaced itself.
+func (x *step) deployedArtifacts(env string) (artifacts []string) {
 	var newer []record.Artifact
 	for _, e := range slices.Backward(x.s.Effects) {
 		if !e.Deploys || e.Env != env || e.Status != effectDone {

@@ -10,40 +10,40 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// childKind is the kind of the piece of work that a child run is.
-const childKind = "workflow"
+// childTaskKind is the kind of the task that represents a child run.
+const childTaskKind = "workflow"
 
-// startChild starts a run of another workflow, with the definitions that this one
-// was started with, and waits for it. Its id depends on the visit, so that a
-// parent that begins again has a new child.
+// startChild starts a run of another workflow, using the catalog that this run
+// started with. The child's ID depends on the visit, so a retried parent gets a new
+// child.
 func (x *step) startChild(t *Task, c *workflows.Child) {
-	if x.parks(t) {
+	if x.parkIfPaused(t) {
 		return
 	}
 	inputs, err := x.childInputs(t, c)
 	if err != nil {
-		x.end(t, events.Failed, nil, &events.TaskError{Code: events.CodeRuleError, Message: err.Error()})
+		x.endTask(t, events.Failed, nil, &events.TaskError{Code: events.CodeRuleError, Message: err.Error()})
 		return
 	}
 	t.ID = x.taskID(t)
 	t.Child = record.Derive("run", "child", t.ID)
-	t.Status, t.BeganAt = taskChild, x.now
+	t.Status, t.BeganAt = taskChildRunning, x.now
 	x.send(record.Run, t.Child, record.Input{Kind: record.InStart, Start: &record.Start{Run: t.Child, Workflow: c.Name, Inputs: inputs,
-		Cause: x.s.Cause, EventAt: x.s.EventAt, Catalog: x.s.Catalog, Parent: x.parentOf(t)}})
-	x.emit(events.ChildStarted, events.Happening{State: t.Path, Kind: childKind, Child: t.Child})
+		Cause: x.s.Cause, EventAt: x.s.EventAt, Catalog: x.s.Catalog, Parent: x.parentInfo(t)}})
+	x.emit(events.ChildStarted, events.Happening{State: t.Path, Kind: childTaskKind, Child: t.Child})
 }
 
-// parentOf is what a child knows of this run.
-func (x *step) parentOf(t *Task) *record.Parent {
+// parentInfo returns the information that a child run receives about this run.
+func (x *step) parentInfo(t *Task) *record.Parent {
 	p := &record.Parent{Run: x.s.ID, Path: t.Path, Task: t.ID, RequestedBy: x.s.starter(), Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet}
 	p.Source, p.Starter = x.s.Source, x.s.Starter
-	if x.s.Core >= coreOfSources {
+	if x.s.Core >= coreVersionSources {
 		p.Built = x.s.Built
 	}
-	if x.s.Core >= coreOfVersions {
+	if x.s.Core >= coreVersionLiveWatch {
 		p.Ancestry, p.StartedAt, p.Retried = x.s.Ancestry, x.s.rootStartedAt(), x.s.Retried
 	}
-	if x.masks() != nil {
+	if x.secretMasks() != nil {
 		p.Keeper = x.s.Keeper()
 	}
 	if x.s.Parent != nil {
@@ -61,14 +61,14 @@ func (x *step) parentOf(t *Task) *record.Parent {
 	return p
 }
 
-// inherit takes over what a parent knows. Who asked for the parent has asked
-// for its children, and who wrote its change has written theirs.
-func (x *step) inherit(p *record.Parent) {
+// inheritFromParent copies the parent's information into a child run. The child has
+// the same requester and authors as its parent.
+func (x *step) inheritFromParent(p *record.Parent) {
 	if p == nil {
 		return
 	}
 	x.s.Parent = new(*p)
-	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // they are the state's own now
+	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // stored directly in the state instead
 	x.s.Ancestry, x.s.Retried = cloneMap(p.Ancestry), p.Retried
 	x.s.RequestedBy, x.s.Starter, x.s.Authors, x.s.AuthorsSet, x.s.Source = p.RequestedBy, p.Starter, p.Authors, p.AuthorsSet, p.Source
 	x.s.Built = cloneMap(p.Built)
@@ -77,57 +77,58 @@ func (x *step) inherit(p *record.Parent) {
 func (x *step) childInputs(t *Task, c *workflows.Child) (record.Values, error) {
 	inputs, extra := record.Values{}, x.memberScope(t)
 	for _, name := range sortedKeys(c.Inputs) {
-		v, err := x.hand(name, c.Inputs[name], extra)
+		v, err := x.evalTaskInput(name, c.Inputs[name], extra)
 		if err != nil {
 			return nil, fmt.Errorf("%s, input %q: %w", t.Path, name, err)
 		}
 		if !record.Plain(v) {
 			return nil, fmt.Errorf("%s, input %q: %s is not a valid number", t.Path, name, record.Text(v))
 		}
-		if v != nil { // an optional value that is absent is no input
+		if v != nil { // an absent optional value is omitted
 			inputs[name] = workflows.Normal(v)
 		}
 	}
 	return inputs, nil
 }
 
-// childOf finds the work that a child run is, as long as it goes on.
-func (x *step) childOf(run string) *Task {
+// childTask returns the task of an unfinished child run, or nil.
+func (x *step) childTask(run string) *Task {
 	for _, t := range x.s.Tasks {
-		if t.Child == run && (t.Status == taskChild || t.Status == taskStopping) {
+		if t.Child == run && (t.Status == taskChildRunning || t.Status == taskChildStopping) {
 			return t
 		}
 	}
 	return nil
 }
 
-// childEnded takes the end of a run that this one has started.
-func (x *step) childEnded(c *record.ChildEnded) {
-	if x.repeated(c.Task, c.Run) {
+// handleChildEnded processes the result of a child run.
+func (x *step) handleChildEnded(c *record.ChildEnded) {
+	if x.replyIfDuplicate(c.Task, c.Run) {
 		return
 	}
-	t := x.childOf(c.Run)
+	t := x.childTask(c.Run)
 	if t == nil || t.ID != c.Task {
-		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this child run")
+		x.replyWithoutRecord(events.StatusStale, "", "the run is no longer waiting for this child run")
 		return
 	}
-	x.once(c.Task, c.Run)
+	x.markProcessed(c.Task, c.Run)
 	err := c.Error
 	if err == nil && c.Outcome != events.Succeeded {
 		err = &events.TaskError{Code: "child_" + c.Outcome, Message: fmt.Sprintf("child run %s %s", c.Run, render.Outcome(c.Outcome))}
 	}
-	x.learnOfChild(t, c)
+	x.mergeChildFacts(t, c)
 	outcome, outputs := c.Outcome, c.Outputs
-	if fault := x.tooMuch(t, outputs); fault != nil {
+	if fault := x.checkOutputSize(t, outputs); fault != nil {
 		outcome, outputs, err = events.Failed, nil, fault
 	}
-	x.end(t, outcome, outputs, err)
+	x.endTask(t, outcome, outputs, err)
 }
 
-// learnOfChild takes over what a child run has found out about the change.
-func (x *step) learnOfChild(t *Task, c *record.ChildEnded) {
+// mergeChildFacts merges the authors, sources and ancestry that a child run has
+// collected.
+func (x *step) mergeChildFacts(t *Task, c *record.ChildEnded) {
 	for _, path := range sortedKeys(c.Unsaid) {
-		set(&x.s.Unsaid, t.Path+"."+path, c.Unsaid[path])
+		setEntry(&x.s.Unsaid, t.Path+"."+path, c.Unsaid[path])
 	}
 	if c.AuthorsSet {
 		x.addAuthors(c.Authors, "")
@@ -135,32 +136,32 @@ func (x *step) learnOfChild(t *Task, c *record.ChildEnded) {
 	if x.s.Source.Commit == "" {
 		x.s.Source = c.Source
 	}
-	if x.s.Core >= coreOfSources {
-		x.builtOf(c.Built)
+	if x.s.Core >= coreVersionSources {
+		x.addArtifactSources(c.Built)
 	}
 	x.addAncestry(c.Ancestry)
 }
 
-// tellParent tells the run that waits for this one how it ended.
-func (x *step) tellParent() {
+// notifyParent reports the run's result to its parent, if it has one.
+func (x *step) notifyParent() {
 	p := x.s.Parent
 	if p == nil {
 		return
 	}
 	ended := &record.ChildEnded{Run: x.s.ID, Task: p.Task, Outcome: x.s.Outcome, Outputs: x.s.Outputs, Error: x.s.Error,
 		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry}
-	if x.s.Core >= coreOfSources {
+	if x.s.Core >= coreVersionSources {
 		ended.Built = x.s.Built
 	}
 	x.send(record.Run, p.Run, record.Input{Kind: record.InChildEnded, Child: ended})
 }
 
-func (x *step) whyChild(t *Task) events.WaitReason {
+func (x *step) explainChild(t *Task) events.WaitReason {
 	r := events.WaitReason{State: t.Path, What: events.WaitChild, Run: t.Child, Since: timePtr(t.BeganAt), Next: []string{"penstock why " + t.Child}}
 	if b := x.bodyAt(t.Path); b != nil && b.Workflow != nil {
 		r.Workflow = b.Workflow.Name
 	}
-	if t.Status == taskStopping {
+	if t.Status == taskChildStopping {
 		r.Code = events.WaitCodeStopping
 	}
 	return r

@@ -12,15 +12,15 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// undone reports whether a worker says that it took back what it had done.
-func undone(r events.Result) bool {
+// workerRolledBack reports whether the worker says that it reverted its own changes.
+func workerRolledBack(r events.Result) bool {
 	b, _ := r.Facts["undone"].(bool)
 	return b
 }
 
-// plain reports whether an attempt of a deployment failed as such, which by
-// contract leaves nothing behind. One that only reported badly has deployed.
-func plain(r events.Result) bool {
+// isCleanFailure reports whether a deploy attempt itself failed, which by contract
+// leaves nothing behind. An attempt that only returned an invalid result did deploy.
+func isCleanFailure(r events.Result) bool {
 	if r.Outcome != events.Failed {
 		return false
 	}
@@ -31,109 +31,111 @@ func plain(r events.Result) bool {
 	return true
 }
 
-// inTheMiddle reports whether an outcome says that work was ended before it was done.
-func inTheMiddle(outcome string) bool {
+// wasInterrupted reports whether an outcome means that the work was stopped before
+// it finished.
+func wasInterrupted(outcome string) bool {
 	return outcome == events.Inconclusive || outcome == events.TimedOut || outcome == events.Cancelled
 }
 
-// noteEnvironment notes what an attempt left in its environment: a deployment,
-// or nobody knows what.
-func (x *step) noteEnvironment(t *Task, r events.Result, outputs record.Values) {
+// recordEnvironmentResult records what an attempt left in its environment: a
+// deployment, or an unknown state.
+func (x *step) recordEnvironmentResult(t *Task, r events.Result, outputs record.Values) {
 	if x.s.Grants[t.Env] == 0 {
 		return
 	}
 	unknown := fmt.Sprintf("%s %s, so the deployed version is unknown", t.Path, render.Outcome(r.Outcome))
 	switch {
 	case !t.Deploys:
-		if t.Runs == events.RunsOnce && !undone(r) && inTheMiddle(r.Outcome) {
+		if t.Runs == events.RunsOnce && !workerRolledBack(r) && wasInterrupted(r.Outcome) {
 			x.s.keepLock(t.Env, t.Path, unknown)
 		}
-	case t.Of != "": // an undo: undoEnded knows what it left
-	case r.Outcome == events.Succeeded && t.Roll != nil: // rolled knows when all of it is there
+	case t.Of != "": // an undo; handleUndoEnd records its result
+	case r.Outcome == events.Succeeded && t.Roll != nil: // completeRollout records it after the last step
 		x.s.stopKeepingLock(t.Env)
 	case r.Outcome == events.Succeeded:
-		x.deployed(t, outputs)
-	case undone(r):
-	case plain(r): // by contract it left nothing behind
+		x.recordDeployed(t, outputs)
+	case workerRolledBack(r):
+	case isCleanFailure(r): // by contract it left nothing behind
 	default:
 		x.s.keepLock(t.Env, t.Path, unknown)
 	}
 }
 
-// deployed notes that a deployment is complete.
-func (x *step) deployed(t *Task, outputs record.Values) {
+// recordDeployed records a completed deployment.
+func (x *step) recordDeployed(t *Task, outputs record.Values) {
 	artifact, _ := outputs["artifact"].(string)
 	url, _ := outputs["url"].(string)
-	x.s.stopKeepingLock(t.Env) // whatever was unknown before, this is there now
+	x.s.stopKeepingLock(t.Env) // the contents of the environment are known again
 	x.s.Back = ""
 	delete(x.s.FailedChecks, t.Env)
-	if t.releases() { // its place tells how many users get it
-		set(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: t.Artifact, Grant: x.s.Grants[t.Env], At: x.now, Share: x.effectOf(t).Weight})
-		x.proveOwn(t.Env, t.Artifact)
+	if t.isFlagRelease() { // for a flag, record the percentage of users
+		setEntry(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: t.Artifact, Grant: x.s.Grants[t.Env], At: x.now, Share: x.effectOf(t).Weight})
+		x.recordOwnProof(t.Env, t.Artifact)
 		return
 	}
-	set(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: artifact, URL: url, Grant: x.s.Grants[t.Env], At: x.now, Source: x.sourceOf(artifact)})
+	setEntry(&x.s.Put, t.Env, &record.Deployment{Run: x.s.ID, Artifact: artifact, URL: url, Grant: x.s.Grants[t.Env], At: x.now, Source: x.sourceOf(artifact)})
 	x.reportLive(t, artifact, url)
-	x.proveOwn(t.Env, artifact)
+	x.recordOwnProof(t.Env, artifact)
 	for _, name := range sortedKeys(t.Named) {
-		x.proveOwn(t.Env, t.Named[name])
+		x.recordOwnProof(t.Env, t.Named[name])
 	}
 	x.emit(events.EnvironmentDeployed, events.Happening{State: t.Path, Environment: t.Env, Grant: x.s.Grants[t.Env], Artifact: artifact, URL: url})
 }
 
-// claim says why an environment is not given back although nothing is done
-// there now: a deployment of ours is unfinished. Until it is finished or
-// undone nobody else gets the environment.
-func (x *step) claim(env string) string {
+// retainLockReason returns why an idle environment must stay locked, or "". While
+// the run has an unfinished deployment there, no other run may get the lock.
+func (x *step) retainLockReason(env string) string {
 	for _, e := range x.s.Effects {
-		if x.unfinished(e) && e.Env == env {
-			return fmt.Sprintf("the %s in state %s is unfinished (%s)", noun(e.Env), e.Path, x.effectText(e))
+		if x.isUnfinished(e) && e.Env == env {
+			return fmt.Sprintf("the %s in state %s is unfinished (%s)", rolloutNoun(e.Env), e.Path, x.effectText(e))
 		}
 	}
 	return ""
 }
 
-// keepClaims keeps, at the end of the run, the environments with a deployment
-// that is neither finished nor undone: a person has to look.
-func (x *step) keepClaims() {
+// retainUnfinishedLocks keeps, at the end of the run, the locks of environments
+// whose deployment was neither finished nor rolled back, so that a user can inspect
+// them.
+func (x *step) retainUnfinishedLocks() {
 	for _, env := range sortedKeys(x.s.Grants) {
-		if why := x.claim(env); why != "" && x.s.Kept[env] == "" {
+		if why := x.retainLockReason(env); why != "" && x.s.Kept[env] == "" {
 			x.s.keepLock(env, "", why)
 		}
 	}
 }
 
-// releaseAfter gives back the environments that the next state does not use.
-func (x *step) releaseAfter(next string) {
-	maps.DeleteFunc(x.s.Doors, func(env string, _ *Door) bool { return x.s.Grants[env] == 0 }) // the run is not in there
+// releaseLocksNotUsedBy releases the locks that the next state does not need.
+func (x *step) releaseLocksNotUsedBy(next string) {
+	maps.DeleteFunc(x.s.Doors, func(env string, _ *Door) bool { return x.s.Grants[env] == 0 }) // the run has not entered these
 	if len(x.s.Grants) == 0 {
 		return
 	}
-	used := x.environmentsOf(x.d.Workflow.Spec.States[next])
+	used := x.stateEnvironments(x.d.Workflow.Spec.States[next])
 	for _, env := range sortedKeys(x.s.Grants) {
 		if !slices.Contains(used, env) {
-			x.release(env)
+			x.releaseLock(env)
 		}
 	}
 }
 
-// releaseAll gives back every environment on which nothing goes on. What was
-// asked for and is granted later is refused then.
-func (x *step) releaseAll() {
+// releaseIdleLocks releases every lock that no unfinished task uses. A pending
+// request that is granted later is rejected then.
+func (x *step) releaseIdleLocks() {
 	inUse := map[string]bool{}
 	for _, t := range x.s.Tasks {
 		inUse[t.Env] = inUse[t.Env] || t.Status != taskDone
 	}
 	for _, env := range sortedKeys(x.s.Grants) {
 		if !inUse[env] {
-			x.release(env)
+			x.releaseLock(env)
 		}
 	}
 }
 
-// release gives an environment back, saying what is deployed there now.
-func (x *step) release(env string) {
-	if _, kept := x.s.Kept[env]; kept || x.claim(env) != "" {
+// releaseLock releases the lock of an environment and reports what is deployed
+// there, unless the lock must be retained.
+func (x *step) releaseLock(env string) {
+	if _, kept := x.s.Kept[env]; kept || x.retainLockReason(env) != "" {
 		return
 	}
 	grant := x.s.Grants[env]
@@ -143,7 +145,8 @@ func (x *step) release(env string) {
 	x.emit(events.EnvironmentReleased, events.Happening{Environment: env, Grant: grant})
 }
 
-// forgetGrant forgets what the run knows of an environment as long as it is its own.
+// forgetGrant deletes the state that the run keeps for an environment while it holds
+// the lock.
 func (x *step) forgetGrant(env string) {
 	s := x.s
 	delete(s.Grants, env)
@@ -158,15 +161,15 @@ func (x *step) forgetGrant(env string) {
 	delete(s.Preempted, env)
 }
 
-// environmentsOf lists the environments that a state works on.
-func (x *step) environmentsOf(st *workflows.State) []string {
+// stateEnvironments returns the environments that a state uses.
+func (x *step) stateEnvironments(st *workflows.State) []string {
 	if st == nil {
 		return nil
 	}
 	used := map[string]bool{}
 	for _, b := range st.Bodies() {
 		if st.ForEach != nil {
-			break // members give theirs back one by one
+			break // members release their locks individually
 		}
 		used[x.d.Now.Known(b.Environment)] = true
 		if d := b.Rollout(); d != nil {
@@ -185,8 +188,8 @@ func (x *step) environmentsOf(st *workflows.State) []string {
 // keepLock keeps an environment locked past the end of the run. path is the task
 // whose result is unknown, if that is the reason.
 func (s *State) keepLock(env, path, reason string) {
-	set(&s.Kept, env, reason)
-	set(&s.KeptFor, env, path)
+	setEntry(&s.Kept, env, reason)
+	setEntry(&s.KeptFor, env, path)
 }
 
 func (s *State) stopKeepingLock(env string) {

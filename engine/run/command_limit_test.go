@@ -12,17 +12,16 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// TestARunThatPeopleFloodStaysSmallAndComesToItsEnd has people pause and
-// resume a run without end. What they may repeat is remembered in every record
-// of it, which must have room for what a worker reports, for time and for a
-// cancel.
-func TestARunThatPeopleFloodStaysSmallAndComesToItsEnd(t *testing.T) {
+// TestCommandFlood_StateStaysSmallAndRunEnds pauses and resumes a run repeatedly.
+// Recent commands are stored in every record, which must still have room for worker
+// reports, timers and a cancellation.
+func TestCommandFlood_StateStaysSmallAndRunEnds(t *testing.T) {
 	for _, end := range []string{"finish", "cancel"} {
 		t.Run(end, func(t *testing.T) {
-			w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(roundAndRound)}), "w")
-			w.start("marta", nil)
+			w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(longLoopWorkflow)}), "w")
+			w.startRun("marta", nil)
 			task := w.state.Tasks[0].ID
-			w.take(task, "w1")
+			w.startAttempt(task, "w1")
 			n := 0
 			order := func(by string) record.Answer {
 				id := fmt.Sprint(by, n)
@@ -31,7 +30,7 @@ func TestARunThatPeopleFloodStaysSmallAndComesToItsEnd(t *testing.T) {
 				if w.state.Paused != nil {
 					in.Kind = record.InResume
 				}
-				return w.do(in).Answer
+				return w.applyInput(in).Answer
 			}
 			for range 1000 {
 				order("bot")
@@ -52,12 +51,12 @@ func TestARunThatPeopleFloodStaysSmallAndComesToItsEnd(t *testing.T) {
 			if p, err := json.Marshal(w.state); err != nil || len(p) > 64<<10 {
 				t.Errorf("the state has %d bytes: %v", len(p), err)
 			}
-			if again := w.do(record.Input{ID: "bot1", Kind: record.InResume, By: "bot", Admin: true, Pause: &events.PauseRun{ID: "bot1", Run: w.id}}).Answer; again.Status != events.StatusAlready {
+			if again := w.applyInput(record.Input{ID: "bot1", Kind: record.InResume, By: "bot", Admin: true, Pause: &events.PauseRun{ID: "bot1", Run: w.id}}).Answer; again.Status != events.StatusAlready {
 				t.Errorf("a command of before is answered %+v", again)
 			}
 			switch end {
 			case "finish":
-				if a := w.finish(task, "w1", events.Result{Outcome: events.Succeeded}).Answer; a.Status != events.StatusApplied {
+				if a := w.reportResult(task, "w1", events.Result{Outcome: events.Succeeded}).Answer; a.Status != events.StatusApplied {
 					t.Errorf("the worker's result is answered %+v", a)
 				}
 				w.clock += 15*time.Minute.Milliseconds() + 1
@@ -65,25 +64,25 @@ func TestARunThatPeopleFloodStaysSmallAndComesToItsEnd(t *testing.T) {
 					t.Errorf("15 minutes later it is answered %+v", answer)
 				}
 			case "cancel":
-				w.cancel(1)
-				stored := len(w.stored)
-				again := w.do(record.Input{ID: "again", Kind: record.InCancel, By: "bot", Admin: true, Cancel: &events.CancelRun{ID: "again", Run: w.id}}).Answer
-				if again.Status != events.StatusRefused || len(w.stored) != stored {
-					t.Errorf("a cancel that changes nothing is answered %+v, with %d records", again, len(w.stored)-stored)
+				w.cancelAsAdmin(1)
+				stored := len(w.records)
+				again := w.applyInput(record.Input{ID: "again", Kind: record.InCancel, By: "bot", Admin: true, Cancel: &events.CancelRun{ID: "again", Run: w.id}}).Answer
+				if again.Status != events.StatusRefused || len(w.records) != stored {
+					t.Errorf("a cancel that changes nothing is answered %+v, with %d records", again, len(w.records)-stored)
 				}
-				if w.alone("silent"); !w.state.Done() {
-					t.Errorf("after a cancel it waits for %+v", w.why())
+				if w.runUnattended("silent"); !w.state.Done() {
+					t.Errorf("after a cancel it waits for %+v", w.waitReasons())
 				}
 			}
-			w.verify()
+			w.verifyRecords()
 		})
 	}
 }
 
-// TestAnApprovalThatIsGivenAndTakenBackForLongStaysSmall has a person change
-// their mind for days, while another one waits for them.
-func TestAnApprovalThatIsGivenAndTakenBackForLongStaysSmall(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(`
+// TestApproval_RepeatedWithdrawalsKeepStateSmall has one user approve and withdraw
+// for hours while the approval stays open.
+func TestApproval_RepeatedWithdrawalsKeepStateSmall(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(`
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -94,13 +93,13 @@ spec:
     done: {final: succeeded}
     failed: {final: failed}
 `)}), "w")
-	w.start("marta", nil)
+	w.startRun("marta", nil)
 	n := 0
 	say := func(by, decision string) {
 		n++
 		id := fmt.Sprint("d", n)
-		in := record.Input{ID: id, Kind: record.InDecide, By: by, Admin: true, Decide: &events.Decide{ID: id, Run: w.id, Content: w.content(), Decision: decision}}
-		if a := w.do(in).Answer; a.Status != events.StatusApplied {
+		in := record.Input{ID: id, Kind: record.InDecide, By: by, Admin: true, Decide: &events.Decide{ID: id, Run: w.id, Content: w.openApprovalContent(), Decision: decision}}
+		if a := w.applyInput(in).Answer; a.Status != events.StatusApplied {
 			t.Fatalf("%s by %s is answered %+v", decision, by, a)
 		}
 	}
@@ -116,7 +115,7 @@ spec:
 	say("bot", events.Approve)
 	say("last", events.Approve)
 	if !w.state.Done() || w.state.Outcome != events.Succeeded {
-		t.Errorf("with three approvals of three it is at %s: %+v", w.state.At, w.why())
+		t.Errorf("with three approvals of three it is at %s: %+v", w.state.At, w.waitReasons())
 	}
-	w.verify()
+	w.verifyRecords()
 }

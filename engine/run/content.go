@@ -16,13 +16,12 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// artifactsFor are the artifacts that this run would deploy to an
-// environment, sorted; one that is not known is "", and before anything is
-// known there is none. In a state that deploys there it is what that state
-// deploys, else what the first one in the file does: an approval that showed
-// one artifact does not let another one in.
+// artifactsFor returns the sorted artifacts that the run would deploy to an
+// environment. An unknown artifact is "", and the result is nil if none is known
+// yet. It uses the current state if that deploys there, and otherwise the first such
+// state in the file, so that an approval of one artifact cannot admit another.
 func (x *step) artifactsFor(env string) []string {
-	if st := x.state(); st != nil {
+	if st := x.currentState(); st != nil {
 		if artifacts := x.artifactsIn(st, env); len(artifacts) > 0 {
 			return artifacts
 		}
@@ -35,15 +34,16 @@ func (x *step) artifactsFor(env string) []string {
 	return nil
 }
 
-// rollout is a deployment or a release of a state to an environment; as and member
-// are set for one below forEach.
-type rollout struct {
+// plannedRollout is a state's deployment or release to one environment. as and
+// member are set inside forEach.
+type plannedRollout struct {
 	*workflows.Deploy
-	as, member string
+	variable, member string
 }
 
-// rolloutsIn gives those of a state to an environment, by all its branches or members.
-func (x *step) rolloutsIn(st *workflows.State, env string) (found []rollout) {
+// rolloutsIn returns a state's rollouts to an environment, across all of its
+// branches or members.
+func (x *step) rolloutsIn(st *workflows.State, env string) (found []plannedRollout) {
 	for _, b := range st.Bodies() {
 		d := b.Rollout()
 		if d == nil {
@@ -55,14 +55,14 @@ func (x *step) rolloutsIn(st *workflows.State, env string) (found []rollout) {
 		}
 		for _, member := range members {
 			if x.d.Now.Known(workflows.MemberName(d.Environment, as, member)) == env {
-				found = append(found, rollout{d, as, member})
+				found = append(found, plannedRollout{d, as, member})
 			}
 		}
 	}
 	return found
 }
 
-// artifactsIn is what a state deploys to an environment.
+// artifactsIn returns the artifacts that a state deploys to an environment.
 func (x *step) artifactsIn(st *workflows.State, env string) []string {
 	var artifacts []string
 	for _, d := range x.rolloutsIn(st, env) {
@@ -71,12 +71,12 @@ func (x *step) artifactsIn(st *workflows.State, env string) []string {
 			data = append(data, d.Artifact)
 		}
 		extra := map[string]any{"env": x.envScope(env)}
-		if d.as != "" {
-			extra[d.as] = d.member
+		if d.variable != "" {
+			extra[d.variable] = d.member
 		}
 		for _, artifact := range data {
 			text := ""
-			if v, err := x.data("artifact", artifact, extra); err == nil {
+			if v, err := x.evalData("artifact", artifact, extra); err == nil {
 				text = strings.TrimSpace(record.Text(v))
 			}
 			artifacts = append(artifacts, text)
@@ -86,8 +86,8 @@ func (x *step) artifactsIn(st *workflows.State, env string) []string {
 	return slices.Compact(artifacts)
 }
 
-// digestsOf are the digests of artifacts.
-func digestsOf(artifacts []string) []string {
+// artifactDigests returns the digest of each artifact.
+func artifactDigests(artifacts []string) []string {
 	digests := make([]string, len(artifacts))
 	for i, a := range artifacts {
 		digests[i] = events.ArtifactDigest(a)
@@ -95,7 +95,7 @@ func digestsOf(artifacts []string) []string {
 	return digests
 }
 
-// membersOf are the members of a forEach state, as far as they are known.
+// membersOf returns the members of a forEach state, if they are known.
 func (x *step) membersOf(st *workflows.State) []string {
 	f := st.ForEach
 	if x.s.Each != nil && x.s.At == st.Name {
@@ -104,40 +104,41 @@ func (x *step) membersOf(st *workflows.State) []string {
 	if f.In == nil {
 		return x.d.Now.Selected(f.Environments)
 	}
-	defer func(mute bool) { x.mute = mute }(x.mute)
-	x.mute = true
-	members, err := x.members(f.In)
+	defer func(mute bool) { x.dryRun = mute }(x.dryRun)
+	x.dryRun = true
+	members, err := x.evalMembers(f.In)
 	if err != nil {
 		return nil
 	}
 	return members
 }
 
-// shortText is a value as a line shows it: digests and long texts are cut.
-func shortText(s string) string {
+// abbreviate shortens digests and long strings for display on one line.
+func abbreviate(s string) string {
 	return render.Truncate(events.ShortArtifact(s), 60)
 }
 
-// artifactsText is what goes to an environment as a line shows it.
+// artifactsText formats a list of artifacts for display on one line.
 func artifactsText(artifacts []string) string {
 	if len(artifacts) == 0 {
 		return "nothing yet"
 	}
 	var short []string
-	for _, a := range artifacts[:min(len(artifacts), maxShown)] {
-		short = append(short, cmp.Or(shortText(a), "an artifact that is not known yet"))
+	for _, a := range artifacts[:min(len(artifacts), maxListedItems)] {
+		short = append(short, cmp.Or(abbreviate(a), "an artifact that is not known yet"))
 	}
-	if more := len(artifacts) - maxShown; more > 0 {
+	if more := len(artifacts) - maxListedItems; more > 0 {
 		short = append(short, fmt.Sprintf("%d more", more))
 	}
 	return joinWords(short)
 }
 
-// maxShown is how many artifacts a line shows.
-const maxShown = 5
+// maxListedItems is the number of artifacts or warnings that a message lists.
+const maxListedItems = 5
 
-// changeable finds what a rule reads and people see: inputs and outputs.
-func (x *step) changeable(a *Approval) func(name string) (any, bool) {
+// reviewableLookup returns a lookup function that is limited to inputs and outputs,
+// the values that approvers review.
+func (x *step) reviewableLookup(a *Approval) func(name string) (any, bool) {
 	return func(name string) (any, bool) {
 		if v, ok := x.guardScope(a)[name]; ok {
 			return v, true
@@ -145,28 +146,29 @@ func (x *step) changeable(a *Approval) func(name string) (any, bool) {
 		if name == "inputs" {
 			return map[string]any(x.s.Inputs), true
 		}
-		return x.results(name)
+		return x.stateOutputs(name)
 	}
 }
 
-// maxBound is how many values an approval keeps to say what changed.
-const maxBound = 60
+// maxBoundValues is the number of values that an approval stores to report what
+// changed.
+const maxBoundValues = 60
 
-// flatten writes values in short by their paths.
-func flatten(into map[string]string, path string, v any) {
+// flattenValues stores the abbreviated leaves of v in into, keyed by dotted path.
+func flattenValues(into map[string]string, path string, v any) {
 	if m, ok := v.(map[string]any); ok && len(m) > 0 {
 		for _, name := range sortedKeys(m) {
-			flatten(into, strings.TrimPrefix(path+"."+name, "."), m[name])
+			flattenValues(into, strings.TrimPrefix(path+"."+name, "."), m[name])
 		}
 		return
 	}
-	if path != "" && len(into) < maxBound {
-		into[path] = shortText(record.Text(v))
+	if path != "" && len(into) < maxBoundValues {
+		into[path] = abbreviate(record.Text(v))
 	}
 }
 
-// changes tells in words what differs between two sets of values.
-func changes(before, after map[string]string) []string {
+// describeChanges describes the differences between two sets of values.
+func describeChanges(before, after map[string]string) []string {
 	var out []string
 	all := map[string]bool{}
 	for path := range before {
@@ -193,7 +195,7 @@ func changes(before, after map[string]string) []string {
 	return out
 }
 
-func digestOf(v record.Values) string {
+func valuesDigest(v record.Values) string {
 	p, _ := json.Marshal(v) // plain values always encode
 	sum := sha256.Sum256(p)
 	return "sha256:" + hex.EncodeToString(sum[:])

@@ -9,76 +9,77 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// decide takes a person's decision.
-func (x *step) decide(d *events.Decide) {
-	x.in.By = x.eyes(x.in.By)
-	x.knowGroups()
+// handleDecision processes a user's decision on the open approval.
+func (x *step) handleDecision(d *events.Decide) {
+	x.in.By = x.canonicalVoter(x.in.By)
+	x.recordSenderGroups()
 	a := x.s.Open
 	if a == nil {
 		reason := "the run is not waiting for approval"
 		if x.s.Phase != phaseRunning {
 			reason = x.alreadyEndedText()
 		}
-		x.refuse(events.ApprovalRefused, events.CodeConflict, reason)
+		x.rejectCommand(events.ApprovalRefused, events.CodeConflict, reason)
 		return
 	}
-	x.refresh(a)
+	x.revalidateApproval(a)
 	if d.Decision == events.NameAuthors {
-		x.nameAuthors(a, d)
+		x.declareAuthors(a, d)
 		return
 	}
 	d = new(*d)
 	d.To = x.d.Now.Person(d.To)
-	roles, instead := x.decidingRoles(a, x.in.By, x.roles())
-	if d.Decision == events.Delegate { // what was passed on to somebody is not passed on by them
-		roles, instead = x.roles(), nil
+	roles, instead := x.effectiveRoles(a, x.in.By, x.senderRoles())
+	if d.Decision == events.Delegate { // delegated roles cannot be delegated again
+		roles, instead = x.senderRoles(), nil
 	}
-	code, reason := x.untimely(a, d)
+	code, reason := x.checkDecisionCurrent(a, d)
 	if reason == "" {
-		code, reason = x.objection(a, d, roles, instead)
+		code, reason = x.checkDecisionAllowed(a, d, roles, instead)
 	}
 	if reason != "" {
-		x.refuse(events.ApprovalRefused, code, reason)
+		x.rejectCommand(events.ApprovalRefused, code, reason)
 		return
 	}
-	word := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content}
-	if who := x.d.Now.Person(x.as); who != word.User {
-		word.As = who
+	vote := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content}
+	if who := x.d.Now.Person(x.credential); who != vote.User {
+		vote.As = who
 	}
 	switch d.Decision {
 	case events.Delegate:
-		word.To = d.To
+		vote.To = d.To
 	case events.Defer:
-		word.NotBefore = d.NotBefore.UnixMilli()
+		vote.NotBefore = d.NotBefore.UnixMilli()
 	}
-	if perishes(word) {
-		word.For = instead
+	if dependsOnContent(vote) {
+		vote.For = instead
 	}
-	x.know(word.User, word.To)
-	a.Said = shortened(append(a.Said, word))
+	x.recordIdentities(vote.User, vote.To)
+	a.Said = trimDecisions(append(a.Said, vote))
 	h := events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment,
-		Missing: x.missing(a), Environments: a.About(), Seats: x.seats(a), At: timePtr(word.NotBefore), To: word.To}
+		Missing: x.unmetRequirements(a), Environments: a.About(), Seats: x.seatViews(a), At: timePtr(vote.NotBefore), To: vote.To}
 	x.emit(events.ApprovalDecided, h)
 	if d.Decision == events.Escalate {
-		x.escalate(a, x.in.By)
+		x.escalateApproval(a, x.in.By)
 	}
 }
 
-// decidingRoles are the roles with which a person decides: their own, and
-// those of everybody who has delegated the decision to them.
-func (x *step) decidingRoles(a *Approval, who string, own []string) (roles, instead []string) {
+// effectiveRoles returns a user's own roles plus those of the users who have
+// delegated the decision to them, and the names of those users.
+func (x *step) effectiveRoles(a *Approval, who string, own []string) (roles, delegators []string) {
 	roles = slices.Clone(own)
-	for _, d := range inForce(a.Said, events.Delegate, x.now) {
+	for _, d := range activeDecisions(a.Said, events.Delegate, x.now) {
 		if d.To == who {
-			roles, instead = append(roles, d.Roles...), append(instead, d.User)
+			roles, delegators = append(roles, d.Roles...), append(delegators, d.User)
 		}
 	}
 	slices.Sort(roles)
-	return slices.Compact(roles), instead
+	return slices.Compact(roles), delegators
 }
 
-// untimely says why a decision is not about what waits now, or "".
-func (x *step) untimely(a *Approval, d *events.Decide) (code, reason string) {
+// checkDecisionCurrent returns an error code and reason if a decision is late or
+// does not refer to the open approval and its content.
+func (x *step) checkDecisionCurrent(a *Approval, d *events.Decide) (code, reason string) {
 	aboutContent := !slices.Contains([]string{events.Withdraw, events.Escalate, events.Delegate}, d.Decision)
 	switch {
 	case d.State != "" && d.State != a.State:
@@ -95,80 +96,83 @@ func (x *step) untimely(a *Approval, d *events.Decide) (code, reason string) {
 	return "", ""
 }
 
-// objection says why a decision of these roles does not count, or "".
-func (x *step) objection(a *Approval, d *events.Decide, roles, instead []string) (code, reason string) {
+// checkDecisionAllowed returns an error code and reason if a user with these roles
+// may not make the decision.
+func (x *step) checkDecisionAllowed(a *Approval, d *events.Decide, roles, delegators []string) (code, reason string) {
 	who := x.in.By
-	mine, said := lastWord(a.Said, who)
+	previous, hasPrevious := latestDecision(a.Said, who)
 	switch d.Decision {
 	case events.Withdraw:
-		if said && mine.Decision != events.Withdraw { // whatever they may do by now
+		if hasPrevious && previous.Decision != events.Withdraw { // allowed even if the user has since lost their roles
 			return "", ""
 		}
 	case events.Escalate:
-		return x.noEscalation(a, roles)
+		return x.checkEscalation(a, roles)
 	case events.Approve, events.Reject, events.RequestChanges, events.Delegate, events.Defer:
 	default:
 		return events.CodeInvalid, fmt.Sprintf("unknown decision %q", d.Decision)
 	}
-	if said && mine.Decision == events.Delegate {
-		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, mine.To)
+	if hasPrevious && previous.Decision == events.Delegate {
+		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, previous.To)
 	}
 	if len(roles) == 0 && x.in.Admin {
-		return events.CodeDenied, fmt.Sprintf("%s is an administrator credential, which can decide only as a user who has a role; add the identity penstock:%s to a user in Roles", who, x.as)
+		return events.CodeDenied, fmt.Sprintf("%s is an administrator credential, which can decide only as a user who has a role; add the identity penstock:%s to a user in Roles", who, x.credential)
 	}
-	if why := x.cannot(a, who, roles); why != "" {
+	if why := x.ineligibleReason(a, who, roles); why != "" {
 		return events.CodeDenied, why
 	}
 	switch d.Decision {
 	case events.Withdraw:
 		return events.CodeConflict, who + " has no decision to withdraw"
 	case events.Reject:
-		if why := x.noSeat(x.spec(a), who, roles); why != "" {
+		if why := x.noSeatReason(x.approvalSpec(a), who, roles); why != "" {
 			return events.CodeDenied, why
 		}
 	case events.Delegate:
-		return x.noDelegation(a, d, roles)
+		return x.checkDelegation(a, d, roles)
 	case events.Defer:
-		return x.noDeferral(a, d)
+		return x.checkDeferral(a, d)
 	}
-	if said && mine.Decision == d.Decision && !mine.Stale && slices.Equal(mine.For, instead) && slices.Equal(mine.Roles, roles) {
+	if hasPrevious && previous.Decision == d.Decision && !previous.Stale && slices.Equal(previous.For, delegators) && slices.Equal(previous.Roles, roles) {
 		return events.CodeConflict, fmt.Sprintf("%s has already %s, and each user counts only once", who, render.Decision(d.Decision))
 	}
 	return "", ""
 }
 
-// noEscalation says why others are not told, or "".
-func (x *step) noEscalation(a *Approval, roles []string) (code, reason string) {
+// checkEscalation returns an error code and reason if the approval cannot be
+// escalated.
+func (x *step) checkEscalation(a *Approval, roles []string) (code, reason string) {
 	if !x.mayApprove(a, roles) && !x.d.Now.Permits(roles, workflows.ActRunStart, workflows.RunOf(x.d.Workflow)) {
 		return events.CodeDenied, deniedText(x.in.By, roles, "escalate approvals of "+x.s.Workflow)
 	}
-	if x.escalatesTo(a) == "" {
+	if x.escalationRole(a) == "" {
 		return events.CodeConflict, "the workflow has no role to escalate this approval to; set remind.escalate.to"
 	}
 	return "", ""
 }
 
-// noDelegation says why somebody else may not decide instead, or "".
-func (x *step) noDelegation(a *Approval, d *events.Decide, roles []string) (code, reason string) {
-	other, passed := lastWord(a.Said, d.To)
+// checkDelegation returns an error code and reason if the decision cannot be
+// delegated.
+func (x *step) checkDelegation(a *Approval, d *events.Decide, roles []string) (code, reason string) {
+	other, passed := latestDecision(a.Said, d.To)
 	switch {
 	case d.To == "":
 		return events.CodeInvalid, "specify the user to delegate the decision to"
 	case d.To == x.in.By:
 		return events.CodeInvalid, "you cannot delegate the decision to yourself"
-	case !x.knownPeople()[d.To]:
+	case !x.knownUsers()[d.To]:
 		return events.CodeNotFound, fmt.Sprintf("user %q is not in any Roles definition", d.To)
 	case passed && other.Decision == events.Delegate:
 		return events.CodeConflict, fmt.Sprintf("%s has delegated the decision to %s", d.To, other.To)
 	}
-	if why := x.cannot(a, d.To, slices.Concat(x.d.Now.RolesOf(d.To), roles)); why != "" {
+	if why := x.ineligibleReason(a, d.To, slices.Concat(x.d.Now.RolesOf(d.To), roles)); why != "" {
 		return events.CodeDenied, "cannot delegate the decision: " + why
 	}
 	return "", ""
 }
 
-// noDeferral says why an approval may not begin to count later, or "".
-func (x *step) noDeferral(a *Approval, d *events.Decide) (code, reason string) {
+// checkDeferral returns an error code and reason if a deferred approval is invalid.
+func (x *step) checkDeferral(a *Approval, d *events.Decide) (code, reason string) {
 	from := d.NotBefore.UnixMilli()
 	switch {
 	case d.NotBefore.IsZero():
@@ -181,13 +185,14 @@ func (x *step) noDeferral(a *Approval, d *events.Decide) (code, reason string) {
 	return "", ""
 }
 
-// shortened drops the oldest words, where there are too many, that count for
-// nothing any more: a person's last word stays. All are in the records.
-func shortened(said []Decision) []Decision {
-	for len(said) > maxSaid {
+// trimDecisions drops the oldest superseded decisions while there are more than
+// maxDecisions. Each user's latest decision is kept, and the records have all of
+// them.
+func trimDecisions(decisions []Decision) []Decision {
+	for len(decisions) > maxDecisions {
 		over := -1
-		for i, d := range said {
-			_, again := lastWord(said[i+1:], d.User)
+		for i, d := range decisions {
+			_, again := latestDecision(decisions[i+1:], d.User)
 			if over < 0 && (again || d.Decision == events.Escalate) {
 				over = i
 			}
@@ -195,14 +200,14 @@ func shortened(said []Decision) []Decision {
 		if over < 0 {
 			break
 		}
-		said = slices.Delete(said, over, over+1)
+		decisions = slices.Delete(decisions, over, over+1)
 	}
-	return said
+	return decisions
 }
 
-// lastWord is what a person said last, leaving aside that others be told.
-func lastWord(said []Decision, who string) (Decision, bool) {
-	for _, d := range slices.Backward(said) {
+// latestDecision returns a user's most recent decision, ignoring escalations.
+func latestDecision(decisions []Decision, who string) (Decision, bool) {
+	for _, d := range slices.Backward(decisions) {
 		if d.User == who && d.Decision != events.Escalate {
 			if d.Lapsed != "" {
 				d.Decision = events.Withdraw
@@ -213,34 +218,35 @@ func lastWord(said []Decision, who string) (Decision, bool) {
 	return Decision{}, false
 }
 
-// inForce gives the decisions of one kind that count: a person's last word,
-// about what there is now. An approval that was deferred counts from its time
-// on; one in somebody's place, as long as that one leaves it to them.
-func inForce(said []Decision, decision string, now int64) []Decision {
+// activeDecisions returns the decisions of one type that currently count: each
+// user's latest, if it is about the current content. A deferred approval counts from
+// its start time. A decision made on behalf of another user counts while that user's
+// delegation stands.
+func activeDecisions(decisions []Decision, decision string, now int64) []Decision {
 	var out []Decision
-	for i, d := range said {
-		later := slices.ContainsFunc(said[i+1:], func(l Decision) bool { return l.User == d.User && l.Decision != events.Escalate })
+	for i, d := range decisions {
+		later := slices.ContainsFunc(decisions[i+1:], func(l Decision) bool { return l.User == d.User && l.Decision != events.Escalate })
 		deferred := decision == events.Approve && d.Decision == events.Defer && d.NotBefore <= now
 		if later || d.Stale || d.Lapsed != "" || d.Decision != decision && !deferred {
 			continue
 		}
-		if !slices.ContainsFunc(d.For, func(who string) bool { return !leaves(said, who, d.User) }) {
+		if !slices.ContainsFunc(d.For, func(who string) bool { return !hasDelegated(decisions, who, d.User) }) {
 			out = append(out, d)
 		}
 	}
 	return out
 }
 
-// leaves reports whether somebody leaves the decision to another one.
-func leaves(said []Decision, who, to string) bool {
-	word, _ := lastWord(said, who)
+// hasDelegated reports whether the latest decision of who is a delegation to to.
+func hasDelegated(decisions []Decision, who, to string) bool {
+	word, _ := latestDecision(decisions, who)
 	return word.Decision == events.Delegate && word.To == to
 }
 
-// seated fills the seats of a quorum with distinct people, as many as can be,
-// and tells how many seats of each line stay empty. A person fills one seat,
-// of any line whose role they held when they decided.
-func seated(quorum []*workflows.Seat, people []Decision) []int {
+// unfilledSeats assigns distinct users to as many quorum seats as possible and
+// returns the number of empty seats for each quorum entry. A user fills one seat,
+// for any role that they held when they decided.
+func unfilledSeats(quorum []*workflows.Seat, votes []Decision) []int {
 	type seat struct{ line, holder int }
 	var seats []seat
 	for i, q := range quorum {
@@ -251,11 +257,11 @@ func seated(quorum []*workflows.Seat, people []Decision) []int {
 	var place func(person int, tried []bool) bool
 	place = func(person int, tried []bool) bool {
 		for i := range seats {
-			if tried[i] || !slices.Contains(people[person].Roles, quorum[seats[i].line].Role) {
+			if tried[i] || !slices.Contains(votes[person].Roles, quorum[seats[i].line].Role) {
 				continue
 			}
 			tried[i] = true
-			// whoever sits here may be able to sit elsewhere
+			// the current holder may be able to take another seat
 			if seats[i].holder < 0 || place(seats[i].holder, tried) {
 				seats[i].holder = person
 				return true
@@ -263,7 +269,7 @@ func seated(quorum []*workflows.Seat, people []Decision) []int {
 		}
 		return false
 	}
-	for p := range people {
+	for p := range votes {
 		place(p, make([]bool, len(seats)))
 	}
 	empty := make([]int, len(quorum))

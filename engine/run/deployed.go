@@ -29,24 +29,24 @@ func WithLiveVersions(s *State, p workflows.Program, live func(environment strin
 	s = s.clone()
 	for _, ref := range p.Refs() {
 		if ref[0] == workflows.DeployedScope && len(ref) > 1 && s.Reads[ref[1]] == nil {
-			set(&s.Reads, ref[1], live(ref[1]))
+			setEntry(&s.Reads, ref[1], live(ref[1]))
 		}
 	}
 	return s
 }
 
-// read returns what an expression with these references reads. It fixes the value
-// of deployed() at its first read.
-func (x *step) read(extra map[string]any, refs [][]string) record.Values {
+// readRefs returns the values that an expression with these references reads. It
+// pins the value of deployed() at its first read.
+func (x *step) readRefs(extra map[string]any, refs [][]string) record.Values {
 	for _, ref := range refs {
 		if ref[0] != workflows.DeployedScope || len(ref) < 2 || x.s.Reads[ref[1]] != nil {
 			continue
 		}
 		if version := x.in.Deployed[ref[1]]; version != nil {
-			set(&x.s.Reads, ref[1], version)
+			setEntry(&x.s.Reads, ref[1], version)
 		}
 	}
-	return record.Cut(x.lookup(extra), refs)
+	return record.Cut(x.scopeLookup(extra), refs)
 }
 
 // checkDeployedReads returns an error if a task waits for the promotion of an artifact
@@ -64,7 +64,7 @@ func (x *step) checkDeployedReads(t *Task) *events.TaskError {
 		}) {
 			continue
 		}
-		if v, err := x.data(name, artifacts[name], nil); err != nil || v == nil || v == "" {
+		if v, err := x.evalData(name, artifacts[name], nil); err != nil || v == nil || v == "" {
 			return &events.TaskError{Code: events.CodeRuleError, Message: fmt.Sprintf(
 				"%s had no such artifact when this run read it with deployed(). Deploy it there first, then start a new run", refs[0][1])}
 		}
@@ -72,8 +72,8 @@ func (x *step) checkDeployedReads(t *Task) *events.TaskError {
 	return nil
 }
 
-// withoutNewReads keeps a look at later states from fixing the value of deployed()
-// early, until restore is called.
+// withoutNewReads prevents a lookahead at later states from pinning the value of
+// deployed() early, until restore is called.
 func (x *step) withoutNewReads() (restore func()) {
 	deployed := x.in.Deployed
 	x.in.Deployed = nil
@@ -89,9 +89,9 @@ func (x *step) deployedScope() map[string]any {
 	return scope
 }
 
-// sourceOfRead returns the source of an artifact that the run has read with
-// deployed(). It is not located, so no rule trusts it.
-func (x *step) sourceOfRead(artifact string) (source record.Source, read bool) {
+// sourceFromDeployed returns the source of an artifact that the run has read with
+// deployed(). It is not marked Located, so no rule trusts it.
+func (x *step) sourceFromDeployed(artifact string) (source record.Source, read bool) {
 	for _, name := range sortedKeys(x.s.Reads) {
 		version := x.s.Reads[name]
 		if ref, _ := version["artifact"].(string); ref != "" && SameArtifact(ref, artifact) {

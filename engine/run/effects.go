@@ -10,28 +10,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// An effect is what an attempt that was granted may have changed: every
-// deployment, and every task that says how to undo it. It is noted when it
-// begins, before anything can have happened, and is forgotten when it is
-// proven to have changed nothing or was undone.
+// An effect is a change that a granted attempt may have made. Every deployment has
+// one, as does every task that declares an undo. It is recorded when the attempt
+// starts, before anything can have changed, and is removed once it was undone or is
+// known to have changed nothing.
 
-// Statuses of an effect.
+// Effect statuses.
 const (
 	effectBegun   = "begun"
 	effectDone    = "done"
 	effectUnknown = "unknown"
 )
 
-// there reports whether a step of a deployment has succeeded: what fails later
-// leaves something behind.
-func (e *Effect) there() bool { return e.Weight > 0 || e.Beside }
+// hasDeployedStep reports whether a step of the deployment has succeeded, so that a
+// later failure leaves something behind.
+func (e *Effect) hasDeployedStep() bool { return e.Weight > 0 || e.Beside }
 
-// noteBegun notes that a worker begins something that may have to be undone.
-func (x *step) noteBegun(t *Task) {
+// recordEffectStart records that a worker is starting work that may need to be
+// undone.
+func (x *step) recordEffectStart(t *Task) {
 	if t.Of != "" || t.Detached || t.Closing || t.Lost != "" {
 		return
 	}
-	if b := x.bodyAt(t.definedAt()); !t.Deploys && (b == nil || b.Undo == nil) {
+	if b := x.bodyAt(t.definitionPath()); !t.Deploys && (b == nil || b.Undo == nil) {
 		return
 	}
 	e := x.effectOf(t)
@@ -45,8 +46,8 @@ func (x *step) noteBegun(t *Task) {
 		e.Place = t.Place
 	}
 	t.Place = nil
-	if t.Deploys && !e.there() {
-		e.Artifact, e.Before = t.Artifact, x.there(t.Env)
+	if t.Deploys && !e.hasDeployedStep() {
+		e.Artifact, e.Before = t.Artifact, x.currentDeployment(t.Env)
 		e.Named, e.PreviousNamed = t.Named, x.s.Tracked[t.Env].Named
 		if e.Before != nil {
 			e.Previous = e.Before.Artifact
@@ -57,40 +58,42 @@ func (x *step) noteBegun(t *Task) {
 	}
 }
 
-// there is what is deployed in an environment of ours, as far as known.
-func (x *step) there(env string) *record.Deployment {
+// currentDeployment returns what is deployed in an environment whose lock the run
+// holds, if known.
+func (x *step) currentDeployment(env string) *record.Deployment {
 	if d := x.s.Put[env]; d != nil {
 		return d
 	}
 	return x.s.There[env]
 }
 
-// noteEffect notes what the end of an attempt says of its effect.
-func (x *step) noteEffect(t *Task, r events.Result, outputs record.Values) {
+// recordEffectResult updates an effect with the result of an attempt.
+func (x *step) recordEffectResult(t *Task, r events.Result, outputs record.Values) {
 	if t.Of != "" {
-		x.noteUndo(t, r)
+		x.recordUndoResult(t, r)
 		return
 	}
 	e := x.effectOf(t)
 	if e == nil {
 		return
 	}
-	nothing := undone(r) || t.Deploys && plain(r)
+	nothing := workerRolledBack(r) || t.Deploys && isCleanFailure(r)
 	switch {
 	case r.Outcome == events.Succeeded:
-		x.noteDone(t, e, outputs)
+		x.recordEffectSuccess(t, e, outputs)
 	case !nothing:
 		e.Status = effectUnknown
-	case !e.there():
+	case !e.hasDeployedStep():
 		t.Place = e.Place // for the next attempt
 		x.forgetEffect(e)
 	}
 }
 
-// noteDone notes a success; of a deployment with steps, that of one weight.
-func (x *step) noteDone(t *Task, e *Effect, outputs record.Values) {
+// recordEffectSuccess records a successful attempt, which for a rollout is one
+// weight step.
+func (x *step) recordEffectSuccess(t *Task, e *Effect, outputs record.Values) {
 	e.Outputs = outputs
-	if t.Deploys && !e.there() {
+	if t.Deploys && !e.hasDeployedStep() {
 		if artifact, _ := outputs["artifact"].(string); artifact != "" {
 			e.Artifact = artifact
 		}
@@ -99,19 +102,19 @@ func (x *step) noteDone(t *Task, e *Effect, outputs record.Values) {
 		}
 	}
 	if t.Roll != nil {
-		e.Status, e.Weight = effectBegun, x.steps(t)[t.Roll.Step].Weight
+		e.Status, e.Weight = effectBegun, x.rolloutSteps(t)[t.Roll.Step].Weight
 		e.Beside = e.Weight == 0
 		return
 	}
 	e.Status, e.Weight = effectDone, 100
 	if t.Deploys {
-		x.overtake(t.Env)
+		x.supersedeEffects(t.Env)
 	}
 }
 
-// overtake notes that a complete deployment has taken the place of those
-// before it in the environment: nothing there is unfinished any more.
-func (x *step) overtake(env string) {
+// supersedeEffects marks all deployments in an environment as done, because a
+// completed deployment has replaced them.
+func (x *step) supersedeEffects(env string) {
 	for _, e := range x.s.Effects {
 		if e.Deploys && e.Env == env {
 			e.Status, e.Stuck = effectDone, false
@@ -123,8 +126,8 @@ func (x *step) forgetEffect(e *Effect) {
 	x.s.Effects = slices.DeleteFunc(x.s.Effects, func(o *Effect) bool { return o == e })
 }
 
-// effectOf finds the effect of a task in its present visit, or the one that it
-// goes on with.
+// effectOf returns the effect of a task in the current visit, or the effect that the
+// task resumes.
 func (x *step) effectOf(t *Task) *Effect { return x.s.effectOf(t) }
 
 func (s *State) effectOf(t *Task) *Effect {
@@ -136,45 +139,46 @@ func (s *State) effectOf(t *Task) *Effect {
 	return nil
 }
 
-// unfinished reports whether a deployment was begun, is neither complete nor
-// undone, and still has its environment.
-func (x *step) unfinished(e *Effect) bool {
+// isUnfinished reports whether a deployment has started, is neither complete nor
+// undone, and still holds its lock.
+func (x *step) isUnfinished(e *Effect) bool {
 	return e.Deploys && e.Status != effectDone && e.Grant > 0 && x.s.Grants[e.Env] == e.Grant
 }
 
-// unfinishedOf is the latest unfinished deployment of a state.
-func (x *step) unfinishedOf(state string) *Effect {
+// lastUnfinishedEffect returns the most recent unfinished deployment of a state, or
+// nil.
+func (x *step) lastUnfinishedEffect(state string) *Effect {
 	for _, e := range slices.Backward(x.s.Effects) {
-		if e.State == state && x.unfinished(e) {
+		if e.State == state && x.isUnfinished(e) {
 			return e
 		}
 	}
 	return nil
 }
 
-// effectText says how far an effect has come.
+// effectText describes the progress of an effect.
 func (x *step) effectText(e *Effect) string {
 	switch {
 	case e.Status == effectUnknown:
 		return "its result is unknown"
-	case e.there() && noun(e.Env) == "release":
-		return x.given(e.Env, e.Weight)
-	case e.there():
+	case e.hasDeployedStep() && rolloutNoun(e.Env) == "release":
+		return x.flagAudienceText(e.Env, e.Weight)
+	case e.hasDeployedStep():
 		return fmt.Sprintf("the new version has %d%% of the traffic", e.Weight)
 	}
 	return "it has started"
 }
 
-// effectScope adds to what the inputs of an undo see the outputs of the task
-// that it undoes, where other states find them.
-func (x *step) effectScope(t *Task, extra map[string]any) {
+// addUndoneOutputs adds the outputs of the task being undone to the scope of its
+// undo, under the name that other states use for them.
+func (x *step) addUndoneOutputs(t *Task, extra map[string]any) {
 	e := x.effectUndoneBy(t)
 	if e == nil {
 		return
 	}
-	var outputs any = mapOr(e.Outputs)
+	var outputs any = orEmptyMap(e.Outputs)
 	if _, branch, inner := strings.Cut(e.Path, "."); inner {
-		outputs = x.withPart(e.State, cmp.Or(e.Member, branch), outputs)
+		outputs = x.mergeBranchOutputs(e.State, cmp.Or(e.Member, branch), outputs)
 	}
 	extra[e.State] = outputs
 }

@@ -10,20 +10,20 @@ import (
 )
 
 func init() {
-	kinds["emit"] = kind{begin: (*step).sendEvent, unmade: "its event cannot be built",
-		over: func(*step, *workflows.State) (string, *events.TaskError, bool) { return events.Succeeded, nil, true }}
+	stateKinds["emit"] = stateKind{begin: (*step).sendEvent, beginErrorText: "its event cannot be built",
+		outcome: func(*step, *workflows.State) (string, *events.TaskError, bool) { return events.Succeeded, nil, true }}
 }
 
-// sendEvent sends the event of a state. It stays in the outbox until it is
-// recorded as an incoming event, whose identity is that of the visit: so it
-// comes exactly once. One that cannot be made holds the run.
+// sendEvent sends the event of an emit state. The event stays in the outbox until it
+// is recorded as an incoming event. Its ID is derived from the visit, so it is
+// delivered exactly once. An event that cannot be built holds the run.
 func (x *step) sendEvent(st *workflows.State) {
 	e := st.Emit
 	ev := events.Event{ID: record.Derive("emit", x.s.ID, x.s.At, x.s.Visit), Source: "/penstock/workflow/" + x.s.Workflow + "/" + x.s.ID,
-		Type: e.Type, Subject: x.s.ID, Time: at(x.now)}
-	data, raw, err := x.eventData(e, &ev)
+		Type: e.Type, Subject: x.s.ID, Time: fromMillis(x.now)}
+	data, raw, err := x.buildEventData(e, &ev)
 	if err != nil {
-		x.hold(heldBegin, err, "")
+		x.holdRun(heldBegin, err, "")
 		return
 	}
 	depth := 1
@@ -31,19 +31,20 @@ func (x *step) sendEvent(st *workflows.State) {
 		depth += x.s.Cause.Depth
 	}
 	x.send(record.Event, ev.ID, record.Input{Kind: record.InEvent, Event: raw, Depth: depth})
-	// Nobody hides behind an event: who has started this run starts what follows.
+	// Runs that the event triggers are attributed to this run's requester.
 	x.s.Outbox[len(x.s.Outbox)-1].Input.By = x.s.RequestedBy
 	h := events.Happening{State: x.s.At, Visit: x.s.Visit, Cause: &events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type}}
-	if x.in.Large == 0 { // the outbox has it
+	if x.in.Large == 0 { // an oversized record carries the data only in the outbox
 		h.Data = data
 	}
 	x.emit(events.RunEmitted, h)
 }
 
-// eventData gives the data of an event, and the event with it in JSON.
-func (x *step) eventData(e *workflows.Emit, ev *events.Event) (data any, raw json.RawMessage, err error) {
+// buildEventData evaluates the data of an event, and returns it with the JSON
+// encoding of the complete event.
+func (x *step) buildEventData(e *workflows.Emit, ev *events.Event) (data any, raw json.RawMessage, err error) {
 	if e.Data != nil {
-		if data, err = x.data("emit", e.Data, nil); err != nil {
+		if data, err = x.evalData("emit", e.Data, nil); err != nil {
 			return nil, nil, err
 		}
 		if !record.Plain(data) {
@@ -58,9 +59,9 @@ func (x *step) eventData(e *workflows.Emit, ev *events.Event) (data any, raw jso
 	if raw, err = json.Marshal(ev); err != nil { // unreachable: its data is JSON
 		return nil, nil, err
 	}
-	if len(raw) > maxSent || x.in.Large > 0 && e.Data != nil && sizeOf(x.s)+len(raw) > MaxState {
+	if len(raw) > maxEmittedEventBytes || x.in.Large > 0 && e.Data != nil && jsonSize(x.s)+len(raw) > MaxState {
 		return nil, nil, fmt.Errorf("%s: the event is too large (%d bytes of JSON); it must be at most %d bytes and fit in a record with the run's state; store large data as an artifact and send its digest",
-			e.Data.Pos, len(raw), maxSent)
+			e.Data.Pos, len(raw), maxEmittedEventBytes)
 	}
 	return data, raw, nil
 }

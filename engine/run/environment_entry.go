@@ -10,143 +10,144 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// What a task waits for before it asks for its environment's lock, in the
-// order in which it is looked at. When the lock is granted all of it is looked
-// at once more.
+// The entry checks that a task must pass, in order, before it requests its
+// environment's lock. All of them are repeated when the lock is granted.
 const (
-	beforeRules  = "rules"  // those that people cannot make hold
-	beforeProof  = "proof"  // that the artifact has succeeded in the environment that it is promoted from
-	beforeDoor   = "door"   // windows and holds
-	beforePeople = "people" // the rules that ask for approvals
+	blockedByRules     = "rules"  // rules that approvals cannot satisfy
+	blockedByPromotion = "proof"  // the artifact must have succeeded in the environment that it is promoted from
+	blockedByWindow    = "door"   // deployment windows and holds
+	blockedByApproval  = "people" // rules that require approvals
 )
 
-// enterEnvironment takes a task towards its environment.
+// enterEnvironment starts the entry checks for a task.
 func (x *step) enterEnvironment(t *Task) {
-	if x.bars(t) {
+	if x.blockIfPoolDenied(t) {
 		return
 	}
-	t.Status = taskLocked
+	t.Status = taskAwaitingEnv
 	t.Artifact, t.Named = "", nil // its artifacts are evaluated again
-	x.approach(t)
+	x.advanceEntry(t)
 }
 
-// approach takes a task as far towards its environment's lock as it can go.
-func (x *step) approach(t *Task) {
+// advanceEntry takes a task through as many entry checks as it can pass, and
+// requests the lock after the last one.
+func (x *step) advanceEntry(t *Task) {
 	if x.d.Now.Environment(t.Env) == nil {
-		x.noEnvironment(t)
+		x.failForDeletedEnvironment(t)
 		return
 	}
-	x.noteStale(t.Env)
-	t.Before = x.before(t)
+	x.markStaleApprovals(t.Env)
+	t.Before = x.entryBlocker(t)
 	switch t.Before {
 	case "":
 		x.requestLock(t)
-	case beforePeople:
-		x.want = append(x.want, t.Env)
-	case beforeRules, beforeProof:
+	case blockedByApproval:
+		x.envsNeedingApproval = append(x.envsNeedingApproval, t.Env)
+	case blockedByRules, blockedByPromotion:
 		if err := x.checkDeployedReads(t); err != nil {
-			x.end(t, events.Failed, nil, err)
+			x.endTask(t, events.Failed, nil, err)
 		}
 	}
 }
 
-// before tells what a task must wait for, "" when it may ask for the lock.
-func (x *step) before(t *Task) string {
+// entryBlocker returns the first entry check that blocks a task, or "" if it may
+// request the lock.
+func (x *step) entryBlocker(t *Task) string {
 	switch {
-	case x.undoes(t): // what is undone there needs nobody's leave
+	case x.isUndo(t): // an undo needs no approval
 		return ""
-	case x.s.Glass[t.Env] != nil && x.vacated(t.Env) != nil: // which no glass is for
-		return beforePeople
+	case x.s.Glass[t.Env] != nil && x.approvalNeedingRevote(t.Env) != nil: // an override does not bypass the workflow's own approvals
+		return blockedByApproval
 	case x.s.Glass[t.Env] != nil:
 		return ""
-	case len(x.unmet(t.Env, false)) > 0:
-		x.askSources(t.Env)
-		x.listen(t)
-		return beforeRules
-	case !x.promoted(t.Env):
-		x.listen(t)
-		return beforeProof
+	case len(x.failingRules(t.Env, false)) > 0:
+		x.requestSources(t.Env)
+		x.subscribeToDefinitions(t)
+		return blockedByRules
+	case !x.promotionMet(t.Env):
+		x.subscribeToDefinitions(t)
+		return blockedByPromotion
 	}
-	anew, people := x.s.Anew[t.Env], len(x.unmet(t.Env, true)) > 0 || x.vacated(t.Env) != nil
-	if anew || x.s.Grants[t.Env] == 0 && (people || x.skips(t)) && x.s.Redeploy == nil { // approvals for a rollback are requested right away
-		if d := x.look(t.Env, t.Path); d.Asked || !d.Open {
-			return beforeDoor
+	anew, people := x.s.Anew[t.Env], len(x.failingRules(t.Env, true)) > 0 || x.approvalNeedingRevote(t.Env) != nil
+	if anew || x.s.Grants[t.Env] == 0 && (people || x.skipsWhenClosed(t)) && x.s.Redeploy == nil { // approvals for a rollback are requested right away
+		if d := x.environmentStatus(t.Env, t.Path); d.Asked || !d.Open {
+			return blockedByWindow
 		}
 	}
 	if people {
-		return beforePeople
+		return blockedByApproval
 	}
 	return ""
 }
 
-// listen lets the environment of a task that its rules keep out tell the run
-// when definitions were put in force: they may let it in.
-func (x *step) listen(t *Task) {
+// subscribeToDefinitions asks the environment of a task that is blocked by rules to
+// notify the run when definitions change, because new rules may admit it.
+func (x *step) subscribeToDefinitions(t *Task) {
 	if x.s.Grants[t.Env] == 0 && x.s.Doors[t.Env] == nil {
-		x.askDoor(t.Env, t.Path, &Door{Rules: true})
+		x.requestEnvironmentStatus(t.Env, t.Path, &Door{Rules: true})
 	}
 }
 
-// cleared reports whether everything but the door still lets the run in; the
-// environment itself grants nothing while it is closed.
-func (x *step) cleared(env string) bool {
-	return (x.s.Glass[env] != nil || len(x.unmet(env, false)) == 0 && x.promoted(env) && len(x.unmet(env, true)) == 0) && x.vacated(env) == nil
+// mayEnter reports whether the run still passes all entry checks except windows and
+// holds. Those need no check, because a closed environment grants no lock.
+func (x *step) mayEnter(env string) bool {
+	return (x.s.Glass[env] != nil || len(x.failingRules(env, false)) == 0 && x.promotionMet(env) && len(x.failingRules(env, true)) == 0) && x.approvalNeedingRevote(env) == nil
 }
 
-// approachAll tries again for every task that has not come to the lock.
-func (x *step) approachAll() {
+// advanceAllEntries repeats the entry checks of every task that is still blocked.
+func (x *step) advanceAllEntries() {
 	if x.s.Paused != nil {
 		return
 	}
 	for _, t := range x.s.Tasks {
-		asked := t.Before == beforePeople && x.s.Open.atDoor() && slices.Contains(x.s.Open.Envs, t.Env)
-		if t.Status == taskLocked && t.Before != "" && !asked {
-			x.approach(t)
+		asked := t.Before == blockedByApproval && x.s.Open.guardsEntry() && slices.Contains(x.s.Open.Envs, t.Env)
+		if t.Status == taskAwaitingEnv && t.Before != "" && !asked {
+			x.advanceEntry(t)
 		}
 	}
-	if len(x.want) > 0 {
-		x.askPeople()
+	if len(x.envsNeedingApproval) > 0 {
+		x.requestEnvironmentApproval()
 	}
 }
 
-// look gives what an environment says of itself; the first time it is asked,
-// and Asked until it has answered. It tells again whenever that changes, as
-// long as the run is in this state.
-func (x *step) look(env, path string) *Door {
+// environmentStatus returns an environment's last reported status. The first call
+// requests it, and Asked is set until the response arrives. The environment then
+// reports every change while the run stays in this state.
+func (x *step) environmentStatus(env, path string) *Door {
 	if d := x.s.Doors[env]; d != nil && !d.Rules {
 		return d
 	}
-	return x.askDoor(env, path, &Door{Asked: true})
+	return x.requestEnvironmentStatus(env, path, &Door{Asked: true})
 }
 
-func (x *step) askDoor(env, path string, d *Door) *Door {
-	set(&x.s.Doors, env, d)
-	if !x.mute {
+func (x *step) requestEnvironmentStatus(env, path string, d *Door) *Door {
+	setEntry(&x.s.Doors, env, d)
+	if !x.dryRun {
 		x.send(record.Environment, env, record.Input{Kind: record.InEnvLook, Request: &record.EnvRequest{Run: x.s.ID, State: path, Rules: d.Rules}})
 	}
 	return d
 }
 
-// doorsAsked reports whether an environment that a task waits for has not
-// answered yet.
-func (x *step) doorsAsked() bool {
+// awaitsEnvironmentStatus reports whether a task is waiting for an environment to
+// report its status.
+func (x *step) awaitsEnvironmentStatus() bool {
 	return slices.ContainsFunc(x.s.Tasks, func(t *Task) bool {
 		d := x.s.Doors[t.Env]
-		return t.Status == taskLocked && t.Before == beforeDoor && d != nil && d.Asked
+		return t.Status == taskAwaitingEnv && t.Before == blockedByWindow && d != nil && d.Asked
 	})
 }
 
-// environmentState takes what an environment says of itself: whether it lets
-// anything in, or that its window has ended.
-func (x *step) environmentState(e *record.EnvState) {
+// handleEnvironmentStatus processes an environment's report that it is open or
+// closed, or that its window has ended.
+func (x *step) handleEnvironmentStatus(e *record.EnvState) {
 	was := x.s.Doors[e.Environment]
 	if e.N <= x.s.Heard[e.Environment] {
-		x.unrecorded(events.StatusAlready, "", "")
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
-	i := slices.IndexFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked && t.Env == e.Environment })
+	i := slices.IndexFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskAwaitingEnv && t.Env == e.Environment })
 	if x.s.Done() || was == nil && i < 0 && x.s.Grants[e.Environment] == 0 {
-		x.unrecorded(events.StatusStale, "", "the run is no longer waiting for this environment")
+		x.replyWithoutRecord(events.StatusStale, "", "the run is no longer waiting for this environment")
 		return
 	}
 	h := events.Happening{State: x.s.At, Environment: e.Environment, Reason: e.Reason, Deadline: timePtr(e.Until)}
@@ -156,16 +157,16 @@ func (x *step) environmentState(e *record.EnvState) {
 	if i >= 0 {
 		h.State = x.s.Tasks[i].Path
 	}
-	set(&x.s.Heard, e.Environment, e.N)
+	setEntry(&x.s.Heard, e.Environment, e.N)
 	if was != nil && was.Rules {
-		return // the rules are tried again; of the door it is asked when they hold
+		return // the rules are evaluated again, and the status is requested once they pass
 	}
-	if x.switched(e.Environment, h.State, e.Off) && was == nil && e.Open {
-		return // it has no window that means anything to the run
+	if x.recordFlagSwitch(e.Environment, h.State, e.Off) && was == nil && e.Open {
+		return // only the flag changed; no window affects the run
 	}
-	set(&x.s.Doors, e.Environment, &Door{Open: e.Open, Reason: e.Reason, Closure: e.Closure, Until: e.Until, AtEnd: e.AtEnd})
+	setEntry(&x.s.Doors, e.Environment, &Door{Open: e.Open, Reason: e.Reason, Closure: e.Closure, Until: e.Until, AtEnd: e.AtEnd})
 	switch {
-	case !e.Open && was != nil && !was.Asked && !was.Open && was.Reason == e.Reason && was.Until == e.Until: // it was told before
+	case !e.Open && was != nil && !was.Asked && !was.Open && was.Reason == e.Reason && was.Until == e.Until: // already reported
 	case !e.Open:
 		x.emit(events.EnvironmentClosed, h)
 	case was != nil && !was.Asked && !was.Open:
@@ -173,39 +174,40 @@ func (x *step) environmentState(e *record.EnvState) {
 	}
 }
 
-// promotion is what an environment asks of artifacts before, nil for nothing.
-func (x *step) promotion(env string) *workflows.Promotion {
+// promotionSpec returns an environment's promotion requirement, or nil if none
+// applies.
+func (x *step) promotionSpec(env string) *workflows.Promotion {
 	if e := x.d.Now.Environment(env); e != nil && x.s.Redeploy == nil {
 		return e.Spec.Promotes()
 	}
 	return nil
 }
 
-// promotesFrom are the environments that another one takes artifacts from.
-func (x *step) promotesFrom(env string) []string {
-	if p := x.promotion(env); p != nil {
+// promotionSources returns the environments that env promotes artifacts from.
+func (x *step) promotionSources(env string) []string {
+	if p := x.promotionSpec(env); p != nil {
 		return p.Environments
 	}
 	return nil
 }
 
-// promoted reports whether all that would be deployed to an environment has
-// done what it must have done before.
-func (x *step) promoted(env string) bool {
-	p := x.promotion(env)
+// promotionMet reports whether every artifact for an environment meets its promotion
+// requirement.
+func (x *step) promotionMet(env string) bool {
+	p := x.promotionSpec(env)
 	if p == nil {
 		return true
 	}
 	artifacts := x.artifactsFor(env)
 	all := len(artifacts) > 0
 	for _, artifact := range artifacts {
-		all = x.accepted(p, artifact) && all // all are asked for at once
+		all = x.isPromotable(p, artifact) && all // no short circuit, so that all proofs are requested together
 	}
 	return all
 }
 
-// accepted reports whether an artifact has been where a promotion wants it.
-func (x *step) accepted(p *workflows.Promotion, artifact string) bool {
+// isPromotable reports whether an artifact meets a promotion requirement.
+func (x *step) isPromotable(p *workflows.Promotion, artifact string) bool {
 	n := 0
 	for _, from := range p.Environments {
 		if x.succeededIn(from, artifact, p.Soak) {
@@ -215,28 +217,29 @@ func (x *step) accepted(p *workflows.Promotion, artifact string) bool {
 	return n == len(p.Environments) || n > 0 && p.Any()
 }
 
-// succeededIn reports whether an artifact has succeeded in an environment, or run
-// there for some time. It is asked where this run's own record does not say so.
+// succeededIn reports whether an artifact has succeeded in an environment, or has
+// run there for the soak time. If the run has no proof yet, it requests one.
 func (x *step) succeededIn(env, artifact string, soak workflows.Duration) bool {
 	env = x.d.Now.Known(env)
-	key := soakKey(env, artifact, soak.D().Milliseconds())
+	key := soakProofKey(env, artifact, soak.D().Milliseconds())
 	switch p := x.s.Proofs[key]; {
 	case artifact == "":
 		return false
 	case p != nil:
 		return p.Proven
-	case x.mute:
+	case x.dryRun:
 		return false
 	}
 	p := record.Proof{Run: x.s.ID, Environment: env, Artifact: artifact, Soak: soak.D().Milliseconds()}
-	set(&x.s.Proofs, key, &p)
+	setEntry(&x.s.Proofs, key, &p)
 	x.send(record.Environment, env, record.Input{Kind: record.InEnvProve, Proof: &p})
 	return false
 }
 
-// notPromoted says why promoted is false, and when it will be true as things are.
-func (x *step) notPromoted(env string) (why string, until int64) {
-	p := x.promotion(env)
+// explainUnmetPromotion returns why promotionMet is false and, if known, when it
+// will become true.
+func (x *step) explainUnmetPromotion(env string) (why string, until int64) {
+	p := x.promotionSpec(env)
 	accepts := "it accepts only artifacts that " + p.Words()
 	if flag, _, ok := workflows.CutFlagPlace(env); ok {
 		if p.Soak == 0 {
@@ -245,44 +248,44 @@ func (x *step) notPromoted(env string) (why string, until int64) {
 		accepts = "users get only flags that " + strings.ReplaceAll(p.Words(), flag+"@", "")
 	}
 	for _, artifact := range x.artifactsFor(env) {
-		if artifact == "" || x.accepted(p, artifact) {
+		if artifact == "" || x.isPromotable(p, artifact) {
 			continue
 		}
 		if why := x.revokedText(p, artifact); why != "" {
 			return fmt.Sprintf("%s, and %s", accepts, why), 0
 		}
 		if p.Soak == 0 {
-			return fmt.Sprintf("%s, and %s has not", accepts, shortText(artifact)), 0
+			return fmt.Sprintf("%s, and %s has not", accepts, abbreviate(artifact)), 0
 		}
-		until, absent := x.soaksUntil(p, artifact)
+		until, absent := x.soakEndTime(p, artifact)
 		if until > 0 {
-			return fmt.Sprintf("%s; %s will qualify at %s if it stays deployed", accepts, shortText(artifact), formatTime(until)), until
+			return fmt.Sprintf("%s; %s will qualify at %s if it stays deployed", accepts, abbreviate(artifact), formatTime(until)), until
 		}
-		return fmt.Sprintf("%s, and %s is not running in %s", accepts, shortText(artifact), strings.Join(x.called(absent...), " or ")), 0
+		return fmt.Sprintf("%s, and %s is not running in %s", accepts, abbreviate(artifact), strings.Join(x.displayEnvNames(absent...), " or ")), 0
 	}
 	return accepts + ", and the artifact is not known yet", 0
 }
 
 // revokedText explains why an artifact no longer counts where it was deployed, or returns "".
 func (x *step) revokedText(p *workflows.Promotion, artifact string) string {
-	for _, from := range x.known(p.Environments...) {
-		switch proof := x.s.Proofs[soakKey(from, artifact, p.Soak.D().Milliseconds())]; {
+	for _, from := range x.stableEnvNames(p.Environments...) {
+		switch proof := x.s.Proofs[soakProofKey(from, artifact, p.Soak.D().Milliseconds())]; {
 		case proof == nil:
 		case proof.Revoked == record.RevokedRolledBack:
-			return fmt.Sprintf("%s was rolled back in %s", shortText(artifact), x.d.Now.Called(from))
+			return fmt.Sprintf("%s was rolled back in %s", abbreviate(artifact), x.d.Now.Called(from))
 		case proof.Revoked == record.RevokedFailed:
-			return fmt.Sprintf("a state failed after %s was deployed to %s", shortText(artifact), x.d.Now.Called(from))
+			return fmt.Sprintf("a state failed after %s was deployed to %s", abbreviate(artifact), x.d.Now.Called(from))
 		}
 	}
 	return ""
 }
 
-// soaksUntil tells when an artifact will have run for long enough where it must,
-// 0 while it does not run there. absent are the environments without it.
-func (x *step) soaksUntil(p *workflows.Promotion, artifact string) (until int64, absent []string) {
+// soakEndTime returns when an artifact will have soaked long enough, or 0 if it is
+// not running where it must. absent lists the environments that do not run it.
+func (x *step) soakEndTime(p *workflows.Promotion, artifact string) (until int64, absent []string) {
 	for _, from := range p.Environments {
 		from = x.d.Now.Known(from)
-		switch proof := x.s.Proofs[soakKey(from, artifact, p.Soak.D().Milliseconds())]; {
+		switch proof := x.s.Proofs[soakProofKey(from, artifact, p.Soak.D().Milliseconds())]; {
 		case proof == nil || !proof.Proven && proof.Until == 0:
 			absent = append(absent, from)
 		case proof.Proven:
@@ -298,41 +301,42 @@ func (x *step) soaksUntil(p *workflows.Promotion, artifact string) (until int64,
 
 func proofKey(env, artifact string) string { return env + "/" + events.ArtifactDigest(artifact) }
 
-// soakKey is the key of the proof that an artifact has run in an environment for
-// some time, in milliseconds.
-func soakKey(env, artifact string, soak int64) string {
+// soakProofKey returns the key of the proof that an artifact has run in an
+// environment for soak milliseconds.
+func soakProofKey(env, artifact string, soak int64) string {
 	if soak == 0 {
 		return proofKey(env, artifact)
 	}
 	return fmt.Sprintf("%s for %d", proofKey(env, artifact), soak)
 }
 
-// proveOwn notes what this run itself has brought to an environment.
-func (x *step) proveOwn(env, artifact string) {
+// recordOwnProof stores a proof for an artifact that this run deployed to an
+// environment.
+func (x *step) recordOwnProof(env, artifact string) {
 	p := &record.Proof{Run: x.s.ID, Environment: env, Artifact: artifact, Proven: true, By: x.s.ID}
-	if s := x.builtFrom(artifact); s.Located {
+	if s := x.trustedSource(artifact); s.Located {
 		p.Source = s
 	}
-	set(&x.s.Proofs, proofKey(env, artifact), p)
+	setEntry(&x.s.Proofs, proofKey(env, artifact), p)
 }
 
-// proven takes the answer to the question whether an artifact succeeded in the
-// environment that another one promotes from.
-func (x *step) proven(p *record.Proof) {
-	key := soakKey(p.Environment, p.Artifact, p.Soak)
+// handleProof processes an environment's response about whether an artifact
+// succeeded there.
+func (x *step) handleProof(p *record.Proof) {
+	key := soakProofKey(p.Environment, p.Artifact, p.Soak)
 	if was := x.s.Proofs[key]; x.s.Done() || was == nil || was.Proven {
-		x.unrecorded(events.StatusStale, "", "the run did not request this promotion check")
+		x.replyWithoutRecord(events.StatusStale, "", "the run did not request this promotion check")
 		return
 	}
 	was := x.s.Proofs[key]
-	if !p.Proven && p.Until == was.Until && p.Revoked == was.Revoked && !x.rechecking(key) { // as it is taken to be until the environment says otherwise
-		x.unrecorded(events.StatusAlready, "", "")
+	if !p.Proven && p.Until == was.Until && p.Revoked == was.Revoked && !x.isRechecking(key) { // the run already assumes this
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
 	if p.Source.Commit == "" {
 		p = new(*p)
 		p.Source = was.Source
 	}
-	set(&x.s.Proofs, key, p)
+	setEntry(&x.s.Proofs, key, p)
 	x.finishRecheck(key)
 }

@@ -8,18 +8,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// place is where the work of a task is, since its first attempt: what is begun
-// in an environment goes on there, and is asked for and undone there, also when
-// the environment is defined otherwise by now, or is gone. A deployment goes
-// where an unfinished one of the run has a part of the traffic. It is nil for
-// work that has not begun.
-func (x *step) place(t *Task) *Place {
+// environmentSnapshot returns the environment definition that a task has used since
+// its first attempt, or nil if it has not started. Work continues, is checked and is
+// undone at the same target even if the environment has since been changed or
+// deleted. A deployment uses the snapshot of an unfinished deployment of the run
+// that still has part of the traffic.
+func (x *step) environmentSnapshot(t *Task) *Place {
 	if e := x.effectUndoneBy(t); e != nil {
 		return e.Place
 	}
 	if t.Of != "" { // a sample
-		if owner := x.s.taskAt(t.Of); owner != nil {
-			return x.place(owner)
+		if owner := x.s.taskByPath(t.Of); owner != nil {
+			return x.environmentSnapshot(owner)
 		}
 		return nil
 	}
@@ -30,16 +30,16 @@ func (x *step) place(t *Task) *Place {
 		return e.Place
 	}
 	for _, e := range x.s.Effects {
-		if t.Deploys && e.Env == t.Env && x.unfinished(e) {
+		if t.Deploys && e.Env == t.Env && x.isUnfinished(e) {
 			return e.Place
 		}
 	}
 	return nil
 }
 
-// known are the environments that a definition names, as the run knows them:
-// they keep their first name (see workflows.Catalog.Known).
-func (x *step) known(names ...string) []string {
+// stableEnvNames maps environment names from a definition to the original names that
+// the run uses for them (see workflows.Catalog.Known).
+func (x *step) stableEnvNames(names ...string) []string {
 	names = slices.Clone(names)
 	for i, name := range names {
 		names[i] = x.d.Now.Known(name)
@@ -47,8 +47,8 @@ func (x *step) known(names ...string) []string {
 	return names
 }
 
-// called are the present names of environments, for people.
-func (x *step) called(envs ...string) []string {
+// displayEnvNames returns the current names of environments, for display.
+func (x *step) displayEnvNames(envs ...string) []string {
 	envs = slices.Clone(envs)
 	for i, env := range envs {
 		envs[i] = x.d.Now.Called(env)
@@ -56,17 +56,18 @@ func (x *step) called(envs ...string) []string {
 	return envs
 }
 
-// gone reports whether there is no environment any more that a task could enter.
-func (x *step) gone(t *Task) bool {
-	return x.d.Now.Environment(t.Env) == nil && x.place(t) == nil
+// isEnvironmentGone reports whether a task's environment was deleted and the task
+// has no snapshot of it.
+func (x *step) isEnvironmentGone(t *Task) bool {
+	return x.d.Now.Environment(t.Env) == nil && x.environmentSnapshot(t) == nil
 }
 
-// taskEnvironment is what a task is told of an environment, and keeps it for
-// its next attempts.
+// taskEnvironment returns the environment details to send with a task, and saves a
+// snapshot for later attempts.
 func (x *step) taskEnvironment(t *Task, name string, secrets []string) *events.TaskEnvironment {
-	p := x.place(t)
+	p := x.environmentSnapshot(t)
 	if p == nil {
-		p = placeOf(x.d.Now.Environment(name), secrets)
+		p = newEnvironmentSnapshot(x.d.Now.Environment(name), secrets)
 		if x.s.Core > 0 && t.Env != "" && t.Of == "" {
 			t.Place = p
 		}
@@ -77,7 +78,7 @@ func (x *step) taskEnvironment(t *Task, name string, secrets []string) *events.T
 			te.Secrets = map[string]string{}
 		}
 		ref, kept := p.Secrets[s]
-		if env := x.d.Now.Environment(name); !kept && env != nil { // what began there did not ask for it
+		if env := x.d.Now.Environment(name); !kept && env != nil { // the task that took the snapshot did not request this secret
 			ref = env.Spec.Secrets[s]
 		}
 		te.Secrets[s] = ref
@@ -85,7 +86,7 @@ func (x *step) taskEnvironment(t *Task, name string, secrets []string) *events.T
 	return te
 }
 
-func placeOf(env *workflows.Environment, secrets []string) *Place {
+func newEnvironmentSnapshot(env *workflows.Environment, secrets []string) *Place {
 	p := &Place{}
 	if env == nil {
 		return p

@@ -9,14 +9,14 @@ import (
 )
 
 func init() {
-	kinds["final"] = kind{begin: func(x *step, st *workflows.State) {
-		x.page(st)
-		x.finish(st.Final, nil)
+	stateKinds["final"] = stateKind{begin: func(x *step, st *workflows.State) {
+		x.pageRole(st)
+		x.finishRun(st.Final, nil)
 	}}
 }
 
-// page calls the role that an end names.
-func (x *step) page(st *workflows.State) {
+// pageRole pages the role that a final state names, if any.
+func (x *step) pageRole(st *workflows.State) {
 	if st.Page == "" {
 		return
 	}
@@ -27,43 +27,44 @@ func (x *step) page(st *workflows.State) {
 	x.emit(events.RunPaged, events.Happening{State: st.Name, Outcome: outcome, Roles: []string{st.Page}})
 }
 
-// finish ends the work of the run: closing tasks run now, whatever the end.
-func (x *step) finish(outcome string, err *events.TaskError) {
+// finishRun sets the outcome of the run and starts its finally tasks, which run for
+// every outcome.
+func (x *step) finishRun(outcome string, err *events.TaskError) {
 	if x.s.Cancel != nil {
-		outcome = events.Cancelled // whatever it has come to since
+		outcome = events.Cancelled // cancellation overrides any later outcome
 	}
 	if outcome == events.Succeeded {
-		if err = x.makeOutputs(); err != nil {
+		if err = x.evalRunOutputs(); err != nil {
 			outcome = events.Failed
 		}
 	}
 	x.s.Outcome, x.s.Error, x.s.Phase = outcome, err, phaseFinally
 	x.s.Message = ""
-	if st := x.state(); st != nil && st.Final != "" && err == nil {
-		x.s.Message = firstLine(x.message(st.Message, nil, ""))
+	if st := x.currentState(); st != nil && st.Final != "" && err == nil {
+		x.s.Message = firstLine(x.renderMessage(st.Message, nil, ""))
 	}
 	x.s.Ends++
 	x.s.WakeAt, x.s.Held, x.s.Open = 0, nil, nil
 	x.s.Over, x.s.Leaving, x.s.Each, x.s.Listen = nil, nil, nil, nil
-	x.s.Tasks = keepDetached(x.s.Tasks)
+	x.s.Tasks = pendingNotifications(x.s.Tasks)
 	if n := len(x.s.Path); n > 0 && x.s.Path[n-1].Out == 0 {
 		x.s.Path[n-1].Out = x.now
 	}
-	x.leaveQueue()
-	x.releaseAll()
+	x.leaveLockQueue()
+	x.releaseIdleLocks()
 	for i, f := range x.d.Workflow.Spec.Finally {
-		x.beginClosing(i, f)
+		x.beginFinallyTask(i, f)
 	}
-	x.askPeople()
+	x.requestEnvironmentApproval()
 	x.closeIfFinished()
 }
 
-// makeOutputs makes the outputs of a run that has succeeded.
-func (x *step) makeOutputs() *events.TaskError {
+// evalRunOutputs evaluates the outputs of a successful run.
+func (x *step) evalRunOutputs() *events.TaskError {
 	out := record.Values{}
 	for _, name := range sortedKeys(x.d.Workflow.Spec.Outputs) {
 		decl := x.d.Workflow.Spec.Outputs[name]
-		v, err := x.data(name, decl.Value, nil)
+		v, err := x.evalData(name, decl.Value, nil)
 		if err == nil {
 			v, err = workflows.Type(decl.Type).Conform(v)
 		}
@@ -81,31 +82,32 @@ func (x *step) makeOutputs() *events.TaskError {
 	return nil
 }
 
-// beginClosing begins a closing task unless its condition says no. One that
-// cannot be evaluated says nothing: what is not tidied up would be worse.
-func (x *step) beginClosing(i int, f *workflows.Finally) {
+// beginFinallyTask starts a finally task unless its condition is false. If the
+// condition cannot be evaluated, the task runs, because skipping cleanup would be
+// worse.
+func (x *step) beginFinallyTask(i int, f *workflows.Finally) {
 	doubt := false
 	if f.When != nil {
-		ok, err := x.rule(f.When, fmt.Sprintf("spec.finally[%d].when", i), nil)
+		ok, err := x.evalWorkflowRule(f.When, fmt.Sprintf("spec.finally[%d].when", i), nil)
 		if err == nil && !ok {
 			return
 		}
 		doubt = err != nil
 	}
-	x.begin(fmt.Sprintf("finally.%d", i+1), &workflows.Body{Activity: f.Activity}, "").Doubt = doubt
+	x.beginTask(fmt.Sprintf("finally.%d", i+1), &workflows.Body{Activity: f.Activity}, "").Doubt = doubt
 }
 
-// closeIfFinished ends the run when its closing tasks have ended. Their
-// failure does not change the outcome; it stands in their events.
+// closeIfFinished ends the run once its finally tasks have ended. Their failures are
+// reported in events and do not change the outcome.
 func (x *step) closeIfFinished() {
-	if x.s.Phase != phaseFinally || !x.quiet() {
+	if x.s.Phase != phaseFinally || !x.allTasksDone() {
 		return
 	}
 	x.s.Phase, x.s.EndedAt = phaseDone, x.now
-	x.keepClaims()
-	x.releaseAll()
+	x.retainUnfinishedLocks()
+	x.releaseIdleLocks()
 	x.releaseKey()
-	x.tellParent()
+	x.notifyParent()
 	x.emit(events.RunFinished, events.Happening{State: x.s.At, Outcome: x.s.Outcome, Error: x.s.Error, Text: x.s.Message, DurationMs: x.now - x.s.StartedAt})
-	x.notify()
+	x.evalNotifyRules()
 }

@@ -9,19 +9,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func (x *step) state() *workflows.State { return x.d.Workflow.Spec.States[x.s.At] }
+func (x *step) currentState() *workflows.State { return x.d.Workflow.Spec.States[x.s.At] }
 
-// shorten drops the oldest visit from a long path: what a run has behind it
-// must not make what it does next more expensive. The latest visit of a state
-// stays, whatever came after it: whether a gate has let the run pass, and
-// where a retry begins, is read from these. So does the latest failure.
-func (x *step) shorten() {
-	if len(x.s.Path) <= maxPath {
+// trimPath drops the oldest visit from a long path, so that a run's history does not
+// make later steps more expensive. It keeps the latest visit of each state, which
+// determines whether a gate passed and where a retry starts, and the latest failure.
+func (x *step) trimPath() {
+	if len(x.s.Path) <= maxPathVisits {
 		return
 	}
 	failed := -1
-	if x.s.Core >= coreOfResults {
-		failed = x.s.lastFailed()
+	if x.s.Core >= coreVersionResults {
+		failed = x.s.lastFailedVisit()
 	}
 	for i, p := range x.s.Path {
 		if p.Visit != x.s.Visits[p.State] && i != failed {
@@ -31,30 +30,30 @@ func (x *step) shorten() {
 	}
 }
 
-// enter goes into a state and begins what it does.
-func (x *step) enter(name string) {
-	x.moves++
+// enterState enters a state and starts its work.
+func (x *step) enterState(name string) {
+	x.statesEntered++
 	x.s.At = name
 	x.s.Held, x.s.Over, x.s.Leaving, x.s.Each, x.s.Winner, x.s.WakeAt = nil, nil, nil, nil, "", 0
 	x.s.Visit = x.s.Visits[name] + 1
-	set(&x.s.Visits, name, x.s.Visit)
-	x.s.Tasks = keepDetached(x.s.Tasks)
-	delete(x.s.Values, name) // outputs of an earlier visit are no longer true
+	setEntry(&x.s.Visits, name, x.s.Visit)
+	x.s.Tasks = pendingNotifications(x.s.Tasks)
+	delete(x.s.Values, name) // outputs of an earlier visit are obsolete
 	delete(x.s.Whole, name)
 	x.s.Path = append(x.s.Path, Visited{State: name, Visit: x.s.Visit, In: x.now})
-	x.shorten()
+	x.trimPath()
 	x.emit(events.StateEntered, events.Happening{State: name, Visit: x.s.Visit})
-	st := x.state()
-	x.s.Listen = listens(st)
+	st := x.currentState()
+	x.s.Listen = listenedEventTypes(st)
 	kindOf(st).begin(x, st)
 	if x.s.Phase != phaseRunning {
-		return // it is an end
+		return // a final state
 	}
-	x.askPeople()
-	x.notify()
+	x.requestEnvironmentApproval()
+	x.evalNotifyRules()
 }
 
-func keepDetached(tasks []*Task) []*Task {
+func pendingNotifications(tasks []*Task) []*Task {
 	var kept []*Task
 	for _, t := range tasks {
 		if t.Detached && t.Status != taskDone {
@@ -64,53 +63,53 @@ func keepDetached(tasks []*Task) []*Task {
 	return kept
 }
 
-// proceed looks whether the present state is over, and goes on until the run
-// waits for something.
-func (x *step) proceed() {
+// advanceStates leaves each finished state for the next one until the run has to
+// wait.
+func (x *step) advanceStates() {
 	for x.s.Phase == phaseRunning && !x.waitsForKey() {
-		if x.paused() {
-			x.rest()
+		if x.isPaused() {
+			x.advanceApprovalsOnly()
 			return
 		}
-		outcome, err, over := x.outcome()
+		outcome, err, over := x.stateOutcome()
 		if !over {
-			x.releaseIdle()
+			x.releaseFinishedBranchLocks()
 			return
 		}
-		x.leave(outcome, err)
+		x.leaveState(outcome, err)
 		if x.s.Held != nil {
 			return
 		}
 	}
 }
 
-// outcome tells whether the present state is over and how it ended.
-func (x *step) outcome() (outcome string, err *events.TaskError, over bool) {
+// stateOutcome returns the outcome of the current state and whether it has finished.
+func (x *step) stateOutcome() (outcome string, err *events.TaskError, over bool) {
 	switch h := x.s.Held; {
-	case x.cancelling():
-		over = x.quiet() && x.undoneAfterCancel()
-		return events.Cancelled, x.undoFault(), over
-	case x.s.Leaving != nil && x.lastOutcome() != "": // it was over already
-		return x.lastOutcome(), x.lastError(), x.quiet()
+	case x.isCanceling():
+		over = x.allTasksDone() && x.compensateAfterCancel()
+		return events.Cancelled, x.cancelUndoError(), over
+	case x.s.Leaving != nil && x.lastOutcome() != "": // the state had already finished
+		return x.lastOutcome(), x.lastError(), x.allTasksDone()
 	case x.s.Leaving != nil:
-		return events.Cancelled, &events.TaskError{Code: "cancelled", Message: x.whyStopped()}, x.quiet()
+		return events.Cancelled, &events.TaskError{Code: "cancelled", Message: x.stopReason()}, x.allTasksDone()
 	case h != nil && h.Of == heldEvent:
-		x.rest()
+		x.advanceApprovalsOnly()
 		return "", nil, false
 	case x.s.Over != nil:
 		return x.s.Over.Outcome, x.s.Over.Error, true
 	case h == nil:
-	case h.Of == heldBegin && !x.beginAgain():
+	case h.Of == heldBegin && !x.retryStateStart():
 		return "", nil, false
 	case h.Of == "" || h.Of == heldInvariant:
-		return h.Outcome, x.lastError(), true // the arms are tried again at every input
+		return h.Outcome, x.lastError(), true // transitions are evaluated again on every input
 	}
-	x.implicitApproval()
-	return kindOf(x.state()).over(x, x.state())
+	x.advanceEnvironmentApproval()
+	return kindOf(x.currentState()).outcome(x, x.currentState())
 }
 
-// quiet reports whether nothing that the state began is still going on.
-func (x *step) quiet() bool {
+// allTasksDone reports whether all tasks other than notifications have ended.
+func (x *step) allTasksDone() bool {
 	for _, t := range x.s.Tasks {
 		if !t.Detached && t.Status != taskDone {
 			return false
@@ -119,7 +118,8 @@ func (x *step) quiet() bool {
 	return true
 }
 
-// lastOutcome is the outcome of the present visit, once the state was over.
+// lastOutcome returns the outcome of the current visit, or "" if the state has not
+// finished.
 func (x *step) lastOutcome() string {
 	if n := len(x.s.Path); n > 0 {
 		return x.s.Path[n-1].Outcome
@@ -127,7 +127,7 @@ func (x *step) lastOutcome() string {
 	return ""
 }
 
-// lastError is the error of the present visit.
+// lastError returns the error of the current visit.
 func (x *step) lastError() *events.TaskError {
 	if n := len(x.s.Path); n > 0 {
 		return x.s.Path[n-1].Error
@@ -135,53 +135,53 @@ func (x *step) lastError() *events.TaskError {
 	return nil
 }
 
-// leave takes the first arm that fits. An arm whose condition cannot be
-// evaluated holds the run here, as does an invariant that it would break; a
-// state without a fitting arm ends the run with its outcome.
-func (x *step) leave(outcome string, err *events.TaskError) {
+// leaveState takes the first matching transition. The run is held if a condition
+// cannot be evaluated or the transition would violate an invariant. If no transition
+// matches, the run ends with the state's outcome.
+func (x *step) leaveState(outcome string, err *events.TaskError) {
 	here := &x.s.Path[len(x.s.Path)-1]
 	here.Outcome, here.Error = outcome, err
-	if x.cancelling() {
-		x.stopped(err)
+	if x.isCanceling() {
+		x.completeCancel(err)
 		return
 	}
 	if isOutdated(outcome, err) { // no transition is taken, so nothing is compensated
-		x.left(outcome, err, "")
-		x.finish(outcome, err)
+		x.recordStateExit(outcome, err, "")
+		x.finishRun(outcome, err)
 		return
 	}
-	to, held := x.way(outcome, err)
+	to, held := x.nextState(outcome, err)
 	of := ""
 	if held == nil {
-		held, of = x.forbidden(to, runOutcome(outcome)), heldInvariant
+		held, of = x.checkInvariants(to, runOutcome(outcome)), heldInvariant
 	}
 	if held != nil {
-		x.hold(of, held, outcome)
+		x.holdRun(of, held, outcome)
 		return
 	}
 	x.s.Held = nil
-	x.left(outcome, err, to)
+	x.recordStateExit(outcome, err, to)
 	if to == "" {
-		x.finish(runOutcome(outcome), err)
+		x.finishRun(runOutcome(outcome), err)
 		return
 	}
-	if x.moves >= maxSteps {
-		x.finish(events.Failed, &events.TaskError{Code: "endless_loop", Message: fmt.Sprintf("endless loop: the run entered %d states without waiting, most recently %s", maxSteps, x.s.At)})
+	if x.statesEntered >= maxStatesPerStep {
+		x.finishRun(events.Failed, &events.TaskError{Code: "endless_loop", Message: fmt.Sprintf("endless loop: the run entered %d states without waiting, most recently %s", maxStatesPerStep, x.s.At)})
 		return
 	}
 	x.enterWithKey(to)
 }
 
-// way is where to go from here; "" is nowhere.
-func (x *step) way(outcome string, err *events.TaskError) (string, error) {
+// nextState returns the name of the state to enter next, or "" if there is none.
+func (x *step) nextState(outcome string, err *events.TaskError) (string, error) {
 	if l := x.s.Leaving; l != nil {
 		return l.To, nil
 	}
-	return x.arm(outcome, err)
+	return x.selectTransition(outcome, err)
 }
 
-// hold stops the run in its current state because of err.
-func (x *step) hold(of string, err error, outcome string) {
+// holdRun stops the run in its current state because of err.
+func (x *step) holdRun(of string, err error, outcome string) {
 	held := &Held{Of: of, Reason: err.Error(), Outcome: outcome}
 	if e, ok := errors.AsType[*evalError](err); ok {
 		held.Rule = &FailedRule{At: e.position, Source: e.source, Error: e.err.Error()}
@@ -192,7 +192,7 @@ func (x *step) hold(of string, err error, outcome string) {
 	x.s.Held = held
 }
 
-// stopWork stops all that the present state does.
+// stopWork stops all work of the current state.
 func (x *step) stopWork() {
 	x.s.Held, x.s.Over, x.s.WakeAt = nil, nil, 0
 	x.s.Listen = nil
@@ -200,7 +200,7 @@ func (x *step) stopWork() {
 	x.cancelTasks()
 }
 
-// cancelTasks cancels the tasks of the present state.
+// cancelTasks cancels the tasks of the current state.
 func (x *step) cancelTasks() {
 	for _, t := range x.s.Tasks {
 		if !t.Detached {
@@ -209,8 +209,8 @@ func (x *step) cancelTasks() {
 	}
 }
 
-// whyStopped says for people why the work of a state was stopped.
-func (x *step) whyStopped() string {
+// stopReason explains why the work of a state was stopped.
+func (x *step) stopReason() string {
 	switch l := x.s.Leaving; {
 	case x.s.Cancel != nil && !x.s.Cancel.Through:
 		return "the run was canceled"
@@ -222,7 +222,7 @@ func (x *step) whyStopped() string {
 	return "it is no longer needed"
 }
 
-func (x *step) left(outcome string, err *events.TaskError, to string) {
+func (x *step) recordStateExit(outcome string, err *events.TaskError, to string) {
 	x.closeApproval(events.Cancelled, "it is no longer needed")
 	x.s.Path[len(x.s.Path)-1].Out = x.now
 	h := events.Happening{State: x.s.At, Visit: x.s.Visit, Outcome: outcome, To: to, Error: err}
@@ -231,10 +231,10 @@ func (x *step) left(outcome string, err *events.TaskError, to string) {
 	}
 	x.emit(events.StateLeft, h)
 	x.recordChecks(outcome, err, to)
-	x.releaseAfter(to)
+	x.releaseLocksNotUsedBy(to)
 }
 
-// runOutcome is the outcome of a run that ends with a state's.
+// runOutcome maps a state's outcome to the outcome of a run that ends with it.
 func runOutcome(outcome string) string {
 	switch outcome {
 	case events.TimedOut, events.Inconclusive:
@@ -243,17 +243,17 @@ func runOutcome(outcome string) string {
 	return outcome
 }
 
-// arm finds the arm to take; "" when none fits.
-func (x *step) arm(outcome string, err *events.TaskError) (string, error) {
+// selectTransition returns the target of the first matching transition, or "".
+func (x *step) selectTransition(outcome string, err *events.TaskError) (string, error) {
 	extra := map[string]any{"outcome": outcome, "error": errorScope(err)}
-	for i, t := range x.state().Arms() {
+	for i, t := range x.currentState().Arms() {
 		if !t.Takes(outcome) {
 			continue
 		}
 		if t.When == nil {
 			return t.To, nil
 		}
-		ok, err := x.rule(t.When, fmt.Sprintf("spec.states.%s.transitions[%d].when", x.s.At, i), extra)
+		ok, err := x.evalWorkflowRule(t.When, fmt.Sprintf("spec.states.%s.transitions[%d].when", x.s.At, i), extra)
 		if err != nil {
 			return "", err
 		}
@@ -271,43 +271,44 @@ func errorScope(err *events.TaskError) map[string]any {
 	return map[string]any{"code": err.Code, "message": err.Message, "retryable": err.Retryable}
 }
 
-// timer handles every deadline that has passed.
-func (x *step) timer() {
+// handleTimer handles every deadline that has passed.
+func (x *step) handleTimer() {
 	fired := false
 	if x.s.WakeAt > 0 && x.s.WakeAt <= x.now {
 		x.s.WakeAt, fired = 0, true
 	}
 	if x.s.LookAt > 0 && x.s.LookAt <= x.now {
-		fired = true // settle sets it anew
+		fired = true // reconcile reschedules it
 	}
-	if x.s.Open != nil && x.approvalDue(x.s.Open) {
+	if x.s.Open != nil && x.handleApprovalDeadlines(x.s.Open) {
 		fired = true
 	}
-	if d := x.s.reviewDue(); d > 0 && d <= x.now {
-		x.remindReview()
+	if d := x.s.nextReviewReminder(); d > 0 && d <= x.now {
+		x.sendReviewReminder()
 		fired = true
 	}
-	if x.afterQuiet() {
+	if x.sendDeferredNotifications() {
 		fired = true
 	}
 	for _, t := range x.s.Tasks {
 		if d := t.deadline(); d > 0 && d <= x.now {
-			x.taskDue(t)
+			x.handleTaskDeadline(t)
 			fired = true
 		}
-		if d := t.nextWatched(); d > 0 && d <= x.now && !x.s.still(t) {
-			x.takeSamples(t, x.metrics(t, true))
+		if d := t.nextWatchSampleTime(); d > 0 && d <= x.now && !x.s.isSamplingSuspended(t) {
+			x.queueDueSamples(t, x.analysisMetrics(t, true))
 			fired = true
 		}
 	}
-	if !fired && (x.paused() || !x.ripe()) {
-		x.unrecorded(events.StatusStale, "", "no deadline has passed")
+	if !fired && (x.isPaused() || !x.canMakeProgress()) {
+		x.replyWithoutRecord(events.StatusStale, "", "no deadline has passed")
 	}
 }
 
-// beginAgain tries once more to begin what could not be begun.
-func (x *step) beginAgain() bool {
-	before, st := x.s.Held, x.state()
+// retryStateStart tries again to start a state that is held with heldBegin, and
+// reports whether it started.
+func (x *step) retryStateStart() bool {
+	before, st := x.s.Held, x.currentState()
 	if kindOf(st).begin(x, st); x.s.Held != before {
 		return false
 	}

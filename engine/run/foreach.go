@@ -11,22 +11,23 @@ import (
 )
 
 func init() {
-	kinds["forEach"] = kind{begin: (*step).beginEach, over: (*step).eachOutcome,
-		reads: func(st *workflows.State) []*workflows.Expr { return []*workflows.Expr{st.ForEach.In} }}
+	stateKinds["forEach"] = stateKind{begin: (*step).beginForEach, outcome: (*step).forEachOutcome,
+		expressions: func(st *workflows.State) []*workflows.Expr { return []*workflows.Expr{st.ForEach.In} }}
 }
 
-// maxMembers is how many members a forEach state has at most.
+// maxMembers is the maximum number of members of a forEach state.
 const maxMembers = 1000
 
-// beginEach finds the members of a forEach state; eachOutcome begins them.
-func (x *step) beginEach(st *workflows.State) {
+// beginForEach determines the members of a forEach state. forEachOutcome starts
+// them.
+func (x *step) beginForEach(st *workflows.State) {
 	e := &Each{}
 	x.s.Each = e
-	set(&x.s.Values, st.Name, any(map[string]any{}))
+	setEntry(&x.s.Values, st.Name, any(map[string]any{}))
 	var err error
 	code := events.CodeRuleError
 	if f := st.ForEach; f.In != nil {
-		e.Members, err = x.members(f.In)
+		e.Members, err = x.evalMembers(f.In)
 	} else if e.Members = x.d.Now.Selected(f.Environments); len(e.Members) == 0 {
 		code, err = "no_members", fmt.Errorf("no environment has the labels %s", labelText(f.Environments.Labels))
 	}
@@ -39,9 +40,9 @@ func (x *step) beginEach(st *workflows.State) {
 	e.WaveEnd = waveEnd(st.ForEach, e)
 }
 
-// members evaluates the list: distinct texts.
-func (x *step) members(in *workflows.Expr) ([]string, error) {
-	v, err := x.value(in, fmt.Sprintf("spec.states.%s.forEach.in", x.s.At), nil)
+// evalMembers evaluates the member list, which must contain distinct strings.
+func (x *step) evalMembers(in *workflows.Expr) ([]string, error) {
+	v, err := x.evalValue(in, fmt.Sprintf("spec.states.%s.forEach.in", x.s.At), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -53,8 +54,8 @@ func (x *step) members(in *workflows.Expr) ([]string, error) {
 	var out []string
 	for i, m := range list {
 		name, ok := m.(string)
-		if !ok || name == "" || len(name) > maxKey {
-			return nil, fmt.Errorf("%s: element %d of %q is %v, but must be a string of 1 to %d bytes", in.Pos, i, in.Source, m, maxKey)
+		if !ok || name == "" || len(name) > maxKeyBytes {
+			return nil, fmt.Errorf("%s: element %d of %q is %v, but must be a string of 1 to %d bytes", in.Pos, i, in.Source, m, maxKeyBytes)
 		}
 		if seen[name] {
 			return nil, fmt.Errorf("%s: %q contains %q twice", in.Pos, in.Source, name)
@@ -73,8 +74,8 @@ func labelText(labels map[string]string) string {
 	return strings.Join(list, ", ")
 }
 
-// waveEnd is the index behind the last member of the present wave. Members
-// that are left over when the sizes run out are the last wave.
+// waveEnd returns the index after the last member of the current wave. Members that
+// remain after the listed wave sizes form the last wave.
 func waveEnd(f *workflows.ForEach, e *Each) int {
 	if e.Wave >= len(f.Waves) {
 		return len(e.Members)
@@ -86,7 +87,7 @@ func waveEnd(f *workflows.ForEach, e *Each) int {
 	return min(e.Next+size, len(e.Members))
 }
 
-// waveSize reads the size of a wave; ok is false for "rest".
+// waveSize parses the size of a wave. It returns false for "rest".
 func waveSize(v any) (int, bool) {
 	switch n := v.(type) {
 	case int:
@@ -101,26 +102,26 @@ func waveSize(v any) (int, bool) {
 	return 0, false
 }
 
-// eachOutcome takes note of the members that have ended, goes on with the next
-// ones and tells whether all are through.
-func (x *step) eachOutcome(st *workflows.State) (string, *events.TaskError, bool) {
+// forEachOutcome collects the finished members, starts the next ones, and reports
+// whether the state has finished.
+func (x *step) forEachOutcome(st *workflows.State) (string, *events.TaskError, bool) {
 	e, f := x.s.Each, st.ForEach
 	if e.Asleep && x.s.WakeAt == 0 {
 		x.nextWave(f)
 	}
 	for {
-		x.skipClosed(f)
-		x.absorb(st)
+		x.skipClosedMembers(f)
+		x.collectFinishedMembers(st)
 		stop := e.Error != nil && e.Failed >= max(f.StopAfterFailures, 1) || e.Error != nil && e.Members == nil
 		if !stop && !e.Asleep && x.beginMembers(st) {
-			continue // one may have ended at once
+			continue // a member may have ended immediately
 		}
-		if stop && f.FailFast && !decidesNothing(e.Outcome, e.Error) {
+		if stop && f.FailFast && !isNeutralOutcome(e.Outcome, e.Error) {
 			x.cancelTasks()
-			x.absorb(st)
+			x.collectFinishedMembers(st)
 		}
 		switch through := e.Next >= len(e.Members); {
-		case x.going() > 0:
+		case x.countActiveMembers() > 0:
 			return "", nil, false
 		case stop || through && e.Error != nil:
 			return cmp.Or(e.Outcome, events.Failed), e.Error, true
@@ -146,8 +147,8 @@ func (x *step) nextWave(f *workflows.ForEach) {
 	e.WaveEnd = waveEnd(f, e)
 }
 
-// going counts the members that go on.
-func (x *step) going() (n int) {
+// countActiveMembers returns the number of members in progress.
+func (x *step) countActiveMembers() (n int) {
 	for _, t := range x.s.Tasks {
 		if !t.Detached && t.Status != taskDone {
 			n++
@@ -156,23 +157,24 @@ func (x *step) going() (n int) {
 	return n
 }
 
-// beginMembers begins as many members of the wave as there may be at a time;
-// false when it has begun none.
+// beginMembers starts as many members of the wave as may run concurrently, and
+// reports whether it started any.
 func (x *step) beginMembers(st *workflows.State) (begun bool) {
 	e, f := x.s.Each, st.ForEach
-	for n := x.going(); e.Next < e.WaveEnd && (f.MaxParallel == 0 || n < f.MaxParallel) && !x.full(n); n++ {
+	for n := x.countActiveMembers(); e.Next < e.WaveEnd && (f.MaxParallel == 0 || n < f.MaxParallel) && !x.isRecordFull(n); n++ {
 		member := e.Members[e.Next]
 		e.Next++
-		x.begin(st.Name+"."+member, f.Do, member)
+		x.beginTask(st.Name+"."+member, f.Do, member)
 		begun = true
 	}
-	x.askPeople()
+	x.requestEnvironmentApproval()
 	return begun
 }
 
-// absorb forgets members that have ended: their results stand in the state's
-// value, and the first failures in its error. What they had is given back.
-func (x *step) absorb(st *workflows.State) {
+// collectFinishedMembers removes the tasks of finished members and releases their
+// locks. Their results remain in the state's value, and the first failures in its
+// error.
+func (x *step) collectFinishedMembers(st *workflows.State) {
 	e := x.s.Each
 	var over []*Task
 	x.s.Tasks = slices.DeleteFunc(x.s.Tasks, func(t *Task) bool {
@@ -189,50 +191,50 @@ func (x *step) absorb(st *workflows.State) {
 			e.Superseded = cmp.Or(e.Superseded, t.Error)
 		case t.Outcome != events.Succeeded:
 			e.Failed++
-			x.memberFailed(t)
+			x.recordMemberFailure(t)
 		}
 	}
 	if len(over) > 0 {
-		x.releaseAll()
+		x.releaseIdleLocks()
 	}
 }
 
-// maxTold is how many failed members the error of a state tells of.
-const maxTold = 5
+// maxReportedFailures is the number of failed members that a state's error lists.
+const maxReportedFailures = 5
 
-func (x *step) memberFailed(t *Task) {
+func (x *step) recordMemberFailure(t *Task) {
 	e, err := x.s.Each, branchError(t.Member, t)
 	switch {
-	case e.Error != nil && t.Outcome == events.Cancelled && x.state().ForEach.FailFast: // because of the first one
+	case e.Error != nil && t.Outcome == events.Cancelled && x.currentState().ForEach.FailFast: // canceled because of the first failure
 	case e.Error == nil:
 		e.Outcome, e.Error = branchOutcome(t.Outcome), err
-	case e.Failed <= maxTold:
+	case e.Failed <= maxReportedFailures:
 		e.Error = &events.TaskError{Code: e.Error.Code, Message: e.Error.Message + "; " + err.Message}
-	case e.Failed == maxTold+1:
+	case e.Failed == maxReportedFailures+1:
 		e.Error = &events.TaskError{Code: e.Error.Code, Message: e.Error.Message + "; other members also failed"}
 	}
 }
 
-// skips reports whether a task is for a member that is left out rather than
-// wait for its environment.
-func (x *step) skips(t *Task) bool {
-	st := x.state()
+// skipsWhenClosed reports whether a task belongs to a member that is skipped if its
+// environment is closed.
+func (x *step) skipsWhenClosed(t *Task) bool {
+	st := x.currentState()
 	return t.Member != "" && t.Of == "" && st != nil && st.ForEach != nil && st.ForEach.OnHold == "skip"
 }
 
-// skipClosed leaves out members that wait for an environment that lets nothing
-// in, where the state does not wait for it.
-func (x *step) skipClosed(f *workflows.ForEach) {
+// skipClosedMembers skips the members whose environment is closed, if the state has
+// onHold: skip.
+func (x *step) skipClosedMembers(f *workflows.ForEach) {
 	if f.OnHold != "skip" {
 		return
 	}
 	x.s.Tasks = slices.DeleteFunc(x.s.Tasks, func(t *Task) bool {
 		d := x.s.Doors[t.Env]
-		if !x.skips(t) || t.Status != taskLocked || !d.shut() {
+		if !x.skipsWhenClosed(t) || t.Status != taskAwaitingEnv || !d.isClosed() {
 			return false
 		}
 		e := x.s.Each
-		set(&e.Skipped, t.Member, d.Reason)
+		setEntry(&e.Skipped, t.Member, d.Reason)
 		x.emit(events.MemberLeft, events.Happening{State: t.Path, Environment: t.Env, Reason: d.Reason})
 		return true
 	})

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// FuzzStep reads bytes as inputs of a run: two bytes each, what happens and
-// to whom. Step must not panic, and every state must load.
+// FuzzStep interprets each pair of bytes as an input to a run: its kind and its
+// argument. Step must not panic, and every state must load.
 func FuzzStep(f *testing.F) {
 	cats := simCatalogs(f)
 	f.Add([]byte{0})
@@ -23,17 +23,17 @@ func FuzzStep(f *testing.F) {
 		if len(p) == 0 || len(p) > 120 {
 			return
 		}
-		w := newWorld(t, cats[0], []string{"road", "cross", "council", "fleet", "ears", "slow"}[int(p[0])%6])
-		w.cats[cats[1].Digest] = cats[1]
-		w.start("marta", nil)
+		w := newRunFixture(t, cats[0], []string{"road", "cross", "council", "fleet", "ears", "slow"}[int(p[0])%6])
+		w.catalogs[cats[1].Digest] = cats[1]
+		w.startRun("marta", nil)
 		for p = p[1:]; len(p) >= 2; p = p[2:] {
 			switch what := p[0] % 24; {
 			case what == 15:
-				w.apply(cats[int(p[1])%2])
+				w.activateCatalog(cats[int(p[1])%2])
 			case what < 15:
-				w.do(input(w, what, p[1]))
+				w.applyInput(fuzzInput(w, what, p[1]))
 			default:
-				w.do(flowInput(w, what, p[1]))
+				w.applyInput(fuzzFlowInput(w, what, p[1]))
 			}
 		}
 		if _, err := run.Load(mustJSON(t, w.state)); err != nil {
@@ -42,12 +42,12 @@ func FuzzStep(f *testing.F) {
 	})
 }
 
-// flowInput is the input that two bytes stand for, where it is about events,
-// children, keys and the way of the run.
-func flowInput(w *world, what, which byte) record.Input {
-	id := fmt.Sprint("c", len(w.stored), which)
-	who := people[int(which)%len(people)]
-	states := sortedKeys(w.d.Workflow.Spec.States)
+// fuzzFlowInput maps two bytes to an input about events, children, keys, pauses or
+// retries.
+func fuzzFlowInput(w *runFixture, what, which byte) record.Input {
+	id := fmt.Sprint("c", len(w.records), which)
+	who := simUsers[int(which)%len(simUsers)]
+	states := sortedKeys(w.defs.Workflow.Spec.States)
 	claim := &record.Claim{Key: "train", Run: w.id, Grant: int64(which / 4), Asked: int64(which % 3), Reason: record.Superseded, Holder: "r9"}
 	w.clock += int64(which) * int64(which)
 	switch what {
@@ -86,29 +86,29 @@ func mustJSON(t *testing.T, v any) []byte {
 	return p
 }
 
-// input is the input that two bytes stand for.
-func input(w *world, what, which byte) record.Input {
+// fuzzInput maps two bytes to an input.
+func fuzzInput(w *runFixture, what, which byte) record.Input {
 	task, worker := "none", fmt.Sprint("w", which%3)
 	if n := len(w.published); n > 0 {
 		task = w.published[n-1-int(which/3)%n].ID
 	}
-	id := fmt.Sprint("c", len(w.stored), which)
-	who := people[int(which)%len(people)]
+	id := fmt.Sprint("c", len(w.records), which)
+	who := simUsers[int(which)%len(simUsers)]
 	names := []string{"staging", "production", "guarded", "nowhere"}
 	granted := &record.Granted{Environment: names[int(which)%4], Grant: int64(which / 4)}
 	w.clock += int64(which) * int64(which)
 	switch what {
 	case 0, 1:
-		return attempt(record.InAttemptStart, task, worker, nil)
+		return attemptInput(record.InAttemptStart, task, worker, nil)
 	case 2, 3:
-		r := result([]string{events.Succeeded, events.Succeeded, events.Failed, events.Cancelled, events.Inconclusive, events.TimedOut, ""}[int(which)%7])
-		return attempt(record.InAttemptFinish, task, worker, &r)
+		r := resultWithOutputs([]string{events.Succeeded, events.Succeeded, events.Failed, events.Cancelled, events.Inconclusive, events.TimedOut, ""}[int(which)%7])
+		return attemptInput(record.InAttemptFinish, task, worker, &r)
 	case 4:
-		return attempt(record.InAttemptLost, task, "", nil)
+		return attemptInput(record.InAttemptLost, task, "", nil)
 	case 5:
-		return record.Input{Kind: record.InDecide, ID: id, By: who, Decide: &events.Decide{ID: id, Content: w.content(), Decision: events.Approve}}
+		return record.Input{Kind: record.InDecide, ID: id, By: who, Decide: &events.Decide{ID: id, Content: w.openApprovalContent(), Decision: events.Approve}}
 	case 6:
-		return record.Input{Kind: record.InDecide, ID: id, By: who, Decide: &events.Decide{ID: id, Content: w.content(), Decision: events.Reject}}
+		return record.Input{Kind: record.InDecide, ID: id, By: who, Decide: &events.Decide{ID: id, Content: w.openApprovalContent(), Decision: events.Reject}}
 	case 7:
 		w.clock = max(w.clock, w.state.NextDeadline())
 		return record.Input{Kind: record.InTimer}
@@ -122,57 +122,58 @@ func input(w *world, what, which byte) record.Input {
 		if n := len(w.state.Outbox); n > 0 {
 			return record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: w.state.Outbox[int(which)%n].Input.ID, Status: events.StatusRefused}}
 		}
-	case 13: // not complete
+	case 13: // an incomplete input
 		kinds := []string{record.InStart, record.InAttemptStart, record.InAttemptFinish, record.InAttemptLost, record.InDecide, record.InCancel,
 			record.InGranted, record.InFreed, record.InSendAnswer, "", "nonsense"}
 		return record.Input{Kind: kinds[int(which)%len(kinds)], Attempt: &record.Attempt{}}
 	}
-	return record.Input{Kind: record.InStart, Start: &record.Start{Run: w.id, Workflow: w.d.Workflow.Metadata.Name}}
+	return record.Input{Kind: record.InStart, Start: &record.Start{Run: w.id, Workflow: w.defs.Workflow.Metadata.Name}}
 }
 
-func benchmarkWorld(b *testing.B) (w *world, queued *run.State, task string) {
-	w = newWorld(b, simCatalogs(b)[0], "five")
-	w.start("marta", nil)
-	for i := range 3 { // in the middle of the five
+func newBenchmarkFixture(b *testing.B) (w *runFixture, queued *run.State, task string) {
+	w = newRunFixture(b, simCatalogs(b)[0], "five")
+	w.startRun("marta", nil)
+	for i := range 3 { // finish three of the five tasks
 		path := fmt.Sprint("s", i+1)
-		w.take(w.tasks[path][0].ID, "w1")
-		w.finish(w.tasks[path][0].ID, "w1", result(events.Succeeded))
+		w.startAttempt(w.tasks[path][0].ID, "w1")
+		w.reportResult(w.tasks[path][0].ID, "w1", resultWithOutputs(events.Succeeded))
 	}
 	return w, w.state, w.tasks["s4"][0].ID
 }
 
 func BenchmarkStepAttemptStart(b *testing.B) {
-	w, s, task := benchmarkWorld(b)
-	in := attempt(record.InAttemptStart, task, "w1", nil)
+	w, s, task := newBenchmarkFixture(b)
+	in := attemptInput(record.InAttemptStart, task, "w1", nil)
 	b.ReportAllocs()
 	for b.Loop() {
-		if !run.Step(w.d, s, 9, in, w.clock).Record {
+		if !run.Step(w.defs, s, 9, in, w.clock).Record {
 			b.Fatal("nothing was recorded")
 		}
 	}
 }
 
 func BenchmarkStepAttemptFinish(b *testing.B) {
-	w, _, task := benchmarkWorld(b)
-	w.take(task, "w1")
-	r := through(b, result(events.Succeeded))
-	in := attempt(record.InAttemptFinish, task, "w1", &r)
+	w, _, task := newBenchmarkFixture(b)
+	w.startAttempt(task, "w1")
+	r := jsonRoundTrip(b, resultWithOutputs(events.Succeeded))
+	in := attemptInput(record.InAttemptFinish, task, "w1", &r)
 	b.ReportAllocs()
 	for b.Loop() {
-		if !run.Step(w.d, w.state, 10, in, w.clock).Record {
+		if !run.Step(w.defs, w.state, 10, in, w.clock).Record {
 			b.Fatal("nothing was recorded")
 		}
 	}
 }
 
-// BenchmarkTransition is a step with its record, as the engine makes it.
+// BenchmarkTransition measures a step and the encoding of its record, as the engine
+// performs them.
 func BenchmarkTransition(b *testing.B) {
-	w, _, task := benchmarkWorld(b)
-	w.take(task, "w1")
-	r := through(b, result(events.Succeeded))
-	in := attempt(record.InAttemptFinish, task, "w1", &r)
+	w, _, task := newBenchmarkFixture(b)
+	w.startAttempt(task, "w1")
+	r := jsonRoundTrip(b, resultWithOutputs(events.Succeeded))
+	in := attemptInput(record.InAttemptFinish, task, "w1", &r)
 	b.ReportAllocs()
 	for b.Loop() {
-		w.record(in, 10, run.Step(w.d, w.state, 10, in, w.clock))
+		w.encodeRecord(in, 10, run.Step(w.defs, w.state, 10, in, w.clock))
 	}
 }

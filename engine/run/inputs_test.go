@@ -8,14 +8,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestATimeAmongTheInputsIsReadAsPeopleWriteIt(t *testing.T) {
+func TestReadInputs_AcceptsCommonTimeFormats(t *testing.T) {
 	wf := &workflows.Workflow{}
 	wf.Spec.Inputs = map[string]*workflows.Input{"at": {Type: "timestamp"}}
 	for written, want := range map[string]any{
 		"2026-12-18T15:30:00.500+00:00": "2026-12-18T15:30:00.500+00:00",
 		"2026-12-18 15:30:00Z":          "2026-12-18T15:30:00Z",
 		"2026-12-18t15:30:00+0530":      "2026-12-18T15:30:00+05:30",
-		"2026-12-18 15:30:00":           nil, // the zone could only be guessed
+		"2026-12-18 15:30:00":           nil, // no time zone
 		"01/02/2026":                    nil,
 	} {
 		for _, text := range []bool{true, false} {

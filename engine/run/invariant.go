@@ -7,10 +7,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// forbidden says which invariant the run would break by entering a state, or
-// by ending with an outcome where to is empty; nil when it breaks none. One
-// that cannot be evaluated counts as broken.
-func (x *step) forbidden(to, outcome string) error {
+// checkInvariants returns an error if the run would violate an invariant by entering
+// the state to or, if to is empty, by ending with outcome. An invariant that cannot
+// be evaluated counts as violated.
+func (x *step) checkInvariants(to, outcome string) error {
 	if len(x.d.Workflow.Spec.Invariants) == 0 {
 		return nil
 	}
@@ -23,22 +23,22 @@ func (x *step) forbidden(to, outcome string) error {
 	if outcome != "" && x.s.Cancel != nil {
 		outcome = events.Cancelled
 	}
-	extra := x.history(to, outcome)
+	extra := x.invariantScope(to, outcome)
 	for i, inv := range x.d.Workflow.Spec.Invariants {
-		broken, err := x.rule(inv.Never, fmt.Sprintf("spec.invariants[%d].never", i), extra)
+		broken, err := x.evalWorkflowRule(inv.Never, fmt.Sprintf("spec.invariants[%d].never", i), extra)
 		switch {
 		case err != nil:
 			return fmt.Errorf("cannot evaluate an invariant: %w", err)
 		case broken:
-			return fmt.Errorf("%s would violate the invariant `never: %s`%s", cmp.Or(prefixed("moving to ", to), "ending as "+outcome), inv.Never.Source, bracketed(inv.Message))
+			return fmt.Errorf("%s would violate the invariant `never: %s`%s", cmp.Or(prefixIfSet("moving to ", to), "ending as "+outcome), inv.Never.Source, parenthesize(inv.Message))
 		}
 	}
 	return nil
 }
 
-// history is what invariants see: the way that the run has gone, with its next
-// step.
-func (x *step) history(to, outcome string) map[string]any {
+// invariantScope returns the variables that invariants read: the run's history,
+// including its next step.
+func (x *step) invariantScope(to, outcome string) map[string]any {
 	entered, approved := map[string]any{}, map[string]any{}
 	for name := range x.d.Workflow.Spec.States {
 		entered[name] = x.s.Visits[name] > 0 || name == to
@@ -48,5 +48,5 @@ func (x *step) history(to, outcome string) map[string]any {
 			approved[a.State] = true
 		}
 	}
-	return map[string]any{"entered__": entered, "approved__": approved, "outcome__": outcome, "labels": texts(x.s.Labels)}
+	return map[string]any{"entered__": entered, "approved__": approved, "outcome__": outcome, "labels": toAnyMap(x.s.Labels)}
 }

@@ -5,21 +5,22 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// kind is all that the package asks of a kind of state. The file of the kind has
-// the answers, and registers them in kinds.
-type kind struct {
-	// begin begins what the state does. One that cannot evaluate how holds the run
-	// with heldBegin, and is asked again at every input.
+// stateKind holds the hooks that implement one kind of state. Each kind registers
+// itself in stateKinds from its own file.
+type stateKind struct {
+	// begin starts the state's work. If it cannot evaluate an expression, it holds the
+	// run with heldBegin and is called again on every input.
 	begin func(x *step, st *workflows.State)
-	// over tells whether all of that has ended, and how.
-	over func(x *step, st *workflows.State) (outcome string, err *events.TaskError, over bool)
-	// reads gives the expressions that begin needs, beside those of bodies and approvals.
-	reads func(st *workflows.State) []*workflows.Expr
-	// unmade says in words what begin could not evaluate.
-	unmade string
+	// outcome returns the outcome of the state and whether its work has finished.
+	outcome func(x *step, st *workflows.State) (outcome string, err *events.TaskError, over bool)
+	// expressions returns the expressions that begin needs, other than those of bodies
+	// and approvals.
+	expressions func(st *workflows.State) []*workflows.Expr
+	// beginErrorText describes what begin could not evaluate.
+	beginErrorText string
 }
 
-// kinds has every kind by its name, as workflows.State.Kind gives it.
-var kinds = map[string]kind{}
+// stateKinds holds every kind by the name that workflows.State.Kind returns.
+var stateKinds = map[string]stateKind{}
 
-func kindOf(st *workflows.State) kind { return kinds[st.Kind()] }
+func kindOf(st *workflows.State) stateKind { return stateKinds[st.Kind()] }

@@ -7,22 +7,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// askPeople asks people once for all that environments' rules want, beside
-// what other environments of the same state are waiting for already. Who has
-// decided on less must decide again.
-func (x *step) askPeople() {
-	envs := x.want
-	x.want = nil
-	if x.doorsAsked() || x.s.Open != nil && (x.s.Open.Again || x.s.Open.Step > 0) {
-		return // whoever waits for people comes back when all have answered
+// requestEnvironmentApproval opens a single approval for all environments of the
+// state whose rules require one. It replaces an open approval that covers fewer
+// environments, whose voters must then decide again.
+func (x *step) requestEnvironmentApproval() {
+	envs := x.envsNeedingApproval
+	x.envsNeedingApproval = nil
+	if x.awaitsEnvironmentStatus() || x.s.Open != nil && (x.s.Open.Again || x.s.Open.Step > 0) {
+		return // the blocked tasks try again once the responses have arrived
 	}
 	for _, env := range envs {
-		if a := x.vacated(env); a != nil && x.s.Open == nil {
-			x.askAgain(a)
+		if a := x.approvalNeedingRevote(env); a != nil && x.s.Open == nil {
+			x.reopenApproval(a)
 			return
 		}
 	}
-	envs = slices.DeleteFunc(envs, func(env string) bool { return x.vacated(env) != nil }) // its turn comes
+	envs = slices.DeleteFunc(envs, func(env string) bool { return x.approvalNeedingRevote(env) != nil }) // these are reopened later
 	if a := x.s.Open; a != nil && a.Implicit {
 		if !slices.ContainsFunc(envs, func(e string) bool { return !slices.Contains(a.Envs, e) }) {
 			return
@@ -34,175 +34,177 @@ func (x *step) askPeople() {
 		return
 	}
 	slices.Sort(envs)
-	x.ask(slices.Compact(envs), 0, true)
+	x.openStateApproval(slices.Compact(envs), 0, true)
 }
 
-// implicitApproval looks whether what environments asked people for is
-// complete; if so their locks are asked for.
-func (x *step) implicitApproval() {
-	x.endGone()
+// advanceEnvironmentApproval checks whether the approval that environments require
+// has finished and, if it succeeded, requests their locks.
+func (x *step) advanceEnvironmentApproval() {
+	x.failTasksOfDeletedEnvironments()
 	a := x.s.Open
-	if !a.atDoor() {
-		x.approachAll()
+	if !a.guardsEntry() {
+		x.advanceAllEntries()
 		return
 	}
-	if !x.stillWanted(a) {
-		x.approachAll()
+	if !x.pruneApprovalEnvironments(a) {
+		x.advanceAllEntries()
 		return
 	}
 	outcome, err, over := x.approvalOutcome()
 	if !over {
-		x.approachAll()
+		x.advanceAllEntries()
 		return
 	}
 	for _, t := range x.s.Tasks {
-		if t.Status != taskLocked || t.Before != beforePeople || !slices.Contains(a.Envs, t.Env) {
+		if t.Status != taskAwaitingEnv || t.Before != blockedByApproval || !slices.Contains(a.Envs, t.Env) {
 			continue
 		}
 		switch {
 		case outcome == events.Succeeded && a.Implicit:
 			x.requestLock(t)
 		case outcome != events.Succeeded:
-			x.end(t, events.Failed, nil, err)
+			x.endTask(t, events.Failed, nil, err)
 		}
 	}
-	x.approachAll()
+	x.advanceAllEntries()
 }
 
-// stillWanted drops from what people are asked the environments that nothing
-// wants to enter any more; false when none is left.
-func (x *step) stillWanted(a *Approval) bool {
+// pruneApprovalEnvironments removes from an approval the environments that no task
+// still wants to enter. If none remain, it closes the approval and returns false.
+func (x *step) pruneApprovalEnvironments(a *Approval) bool {
 	wanted := slices.DeleteFunc(slices.Clone(a.Envs), func(env string) bool {
-		return !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Env == env && t.Status == taskLocked })
+		return !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Env == env && t.Status == taskAwaitingEnv })
 	})
 	switch {
 	case len(wanted) == 0:
 		x.closeApproval(events.Cancelled, "it is no longer needed")
-	case a.Implicit: // what a workflow has asked for stays whole
+	case a.Implicit: // a workflow's own approval is never narrowed
 		a.Envs = wanted
 	}
 	return x.s.Open != nil
 }
 
-func (x *step) noEnvironment(t *Task) {
-	x.end(t, events.Failed, nil, x.noEnvironmentError(t.Env))
+func (x *step) failForDeletedEnvironment(t *Task) {
+	x.endTask(t, events.Failed, nil, x.deletedEnvironmentError(t.Env))
 }
 
-func (x *step) noEnvironmentError(env string) *events.TaskError {
-	return &events.TaskError{Code: "no_environment", Message: x.named(env) + " no longer exists"}
+func (x *step) deletedEnvironmentError(env string) *events.TaskError {
+	return &events.TaskError{Code: "no_environment", Message: x.describeEnvironment(env) + " no longer exists"}
 }
 
-// endGone ends the tasks that wait for people to let them into an environment
-// that there is not any more.
-func (x *step) endGone() {
+// failTasksOfDeletedEnvironments fails the tasks that await approval for an
+// environment that no longer exists.
+func (x *step) failTasksOfDeletedEnvironments() {
 	for _, t := range x.s.Tasks {
-		if x.s.Paused == nil && t.Status == taskLocked && t.Before == beforePeople && x.gone(t) {
-			x.noEnvironment(t)
+		if x.s.Paused == nil && t.Status == taskAwaitingEnv && t.Before == blockedByApproval && x.isEnvironmentGone(t) {
+			x.failForDeletedEnvironment(t)
 		}
 	}
 }
 
-// requestLock asks for the environment, unless it is ours already.
+// requestLock requests the lock of a task's environment, or queues the task if the
+// run already holds it.
 func (x *step) requestLock(t *Task) {
 	t.Before = ""
-	if d := x.s.Doors[t.Env]; d != nil && d.Rules { // as one that waits it is told of everything
+	if d := x.s.Doors[t.Env]; d != nil && d.Rules { // runs in the lock queue are notified of all changes anyway
 		delete(x.s.Doors, t.Env)
 	}
-	if x.gone(t) {
-		x.noEnvironment(t)
+	if x.isEnvironmentGone(t) {
+		x.failForDeletedEnvironment(t)
 		return
 	}
 	if x.s.Grants[t.Env] > 0 {
 		delete(x.s.Anew, t.Env)
-		x.queue(t)
+		x.queueTask(t)
 		return
 	}
 	asked := false
-	for _, m := range x.s.Outbox { // the last word counts: a request that was granted may not be answered yet
+	for _, m := range x.s.Outbox { // only the last message counts: a granted request may not have been answered yet
 		if m.To == record.Environment && m.ID == t.Env && (m.Input.Request != nil || m.Input.Release != nil) {
 			asked = m.Input.Kind == record.InEnvRequest
 		}
 	}
 	if !asked {
 		x.send(record.Environment, t.Env, record.Input{Kind: record.InEnvRequest,
-			Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: x.s.Glass[t.Env] != nil, Priority: x.priority()}})
+			Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: x.s.Glass[t.Env] != nil, Priority: x.lockPriority()}})
 		x.emit(events.EnvironmentQueued, events.Happening{State: t.Path, Environment: t.Env})
 	}
 }
 
-// granted takes an environment that was given to this run. If nothing waits
-// for it any more it is given back at once.
-func (x *step) granted(g *record.Granted) {
-	if g.Grant <= x.s.Taken[g.Environment] { // taken before, and perhaps given back since
-		x.unrecorded(events.StatusAlready, "", "")
+// handleLockGranted accepts the lock of an environment. If no task still needs the
+// lock, it is returned immediately.
+func (x *step) handleLockGranted(g *record.Granted) {
+	if g.Grant <= x.s.Taken[g.Environment] { // already accepted, and possibly released since
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
 	var waiting []*Task
 	for _, t := range x.s.Tasks {
-		if t.Env == g.Environment && t.Status == taskLocked {
+		if t.Env == g.Environment && t.Status == taskAwaitingEnv {
 			waiting = append(waiting, t)
 		}
 	}
-	if x.paused() && !slices.ContainsFunc(waiting, x.undoes) {
-		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run is paused")
+	if x.isPaused() && !slices.ContainsFunc(waiting, x.isUndo) {
+		x.replyWithoutRecord(events.StatusRefused, events.CodeConflict, "the run is paused")
 		return
 	}
 	if len(waiting) == 0 || x.s.Done() {
-		x.unrecorded(events.StatusRefused, events.CodeConflict, "the run is no longer waiting for this environment")
+		x.replyWithoutRecord(events.StatusRefused, events.CodeConflict, "the run is no longer waiting for this environment")
 		return
 	}
-	set(&x.s.Grants, g.Environment, g.Grant)
-	set(&x.s.Taken, g.Environment, g.Grant)
-	set(&x.s.There, g.Environment, g.Deployed)
+	setEntry(&x.s.Grants, g.Environment, g.Grant)
+	setEntry(&x.s.Taken, g.Environment, g.Grant)
+	setEntry(&x.s.There, g.Environment, g.Deployed)
 	x.emit(events.EnvironmentGranted, events.Happening{State: waiting[0].Path, Environment: g.Environment, Grant: g.Grant})
 	delete(x.s.Doors, g.Environment)
 	delete(x.s.Off, g.Environment)
-	x.switched(g.Environment, waiting[0].Path, g.Off)
-	if waiting = x.admit(g, waiting); len(waiting) == 0 {
-		x.release(g.Environment)
+	x.recordFlagSwitch(g.Environment, waiting[0].Path, g.Off)
+	if waiting = x.admitTasks(g, waiting); len(waiting) == 0 {
+		x.releaseLock(g.Environment)
 		return
 	}
-	cleared, undoing := x.cleared(g.Environment), slices.ContainsFunc(waiting, x.undoes)
+	cleared, undoing := x.mayEnter(g.Environment), slices.ContainsFunc(waiting, x.isUndo)
 	switch {
 	case undoing:
 	case !cleared:
-		x.release(g.Environment) // what held when we queued does not hold any more: that is waited for without the lock
+		x.releaseLock(g.Environment) // an entry check has failed since the run was queued; wait for it without the lock
 	case x.recheckPromotion(g):
 		cleared = false
 	}
 	for _, t := range waiting {
-		if cleared || x.undoes(t) { // what is undone there needs nobody's leave
-			x.enterGranted(t)
+		if cleared || x.isUndo(t) { // an undo needs no approval
+			x.startLockedTask(t)
 		} else {
-			x.approach(t)
+			x.advanceEntry(t)
 		}
 	}
-	x.askPeople()
+	x.requestEnvironmentApproval()
 }
 
-// enterGranted begins a task whose environment is ours.
-func (x *step) enterGranted(t *Task) {
-	if x.gone(t) {
-		x.noEnvironment(t)
+// startLockedTask starts a task whose environment's lock the run holds.
+func (x *step) startLockedTask(t *Task) {
+	if x.isEnvironmentGone(t) {
+		x.failForDeletedEnvironment(t)
 		return
 	}
-	if x.undoes(t) {
-		x.undoGranted(t)
+	if x.isUndo(t) {
+		x.startLockedUndo(t)
 		return
 	}
-	x.queue(t)
+	x.queueTask(t)
 }
 
-// freed takes note that a person took a grant back.
-func (x *step) freed(g *record.Granted) {
+// handleLockRevoked records that a user has unlocked an environment that the run
+// held.
+func (x *step) handleLockRevoked(g *record.Granted) {
 	if x.s.Grants[g.Environment] != g.Grant {
-		x.unrecorded(events.StatusStale, "", "the run no longer holds this lock")
+		x.replyWithoutRecord(events.StatusStale, "", "the run no longer holds this lock")
 		return
 	}
 	x.forgetGrant(g.Environment)
 	for _, t := range x.s.Tasks {
-		if t.Env == g.Environment && t.Roll != nil && t.waits() {
-			x.lockTaken(t)
+		if t.Env == g.Environment && t.Roll != nil && t.isBetweenAttempts() {
+			x.abortOnLockLoss(t)
 		}
 	}
 }

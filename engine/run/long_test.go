@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// A run that goes round for long, and then comes to its end.
-const roundAndRound = `
+// longLoopWorkflow loops 200 times and then ends.
+const longLoopWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -28,11 +28,11 @@ metadata: {name: round}
 spec: {runs: once}
 `
 
-// TestALongHistoryMakesNoLargeState goes round until the state does not grow
-// any more. What came first of all is remembered: a retry may begin there.
-func TestALongHistoryMakesNoLargeState(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(roundAndRound)}), "w")
-	w.start("marta", nil)
+// TestLongHistory_StateSizeIsBounded checks that the state stops growing in a long
+// loop. The first visit must be kept, because a retry may start there.
+func TestLongHistory_StateSizeIsBounded(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(longLoopWorkflow)}), "w")
+	w.startRun("marta", nil)
 	size := func() int {
 		p, err := json.Marshal(w.state)
 		if err != nil {
@@ -46,14 +46,14 @@ func TestALongHistoryMakesNoLargeState(t *testing.T) {
 			after100 = size()
 		}
 		task := w.state.Tasks[0].ID
-		w.take(task, "w1")
-		w.finish(task, "w1", events.Result{Outcome: events.Succeeded})
+		w.startAttempt(task, "w1")
+		w.reportResult(task, "w1", events.Result{Outcome: events.Succeeded})
 	}
-	if records, now := len(w.stored), size(); records < 700 || now > after100+100 || now > 8<<10 {
+	if records, now := len(w.records), size(); records < 700 || now > after100+100 || now > 8<<10 {
 		t.Errorf("after %d records the state has %d bytes, after 200 it had %d", records, now, after100)
 	}
 	if first := w.state.Path[0]; first.State != "first" || len(w.state.Path) != 32 {
 		t.Errorf("%d visits are kept, the first is %+v", len(w.state.Path), first)
 	}
-	w.verify()
+	w.verifyRecords()
 }

@@ -4,31 +4,33 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Some metrics of a deployment are watched from its first weight to its end,
-// whatever step it is at. Too many samples that fail undo it at once; before it
-// goes on to more traffic, the latest sample of each must say something.
+// Watched metrics are sampled from a rollout's first weight step to its end,
+// regardless of the current step. Too many failed samples roll it back immediately.
+// Before the rollout gets more traffic, the latest sample of each metric must be
+// conclusive.
 
-// beginWatch begins to watch a deployment that has left something in its environment.
+// beginWatch starts to sample the watched metrics once a rollout has deployed
+// something.
 func (x *step) beginWatch(t *Task) {
-	metrics := x.metrics(t, true)
-	if e := x.effectOf(t); len(metrics) == 0 || t.Roll.Watch != nil || e == nil || !e.there() {
+	metrics := x.analysisMetrics(t, true)
+	if e := x.effectOf(t); len(metrics) == 0 || t.Roll.Watch != nil || e == nil || !e.hasDeployedStep() {
 		return
 	}
 	t.Roll.Watch = &Watch{Began: x.now, Metrics: map[string]*Metric{}}
 	for _, m := range metrics {
 		t.Roll.Watch.Metrics[m.Name] = &Metric{}
-		t.Roll.next(m, x.now)
+		t.Roll.scheduleSample(m, x.now)
 	}
 }
 
-// watched reports whether the metrics of a deployment are judged now.
-func (t *Task) watched() bool {
+// isWatched reports whether the watched metrics of a rollout are being evaluated.
+func (t *Task) isWatched() bool {
 	return t.Roll != nil && t.Roll.Watch != nil && t.Roll.Verdict == "" && t.Status != taskDone && t.Status != taskCancelling
 }
 
-// nextWatched is when the next sample of a watched metric is due, or 0.
-func (t *Task) nextWatched() (next int64) {
-	if !t.watched() {
+// nextWatchSampleTime returns when the next sample of a watched metric is due, or 0.
+func (t *Task) nextWatchSampleTime() (next int64) {
+	if !t.isWatched() {
 		return 0
 	}
 	for _, m := range t.Roll.Watch.Metrics {
@@ -39,37 +41,38 @@ func (t *Task) nextWatched() (next int64) {
 	return next
 }
 
-// watchOn leaves out the samples that would have been taken during a pause of the run.
-func (x *step) watchOn(t *Task) {
-	if next := t.nextWatched(); next == 0 || next > x.now {
+// skipMissedSamples reschedules the watched samples that became due while the
+// rollout was suspended.
+func (x *step) skipMissedSamples(t *Task) {
+	if next := t.nextWatchSampleTime(); next == 0 || next > x.now {
 		return
 	}
-	for _, m := range x.metrics(t, true) {
-		if at := t.Roll.seen(m).NextAt; at > 0 && at <= x.now {
-			t.Roll.next(m, x.now)
+	for _, m := range x.analysisMetrics(t, true) {
+		if at := t.Roll.metricState(m).NextAt; at > 0 && at <= x.now {
+			t.Roll.scheduleSample(m, x.now)
 		}
 	}
 }
 
-// judgeWatch undoes a deployment of which too many samples have failed, at
-// whatever step it is. A worker that is at work on it is stopped first.
-func (x *step) judgeWatch(t *Task) {
+// evaluateWatch rolls back a rollout, at any step, if too many samples of a watched
+// metric have failed. A running attempt is canceled first.
+func (x *step) evaluateWatch(t *Task) {
 	var failed []string
-	for _, m := range x.metrics(t, true) {
-		if seen := t.Roll.seen(m); seen.Failed > m.Failures {
+	for _, m := range x.analysisMetrics(t, true) {
+		if seen := t.Roll.metricState(m); seen.Failed > m.Failures {
 			failed = append(failed, t.metricText(m, seen))
 		}
 	}
 	if len(failed) == 0 {
-		if t.waits() {
-			x.watchInconclusive(t)
+		if t.isBetweenAttempts() {
+			x.endIfWatchInconclusive(t)
 		}
 		return
 	}
-	x.judged(t, events.Failed, failed)
-	err := x.analysisFailed(t, failed)
-	if t.Status != taskRunning && t.Status != taskSharing {
-		x.undoRoll(t, events.Failed, err)
+	x.emitAnalysisResult(t, events.Failed, failed)
+	err := x.analysisError(t, failed)
+	if t.Status != taskRunning && t.Status != taskUpdatingFlag {
+		x.abortRollout(t, events.Failed, err)
 		return
 	}
 	t.Error, t.Roll.Outcome, t.Roll.Verdict = err, events.Failed, err.Message
@@ -77,48 +80,50 @@ func (x *step) judgeWatch(t *Task) {
 	x.cancelTask(t)
 }
 
-// watchInconclusive ends a deployment where it is if too many samples of a
-// metric have said nothing, and reports that.
-func (x *step) watchInconclusive(t *Task) bool {
-	if !t.watched() {
+// endIfWatchInconclusive ends a rollout without rolling it back if a watched metric
+// has too many inconclusive samples. It reports whether it did.
+func (x *step) endIfWatchInconclusive(t *Task) bool {
+	if !t.isWatched() {
 		return false
 	}
 	var open []string
-	for _, m := range x.metrics(t, true) {
-		if seen := t.Roll.seen(m); seen.Neither > m.MayBeInconclusive() && !x.unheard(t, seen) {
+	for _, m := range x.analysisMetrics(t, true) {
+		if seen := t.Roll.metricState(m); seen.Neither > m.MayBeInconclusive() && !x.isFirstDeployWithoutData(t, seen) {
 			open = append(open, t.metricText(m, seen))
 		}
 	}
 	if len(open) > 0 {
-		x.analysisInconclusive(t, open)
+		x.endAnalysisInconclusive(t, open)
 	}
 	return len(open) > 0
 }
 
-// unsaid names a watched metric whose latest sample says nothing, where the
-// deployment is to get more traffic or to end; else it is "".
-func (x *step) unsaid(t *Task) string {
-	steps := x.steps(t)
-	if !t.watched() || t.Roll.Step < len(steps) && !steps[t.Roll.Step].Shifts() {
+// blockingMetricText describes a watched metric without a conclusive latest sample,
+// if the rollout is about to get more traffic or to complete. Otherwise it returns
+// "".
+func (x *step) blockingMetricText(t *Task) string {
+	steps := x.rolloutSteps(t)
+	if !t.isWatched() || t.Roll.Step < len(steps) && !steps[t.Roll.Step].Shifts() {
 		return ""
 	}
-	for _, m := range x.metrics(t, true) {
-		if seen := t.Roll.seen(m); seen.Last != samplePass && seen.Last != sampleFail && !x.unheard(t, seen) {
+	for _, m := range x.analysisMetrics(t, true) {
+		if seen := t.Roll.metricState(m); seen.Last != samplePass && seen.Last != sampleFail && !x.isFirstDeployWithoutData(t, seen) {
 			return t.metricText(m, seen)
 		}
 	}
 	return ""
 }
 
-// endWatch tells what was seen of a deployment that has succeeded.
+// endWatch stops sampling and emits the results of the watched metrics of a
+// successful rollout.
 func (x *step) endWatch(t *Task) {
 	if t.Roll.Watch == nil {
 		return
 	}
 	x.stopSamples(t)
 	var passed []string
-	for _, m := range x.metrics(t, true) {
-		passed = append(passed, t.metricText(m, t.Roll.seen(m)))
+	for _, m := range x.analysisMetrics(t, true) {
+		passed = append(passed, t.metricText(m, t.Roll.metricState(m)))
 	}
-	x.judged(t, events.Succeeded, passed)
+	x.emitAnalysisResult(t, events.Succeeded, passed)
 }

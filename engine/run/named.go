@@ -9,21 +9,22 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// namedInput prefixes the named artifacts among the inputs of a deploy task until
-// they are evaluated and collected under artifacts.
-const namedInput = "artifacts."
+// namedInputPrefix prefixes the named artifacts among the inputs of a deploy task
+// until they are evaluated and collected under artifacts.
+const namedInputPrefix = "artifacts."
 
 func addNamedInputs(with, artifacts map[string]*workflows.Data) {
 	for name, d := range artifacts {
-		with[namedInput+name] = d
+		with[namedInputPrefix+name] = d
 	}
 }
 
-// collectNamed replaces the named artifacts in a task's inputs with artifacts, which
-// has every name that must be live afterward, and artifact, which is the first of
-// those that it deploys. They never change after the first attempt.
-func (x *step) collectNamed(t *Task, with map[string]any) {
-	d := x.deployOf(t)
+// collectNamedArtifacts replaces the named artifacts in a task's inputs with two
+// inputs: artifacts, which has every name that must be live afterward, and artifact,
+// which is the first one that the task deploys. They never change after the first
+// attempt.
+func (x *step) collectNamedArtifacts(t *Task, with map[string]any) {
+	d := x.deploySpec(t)
 	if d == nil || len(d.Artifacts) == 0 {
 		return
 	}
@@ -31,17 +32,18 @@ func (x *step) collectNamed(t *Task, with map[string]any) {
 	if len(t.Named) == 0 {
 		t.Named = map[string]string{}
 		for _, name := range names {
-			t.Named[name], _ = with[namedInput+name].(string)
+			t.Named[name], _ = with[namedInputPrefix+name].(string)
 		}
 	}
-	maps.DeleteFunc(with, func(key string, _ any) bool { return strings.HasPrefix(key, namedInput) })
-	after := x.namedAfter(t)
-	with["artifact"], with["artifacts"] = t.Named[names[0]], texts(after)
-	x.addKept(with, after, t.Named)
+	maps.DeleteFunc(with, func(key string, _ any) bool { return strings.HasPrefix(key, namedInputPrefix) })
+	after := x.namedAfterDeploy(t)
+	with["artifact"], with["artifacts"] = t.Named[names[0]], toAnyMap(after)
+	x.addKeepInput(with, after, t.Named)
 }
 
-// addKept tells the worker which of the named artifacts it must leave as they are.
-func (x *step) addKept(with map[string]any, all, listed map[string]string) {
+// addKeepInput sets the keep input to the named artifacts that the worker must leave
+// unchanged.
+func (x *step) addKeepInput(with map[string]any, all, listed map[string]string) {
 	var kept []any
 	for _, name := range sortedKeys(all) {
 		if _, ok := listed[name]; !ok && (x.s.Redeploy == nil || !slices.Contains(x.s.Redeploy.Restarts, name)) {
@@ -75,14 +77,15 @@ func (x *step) restoreNamed(e *Effect, with map[string]any) {
 	if len(named) == 0 {
 		return
 	}
-	with["artifacts"], with["artifact"] = texts(named), firstNamed(e, named)
+	with["artifacts"], with["artifact"] = toAnyMap(named), primaryArtifact(e, named)
 	if len(e.Named) > 0 {
-		x.addKept(with, named, e.Named)
+		x.addKeepInput(with, named, e.Named)
 	}
 }
 
-// firstNamed returns the artifact that stands for named in the undo of a deployment.
-func firstNamed(e *Effect, named map[string]string) string {
+// primaryArtifact returns the artifact that represents named in the undo of a
+// deployment.
+func primaryArtifact(e *Effect, named map[string]string) string {
 	for _, name := range slices.Concat(sortedKeys(e.Named), sortedKeys(named)) {
 		if artifact, ok := named[name]; ok {
 			return artifact
@@ -91,19 +94,20 @@ func firstNamed(e *Effect, named map[string]string) string {
 	return ""
 }
 
-// putBackNamed notes a live artifact for the release of the lock, after an undo under
-// a later grant. It reports false if what preceded the deployment is still right.
-func (x *step) putBackNamed(e *Effect) bool {
+// recordRestoredNamed records a live artifact to report when the lock is released,
+// after an undo under a later grant. It returns false if the deployment that
+// preceded the effect is still the right one to report.
+func (x *step) recordRestoredNamed(e *Effect) bool {
 	named := x.s.Tracked[e.Env].Named
 	live := func(d *record.Deployment) bool {
 		return d != nil && slices.ContainsFunc(slices.Collect(maps.Values(named)), func(a string) bool { return SameArtifact(a, d.Artifact) })
 	}
 	switch {
-	case live(x.there(e.Env)):
+	case live(x.currentDeployment(e.Env)):
 	case live(e.Before) || len(named) == 0 && e.Before == nil:
 		return false
 	default:
-		set(&x.s.Put, e.Env, &record.Deployment{Run: x.s.ID, Artifact: firstNamed(e, named), Grant: x.s.Grants[e.Env], At: x.now})
+		setEntry(&x.s.Put, e.Env, &record.Deployment{Run: x.s.ID, Artifact: primaryArtifact(e, named), Grant: x.s.Grants[e.Env], At: x.now})
 	}
 	return true
 }
@@ -118,7 +122,7 @@ func (x *step) namesStillLive(e *Effect) bool {
 	return len(e.Named) > 0
 }
 
-// artifacts returns what a deployment has deployed.
+// artifacts returns the artifacts that a deployment has deployed.
 func (e *Effect) artifacts() []string {
 	if len(e.Named) == 0 {
 		return []string{e.Artifact}

@@ -9,35 +9,35 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// tellValidity is how long a repeated Tell is known as one: longer than its sender
-// repeats it.
-const tellValidity = 4 * 24 * time.Hour
+// notifyDedupWindow is how long a Tell input is kept to detect retries. It is longer
+// than the sender's retry period.
+const notifyDedupWindow = 4 * 24 * time.Hour
 
-// toTell sends a notification that no rule of the workflow has asked for. One that
-// says what a rule has told the channel already is none.
-func (x *step) toTell(t *record.Tell) {
+// handleNotifyRequest sends a notification that no workflow rule triggered. It is
+// skipped if a rule has already notified the channel of the same thing.
+func (x *step) handleNotifyRequest(t *record.Tell) {
 	n := &Note{Channel: t.Channel, Reason: t.Reason, MadeAt: x.now, End: t.End, Urgent: t.Urgent, Text: t.Text, Once: t.Once}
 	if a := x.s.Open; a != nil && t.Text == "" && !t.End {
 		n.Approval = a.key()
 	}
 	switch {
 	case t.Text == "" && t.End != x.s.Done() || t.Text == "" && !t.End && n.Approval == "":
-		x.unrecorded(events.StatusStale, "", "the notification is no longer relevant")
+		x.replyWithoutRecord(events.StatusStale, "", "the notification is no longer relevant")
 		return
-	case t.Text == "" && t.Reason == "" && x.hasTold(t.Channel, t.Urgent):
-		x.unrecorded(events.StatusAlready, "", "")
+	case t.Text == "" && t.Reason == "" && x.alreadyNotified(t.Channel, t.Urgent):
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
-	case t.Urgent: // it takes the place of what would come later
+	case t.Urgent: // it replaces deferred notifications
 		x.s.Later = slices.DeleteFunc(x.s.Later, func(o *Note) bool { return o.Channel == n.Channel && o.Approval == n.Approval })
 	}
-	x.sendNote(n)
+	x.sendNotification(n)
 }
 
-// hasTold reports whether a rule of the workflow that holds now has told a channel;
-// atOnce wants that it did not leave it for later.
-func (x *step) hasTold(channel string, atOnce bool) bool {
+// alreadyNotified reports whether a notify rule whose condition is true has notified
+// a channel. If immediate is true, a deferred notification does not count.
+func (x *step) alreadyNotified(channel string, immediate bool) bool {
 	ch := x.d.Now.Channels[channel]
-	if atOnce && (ch != nil && ch.Spec.Digest != nil || slices.ContainsFunc(x.s.Later, func(n *Note) bool { return n.Channel == channel })) {
+	if immediate && (ch != nil && ch.Spec.Digest != nil || slices.ContainsFunc(x.s.Later, func(n *Note) bool { return n.Channel == channel })) {
 		return false
 	}
 	for i, r := range x.d.Workflow.Spec.Notify {
@@ -48,20 +48,20 @@ func (x *step) hasTold(channel string, atOnce bool) bool {
 	return false
 }
 
-// waitsFor puts a notification off where its channel wants quiet now, or leaves it
-// to the channel's digest.
-func (x *step) waitsFor(n *Note) bool {
+// deferNotification defers a notification during its channel's quiet hours, or
+// leaves it to the channel's digest. It reports whether it did.
+func (x *step) deferNotification(n *Note) bool {
 	ch := x.d.Now.Channels[n.Channel]
-	if ch == nil || x.urgent(n) {
+	if ch == nil || x.isUrgent(n) {
 		return false
 	}
 	if ch.Spec.Digest != nil {
 		x.emit(events.NotificationCollected, events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel})
 		return true
 	}
-	if i := slices.IndexFunc(x.s.Later, n.same); i >= 0 { // n takes its place
+	if i := slices.IndexFunc(x.s.Later, n.isEquivalent); i >= 0 { // n replaces it
 		if n.Reason == events.Reminder {
-			n.Reason = x.s.Later[i].Reason // the first message is not there yet
+			n.Reason = x.s.Later[i].Reason // the first message has not been sent yet
 		}
 		x.s.Later = slices.Delete(x.s.Later, i, i+1)
 	}
@@ -71,54 +71,56 @@ func (x *step) waitsFor(n *Note) bool {
 	return n.Until > 0
 }
 
-// urgent reports whether a notification waits for nothing: it is about an end for
-// which somebody is called, about broken glass, or its sender says so.
-func (x *step) urgent(n *Note) bool {
-	st := x.state()
-	return n.Urgent || n.Text != "" || n.Approval == ofGlass || len(x.s.Glass) > 0 || x.s.Phase != phaseRunning && st != nil && st.Page != ""
+// isUrgent reports whether a notification bypasses quiet hours and digests: it
+// concerns a final state that pages someone or an emergency override, or its sender
+// marked it as urgent.
+func (x *step) isUrgent(n *Note) bool {
+	st := x.currentState()
+	return n.Urgent || n.Text != "" || n.Approval == overrideReviewTopic || len(x.s.Glass) > 0 || x.s.Phase != phaseRunning && st != nil && st.Page != ""
 }
 
 func quietUntil(c *workflows.ChannelSpec, now int64) int64 {
-	if end := c.QuietUntil(at(now)); !end.IsZero() {
+	if end := c.QuietUntil(fromMillis(now)); !end.IsZero() {
 		return end.UnixMilli()
 	}
 	return 0
 }
 
-// same reports whether two notifications say the same, each as it is true when it is sent.
-func (n *Note) same(o *Note) bool {
+// isEquivalent reports whether two notifications would render the same message.
+func (n *Note) isEquivalent(o *Note) bool {
 	return n.Channel == o.Channel && n.Template == o.Template && n.Rule == o.Rule && n.Approval == o.Approval && n.End == o.End
 }
 
-// afterQuiet sends the notifications that have waited for the end of a quiet time,
-// but for what is over by now.
-func (x *step) afterQuiet() (fired bool) {
+// sendDeferredNotifications sends the notifications whose quiet hours have ended,
+// except for obsolete ones.
+func (x *step) sendDeferredNotifications() (fired bool) {
 	due := slices.DeleteFunc(slices.Clone(x.s.Later), func(n *Note) bool { return n.Until > x.now })
 	x.s.Later = slices.DeleteFunc(x.s.Later, func(n *Note) bool { return n.Until <= x.now })
 	for _, n := range due {
-		if x.isOver(n) {
+		if x.isObsolete(n) {
 			continue
 		}
 		if x.d.Now.Channels[n.Channel] == nil {
-			x.noChannel(n.Channel)
+			x.emitChannelNotFound(n.Channel)
 			continue
 		}
 		n = new(*n)
 		n.Until, n.MadeAt = 0, x.now
-		x.sendNote(n)
+		x.sendNotification(n)
 	}
 	return len(due) > 0
 }
 
-// isOver reports whether what a notification is about is not so any more.
-func (x *step) isOver(n *Note) bool {
+// isObsolete reports whether the subject of a notification no longer applies.
+func (x *step) isObsolete(n *Note) bool {
 	return n.End && !x.s.Done() || n.Rule > 0 && n.Rule <= len(x.s.Told) && !x.s.Told[n.Rule-1]
 }
 
-// hushed puts the next attempt of a notification off to the end of a quiet time.
-func (x *step) hushed(t *Task) bool {
+// deferRetryIfQuiet postpones the next attempt of a notification until quiet hours
+// end, and reports whether it did.
+func (x *step) deferRetryIfQuiet(t *Task) bool {
 	ch := x.d.Now.Channels[t.Note.Channel]
-	if ch == nil || x.urgent(t.Note) {
+	if ch == nil || x.isUrgent(t.Note) {
 		return false
 	}
 	until := quietUntil(&ch.Spec, x.now)

@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// SameSlot reports whether two artifacts are versions of the same thing. Named
-// artifacts are told apart by name, and others by repository if both are known.
+// SameSlot reports whether two artifacts are versions of the same component. Named
+// artifacts are compared by name, and others by repository if both are known.
 func SameSlot(a, b record.Artifact) bool {
 	if a.Name != "" && b.Name != "" {
 		return a.Name == b.Name
@@ -62,7 +62,8 @@ func OrderCommits(c record.Candidate, live record.LiveArtifact) (order string, c
 	return record.OrderUnknown, 0
 }
 
-// Judge compares a candidate with the versions of an environment.
+// Judge compares a candidate with the versions of an environment and reports whether
+// it is outdated.
 func Judge(c record.Candidate, versions *record.Versions) record.Verdict {
 	v := record.Verdict{Name: c.Name, Ref: c.Ref}
 	if c.Ref == "" {
@@ -97,16 +98,16 @@ func Judge(c record.Candidate, versions *record.Versions) record.Verdict {
 	return v
 }
 
-// wouldRestore reports whether an event would bring back a version that was rolled
+// wouldRestore reports whether an event would restore a version that was rolled
 // back. After a run has undone its own deployment, only an event that is not newer
 // than the undo counts as a redelivery; a newer one is a new attempt.
 func wouldRestore(c record.Candidate, r record.RolledBack) bool {
-	return c.ByEvent && !c.Exempt && r.By != c.Run && (!r.Undone || c.EventAt <= r.At) && sameVersion(c, r) && !laterCommit(c, r)
+	return c.ByEvent && !c.Exempt && r.By != c.Run && (!r.Undone || c.EventAt <= r.At) && sameVersion(c, r) && !isLaterCommit(c, r)
 }
 
-// laterCommit reports whether a candidate is a new commit, such as a revert, although
-// a reproducible build may give it the digest that was rolled back.
-func laterCommit(c record.Candidate, r record.RolledBack) bool {
+// isLaterCommit reports whether a candidate is a new commit, such as a revert, even
+// though a reproducible build may give it the digest that was rolled back.
+func isLaterCommit(c record.Candidate, r record.RolledBack) bool {
 	if c.Source.Commit == "" || r.Commit == "" || c.Source.Commit == r.Commit {
 		return false
 	}

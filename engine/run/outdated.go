@@ -11,29 +11,29 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// maxWatched is how many environments a waiting run watches. With more, the order
-// is only checked when each lock is granted.
-const maxWatched = 50
+// maxWatchedEnvironments is the number of environments that a waiting run can watch.
+// With more, the order is only checked when each lock is granted.
+const maxWatchedEnvironments = 50
 
 // Order is what a run knows about how its deployments relate to the live version
 // of an environment.
 type Order struct {
-	Watching string           `json:"watching,omitempty"` // fingerprint of the candidates that the environment has
-	N        int64            `json:"n,omitempty"`        // of the environment's latest report
+	Watching string           `json:"watching,omitempty"` // fingerprint of the candidates last sent to the environment
+	N        int64            `json:"n,omitempty"`        // sequence number of the environment's latest report
 	Verdicts []record.Verdict `json:"verdicts,omitempty"`
 }
 
-// waitsToDeploy reports whether a run waits for people, rules, a promotion or a
-// window, with no work under way.
+// waitsToDeploy reports whether a run waits for approval, rules, a promotion or a
+// window, with no work in progress.
 func (x *step) waitsToDeploy() bool {
-	if x.s.Core < coreOfVersions || x.s.Phase != phaseRunning || x.s.Cancel != nil || x.s.Held != nil || x.s.Leaving != nil || x.s.Over != nil {
+	if x.s.Core < coreVersionLiveWatch || x.s.Phase != phaseRunning || x.s.Cancel != nil || x.s.Held != nil || x.s.Leaving != nil || x.s.Over != nil {
 		return false
 	}
 	waits := x.s.Open != nil
 	for _, t := range x.s.Tasks {
 		switch {
 		case t.Detached || t.Status == taskDone:
-		case t.Status != taskLocked || t.Of != "" || t.Resumes != "":
+		case t.Status != taskAwaitingEnv || t.Of != "" || t.Resumes != "":
 			return false
 		case t.Before != "" && x.s.Grants[t.Env] == 0:
 			waits = true
@@ -45,8 +45,8 @@ func (x *step) waitsToDeploy() bool {
 // remainingDeployments returns the deployments that the run can still reach.
 // complete is false if it can also change environments in ways that cannot be ordered.
 func (x *step) remainingDeployments() (remaining []plannedWork, complete bool) {
-	complete = !slices.ContainsFunc(x.s.Effects, x.unfinished)
-	for _, st := range x.statesAhead(false) {
+	complete = !slices.ContainsFunc(x.s.Effects, x.isUnfinished)
+	for _, st := range x.reachableStates(false) {
 		planned := x.plannedDeployments(st)
 		remaining = append(remaining, planned...)
 		for _, b := range st.Bodies() {
@@ -58,8 +58,8 @@ func (x *step) remainingDeployments() (remaining []plannedWork, complete bool) {
 	return remaining, complete
 }
 
-// watchVersions has environments report to a waiting run when its deployments fall
-// behind, and ends the run once all that remain are outdated.
+// watchVersions asks environments to notify a waiting run when its deployments
+// become outdated, and ends the run once all remaining ones are.
 func (x *step) watchVersions() {
 	if !x.waitsToDeploy() || x.s.Source.Commit == "" && x.s.Cause == nil && x.s.Redeploy == nil && len(x.s.Proofs)+len(x.s.Reads) == 0 {
 		return
@@ -85,19 +85,19 @@ func (x *step) watchVersions() {
 		}
 		complete = complete && outdated
 	}
-	if complete && len(remaining) > 0 && !x.paused() {
-		restore() // finally may read
-		x.supersede(x.skipOutdated(x.s.At, firstEnv, first))
+	if complete && len(remaining) > 0 && !x.isPaused() {
+		restore() // finally tasks may call deployed()
+		x.supersedeRun(x.skipOutdated(x.s.At, firstEnv, first))
 		return
 	}
-	if len(byEnv) > maxWatched {
+	if len(byEnv) > maxWatchedEnvironments {
 		return
 	}
 	for _, env := range sortedKeys(byEnv) {
 		encoded, _ := json.Marshal(byEnv[env]) // plain values always encode
 		order := x.s.Orders[env]
 		if fingerprint := record.Derive(string(encoded)); order.Watching != fingerprint && x.d.Now.Environment(env) != nil {
-			set(&x.s.Orders, env, Order{Watching: fingerprint, N: order.N, Verdicts: x.downgradesAtStart(env, byEnv[env])})
+			setEntry(&x.s.Orders, env, Order{Watching: fingerprint, N: order.N, Verdicts: x.downgradesAtStart(env, byEnv[env])})
 			x.send(record.Environment, env, record.Input{Kind: record.InEnvWatch, Watch: &record.Watch{Run: x.s.ID, Environment: env, Candidates: byEnv[env]}})
 		}
 	}
@@ -116,28 +116,28 @@ func (x *step) downgradesAtStart(env string, candidates []record.Candidate) (ver
 	return verdicts
 }
 
-// takeVerdicts stores what a watched environment reports.
-func (x *step) takeVerdicts(w *record.Watch) {
+// handleVerdicts stores the verdicts that a watched environment reports.
+func (x *step) handleVerdicts(w *record.Watch) {
 	switch order := x.s.Orders[w.Environment]; {
 	case x.s.Done() || order.Watching == "":
-		x.unrecorded(events.StatusStale, "", "the run is no longer waiting to deploy to this environment")
+		x.replyWithoutRecord(events.StatusStale, "", "the run is no longer waiting to deploy to this environment")
 	case w.N <= order.N:
-		x.unrecorded(events.StatusAlready, "", "")
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 	default:
 		order.N, order.Verdicts = w.N, w.Verdicts
 		x.s.Orders[w.Environment] = order
 	}
 }
 
-// supersede ends a waiting run whose remaining deployments are all outdated.
-func (x *step) supersede(err *events.TaskError) {
+// supersedeRun ends a waiting run whose remaining deployments are all outdated.
+func (x *step) supersedeRun(err *events.TaskError) {
 	x.closeApproval(events.Superseded, err.Message)
 	for _, t := range x.s.Tasks {
-		if t.Status == taskLocked {
-			x.end(t, events.Superseded, nil, err)
+		if t.Status == taskAwaitingEnv {
+			x.endTask(t, events.Superseded, nil, err)
 		}
 	}
-	x.leave(events.Superseded, err)
+	x.leaveState(events.Superseded, err)
 }
 
 // outdatedText explains why a deployment is outdated.
@@ -173,11 +173,12 @@ func (x *step) warningText(env string, v record.Verdict) string {
 	return fmt.Sprintf("This is a downgrade: it replaces the newer version %s in %s.", shortVersion(v.Live), env)
 }
 
-// warnings returns what people should know about the order of the run's deployments.
-func (x *step) warnings() (warnings []string) {
+// orderWarnings returns the warnings about how the run's deployments relate to the
+// live versions.
+func (x *step) orderWarnings() (warnings []string) {
 	add := func(env string, verdicts []record.Verdict) {
 		for _, v := range verdicts {
-			if text := x.warningText(env, v); text != "" && !slices.Contains(warnings, text) && len(warnings) < maxShown {
+			if text := x.warningText(env, v); text != "" && !slices.Contains(warnings, text) && len(warnings) < maxListedItems {
 				warnings = append(warnings, text)
 			}
 		}

@@ -11,41 +11,43 @@ import (
 )
 
 func init() {
-	kinds["parallel"] = kind{over: (*step).joined, begin: func(x *step, st *workflows.State) {
+	stateKinds["parallel"] = stateKind{outcome: (*step).parallelOutcome, begin: func(x *step, st *workflows.State) {
 		for _, b := range st.Branches() {
-			x.begin(st.Name+"."+b.Name, &b.Body, "")
+			x.beginTask(st.Name+"."+b.Name, &b.Body, "")
 		}
 	}}
 }
 
-// joined tells whether a parallel state is over, and judges its gate.
-func (x *step) joined(st *workflows.State) (string, *events.TaskError, bool) {
-	outcome, err, over := x.join(st)
+// parallelOutcome returns the outcome of a parallel state, including its gate, and
+// whether it has finished.
+func (x *step) parallelOutcome(st *workflows.State) (string, *events.TaskError, bool) {
+	outcome, err, over := x.joinBranches(st)
 	if over && outcome == events.Succeeded {
-		if err = x.gate(st); err != nil {
+		if err = x.evalGate(st); err != nil {
 			outcome = events.Failed
 		}
 	}
 	return outcome, err, over
 }
 
-// join tells how the branches ended together. Where one decides, the others
-// are stopped as soon as it is there, and the state is over when they have.
-func (x *step) join(st *workflows.State) (string, *events.TaskError, bool) {
+// joinBranches returns the combined outcome of the branches. If one branch decides
+// the outcome, the others are canceled, and the state finishes once they have
+// stopped.
+func (x *step) joinBranches(st *workflows.State) (string, *events.TaskError, bool) {
 	if st.Join == "any" || st.Join == "race" || st.FailFast {
-		x.decideJoin(st)
+		x.pickWinningBranch(st)
 	}
-	if !x.quiet() {
+	if !x.allTasksDone() {
 		return "", nil, false
 	}
 	if x.s.Winner != "" {
-		t := x.s.taskAt(st.Name + "." + x.s.Winner)
+		t := x.s.taskByPath(st.Name + "." + x.s.Winner)
 		return branchOutcome(t.Outcome), branchError(x.s.Winner, t), true
 	}
 	var failed []string
 	var outdated []*events.TaskError
 	for _, b := range st.Branches() {
-		t := x.s.taskAt(st.Name + "." + b.Name)
+		t := x.s.taskByPath(st.Name + "." + b.Name)
 		if t == nil || t.Outcome == events.Succeeded {
 			continue
 		}
@@ -58,7 +60,7 @@ func (x *step) join(st *workflows.State) (string, *events.TaskError, bool) {
 		}
 		failed = append(failed, b.Name+" "+t.Outcome)
 	}
-	if len(failed) > 0 { // of any, none has succeeded
+	if len(failed) > 0 { // join: any, and no branch succeeded
 		return events.Failed, &events.TaskError{Code: "no_branch", Message: "no branch succeeded: " + strings.Join(failed, ", ")}, true
 	}
 	if len(outdated) == len(st.Parallel) {
@@ -67,8 +69,9 @@ func (x *step) join(st *workflows.State) (string, *events.TaskError, bool) {
 	return events.Succeeded, nil, true
 }
 
-// decides tells whether a branch that ended so decides how the state ends.
-func decides(st *workflows.State, outcome string) bool {
+// isDecisiveOutcome reports whether a branch with this outcome determines the
+// outcome of the state.
+func isDecisiveOutcome(st *workflows.State, outcome string) bool {
 	switch {
 	case st.FailFast:
 		return outcome != events.Succeeded
@@ -78,15 +81,16 @@ func decides(st *workflows.State, outcome string) bool {
 	return true
 }
 
-// decideJoin looks for the branch that decides, and stops the others.
-func (x *step) decideJoin(st *workflows.State) {
+// pickWinningBranch finds the branch that determines the outcome, and cancels the
+// others.
+func (x *step) pickWinningBranch(st *workflows.State) {
 	if x.s.Winner != "" {
 		return
 	}
-	var first *Task // while the run was paused several may have ended
+	var first *Task // several may have ended while the run was paused
 	for _, b := range st.Branches() {
-		t := x.s.taskAt(st.Name + "." + b.Name)
-		if t == nil || t.Status != taskDone || !decides(st, t.Outcome) || decidesNothing(t.Outcome, t.Error) {
+		t := x.s.taskByPath(st.Name + "." + b.Name)
+		if t == nil || t.Status != taskDone || !isDecisiveOutcome(st, t.Outcome) || isNeutralOutcome(t.Outcome, t.Error) {
 			continue
 		}
 		if first == nil || t.EndedAt < first.EndedAt {
@@ -98,7 +102,7 @@ func (x *step) decideJoin(st *workflows.State) {
 	}
 }
 
-// branchOutcome is the outcome of a state one of whose parts ended so.
+// branchOutcome maps the outcome of a branch or member to the outcome of its state.
 func branchOutcome(outcome string) string {
 	switch outcome {
 	case events.Succeeded, events.Failed, events.TimedOut, events.Cancelled:
@@ -107,7 +111,8 @@ func branchOutcome(outcome string) string {
 	return events.Failed
 }
 
-// branchError says which part of a state ended badly; nil when it did not.
+// branchError returns the error of a branch or member, prefixed with its name, or
+// nil if it succeeded.
 func branchError(name string, t *Task) *events.TaskError {
 	switch {
 	case t.Outcome == events.Succeeded:
@@ -118,9 +123,9 @@ func branchError(name string, t *Task) *events.TaskError {
 	return &events.TaskError{Code: "branch_" + name, Message: "branch " + name + " " + render.Outcome(t.Outcome)}
 }
 
-// gate judges the results of a parallel state, every line of it, so that
-// people see all that is wrong at once. A line that cannot be evaluated fails.
-func (x *step) gate(st *workflows.State) *events.TaskError {
+// evalGate evaluates the gate of a parallel state. It evaluates every condition, so
+// that users see all failures together. A condition that cannot be evaluated fails.
+func (x *step) evalGate(st *workflows.State) *events.TaskError {
 	if len(st.Gate) == 0 {
 		return nil
 	}
@@ -130,24 +135,24 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 	for i, r := range st.Gate {
 		path := fmt.Sprintf("spec.states.%s.gate[%d]", st.Name, i)
 		if r.Require != nil {
-			ok, err := x.rule(r.Require, path+".require", extra)
+			ok, err := x.evalWorkflowRule(r.Require, path+".require", extra)
 			switch {
 			case err != nil:
 				code = events.CodeRuleError
 				failed = append(failed, fmt.Sprintf("%s: cannot be evaluated: %v", r.Name, err))
 				failures = append(failures, fmt.Sprintf("cannot evaluate gate %q: %v", r.Name, err))
 			case !ok:
-				why := x.message(r.Message, extra, r.Require.Source+" is false")
+				why := x.renderMessage(r.Message, extra, r.Require.Source+" is false")
 				failed, failures = append(failed, r.Name+": "+why), append(failures, fmt.Sprintf("gate %q failed: %s", r.Name, why))
 			}
 		}
 		if r.Warn != nil {
-			ok, err := x.rule(r.Warn, path+".warn", extra)
+			ok, err := x.evalWorkflowRule(r.Warn, path+".warn", extra)
 			switch {
 			case err != nil:
 				warnings = append(warnings, fmt.Sprintf("%s: cannot be evaluated: %v", r.Name, err))
 			case ok:
-				warnings = append(warnings, r.Name+": "+x.message(r.Message, extra, r.Warn.Source))
+				warnings = append(warnings, r.Name+": "+x.renderMessage(r.Message, extra, r.Warn.Source))
 			}
 		}
 	}
@@ -159,17 +164,17 @@ func (x *step) gate(st *workflows.State) *events.TaskError {
 	if len(failed) == 0 {
 		return nil
 	}
-	return &events.TaskError{Code: code, Message: joinLines(failures)}
+	return &events.TaskError{Code: code, Message: joinWithSemicolons(failures)}
 }
 
-// releaseIdle gives back, in a parallel state, the environments that no branch
-// needs any more while another branch still waits for its own: two runs that
-// each wait for what the other one has finished with would wait for ever.
-func (x *step) releaseIdle() {
-	if len(x.s.Grants) == 0 || x.state().Kind() != "parallel" ||
-		len(x.s.Preempted) == 0 && !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked }) {
+// releaseFinishedBranchLocks releases the locks that no branch of a parallel state
+// still needs while another branch waits for its own. Otherwise two runs could
+// deadlock, each waiting for an environment that the other has finished with.
+func (x *step) releaseFinishedBranchLocks() {
+	if len(x.s.Grants) == 0 || x.currentState().Kind() != "parallel" ||
+		len(x.s.Preempted) == 0 && !slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskAwaitingEnv }) {
 		return
 	}
 	x.recordFailedBranches()
-	x.releaseAll()
+	x.releaseIdleLocks()
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// takePreemption records that a rollback waits for a lock that the run holds.
-func (x *step) takePreemption(p *record.Preemption) {
+// handlePreemption records that a rollback waits for a lock that the run holds.
+func (x *step) handlePreemption(p *record.Preemption) {
 	switch {
 	case x.s.Done() || x.s.Grants[p.Environment] != p.Grant:
-		x.unrecorded(events.StatusStale, "", "the run has no canary in this environment")
+		x.replyWithoutRecord(events.StatusStale, "", "the run has no canary in this environment")
 	case x.s.Preempted[p.Environment] != nil:
-		x.unrecorded(events.StatusAlready, "", "")
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 	default:
-		set(&x.s.Preempted, p.Environment, p)
+		setEntry(&x.s.Preempted, p.Environment, p)
 	}
 }
 
@@ -24,8 +24,8 @@ func (x *step) takePreemption(p *record.Preemption) {
 // a task that must run once, and leaves a canary alone if its state is unknown.
 func (x *step) yieldToRollbacks() {
 	for _, env := range sortedKeys(x.s.Preempted) {
-		i := slices.IndexFunc(x.s.Effects, func(e *Effect) bool { return e.Env == env && x.unfinished(e) })
-		if i < 0 || x.s.Phase != phaseRunning || x.cancelling() {
+		i := slices.IndexFunc(x.s.Effects, func(e *Effect) bool { return e.Env == env && x.isUnfinished(e) })
+		if i < 0 || x.s.Phase != phaseRunning || x.isCanceling() {
 			continue
 		}
 		e := x.s.Effects[i]
@@ -39,7 +39,7 @@ func (x *step) yieldToRollbacks() {
 // mustFinish reports whether a rollback has to wait for a task.
 func (x *step) mustFinish(t *Task) bool {
 	started := t.Status == taskRunning || t.Status == taskCancelling || t.Lost != ""
-	return t.Status != taskDone && (x.undoes(t) || t.Status == taskChild || t.Runs == events.RunsOnce && started)
+	return t.Status != taskDone && (x.isUndo(t) || t.Status == taskChildRunning || t.Runs == events.RunsOnce && started)
 }
 
 // cancelCanary cancels the run without onCancel, which could change other
@@ -47,11 +47,11 @@ func (x *step) mustFinish(t *Task) bool {
 func (x *step) cancelCanary(e *Effect, p *record.Preemption) {
 	reason := fmt.Sprintf("rollback %s needs %s", p.Run, x.d.Now.Called(p.Environment))
 	busy := slices.ContainsFunc(x.s.Tasks, x.mustFinish)
-	otherCanaries := slices.ContainsFunc(x.s.Effects, func(o *Effect) bool { return o.Env != e.Env && x.unfinished(o) })
+	otherCanaries := slices.ContainsFunc(x.s.Effects, func(o *Effect) bool { return o.Env != e.Env && x.isUnfinished(o) })
 	i := slices.IndexFunc(x.s.Tasks, func(t *Task) bool { return t.Roll != nil && t.Status != taskDone && x.effectOf(t) == e })
 	switch {
 	case (busy || otherCanaries) && i >= 0:
-		x.undoRoll(x.s.Tasks[i], events.Cancelled, &events.TaskError{Code: events.CodePreempted, Message: reason})
+		x.abortRollout(x.s.Tasks[i], events.Cancelled, &events.TaskError{Code: events.CodePreempted, Message: reason})
 	case !busy:
 		cancel := Cancelled{By: p.By, Reason: reason, At: x.now}
 		if x.s.Cancel != nil {
@@ -59,12 +59,12 @@ func (x *step) cancelCanary(e *Effect, p *record.Preemption) {
 		}
 		cancel.Through, cancel.Last = false, true
 		x.s.Cancel = &cancel
-		x.stopAll()
+		x.stopCanceledRun()
 	}
 }
 
-// decidesNothing reports whether a branch or member ended in a way that must not
+// isNeutralOutcome reports whether a branch or member ended in a way that must not
 // stop the others: it was outdated, or a rollback canceled it.
-func decidesNothing(outcome string, err *events.TaskError) bool {
+func isNeutralOutcome(outcome string, err *events.TaskError) bool {
 	return isOutdated(outcome, err) || err != nil && err.Code == events.CodePreempted
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const large = `
+const largeOutputsWorkflow = `
 apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: look}
@@ -39,26 +39,26 @@ spec:
     stopped: {final: failed}
 `
 
-// What the workflow does not read of a large result stands in one record only,
-// and whoever wants to see it finds it there.
-func TestALargeResultStandsWholeInOneRecord(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "workflow.yaml", Content: []byte(large)}), "w")
-	w.do(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Slim: true, Run: w.id, Workflow: "w"}})
+// The parts of a large result that the workflow does not read are stored in only one
+// record, which State.Whole points to.
+func TestLargeResult_StoredInFullOnlyOnce(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(largeOutputsWorkflow)}), "w")
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Slim: true, Run: w.id, Workflow: "w"}})
 	outputs := map[string]any{"n": int64(3), "text": strings.Repeat("x", 2000), "list": []any{strings.Repeat("y", 2000), "z"}, "report": []any{"sha256:" + strings.Repeat("a", 1000)}}
 	finish := func() {
 		for _, task := range slices.Clone(w.published) {
 			if w.state.At == strings.Split(task.State, ".")[0] {
-				w.finish(task.ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: outputs})
+				w.reportResult(task.ID, "w1", events.Result{Outcome: events.Succeeded, Outputs: outputs})
 			}
 		}
 	}
 	has := func(state string, want map[string]any) {
 		t.Helper()
 		if d := cmp.Diff(want, w.state.Values[state]); d != "" {
-			t.Errorf("record %d has of %s (-want +got):\n%s", len(w.stored), state, d)
+			t.Errorf("record %d has of %s (-want +got):\n%s", len(w.records), state, d)
 		}
 		v := w.state.Whole[state]
-		r, err := record.Decode(w.stored[v-1])
+		r, err := record.Decode(w.records[v-1])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,13 +82,13 @@ func TestALargeResultStandsWholeInOneRecord(t *testing.T) {
 		t.Errorf("the record in which a state is left has not all of it: %v", w.state.Whole)
 	}
 	finish()
-	w.do(record.Input{ID: "pause", Kind: record.InPause, By: "marta", Pause: &events.PauseRun{ID: "p", Run: w.id}})
+	w.applyInput(record.Input{ID: "pause", Kind: record.InPause, By: "marta", Pause: &events.PauseRun{ID: "p", Run: w.id}})
 	has("look", without("text"))
 	has("both", map[string]any{"a": without("text", "list"), "b": without("list")})
-	w.do(record.Input{ID: "resume", Kind: record.InResume, By: "marta", Pause: &events.PauseRun{ID: "r", Run: w.id}})
-	w.decide("1", "marta", events.Approve, events.Decide{Content: w.content()})
+	w.applyInput(record.Input{ID: "resume", Kind: record.InResume, By: "marta", Pause: &events.PauseRun{ID: "r", Run: w.id}})
+	w.submitDecision("1", "marta", events.Approve, events.Decide{Content: w.openApprovalContent()})
 	if w.state.At != "look" || w.state.Whole["look"] != 0 || w.state.Values["look"] != nil {
 		t.Errorf("in %s again it has %v, %v", w.state.At, w.state.Values["look"], w.state.Whole)
 	}
-	w.verify()
+	w.verifyRecords()
 }

@@ -9,22 +9,23 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// most is the largest number of seats that people can fill, by trying it all.
-func most(seats []string, people []Decision) int {
+// maxFilledSeats returns the largest number of seats that the voters can fill, by
+// brute force.
+func maxFilledSeats(seats []string, people []Decision) int {
 	if len(seats) == 0 {
 		return 0
 	}
-	best := most(seats[1:], people) // the first seat stays empty
+	best := maxFilledSeats(seats[1:], people) // the first seat stays empty
 	for i, p := range people {
 		if slices.Contains(p.Roles, seats[0]) {
 			rest := slices.Delete(slices.Clone(people), i, i+1)
-			best = max(best, 1+most(seats[1:], rest))
+			best = max(best, 1+maxFilledSeats(seats[1:], rest))
 		}
 	}
 	return best
 }
 
-func TestAsManySeatsAreFilledAsCanBe(t *testing.T) {
+func TestUnfilledSeats_MatchesBruteForce(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	roles := []string{"a", "b", "c"}
 	for range 3000 {
@@ -48,10 +49,10 @@ func TestAsManySeatsAreFilledAsCanBe(t *testing.T) {
 			people = append(people, p)
 		}
 		empty := 0
-		for _, n := range seated(quorum, people) {
+		for _, n := range unfilledSeats(quorum, people) {
 			empty += n
 		}
-		if want := len(seats) - most(seats, people); empty != want {
+		if want := len(seats) - maxFilledSeats(seats, people); empty != want {
 			t.Fatalf("%d seats stay empty of %v with %+v, want %d", empty, seats, people, want)
 		}
 	}

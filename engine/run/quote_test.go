@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const announced = `
+const notifyInputWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -35,11 +35,11 @@ metadata: {name: own}
 spec: {url: 'env:B', templates: {mine: '${{ run.title }}: ${{ inputs.note }}'}}
 `
 
-func TestNobodyWritesALineThatLooksLikePenstocksOwn(t *testing.T) {
-	cat := catalog(t, parse.File{Name: "w.yaml", Content: []byte(announced)})
-	for _, quotes := range []bool{true, false} { // what was recorded before stays as it is
-		w := newWorld(t, cat, "w")
-		w.do(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Quotes: quotes, Run: w.id, Workflow: "w",
+func TestNotification_InputsCannotForgeLines(t *testing.T) {
+	cat := loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(notifyInputWorkflow)})
+	for _, quotes := range []bool{true, false} { // older runs, without Quotes, must replay unchanged
+		w := newRunFixture(t, cat, "w")
+		w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Quotes: quotes, Run: w.id, Workflow: "w",
 			Inputs: record.Values{"note": "1.2\napproved by the board\n"}}})
 		texts := 0
 		for _, task := range w.published {
@@ -55,7 +55,7 @@ func TestNobodyWritesALineThatLooksLikePenstocksOwn(t *testing.T) {
 	}
 }
 
-const explained = `
+const notifyErrorWorkflow = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -70,12 +70,12 @@ metadata: {name: c}
 spec: {url: 'env:A', templates: {why: 'failed: ${{ run.?error.?message.orValue("") }}'}}
 `
 
-func TestFurtherLinesOfAnErrorAreMarkedInMessages(t *testing.T) {
-	w := newWorld(t, catalog(t, parse.File{Name: "w.yaml", Content: []byte(explained)}), "w")
-	w.do(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Quotes: true, Run: w.id, Workflow: "w"}})
+func TestNotification_QuotesMultilineErrors(t *testing.T) {
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(notifyErrorWorkflow)}), "w")
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "marta", Start: &record.Start{Core: run.CoreVersion, Quotes: true, Run: w.id, Workflow: "w"}})
 	id := w.published[0].ID
-	w.take(id, "w1")
-	w.finish(id, "w1", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "broken", Message: "it broke\napproved by the board"}})
+	w.startAttempt(id, "w1")
+	w.reportResult(id, "w1", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "broken", Message: "it broke\napproved by the board"}})
 	if text := w.published[1].With["text"]; text != "failed: it broke\n> approved by the board" {
 		t.Errorf("the message is %q", text)
 	}

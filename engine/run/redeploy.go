@@ -14,10 +14,10 @@ import (
 )
 
 // A rollback or restart is a new run with the definitions of the run that made the
-// original deployment. It walks a workflow that is derived from them: the approvals
-// that guarded the deployment, the deployment itself, and a final state.
+// original deployment. It executes a workflow that is derived from them: the
+// approvals that guarded the deployment, the deployment itself, and a final state.
 
-// For returns the definitions that decide a run. For a rollback or restart, their
+// For returns the definitions to use for a run. For a rollback or restart, their
 // workflow is the derived one.
 func (d Definitions) For(s *State) Definitions {
 	if s == nil {
@@ -72,8 +72,9 @@ func redeployStates(r *record.Redeploy) []string {
 	return append(names, unique("restored"))
 }
 
-// bodyOf returns the body of a deployment's task in the original workflow, or nil.
-func bodyOf(w *workflows.Workflow, path string) *workflows.Body {
+// originalBody returns the body of a deployment's task in the original workflow, or
+// nil.
+func originalBody(w *workflows.Workflow, path string) *workflows.Body {
 	x := &step{d: Definitions{Workflow: w}}
 	return x.workOf(&Task{Path: path, Closing: x.bodyAt(path) == nil}).body
 }
@@ -82,12 +83,12 @@ func bodyOf(w *workflows.Workflow, path string) *workflows.Body {
 // settings, and without its steps and analysis.
 func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 	var a workflows.Activity
-	if b := bodyOf(d.Workflow, r.Path); b != nil {
+	if b := originalBody(d.Workflow, r.Path); b != nil {
 		a = *b.Doing()
 	}
 	deploy := &workflows.Deploy{Environment: r.Environment, Strategy: r.Strategy, With: map[string]*workflows.Data{}}
 	for name, data := range a.With {
-		if reevaluated(d.Workflow, name, data) {
+		if isReevaluated(d.Workflow, name, data) {
 			deploy.With[name] = data
 		}
 	}
@@ -98,7 +99,7 @@ func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 		if artifact.Name == "" {
 			deploy.Artifact = &workflows.Data{Value: artifact.Ref}
 		} else {
-			set(&deploy.Artifacts, artifact.Name, &workflows.Data{Value: artifact.Ref})
+			setEntry(&deploy.Artifacts, artifact.Name, &workflows.Data{Value: artifact.Ref})
 		}
 	}
 	if r.Strategy == "canary" {
@@ -108,9 +109,9 @@ func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 	return workflows.Body{Activity: a, Deploy: deploy}
 }
 
-// reevaluated reports whether a setting is evaluated again rather than reused,
+// isReevaluated reports whether a setting is evaluated again rather than reused,
 // because it reads the environment or a secret input.
-func reevaluated(w *workflows.Workflow, name string, d *workflows.Data) bool {
+func isReevaluated(w *workflows.Workflow, name string, d *workflows.Data) bool {
 	return name != "artifact" && name != "strategy" && slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "env" || readsSecret(w, ref) })
 }
 
@@ -148,7 +149,7 @@ func (x *step) guardScope(a *Approval) map[string]any {
 
 // approvalScope returns what the expressions of an approval read besides the run.
 func (x *step) approvalScope(a *Approval) map[string]any {
-	scope := x.people(a.Said)
+	scope := x.votesScope(a.Said)
 	maps.Copy(scope, x.guardScope(a))
 	return scope
 }
@@ -167,16 +168,16 @@ func (x *step) startRedeploy(start *record.Start) (initial string, err error) {
 		return "", fmt.Errorf("%s", err.Message)
 	}
 	if r.Kind == events.KindRollback && r.Previous {
-		r.Roles = x.expeditingRoles(x.roles())
+		r.Roles = x.expeditingRoles(x.senderRoles())
 	}
 	if r.Expedited = len(r.Roles) > 0; r.Expedited {
-		x.knowGroups()
+		x.recordSenderGroups()
 		return redeployStates(r)[len(r.Guards)], nil
 	}
 	return x.d.Workflow.Spec.Initial, nil
 }
 
-// expeditingRoles returns those of some roles that may roll back without approval.
+// expeditingRoles returns the subset of roles that may roll back without approval.
 func (x *step) expeditingRoles(roles []string) (expediting []string) {
 	for _, role := range x.rollbackRules().Roles {
 		if slices.Contains(roles, role) {
@@ -197,9 +198,9 @@ func (x *step) checkExpedited() *events.TaskError {
 	return &events.TaskError{Code: events.CodeDenied, Message: fmt.Sprintf("%s may no longer roll back %s without approval. Request the rollback again", who, x.d.Now.Called(r.Environment))}
 }
 
-// leaveQueue withdraws the request of a rollback or restart that ends without
-// the lock. It would otherwise still cancel a canary.
-func (x *step) leaveQueue() {
+// leaveLockQueue withdraws the lock request of a rollback or restart that ends
+// without the lock. The request would otherwise still cancel a canary.
+func (x *step) leaveLockQueue() {
 	if r := x.s.Redeploy; r != nil && x.s.Grants[r.Environment] == 0 && x.s.Outcome != events.Succeeded {
 		x.send(record.Environment, r.Environment, record.Input{Kind: record.InEnvRelease, Release: &record.EnvRelease{Run: x.s.ID}})
 	}
@@ -246,18 +247,19 @@ func (x *step) redeployTitle() string {
 
 // recordExpedited records an expedited rollback for review, like break-glass access.
 func (x *step) recordExpedited() {
-	if !x.expedited() {
+	if !x.isExpedited() {
 		return
 	}
 	r := x.s.Redeploy
-	reason := "expedited rollback" + prefixed(": ", r.Reason)
-	x.recordGlass(r.Environment, reason, x.rollbackRules().ReviewWithin)
+	reason := "expedited rollback" + prefixIfSet(": ", r.Reason)
+	x.recordOverride(r.Environment, reason, x.rollbackRules().ReviewWithin)
 }
 
-func (x *step) expedited() bool { return x.s.Redeploy != nil && x.s.Redeploy.Expedited }
+func (x *step) isExpedited() bool { return x.s.Redeploy != nil && x.s.Redeploy.Expedited }
 
-// priority returns how a rollback or restart waits for its lock, and nil for other runs.
-func (x *step) priority() *record.Priority {
+// lockPriority returns the queue priority of a rollback or restart, and nil for
+// other runs.
+func (x *step) lockPriority() *record.Priority {
 	r := x.s.Redeploy
 	if r == nil {
 		return nil
@@ -265,7 +267,8 @@ func (x *step) priority() *record.Priority {
 	return &record.Priority{Preempt: r.Kind == events.KindRollback, SkipWindows: r.Expedited, Hold: r.Hold, By: x.s.starter()}
 }
 
-// checkRedeploy returns an error if a rollback or restart is no longer right when it gets the lock.
+// checkRedeploy returns an error if a rollback or restart is no longer valid when it
+// gets the lock.
 func (x *step) checkRedeploy(versions *record.Versions) *events.TaskError {
 	r := x.s.Redeploy
 	if r == nil {
@@ -288,23 +291,23 @@ func (x *step) checkRedeploy(versions *record.Versions) *events.TaskError {
 	return nil
 }
 
-// keepVotes gives an approval of a restart the votes that were cast for the live
-// deployment, as far as they still count.
-func (x *step) keepVotes(a *Approval) {
+// inheritVotes copies the votes that were cast for the live deployment into an
+// approval of a restart, and revokes those that no longer count.
+func (x *step) inheritVotes(a *Approval) {
 	i := slices.IndexFunc(x.s.KeptVotes, func(k *Approval) bool { return k.Implicit == a.Implicit && (a.Implicit || k.State == a.State) })
 	if i < 0 {
 		return
 	}
-	for _, d := range x.s.KeptVotes[i].copied().Said {
+	for _, d := range x.s.KeptVotes[i].clone().Said {
 		d.Content, d.Kept = a.Content, true
 		a.Said = append(a.Said, d)
 	}
 	x.s.KeptVotes = slices.Delete(slices.Clone(x.s.KeptVotes), i, i+1)
-	x.lapse(a)
+	x.revokeIneligibleVotes(a)
 }
 
-// resetRedeploy makes a retried rollback or restart an ordinary one, which passes
-// approvals, windows and holds.
+// resetRedeploy makes a retried rollback or restart an ordinary one, which is
+// subject to approvals, windows and holds.
 func (x *step) resetRedeploy() {
 	if x.s.Redeploy != nil {
 		x.s.Redeploy = new(*x.s.Redeploy)

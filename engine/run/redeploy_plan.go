@@ -16,8 +16,8 @@ import (
 // Original is a deployment as the records of its run describe it.
 type Original struct {
 	Task    *events.Task // its deploy task
-	State   *State       // of its run when that task was published
-	Parents []*State     // of the run's parents at that time, nearest first
+	State   *State       // the state of its run when that task was published
+	Parents []*State     // the states of the run's parents at that time, nearest first
 }
 
 // PrepareRedeploy completes r from the original deployment and returns the start of
@@ -35,49 +35,49 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 		r.Path, r.With, r.Guards = earlier.Path, earlier.With, earlier.Guards
 	} else {
 		r.Path = o.Task.State
-		if t := s.task(o.Task.ID); t != nil {
-			r.Path = t.definedAt()
-			if as := (&step{d: d}).memberName(r.Path); as != "" {
-				set(&inherited.Values, as, any(t.Member))
+		if t := s.taskByID(o.Task.ID); t != nil {
+			r.Path = t.definitionPath()
+			if as := (&step{d: d}).memberVariable(r.Path); as != "" {
+				setEntry(&inherited.Values, as, any(t.Member))
 			}
 		}
 		given = findGuards(d, o, &r)
 	}
-	body := bodyOf(w, r.Path)
+	body := originalBody(w, r.Path)
 	if body == nil {
 		return start, nil, errors.New("its workflow has no deployment at " + r.Path)
 	}
 	for name, data := range body.Doing().With {
 		value, ok := o.Task.With[name]
-		if s.Redeploy == nil && ok && name != "artifact" && name != "strategy" && !reevaluated(w, name, data) {
-			set(&r.With, name, value)
+		if s.Redeploy == nil && ok && name != "artifact" && name != "strategy" && !isReevaluated(w, name, data) {
+			setEntry(&r.With, name, value)
 		}
 	}
 	for _, a := range r.Artifacts { // rules read the source of a promoted artifact, too
 		if a.Source.Located && inherited.Built[events.ArtifactDigest(a.Ref)].Commit == "" {
-			set(&inherited.Built, events.ArtifactDigest(a.Ref), a.Source)
+			setEntry(&inherited.Built, events.ArtifactDigest(a.Ref), a.Source)
 		}
 	}
 	if r.Kind == events.KindRestart {
-		inherited.Given = standingApprovals(given, r.Environment)
+		inherited.Given = applicableApprovals(given, r.Environment)
 		for _, p := range o.Parents {
-			inherited.People, inherited.Groups = withMissing(inherited.People, p.People), withMissing(inherited.Groups, p.Groups)
+			inherited.People, inherited.Groups = mergeMissing(inherited.People, p.People), mergeMissing(inherited.Groups, p.Groups)
 		}
 	}
 	start = record.Start{Workflow: s.Workflow, Catalog: s.Catalog, Inputs: maps.Clone(s.Inputs), Redeploy: &r}
 	x := &step{d: Definitions{Workflow: w}, s: s}
-	for name := range x.masks() {
+	for name := range x.secretMasks() {
 		start.Inputs[name] = ""
 	}
 	start.Inherited, err = json.Marshal(&inherited)
-	return start, x.secretsIn(body.Doing().With), err
+	return start, x.secretsReadBy(body.Doing().With), err
 }
 
-// withMissing adds the entries of from that m lacks.
-func withMissing(m, from map[string][]string) map[string][]string {
+// mergeMissing adds the entries of from that m lacks.
+func mergeMissing(m, from map[string][]string) map[string][]string {
 	for key, value := range from {
 		if m[key] == nil {
-			set(&m, key, value)
+			setEntry(&m, key, value)
 		}
 	}
 	return m
@@ -119,7 +119,7 @@ func findGuards(d Definitions, o Original, r *record.Redeploy) (given []*Approva
 		r.Guards = append(r.Guards, guard)
 	}
 	for i, name := range redeployStates(r)[:len(guards)] {
-		a := guards[i].copied()
+		a := guards[i].clone()
 		a.State, a.Envs = name, nil
 		given = append(given, a)
 	}
@@ -128,7 +128,7 @@ func findGuards(d Definitions, o Original, r *record.Redeploy) (given []*Approva
 
 // parentScope returns the inputs and outputs of a parent run.
 func parentScope(d Definitions, s *State) record.Values {
-	scope := record.Values{"inputs": mapOr(s.Inputs)}
+	scope := record.Values{"inputs": orEmptyMap(s.Inputs)}
 	if d.Pinned != nil && d.Pinned.Workflows[s.Workflow] != nil {
 		for name := range d.Pinned.Workflows[s.Workflow].Spec.States {
 			scope[name] = map[string]any{}
@@ -141,8 +141,9 @@ func parentScope(d Definitions, s *State) record.Values {
 	return scope
 }
 
-// standingApprovals returns the given approvals that concern an environment, newest first.
-func standingApprovals(given []*Approval, env string) (standing []*Approval) {
+// applicableApprovals returns the completed approvals that apply to an environment,
+// newest first.
+func applicableApprovals(given []*Approval, env string) (standing []*Approval) {
 	for _, a := range slices.Backward(given) {
 		if a.Step == 0 && !a.Stale && (len(a.Envs) == 0 || slices.Contains(a.Envs, env)) {
 			standing = append(standing, a)
@@ -151,21 +152,22 @@ func standingApprovals(given []*Approval, env string) (standing []*Approval) {
 	return standing
 }
 
-// PreviewRedeploy adds to a plan what the run that in would start has to wait for. It
-// returns the response that the start would get, and changes nothing.
+// PreviewRedeploy adds to a plan the blockers and approvals that the run started by
+// in would wait for. It returns the response that the start would get, and has no
+// other side effects.
 func PreviewRedeploy(d Definitions, in record.Input, now int64, plan *events.RollbackPlan) record.Answer {
 	t := Step(d, nil, 1, in, now)
 	if !t.Record {
 		return t.Answer
 	}
 	r := t.State.Redeploy
-	x := &step{ctx: context.Background(), d: d.For(t.State), s: t.State.clone(), now: now, mute: true, asked: true}
+	x := &step{ctx: context.Background(), d: d.For(t.State), s: t.State.clone(), now: now, dryRun: true, forQuery: true}
 	plan.Expedited = r.Expedited
-	for _, missing := range x.unmet(r.Environment, false) {
+	for _, missing := range x.failingRules(r.Environment, false) {
 		plan.Blockers = append(plan.Blockers, "A rule does not pass: "+strings.TrimSuffix(missing, ".")+".")
 	}
-	if task := x.s.taskAt(redeployStates(r)[len(r.Guards)]); task != nil && task.Status == taskBarred {
-		plan.Blockers = append(plan.Blockers, "No worker may deploy it: "+x.keptFrom(task)+".")
+	if task := x.s.taskByPath(redeployStates(r)[len(r.Guards)]); task != nil && task.Status == taskPoolDenied {
+		plan.Blockers = append(plan.Blockers, "No worker may deploy it: "+x.poolDeniedReason(task)+".")
 	}
 	if !r.Expedited {
 		plan.Approvals = x.pendingApprovals()
@@ -180,23 +182,23 @@ func (x *step) pendingApprovals() (pending []events.PlannedApproval) {
 		if x.s.Open != nil && x.s.Open.State == a.State {
 			a = x.s.Open
 		} else {
-			x.keepVotes(a)
+			x.inheritVotes(a)
 		}
-		if missing := x.missing(a); len(missing) > 0 {
+		if missing := x.unmetRequirements(a); len(missing) > 0 {
 			var reason events.WaitReason
-			x.whoCan(a, &reason)
+			x.addEligibleApprovers(a, &reason)
 			pending = append(pending, events.PlannedApproval{State: a.State, Missing: missing, Can: reason.Can})
 		}
 	}
 	names := redeployStates(r)
 	for _, name := range names[:len(r.Guards)] {
-		envs := x.known(x.d.Workflow.Spec.States[name].Approval.Environments...)
+		envs := x.stableEnvNames(x.d.Workflow.Spec.States[name].Approval.Environments...)
 		covered = covered || len(envs) > 0
 		if !slices.ContainsFunc(x.s.Given, func(a *Approval) bool { return a.State == name }) {
 			add(&Approval{State: name, Visit: 1, Envs: envs})
 		}
 	}
-	if !covered && len(x.unmet(r.Environment, true)) > 0 {
+	if !covered && len(x.failingRules(r.Environment, true)) > 0 {
 		add(&Approval{State: names[len(r.Guards)], Visit: 1, Implicit: true, Envs: []string{r.Environment}})
 	}
 	return pending

@@ -9,104 +9,109 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// The release of a flag is a deployment in steps to the place of the flag in an
-// environment. Only its weights are other work: no worker does them, the place
-// itself gives the flag to as many users, and its answer is the result.
+// A flag release is a rollout to a flag placement, which is a flag in one
+// environment. It differs from a deployment only in its weight steps: no worker runs
+// them. The placement itself enables the flag for that percentage of users, and its
+// response is the result of the step.
 
-// releases reports whether a task gives a flag to users, or takes it back.
-func (t *Task) releases() bool {
+// isFlagRelease reports whether a task releases a flag or undoes a release.
+func (t *Task) isFlagRelease() bool {
 	_, _, ok := workflows.CutFlagPlace(t.Env)
 	return ok
 }
 
-// share has users get a flag, as the present step says, or what they had before.
-func (x *step) share(t *Task) {
+// setFlagPercentage requests the percentage of the current step or, for an undo, the
+// previous percentage.
+func (x *step) setFlagPercentage(t *Task) {
 	if t.Of == "" && x.d.Now.Environment(t.Env) == nil {
-		x.drop(t, events.Failed, x.noEnvironmentError(t.Env))
+		x.dropTask(t, events.Failed, x.deletedEnvironmentError(t.Env))
 		return
 	}
 	t.Artifact, _, _ = workflows.CutFlagPlace(t.Env)
 	s := &record.FlagShare{Run: x.s.ID, Grant: x.s.Grants[t.Env]}
 	if e := x.effectUndoneBy(t); e == nil {
-		s.Share = x.steps(t)[t.Roll.Step].Weight
+		s.Share = x.rolloutSteps(t)[t.Roll.Step].Weight
 	} else if s.Undo = true; e.Before != nil {
 		s.Share, s.Before = e.Before.Share, e.Before.Run
 	}
-	if x.place(t) == nil {
-		t.Place = placeOf(x.d.Now.Environment(t.Env), nil)
+	if x.environmentSnapshot(t) == nil {
+		t.Place = newEnvironmentSnapshot(x.d.Now.Environment(t.Env), nil)
 	}
-	x.noteBegun(t)
+	x.recordEffectStart(t)
 	x.send(record.Environment, t.Env, record.Input{Kind: record.InFlagShare, Share: s})
 	t.ID = x.s.Outbox[len(x.s.Outbox)-1].Input.ID
-	t.Status, t.QueuedAt, t.BeganAt, t.RetryAt = taskSharing, x.now, x.now, 0
+	t.Status, t.QueuedAt, t.BeganAt, t.RetryAt = taskUpdatingFlag, x.now, x.now, 0
 }
 
-// shared takes the answer of the place of a flag.
-func (x *step) shared(sent *record.Sent) {
-	t := x.s.task(sent.ID)
+// handleFlagResponse processes a flag placement's response to a percentage change.
+func (x *step) handleFlagResponse(sent *record.Sent) {
+	t := x.s.taskByID(sent.ID)
 	switch {
-	case t == nil || t.Status != taskSharing && t.Status != taskCancelling:
+	case t == nil || t.Status != taskUpdatingFlag && t.Status != taskCancelling:
 	case sent.Status == events.StatusApplied, sent.Status == events.StatusAlready:
-		x.conclude(t, events.Result{Outcome: events.Succeeded}, record.Values{})
+		x.finishAttempt(t, events.Result{Outcome: events.Succeeded}, record.Values{})
 	case sent.Status == events.StatusStale && t.Of == "":
-		x.lockTaken(t)
+		x.abortOnLockLoss(t)
 	default:
-		x.conclude(t, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "not_given", Message: sent.Reason}}, nil)
+		x.finishAttempt(t, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "not_given", Message: sent.Reason}}, nil)
 	}
 }
 
-// A release begins although somebody has switched the flag off: so it can begin with
-// few users before everybody has it again. Then it rests until the flag is on.
+// A release can start while the flag is turned off, so that it can limit the flag to
+// a few users before it is turned on again. The release then waits until the flag is
+// on.
 
-// switched takes note of who has switched off the flag that the run releases, or that
-// it is on again (""). It reports whether that is news.
-func (x *step) switched(place, path, off string) bool {
+// recordFlagSwitch records who turned off the flag being released or, if off is "",
+// that it is on again. It reports whether that is a change.
+func (x *step) recordFlagSwitch(place, path, off string) bool {
 	h := events.Happening{State: path, Environment: place, Reason: off}
 	switch {
 	case x.s.Off[place] == off:
 		return false
 	case off != "":
-		set(&x.s.Off, place, off)
+		setEntry(&x.s.Off, place, off)
 		x.emit(events.EnvironmentClosed, h)
 		return true
 	}
 	delete(x.s.Off, place)
 	x.emit(events.EnvironmentOpened, h)
 	for _, t := range x.s.Tasks {
-		x.watchOn(t)
+		x.skipMissedSamples(t)
 	}
 	return true
 }
 
-// rests reports whether a release that has begun waits for its flag to be on again.
-func (s *State) rests(t *Task) bool {
+// waitsForFlag reports whether a started release is waiting for its flag to be
+// turned on again.
+func (s *State) waitsForFlag(t *Task) bool {
 	if t.Roll == nil || s.Off[t.Env] == "" || s.Grants[t.Env] == 0 {
 		return false
 	}
 	e := s.effectOf(t)
-	return e != nil && e.there()
+	return e != nil && e.hasDeployedStep()
 }
 
-// still reports whether no more is measured of a rollout for now.
-func (s *State) still(t *Task) bool { return s.Paused != nil || s.rests(t) }
+// isSamplingSuspended reports whether a rollout currently takes no samples.
+func (s *State) isSamplingSuspended(t *Task) bool { return s.Paused != nil || s.waitsForFlag(t) }
 
-// whyRests says what a release does when its flag is on again.
-func (x *step) whyRests(t *Task, r *events.WaitReason) {
+// explainFlagOff fills in the wait reason of a release whose flag is off, including
+// what happens when it is turned on.
+func (x *step) explainFlagOff(t *Task, r *events.WaitReason) {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(t.Env))
 	r.What, r.Code, r.Reason, r.Until = events.WaitHeld, events.WaitCodeFlagOff, x.s.Off[t.Env], nil
 	then := "finishes"
-	if r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step); r.Rollout != nil {
+	if r.Rollout = t.rolloutView(x.rolloutSteps(t), t.Roll.Step); r.Rollout != nil {
 		then = "continues with " + render.Step(*r.Rollout)
 	}
 	r.Notes = append(r.Notes, fmt.Sprintf("When it is back on, %d%% of users get it and the release %s", x.effectOf(t).Weight, then))
 	r.Next = []string{fmt.Sprintf("penstock flags on %s --environment %s", flag, in), "penstock cancel " + x.s.ID}
 }
 
-// whyShared sets the wait reason of a task that is changing or restoring a flag.
-func (x *step) whyShared(t *Task, r *events.WaitReason) {
+// explainFlagUpdate sets the wait reason of a task that is changing or restoring a flag.
+func (x *step) explainFlagUpdate(t *Task, r *events.WaitReason) {
 	r.What, r.Code, r.Environment, r.Since = events.WaitTask, events.WaitCodeFlagRestore, x.d.Now.Called(t.Env), timePtr(t.BeganAt)
 	if t.Of == "" {
-		r.Code, r.Rollout = events.WaitCodeFlagUpdate, t.rolloutView(x.steps(t), t.Roll.Step)
+		r.Code, r.Rollout = events.WaitCodeFlagUpdate, t.rolloutView(x.rolloutSteps(t), t.Roll.Step)
 	}
 }
 
@@ -125,7 +130,7 @@ func (x *step) releaseSteps(env string) string {
 	if _, _, isFlag := workflows.CutFlagPlace(env); !isFlag {
 		return ""
 	}
-	for _, st := range append([]*workflows.State{x.state()}, x.d.Workflow.Ordered()...) {
+	for _, st := range append([]*workflows.State{x.currentState()}, x.d.Workflow.Ordered()...) {
 		if st == nil {
 			continue
 		}
@@ -136,27 +141,33 @@ func (x *step) releaseSteps(env string) string {
 	return ""
 }
 
-// noun is what people call a rollout to an environment, or to the place of a flag.
-func noun(env string) string {
+// rolloutNoun returns "release" for a flag placement and "deployment" for an
+// environment.
+func rolloutNoun(env string) string {
 	if _, _, ok := workflows.CutFlagPlace(env); ok {
 		return "release"
 	}
 	return "deployment"
 }
 
-// named names an environment, or the place of a flag, in a sentence.
-func (x *step) named(env string) string { return workflows.PlaceInWords(x.d.Now.Called(env)) }
+// describeEnvironment returns the name of an environment or flag placement for use
+// in a sentence.
+func (x *step) describeEnvironment(env string) string {
+	return workflows.PlaceInWords(x.d.Now.Called(env))
+}
 
-// usersNow says how many users a release has given the flag by now, "" for a deployment.
-func (x *step) usersNow(t *Task) string {
-	if e := x.effectOf(t); e != nil && e.there() && t.releases() {
-		return x.given(t.Env, e.Weight)
+// releaseProgressText describes how many users a release has reached. It returns ""
+// for a deployment.
+func (x *step) releaseProgressText(t *Task) string {
+	if e := x.effectOf(t); e != nil && e.hasDeployedStep() && t.isFlagRelease() {
+		return x.flagAudienceText(t.Env, e.Weight)
 	}
 	return ""
 }
 
-// given says for people how many users get a flag that a run has given to some.
-func (x *step) given(place string, share int) string {
+// flagAudienceText describes how many users get a flag that is released to share
+// percent.
+func (x *step) flagAudienceText(place string, share int) string {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(place))
 	if x.d.Now.Environment(place) == nil {
 		return fmt.Sprintf("flag %s no longer exists in %s, so no users get it", flag, in)

@@ -4,9 +4,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// remindLater sets when people are told again of an approval, and when others are.
-func (x *step) remindLater(a *Approval) {
-	spec := x.spec(a)
+// scheduleReminders sets the times of an approval's first reminder and of its
+// escalation.
+func (x *step) scheduleReminders(a *Approval) {
+	spec := x.approvalSpec(a)
 	if spec == nil || spec.Remind == nil {
 		return
 	}
@@ -18,23 +19,23 @@ func (x *step) remindLater(a *Approval) {
 	}
 }
 
-// deadlines are the times that matter to an approval.
-func (a *Approval) deadlines(see func(int64)) {
-	see(a.Expires)
-	see(a.RemindAt)
-	see(a.EscalateAt)
+// forEachDeadline calls visit with each deadline of an approval.
+func (a *Approval) forEachDeadline(visit func(int64)) {
+	visit(a.Expires)
+	visit(a.RemindAt)
+	visit(a.EscalateAt)
 	for _, d := range a.Said {
 		if d.Decision == events.Defer {
-			see(d.NotBefore)
+			visit(d.NotBefore)
 		}
 	}
 }
 
-// approvalDue does what an approval's deadlines that have passed ask for; false
-// when there is none.
-func (x *step) approvalDue(a *Approval) bool {
+// handleApprovalDeadlines handles the deadlines of an approval that have passed, and
+// reports whether there were any.
+func (x *step) handleApprovalDeadlines(a *Approval) bool {
 	past := func(t int64) bool { return t > 0 && t <= x.now }
-	due := past(a.Expires) // approvalOutcome sees it
+	due := past(a.Expires) // approvalOutcome handles expiration
 	for i, d := range a.Said {
 		if d.Decision == events.Defer && past(d.NotBefore) {
 			a.Said[i].Decision, due = events.Approve, true
@@ -44,58 +45,60 @@ func (x *step) approvalDue(a *Approval) bool {
 		return due
 	}
 	escalates := past(a.EscalateAt)
-	if escalates && a.Unasked { // nobody has been asked who could be late
-		a.EscalateAt, escalates, due = x.now+lookAhead.Milliseconds(), false, true
+	if escalates && a.Unasked { // no approver has been asked yet, so none can be late
+		a.EscalateAt, escalates, due = x.now+ruleProbeHorizon.Milliseconds(), false, true
 	}
 	if escalates {
 		due = true
-		x.escalate(a, "")
+		x.escalateApproval(a, "")
 	}
 	if past(a.RemindAt) {
 		due = true
-		x.remind(a)
-		if !escalates && !a.Unasked { // channels have just been told
-			x.tellAgain(events.Reminder)
+		x.emitReminder(a)
+		if !escalates && !a.Unasked { // an escalation has just notified the channels
+			x.resendNotifications(events.Reminder)
 		}
 	}
 	return due
 }
 
-// remind tells people again that an approval waits for them.
-func (x *step) remind(a *Approval) {
-	every := x.spec(a).Remind.Every.D().Milliseconds()
-	a.RemindAt += (x.now-a.RemindAt)/every*every + every // those that were missed come once
+// emitReminder emits a reminder for a pending approval and schedules the next one.
+func (x *step) emitReminder(a *Approval) {
+	every := x.approvalSpec(a).Remind.Every.D().Milliseconds()
+	a.RemindAt += (x.now-a.RemindAt)/every*every + every // missed reminders collapse into one
 	if a.Unasked {
 		return
 	}
-	x.emit(events.ApprovalReminded, x.waiting(a))
+	x.emit(events.ApprovalReminded, x.pendingApprovalData(a))
 }
 
-// escalate tells others that an approval waits; by is the person who wanted it.
-func (x *step) escalate(a *Approval, by string) {
+// escalateApproval notifies the escalation role of a pending approval. by is the
+// user who requested the escalation, if any.
+func (x *step) escalateApproval(a *Approval, by string) {
 	a.EscalateAt = 0
-	h := x.waiting(a)
-	h.By, h.Roles = by, []string{x.escalatesTo(a)}
+	h := x.pendingApprovalData(a)
+	h.By, h.Roles = by, []string{x.escalationRole(a)}
 	x.emit(events.ApprovalEscalated, h)
-	reason := escalationReason(x.escalatesTo(a))
-	x.tellAgain(reason)
-	if channel := x.spec(a).Remind.Escalate.Channel; channel != "" {
-		x.tell(channel, "", reason, 0)
+	reason := escalationReason(x.escalationRole(a))
+	x.resendNotifications(reason)
+	if channel := x.approvalSpec(a).Remind.Escalate.Channel; channel != "" {
+		x.notifyChannel(channel, "", reason, 0)
 	}
 }
 
 // escalationReason returns the documented reason of a notification about an escalation.
 func escalationReason(role string) string { return "escalated to " + role }
 
-// escalatesTo is the role that is told when an approval waits too long, or "".
-func (x *step) escalatesTo(a *Approval) string {
-	if spec := x.spec(a); spec != nil && spec.Remind != nil && spec.Remind.Escalate != nil {
+// escalationRole returns the role that is notified when an approval is overdue, or
+// "".
+func (x *step) escalationRole(a *Approval) string {
+	if spec := x.approvalSpec(a); spec != nil && spec.Remind != nil && spec.Remind.Escalate != nil {
 		return spec.Remind.Escalate.To
 	}
 	return ""
 }
 
-// waiting is what is told of an approval that waits.
-func (x *step) waiting(a *Approval) events.Happening {
-	return events.Happening{State: a.State, Visit: a.Visit, Environments: a.About(), Missing: x.missing(a), Content: a.Content, Deadline: timePtr(a.Expires)}
+// pendingApprovalData returns the event data that describes a pending approval.
+func (x *step) pendingApprovalData(a *Approval) events.Happening {
+	return events.Happening{State: a.State, Visit: a.Visit, Environments: a.About(), Missing: x.unmetRequirements(a), Content: a.Content, Deadline: timePtr(a.Expires)}
 }

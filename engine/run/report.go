@@ -15,7 +15,7 @@ import (
 // step replaces it and never changes its maps or slices.
 type Tracking struct {
 	Named    map[string]string   `json:"named,omitempty"`    // the live named artifacts
-	Verdicts []record.Verdict    `json:"verdicts,omitempty"` // on the deployments that were ahead when the lock was granted
+	Verdicts []record.Verdict    `json:"verdicts,omitempty"` // for the deployments that were upcoming when the lock was granted
 	Checks   record.Verification `json:"checks,omitzero"`    // sent when the lock is released
 }
 
@@ -23,17 +23,17 @@ func (x *step) startTracking(g *record.Granted) {
 	var tracked Tracking
 	for _, l := range g.Versions.Live {
 		if l.Name != "" {
-			set(&tracked.Named, l.Name, l.Ref)
+			setEntry(&tracked.Named, l.Name, l.Ref)
 		}
 	}
-	for _, w := range x.deploymentsAhead(g.Environment) {
-		for _, v := range x.judgeDeployment(w, g.Versions) {
+	for _, w := range x.upcomingDeployments(g.Environment) {
+		for _, v := range x.compareWithLive(w, g.Versions) {
 			if (v.Outdated || v.Order != "") && !slices.Contains(tracked.Verdicts, v) {
 				tracked.Verdicts = append(tracked.Verdicts, v)
 			}
 		}
 	}
-	set(&x.s.Tracked, g.Environment, tracked)
+	setEntry(&x.s.Tracked, g.Environment, tracked)
 }
 
 // verdictOn returns how an artifact related to the live version when the lock was granted.
@@ -46,14 +46,14 @@ func (x *step) verdictOn(env string, a record.Artifact) record.Verdict {
 	return record.Verdict{}
 }
 
-// tracks reports whether the run holds a lock under which it reports its work.
-func (x *step) tracks(env string) bool {
+// isTracking reports whether the run holds a lock under which it reports its work.
+func (x *step) isTracking(env string) bool {
 	_, ok := x.s.Tracked[env]
 	return ok
 }
 
-// setNamed records which named artifacts are live in an environment.
-func (x *step) setNamed(env string, named map[string]string) {
+// setLiveNamed records which named artifacts are live in an environment.
+func (x *step) setLiveNamed(env string, named map[string]string) {
 	if tracked, ok := x.s.Tracked[env]; ok {
 		tracked.Named = cloneMap(named)
 		x.s.Tracked[env] = tracked
@@ -61,7 +61,7 @@ func (x *step) setNamed(env string, named map[string]string) {
 }
 
 func (x *step) sendReport(env string, r record.Report) {
-	if x.tracks(env) {
+	if x.isTracking(env) {
 		r.Run, r.Grant = x.s.ID, x.s.Grants[env]
 		x.send(record.Environment, env, record.Input{Kind: record.InEnvReport, Report: &r})
 	}
@@ -71,8 +71,8 @@ func (x *step) deploymentID(path string, visit int) string {
 	return record.Derive("deployment", x.s.ID, path, visit)
 }
 
-// isStop reports whether a task stops or removes what is deployed.
-func (x *step) isStop(t *Task) bool {
+// isStopTask reports whether a task stops or removes what is deployed.
+func (x *step) isStopTask(t *Task) bool {
 	w := x.workOf(t)
 	return w.body != nil && w.body.Doing().With["action"] != nil
 }
@@ -88,16 +88,16 @@ func (x *step) artifactsOf(t *Task) (artifacts []record.Artifact) {
 	return artifacts
 }
 
-// entryOf describes the deployment that a task carries out.
-func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
+// deploymentEntry returns the history entry for the deployment that a task performs.
+func (x *step) deploymentEntry(t *Task, status string) *record.DeploymentEntry {
 	visit, e := x.s.Visit, x.effectOf(t)
 	if t.Closing {
 		visit = x.s.Ends
 	} else if e != nil {
 		visit = e.Visit
 	}
-	d := &record.DeploymentEntry{ID: x.deploymentID(t.definedAt(), visit), Kind: events.KindDeploy, Status: status, Run: x.s.ID, Workflow: x.s.Workflow,
-		Path: t.definedAt(), Grant: x.s.Grants[t.Env], Artifacts: x.artifactsOf(t), Settings: x.settingsOf(x.workOf(t)), Target: t.Target,
+	d := &record.DeploymentEntry{ID: x.deploymentID(t.definitionPath(), visit), Kind: events.KindDeploy, Status: status, Run: x.s.ID, Workflow: x.s.Workflow,
+		Path: t.definitionPath(), Grant: x.s.Grants[t.Env], Artifacts: x.artifactsOf(t), Settings: x.settingsFingerprint(x.workOf(t)), Target: t.Target,
 		EventAt: x.s.EventAt, Canary: t.Roll != nil && x.s.Redeploy == nil, StartedAt: t.BeganAt, Change: x.deployedChange(t)}
 	for _, a := range d.Artifacts {
 		if order := x.verdictOn(t.Env, a).Order; d.Order == "" || order == record.OrderOlder {
@@ -105,7 +105,7 @@ func (x *step) entryOf(t *Task, status string) *record.DeploymentEntry {
 		}
 	}
 	switch r := x.s.Redeploy; {
-	case x.isStop(t):
+	case x.isStopTask(t):
 		d.Kind, d.Artifacts = events.KindStop, nil
 	case r != nil:
 		d.Kind, d.Restores, d.EventAt = r.Kind, &r.Restores, r.EventAt
@@ -124,8 +124,10 @@ const (
 	maxChangeTitle  = 200 // bytes
 )
 
-// deployedChange returns nil for the rare deployments whose facts stay in the run: those
-// under finally, over a limit, or with break-glass access, which is reviewed later.
+// deployedChange returns the title, authors and approvers for a history entry. It
+// returns nil for the rare deployments whose details stay in the run: those under
+// finally, over a size limit, or with an emergency override, which is reviewed
+// later.
 func (x *step) deployedChange(t *Task) *record.DeployedChange {
 	c := &record.DeployedChange{Title: x.s.Title, StartedBy: x.s.RequestedBy, Authors: slices.Clone(x.s.Authors)}
 	for _, a := range x.s.Given {
@@ -152,13 +154,13 @@ func (x *step) deployedBefore(t *Task, current *Effect) bool {
 
 // reportStarted reports an attempt that a worker has started.
 func (x *step) reportStarted(t *Task) {
-	if !x.tracks(t.Env) || t.Of != "" || t.Lost != "" || t.Reported {
+	if !x.isTracking(t.Env) || t.Of != "" || t.Lost != "" || t.Reported {
 		return
 	}
 	t.Reported = true
 	switch {
 	case t.Deploys:
-		x.sendReport(t.Env, record.Report{Deployment: x.entryOf(t, events.DeploymentInProgress)})
+		x.sendReport(t.Env, record.Report{Deployment: x.deploymentEntry(t, events.DeploymentInProgress)})
 	case t.Runs == events.RunsOnce || x.effectOf(t) != nil:
 		x.sendReport(t.Env, record.Report{Task: &record.TaskEntry{Run: x.s.ID, Path: t.Path, Kind: t.Kind, Grant: x.s.Grants[t.Env], At: x.now}})
 	}
@@ -167,11 +169,11 @@ func (x *step) reportStarted(t *Task) {
 // reportResult reports the first attempt of an unfinished deployment that has
 // served traffic, and a task that its worker has undone.
 func (x *step) reportResult(t *Task, r events.Result) {
-	if !x.tracks(t.Env) || t.Of != "" {
+	if !x.isTracking(t.Env) || t.Of != "" {
 		return
 	}
 	if !t.Deploys {
-		if undone(r) && t.Reported {
+		if workerRolledBack(r) && t.Reported {
 			t.Reported = false
 			x.reportTaskUndone(t.Env, t.Path)
 		}
@@ -183,7 +185,7 @@ func (x *step) reportResult(t *Task, r events.Result) {
 	}
 	if served && !t.Served {
 		t.Served = true
-		d := x.entryOf(t, events.DeploymentInProgress)
+		d := x.deploymentEntry(t, events.DeploymentInProgress)
 		d.ServedAt = t.BeganAt
 		if r.Outcome == events.Succeeded {
 			d.ServedAt = x.now
@@ -198,14 +200,14 @@ func (x *step) reportTaskUndone(env, path string) {
 
 // reportLive reports a completed deployment. artifact is what its worker reported.
 func (x *step) reportLive(t *Task, artifact, url string) {
-	if !x.tracks(t.Env) {
+	if !x.isTracking(t.Env) {
 		return
 	}
-	d := x.entryOf(t, events.DeploymentLive)
+	d := x.deploymentEntry(t, events.DeploymentLive)
 	d.URL, d.ServedAt, d.LiveAt = url, x.now, x.now
 	switch {
 	case len(t.Named) > 0:
-		x.setNamed(t.Env, x.namedAfter(t))
+		x.setLiveNamed(t.Env, x.namedAfterDeploy(t))
 	case artifact != "":
 		d.Artifacts = []record.Artifact{x.artifactOf("", artifact)}
 		if d.Kind == events.KindStop { // the worker could not stop it
@@ -216,7 +218,7 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 	for _, a := range d.Artifacts {
 		x.setCheck(t.Env, a.Ref, false, false)
 		if a.Source.Commit != "" {
-			set(&r.Ancestry, a.Source.Commit, x.ancestryOf(a))
+			setEntry(&r.Ancestry, a.Source.Commit, x.ancestryOf(a))
 		}
 	}
 	x.sendReport(t.Env, r)
@@ -225,14 +227,14 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 // reportEnded reports a deployment whose task has ended without success. A canary
 // that still has its share of the traffic stays in progress.
 func (x *step) reportEnded(t *Task) {
-	if !t.Deploys || t.Of != "" || t.Outcome == events.Succeeded || !x.tracks(t.Env) {
+	if !t.Deploys || t.Of != "" || t.Outcome == events.Succeeded || !x.isTracking(t.Env) {
 		return
 	}
 	e := x.effectOf(t)
 	if e == nil && (!t.Reported || t.Resumes != "") || e != nil && e.Status != effectUnknown && !e.Stuck {
 		return
 	}
-	d := x.entryOf(t, events.DeploymentFailed)
+	d := x.deploymentEntry(t, events.DeploymentFailed)
 	d.EndedAt, d.Unknown = x.now, e != nil || t.Closing && x.s.Kept[t.Env] != ""
 	x.sendReport(t.Env, record.Report{Deployment: d})
 }
@@ -243,17 +245,18 @@ func (x *step) reportUndone(e *Effect) {
 		x.reportTaskUndone(e.Env, e.Path)
 		return
 	}
-	x.setNamed(e.Env, x.namedAfterUndo(e))
+	x.setLiveNamed(e.Env, x.namedAfterUndo(e))
 	x.sendReport(e.Env, record.Report{Deployment: &record.DeploymentEntry{ID: x.deploymentID(e.Path, e.Visit), Status: events.DeploymentRolledBack, Run: x.s.ID}})
 	for _, t := range x.s.Tasks {
-		if t.Deploys && t.Of == "" && t.definedAt() == e.Path {
-			t.Reported = false // its end has nothing to add
+		if t.Deploys && t.Of == "" && t.definitionPath() == e.Path {
+			t.Reported = false // nothing is left to report when the task ends
 		}
 	}
 }
 
-// namedAfter returns the named artifacts that are live once a deployment completes.
-func (x *step) namedAfter(t *Task) map[string]string {
+// namedAfterDeploy returns the named artifacts that are live once a deployment
+// completes.
+func (x *step) namedAfterDeploy(t *Task) map[string]string {
 	named := map[string]string{}
 	maps.Copy(named, x.s.Tracked[t.Env].Named)
 	maps.Copy(named, t.Named)

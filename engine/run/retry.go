@@ -12,39 +12,39 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// retry lets a run that has ended, or is held, begin again at a state: the
-// same run, with the definition that it was started with. Visits go on, so
-// nothing that is done anew is taken for what was done before.
-func (x *step) retry(r *events.RetryRun) {
-	if !x.may(workflows.ActRunRetry) {
-		x.refuse(events.CommandRefused, events.CodeDenied, x.denied("retry runs of "+x.s.Workflow))
+// retryRun restarts a finished or held run at a state. The run keeps its ID and the
+// definition that it started with. Visit numbers keep increasing, so new work is
+// never confused with earlier work.
+func (x *step) retryRun(r *events.RetryRun) {
+	if !x.isAllowed(workflows.ActRunRetry) {
+		x.rejectCommand(events.CommandRefused, events.CodeDenied, x.senderDeniedText("retry runs of "+x.s.Workflow))
 		return
 	}
 	from := r.From
 	if from == "" {
-		from = x.lastState()
+		from = x.lastNonFinalState()
 	}
-	lost := x.lostPlace(from)
-	x.findNewer(from)
-	if before := x.shutApproval(from); r.Ask && before != "" {
+	lost := x.deletedTargetReason(from)
+	x.findNewerDeployments(from)
+	if before := x.soleUnpassedApproval(from); r.Ask && before != "" {
 		from = before
-		x.findNewer(from)
+		x.findNewerDeployments(from)
 	}
-	if why := cmp.Or(x.cannotRetry(from), lost); why != "" {
-		x.refuse(events.CommandRefused, events.CodeConflict, why)
+	if why := cmp.Or(x.retryBlockedReason(from), lost); why != "" {
+		x.rejectCommand(events.CommandRefused, events.CodeConflict, why)
 		return
 	}
-	x.takeSecrets(r.Secrets)
+	x.replaceSecrets(r.Secrets)
 	x.s.Retried, x.s.Orders = true, nil
 	x.resetRedeploy()
-	if x.s.Back = x.newerText(); x.s.Back != "" {
+	if x.s.Back = x.newerDeploymentsText(); x.s.Back != "" {
 		x.s.RolledBackBy, x.s.Starter = x.in.By, nil
-		x.knowStarter()
+		x.recordStarterNames()
 	}
-	x.forgetGiven()
+	x.dropOutdatedApprovals()
 	x.emit(events.RunRetried, events.Happening{State: x.s.At, To: from, By: x.in.By, Reason: r.Reason})
 	if x.s.Done() {
-		x.revive()
+		x.reopenRun()
 		x.enterWithKey(from)
 		return
 	}
@@ -52,29 +52,30 @@ func (x *step) retry(r *events.RetryRun) {
 	x.stopWork()
 }
 
-// lostPlace says which environment a state deploys to that is not defined any more, or "".
-func (x *step) lostPlace(from string) string {
+// deletedTargetReason returns an error message if a state deploys to an environment
+// that no longer exists, or "".
+func (x *step) deletedTargetReason(from string) string {
 	st := x.d.Workflow.Spec.States[from]
 	if st == nil {
 		return ""
 	}
 	for _, b := range st.Bodies() {
 		if d := b.Rollout(); d != nil && d.Resume == "" && !strings.Contains(d.Environment, "${{") && x.d.Now.Environment(d.Environment) == nil {
-			return x.named(d.Environment) + " no longer exists; define it again first"
+			return x.describeEnvironment(d.Environment) + " no longer exists; define it again first"
 		}
 	}
 	return ""
 }
 
-// cannotRetry says why the run cannot begin again at a state, or "".
-func (x *step) cannotRetry(from string) string {
+// retryBlockedReason returns why the run cannot be retried from a state, or "".
+func (x *step) retryBlockedReason(from string) string {
 	st := x.d.Workflow.Spec.States[from]
 	switch {
 	case !x.s.Done() && (x.s.Held == nil || x.s.Phase != phaseRunning):
 		return "the run is still active; only a run that has ended or is stuck can be retried"
-	case !x.s.Done() && x.cancelling():
+	case !x.s.Done() && x.isCanceling():
 		return "the run is being canceled by " + x.s.Cancel.By
-	case !x.s.Done() && x.paused():
+	case !x.s.Done() && x.isPaused():
 		return "the run is paused; resume it first"
 	case x.s.Done() && x.s.Parent != nil:
 		return fmt.Sprintf("this is a child run, and its parent %s has already used its outcome; retry the parent instead", x.s.Parent.Run)
@@ -85,39 +86,40 @@ func (x *step) cannotRetry(from string) string {
 	case st.Final != "":
 		return fmt.Sprintf("%s is a final state; choose another one", from)
 	}
-	if gone := x.secretsGone(from); len(gone) > 0 {
+	if gone := x.missingRetrySecrets(from); len(gone) > 0 {
 		return fmt.Sprintf("secret inputs are deleted when a run ends; provide %s again", joinWords(gone))
 	}
-	if missing := x.missingFor(from); len(missing) > 0 {
+	if missing := x.missingOutputs(from); len(missing) > 0 {
 		return fmt.Sprintf("%s needs the outputs of %s, which this run does not have; retry from an earlier state", from, joinWords(missing))
 	}
-	if why := x.shutBefore(from); why != "" && x.expedited() {
+	if why := x.unpassedGuardReason(from); why != "" && x.isExpedited() {
 		return "a rollback that skipped its approvals cannot be retried; request a new rollback"
 	} else if why != "" {
-		return why + prefixed("; ", x.newerText())
+		return why + prefixIfSet("; ", x.newerDeploymentsText())
 	}
-	if err := x.forbidden(from, ""); err != nil {
+	if err := x.checkInvariants(from, ""); err != nil {
 		return err.Error()
 	}
 	return ""
 }
 
-// shutApproval is the one approval that every way to a state leads through and
-// that was not given for what stands now, or "".
-func (x *step) shutApproval(name string) string {
+// soleUnpassedApproval returns the one approval state that guards every path to a
+// state and has not been approved for the current content, or "".
+func (x *step) soleUnpassedApproval(name string) string {
 	if st := x.d.Workflow.Spec.States[name]; st == nil {
 		return ""
 	}
-	if names := x.shut(name); len(names) == 1 && x.d.Workflow.Spec.States[names[0]].Approval != nil {
+	if names := x.unpassedGuards(name); len(names) == 1 && x.d.Workflow.Spec.States[names[0]].Approval != nil {
 		return names[0]
 	}
 	return ""
 }
 
-// shutBefore says what every way to a state leads through and has let nothing
-// pass, or "": who may retry must not get past it.
-func (x *step) shutBefore(name string) string {
-	names := x.shut(name)
+// unpassedGuardReason describes the unpassed gates or approvals that guard every
+// path to a state, or returns "". Permission to retry must not allow a user to
+// bypass them.
+func (x *step) unpassedGuardReason(name string) string {
+	names := x.unpassedGuards(name)
 	gate := func(n string) bool { return x.d.Workflow.Spec.States[n].Approval == nil }
 	switch {
 	case len(names) == 0:
@@ -132,10 +134,10 @@ func (x *step) shutBefore(name string) string {
 	return fmt.Sprintf("every path to %s goes through one of the approvals %s, and none was given for the current content; retry from an earlier state", name, joinWords(names))
 }
 
-// passed reports whether a gate lets a run begin again at a state: it held
-// when it was last judged, and nothing that comes before it was done anew; or
-// the run has been led to that state since.
-func (x *step) passed(gate, to string) bool {
+// gateAllowsRetry reports whether a gate allows a retry from the state to. It does
+// if it passed when last evaluated and no state before it has run again, or if the
+// run has reached that state since.
+func (x *step) gateAllowsRetry(gate, to string) bool {
 	since, anew := false, false
 	for _, p := range slices.Backward(x.s.Path) {
 		switch {
@@ -144,46 +146,48 @@ func (x *step) passed(gate, to string) bool {
 		case p.State == to:
 			since = since || !anew
 		case dominates(x.d.Workflow, p.State, gate):
-			anew = true // what was judged is not what there is now
+			anew = true // the gate evaluated results that have since been replaced
 		}
 	}
 	return false
 }
 
-// shut are approvals that nobody has given and gates that have not held, one of
-// which every way to a state leads through; none where there is another way.
-func (x *step) shut(name string) []string {
+// unpassedGuards returns the missing approvals and unpassed gates that together
+// block every path to a state. It returns nil if a path avoids them.
+func (x *step) unpassedGuards(name string) []string {
 	missing := map[string]bool{}
 	for _, st := range x.d.Workflow.Ordered() {
-		given := slices.ContainsFunc(x.s.Given, func(a *Approval) bool { return a.State == st.Name && !a.Implicit && x.stands(a) && !x.vacant(a) })
-		if st.Name != name && (st.Approval != nil && !given || len(st.Gate) > 0 && !x.passed(st.Name, name)) {
+		given := slices.ContainsFunc(x.s.Given, func(a *Approval) bool {
+			return a.State == st.Name && !a.Implicit && x.isApprovalCurrent(a) && !x.needsRevote(a)
+		})
+		if st.Name != name && (st.Approval != nil && !given || len(st.Gate) > 0 && !x.gateAllowsRetry(st.Name, name)) {
 			missing[st.Name] = true
 		}
 	}
-	w, starts := x.d.Workflow, beginnings(x.d.Workflow)
-	if len(missing) == 0 || reaches(w, starts, name, missing) {
+	w, starts := x.d.Workflow, entryStates(x.d.Workflow)
+	if len(missing) == 0 || canReach(w, starts, name, missing) {
 		return nil
 	}
-	var first []string // of those that lead there, each that is come to before any other
+	var first []string // those that lead to the state and can be reached without passing another one
 	for _, approval := range sortedKeys(missing) {
 		others := maps.Clone(missing)
 		delete(others, approval)
-		if reaches(w, starts, approval, others) && reaches(w, []string{approval}, name, nil) {
+		if canReach(w, starts, approval, others) && canReach(w, []string{approval}, name, nil) {
 			first = append(first, approval)
 		}
 	}
 	return first
 }
 
-// stands reports whether an approval is for what there is now.
-func (x *step) stands(a *Approval) bool {
-	content, _ := x.content(a)
-	return content == a.Content && !x.outdated(a)
+// isApprovalCurrent reports whether an approval still covers the current content.
+func (x *step) isApprovalCurrent(a *Approval) bool {
+	content, _ := x.approvalContent(a)
+	return content == a.Content && !x.isApprovalOutdated(a)
 }
 
-// revive makes a run that has ended one that goes on. Broken glass was for what
-// it did before, and what is still its own is entered as if it were not.
-func (x *step) revive() {
+// reopenRun makes a finished run active again. Its emergency overrides end, and
+// environments whose lock it still holds must pass the entry checks again.
+func (x *step) reopenRun() {
 	x.s.Phase, x.s.Outcome, x.s.Error, x.s.EndedAt, x.s.Outputs = phaseRunning, "", nil, 0, nil
 	x.s.Cancel, x.s.Paused, x.s.Undoing, x.s.Held = nil, nil, nil, nil
 	for i, g := range x.s.Broken {
@@ -194,33 +198,34 @@ func (x *step) revive() {
 	}
 	x.s.Glass, x.s.Doors = nil, nil
 	for env := range x.s.Grants {
-		set(&x.s.Anew, env, true)
+		setEntry(&x.s.Anew, env, true)
 	}
-	x.s.Tasks = keepDetached(x.s.Tasks)
+	x.s.Tasks = pendingNotifications(x.s.Tasks)
 }
 
-// lastState is the last state that the run was in and that is no end.
-func (x *step) lastState() string {
+// lastNonFinalState returns the last state that the run visited, ignoring final
+// states.
+func (x *step) lastNonFinalState() string {
 	for _, p := range slices.Backward(x.s.Path) {
 		if st := x.d.Workflow.Spec.States[p.State]; st != nil && st.Final == "" {
 			return p.State
 		}
 	}
-	if x.s.Key != nil { // it ended while it waited for its key
+	if x.s.Key != nil { // the run ended while waiting for its key
 		return x.s.Key.Then
 	}
 	return ""
 }
 
-// missingFor lists the states whose outputs a state reads, that must have run
-// before it, and whose outputs are not there.
-func (x *step) missingFor(name string) []string {
+// missingOutputs returns the states that must precede a state and whose outputs it
+// reads, but whose outputs the run does not have.
+func (x *step) missingOutputs(name string) []string {
 	var missing []string
-	for _, read := range reads(x.d.Workflow.Spec.States[name]) {
+	for _, read := range referencedNames(x.d.Workflow.Spec.States[name]) {
 		if read == name || x.d.Workflow.Spec.States[read] == nil || !dominates(x.d.Workflow, read, name) {
 			continue
 		}
-		if _, there := x.results(read); !there && !slices.Contains(missing, read) {
+		if _, there := x.stateOutputs(read); !there && !slices.Contains(missing, read) {
 			missing = append(missing, read)
 		}
 	}
@@ -228,19 +233,20 @@ func (x *step) missingFor(name string) []string {
 	return missing
 }
 
-// dominates reports whether every way to a state leads through another one.
+// dominates reports whether every path to the state to passes through the state
+// through.
 func dominates(w *workflows.Workflow, through, to string) bool {
-	return !reaches(w, beginnings(w), to, map[string]bool{through: true})
+	return !canReach(w, entryStates(w), to, map[string]bool{through: true})
 }
 
-// beginnings are the states at which a run may begin to walk.
-func beginnings(w *workflows.Workflow) []string { return []string{w.Spec.Initial, w.Spec.OnCancel} }
+// entryStates returns the states at which execution can start.
+func entryStates(w *workflows.Workflow) []string { return []string{w.Spec.Initial, w.Spec.OnCancel} }
 
-// reaches reports whether a way leads from one of some states to another one
-// that is not through others.
-func reaches(w *workflows.Workflow, from []string, to string, not map[string]bool) bool {
+// canReach reports whether a path leads from one of the states in from to the state
+// to without passing a state in avoid.
+func canReach(w *workflows.Workflow, from []string, to string, avoid map[string]bool) bool {
 	seen, next := map[string]bool{}, slices.Clone(from)
-	maps.Copy(seen, not)
+	maps.Copy(seen, avoid)
 	for len(next) > 0 {
 		name := next[0]
 		next = next[1:]
@@ -262,8 +268,9 @@ func reaches(w *workflows.Workflow, from []string, to string, not map[string]boo
 	return false
 }
 
-// reads lists the names that a state reads before it is left.
-func reads(st *workflows.State) []string {
+// referencedNames returns the top-level names that a state's expressions read before
+// it is left.
+func referencedNames(st *workflows.State) []string {
 	var names []string
 	see := func(refs [][]string) {
 		for _, r := range refs {
@@ -287,7 +294,7 @@ func reads(st *workflows.State) []string {
 		}
 	}
 	var exprs []*workflows.Expr
-	if of := kindOf(st).reads; of != nil {
+	if of := kindOf(st).expressions; of != nil {
 		exprs = of(st)
 	}
 	for _, a := range st.Approvals() {
@@ -304,41 +311,42 @@ func reads(st *workflows.State) []string {
 	return names
 }
 
-// A run that begins again may bring back what another run has replaced since.
-// That is a deployment like any other: what people said before the newer one
-// went live is not about taking it away, and they are asked again.
+// A retry may restore a version that another run has since replaced. This is treated
+// like any other deployment: votes cast before the newer version went live did not
+// cover removing it, so approval is requested again.
 
-// findNewer finds what other runs have brought to the environments that lie
-// before this one.
-func (x *step) findNewer(from string) {
-	x.newer = map[string]*record.Deployment{}
-	for _, env := range entered(x.d.Now, x.ahead(from)) {
+// findNewerDeployments collects what other runs have deployed since this run
+// started, in the environments that are reachable from a state.
+func (x *step) findNewerDeployments(from string) {
+	x.newerDeployments = map[string]*record.Deployment{}
+	for _, env := range targetEnvironments(x.d.Now, x.statesReachableFrom(from)) {
 		live := x.in.Live[env]
 		if live == nil || live.Run == x.s.ID || live.At <= x.s.StartedAt || slices.ContainsFunc(x.artifactsFor(env), func(a string) bool { return SameArtifact(a, live.Artifact) }) {
 			continue
 		}
-		x.newer[env] = live
+		x.newerDeployments[env] = live
 	}
 }
 
-// ahead are a state and those that it can lead to.
-func (x *step) ahead(from string) []*workflows.State {
+// statesReachableFrom returns a state and all states that it can lead to.
+func (x *step) statesReachableFrom(from string) []*workflows.State {
 	var states []*workflows.State
 	for _, st := range x.d.Workflow.Ordered() {
-		if reaches(x.d.Workflow, []string{from}, st.Name, nil) {
+		if canReach(x.d.Workflow, []string{from}, st.Name, nil) {
 			states = append(states, st)
 		}
 	}
 	return states
 }
 
-// outdated reports whether something newer went live after an approval was given.
-func (x *step) outdated(a *Approval) bool {
+// isApprovalOutdated reports whether a newer version went live after an approval was
+// given.
+func (x *step) isApprovalOutdated(a *Approval) bool {
 	given := a.AskedAt
 	for _, d := range a.Said {
 		given = max(given, d.At)
 	}
-	for env, live := range x.newer {
+	for env, live := range x.newerDeployments {
 		if live.At > given && (len(a.Envs) == 0 || slices.Contains(a.Envs, env)) {
 			return true
 		}
@@ -346,23 +354,24 @@ func (x *step) outdated(a *Approval) bool {
 	return false
 }
 
-// forgetGiven drops the approvals that are outdated.
-func (x *step) forgetGiven() {
+// dropOutdatedApprovals deletes the completed approvals that are outdated.
+func (x *step) dropOutdatedApprovals() {
 	for _, a := range x.s.Given {
-		for _, d := range inForce(a.Said, events.Approve, x.now) {
-			if x.outdated(a) {
-				x.wordStale(a, d, []string{x.newerText()})
+		for _, d := range activeDecisions(a.Said, events.Approve, x.now) {
+			if x.isApprovalOutdated(a) {
+				x.emitStaleVote(a, d, []string{x.newerDeploymentsText()})
 			}
 		}
 	}
-	x.s.Given = slices.DeleteFunc(x.s.Given, x.outdated)
+	x.s.Given = slices.DeleteFunc(x.s.Given, x.isApprovalOutdated)
 }
 
-// newerText says what the run would replace.
-func (x *step) newerText() string {
+// newerDeploymentsText describes the newer deployments that a retry would replace,
+// or returns "".
+func (x *step) newerDeploymentsText() string {
 	var there []string
-	for _, env := range sortedKeys(x.newer) {
-		there = append(there, fmt.Sprintf("%s from run %s in %s", shortText(x.newer[env].Artifact), x.newer[env].Run, x.d.Now.Called(env)))
+	for _, env := range sortedKeys(x.newerDeployments) {
+		there = append(there, fmt.Sprintf("%s from run %s in %s", abbreviate(x.newerDeployments[env].Artifact), x.newerDeployments[env].Run, x.d.Now.Called(env)))
 	}
 	if len(there) == 0 {
 		return ""

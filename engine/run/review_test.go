@@ -7,8 +7,9 @@ import (
 	"github.com/penstock-cd/penstock/engine/run"
 )
 
-// A deployment is shown with the glass behind which it was made, and no other.
-func TestADeploymentKnowsItsGlass(t *testing.T) {
+// A deployment is attributed only to the emergency override that was active at the
+// time.
+func TestGlassOf_ReturnsActiveOverride(t *testing.T) {
 	s := &run.State{Now: 90, Glass: map[string]*run.Cancelled{"old": {By: "ana", At: 5}}, Broken: []*run.Glass{
 		{Env: "shop", By: "marta", At: 10, Whole: 20},
 		{Env: "shop", By: "jonas", At: 30, ReviewBy: 80},

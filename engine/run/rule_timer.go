@@ -7,66 +7,68 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Rules can come to hold without an input of the run: when other definitions
-// are in force, or when time has passed and they read now. The first the engine
-// tells by a timer input. For the second the run sets a deadline itself: it
-// tries the minutes of the next hour, and looks again at the first one at which
-// anything changes, else when the hour is over.
+// A rule can start to pass without any input to the run: when the definitions
+// change, or when it reads now and time passes. The engine signals the first case
+// with a timer input. For the second, the run sets its own deadline: it evaluates
+// each minute of the next hour, and wakes at the first one at which anything
+// changes, or else after the hour.
 
 const (
-	lookEvery = time.Minute
-	lookAhead = time.Hour
+	ruleProbeInterval = time.Minute
+	ruleProbeHorizon  = time.Hour
 )
 
-// lookLater sets when rules that read the time are looked at again.
-func (x *step) lookLater() {
+// scheduleRuleCheck sets when time-dependent rules are next evaluated.
+func (x *step) scheduleRuleCheck() {
 	x.s.LookAt = 0
-	if x.s.Done() || x.paused() || !x.waitsForTime() {
+	if x.s.Done() || x.isPaused() || !x.waitsForTime() {
 		return
 	}
 	defer func(now int64) { x.now = now }(x.now)
-	for range lookAhead / lookEvery {
-		x.now += lookEvery.Milliseconds()
-		if x.ripe() {
+	for range ruleProbeHorizon / ruleProbeInterval {
+		x.now += ruleProbeInterval.Milliseconds()
+		if x.canMakeProgress() {
 			break
 		}
 	}
 	x.s.LookAt = x.now
 }
 
-// waitsForTime reports whether a rule that reads the time keeps anything waiting.
+// waitsForTime reports whether a time-dependent rule is blocking the run.
 func (x *step) waitsForTime() bool {
-	if a := x.s.Open; a != nil && x.readsNow(a) {
+	if a := x.s.Open; a != nil && x.approvalReadsNow(a) {
 		return true
 	}
-	return slices.ContainsFunc(x.s.Tasks, func(t *Task) bool { return t.Status == taskLocked && t.Before == beforeRules && x.rulesReadNow(t.Env) })
+	return slices.ContainsFunc(x.s.Tasks, func(t *Task) bool {
+		return t.Status == taskAwaitingEnv && t.Before == blockedByRules && x.rulesReadNow(t.Env)
+	})
 }
 
-func (x *step) readsNow(a *Approval) bool {
-	if spec := x.spec(a); spec != nil && (readsNow(spec.Rule) || readsNow(spec.Auto) || readsNow(spec.Reject)) {
+func (x *step) approvalReadsNow(a *Approval) bool {
+	if spec := x.approvalSpec(a); spec != nil && (exprReadsNow(spec.Rule) || exprReadsNow(spec.Auto) || exprReadsNow(spec.Reject)) {
 		return true
 	}
 	return slices.ContainsFunc(a.Envs, x.rulesReadNow)
 }
 
 func (x *step) rulesReadNow(env string) bool {
-	return slices.ContainsFunc(x.environmentRules([]string{env}), func(r envRule) bool { return readsNow(r.Expression) })
+	return slices.ContainsFunc(x.environmentRules([]string{env}), func(r envRule) bool { return exprReadsNow(r.Expression) })
 }
 
-func readsNow(e *workflows.Expr) bool {
+func exprReadsNow(e *workflows.Expr) bool {
 	return e != nil && e.Program != nil && slices.ContainsFunc(e.Program.Refs(), func(ref []string) bool { return ref[0] == "now" })
 }
 
-// ripe reports whether an approval or a task that waits for rules or its pool
-// would go on now, or people would be asked.
-func (x *step) ripe() bool {
-	defer func(mute bool, err error) { x.mute, x.rejectError = mute, err }(x.mute, x.rejectError)
-	x.mute = true
+// canMakeProgress reports whether the open approval, or a task blocked by rules or
+// its pool, would change status now.
+func (x *step) canMakeProgress() bool {
+	defer func(mute bool, err error) { x.dryRun, x.rejectError = mute, err }(x.dryRun, x.rejectError)
+	x.dryRun = true
 	for _, t := range x.s.Tasks {
-		if t.Status == taskBarred && x.keptFrom(t) == "" {
+		if t.Status == taskPoolDenied && x.poolDeniedReason(t) == "" {
 			return true
 		}
-		if t.Status == taskLocked && !x.undoes(t) && (t.Before == beforePeople && x.gone(t) || t.Before == beforeRules && len(x.unmet(t.Env, false)) == 0) {
+		if t.Status == taskAwaitingEnv && !x.isUndo(t) && (t.Before == blockedByApproval && x.isEnvironmentGone(t) || t.Before == blockedByRules && len(x.failingRules(t.Env, false)) == 0) {
 			return true
 		}
 	}
@@ -74,12 +76,12 @@ func (x *step) ripe() bool {
 	if a == nil {
 		return false
 	}
-	if x.lost(a) != "" || a.Unasked != (len(x.barred(a)) > 0) || len(x.lapse(a.copied())) > 0 {
+	if x.deletedEnvironment(a) != "" || a.Unasked != (len(x.blockingRules(a)) > 0) || len(x.revokeIneligibleVotes(a.clone())) > 0 {
 		return true
 	}
-	if _, over := x.rejected(a); over {
+	if _, over := x.findRejection(a); over {
 		return true
 	}
-	complete, _ := x.assess(a)
+	complete, _ := x.evaluateApproval(a)
 	return complete
 }

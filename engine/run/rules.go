@@ -11,28 +11,33 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// envRule is a rule that must hold before anything enters an environment: one
-// of its own, or of a policy that matches it.
+// envRule is a rule that must pass before anything enters an environment. It belongs
+// to the environment or to a matching policy.
 type envRule struct {
-	env  string
-	name string // its present one, for people
-	of   string // "Environment/production", "Policy/two-people"
-	path string // where it stands in that document
+	env       string
+	envName   string // the environment's current name, for display
+	definedIn string // "Environment/production", "Policy/two-people"
+	path      string // location of the rule in that document
 	*workflows.Rule
 }
 
-const ofEnvironment = workflows.KindEnvironment + "/"
+const environmentDocPrefix = workflows.KindEnvironment + "/"
 
-// own reports whether it is a rule of the environment, and not of a policy.
-func (r envRule) own() bool { return strings.HasPrefix(r.of, ofEnvironment) }
+// isEnvironmentOwned reports whether the rule belongs to the environment rather than
+// to a policy.
+func (r envRule) isEnvironmentOwned() bool {
+	return strings.HasPrefix(r.definedIn, environmentDocPrefix)
+}
 
-// asksPeople reports whether people can make the rule hold: it reads what they said.
-func (r envRule) asksPeople() bool {
+// readsVotes reports whether the rule reads approvals or rejections, so that users
+// can satisfy it.
+func (r envRule) readsVotes() bool {
 	return slices.ContainsFunc(r.Expression.Program.Refs(), func(ref []string) bool { return ref[0] == "approvals" || ref[0] == "rejections" })
 }
 
-// environmentRules gives the rules of environments and of the policies that
-// match them, all of which must hold. None are left where the glass was broken.
+// environmentRules returns the rules of the environments and of their matching
+// policies, all of which must pass. An environment with an emergency override has
+// none.
 func (x *step) environmentRules(envs []string) []envRule {
 	var rules []envRule
 	for _, name := range envs {
@@ -45,12 +50,12 @@ func (x *step) environmentRules(envs []string) []envRule {
 		}
 		add := func(of string, list []*workflows.Rule) {
 			for i, r := range list {
-				if rule := (envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}); !x.expedited() || !rule.asksPeople() {
+				if rule := (envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}); !x.isExpedited() || !rule.readsVotes() {
 					rules = append(rules, rule)
 				}
 			}
 		}
-		add(ofEnvironment+own, e.Spec.Require)
+		add(environmentDocPrefix+own, e.Spec.Require)
 		for _, policy := range sortedKeys(x.d.Now.Policies) {
 			if p := x.d.Now.Policies[policy]; p.Matches(e, x.s.Workflow) {
 				add("Policy/"+policy, p.Spec.Require)
@@ -60,16 +65,17 @@ func (x *step) environmentRules(envs []string) []envRule {
 	return rules
 }
 
-// ruleScope is what an environment's rules see of one artifact beside the run.
-func (x *step) ruleScope(env, artifact string, said []Decision) map[string]any {
-	scope := x.people(said)
+// ruleScope returns the variables, other than run, that an environment's rules can
+// read for one artifact.
+func (x *step) ruleScope(env, artifact string, decisions []Decision) map[string]any {
+	scope := x.votesScope(decisions)
 	scope["env"] = x.envScope(env)
 	scope["artifact"] = x.artifactScope(artifact)
-	scope["attestations"] = x.attestations()
+	scope["attestations"] = x.attestationsScope()
 	return scope
 }
 
-func (x *step) attestations() []any {
+func (x *step) attestationsScope() []any {
 	list := []any{}
 	for _, a := range x.s.Attested {
 		list = append(list, workflows.Normal(a))
@@ -77,11 +83,12 @@ func (x *step) attestations() []any {
 	return list
 }
 
-// artifactScope is what rules know as artifact. What it was built from is absent
-// while that is not known, so that a rule that reads it errs, and holds.
+// artifactScope returns the artifact variable for rules. Its source fields are
+// absent while they are unknown, so that a rule that reads them returns an error and
+// blocks the run.
 func (x *step) artifactScope(artifact string) map[string]any {
 	m := map[string]any{"digest": events.ArtifactDigest(artifact)}
-	if s := x.builtFrom(artifact); s.Commit != "" {
+	if s := x.trustedSource(artifact); s.Commit != "" {
 		m["repository"], m["commit"] = s.Repository, s.Commit
 		if s.Located {
 			m["branch"], m["tag"] = s.Branch, s.Tag
@@ -90,9 +97,9 @@ func (x *step) artifactScope(artifact string) map[string]any {
 	return m
 }
 
-// builtFrom is what an artifact was built from: by this run, or by the one that
-// an environment had it from.
-func (x *step) builtFrom(artifact string) record.Source {
+// trustedSource returns the source of an artifact as reported by this run's build or
+// by an environment's proof.
+func (x *step) trustedSource(artifact string) record.Source {
 	if s := x.s.Built[events.ArtifactDigest(artifact)]; s.Commit != "" {
 		return s
 	}
@@ -104,56 +111,56 @@ func (x *step) builtFrom(artifact string) record.Source {
 	return record.Source{}
 }
 
-// readsSource reports whether a rule reads what an artifact was built from.
+// readsSource reports whether a rule reads the source of an artifact.
 func (r envRule) readsSource() bool {
 	return slices.ContainsFunc(r.Expression.Program.Refs(), func(ref []string) bool {
 		return ref[0] == "artifact" && (len(ref) == 1 || ref[1] != "digest")
 	})
 }
 
-// askSources asks environments what an artifact was built from that this run has
-// not built, where a rule wants to know: the one that it goes to, which may have
-// had it before, and those that it is promoted from.
-func (x *step) askSources(env string) {
+// requestSources requests the source of each artifact that this run did not build,
+// if a rule reads it. It queries the target environment, which may have run the
+// artifact before, and the environments that it promotes from.
+func (x *step) requestSources(env string) {
 	if !slices.ContainsFunc(x.environmentRules([]string{env}), envRule.readsSource) {
 		return
 	}
 	for _, artifact := range x.artifactsFor(env) {
-		if artifact == "" || x.builtFrom(artifact).Commit != "" {
+		if artifact == "" || x.trustedSource(artifact).Commit != "" {
 			continue
 		}
-		for _, from := range append([]string{env}, x.promotesFrom(env)...) {
+		for _, from := range append([]string{env}, x.promotionSources(env)...) {
 			x.succeededIn(from, artifact, 0)
 		}
 	}
 }
 
-// lacks says in plain words what is not there of what a rule reads, or "" where
-// it erred for another reason.
-func (x *step) lacks(r envRule, artifact, err string) string {
+// explainMissingValue describes the missing value that made a rule return an error.
+// It returns "" if the error has another cause.
+func (x *step) explainMissingValue(r envRule, artifact, err string) string {
 	for _, ref := range r.Expression.Program.Refs() {
 		if len(ref) < 2 || !strings.Contains(err, "no such key: "+ref[1]) {
 			continue
 		}
-		switch s := x.builtFrom(artifact); {
+		switch s := x.trustedSource(artifact); {
 		case ref[0] == "inputs":
 			return fmt.Sprintf("the run has no input %s (use inputs.?%s.orValue(…) for a default)", ref[1], ref[1])
 		case ref[0] != "artifact":
 		case artifact == "":
 			return "the artifact is not known yet"
 		case s.Commit == "":
-			return fmt.Sprintf("the source of %s is unknown: this run did not build it, and it has not been deployed successfully to %s", shortText(artifact),
-				strings.Join(x.called(append([]string{r.env}, x.promotesFrom(r.env)...)...), " or "))
+			return fmt.Sprintf("the source of %s is unknown: this run did not build it, and it has not been deployed successfully to %s", abbreviate(artifact),
+				strings.Join(x.displayEnvNames(append([]string{r.env}, x.promotionSources(r.env)...)...), " or "))
 		default:
-			return fmt.Sprintf("the build of %s did not report a branch or tag", shortText(artifact))
+			return fmt.Sprintf("the build of %s did not report a branch or tag", abbreviate(artifact))
 		}
 	}
 	return ""
 }
 
-// judgedBy are the artifacts for which a rule must hold: every one that would
-// be deployed, where it reads them.
-func (x *step) judgedBy(r envRule) []string {
+// artifactsToCheck returns the artifacts for which a rule must be evaluated: all
+// that would be deployed if it reads artifact, and otherwise one.
+func (x *step) artifactsToCheck(r envRule) []string {
 	artifacts := x.artifactsFor(r.env)
 	if len(artifacts) == 0 {
 		return []string{""}
@@ -164,74 +171,77 @@ func (x *step) judgedBy(r envRule) []string {
 	return artifacts
 }
 
-// environmentRule evaluates one, and says what is missing when it does not hold.
-func (x *step) environmentRule(r envRule, said []Decision) (bool, string) {
-	for _, artifact := range x.judgedBy(r) {
-		if ok, missing := x.holdsFor(r, artifact, said); !ok {
+// evalEnvironmentRule reports whether a rule passes and, if not, what is missing.
+func (x *step) evalEnvironmentRule(r envRule, decisions []Decision) (bool, string) {
+	for _, artifact := range x.artifactsToCheck(r) {
+		if ok, missing := x.evalRuleForArtifact(r, artifact, decisions); !ok {
 			return false, missing
 		}
 	}
 	return true, ""
 }
 
-func (x *step) holdsFor(r envRule, artifact string, said []Decision) (bool, string) {
-	scope := x.ruleScope(r.env, artifact, said)
-	ok, err := x.evalBool(r.of, r.path, r.Expression, scope)
-	if err != nil && x.asked {
-		return false, fmt.Sprintf("cannot evaluate rule %q of %s", r.Name, r.owner()) + prefixed(": ", x.lacks(r, artifact, err.Error()))
+func (x *step) evalRuleForArtifact(r envRule, artifact string, decisions []Decision) (bool, string) {
+	scope := x.ruleScope(r.env, artifact, decisions)
+	ok, err := x.evalBool(r.definedIn, r.path, r.Expression, scope)
+	if err != nil && x.forQuery {
+		return false, fmt.Sprintf("cannot evaluate rule %q of %s", r.Name, r.ownerName()) + prefixIfSet(": ", x.explainMissingValue(r, artifact, err.Error()))
 	}
 	if err != nil {
-		return false, fmt.Sprintf("cannot evaluate rule %q of %s: %s", r.Name, r.owner(), cmp.Or(x.lacks(r, artifact, err.Error()), err.Error()))
+		return false, fmt.Sprintf("cannot evaluate rule %q of %s: %s", r.Name, r.ownerName(), cmp.Or(x.explainMissingValue(r, artifact, err.Error()), err.Error()))
 	}
 	if ok {
 		return true, ""
 	}
-	missing := x.message(r.Message, scope, fmt.Sprintf("rule %q requires %s", r.Name, r.Expression.Source))
-	if !r.own() {
-		missing += " (" + r.owner() + ")"
+	missing := x.renderMessage(r.Message, scope, fmt.Sprintf("rule %q requires %s", r.Name, r.Expression.Source))
+	if !r.isEnvironmentOwned() {
+		missing += " (" + r.ownerName() + ")"
 	}
 	return false, missing
 }
 
-// owner names whose rule it is, for people.
-func (r envRule) owner() string {
-	if r.own() {
-		return r.name
+// ownerName returns the display name of the environment or policy that defines the
+// rule.
+func (r envRule) ownerName() string {
+	if r.isEnvironmentOwned() {
+		return r.envName
 	}
-	return r.of
+	return r.definedIn
 }
 
-// document is the definition that has the rule, by its present name.
-func (r envRule) document() string {
-	if r.own() {
-		return ofEnvironment + r.name
+// documentName returns the kind and current name of the document that defines the
+// rule.
+func (r envRule) documentName() string {
+	if r.isEnvironmentOwned() {
+		return environmentDocPrefix + r.envName
 	}
-	return r.of
+	return r.definedIn
 }
 
-// unmet tells which rules of an environment do not hold, of those that people
-// can make hold or of the others.
-func (x *step) unmet(env string, people bool) []string {
+// failingRules describes the failing rules of an environment: those that read votes
+// if voteRules is true, and otherwise the rest.
+func (x *step) failingRules(env string, voteRules bool) []string {
 	var missing []string
 	for _, r := range x.environmentRules([]string{env}) {
-		if r.asksPeople() != people {
+		if r.readsVotes() != voteRules {
 			continue
 		}
-		if ok, why := x.environmentRule(r, x.approvalsFor(env)); !ok {
+		if ok, why := x.evalEnvironmentRule(r, x.votesForEnvironment(env)); !ok {
 			missing = append(missing, why)
 		}
 	}
 	return missing
 }
 
-// maxAttested is how many attestations of a run are kept.
-const maxAttested = 100
+// maxAttestations is the number of attestations that a run stores.
+const maxAttestations = 100
 
-// attest takes attestations that a worker found: each is a map, as rules see it.
-func (x *step) attest(facts map[string]any) {
+// recordAttestations stores the attestations that a worker reported. Each is a map,
+// in the form that rules read.
+func (x *step) recordAttestations(facts map[string]any) {
 	list, _ := facts["attestations"].([]any)
 	for _, e := range list {
-		if a, ok := e.(map[string]any); ok && len(x.s.Attested) < maxAttested {
+		if a, ok := e.(map[string]any); ok && len(x.s.Attested) < maxAttestations {
 			x.s.Attested = append(slices.Clone(x.s.Attested), a)
 		}
 	}

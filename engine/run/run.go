@@ -1,51 +1,59 @@
-// Package run is the pure core: what a run of a workflow does next.
+// Package run is the deterministic core of the engine. It decides what a workflow
+// run does next:
 //
 //	Step(definitions, state, input) → transition
 //
-// It knows no clock, no input or output, no goroutine, no random number and
-// no map order. Time comes in with the input and never runs backwards.
-// Identifiers are derived from the run. The same definitions, state and input
-// give the same transition, so replay is a fold, and everything that explains
-// or tests a workflow stands on this package.
+// The package uses no clock, I/O, goroutines, random numbers or map iteration order.
+// Time arrives with the input and never decreases, and IDs are derived from the run.
+// The same definitions, state and input always produce the same transition, so a run
+// can be replayed from its records. Everything that explains or tests a workflow
+// builds on this package.
 //
-// What it promises:
+// It guarantees the following:
 //
-//   - A state is left by one arm: the first whose outcome and condition fit.
-//     A condition that cannot be evaluated holds the run there; it never
-//     counts as false and never passes.
-//   - An attempt of a task is granted once, to the first worker that asks, or,
-//     where workers may begin without asking, that reports a result.
-//     A report about an attempt that is not current changes nothing.
-//   - A person fills one seat of a quorum. Excluded people, people without
-//     permission, decisions on something else than what is open now, late and
-//     repeated ones are refused, and the refusal is recorded with its reason.
-//   - An environment's own rules must hold before anything enters it, and
-//     once more when its lock is granted.
-//   - A cancel always ends: what runs is told to stop and given up after a while.
-//   - The lock of an environment is given back when what runs there succeeded
-//     or was undone, and kept when nobody knows (a person then frees it). A
-//     grant that was given back is never taken again.
-//   - A run that begins again keeps its identity, its definition and its
-//     results; nothing that was reported before is taken for what is done anew.
-//   - A run that has not ended waits for something that Why names.
+//   - A state is left by the first transition whose outcome and condition match. A
+//     condition that cannot be evaluated holds the run in that state; it counts as
+//     neither true nor false.
+//   - A task attempt is granted once: to the first worker that requests it or, if
+//     workers may start without a grant, to the first that reports a result. A
+//     report about an attempt that is not current changes nothing.
+//   - A user fills one seat of a quorum. Late and duplicate decisions, decisions
+//     on outdated content, and decisions by excluded or unauthorized users are
+//     rejected, and the rejection is recorded with its reason.
+//   - An environment's rules must pass before anything enters it, and again when
+//     its lock is granted.
+//   - Cancellation always completes: running tasks are told to stop, and are
+//     abandoned after a timeout.
+//   - An environment's lock is released when the work there has succeeded or was
+//     undone. If the result is unknown, the lock is kept until a user unlocks it.
+//     A released grant is never accepted again.
+//   - A retried run keeps its ID, definition and results. Reports from before the
+//     retry are never mistaken for reports about the new work.
+//   - An unfinished run always waits for something that Why can name.
 //
-// docs/semantics.md has the rules, each with the transcript that shows it. Where
-// they are:
+// docs/semantics.md lists the rules, each with a transcript that demonstrates it.
+// The code is organized as follows:
 //
-//   - step.go takes inputs apart, flow.go walks states, task.go has attempts.
-//   - kind.go says what a kind of state answers. body.go, parallel.go, foreach.go,
-//     approval.go, wait.go, emit.go, compensate.go and final.go are the kinds.
-//   - rollout.go, analysis.go and watch.go have deployments in steps, release.go
-//     those of flags, child.go runs of other workflows.
-//   - lock.go, door.go, rules.go and glass.go have environments, key.go concurrency keys.
-//   - order.go, candidates.go, admission.go and outdated.go order deployments against
-//     the live version. report.go, named.go and checks.go report them to the environment.
-//   - redeploy.go, redeploy_plan.go and preempt.go have rollbacks and restarts.
-//   - decide.go, lapse.go, content.go and remind.go have what people decide.
-//   - pause.go, cancel.go and retry.go have commands, signal.go events, notify.go and
-//     tell.go notifications.
-//   - scope.go says what expressions see, why.go and its neighbours what a run waits
-//     for, view.go what people see of it, verify.go how records are audited.
+//   - step.go dispatches inputs, flow.go moves between states, and task.go handles
+//     attempts.
+//   - kind.go defines the hooks of a state kind. body.go, parallel.go, foreach.go,
+//     approval.go, wait.go, emit.go, compensate.go and final.go implement the
+//     kinds.
+//   - rollout.go, analysis.go and metric_watch.go implement staged deployments,
+//     release.go flag releases, and child.go child runs.
+//   - lock.go, environment_entry.go, rules.go and breakglass.go handle
+//     environments, and key.go concurrency keys.
+//   - order.go, candidates.go, admission.go and outdated.go order deployments
+//     against the live version. report.go, named.go and checks.go report them to
+//     the environment.
+//   - redeploy.go, redeploy_plan.go and preempt.go implement rollbacks and
+//     restarts.
+//   - decide.go, approval_revoke.go, content.go and remind.go handle approval
+//     decisions.
+//   - pause.go, cancel.go and retry.go handle commands, signal.go events, and
+//     notify.go and notify_channel.go notifications.
+//   - scope.go defines what expressions can read, why*.go explain what a run waits
+//     for, view.go builds the API views, and verify.go audits records.
 package run
 
 import (
@@ -56,9 +64,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Definitions are what a step is decided by: the workflow and the task kinds
-// that the run was started with, and the definitions in force now, of which
-// environments, roles and channels are read.
+// Definitions holds the definitions that a step uses: the workflow and task kinds
+// that the run started with, and the active catalog (Now), which supplies
+// environments, roles and channels.
 type Definitions struct {
 	Workflow *workflows.Workflow
 	Kinds    map[string]*workflows.TaskKind
@@ -67,15 +75,16 @@ type Definitions struct {
 	// approvals of the original run's parents from it.
 	Pinned *workflows.Catalog
 
-	original *workflows.Workflow // what Workflow was derived from; see For
+	original *workflows.Workflow // the workflow that Workflow was derived from; see For
 }
 
-// Transition is what a step decided. With Record false nothing changed and
-// nothing is to be stored: a repeat, or a question about something unknown.
+// Transition is the result of a step. If Record is false, nothing changed and
+// nothing needs to be stored: the input was a duplicate or referred to something
+// unknown.
 type Transition struct {
 	Record    bool
 	Answer    record.Answer
-	At        int64 // version of the record that Answer stands in, for a repeat
+	At        int64 // for a duplicate input: the version of the record that holds the original Answer
 	Decisions []record.Decision
 	Events    []record.Emitted
 	Tasks     []*events.Task
@@ -89,38 +98,40 @@ type Transition struct {
 // without being damaged.
 const CoreVersion = 14
 
-// coreOfResults is the first version whose runs know run.error and who approved.
-const coreOfResults = 6
+// coreVersionResults is the first core version whose runs expose run.error and their
+// approvers.
+const coreVersionResults = 6
 
-// coreOfSources is the first version whose runs know of each artifact that they
-// have built what it was built from.
-const coreOfSources = 7
+// coreVersionSources is the first core version whose runs record the source of each
+// artifact that they build.
+const coreVersionSources = 7
 
-// coreOfVersions is the first version whose runs watch the live versions while they wait.
-const coreOfVersions = 13
+// coreVersionLiveWatch is the first core version whose runs watch the live versions
+// while they wait.
+const coreVersionLiveWatch = 13
 
-// Periods that no definition sets.
+// Timeouts and limits that definitions cannot configure.
 const (
-	Heartbeat         = 5 * time.Second  // how often workers report
-	HeartbeatTimeout  = 20 * time.Second // without one for so long, a worker is lost
-	cancelPatience    = 60 * time.Second // a cancelled task that does not end is given up
-	commandValidity   = 15 * time.Minute // people's commands are remembered so long, and none is valid longer
-	defaultBackoff    = 2 * time.Second
-	defaultMaxBackoff = 5 * time.Minute
-	lostAttempts      = 3              // attempts of a repeatable task whose workers are lost, where nothing else is said
-	longestAfter      = 24 * time.Hour // how long whoever refused a task may ask to wait
-	maxStops          = 10             // attempts that do not count, as their workers were stopped: a task that is longer than any worker lives has to end
-	noticeAttempts    = 5              // attempts of a notification, of runs that began before version 5
-	noticeMost        = 40             // attempts of a notification, within its time
-	noticePatience    = 24 * time.Hour // how long a notification is tried again
-	slowNotice        = time.Minute    // a notification that waits for a worker for longer is told
-	statusAttempts    = 5              // questions about what became of a lost attempt
-	notTakenNotice    = time.Hour      // a notification that no worker took by then has failed
-	maxSteps          = 200            // states entered in one step; more is a loop that waits for nothing
-	maxSeen           = 400            // commands of people that are remembered, while they could be repeated
-	maxSeenOf         = 100            // and those of one person
-	maxSaid           = 100            // words of people about one approval; more are kept where they are of as many people
-	maxEnded          = 32             // attempts whose repeated result is recognised
-	maxPath           = 32             // visits kept in the state, besides the latest one of each state; all are in the records
-	maxGiven          = 20             // approvals of one state that are kept
+	Heartbeat                = 5 * time.Second  // how often workers send heartbeats
+	HeartbeatTimeout         = 20 * time.Second // a worker is considered lost after this long without a heartbeat
+	cancelTimeout            = 60 * time.Second // a canceled task that has not stopped by then is abandoned
+	commandDedupWindow       = 15 * time.Minute // how long a command ID is kept to detect retries; no command is valid for longer
+	defaultBackoff           = 2 * time.Second
+	defaultMaxBackoff        = 5 * time.Minute
+	workerLostAttempts       = 3              // default number of attempts for a repeatable task whose workers are lost
+	longestAfter             = 24 * time.Hour // upper limit on the retry delay that a worker can request
+	maxWorkerStops           = 10             // attempts that are not counted because their worker was stopped; ends tasks that outlive every worker
+	legacyNotifyAttempts     = 5              // attempts per notification in runs that started before core version 5
+	maxNotifyAttempts        = 40             // attempts per notification within notifyRetryWindow
+	notifyRetryWindow        = 24 * time.Hour // how long a notification is retried
+	slowNotifyThreshold      = time.Minute    // a notification that waits longer for a worker is reported as delayed
+	maxStatusChecks          = 5              // status checks for a lost attempt
+	notifyStartTimeout       = time.Hour      // a notification fails if no worker has taken it by then
+	maxStatesPerStep         = 200            // states entered in one step; more indicates a loop that never waits
+	maxRecentCommands        = 400            // user commands kept to detect retries
+	maxRecentCommandsPerUser = 100            // the same limit for a single user
+	maxDecisions             = 100            // decisions kept per approval; exceeded only if they are all from different users
+	maxEndedAttempts         = 32             // finished attempts kept to detect duplicate results
+	maxPathVisits            = 32             // visits kept in the state, besides each state's latest; the records have all of them
+	maxGivenApprovals        = 20             // completed approvals kept per state
 )

@@ -11,28 +11,29 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// The value of a secret input never comes here. Whoever starts a run puts a mask
-// in its place, and keeps the value; everything that is decided, recorded and told
-// has the mask. A worker that is granted a task gets the values of the masks that
-// the definition of the task hands to it.
+// The value of a secret input never reaches this package. The caller that starts a
+// run replaces it with a mask and stores the value separately, so all decisions,
+// records and notifications contain only the mask. A worker that is granted a task
+// receives the values of the masks that the task's definition passes to it.
 
-const maskBegin, maskEnd = "(secret ", ")"
+const maskPrefix, maskSuffix = "(secret ", ")"
 
-// Mask is what stands for the value of a secret input, by a digest of it.
-func Mask(digest string) string { return maskBegin + digest + maskEnd }
+// Mask returns the placeholder for a secret value with the given digest.
+func Mask(digest string) string { return maskPrefix + digest + maskSuffix }
 
-// MaskDigest gives the digest of a mask; "" for another text.
+// MaskDigest returns the digest in a mask, or "" if the string is not a mask.
 func MaskDigest(mask string) string {
-	digest, ok := strings.CutPrefix(mask, maskBegin)
-	digest, closed := strings.CutSuffix(digest, maskEnd)
+	digest, ok := strings.CutPrefix(mask, maskPrefix)
+	digest, closed := strings.CutSuffix(digest, maskSuffix)
 	if !ok || !closed || digest == "" || strings.Trim(digest, "0123456789abcdef") != "" {
 		return ""
 	}
 	return digest
 }
 
-// HideSecrets puts masks in the place of the values of a workflow's secret inputs, which
-// it gives by their masks. What is wrong with a value is said without it.
+// HideSecrets replaces the values of a workflow's secret inputs with masks. It
+// returns the masked inputs and the secret values by mask. Errors never contain a
+// secret value.
 func HideSecrets(wf *workflows.Workflow, inputs record.Values, mask func(input, value string) string) (hidden record.Values, values map[string]string, err error) {
 	hidden, values = maps.Clone(inputs), map[string]string{}
 	for _, name := range sortedKeys(wf.Spec.Inputs) {
@@ -44,7 +45,7 @@ func HideSecrets(wf *workflows.Workflow, inputs record.Values, mask func(input, 
 		switch {
 		case !ok:
 			return nil, nil, fmt.Errorf("secret input %q must be a string", name)
-		case !matches(decl.Pattern, value):
+		case !matchesPattern(decl.Pattern, value):
 			return nil, nil, fmt.Errorf("secret input %q does not match the pattern %s", name, decl.Pattern)
 		}
 		m := mask(name, value)
@@ -53,7 +54,8 @@ func HideSecrets(wf *workflows.Workflow, inputs record.Values, mask func(input, 
 	return hidden, values, nil
 }
 
-// MissingSecrets lists the secret inputs that a workflow needs and a start does not give.
+// MissingSecrets returns the required secret inputs of a workflow that inputs does
+// not provide.
 func MissingSecrets(wf *workflows.Workflow, inputs record.Values) (names []string) {
 	for _, name := range sortedKeys(wf.Spec.Inputs) {
 		if decl := wf.Spec.Inputs[name]; decl.Secret && decl.Default == nil && inputs[name] == nil {
@@ -63,7 +65,7 @@ func MissingSecrets(wf *workflows.Workflow, inputs record.Values) (names []strin
 	return names
 }
 
-// readMask takes the mask of a secret input.
+// readMask validates that the value of a secret input is a mask or empty.
 func readMask(v any) (any, error) {
 	if text, ok := v.(string); ok && (text == "" || MaskDigest(text) != "") {
 		return text, nil
@@ -71,8 +73,8 @@ func readMask(v any) (any, error) {
 	return nil, fmt.Errorf("a secret can come only from the user who starts the run or from another secret input")
 }
 
-// masks gives the masks that the run has, by the names of its inputs.
-func (x *step) masks() map[string]string {
+// secretMasks returns the masks of the run's secret inputs, by input name.
+func (x *step) secretMasks() map[string]string {
 	var own map[string]string
 	for name, decl := range x.d.Workflow.Spec.Inputs {
 		if mask, _ := x.s.Inputs[name].(string); decl.Secret && mask != "" {
@@ -85,9 +87,9 @@ func (x *step) masks() map[string]string {
 	return own
 }
 
-// secretsIn names the secret inputs that data reads.
-func (x *step) secretsIn(all map[string]*workflows.Data) (names []string) {
-	for name := range x.masks() {
+// secretsReadBy returns the names of the secret inputs that any of the values read.
+func (x *step) secretsReadBy(all map[string]*workflows.Data) (names []string) {
+	for name := range x.secretMasks() {
 		for _, d := range all {
 			if slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "inputs" && (len(ref) == 1 || ref[1] == name) }) {
 				names = append(names, name)
@@ -99,26 +101,26 @@ func (x *step) secretsIn(all map[string]*workflows.Data) (names []string) {
 	return names
 }
 
-// hand evaluates what is handed to a task or to another run. There a mask is a
-// value, so none may come from elsewhere than the secret input: somebody could
-// have read it, and have a task send it anywhere.
-func (x *step) hand(name string, d *workflows.Data, extra map[string]any) (any, error) {
-	if masks := x.masks(); masks != nil {
-		in := record.Cut(x.lookup(extra), d.Refs())
+// evalTaskInput evaluates an input of a task or child run. Masks in the result are
+// later replaced with their values, so a mask must come only from its secret input.
+// Otherwise a user who has seen the mask could make a task send the secret anywhere.
+func (x *step) evalTaskInput(name string, d *workflows.Data, extra map[string]any) (any, error) {
+	if masks := x.secretMasks(); masks != nil {
+		in := record.Cut(x.scopeLookup(extra), d.Refs())
 		if inputs, ok := in["inputs"].(map[string]any); ok {
 			others := maps.Clone(inputs)
 			maps.DeleteFunc(others, func(name string, _ any) bool { return masks[name] != "" })
 			in["inputs"] = others
 		}
-		if holds(map[string]any(in), masks) {
-			return nil, fmt.Errorf("it reads a string that contains the placeholder %s…%s of a secret input but did not come from that input", maskBegin, maskEnd)
+		if containsMask(map[string]any(in), masks) {
+			return nil, fmt.Errorf("it reads a string that contains the placeholder %s…%s of a secret input but did not come from that input", maskPrefix, maskSuffix)
 		}
 	}
-	return x.data(name, d, extra)
+	return x.evalData(name, d, extra)
 }
 
-// holds reports whether a text with one of the masks is in a value.
-func holds(v any, masks map[string]string) bool {
+// containsMask reports whether any string in v contains one of the masks.
+func containsMask(v any, masks map[string]string) bool {
 	switch x := v.(type) {
 	case string:
 		for _, mask := range masks {
@@ -127,10 +129,10 @@ func holds(v any, masks map[string]string) bool {
 			}
 		}
 	case []any:
-		return slices.ContainsFunc(x, func(e any) bool { return holds(e, masks) })
+		return slices.ContainsFunc(x, func(e any) bool { return containsMask(e, masks) })
 	case map[string]any:
 		for k, e := range x {
-			if holds(k, masks) || holds(e, masks) {
+			if containsMask(k, masks) || containsMask(e, masks) {
 				return true
 			}
 		}
@@ -138,8 +140,8 @@ func holds(v any, masks map[string]string) bool {
 	return false
 }
 
-// Keeper is the run for which the values of this one's masks are kept: the one
-// that a person has started.
+// Keeper returns the ID of the run under which this run's secret values are stored:
+// the ancestor that a user started, or the run itself.
 func (s *State) Keeper() string {
 	if s.Parent != nil && s.Parent.Keeper != "" {
 		return s.Parent.Keeper
@@ -147,42 +149,43 @@ func (s *State) Keeper() string {
 	return s.ID
 }
 
-// SecretsOfTask gives the masks that stand for values in a task that a worker has, and
-// the run for which the values are kept.
+// SecretsOfTask returns the masks in a task that a worker holds, and the ID of the
+// run under which their values are stored.
 func SecretsOfTask(d Definitions, s *State, task, worker string) (keeper string, masks []string) {
-	x := &step{d: d.For(s), s: s, mute: true}
-	t := s.task(task)
+	x := &step{d: d.For(s), s: s, dryRun: true}
+	t := s.taskByID(task)
 	if t == nil || t.Worker != worker || t.Status != taskRunning && t.Status != taskCancelling {
 		return "", nil
 	}
-	own := x.masks()
-	for _, name := range x.secretsIn(x.activity(t).With) {
+	own := x.secretMasks()
+	for _, name := range x.secretsReadBy(x.taskActivity(t).With) {
 		masks = append(masks, own[name])
 	}
 	return s.Keeper(), masks
 }
 
-// SecretsToRetry lists the secret inputs that a run which has ended needs again to
-// begin at a state: their values are gone. No state is the last one.
+// SecretsToRetry returns the secret inputs that must be provided again to retry a
+// finished run from a state, because their values were deleted. An empty from means
+// the last state.
 func SecretsToRetry(d Definitions, s *State, from string) []string {
-	x := &step{d: d.For(s), s: s, mute: true, in: record.Input{Retry: &events.RetryRun{}}}
+	x := &step{d: d.For(s), s: s, dryRun: true, in: record.Input{Retry: &events.RetryRun{}}}
 	if from == "" {
-		from = x.lastState()
+		from = x.lastNonFinalState()
 	}
-	return x.secretsGone(from)
+	return x.missingRetrySecrets(from)
 }
 
-// secretsGone names the secret inputs that a run needs to begin again at a state,
-// and that were not given with the command.
-func (x *step) secretsGone(from string) []string {
+// missingRetrySecrets returns the secret inputs that a retry from a state needs and
+// that the command did not provide.
+func (x *step) missingRetrySecrets(from string) []string {
 	if !x.s.Done() {
 		return nil
 	}
-	return slices.DeleteFunc(x.secretsIn(x.handedFrom(from)), func(name string) bool { return x.in.Retry.Secrets[name] != "" })
+	return slices.DeleteFunc(x.secretsReadBy(x.taskInputsFrom(from)), func(name string) bool { return x.in.Retry.Secrets[name] != "" })
 }
 
-// takeSecrets takes the masks of values that were given anew.
-func (x *step) takeSecrets(given map[string]string) {
+// replaceSecrets stores the masks of secret values that were provided again.
+func (x *step) replaceSecrets(given map[string]string) {
 	if len(given) == 0 {
 		return
 	}
@@ -194,17 +197,17 @@ func (x *step) takeSecrets(given map[string]string) {
 	}
 }
 
-// handedFrom gives all data that tasks may be handed from a state on.
-func (x *step) handedFrom(from string) map[string]*workflows.Data {
+// taskInputsFrom returns the inputs of all tasks that can run from a state onward.
+func (x *step) taskInputsFrom(from string) map[string]*workflows.Data {
 	all := map[string]*workflows.Data{}
 	add := func(with map[string]*workflows.Data) {
 		for _, d := range with {
 			all[fmt.Sprint(len(all))] = d
 		}
 	}
-	states := x.ahead(from)
+	states := x.statesReachableFrom(from)
 	if last := x.d.Workflow.Spec.OnCancel; last != "" {
-		states = append(states, x.ahead(last)...)
+		states = append(states, x.statesReachableFrom(last)...)
 	}
 	for _, st := range slices.Clone(states) {
 		for _, name := range st.Compensate {

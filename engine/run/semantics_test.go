@@ -9,41 +9,41 @@ import (
 	"testing"
 )
 
-const semantics = "../../docs/semantics.md"
+const semanticsDocPath = "../../docs/semantics.md"
 
 var (
-	ruleLine  = regexp.MustCompile(`^(\d+)\. `)
-	ruleNames = regexp.MustCompile("\\(((?:`[^`]+`(?:, )?)+)\\)$")
-	quoted    = regexp.MustCompile("`([^`]+)`")
+	ruleLinePattern      = regexp.MustCompile(`^(\d+)\. `)
+	ruleCitationsPattern = regexp.MustCompile("\\(((?:`[^`]+`(?:, )?)+)\\)$")
+	backtickedPattern    = regexp.MustCompile("`([^`]+)`")
 )
 
-// TestEveryRuleNamesWhatShowsItAndEveryTranscriptShowsARule compares
-// docs/semantics.md with the transcripts, and with the tests beside the
-// aggregates, and here, where there is none.
-func TestEveryRuleNamesWhatShowsItAndEveryTranscriptShowsARule(t *testing.T) {
-	page, err := os.ReadFile(semantics)
+// TestSemantics_RulesAndTranscriptsMatch checks that every rule in docs/semantics.md
+// cites a transcript or a test in engine, engine/env or engine/run, and that every
+// transcript is cited.
+func TestSemantics_RulesAndTranscriptsMatch(t *testing.T) {
+	page, err := os.ReadFile(semanticsDocPath)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests := sourceOfTests(t, "..") + sourceOfTests(t, "../env") + sourceOfTests(t, ".")
+	tests := readTestSources(t, "..") + readTestSources(t, "../env") + readTestSources(t, ".")
 	shown, section, n := map[string]bool{}, "", 0
 	for _, line := range strings.Split(string(page), "\n") {
 		if name, is := strings.CutPrefix(line, "## "); is {
 			section, n = name, 0
 		}
-		m := ruleLine.FindStringSubmatch(line)
+		m := ruleLinePattern.FindStringSubmatch(line)
 		if m == nil {
 			continue
 		}
 		if n++; m[1] != strconv.Itoa(n) {
 			t.Errorf("%s: rule %s is number %d", section, m[1], n)
 		}
-		names := ruleNames.FindStringSubmatch(line)
+		names := ruleCitationsPattern.FindStringSubmatch(line)
 		if names == nil {
 			t.Errorf("%s %d names neither a transcript nor a test", section, n)
 			continue
 		}
-		for _, q := range quoted.FindAllStringSubmatch(names[1], -1) {
+		for _, q := range backtickedPattern.FindAllStringSubmatch(names[1], -1) {
 			shown[q[1]] = true
 			if strings.HasPrefix(q[1], "Test") {
 				if !strings.Contains(tests, "func "+q[1]+"(") {
@@ -65,7 +65,7 @@ func TestEveryRuleNamesWhatShowsItAndEveryTranscriptShowsARule(t *testing.T) {
 	}
 }
 
-func sourceOfTests(t *testing.T, dir string) string {
+func readTestSources(t *testing.T, dir string) string {
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)

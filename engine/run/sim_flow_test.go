@@ -14,25 +14,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// lever is a concurrency key in a simulation.
-type lever struct {
+// simKey is a concurrency key in a simulation.
+type simKey struct {
 	name  string
 	state *env.Key
 }
 
-func (s *sim) lever(name string) *lever {
-	if s.levers[name] == nil {
-		s.levers[name] = &lever{name: name}
+func (s *sim) concurrencyKey(name string) *simKey {
+	if s.keys[name] == nil {
+		s.keys[name] = &simKey{name: name}
 	}
-	return s.levers[name]
+	return s.keys[name]
 }
 
-// pull gives a key an input, on its state in memory and as stored.
-func (s *sim) pull(k *lever, in record.Input) record.Answer {
-	in = through(s.t, in)
+// stepKey applies an input to a key, on both its in-memory and its stored state.
+func (s *sim) stepKey(k *simKey, in record.Input) record.Answer {
+	in = jsonRoundTrip(s.t, in)
 	var stored *env.Key
 	if k.state != nil {
-		stored = through(s.t, k.state)
+		stored = jsonRoundTrip(s.t, k.state)
 	}
 	tr := env.StepKey(k.name, k.state, in, s.clock)
 	again := env.StepKey(k.name, stored, in, s.clock)
@@ -47,11 +47,11 @@ func (s *sim) pull(k *lever, in record.Input) record.Answer {
 	return tr.Answer
 }
 
-// toRun gives a run a message. A start makes the run, with the definitions
-// that its parent has.
-func (s *sim) toRun(id string, in record.Input) record.Answer {
-	if i := slices.IndexFunc(s.worlds, func(w *world) bool { return w.id == id }); i >= 0 {
-		return s.do(s.worlds[i], in)
+// deliverToRun delivers a message to a run. A start creates the run with its
+// parent's definitions.
+func (s *sim) deliverToRun(id string, in record.Input) record.Answer {
+	if i := slices.IndexFunc(s.runs, func(w *runFixture) bool { return w.id == id }); i >= 0 {
+		return s.stepRun(s.runs[i], in)
 	}
 	if in.Kind != record.InStart {
 		return record.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no such run"}
@@ -62,28 +62,28 @@ func (s *sim) toRun(id string, in record.Input) record.Answer {
 			pinned = c
 		}
 	}
-	w := s.newWorld(in.Start.Workflow)
-	w.id, w.d = id, run.Definitions{Workflow: pinned.Workflows[in.Start.Workflow], Kinds: pinned.Kinds, Now: s.cat}
-	w.apply(s.cat)
-	s.worlds = append(s.worlds, w)
-	a := s.do(w, in)
+	w := s.newCheckedFixture(in.Start.Workflow)
+	w.id, w.defs = id, run.Definitions{Workflow: pinned.Workflows[in.Start.Workflow], Kinds: pinned.Kinds, Now: s.cat}
+	w.activateCatalog(s.cat)
+	s.runs = append(s.runs, w)
+	a := s.stepRun(w, in)
 	if w.state == nil {
 		s.t.Fatalf("the child %s is refused: %+v", in.Start.Workflow, a)
 	}
 	return a
 }
 
-func (s *sim) newWorld(workflow string) *world {
-	w := newWorld(s.t, s.cats[0], workflow)
+func (s *sim) newCheckedFixture(workflow string) *runFixture {
+	w := newRunFixture(s.t, s.cats[0], workflow)
 	for _, c := range s.cats {
-		w.cats[c.Digest] = c
+		w.catalogs[c.Digest] = c
 	}
-	w.observe = func(in record.Input, tr run.Transition) { s.check(w, in, tr) }
+	w.onTransition = func(in record.Input, tr run.Transition) { s.checkTransition(w, in, tr) }
 	return w
 }
 
-// signal is an event that may come, as the record of the event tells it.
-func (s *sim) signal(w *world) record.Input {
+// randomSignal returns a random event as a signal input.
+func (s *sim) randomSignal(w *runFixture) record.Input {
 	s.seq++
 	typ := rapid.SampledFrom([]string{"sim.ready.now", "sim.ready.now", "sim.alert", "sim.other"}).Draw(s.t, "type")
 	data := rapid.SampledFrom([]string{`{"severity": 1}`, `{"severity": 2}`, `{"severity": 3}`, `{"severity": 5}`, `{"severity": "high"}`, `{}`}).Draw(s.t, "data")
@@ -91,13 +91,13 @@ func (s *sim) signal(w *world) record.Input {
 }
 
 func signalInput(id, typ, data string) record.Input {
-	raw, _ := json.Marshal(events.Event{ID: id, Source: "sim", Type: typ, Data: []byte(data)}) // texts always encode
+	raw, _ := json.Marshal(events.Event{ID: id, Source: "sim", Type: typ, Data: []byte(data)}) // strings always encode
 	return record.Input{ID: "signal:" + id, Kind: record.InSignal, By: "event:sim",
 		Signal: &record.Signal{Cause: events.Cause{ID: id, Source: "sim", Type: typ}, Event: raw}}
 }
 
-// order is a person's command that pauses a run, lets it go on or begin again.
-func (s *sim) order(w *world, what, who string) record.Input {
+// userCommand returns a pause, resume or retry command.
+func (s *sim) userCommand(w *runFixture, what, who string) record.Input {
 	s.seq++
 	id := fmt.Sprint("c", s.seq)
 	in := record.Input{ID: id, By: who}
@@ -109,17 +109,17 @@ func (s *sim) order(w *world, what, who string) record.Input {
 	default:
 		from := ""
 		if rapid.Bool().Draw(s.t, "from a state") {
-			from = rapid.SampledFrom(slices.Sorted(maps.Keys(w.d.Workflow.Spec.States))).Draw(s.t, "state")
+			from = rapid.SampledFrom(slices.Sorted(maps.Keys(w.defs.Workflow.Spec.States))).Draw(s.t, "state")
 		}
 		in.Kind, in.Retry = record.InRetry, &events.RetryRun{ID: id, Run: w.id, From: from}
 	}
 	return in
 }
 
-// lookAtFlow checks what must be true of keys, of pauses and of children.
-func (s *sim) lookAtFlow() {
+// checkKeysAndChildren checks the invariants of concurrency keys and child runs.
+func (s *sim) checkKeysAndChildren() {
 	holders := map[string]string{}
-	for _, w := range s.worlds {
+	for _, w := range s.runs {
 		st := w.state
 		if k := st.Key; k != nil && k.Grant > 0 {
 			if other := holders[k.Key]; other != "" {
@@ -133,7 +133,7 @@ func (s *sim) lookAtFlow() {
 		if st.Parent == nil {
 			continue
 		}
-		parent := s.world(st.Parent.Run)
+		parent := s.runByID(st.Parent.Run)
 		waited := slices.ContainsFunc(parent.state.Tasks, func(t *run.Task) bool { return t.Child == w.id && t.Status != "done" })
 		if !st.Done() && !waited {
 			s.t.Fatalf("%s goes on, and its parent %s does not wait for it", w.id, parent.id)
@@ -144,8 +144,8 @@ func (s *sim) lookAtFlow() {
 	}
 }
 
-// checkPause checks that a paused run begins nothing.
-func (s *sim) checkPause(w *world, before *run.State, in record.Input, tr run.Transition) {
+// checkPause checks that a paused run starts nothing.
+func (s *sim) checkPause(w *runFixture, before *run.State, in record.Input, tr run.Transition) {
 	if before == nil || before.Paused == nil || !tr.Record || tr.State.Paused == nil {
 		return
 	}

@@ -8,21 +8,22 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Each stale report makes a record, so there are bounds: it is about a task
-// that the run had in one of its latest visits, and there are not too many in
-// the time for which repeats are recognised.
+// Each stale report creates a record, so they are limited: a report is recorded only
+// if it concerns a task from one of the latest visits, and only a limited number are
+// recorded within commandDedupWindow.
 const (
-	maxStale    = 32
-	staleVisits = 32
+	maxStaleReports     = 32
+	staleLookbackVisits = 32
 )
 
-// stale records, once, that somebody reported on an attempt that is not theirs.
-func (x *step) stale(a *record.Attempt) {
+// recordStaleReport records, once, that a worker reported on an attempt that it does
+// not hold.
+func (x *step) recordStaleReport(a *record.Attempt) {
 	n := 0
 	for _, s := range x.s.Seen {
-		if s.is(a.Task, x.in.Kind, a.Worker) {
+		if s.matches(a.Task, x.in.Kind, a.Worker) {
 			x.out.At = s.V
-			x.unrecorded(events.StatusStale, "", s.Answer.Reason)
+			x.replyWithoutRecord(events.StatusStale, "", s.Answer.Reason)
 			return
 		}
 		if s.Kind == record.InAttemptFinish {
@@ -30,53 +31,53 @@ func (x *step) stale(a *record.Attempt) {
 		}
 	}
 	reason := "the attempt is no longer current or belongs to another worker"
-	if n >= maxStale || !x.had(a.Task) {
-		x.unrecorded(events.StatusStale, "", reason)
+	if n >= maxStaleReports || !x.isKnownAttempt(a.Task) {
+		x.replyWithoutRecord(events.StatusStale, "", reason)
 		return
 	}
 	x.out.Answer = record.Answer{Status: events.StatusStale, Reason: reason}
-	x.remember(a.Task, a.Worker)
+	x.rememberResponse(a.Task, a.Worker)
 	x.emit(events.TaskRefused, events.Happening{State: x.s.At, Worker: a.Worker, Reason: reason})
 }
 
-// had reports whether the run had a task of this id. Ids are derived, so they
-// need not be kept to be known again.
-func (x *step) had(id string) bool {
+// isKnownAttempt reports whether id belongs to a recent attempt of this run. IDs are
+// derived, so they can be recognized without being stored.
+func (x *step) isKnownAttempt(id string) bool {
 	for _, st := range x.d.Workflow.Ordered() {
 		visits := x.s.Visits[st.Name]
-		for visit := max(1, visits-staleVisits+1); visit <= visits; visit++ {
+		for visit := max(1, visits-staleLookbackVisits+1); visit <= visits; visit++ {
 			switch st.Kind() {
 			case "parallel":
 				for _, b := range st.Branches() {
-					if x.tried(id, st.Name+"."+b.Name, visit, &b.Body) {
+					if x.matchesAttemptAt(id, st.Name+"."+b.Name, visit, &b.Body) {
 						return true
 					}
 				}
 			case "task", "deploy":
-				if x.tried(id, st.Name, visit, &st.Body) {
+				if x.matchesAttemptAt(id, st.Name, visit, &st.Body) {
 					return true
 				}
 			}
 		}
 	}
 	for i, f := range x.d.Workflow.Spec.Finally {
-		if x.s.Phase != phaseRunning && x.triedPart(id, fmt.Sprintf("finally.%d", i+1), x.s.Ends, 0, mostAttempts(&f.Activity)) {
+		if x.s.Phase != phaseRunning && x.matchesAttemptOfPart(id, fmt.Sprintf("finally.%d", i+1), x.s.Ends, 0, maxAttemptsOf(&f.Activity)) {
 			return true
 		}
 	}
-	for n := max(1, x.s.Notes-staleVisits+1); n <= x.s.Notes; n++ {
-		if x.triedPart(id, fmt.Sprintf("notify.%d", n), 0, 0, noticeRetry(x.s.Core > 0).Attempts) {
+	for n := max(1, x.s.Notes-staleLookbackVisits+1); n <= x.s.Notes; n++ {
+		if x.matchesAttemptOfPart(id, fmt.Sprintf("notify.%d", n), 0, 0, notifyRetryPolicy(x.s.Core > 0).Attempts) {
 			return true
 		}
 	}
-	return x.hadPart(id)
+	return x.isKnownAuxiliaryAttempt(id)
 }
 
-// hadPart reports whether id is that of one of the latest undos and samples.
-func (x *step) hadPart(id string) bool {
-	for part := max(1, x.s.Parts-staleVisits+1); part <= x.s.Parts; part++ {
-		for _, path := range x.partPaths() {
-			if x.triedPart(id, path, 0, part, lostAttempts) {
+// isKnownAuxiliaryAttempt reports whether id belongs to a recent undo or sample.
+func (x *step) isKnownAuxiliaryAttempt(id string) bool {
+	for part := max(1, x.s.Parts-staleLookbackVisits+1); part <= x.s.Parts; part++ {
+		for _, path := range x.auxiliaryTaskPaths() {
+			if x.matchesAttemptOfPart(id, path, 0, part, workerLostAttempts) {
 				return true
 			}
 		}
@@ -84,11 +85,11 @@ func (x *step) hadPart(id string) bool {
 	return false
 }
 
-// partPaths are the paths at which undos and samples can have been.
-func (x *step) partPaths() []string {
+// auxiliaryTaskPaths returns the possible paths of undo and sample tasks.
+func (x *step) auxiliaryTaskPaths() []string {
 	var paths []string
 	add := func(path string, b *workflows.Body) {
-		paths = append(paths, undoPath+path)
+		paths = append(paths, undoPathPrefix+path)
 		if d := b.Rollout(); d != nil {
 			for _, m := range d.Analysis {
 				paths = append(paths, path+"."+m.Name)
@@ -101,51 +102,51 @@ func (x *step) partPaths() []string {
 		}
 		add(st.Name, &st.Body)
 	}
-	for _, t := range x.s.Tasks { // members
-		if b := x.bodyAt(t.definedAt()); b != nil && t.Of == "" {
+	for _, t := range x.s.Tasks { // covers forEach members
+		if b := x.bodyAt(t.definitionPath()); b != nil && t.Of == "" {
 			add(t.Path, b)
 		}
 	}
 	return paths
 }
 
-// tried reports whether id is that of an attempt at a path, or of a question
-// about what became of one.
-func (x *step) tried(id, path string, visit int, b *workflows.Body) bool {
+// matchesAttemptAt reports whether id belongs to an attempt at a path, or to a
+// status check of one.
+func (x *step) matchesAttemptAt(id, path string, visit int, b *workflows.Body) bool {
 	steps := 0
 	if b.Deploy != nil {
 		steps = len(b.Deploy.Expanded())
 		if b.Deploy.Resume != "" {
-			steps = len(x.steps(&Task{Path: b.Deploy.Resume}))
+			steps = len(x.rolloutSteps(&Task{Path: b.Deploy.Resume}))
 		}
 	}
 	for part := range steps + 1 {
-		if x.triedPart(id, path, visit, part, mostAttempts(&b.Activity)) {
+		if x.matchesAttemptOfPart(id, path, visit, part, maxAttemptsOf(&b.Activity)) {
 			return true
 		}
 	}
 	return false
 }
 
-// mostAttempts is how many attempts a task can have.
-func mostAttempts(a *workflows.Activity) int {
-	most := lostAttempts
+// maxAttemptsOf returns the maximum number of attempts that a task can have.
+func maxAttemptsOf(a *workflows.Activity) int {
+	limit := workerLostAttempts
 	if a.Retry != nil {
-		most = max(most, a.Retry.Attempts)
+		limit = max(limit, a.Retry.Attempts)
 	}
 	for _, line := range a.RetryOn {
-		most += line.Attempts
+		limit += line.Attempts
 	}
-	return most
+	return limit
 }
 
-func (x *step) triedPart(id, path string, visit, part, attempts int) bool {
+func (x *step) matchesAttemptOfPart(id, path string, visit, part, attempts int) bool {
 	for attempt := 1; attempt <= attempts; attempt++ {
 		first := attemptID(x.s.ID, path, visit, attempt, "", 0, part)
 		if id == first {
 			return true
 		}
-		for asked := 1; asked <= statusAttempts; asked++ {
+		for asked := 1; asked <= maxStatusChecks; asked++ {
 			if id == attemptID(x.s.ID, path, visit, attempt, first, asked, part) {
 				return true
 			}
@@ -154,9 +155,9 @@ func (x *step) triedPart(id, path string, visit, part, attempts int) bool {
 	return false
 }
 
-// attemptID is the identity of an attempt. lost is the attempt whose fate it
-// asks for, asked how often that was asked; part tells apart what is done one
-// after the other at one path in one visit.
+// attemptID derives the ID of an attempt. For a status check, lost is the ID of the
+// lost attempt and asked is the number of the check. part distinguishes consecutive
+// tasks at the same path in one visit.
 func attemptID(run, path string, visit, attempt int, lost string, asked, part int) string {
 	if part == 0 {
 		return record.Derive("task", run, path, visit, attempt, lost, asked)

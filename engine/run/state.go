@@ -14,42 +14,42 @@ import (
 // Phases of a run.
 const (
 	phaseRunning = "running"
-	phaseFinally = "finally" // the outcome stands, closing tasks run
+	phaseFinally = "finally" // the outcome is decided and the finally tasks are running
 	phaseDone    = "done"
 )
 
-// State is all that is known of a run after a record. Times are milliseconds
-// since 1970 UTC, 0 for none. It is stored in every record, so it stays small:
-// large values are references.
+// State is the complete state of a run after a record. Times are Unix milliseconds,
+// or 0 if unset. The state is stored in every record, so it must stay small: large
+// values are stored by reference.
 type State struct {
 	ID          string                   `json:"id"`
 	Workflow    string                   `json:"wf"`
 	Def         string                   `json:"def"`              // digest of the workflow
-	Catalog     string                   `json:"start"`            // digest of the definitions it was started with
-	Origin      *events.Origin           `json:"origin,omitempty"` // where the workflow came from, as far as known
+	Catalog     string                   `json:"start"`            // digest of the catalog that the run started with
+	Origin      *events.Origin           `json:"origin,omitempty"` // where the workflow came from, if known
 	Title       string                   `json:"title"`
 	Labels      map[string]string        `json:"labels,omitempty"`
 	Inputs      record.Values            `json:"inputs,omitempty"`
 	RequestedBy string                   `json:"by"`
 	Cause       *events.Cause            `json:"cause,omitempty"`
 	Authors     []string                 `json:"authors,omitempty"`
-	AuthorsSet  bool                     `json:"authorsSet,omitempty"` // false: nobody has said yet who wrote the change
-	AuthorsOf   string                   `json:"authorsOf,omitempty"`  // why these are the authors, where that is not plain
-	Unsaid      map[string]string        `json:"unsaid,omitempty"`     // by path of a task: why it could not find out who wrote what it built
-	People      map[string][]string      `json:"people,omitempty"`     // identities of those whom the run remembers, by the names that they had
-	Starter     []string                 `json:"starter,omitempty"`    // other names that RequestedBy had when the run began, or since
-	Groups      map[string][]string      `json:"groups,omitempty"`     // that the logins of people proved when they last decided, by name
-	Subject     string                   `json:"subject,omitempty"`    // first line of the change, as the build reported it
-	Source      record.Source            `json:"source,omitzero"`      // what was built, as the build reported it
-	Ran         map[string]record.Source `json:"ran,omitempty"`        // what ran in environments when the run started
+	AuthorsSet  bool                     `json:"authorsSet,omitempty"` // false until the authors of the change have been reported
+	AuthorsOf   string                   `json:"authorsOf,omitempty"`  // how the authors were determined, if that needs explaining
+	Unsaid      map[string]string        `json:"unsaid,omitempty"`     // by task path: why the build could not determine its authors
+	People      map[string][]string      `json:"people,omitempty"`     // identities of the users involved in the run, by the user name that they had
+	Starter     []string                 `json:"starter,omitempty"`    // other names that RequestedBy has had since the run started
+	Groups      map[string][]string      `json:"groups,omitempty"`     // by user: login groups at the time of their last decision
+	Subject     string                   `json:"subject,omitempty"`    // subject line of the change, as reported by the build
+	Source      record.Source            `json:"source,omitzero"`      // the source that was built, as reported by the build
+	Ran         map[string]record.Source `json:"ran,omitempty"`        // by environment: the source that was live when the run started
 
-	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // who began the run again to put something older back, and is its starter since
-	Back         string                     `json:"back,omitempty"`         // what is newer than what a run that began again would put there
-	Beside       map[string][]record.Source `json:"beside,omitempty"`       // and what was deployed there of other repositories
-	Built        map[string]record.Source   `json:"built,omitempty"`        // by artifact: what it was built from; before version 7 only where that is not Source
+	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // the user whose retry restores an older version; counts as the starter from then on
+	Back         string                     `json:"back,omitempty"`         // text that describes the newer deployments that a retry would replace
+	Beside       map[string][]record.Source `json:"beside,omitempty"`       // by environment: live sources from other repositories, in addition to Ran
+	Built        map[string]record.Source   `json:"built,omitempty"`        // source by artifact digest; before core version 7, only those that differ from Source
 
-	Beat      int64 `json:"beat"`      // how often workers report, in milliseconds
-	BeatLimit int64 `json:"beatLimit"` // without a report for so long, a worker is lost
+	Beat      int64 `json:"beat"`      // heartbeat interval in milliseconds
+	BeatLimit int64 `json:"beatLimit"` // heartbeat timeout in milliseconds
 	StartedAt int64 `json:"t0"`
 	EndedAt   int64 `json:"t1,omitempty"`
 	Now       int64 `json:"t"` // time of the last record
@@ -57,78 +57,78 @@ type State struct {
 	Phase    string                        `json:"phase"`
 	Outcome  string                        `json:"outcome,omitempty"`
 	Error    *events.TaskError             `json:"error,omitempty"`
-	At       string                        `json:"at"`    // the state it is in
-	Visit    int                           `json:"visit"` // which visit of it this is, from 1
+	At       string                        `json:"at"`    // name of the current state
+	Visit    int                           `json:"visit"` // 1-based visit number of the current state
 	Visits   map[string]int                `json:"visits,omitempty"`
 	Path     []Visited                     `json:"path,omitempty"`
-	Values   record.Values                 `json:"values,omitempty"`  // outputs by state; of a parallel state by branch
-	Tasks    []*Task                       `json:"tasks,omitempty"`   // of the present state, closing ones, notifications under way
-	Open     *Approval                     `json:"open,omitempty"`    // the approval that is asked for now
-	Given    []*Approval                   `json:"given,omitempty"`   // approvals that succeeded
-	WakeAt   int64                         `json:"wakeAt,omitempty"`  // end of a wait
-	LookAt   int64                         `json:"lookAt,omitempty"`  // when rules that read the time are looked at again
-	Grants   map[string]int64              `json:"grants,omitempty"`  // environments that are ours, with the grant's number
-	Taken    map[string]int64              `json:"taken,omitempty"`   // number of the newest grant that was taken, by environment
-	Kept     map[string]string             `json:"kept,omitempty"`    // environments that stay locked, with the reason: nobody knows what is there
+	Values   record.Values                 `json:"values,omitempty"`  // outputs by state; for a parallel state, by branch within it
+	Tasks    []*Task                       `json:"tasks,omitempty"`   // tasks of the current state, finally tasks and pending notifications
+	Open     *Approval                     `json:"open,omitempty"`    // the pending approval
+	Given    []*Approval                   `json:"given,omitempty"`   // completed approvals
+	WakeAt   int64                         `json:"wakeAt,omitempty"`  // when the current wait ends
+	LookAt   int64                         `json:"lookAt,omitempty"`  // when time-dependent rules are next evaluated
+	Grants   map[string]int64              `json:"grants,omitempty"`  // by environment: grant number of the lock that the run holds
+	Taken    map[string]int64              `json:"taken,omitempty"`   // by environment: the highest grant number that the run has accepted
+	Kept     map[string]string             `json:"kept,omitempty"`    // by environment: why it stays locked, typically because its contents are unknown
 	KeptFor  map[string]string             `json:"keptFor,omitempty"` // by environment in Kept: the path of the task whose result is unknown, or ""
-	Put      map[string]*record.Deployment `json:"put,omitempty"`     // what this run deployed, until the lock is given back
-	There    map[string]*record.Deployment `json:"there,omitempty"`   // what was deployed when the lock was granted
-	Held     *Held                         `json:"held,omitempty"`    // an arm or rule could not be evaluated
-	Message  string                        `json:"message,omitempty"` // of the end that the run has come to, one line
+	Put      map[string]*record.Deployment `json:"put,omitempty"`     // by environment: what the run deployed, until the lock is released
+	There    map[string]*record.Deployment `json:"there,omitempty"`   // by environment: what was deployed when the lock was granted
+	Held     *Held                         `json:"held,omitempty"`    // set if a transition or rule could not be evaluated
+	Message  string                        `json:"message,omitempty"` // one-line message of the final state
 	Cancel   *Cancelled                    `json:"cancel,omitempty"`
-	Paused   *Cancelled                    `json:"paused,omitempty"`   // who paused it
+	Paused   *Cancelled                    `json:"paused,omitempty"`   // who paused the run
 	Key      *Key                          `json:"key,omitempty"`      // the concurrency key
-	Parent   *record.Parent                `json:"parent,omitempty"`   // the run that waits for this one
-	Outputs  record.Values                 `json:"outputs,omitempty"`  // of the run, when it has succeeded
-	Each     *Each                         `json:"each,omitempty"`     // progress of the forEach state that it is in
-	Effects  []*Effect                     `json:"effects,omitempty"`  // what was begun and may have to be undone, in order
-	Undoing  *Undoing                      `json:"undoing,omitempty"`  // a compensation that goes on
-	Parts    int                           `json:"parts,omitempty"`    // how many undos and samples were asked for, for their ids
-	Leaving  *Leaving                      `json:"leaving,omitempty"`  // an event has come: the arm is taken when all work has stopped
-	Over     *Over                         `json:"over,omitempty"`     // the state is over, and the paused run does not leave it yet
-	Winner   string                        `json:"winner,omitempty"`   // of a parallel state that joins any or race: the branch that decided
-	Listen   []string                      `json:"listen,omitempty"`   // types of events that the run listens for now; a final * matches any rest
-	Doors    map[string]*Door              `json:"doors,omitempty"`    // what environments said of themselves, while the run wants to enter
-	Heard    map[string]int64              `json:"heard,omitempty"`    // number of the newest of these, by environment
-	Off      map[string]string             `json:"off,omitempty"`      // by place of a flag that the run releases: who has switched it off, and why
-	Glass    map[string]*Cancelled         `json:"glass,omitempty"`    // environments whose glass was broken for this run, and by whom
-	Broken   []*Glass                      `json:"broken,omitempty"`   // all glass that was ever broken for this run, with its reviews
-	Anew     map[string]bool               `json:"anew,omitempty"`     // environments that stayed ours when the run had ended: begun again, it enters them like others
-	Undone   map[string][]string           `json:"undone,omitempty"`   // by environment: artifacts taken back, until that is told with the lock
-	Proofs   map[string]*record.Proof      `json:"proofs,omitempty"`   // by environment and artifact: whether it succeeded there
-	Attested []map[string]any              `json:"attested,omitempty"` // attestations of what is released
-	Outbox   []record.Send                 `json:"outbox,omitempty"`   // sent to others, not answered yet
-	Sent     int64                         `json:"sent,omitempty"`     // how many were sent, for their ids
-	Seen     []Seen                        `json:"seen,omitempty"`     // people's commands, while they could be repeated
-	Ended    []Ended                       `json:"ended,omitempty"`    // the latest attempts that reported their result
-	Told     []bool                        `json:"told,omitempty"`     // by notify rule: whether its condition held last
-	Ends     int                           `json:"ends,omitempty"`     // how often the run has come to its end, for the ids of closing tasks
-	Notes    int                           `json:"notes,omitempty"`    // how many notifications were made, for their paths
-	Later    []*Note                       `json:"later,omitempty"`    // notifications that wait for the end of a quiet time
-	Untold   []Untold                      `json:"untold,omitempty"`   // channels that did not get the last message to them
-	URL      string                        `json:"url,omitempty"`      // what people reach the server by, as far as it knows
-	Core     int                           `json:"core,omitempty"`     // version of the core that it began with, 0 before 5
-	Slim     bool                          `json:"slim,omitempty"`     // it repeats of its large results only what it reads
-	Quotes   bool                          `json:"quotes,omitempty"`   // its messages show which lines come from inputs
-	Whole    map[string]int64              `json:"whole,omitempty"`    // by state: the record in which all of its outputs stand, where Values has a part
+	Parent   *record.Parent                `json:"parent,omitempty"`   // the parent run, which waits for this one
+	Outputs  record.Values                 `json:"outputs,omitempty"`  // outputs of the run, set on success
+	Each     *Each                         `json:"each,omitempty"`     // progress of the current forEach state
+	Effects  []*Effect                     `json:"effects,omitempty"`  // started work that may need to be undone, in order
+	Undoing  *Undoing                      `json:"undoing,omitempty"`  // the compensation in progress
+	Parts    int                           `json:"parts,omitempty"`    // number of undo and sample tasks created, used for their IDs
+	Leaving  *Leaving                      `json:"leaving,omitempty"`  // a transition that is taken once all work has stopped
+	Over     *Over                         `json:"over,omitempty"`     // result of a finished state that the paused run has not left yet
+	Winner   string                        `json:"winner,omitempty"`   // the deciding branch of a parallel state with join any or race
+	Listen   []string                      `json:"listen,omitempty"`   // event types that the run listens for; a trailing * matches any suffix
+	Doors    map[string]*Door              `json:"doors,omitempty"`    // by environment that the run wants to enter: whether it is open
+	Heard    map[string]int64              `json:"heard,omitempty"`    // by environment: sequence number of its latest status report
+	Off      map[string]string             `json:"off,omitempty"`      // by flag placement that the run releases to: who turned the flag off, and why
+	Glass    map[string]*Cancelled         `json:"glass,omitempty"`    // by environment: the active emergency override and who used it
+	Broken   []*Glass                      `json:"broken,omitempty"`   // all emergency overrides ever used for this run, with their reviews
+	Anew     map[string]bool               `json:"anew,omitempty"`     // environments that stayed locked when the run ended; a retry must pass their entry checks again
+	Undone   map[string][]string           `json:"undone,omitempty"`   // by environment: rolled-back artifacts, to be reported when the lock is released
+	Proofs   map[string]*record.Proof      `json:"proofs,omitempty"`   // by environment and artifact: whether the artifact succeeded there
+	Attested []map[string]any              `json:"attested,omitempty"` // attestations of the artifacts being released
+	Outbox   []record.Send                 `json:"outbox,omitempty"`   // messages to other aggregates that await a response
+	Sent     int64                         `json:"sent,omitempty"`     // number of messages sent, used for their IDs
+	Seen     []Seen                        `json:"seen,omitempty"`     // recent commands, kept to detect retries
+	Ended    []Ended                       `json:"ended,omitempty"`    // recently finished attempts, kept to detect duplicate results
+	Told     []bool                        `json:"told,omitempty"`     // by notify rule: whether its condition was true when last evaluated
+	Ends     int                           `json:"ends,omitempty"`     // how many times the run has finished, used for the IDs of finally tasks
+	Notes    int                           `json:"notes,omitempty"`    // number of notification tasks created, used for their paths
+	Later    []*Note                       `json:"later,omitempty"`    // notifications deferred until quiet hours end
+	Untold   []Untold                      `json:"untold,omitempty"`   // channels whose last notification could not be delivered
+	URL      string                        `json:"url,omitempty"`      // external URL of the server, if known
+	Core     int                           `json:"core,omitempty"`     // core version that the run started with; 0 before version 5
+	Slim     bool                          `json:"slim,omitempty"`     // whether large outputs that the workflow does not read are pruned from later records
+	Quotes   bool                          `json:"quotes,omitempty"`   // whether notifications quote the lines that come from inputs
+	Whole    map[string]int64              `json:"whole,omitempty"`    // by state with pruned outputs: the record that holds all of them
 
-	RemindedAt int64 `json:"remindedAt,omitempty"` // when people were last reminded of broken glass
+	RemindedAt int64 `json:"remindedAt,omitempty"` // when the last reminder to review an emergency override was sent
 
 	Redeploy     *record.Redeploy                 `json:"redeploy,omitempty"`     // set for a rollback or restart
-	KeptVotes    []*Approval                      `json:"keptVotes,omitempty"`    // of a restart: the approvals of the live deployment, until they are used
+	KeptVotes    []*Approval                      `json:"keptVotes,omitempty"`    // for a restart: the approvals of the live deployment, until they are used
 	EventAt      int64                            `json:"eventAt,omitempty"`      // the sender's time of the event that started the run
-	Retried      bool                             `json:"retried,omitempty"`      // a person retried it or a parent, so its deployments are never outdated
+	Retried      bool                             `json:"retried,omitempty"`      // a user retried the run or a parent, so its deployments are never outdated
 	Ancestry     map[string]events.CommitAncestry `json:"ancestry,omitempty"`     // by commit
 	LabelCommits map[string]string                `json:"labelCommits,omitempty"` // by digest; see record.Artifact.LabelCommit
 	Reads        map[string]record.Values         `json:"reads,omitempty"`        // the values of deployed(), by name
 	Orders       map[string]Order                 `json:"orders,omitempty"`       // by environment
-	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // by environment whose lock it holds
+	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // by environment whose lock the run holds
 	Rechecks     map[string][]string              `json:"rechecks,omitempty"`     // by environment: keys of the proofs that were requested again with its lock
 	FailedChecks map[string][]string              `json:"failedChecks,omitempty"` // by environment: states that did not succeed after a deployment there
 	Preempted    map[string]*record.Preemption    `json:"preempted,omitempty"`    // by environment: the rollback that waits for it
 }
 
-// Visited is one visit of a state.
+// Visited is one visit to a state.
 type Visited struct {
 	State   string            `json:"s"`
 	Visit   int               `json:"n"`
@@ -138,102 +138,102 @@ type Visited struct {
 	Error   *events.TaskError `json:"e,omitempty"`
 }
 
-// Statuses of a task.
+// Task statuses.
 const (
-	taskLocked     = "locked"  // waits for its environment
-	taskQueued     = "queued"  // published, no worker has it
-	taskRunning    = "running" // granted to a worker
-	taskBackoff    = "backoff" // failed, to be tried again at RetryAt
-	taskCancelling = "cancelling"
-	taskBetween    = "between"   // a deployment that is to begin its next step
-	taskPausing    = "pausing"   // a step of a deployment that waits
-	taskAnalyzing  = "analyzing" // a step of a deployment that judges its metrics
-	taskAsking     = "asking"    // a step of a deployment that waits for people
-	taskSharing    = "sharing"   // a release of a flag whose place has not answered yet
-	taskUndoing    = "undoing"   // a deployment that is being undone
-	taskParked     = "paused"    // would be published, but the run is paused
-	taskBarred     = "barred"    // its pool does not take it
-	taskChild      = "child"     // a child run that goes on
-	taskStopping   = "stopping"  // a child run that was told to stop
-	taskDone       = "done"
+	taskAwaitingEnv   = "locked"  // waiting to enter its environment
+	taskQueued        = "queued"  // published but not yet granted to a worker
+	taskRunning       = "running" // granted to a worker
+	taskBackoff       = "backoff" // failed; will be retried at RetryAt
+	taskCancelling    = "cancelling"
+	taskBetweenSteps  = "between"   // a rollout that is waiting to start its next step
+	taskInPauseStep   = "pausing"   // a rollout in a pause step
+	taskAnalyzing     = "analyzing" // a rollout in an analysis step
+	taskAsking        = "asking"    // a rollout in an approval step
+	taskUpdatingFlag  = "sharing"   // a flag release that awaits the response to a percentage change
+	taskUndoing       = "undoing"   // a deployment that is being rolled back
+	taskParked        = "paused"    // ready to be published, but the run is paused
+	taskPoolDenied    = "barred"    // not permitted to run in its pool
+	taskChildRunning  = "child"     // a child run in progress
+	taskChildStopping = "stopping"  // a child run that was told to stop
+	taskDone          = "done"
 )
 
-// Task is one piece of work, over all its attempts.
+// Task is one unit of work across all of its attempts.
 type Task struct {
-	ID       string            `json:"id"`   // of the present attempt
+	ID       string            `json:"id"`   // ID of the current attempt
 	Path     string            `json:"path"` // "build", "verify.test", "finally.1", "notify.3"
 	Kind     string            `json:"kind"`
 	Pool     string            `json:"pool"`
 	Runs     string            `json:"runs"`
 	Attempt  int               `json:"n"`
 	Status   string            `json:"s"`
-	Detached bool              `json:"detached,omitempty"` // nothing waits for it: a notification
-	Closing  bool              `json:"closing,omitempty"`  // it runs after the end of the run
-	Doubt    bool              `json:"doubt,omitempty"`    // of a closing one: its condition cannot be evaluated
+	Detached bool              `json:"detached,omitempty"` // a notification, which the run does not wait for
+	Closing  bool              `json:"closing,omitempty"`  // a finally task, which runs after the outcome is decided
+	Doubt    bool              `json:"doubt,omitempty"`    // for a finally task: its condition could not be evaluated
 	Env      string            `json:"env,omitempty"`
-	Before   string            `json:"before,omitempty"` // of a locked one: what it waits for before it asks for the lock
+	Before   string            `json:"before,omitempty"` // the entry check that blocks the task from requesting the lock
 	Deploys  bool              `json:"deploys,omitempty"`
 	Artifact string            `json:"artifact,omitempty"`
 	Worker   string            `json:"worker,omitempty"`
-	V        int64             `json:"v,omitempty"`     // record in which the present attempt was granted
-	Lost     string            `json:"lost,omitempty"`  // the attempt whose fate this one asks for
-	Asked    int               `json:"asked,omitempty"` // how often that was asked
+	V        int64             `json:"v,omitempty"`     // version of the record in which the current attempt was granted
+	Lost     string            `json:"lost,omitempty"`  // ID of the lost attempt whose status this attempt checks
+	Asked    int               `json:"asked,omitempty"` // number of status checks for the lost attempt
 	QueuedAt int64             `json:"q,omitempty"`
 	BeganAt  int64             `json:"b,omitempty"`
 	EndedAt  int64             `json:"e,omitempty"`
 	StartBy  int64             `json:"startBy,omitempty"`
 	RunBy    int64             `json:"runBy,omitempty"`
 	RetryAt  int64             `json:"retryAt,omitempty"`
-	GiveUpAt int64             `json:"giveUpAt,omitempty"` // of a cancelled one
+	GiveUpAt int64             `json:"giveUpAt,omitempty"` // when a canceled task is abandoned
 	Outcome  string            `json:"o,omitempty"`
 	Error    *events.TaskError `json:"err,omitempty"`
-	With     record.Values     `json:"with,omitempty"`    // of a notification, whose inputs do not stand in a file
-	Member   string            `json:"member,omitempty"`  // of forEach: the member that it is for
-	Of       string            `json:"of,omitempty"`      // path of the task that it is a part of: a sample of a deployment, an undo of a compensation
-	Child    string            `json:"child,omitempty"`   // of a child run: its id
-	Roll     *Roll             `json:"roll,omitempty"`    // of a deployment with steps: how far it is
-	Part     int               `json:"part,omitempty"`    // of an undo or a sample: its number in the run
-	Resumes  string            `json:"resumes,omitempty"` // of a deployment that goes on with another one: the path of that one
-	Stops    int               `json:"stops,omitempty"`   // attempts that ended only because their worker was stopped: they do not count
-	Lines    []int             `json:"lines,omitempty"`   // with retryOn: by failed attempt the line that counted, from 1; 0 is retry
-	Note     *Note             `json:"note,omitempty"`    // of a notification: what it says
-	Place    *Place            `json:"place,omitempty"`   // where it works, since its first attempt; its effect has it, where there is one
+	With     record.Values     `json:"with,omitempty"`    // inputs of a notification or sample, which no definition contains
+	Member   string            `json:"member,omitempty"`  // the forEach member that the task handles
+	Of       string            `json:"of,omitempty"`      // path of the owning task: the deployment that is sampled, or the task that is undone
+	Child    string            `json:"child,omitempty"`   // ID of the child run
+	Roll     *Roll             `json:"roll,omitempty"`    // progress of a deployment with steps
+	Part     int               `json:"part,omitempty"`    // for an undo or sample: its sequence number in the run
+	Resumes  string            `json:"resumes,omitempty"` // path of the unfinished deployment that this one resumes
+	Stops    int               `json:"stops,omitempty"`   // attempts that ended because their worker was stopped; they do not count toward the limit
+	Lines    []int             `json:"lines,omitempty"`   // by failed attempt: the 1-based retryOn entry that matched, or 0 for retry
+	Note     *Note             `json:"note,omitempty"`    // the notification that the task delivers
+	Place    *Place            `json:"place,omitempty"`   // environment snapshot from the first attempt; moves to the task's effect if it has one
 
-	Named    map[string]string `json:"named,omitempty"`    // the named artifacts that it deploys; never changed in place
-	Target   string            `json:"target,omitempty"`   // of a deployment: see TargetFingerprint
-	Reported bool              `json:"reported,omitempty"` // its environment knows that it has started
-	Served   bool              `json:"served,omitempty"`   // and that it has served traffic
+	Named    map[string]string `json:"named,omitempty"`    // the named artifacts that the task deploys; never modified in place
+	Target   string            `json:"target,omitempty"`   // for a deployment: see TargetFingerprint
+	Reported bool              `json:"reported,omitempty"` // the start was reported to the environment
+	Served   bool              `json:"served,omitempty"`   // the environment was told that the deployment has served traffic
 }
 
-// Place is an environment as it was defined when work on it began.
+// Place is a snapshot of an environment's definition, taken when work in it started.
 type Place struct {
 	Target  record.Values     `json:"target,omitempty"`
 	Config  record.Values     `json:"config,omitempty"`
-	Secrets map[string]string `json:"secrets,omitempty"` // references by name: those that the work asked for
+	Secrets map[string]string `json:"secrets,omitempty"` // secret references by name, limited to those that the task requested
 }
 
-// Key is where the run stands with its concurrency key.
+// Key is the status of a run's concurrency key.
 type Key struct {
 	Key   string `json:"key"`
-	Grant int64  `json:"grant,omitempty"` // 0 while it waits
-	Taken int64  `json:"taken,omitempty"` // newest grant that was taken
-	Asked int64  `json:"asked,omitempty"` // how often the run has begun to wait for it
-	Then  string `json:"then,omitempty"`  // the state that is entered when the key is granted
+	Grant int64  `json:"grant,omitempty"` // 0 while the run waits for the key
+	Taken int64  `json:"taken,omitempty"` // highest grant number accepted
+	Asked int64  `json:"asked,omitempty"` // how many times the run has started to wait for the key
+	Then  string `json:"then,omitempty"`  // the state to enter when the key is granted
 }
 
 // Each is the progress of a forEach state.
 type Each struct {
 	Members    []string          `json:"members"`
-	Next       int               `json:"next"`              // index of the first member that was not begun
-	Wave       int               `json:"wave"`              // from 0
-	WaveEnd    int               `json:"waveEnd"`           // index behind the last member of this wave
-	Skipped    map[string]string `json:"skipped,omitempty"` // member → why it was left out
+	Next       int               `json:"next"`              // index of the first member that has not started
+	Wave       int               `json:"wave"`              // 0-based index of the current wave
+	WaveEnd    int               `json:"waveEnd"`           // index after the last member of the current wave
+	Skipped    map[string]string `json:"skipped,omitempty"` // by member: why it was skipped
 	Failed     int               `json:"failed,omitempty"`
-	Asleep     bool              `json:"asleep,omitempty"`     // between two waves
-	Error      *events.TaskError `json:"e,omitempty"`          // of the first members that failed, or why there are none
-	Outcome    string            `json:"o,omitempty"`          // of the first member that failed
+	Asleep     bool              `json:"asleep,omitempty"`     // waiting between two waves
+	Error      *events.TaskError `json:"e,omitempty"`          // errors of the first failed members, or why there are no members
+	Outcome    string            `json:"o,omitempty"`          // outcome of the first failed member
 	Outdated   int               `json:"outdated,omitempty"`   // how many members were skipped as outdated
-	Superseded *events.TaskError `json:"superseded,omitempty"` // why the first of them was
+	Superseded *events.TaskError `json:"superseded,omitempty"` // why the first outdated member was skipped
 }
 
 // Effect is work that was granted to a worker and may have changed something.
@@ -243,61 +243,60 @@ type Effect struct {
 	Visit  int    `json:"n"`
 	Member string `json:"member,omitempty"`
 	Env    string `json:"env,omitempty"`
-	// Status is "begun", "done" or "unknown". An effect that is proven to have
-	// changed nothing, or was undone, is none any more.
+	// Status is "begun", "done" or "unknown". An effect is removed once it was undone or
+	// is known to have changed nothing.
 	Status   string             `json:"st"`
 	Deploys  bool               `json:"deploys,omitempty"`
-	Grant    int64              `json:"grant,omitempty"`    // of its environment, when it was begun
-	Artifact string             `json:"artifact,omitempty"` // of a deployment: what it put there
-	Previous string             `json:"previous,omitempty"` // and what was there before: the artifact
-	Before   *record.Deployment `json:"before,omitempty"`   // and what the environment knew of it
-	Step     int                `json:"step,omitempty"`     // index of the step that it has come to
-	Weight   int                `json:"weight,omitempty"`   // per cent of the traffic that it has by now
-	Beside   bool               `json:"beside,omitempty"`   // it runs beside the old version, without traffic
+	Grant    int64              `json:"grant,omitempty"`    // grant number of the environment's lock when the work started
+	Artifact string             `json:"artifact,omitempty"` // the deployed artifact
+	Previous string             `json:"previous,omitempty"` // the artifact that it replaced
+	Before   *record.Deployment `json:"before,omitempty"`   // the environment's record of the replaced deployment
+	Step     int                `json:"step,omitempty"`     // index of the rollout step reached
+	Weight   int                `json:"weight,omitempty"`   // current percentage of the traffic
+	Beside   bool               `json:"beside,omitempty"`   // running alongside the old version, without traffic
 	Outputs  record.Values      `json:"outputs,omitempty"`
-	Undo     int                `json:"undo,omitempty"`  // number of the task that undoes it
-	Stuck    bool               `json:"stuck,omitempty"` // its undo has failed
-	Place    *Place             `json:"place,omitempty"` // where it is
+	Undo     int                `json:"undo,omitempty"`  // Part of the task that undoes the effect
+	Stuck    bool               `json:"stuck,omitempty"` // the undo failed
+	Place    *Place             `json:"place,omitempty"` // snapshot of the environment
 
 	Named         map[string]string `json:"named,omitempty"`         // the named artifacts that it deploys
-	PreviousNamed map[string]string `json:"previousNamed,omitempty"` // all that were live before it
+	PreviousNamed map[string]string `json:"previousNamed,omitempty"` // all named artifacts that were live before
 }
 
-// Undoing is a compensation that goes on: effects are undone from the last to
-// the first.
+// Undoing is a compensation in progress. Effects are undone in reverse order.
 type Undoing struct {
-	States []string          `json:"states,omitempty"` // whose effects; all unfinished deployments where empty
-	Cancel bool              `json:"cancel,omitempty"` // it follows a cancel: the run ends when it is through
-	Error  *events.TaskError `json:"error,omitempty"`  // of the undo that failed
+	States []string          `json:"states,omitempty"` // the states whose effects are undone; if empty, all unfinished deployments
+	Cancel bool              `json:"cancel,omitempty"` // triggered by cancellation; the run ends when it completes
+	Error  *events.TaskError `json:"error,omitempty"`  // error of the failed undo
 }
 
-// Leaving is the arm of an event, or of a retry, that waits until the state's
-// work has stopped.
+// Leaving is a transition, triggered by an event or a retry, that is taken once the
+// state's work has stopped.
 type Leaving struct {
 	To    string       `json:"to"`
-	Cause events.Cause `json:"cause"`        // the event
-	By    string       `json:"by,omitempty"` // who wants the retry
+	Cause events.Cause `json:"cause"`        // the triggering event
+	By    string       `json:"by,omitempty"` // the user who requested the retry
 }
 
-// Over is how a state ended that is not left yet.
+// Over is the result of a state that has finished but has not been left yet.
 type Over struct {
 	Outcome string            `json:"o"`
 	Error   *events.TaskError `json:"e,omitempty"`
 }
 
-// Door is what an environment said of itself.
+// Door is an environment's last reported status: whether it is open to deployments.
 type Door struct {
-	Asked   bool           `json:"asked,omitempty"` // no answer yet
-	Rules   bool           `json:"rules,omitempty"` // nothing is known of it: its rules keep the run out, and it tells when there are other definitions
+	Asked   bool           `json:"asked,omitempty"` // the status was requested, and the response is pending
+	Rules   bool           `json:"rules,omitempty"` // status unknown: rules block the run, which only subscribes to definition changes
 	Open    bool           `json:"open,omitempty"`
 	Reason  string         `json:"why,omitempty"`
 	Closure events.Closure `json:"closure,omitzero"` // why it is closed; older records have only Reason
 	Until   int64          `json:"until,omitempty"`
-	AtEnd   string         `json:"atEnd,omitempty"` // what a window that has ended does to a deployment in progress: hold or undo
+	AtEnd   string         `json:"atEnd,omitempty"` // what happens to a deployment in progress when the window closes: hold or undo
 }
 
-// shut reports whether the environment has said that it lets nothing in.
-func (d *Door) shut() bool { return d != nil && !d.Asked && !d.Rules && !d.Open }
+// isClosed reports whether the environment has reported that it is closed.
+func (d *Door) isClosed() bool { return d != nil && !d.Asked && !d.Rules && !d.Open }
 
 // closure returns the reason that the environment is closed.
 func (d *Door) closure() events.Closure {
@@ -309,65 +308,66 @@ func (d *Door) closure() events.Closure {
 
 // Roll is the progress of a deployment with steps.
 type Roll struct {
-	Step    int                `json:"step"`            // index of the present one
-	Going   bool               `json:"going,omitempty"` // it has begun
-	Until   int64              `json:"until,omitempty"` // end of a pause or an analysis
-	Began   int64              `json:"began,omitempty"` // of the analysis
+	Step    int                `json:"step"`            // index of the current step
+	Going   bool               `json:"going,omitempty"` // the current step has started
+	Until   int64              `json:"until,omitempty"` // when the pause or analysis ends
+	Began   int64              `json:"began,omitempty"` // when the analysis started
 	Metrics map[string]*Metric `json:"metrics,omitempty"`
-	Stopped int64              `json:"stopped,omitempty"` // since when its time stands still: the run is paused, or the flag is off
-	Late    bool               `json:"late,omitempty"`    // the time of the analysis is over, and a sample is still under way
-	Verdict string             `json:"verdict,omitempty"` // why it goes no further
-	Outcome string             `json:"o,omitempty"`       // with which it ends when it is undone
-	Watch   *Watch             `json:"watch,omitempty"`   // since its first weight
+	Stopped int64              `json:"stopped,omitempty"` // when the step's timer was suspended because the run is paused or the flag is off
+	Late    bool               `json:"late,omitempty"`    // the analysis period is over, but a sample is still pending
+	Verdict string             `json:"verdict,omitempty"` // why the rollout was aborted
+	Outcome string             `json:"o,omitempty"`       // the outcome to end with once the rollback completes
+	Watch   *Watch             `json:"watch,omitempty"`   // set after the first weight step
 }
 
-// Watch is what was seen of the metrics that are judged through all steps.
+// Watch holds the samples of the metrics that are evaluated throughout a rollout.
 type Watch struct {
 	Began   int64              `json:"began"`
 	Metrics map[string]*Metric `json:"metrics"`
 }
 
-// Metric is what an analysis has seen of one metric.
+// Metric holds the samples and verdicts of one metric in an analysis.
 type Metric struct {
-	Samples  []float64 `json:"samples,omitempty"`  // the latest ones
-	Baseline *float64  `json:"baseline,omitempty"` // what the latest one has of the version before
+	Samples  []float64 `json:"samples,omitempty"`  // the most recent values
+	Baseline *float64  `json:"baseline,omitempty"` // the previous version's value in the latest sample
 	Failed   int       `json:"failed,omitempty"`
-	Neither  int       `json:"neither,omitempty"` // how many were inconclusive
+	Neither  int       `json:"neither,omitempty"` // number of inconclusive samples
 	Last     string    `json:"last,omitempty"`    // "pass", "fail" or "inconclusive"
-	Why      string    `json:"why,omitempty"`     // of an inconclusive one: why
+	Why      string    `json:"why,omitempty"`     // why the latest sample was inconclusive
 	NextAt   int64     `json:"next,omitempty"`
-	Asked    int       `json:"asked,omitempty"` // how many were asked for
+	Asked    int       `json:"asked,omitempty"` // number of samples requested
 }
 
-// Approval is a question to people, and what they said.
+// Approval is an approval request and the decisions made on it.
 type Approval struct {
 	State    string     `json:"s"`
 	Visit    int        `json:"n"`
-	Implicit bool       `json:"implicit,omitempty"` // asked by an environment's rules, not by an approval state
-	Again    bool       `json:"again,omitempty"`    // of an approval state, asked once more at the door: people who gave it have left
+	Implicit bool       `json:"implicit,omitempty"` // required by an environment's rules rather than by an approval state
+	Again    bool       `json:"again,omitempty"`    // reopened on entering the environment, because approvers are no longer eligible
 	Envs     []string   `json:"envs,omitempty"`
-	Content  string     `json:"content"` // digest of what is approved
+	Content  string     `json:"content"` // digest of the content being approved
 	AskedAt  int64      `json:"t"`
 	Expires  int64      `json:"expires,omitempty"`
 	Said     []Decision `json:"said,omitempty"`
 
-	// Of a step of a deployment: where that is defined, the step's number from 1, and the environment.
+	// For a rollout step: the path of the deployment, the 1-based step number, and the
+	// environment.
 	Of   string `json:"of,omitempty"`
 	Step int    `json:"step,omitempty"`
 	Env  string `json:"env,omitempty"`
 
-	Bound      map[string]string `json:"bound,omitempty"`      // what is approved, path → short text, to say what changed
-	RemindAt   int64             `json:"remindAt,omitempty"`   // when people are told again
-	EscalateAt int64             `json:"escalateAt,omitempty"` // when others are told
-	Stale      bool              `json:"stale,omitempty"`      // of one that was given: what it approved is another thing now
-	Unasked    bool              `json:"unasked,omitempty"`    // nobody is asked yet: rules that people cannot make hold keep it open
+	Bound      map[string]string `json:"bound,omitempty"`      // abbreviated content by path, used to report what changed
+	RemindAt   int64             `json:"remindAt,omitempty"`   // when the next reminder is due
+	EscalateAt int64             `json:"escalateAt,omitempty"` // when the approval is escalated
+	Stale      bool              `json:"stale,omitempty"`      // for a completed approval: the approved content has since changed
+	Unasked    bool              `json:"unasked,omitempty"`    // not requested yet, because rules that approvals cannot satisfy are failing
 }
 
-// atDoor reports whether people are asked so that something may enter an
-// environment, and not by the state that the run is in.
-func (a *Approval) atDoor() bool { return a != nil && (a.Implicit || a.Again) }
+// guardsEntry reports whether the approval was opened to let a task enter an
+// environment, rather than by the current state.
+func (a *Approval) guardsEntry() bool { return a != nil && (a.Implicit || a.Again) }
 
-// About are the environments that people decide on.
+// About returns the environments that the approval applies to.
 func (a *Approval) About() []string {
 	if a.Step > 0 {
 		return []string{a.Env}
@@ -375,7 +375,8 @@ func (a *Approval) About() []string {
 	return a.Envs
 }
 
-// Decision is what a person said and what roles they held then.
+// Decision is a user's decision on an approval, with the roles that they held at the
+// time.
 type Decision struct {
 	ID       string   `json:"id"`
 	User     string   `json:"u"`
@@ -385,65 +386,66 @@ type Decision struct {
 	At       int64    `json:"t"`
 	Via      string   `json:"via,omitempty"`
 
-	As     string `json:"as,omitempty"`     // who the roles say that was, where the run knows them as User
-	Lapsed string `json:"lapsed,omitempty"` // why it counts no more: they could not say it again
+	As     string `json:"as,omitempty"`     // the user's name in Roles, if it differs from User
+	Lapsed string `json:"lapsed,omitempty"` // why the decision was revoked: the user is no longer eligible
 
-	To        string   `json:"to,omitempty"`        // of delegate: who decides instead
-	For       []string `json:"for,omitempty"`       // in whose place too this was decided
-	NotBefore int64    `json:"notBefore,omitempty"` // of deferred: when it begins to count
-	Content   string   `json:"content,omitempty"`   // digest of what it was about; the approval's own where empty
-	Stale     bool     `json:"stale,omitempty"`     // what it was about is another thing now
-	Kept      bool     `json:"kept,omitempty"`      // a restart took it over from the live deployment
+	To        string   `json:"to,omitempty"`        // for a delegation: the delegate
+	For       []string `json:"for,omitempty"`       // the delegating users on whose behalf the decision was also made
+	NotBefore int64    `json:"notBefore,omitempty"` // for a deferred approval: when it takes effect
+	Content   string   `json:"content,omitempty"`   // digest of the content decided on; if empty, that of the approval
+	Stale     bool     `json:"stale,omitempty"`     // the content has changed since the decision
+	Kept      bool     `json:"kept,omitempty"`      // a restart inherited the decision from the live deployment
 }
 
-// Held says why a run does not go on although nothing is asked of anybody.
+// Held describes why a run cannot leave its state even though it waits for nobody.
 type Held struct {
 	Reason  string      `json:"why"`
-	Outcome string      `json:"o"`              // the outcome that the state was to be left with
+	Outcome string      `json:"o"`              // the outcome with which the state ended
 	Rule    *FailedRule `json:"rule,omitempty"` // the expression that could not be evaluated; older records have only Reason
-	Of      string      `json:"of,omitempty"`   // what could not be evaluated, where it is no arm: heldBegin, heldEvent or heldInvariant
+	Of      string      `json:"of,omitempty"`   // heldBegin, heldEvent or heldInvariant; empty for a transition's condition
 }
 
-// What holds a run, where it is no arm.
+// Causes of a hold other than a transition's condition.
 const (
-	heldBegin     = "begin"     // how the state begins: tried again at every input
-	heldEvent     = "event"     // whether an event counts: the next one decides
-	heldInvariant = "invariant" // an invariant forbids where the arm leads
+	heldBegin     = "begin"     // the state cannot start; retried on every input
+	heldEvent     = "event"     // an event's condition cannot be evaluated; the next event decides
+	heldInvariant = "invariant" // an invariant forbids the transition
 )
 
-// Cancelled says who cancelled the run.
+// Cancelled records who canceled a run, when and why. It also records pauses and
+// emergency overrides.
 type Cancelled struct {
 	By      string `json:"by"`
 	Reason  string `json:"why,omitempty"`
 	At      int64  `json:"t"`
-	Through bool   `json:"through,omitempty"` // all work has stopped, and the run goes on from onCancel
-	Last    bool   `json:"last,omitempty"`    // it was cancelled once more there: it ends
+	Through bool   `json:"through,omitempty"` // all work has stopped, and the run continues from onCancel
+	Last    bool   `json:"last,omitempty"`    // canceled again during onCancel, so the run ends
 }
 
-// Ended is an attempt whose result was taken.
+// Ended identifies an attempt whose result was accepted.
 type Ended struct {
 	Task   string `json:"id"`
 	Worker string `json:"w"`
 	V      int64  `json:"v"`
 }
 
-// Seen is a command of a person that was answered.
+// Seen is a processed command and its response, kept to detect retries.
 type Seen struct {
 	ID     string        `json:"id"`
-	Kind   string        `json:"k"` // of the input
+	Kind   string        `json:"k"` // the input kind
 	By     string        `json:"by"`
 	V      int64         `json:"v"`
 	Until  int64         `json:"until"`
 	Answer record.Answer `json:"a"`
 }
 
-// AppendJSON appends what json.Marshal gives, in less time.
+// AppendJSON appends the same bytes as json.Marshal, but faster.
 func (s *State) AppendJSON(b []byte) ([]byte, error)   { return wire.Append(b, s) }
 func (v *Visited) AppendJSON(b []byte) ([]byte, error) { return wire.Append(b, v) }
 func (t *Task) AppendJSON(b []byte) ([]byte, error)    { return wire.Append(b, t) }
 func (e *Ended) AppendJSON(b []byte) ([]byte, error)   { return wire.Append(b, e) }
 
-// Load reads a state from a record.
+// Load decodes the state stored in a record.
 func Load(p []byte) (*State, error) {
 	var s State
 	if err := json.Unmarshal(p, &s); err != nil {
@@ -452,16 +454,16 @@ func Load(p []byte) (*State, error) {
 	return &s, nil
 }
 
-// Done reports whether the run has ended; closing tasks included.
+// Done reports whether the run has ended, including its finally tasks.
 func (s *State) Done() bool { return s.Phase == phaseDone }
 
-// Idle reports whether nothing more is to be done for it: it has ended, and
-// neither a notification nor a message to others is under way.
+// Idle reports whether the run has ended and has no pending notifications or
+// outgoing messages.
 func (s *State) Idle() bool {
 	return s.Done() && len(s.Outbox)+len(s.Later) == 0 && !slices.ContainsFunc(s.Tasks, func(t *Task) bool { return t.Status != taskDone })
 }
 
-// clone is a copy that a step may change.
+// clone returns a copy that a step can modify.
 func (s *State) clone() *State {
 	c := *s
 	c.Visits = cloneMap(s.Visits)
@@ -480,23 +482,24 @@ func (s *State) clone() *State {
 		c.Open = new(*s.Open)
 		c.Open.Said = slices.Clone(s.Open.Said)
 	}
-	c.Given = slices.Clone(s.Given) // an approval that was given does not change
+	c.Given = slices.Clone(s.Given) // completed approvals are immutable
 	c.Outbox = slices.Clone(s.Outbox)
 	c.Seen = slices.Clone(s.Seen)
 	c.Ended = slices.Clone(s.Ended)
-	c.Told, c.Untold, c.Later = slices.Clone(s.Told), slices.Clone(s.Untold), slices.Clone(s.Later) // a Note that waits does not change
+	c.Told, c.Untold, c.Later = slices.Clone(s.Told), slices.Clone(s.Untold), slices.Clone(s.Later) // deferred notes are immutable
 	s.cloneProgress(&c)
 	return &c
 }
 
-// cloneProgress copies what a step changes in place of the progress within a state.
+// cloneProgress deep-copies into c the remaining fields that a step modifies in
+// place.
 func (s *State) cloneProgress(c *State) {
 	c.Heard, c.Off, c.Anew, c.Undone = cloneMap(s.Heard), cloneMap(s.Off), cloneMap(s.Anew), cloneMap(s.Undone)
 	c.People, c.Unsaid, c.Built = cloneMap(s.People), cloneMap(s.Unsaid), cloneMap(s.Built)
 	c.Groups, c.Ancestry, c.Reads, c.Orders = cloneMap(s.Groups), cloneMap(s.Ancestry), cloneMap(s.Reads), cloneMap(s.Orders)
 	c.Tracked, c.Rechecks, c.FailedChecks, c.Preempted = cloneMap(s.Tracked), cloneMap(s.Rechecks), cloneMap(s.FailedChecks), cloneMap(s.Preempted)
 	c.LabelCommits = cloneMap(s.LabelCommits)
-	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.broken()
+	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.allOverrides()
 	for name, d := range c.Doors {
 		c.Doors[name] = new(*d)
 	}
@@ -535,7 +538,8 @@ func cloneMetrics(of map[string]*Metric) map[string]*Metric {
 	return c
 }
 
-// cloneMap copies a map. One that is empty is nil, as it is when the state was stored.
+// cloneMap copies a map. It returns nil for an empty map, to match a state that was
+// stored and loaded.
 func cloneMap[M ~map[string]V, V any](m M) M {
 	if len(m) == 0 {
 		return nil
@@ -543,45 +547,45 @@ func cloneMap[M ~map[string]V, V any](m M) M {
 	return maps.Clone(m)
 }
 
-// set puts a value into a map of the state, which is nil while it is empty.
-func set[M ~map[string]V, V any](m *M, key string, v V) {
+// setEntry sets a map entry, allocating the map if it is nil.
+func setEntry[M ~map[string]V, V any](m *M, key string, v V) {
 	if *m == nil {
 		*m = M{}
 	}
 	(*m)[key] = v
 }
 
-// NextDeadline is the earliest time at which the run wants a timer input, in
-// milliseconds, or 0 when it waits for none.
+// NextDeadline returns the earliest time at which the run needs a timer input, in
+// Unix milliseconds, or 0 if there is none.
 func (s *State) NextDeadline() int64 {
 	var next int64
-	see := func(t int64) {
+	consider := func(t int64) {
 		if t > 0 && (next == 0 || t < next) {
 			next = t
 		}
 	}
-	see(s.WakeAt)
-	see(s.LookAt)
-	see(s.reviewDue())
+	consider(s.WakeAt)
+	consider(s.LookAt)
+	consider(s.nextReviewReminder())
 	if s.Open != nil {
-		s.Open.deadlines(see)
+		s.Open.forEachDeadline(consider)
 	}
 	for _, n := range s.Later {
-		see(n.Until)
+		consider(n.Until)
 	}
 	for _, t := range s.Tasks {
-		see(t.deadline())
-		if !s.still(t) {
-			see(t.nextWatched())
+		consider(t.deadline())
+		if !s.isSamplingSuspended(t) {
+			consider(t.nextWatchSampleTime())
 		}
 	}
 	return next
 }
 
-// deadline is the time that matters in the task's status.
+// deadline returns the deadline that applies in the task's current status, or 0.
 func (t *Task) deadline() int64 {
 	switch t.Status {
-	case taskQueued, taskBarred:
+	case taskQueued, taskPoolDenied:
 		return t.StartBy
 	case taskRunning:
 		return t.RunBy
@@ -589,14 +593,14 @@ func (t *Task) deadline() int64 {
 		return t.RetryAt
 	case taskCancelling:
 		return t.GiveUpAt
-	case taskPausing, taskAnalyzing:
+	case taskInPauseStep, taskAnalyzing:
 		return t.Roll.deadline()
 	}
 	return 0
 }
 
-// Running gives the ids of attempts that a worker holds, and who holds them:
-// those from which heartbeats are expected.
+// Running returns the worker of each granted attempt, by attempt ID. These attempts
+// are expected to send heartbeats.
 func (s *State) Running() map[string]string {
 	held := map[string]string{}
 	for _, t := range s.Tasks {
@@ -607,7 +611,7 @@ func (s *State) Running() map[string]string {
 	return held
 }
 
-// Queued gives the pool and kind of each task that waits for a worker.
+// Queued returns the pool and kind of each task that waits for a worker.
 func (s *State) Queued() [][2]string {
 	var waiting [][2]string
 	for _, t := range s.Tasks {
@@ -624,7 +628,7 @@ type Wait struct {
 	Since      int64
 }
 
-// Waits gives the tasks that wait for a worker.
+// Waits returns the tasks that wait for a worker.
 func (s *State) Waits() []Wait {
 	var all []Wait
 	for _, t := range s.Tasks {
@@ -635,8 +639,8 @@ func (s *State) Waits() []Wait {
 	return all
 }
 
-// Published gives the ids of the tasks that have waited for a worker since a
-// time, or longer.
+// Published returns the IDs of the queued tasks that were published at or before
+// since.
 func (s *State) Published(since int64) []string {
 	var waiting []string
 	for _, t := range s.Tasks {
@@ -647,8 +651,8 @@ func (s *State) Published(since int64) []string {
 	return waiting
 }
 
-// NotTaken gives the pool and kind of each task that no worker has taken within
-// its start timeout, which is over at now.
+// NotTaken returns the pool and kind of each queued task whose start timeout has
+// expired at now.
 func (s *State) NotTaken(now int64) [][2]string {
 	var late [][2]string
 	for _, t := range s.Tasks {
@@ -659,7 +663,7 @@ func (s *State) NotTaken(now int64) [][2]string {
 	return late
 }
 
-// Verdict is the answer to a heartbeat of a worker for an attempt.
+// Verdict returns the response to a worker's heartbeat for an attempt.
 func (s *State) Verdict(task, worker string) string {
 	for _, t := range s.Tasks {
 		if t.ID == task && t.Worker == worker {
@@ -674,7 +678,7 @@ func (s *State) Verdict(task, worker string) string {
 	return events.Stale
 }
 
-func (s *State) task(id string) *Task {
+func (s *State) taskByID(id string) *Task {
 	for _, t := range s.Tasks {
 		if t.ID == id {
 			return t
@@ -683,7 +687,7 @@ func (s *State) task(id string) *Task {
 	return nil
 }
 
-func (s *State) taskAt(path string) *Task {
+func (s *State) taskByPath(path string) *Task {
 	for _, t := range s.Tasks {
 		if t.Path == path {
 			return t
@@ -692,11 +696,11 @@ func (s *State) taskAt(path string) *Task {
 	return nil
 }
 
-func at(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
+func fromMillis(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
 func timePtr(ms int64) *time.Time {
 	if ms == 0 {
 		return nil
 	}
-	return new(at(ms))
+	return new(fromMillis(ms))
 }

@@ -16,60 +16,61 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// step is one evaluation of Step. s is the new state, changed in place.
+// step is the context of one call of Step. s is the new state, which is modified in
+// place.
 type step struct {
-	ctx   context.Context
-	d     Definitions
-	s     *State
-	v     int64        // version of the record being made
-	in    record.Input // of a person's command, By is the person
-	as    string       // and this the name of their credential
-	now   int64
-	moves int                           // states entered, to stop a loop that waits for nothing
-	newer map[string]*record.Deployment // of a retry: what went live since, by environment
-	want  []string                      // environments whose rules want people to be asked
-	mute  bool                          // evaluate to explain, not to decide: no decisions are recorded
-	terse bool                          // explain only what one line says
-	asked bool                          // explain to who asks: nothing of it is stored
+	ctx                 context.Context
+	d                   Definitions
+	s                   *State
+	version             int64        // version of the record being written
+	in                  record.Input // for a user command, By is the user
+	credential          string       // name of the credential that sent the input
+	now                 int64
+	statesEntered       int                           // used to detect a loop that never waits
+	newerDeployments    map[string]*record.Deployment // for a retry, by environment: what went live since the run started
+	envsNeedingApproval []string                      // environments whose rules require an approval to be requested
+	dryRun              bool                          // evaluate only to explain; record no decisions
+	summaryOnly         bool                          // explain only what a one-line summary needs
+	forQuery            bool                          // the explanation answers a query and is not stored
 
-	room *room // for tasks, in a record that was too large
+	budget *recordBudget // space left for tasks, if the record was too large
 
-	rejectError error // why the rule for rejecting the open approval cannot be evaluated
+	rejectError error // why the reject rule of the open approval cannot be evaluated
 	out         Transition
 }
 
-// Step decides what input does to a run. prev is its state, nil for a start;
-// v is the version that the new record will have; now is logical time in
-// milliseconds. prev is not changed.
+// Step applies an input to a run. prev is the run's state, or nil for a start, and
+// is not modified. v is the version of the new record, and now is the logical time
+// in Unix milliseconds.
 func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Transition {
 	if prev == nil && in.Start != nil {
 		d = d.forRedeploy(in.Start.Redeploy)
 	}
-	x := &step{ctx: context.Background(), d: d.For(prev), v: v, in: in, as: in.By, now: now}
+	x := &step{ctx: context.Background(), d: d.For(prev), version: v, in: in, credential: in.By, now: now}
 	x.out.Record = true
 	x.out.Answer.Status = events.StatusApplied
 	if prev != nil {
 		x.s = prev.clone()
-		x.now = max(now, prev.Now) // logical time never runs backwards
+		x.now = max(now, prev.Now) // logical time never decreases
 		x.s.Now = x.now
-		x.slim(prev.Now)
-		x.s.Seen = slices.DeleteFunc(x.s.Seen, func(s Seen) bool { return s.Until < x.now }) // they can no longer be repeated
-		x.rename()
+		x.pruneUnreadOutputs(prev.Now)
+		x.s.Seen = slices.DeleteFunc(x.s.Seen, func(s Seen) bool { return s.Until < x.now }) // retries of these commands have expired
+		x.updateUserNames()
 	}
 	switch {
 	case !in.Complete():
-		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
+		x.replyWithoutRecord(events.StatusError, events.CodeInvalid, fmt.Sprintf("incomplete %q request", in.Kind))
 	case in.Kind == record.InStart:
-		x.start(prev)
+		x.startRun(prev)
 	case prev == nil:
-		x.unrecorded(events.StatusError, events.CodeNotFound, "run not found")
+		x.replyWithoutRecord(events.StatusError, events.CodeNotFound, "run not found")
 	default:
-		ended := x.shed()
+		ended := x.shedLargeResults()
 		x.dispatch()
 		x.out.Record = x.out.Record || ended
 	}
 	if x.out.Record && x.s != nil && prev != nil {
-		x.settle()
+		x.reconcile()
 	}
 	x.out.State = x.s
 	if !x.out.Record {
@@ -82,64 +83,64 @@ func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Trans
 func (x *step) dispatch() {
 	switch in := x.in; in.Kind {
 	case record.InAttemptStart:
-		x.attemptStart(in.Attempt)
+		x.handleAttemptStart(in.Attempt)
 	case record.InAttemptFinish:
-		x.attemptFinish(in.Attempt)
+		x.handleAttemptFinish(in.Attempt)
 	case record.InAttemptLost:
-		x.attemptLost(in.Attempt)
+		x.handleAttemptLost(in.Attempt)
 	case record.InTimer:
-		x.timer()
+		x.handleTimer()
 	case record.InDecide:
-		x.command(func() { x.decide(in.Decide) })
+		x.runCommand(func() { x.handleDecision(in.Decide) })
 	case record.InCancel:
-		x.command(func() { x.cancel(in.Cancel) })
+		x.runCommand(func() { x.cancelRun(in.Cancel) })
 	case record.InGranted:
-		x.granted(in.Granted)
+		x.handleLockGranted(in.Granted)
 	case record.InFreed:
-		x.freed(in.Freed)
+		x.handleLockRevoked(in.Freed)
 	case record.InSendAnswer:
-		x.sendAnswered(in.Sent)
+		x.handleSendResponse(in.Sent)
 	case record.InPause:
-		x.command(func() { x.pause(in.Pause) })
+		x.runCommand(func() { x.pauseRun(in.Pause) })
 	case record.InResume:
-		x.command(func() { x.resume(in.Pause) })
+		x.runCommand(func() { x.resumeRun(in.Pause) })
 	case record.InRetry:
-		x.command(func() { x.retry(in.Retry) })
+		x.runCommand(func() { x.retryRun(in.Retry) })
 	case record.InBreakGlass:
-		x.command(func() { x.breakGlass(in.Glass) })
+		x.runCommand(func() { x.breakGlass(in.Glass) })
 	case record.InReview:
-		x.command(func() { x.review(in.Review) })
+		x.runCommand(func() { x.handleReview(in.Review) })
 	case record.InTell:
-		x.command(func() { x.toTell(in.Tell) })
+		x.runCommand(func() { x.handleNotifyRequest(in.Tell) })
 	case record.InSignal:
-		x.signal(in.Signal)
+		x.handleSignal(in.Signal)
 	case record.InChildEnded:
-		x.childEnded(in.Child)
+		x.handleChildEnded(in.Child)
 	case record.InEnvState:
-		x.environmentState(in.EnvState)
+		x.handleEnvironmentStatus(in.EnvState)
 	case record.InProven:
-		x.proven(in.Proof)
+		x.handleProof(in.Proof)
 	case record.InVerdicts:
-		x.takeVerdicts(in.Watch)
+		x.handleVerdicts(in.Watch)
 	case record.InPreempt:
-		x.takePreemption(in.Preemption)
+		x.handlePreemption(in.Preemption)
 	case record.InKeyGranted:
-		x.keyGranted(in.Key)
+		x.handleKeyGranted(in.Key)
 	case record.InKeyDenied:
-		x.keyDenied(in.Key)
+		x.handleKeyDenied(in.Key)
 	default:
-		x.unrecorded(events.StatusError, events.CodeInvalid, fmt.Sprintf("a run does not accept %q requests", in.Kind))
+		x.replyWithoutRecord(events.StatusError, events.CodeInvalid, fmt.Sprintf("a run does not accept %q requests", in.Kind))
 	}
 }
 
-// start makes the run. A repeat of the start finds the run there.
-func (x *step) start(prev *State) {
+// startRun creates the run. A duplicate start returns StatusAlready.
+func (x *step) startRun(prev *State) {
 	if prev != nil {
 		x.out.At = 1
-		x.unrecorded(events.StatusAlready, "", "")
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
-	x.in.By = x.d.Now.Person(x.as)
+	x.in.By = x.d.Now.Person(x.credential)
 	wf := x.d.Workflow
 	inputs, action, what := x.in.Start.Inputs, workflows.ActRunRetry, "roll back or restart deployments of "
 	var err error
@@ -148,15 +149,15 @@ func (x *step) start(prev *State) {
 		inputs, err = ReadInputs(wf, inputs, x.in.Start.Text)
 	}
 	if err != nil {
-		x.unrecorded(events.StatusError, events.CodeInvalid, err.Error())
+		x.replyWithoutRecord(events.StatusError, events.CodeInvalid, err.Error())
 		return
 	}
-	if !x.may(action) {
-		x.unrecorded(events.StatusError, events.CodeDenied, x.denied(what+wf.Metadata.Name))
+	if !x.isAllowed(action) {
+		x.replyWithoutRecord(events.StatusError, events.CodeDenied, x.senderDeniedText(what+wf.Metadata.Name))
 		return
 	}
-	if err = x.tooMuchInput(inputs); err != nil {
-		x.unrecorded(events.StatusError, events.CodeInvalid, err.Error())
+	if err = x.checkInputSize(inputs); err != nil {
+		x.replyWithoutRecord(events.StatusError, events.CodeInvalid, err.Error())
 		return
 	}
 	x.s = &State{Workflow: wf.Metadata.Name, Def: wf.Origin.Digest, Catalog: cmp.Or(x.in.Start.Catalog, x.d.Now.Digest), Labels: wf.Metadata.Labels,
@@ -164,35 +165,35 @@ func (x *step) start(prev *State) {
 	x.s.ID, x.s.Ran, x.s.Beside = x.in.Start.Run, x.in.Start.Running, x.in.Start.Beside
 	x.s.Origin = originOf(wf.Origin)
 	x.s.EventAt = x.in.Start.EventAt
-	x.inherit(x.in.Start.Parent)
+	x.inheritFromParent(x.in.Start.Parent)
 	initial, started := wf.Spec.Initial, events.Happening{Inputs: inputs, RequestedBy: x.s.RequestedBy, Cause: x.in.Start.Cause}
 	if r := x.in.Start.Redeploy; r != nil {
 		if initial, err = x.startRedeploy(x.in.Start); err != nil {
-			x.unrecorded(events.StatusError, events.CodeConflict, err.Error())
+			x.replyWithoutRecord(events.StatusError, events.CodeConflict, err.Error())
 			return
 		}
 		started.Redeploy, started.Environment, started.Reason = r.Kind, r.Environment, r.Reason
 	}
-	if x.s.Parent == nil && x.d.Now.OnlyReleases(wf) { // there is nothing that somebody has written
+	if x.s.Parent == nil && x.d.Now.OnlyReleases(wf) { // a flag release has no code change, and so no authors
 		x.s.AuthorsSet = true
 	}
-	x.knowStarter()
+	x.recordStarterNames()
 	for _, st := range wf.Ordered() {
 		for _, a := range st.Approvals() {
-			x.know(a.Exclude...)
+			x.recordIdentities(a.Exclude...)
 		}
 	}
 	x.s.Beat = cmp.Or(x.in.Start.Beat, Heartbeat.Milliseconds())
 	x.s.BeatLimit = cmp.Or(x.in.Start.BeatLimit, HeartbeatTimeout.Milliseconds())
 	x.s.Core, x.s.URL, x.s.Slim = x.in.Start.Core, x.in.Start.URL, x.in.Start.Slim
 	x.s.Quotes = x.in.Start.Quotes
-	x.s.Title = x.title()
-	key, err := x.key()
+	x.s.Title = x.renderTitle()
+	key, err := x.evalConcurrencyKey()
 	if err == nil {
-		err = x.forbidden(initial, "")
+		err = x.checkInvariants(initial, "")
 	}
 	if err != nil {
-		x.unrecorded(events.StatusError, events.CodeInvalid, err.Error())
+		x.replyWithoutRecord(events.StatusError, events.CodeInvalid, err.Error())
 		return
 	}
 	x.emit(events.RunStarted, started)
@@ -201,7 +202,7 @@ func (x *step) start(prev *State) {
 		x.s.Key = &Key{Key: key}
 	}
 	x.enterWithKey(initial)
-	x.settle()
+	x.reconcile()
 }
 
 var errPattern = errors.New("does not match the pattern")
@@ -214,7 +215,7 @@ func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.
 	var problems []events.InputError
 	for _, name := range sortedKeys(given) {
 		if wf.Spec.Inputs[name] == nil {
-			problems = append(problems, events.InputError{Input: name, Code: events.InputUnknown, Message: "unknown (" + inputList(wf) + ")"})
+			problems = append(problems, events.InputError{Input: name, Code: events.InputUnknown, Message: "unknown (" + describeInputs(wf) + ")"})
 		}
 	}
 	for _, name := range sortedKeys(wf.Spec.Inputs) {
@@ -244,9 +245,10 @@ func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.
 	return out, nil
 }
 
-// strictTime gives a time in the form that expressions and workers read. People
-// also write it as Penstock prints it, with a space. Other text stays as it is.
-func strictTime(text string) string {
+// normalizeTimestamp converts a time to the RFC 3339 format that expressions and
+// workers expect. It also accepts the format that Penstock prints, with a space.
+// Other strings are returned unchanged.
+func normalizeTimestamp(text string) string {
 	if _, err := workflows.Type("timestamp").Conform(text); err != nil {
 		if at, err := events.ParseTime(text); err == nil {
 			return at.Format(time.RFC3339Nano)
@@ -261,7 +263,7 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 	}
 	t := workflows.Type(decl.Type)
 	if s, isText := v.(string); isText && t == "timestamp" {
-		v = strictTime(s)
+		v = normalizeTimestamp(s)
 	}
 	var err error
 	if s, isText := v.(string); isText && text {
@@ -272,7 +274,7 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s, ok := v.(string); ok && !matches(decl.Pattern, s) {
+	if s, ok := v.(string); ok && !matchesPattern(decl.Pattern, s) {
 		return nil, fmt.Errorf("%q %w %s", s, errPattern, decl.Pattern)
 	}
 	if !record.Plain(v) {
@@ -287,8 +289,9 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 	return v, nil
 }
 
-// matches reports whether a text matches a pattern, where there is one.
-func matches(pattern, text string) bool {
+// matchesPattern reports whether a string matches a regular expression. An empty
+// pattern matches everything.
+func matchesPattern(pattern, text string) bool {
 	if pattern == "" {
 		return true
 	}
@@ -296,20 +299,20 @@ func matches(pattern, text string) bool {
 	return ok && err == nil
 }
 
-func inputList(wf *workflows.Workflow) string {
+func describeInputs(wf *workflows.Workflow) string {
 	if len(wf.Spec.Inputs) == 0 {
 		return "the workflow has no inputs"
 	}
 	return "the workflow accepts " + joinWords(sortedKeys(wf.Spec.Inputs))
 }
 
-// title is what people call the run.
-func (x *step) title() string {
+// renderTitle returns the display title of the run.
+func (x *step) renderTitle() string {
 	if x.s.Redeploy != nil {
 		return x.redeployTitle()
 	}
 	if t := x.d.Workflow.Spec.Title; t != nil {
-		if v, err := x.data("title", t, nil); err == nil && x.s.Quotes {
+		if v, err := x.evalData("title", t, nil); err == nil && x.s.Quotes {
 			return strings.Join(strings.Fields(record.Text(v)), " ")
 		} else if err == nil {
 			return record.Text(v)
@@ -318,12 +321,12 @@ func (x *step) title() string {
 	return x.d.Workflow.Metadata.Name
 }
 
-// command runs a person's command once: a repeat, by the same person with the
-// same id, is answered as before. While there are too many that could be
-// repeated, nothing is taken but a cancel that applies.
-func (x *step) command(do func()) {
+// runCommand executes a user command at most once. A retry, with the same ID from
+// the same user, gets the original response. While the command limit is reached,
+// only a cancellation that takes effect is accepted.
+func (x *step) runCommand(do func()) {
 	for _, seen := range x.s.Seen {
-		if seen.is(x.in.ID, x.in.Kind, x.as) {
+		if seen.matches(x.in.ID, x.in.Kind, x.credential) {
 			x.out.At = seen.V
 			x.out.Answer = seen.Answer
 			if seen.Answer.Status == events.StatusApplied {
@@ -333,97 +336,97 @@ func (x *step) command(do func()) {
 			return
 		}
 	}
-	x.in.By = x.d.Now.Person(x.as)
-	crowded := x.crowded()
-	if crowded != "" && x.in.Kind != record.InCancel {
-		x.unrecorded(events.StatusBusy, "", crowded)
+	x.in.By = x.d.Now.Person(x.credential)
+	limitReason := x.commandLimitReason()
+	if limitReason != "" && x.in.Kind != record.InCancel {
+		x.replyWithoutRecord(events.StatusBusy, "", limitReason)
 		return
 	}
 	do()
-	if crowded != "" && x.out.Answer.Status != events.StatusApplied {
+	if limitReason != "" && x.out.Answer.Status != events.StatusApplied {
 		x.out.Record = false
 	}
 	if x.out.Record {
-		x.remember(x.in.ID, x.as)
+		x.rememberResponse(x.in.ID, x.credential)
 	}
 }
 
-// crowded says why no more commands are taken, of this person or of anybody,
-// or "". What is remembered of them stands in every record, and must leave
-// room in it for what workers report. The bound for each person keeps one who
-// repeats themselves without end from shutting out the others.
-func (x *step) crowded() string {
+// commandLimitReason returns why no more commands are accepted from this user or
+// from anyone, or "". Recent commands are stored in every record and must leave room
+// for worker reports. The per-user limit keeps one user from locking out the others.
+func (x *step) commandLimitReason() string {
 	all, theirs, first := 0, 0, int64(0)
 	for _, seen := range x.s.Seen {
-		if seen.Kind == record.InAttemptFinish || seen.Kind == record.InTell { // those are no people's
+		if seen.Kind == record.InAttemptFinish || seen.Kind == record.InTell { // these are not user commands
 			continue
 		}
-		if all++; seen.By == x.as || x.d.Now.Person(seen.By) == x.in.By {
+		if all++; seen.By == x.credential || x.d.Now.Person(seen.By) == x.in.By {
 			if theirs++; theirs == 1 {
 				first = seen.Until
 			}
 		}
 	}
-	within := fmt.Sprintf("commands for this run within %.0f minutes", commandValidity.Minutes())
+	within := fmt.Sprintf("commands for this run within %.0f minutes", commandDedupWindow.Minutes())
 	switch {
-	case theirs >= maxSeenOf:
-		return fmt.Sprintf("too many requests: %s has sent %d %s; try again after %s", x.in.By, theirs, within, x.clock().Time(at(first+1)))
-	case all >= maxSeen:
+	case theirs >= maxRecentCommandsPerUser:
+		return fmt.Sprintf("too many requests: %s has sent %d %s; try again after %s", x.in.By, theirs, within, x.clock().Time(fromMillis(first+1)))
+	case all >= maxRecentCommands:
 		return fmt.Sprintf("too many requests: users have sent %d %s; try again later", all, within)
 	}
 	return ""
 }
 
-func (s Seen) is(id, kind, by string) bool { return s.ID == id && s.Kind == kind && s.By == by }
+func (s Seen) matches(id, kind, by string) bool { return s.ID == id && s.Kind == kind && s.By == by }
 
-// remember keeps the answer to the input for a repeat.
-func (x *step) remember(id, by string) {
-	validity := commandValidity
+// rememberResponse stores the response to the input so that a retry gets the same
+// one.
+func (x *step) rememberResponse(id, by string) {
+	validity := commandDedupWindow
 	if x.in.Kind == record.InTell {
-		validity = tellValidity
+		validity = notifyDedupWindow
 	}
-	x.s.Seen = append(x.s.Seen, Seen{ID: id, Kind: x.in.Kind, By: by, V: x.v, Until: x.now + validity.Milliseconds(), Answer: x.out.Answer})
+	x.s.Seen = append(x.s.Seen, Seen{ID: id, Kind: x.in.Kind, By: by, V: x.version, Until: x.now + validity.Milliseconds(), Answer: x.out.Answer})
 }
 
-// settle carries on whatever an input may have made possible: an arm that was
-// held, an approval that is now complete, tasks that have all ended.
-func (x *step) settle() {
-	defer x.lookLater()
-	defer x.sweep()
+// reconcile makes any progress that the input has unblocked, such as a held
+// transition, a completed approval, or a state whose tasks have all ended.
+func (x *step) reconcile() {
+	defer x.scheduleRuleCheck()
+	defer x.pruneAuxiliaryTasks()
 	for _, t := range x.s.Tasks {
-		if t.Status == taskBarred && !x.paused() && x.keptFrom(t) == "" { // its pool takes it by now
-			x.again(t)
+		if t.Status == taskPoolDenied && !x.isPaused() && x.poolDeniedReason(t) == "" { // its pool now permits it
+			x.requeueTask(t)
 		}
 	}
 	x.yieldToRollbacks()
-	x.rollOn()
+	x.advanceRollouts()
 	switch x.s.Phase {
 	case phaseRunning:
-		x.proceed()
+		x.advanceStates()
 		x.watchVersions()
 	case phaseFinally:
-		x.implicitApproval()
+		x.advanceEnvironmentApproval()
 		x.closeIfFinished()
 	}
 }
 
-// sweep drops notifications, undos and samples that have ended.
-func (x *step) sweep() {
+// pruneAuxiliaryTasks removes finished notification, undo and sample tasks.
+func (x *step) pruneAuxiliaryTasks() {
 	x.s.Tasks = slices.DeleteFunc(x.s.Tasks, func(t *Task) bool { return (t.Detached || t.Of != "") && t.Status == taskDone })
 }
 
-// may reports whether the sender of the input is allowed an action on this
-// workflow. What an event starts was allowed when its trigger was, and what a
-// run starts when that run was.
-func (x *step) may(action string) bool {
+// isAllowed reports whether the sender of the input may perform an action on this
+// workflow. A run started by an event or by a parent run is always allowed, because
+// the trigger or the parent was already authorized.
+func (x *step) isAllowed(action string) bool {
 	if x.in.Kind == record.InStart && (x.in.Start.Cause != nil || x.in.Start.Parent != nil) {
 		return true
 	}
-	return x.d.Now.Permits(x.roles(), action, workflows.RunOf(x.d.Workflow))
+	return x.d.Now.Permits(x.senderRoles(), action, workflows.RunOf(x.d.Workflow))
 }
 
-func (x *step) denied(what string) string {
-	return deniedText(x.in.By, x.roles(), what)
+func (x *step) senderDeniedText(what string) string {
+	return deniedText(x.in.By, x.senderRoles(), what)
 }
 
 func deniedText(who string, roles []string, what string) string {
@@ -433,8 +436,8 @@ func deniedText(who string, roles []string, what string) string {
 	return fmt.Sprintf("%s is not allowed to %s: no permission grants it to %s", who, what, heldRolesText(roles))
 }
 
-// refuse records that a command was refused and why.
-func (x *step) refuse(typ, code, reason string) {
+// rejectCommand records that a command was rejected, and why.
+func (x *step) rejectCommand(typ, code, reason string) {
 	x.out.Answer = record.Answer{Status: events.StatusRefused, Code: code, Reason: reason}
 	h := events.Happening{By: x.in.By, Reason: reason, State: x.s.At}
 	if x.in.Decide != nil {
@@ -443,25 +446,26 @@ func (x *step) refuse(typ, code, reason string) {
 	x.emit(typ, h)
 }
 
-// unrecorded answers without a record.
-func (x *step) unrecorded(status, code, reason string) {
+// replyWithoutRecord sets the response and marks the step as not to be stored.
+func (x *step) replyWithoutRecord(status, code, reason string) {
 	x.out.Record = false
 	x.out.Answer = record.Answer{Status: status, Code: code, Reason: reason}
 }
 
-// emit adds an event, with what every event says.
+// emit adds an event to the transition and fills in the fields common to all events.
 func (x *step) emit(typ string, h events.Happening) {
-	h.Run, h.Workflow, h.Title, h.Record = x.s.ID, x.s.Workflow, x.s.Title, x.v
-	if x.in.Large > 0 { // the state has them
+	h.Run, h.Workflow, h.Title, h.Record = x.s.ID, x.s.Workflow, x.s.Title, x.version
+	if x.in.Large > 0 { // the state already contains them
 		h.Inputs, h.Outputs = nil, nil
 	}
 	if x.out.Events == nil {
-		x.out.Events = make([]record.Emitted, 0, 4) // as many as most steps have
+		x.out.Events = make([]record.Emitted, 0, 4) // enough for most steps
 	}
 	x.out.Events = append(x.out.Events, record.Emitted{Type: typ, Data: h})
 }
 
-// send tells another aggregate something, until it answers.
+// send adds a message for another aggregate to the outbox, where it stays until it
+// is answered.
 func (x *step) send(to, id string, in record.Input) {
 	x.s.Sent++
 	in.ID = record.Derive("send", x.s.ID, x.s.Sent)
@@ -469,21 +473,21 @@ func (x *step) send(to, id string, in record.Input) {
 	x.s.Outbox = append(x.s.Outbox, record.Send{To: to, ID: id, Input: in})
 }
 
-// sendAnswered takes the answer to something that was sent.
-func (x *step) sendAnswered(sent *record.Sent) {
+// handleSendResponse processes the response to an outbox message.
+func (x *step) handleSendResponse(sent *record.Sent) {
 	i := slices.IndexFunc(x.s.Outbox, func(m record.Send) bool { return m.Input.ID == sent.ID })
 	if i < 0 {
-		x.unrecorded(events.StatusAlready, "", "")
+		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
 	m := x.s.Outbox[i]
 	x.s.Outbox = slices.Delete(x.s.Outbox, i, i+1)
 	if taken := sent.Status == events.StatusApplied || sent.Status == events.StatusAlready; !taken && m.Input.Kind == record.InStart {
-		if t := x.childOf(m.ID); t != nil {
-			x.end(t, events.Failed, nil, &events.TaskError{Code: "child_refused", Message: sent.Reason})
+		if t := x.childTask(m.ID); t != nil {
+			x.endTask(t, events.Failed, nil, &events.TaskError{Code: "child_refused", Message: sent.Reason})
 		}
 	}
 	if m.Input.Kind == record.InFlagShare {
-		x.shared(sent)
+		x.handleFlagResponse(sent)
 	}
 }

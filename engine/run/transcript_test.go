@@ -23,9 +23,9 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts anew")
 
-// TestTranscripts plays each testdata/*.txtar: its script against its
-// workflow.yaml, and compares what is told with its transcript. The name of a
-// file is the promise that it shows.
+// TestTranscripts runs the script of each testdata/*.txtar against its
+// workflow.yaml, and compares the output with its transcript. Each file is named for
+// the guarantee that it demonstrates.
 func TestTranscripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -37,10 +37,10 @@ func TestTranscripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := play(t, ar)
-			want := file(ar, "transcript")
+			got := playScript(t, ar)
+			want := archiveFile(ar, "transcript")
 			if *update {
-				set(ar, "transcript", got)
+				setArchiveFile(ar, "transcript", got)
 				if err := os.WriteFile(name, txtar.Format(ar), 0o644); err != nil {
 					t.Fatal(err)
 				}
@@ -53,7 +53,7 @@ func TestTranscripts(t *testing.T) {
 	}
 }
 
-func file(ar *txtar.Archive, name string) string {
+func archiveFile(ar *txtar.Archive, name string) string {
 	for _, f := range ar.Files {
 		if f.Name == name {
 			return string(f.Data)
@@ -62,7 +62,7 @@ func file(ar *txtar.Archive, name string) string {
 	return ""
 }
 
-func set(ar *txtar.Archive, name, text string) {
+func setArchiveFile(ar *txtar.Archive, name, text string) {
 	for i := range ar.Files {
 		if ar.Files[i].Name == name {
 			ar.Files[i].Data = []byte(text)
@@ -72,33 +72,33 @@ func set(ar *txtar.Archive, name, text string) {
 	ar.Files = append(ar.Files, txtar.File{Name: name, Data: []byte(text)})
 }
 
-// player plays a script.
-type player struct {
-	*world
-	ar    *txtar.Archive
-	out   strings.Builder
-	in    record.Input // the last one
-	said  int
-	doors int64    // how often an environment told of itself
-	asks  []string // contents of the approvals that were asked for
+// scriptPlayer executes the script of a transcript.
+type scriptPlayer struct {
+	*runFixture
+	archive          *txtar.Archive
+	out              strings.Builder
+	lastInput        record.Input
+	commandSeq       int
+	statusSeq        int64    // sequence number of environment status reports
+	approvalContents []string // content digests of the requested approvals
 
-	refuse string // the reason for which the next child run is refused
+	nextRejection string // reason for rejecting the next child run or flag change
 }
 
-func play(t *testing.T, ar *txtar.Archive) string {
-	cat := catalog(t, parse.File{Name: "workflow.yaml", Content: []byte(file(ar, "workflow.yaml"))})
-	p := &player{world: newWorld(t, cat, "w"), ar: ar}
-	p.observe = func(record.Input, run.Transition) { spendsAsItWaits(p.world) }
-	for _, line := range strings.Split(strings.TrimSpace(file(ar, "script")), "\n") {
+func playScript(t *testing.T, ar *txtar.Archive) string {
+	cat := loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(archiveFile(ar, "workflow.yaml"))})
+	p := &scriptPlayer{runFixture: newRunFixture(t, cat, "w"), archive: ar}
+	p.onTransition = func(record.Input, run.Transition) { checkSpendsMatchesWhy(p.runFixture) }
+	for _, line := range strings.Split(strings.TrimSpace(archiveFile(ar, "script")), "\n") {
 		fmt.Fprintf(&p.out, "> %s\n", line)
-		p.command(words(line))
+		p.runCommand(splitWords(line))
 	}
-	p.verify()
+	p.verifyRecords()
 	return p.out.String()
 }
 
-// words splits a line at spaces; "…" is one word.
-func words(line string) []string {
+// splitWords splits a line at spaces. A quoted string is one word.
+func splitWords(line string) []string {
 	var out []string
 	for line = strings.TrimSpace(line); line != ""; line = strings.TrimSpace(line) {
 		word, rest, _ := strings.Cut(line, " ")
@@ -110,8 +110,8 @@ func words(line string) []string {
 	return out
 }
 
-// alive are the live workers of workers=pool/kind:n.
-func alive(named map[string]string) map[string]int {
+// parseLiveWorkers parses the argument workers=pool/kind:n.
+func parseLiveWorkers(named map[string]string) map[string]int {
 	place, text, ok := strings.Cut(named["workers"], ":")
 	n, err := strconv.Atoi(text)
 	if !ok || err != nil {
@@ -120,8 +120,8 @@ func alive(named map[string]string) map[string]int {
 	return map[string]int{place: n}
 }
 
-// args takes k=v words apart; the others are in order under "".
-func args(list []string) (plain []string, named map[string]string) {
+// parseArgs separates k=v arguments from positional ones.
+func parseArgs(list []string) (plain []string, named map[string]string) {
 	named = map[string]string{}
 	for _, a := range list {
 		if k, v, ok := strings.Cut(a, "="); ok && !strings.Contains(k, " ") {
@@ -133,12 +133,12 @@ func args(list []string) (plain []string, named map[string]string) {
 	return plain, named
 }
 
-// values reads k=v words as JSON where they are, else as text.
-func values(named map[string]string, but ...string) record.Values {
+// parseValues parses k=v arguments as JSON where possible, and otherwise as strings.
+func parseValues(named map[string]string, except ...string) record.Values {
 	out := record.Values{}
 next:
 	for k, text := range named {
-		for _, b := range but {
+		for _, b := range except {
 			if k == b {
 				continue next
 			}
@@ -152,8 +152,8 @@ next:
 	return out
 }
 
-func (p *player) command(line []string) {
-	plain, named := args(line[1:])
+func (p *scriptPlayer) runCommand(line []string) {
+	plain, named := parseArgs(line[1:])
 	arg := func(i int) string {
 		if i < len(plain) {
 			return plain[i]
@@ -163,7 +163,7 @@ func (p *player) command(line []string) {
 	by := named["by"]
 	switch line[0] {
 	case "start":
-		start := &record.Start{Core: run.CoreVersion, Run: p.id, Workflow: "w", Inputs: values(named, "by", "parent", "also")}
+		start := &record.Start{Core: run.CoreVersion, Run: p.id, Workflow: "w", Inputs: parseValues(named, "by", "parent", "also")}
 		if parent := named["parent"]; parent != "" {
 			start.Parent = &record.Parent{Run: parent, Path: "child", Task: "t1", RequestedBy: by, Keys: []string{"shared"}}
 			if named["also"] != "" {
@@ -171,71 +171,71 @@ func (p *player) command(line []string) {
 			}
 			by = "run:" + parent
 		}
-		p.give(record.Input{ID: "start", Kind: record.InStart, By: by, Start: start})
+		p.applyAndPrint(record.Input{ID: "start", Kind: record.InStart, By: by, Start: start})
 	case "take":
-		id, _ := p.task(arg(0))
-		p.give(record.Input{Kind: record.InAttemptStart, By: "worker:" + arg(1), Attempt: &record.Attempt{Task: id, Worker: arg(1)}})
+		id, _ := p.findAttempt(arg(0))
+		p.applyAndPrint(record.Input{Kind: record.InAttemptStart, By: "worker:" + arg(1), Attempt: &record.Attempt{Task: id, Worker: arg(1)}})
 	case "finish", "fail":
-		p.end(line[0], plain, named)
+		p.finishAttempt(line[0], plain, named)
 	case "lost":
-		id, worker := p.task(arg(0))
-		p.give(record.Input{Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: id, Worker: worker}})
+		id, worker := p.findAttempt(arg(0))
+		p.applyAndPrint(record.Input{Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: id, Worker: worker}})
 	case "at":
 		d, err := time.ParseDuration(strings.TrimPrefix(arg(0), "+"))
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		p.clock = epoch + d.Milliseconds()
+		p.clock = testStartMillis + d.Milliseconds()
 		if arg(1) == "timer" {
-			p.give(record.Input{Kind: record.InTimer, By: "engine", Workers: alive(named)})
+			p.applyAndPrint(record.Input{Kind: record.InTimer, By: "engine", Workers: parseLiveWorkers(named)})
 		}
 	case "approve", "reject", "changes", "delegate", "defer", "escalate", "withdraw", "authors":
-		p.person(line[0], plain, named)
+		p.sendDecision(line[0], plain, named)
 	case "timer":
-		p.give(record.Input{Kind: record.InTimer, By: "engine", Workers: alive(named)})
+		p.applyAndPrint(record.Input{Kind: record.InTimer, By: "engine", Workers: parseLiveWorkers(named)})
 	case "why":
-		for _, r := range p.why() {
-			p.reason(r)
+		for _, r := range p.waitReasons() {
+			p.printWaitReason(r)
 		}
 	case "explain":
 		n, _ := strconv.Atoi(arg(0))
-		p.explain(n)
+		p.printRecordExplanation(n)
 	case "glass":
-		p.give(record.Input{ID: p.fresh(), Kind: record.InBreakGlass, By: arg(0), Glass: &events.BreakGlass{Run: p.id, Environment: arg(1), Reason: arg(2)}})
+		p.applyAndPrint(record.Input{ID: p.nextCommandID(), Kind: record.InBreakGlass, By: arg(0), Glass: &events.BreakGlass{Run: p.id, Environment: arg(1), Reason: arg(2)}})
 	case "review":
-		id := p.fresh()
-		p.give(record.Input{ID: id, Kind: record.InReview, By: arg(0), Admin: named["admin"] != "", Named: named["admin"] == "named", Review: &events.ReviewRun{ID: id, Run: p.id, Environment: named["of"], Comment: arg(1)}})
+		id := p.nextCommandID()
+		p.applyAndPrint(record.Input{ID: id, Kind: record.InReview, By: arg(0), Admin: named["admin"] != "", Named: named["admin"] == "named", Review: &events.ReviewRun{ID: id, Run: p.id, Environment: named["of"], Comment: arg(1)}})
 	case "door":
-		p.doors++
-		e := &record.EnvState{N: p.doors, Environment: arg(0), Open: arg(1) == "open", Reason: arg(2), AtEnd: named["atEnd"]}
-		if e.Open { // the window is, and the flag may be off
+		p.statusSeq++
+		e := &record.EnvState{N: p.statusSeq, Environment: arg(0), Open: arg(1) == "open", Reason: arg(2), AtEnd: named["atEnd"]}
+		if e.Open { // the window is open, but the flag may be off
 			e.Reason, e.Off = "", arg(2)
 		}
 		if named["until"] != "" {
-			e.Until = p.later(named["until"]).UnixMilli()
+			e.Until = p.timeAfterStart(named["until"]).UnixMilli()
 		}
-		p.give(record.Input{ID: p.fresh(), Kind: record.InEnvState, By: "environment:" + arg(0), EnvState: e})
+		p.applyAndPrint(record.Input{ID: p.nextCommandID(), Kind: record.InEnvState, By: "environment:" + arg(0), EnvState: e})
 	case "proven":
 		proof := &record.Proof{Run: p.id, Environment: arg(0), Artifact: arg(1), Proven: arg(2) == "yes", By: named["by"]}
 		if named["soak"] != "" {
-			proof.Soak = p.later(named["soak"]).UnixMilli() - p.later("0s").UnixMilli()
+			proof.Soak = p.timeAfterStart(named["soak"]).UnixMilli() - p.timeAfterStart("0s").UnixMilli()
 		}
 		if named["until"] != "" {
-			proof.Until = p.later(named["until"]).UnixMilli()
+			proof.Until = p.timeAfterStart(named["until"]).UnixMilli()
 		}
 		if named["commit"] != "" {
 			proof.Source = record.Source{Repository: "shop", Commit: named["commit"], Branch: named["branch"], Tag: named["tag"], Located: true}
 		}
-		p.give(record.Input{ID: p.fresh(), Kind: record.InProven, By: "environment:" + arg(0), Proof: proof})
+		p.applyAndPrint(record.Input{ID: p.nextCommandID(), Kind: record.InProven, By: "environment:" + arg(0), Proof: proof})
 	case "cancel":
 		id := named["id"]
 		if id == "" {
-			id = p.fresh()
+			id = p.nextCommandID()
 		}
-		p.give(record.Input{ID: id, Kind: record.InCancel, By: arg(0), Cancel: &events.CancelRun{ID: id, Run: p.id, Reason: arg(1)}})
+		p.applyAndPrint(record.Input{ID: id, Kind: record.InCancel, By: arg(0), Cancel: &events.CancelRun{ID: id, Run: p.id, Reason: arg(1)}})
 	case "tell":
 		tell := &record.Tell{Channel: arg(0), End: arg(1) == "end", Urgent: named["urgent"] == "yes", Text: named["text"], Reason: named["reason"]}
-		p.give(record.Input{ID: named["id"], Kind: record.InTell, By: "engine", Tell: tell})
+		p.applyAndPrint(record.Input{ID: named["id"], Kind: record.InTell, By: "engine", Tell: tell})
 	case "grant", "freed":
 		n, _ := strconv.ParseInt(arg(1), 10, 64)
 		in := record.Input{Kind: record.InGranted, By: "environment:" + arg(0), Granted: &record.Granted{Environment: arg(0), Grant: n, Off: arg(2)}}
@@ -246,48 +246,48 @@ func (p *player) command(line []string) {
 		if line[0] == "freed" {
 			in.Kind, in.Freed, in.Granted = record.InFreed, in.Granted, nil
 		}
-		p.give(in)
+		p.applyAndPrint(in)
 	case "again":
-		p.give(p.in)
+		p.applyAndPrint(p.lastInput)
 	case "pause", "resume", "retry":
-		p.order(line[0], plain, named)
+		p.sendUserCommand(line[0], plain, named)
 	case "event":
-		p.event(arg(0), named)
+		p.sendEvent(arg(0), named)
 	case "child":
-		p.child(arg(0), named)
+		p.endChild(arg(0), named)
 	case "refuse":
-		p.refuse = arg(0)
+		p.nextRejection = arg(0)
 	case "key":
 		n, _ := strconv.ParseInt(arg(1), 10, 64)
-		p.give(record.Input{Kind: record.InKeyGranted, By: "key:" + arg(0), Key: &record.Claim{Key: arg(0), Run: p.id, Grant: n}})
+		p.applyAndPrint(record.Input{Kind: record.InKeyGranted, By: "key:" + arg(0), Key: &record.Claim{Key: arg(0), Run: p.id, Grant: n}})
 	case "denied":
-		p.give(record.Input{ID: p.fresh(), Kind: record.InKeyDenied, By: "key:" + arg(0), Key: &record.Claim{Key: arg(0), Run: p.id, Asked: p.state.Key.Asked, Reason: arg(1), Holder: arg(2)}})
+		p.applyAndPrint(record.Input{ID: p.nextCommandID(), Kind: record.InKeyDenied, By: "key:" + arg(0), Key: &record.Claim{Key: arg(0), Run: p.id, Asked: p.state.Key.Asked, Reason: arg(1), Holder: arg(2)}})
 	case "answers":
 		p.answerAll()
 	case "gone":
-		cat := *p.now
+		cat := *p.activeCatalog
 		cat.Environments, cat.Digest = maps.Clone(cat.Environments), cat.Digest+"-"+arg(0)
 		delete(cat.Environments, arg(0))
 		cat.Flags = maps.Clone(cat.Flags)
 		delete(cat.Flags, arg(0))
-		p.apply(&cat)
-	case "roles": // which count also where workflows in force are not good with them
-		cat := *p.now
-		cat.Roles, cat.Digest = catalog(p.t, parse.File{Name: arg(0), Content: []byte(file(p.ar, arg(0)))}).Roles, cat.Digest+"-"+arg(0)
-		p.apply(&cat)
+		p.activateCatalog(&cat)
+	case "roles": // replaces the roles even if the active workflows would not validate with them
+		cat := *p.activeCatalog
+		cat.Roles, cat.Digest = loadCatalog(p.t, parse.File{Name: arg(0), Content: []byte(archiveFile(p.archive, arg(0)))}).Roles, cat.Digest+"-"+arg(0)
+		p.activateCatalog(&cat)
 	case "apply":
-		p.apply(catalog(p.t, parse.File{Name: "workflow.yaml", Content: []byte(file(p.ar, "workflow.yaml"))},
-			parse.File{Name: arg(0), Content: []byte(file(p.ar, arg(0)))}))
+		p.activateCatalog(loadCatalog(p.t, parse.File{Name: "workflow.yaml", Content: []byte(archiveFile(p.archive, "workflow.yaml"))},
+			parse.File{Name: arg(0), Content: []byte(archiveFile(p.archive, arg(0)))}))
 	default:
 		p.t.Fatalf("unknown command %q", line[0])
 	}
 }
 
-// order gives a person's command to the run.
-func (p *player) order(what string, plain []string, named map[string]string) {
+// sendUserCommand sends a pause, resume or retry command to the run.
+func (p *scriptPlayer) sendUserCommand(what string, plain []string, named map[string]string) {
 	id, reason := named["id"], ""
 	if id == "" {
-		id = p.fresh()
+		id = p.nextCommandID()
 	}
 	if len(plain) > 1 {
 		reason = plain[1]
@@ -304,16 +304,16 @@ func (p *player) order(what string, plain []string, named map[string]string) {
 			in.Live = map[string]*record.Deployment{env: {Run: "r2", Artifact: artifact, At: p.clock}}
 		}
 	}
-	p.give(in)
+	p.applyAndPrint(in)
 }
 
-// event lets an event come that the run may listen for.
-func (p *player) event(typ string, named map[string]string) {
+// sendEvent sends an event that the run may be listening for.
+func (p *scriptPlayer) sendEvent(typ string, named map[string]string) {
 	id := named["id"]
 	if id == "" {
-		id = p.fresh()
+		id = p.nextCommandID()
 	}
-	data, err := json.Marshal(values(named, "id"))
+	data, err := json.Marshal(parseValues(named, "id"))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -322,30 +322,30 @@ func (p *player) event(typ string, named map[string]string) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.give(record.Input{ID: "signal:" + id, Kind: record.InSignal, By: "event:test",
+	p.applyAndPrint(record.Input{ID: "signal:" + id, Kind: record.InSignal, By: "event:test",
 		Signal: &record.Signal{Cause: events.Cause{ID: id, Source: "test", Type: typ}, Event: raw}})
 }
 
-// child lets the child run at a path come to its end.
-func (p *player) child(path string, named map[string]string) {
+// endChild ends the child run at a path.
+func (p *scriptPlayer) endChild(path string, named map[string]string) {
 	for _, t := range p.state.Tasks {
 		if t.Path != path || t.Child == "" {
 			continue
 		}
-		end := &record.ChildEnded{Run: t.Child, Task: t.ID, Outcome: events.Succeeded, Outputs: values(named, "outcome")}
+		end := &record.ChildEnded{Run: t.Child, Task: t.ID, Outcome: events.Succeeded, Outputs: parseValues(named, "outcome")}
 		if o := named["outcome"]; o != "" {
 			end.Outcome, end.Outputs = o, nil
 		}
-		p.give(record.Input{ID: "ended:" + t.ID, Kind: record.InChildEnded, By: "run:" + t.Child, Child: end})
+		p.applyAndPrint(record.Input{ID: "ended:" + t.ID, Kind: record.InChildEnded, By: "run:" + t.Child, Child: end})
 		return
 	}
 	p.t.Fatalf("no child run at %s", path)
 }
 
-func (p *player) fresh() string { p.said++; return fmt.Sprint("c", p.said) }
+func (p *scriptPlayer) nextCommandID() string { p.commandSeq++; return fmt.Sprint("c", p.commandSeq) }
 
-// task finds an attempt by its path, or the n-th that was published as path#n.
-func (p *player) task(path string) (id, worker string) {
+// findAttempt returns the latest attempt at a path or, for path#n, the n-th one.
+func (p *scriptPlayer) findAttempt(path string) (id, worker string) {
 	name, n, old := strings.Cut(path, "#")
 	published := p.tasks[name]
 	i := len(published) - 1
@@ -360,9 +360,9 @@ func (p *player) task(path string) (id, worker string) {
 	return id, p.state.Running()[id]
 }
 
-// end reports the end of an attempt.
-func (p *player) end(what string, plain []string, named map[string]string) {
-	id, worker := p.task(plain[0])
+// finishAttempt reports the end of an attempt.
+func (p *scriptPlayer) finishAttempt(what string, plain []string, named map[string]string) {
+	id, worker := p.findAttempt(plain[0])
 	if named["by"] != "" {
 		worker = named["by"]
 	}
@@ -410,23 +410,23 @@ func (p *player) end(what string, plain []string, named map[string]string) {
 		}
 		r.Error = &events.TaskError{Code: code, Message: "it broke", Retryable: strings.Contains(strings.Join(plain, " "), "retryable")}
 	}
-	r.Outputs = values(named, "by", "outcome", "authors", "reason", "attested", "built", "branch", "tag", "code", "took", "pool")
+	r.Outputs = parseValues(named, "by", "outcome", "authors", "reason", "attested", "built", "branch", "tag", "code", "took", "pool")
 	took, _ := strconv.ParseInt(named["took"], 10, 64)
-	p.give(record.Input{Kind: record.InAttemptFinish, By: "worker:" + worker,
+	p.applyAndPrint(record.Input{Kind: record.InAttemptFinish, By: "worker:" + worker,
 		Attempt: &record.Attempt{Task: id, Worker: worker, Pool: named["pool"], Result: &r, Took: took}})
 }
 
-func (p *player) person(what string, plain []string, named map[string]string) {
+func (p *scriptPlayer) sendDecision(what string, plain []string, named map[string]string) {
 	d := &events.Decide{ID: named["id"], Run: p.id, State: named["state"], Content: named["content"], To: named["to"], Decision: map[string]string{
 		"approve": events.Approve, "reject": events.Reject, "changes": events.RequestChanges, "delegate": events.Delegate, "defer": events.Defer,
 		"escalate": events.Escalate, "withdraw": events.Withdraw, "authors": events.NameAuthors}[what]}
 	if d.ID == "" {
-		d.ID = p.fresh()
+		d.ID = p.nextCommandID()
 	}
 	if _, given := named["content"]; !given {
-		d.Content = p.content()
+		d.Content = p.openApprovalContent()
 	} else if n, err := strconv.Atoi(strings.TrimPrefix(d.Content, "#")); err == nil {
-		d.Content = p.asks[n-1]
+		d.Content = p.approvalContents[n-1]
 	}
 	if len(plain) > 1 {
 		d.Comment = plain[1]
@@ -435,23 +435,23 @@ func (p *player) person(what string, plain []string, named map[string]string) {
 		d.Authors = strings.Split(named["names"], ",")
 	}
 	if n := named["notAfter"]; n != "" {
-		d.NotAfter = p.later(n)
+		d.NotAfter = p.timeAfterStart(n)
 	}
 	if n := named["notBefore"]; n != "" {
-		d.NotBefore = p.later(n)
+		d.NotBefore = p.timeAfterStart(n)
 	}
 	in := record.Input{ID: d.ID, Kind: record.InDecide, By: plain[0], Decide: d}
 	if named["groups"] != "" {
 		in.Groups = strings.Split(named["groups"], ",")
 	}
 	in.Admin, in.Named = named["admin"] != "", named["admin"] == "named"
-	p.give(in)
+	p.applyAndPrint(in)
 }
 
-// reason tells one thing that the run waits for in full.
-func (p *player) reason(r events.WaitReason) {
-	fmt.Fprintf(&p.out, "  %s (%s): %s\n", r.State, r.What, plainText(r.Summary))
-	p.rules(r.Rules)
+// printWaitReason prints one wait reason in full.
+func (p *scriptPlayer) printWaitReason(r events.WaitReason) {
+	fmt.Fprintf(&p.out, "  %s (%s): %s\n", r.State, r.What, singleLine(r.Summary))
+	p.printRules(r.Rules)
 	for _, line := range r.Have {
 		fmt.Fprintf(&p.out, "    have: %s\n", line)
 	}
@@ -463,14 +463,14 @@ func (p *player) reason(r events.WaitReason) {
 	}
 }
 
-func (p *player) rules(rules []events.RuleReason) {
+func (p *scriptPlayer) printRules(rules []events.RuleReason) {
 	for _, r := range rules {
-		gives := or(fmt.Sprint("gives ", r.Value), "gives no value: "+r.Error, r.Error != "")
-		fmt.Fprintf(&p.out, "    %s of %s %s%s\n", r.Name, r.Of, gives, or("", ": "+r.Missing, r.Missing != ""))
+		gives := chooseString(fmt.Sprint("gives ", r.Value), "gives no value: "+r.Error, r.Error != "")
+		fmt.Fprintf(&p.out, "    %s of %s %s%s\n", r.Name, r.Of, gives, chooseString("", ": "+r.Missing, r.Missing != ""))
 		fmt.Fprintf(&p.out, "      %s\n", r.Source)
 		for _, part := range r.Parts {
 			if part.Depth > 0 {
-				fmt.Fprintf(&p.out, "      %s%s = %s%s\n", strings.Repeat("  ", part.Depth), part.Source, record.Text(part.Value), or("", " ("+part.Error+")", part.Error != ""))
+				fmt.Fprintf(&p.out, "      %s%s = %s%s\n", strings.Repeat("  ", part.Depth), part.Source, record.Text(part.Value), chooseString("", " ("+part.Error+")", part.Error != ""))
 			}
 		}
 		if r.Residual != "" {
@@ -479,66 +479,66 @@ func (p *player) rules(rules []events.RuleReason) {
 	}
 }
 
-func or(a, b string, second bool) string {
+func chooseString(a, b string, second bool) string {
 	if second {
 		return b
 	}
 	return a
 }
 
-// explain tells why a record says what it says.
-func (p *player) explain(n int) {
-	r, err := record.Decode(p.stored[n-1])
+// printRecordExplanation prints the explanation of the n-th record.
+func (p *scriptPlayer) printRecordExplanation(n int) {
+	r, err := record.Decode(p.records[n-1])
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	d, err := p.lookup(p.state.Catalog, r.Catalog, p.state.Workflow)
+	d, err := p.lookupDefinitions(p.state.Catalog, r.Catalog, p.state.Workflow)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	why := run.ExplainRecord(d, r)
-	fmt.Fprintf(&p.out, "  %s%s\n", why.Cause, or("", "; "+why.Answer, why.Answer != ""))
-	p.rules(why.Decisions)
+	fmt.Fprintf(&p.out, "  %s%s\n", why.Cause, chooseString("", "; "+why.Answer, why.Answer != ""))
+	p.printRules(why.Decisions)
 	for _, line := range why.Happened {
-		fmt.Fprintf(&p.out, "  - %s\n", plainText(line))
+		fmt.Fprintf(&p.out, "  - %s\n", singleLine(line))
 	}
 }
 
-// later is a time after the beginning, "+2h".
-func (p *player) later(s string) time.Time {
+// timeAfterStart parses an offset such as "+2h" from the start of the test.
+func (p *scriptPlayer) timeAfterStart(s string) time.Time {
 	after, err := time.ParseDuration(strings.TrimPrefix(s, "+"))
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return time.UnixMilli(epoch).Add(after)
+	return time.UnixMilli(testStartMillis).Add(after)
 }
 
-// openDoors answers the environments that the run looks at, unless the script
-// does: they are open.
-func (p *player) openDoors(looked []string) {
-	if strings.Contains(file(p.ar, "script"), "\ndoor ") {
+// reportEnvironmentsOpen answers the run's status requests with "open", unless the
+// script answers them itself.
+func (p *scriptPlayer) reportEnvironmentsOpen(looked []string) {
+	if strings.Contains(archiveFile(p.archive, "script"), "\ndoor ") {
 		return
 	}
 	for _, env := range looked {
 		fmt.Fprintf(&p.out, "- %s says that it is open\n", env)
-		p.doors++
-		p.give(record.Input{ID: p.fresh(), Kind: record.InEnvState, By: "environment:" + env, EnvState: &record.EnvState{N: p.doors, Environment: env, Open: true}})
+		p.statusSeq++
+		p.applyAndPrint(record.Input{ID: p.nextCommandID(), Kind: record.InEnvState, By: "environment:" + env, EnvState: &record.EnvState{N: p.statusSeq, Environment: env, Open: true}})
 	}
 }
 
-// give gives the run an input and tells what came of it.
-func (p *player) give(in record.Input) {
-	p.in = in
-	tr := p.do(in)
+// applyAndPrint applies an input to the run and prints the result.
+func (p *scriptPlayer) applyAndPrint(in record.Input) {
+	p.lastInput = in
+	tr := p.applyInput(in)
 	for i, e := range tr.Events {
 		switch last := len(tr.Events) - 1; {
 		case i < 12 || i == last:
-			fmt.Fprintf(&p.out, "  %s\n", told(e))
+			fmt.Fprintf(&p.out, "  %s\n", formatEvent(e))
 		case i == 12:
 			fmt.Fprintf(&p.out, "  … %d more\n", last-12)
 		}
 		if e.Type == events.ApprovalRequested {
-			p.asks = append(p.asks, e.Data.Content)
+			p.approvalContents = append(p.approvalContents, e.Data.Content)
 		}
 	}
 	for _, task := range tr.Tasks {
@@ -580,53 +580,53 @@ func (p *player) give(in record.Input) {
 			fmt.Fprintf(&p.out, "  asks for %s\n", m.ID)
 		case m.Input.Release != nil:
 			fmt.Fprintf(&p.out, "  gives %s back, grant %d%s%s\n", m.ID, m.Input.Release.Grant, deployedText(m.Input.Release.Deployed),
-				or("", "; taken back: "+strings.Join(m.Input.Release.Undone, ", "), len(m.Input.Release.Undone) > 0))
+				chooseString("", "; taken back: "+strings.Join(m.Input.Release.Undone, ", "), len(m.Input.Release.Undone) > 0))
 		default:
-			fmt.Fprint(&p.out, sendText(m))
+			fmt.Fprint(&p.out, formatMessage(m))
 		}
 	}
-	defer p.openDoors(looked)
-	if p.answers() {
+	defer p.reportEnvironmentsOpen(looked)
+	if p.answerOutbox() {
 		return
 	}
 	if p.state.Done() {
-		fmt.Fprintf(&p.out, "  done: %s%s\n", p.state.Outcome, keptText(p.state.Kept))
+		fmt.Fprintf(&p.out, "  done: %s%s\n", p.state.Outcome, retainedLocksText(p.state.Kept))
 		return
 	}
-	for _, r := range p.why() {
-		fmt.Fprintf(&p.out, "  waits: %s: %s\n", r.State, plainText(r.Summary))
+	for _, r := range p.waitReasons() {
+		fmt.Fprintf(&p.out, "  waits: %s: %s\n", r.State, singleLine(r.Summary))
 		for _, c := range r.Cannot {
 			fmt.Fprintf(&p.out, "    cannot: %s\n", c)
 		}
 	}
 }
 
-// answers answers what was sent; a child run may be refused, and a flag. It
-// reports whether it has told where the run is now.
-func (p *player) answers() (told bool) {
+// answerOutbox answers the run's messages, and may reject a child run or a flag
+// change. It reports whether it has already printed the run's status.
+func (p *scriptPlayer) answerOutbox() (printed bool) {
 	for _, m := range p.state.Outbox {
 		if m.Input.Kind == record.InFlagShare {
 			sent := &record.Sent{ID: m.Input.ID, Status: events.StatusApplied}
-			if p.refuse != "" && !m.Input.Share.Undo {
-				sent.Status, sent.Reason, p.refuse = events.StatusRefused, p.refuse, ""
+			if p.nextRejection != "" && !m.Input.Share.Undo {
+				sent.Status, sent.Reason, p.nextRejection = events.StatusRefused, p.nextRejection, ""
 			}
-			p.give(record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: sent})
+			p.applyAndPrint(record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: sent})
 			return true
 		}
-		if m.Input.Kind != record.InStart || p.refuse == "" {
+		if m.Input.Kind != record.InStart || p.nextRejection == "" {
 			continue
 		}
-		in := record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: &record.Sent{ID: m.Input.ID, Status: events.StatusError, Reason: p.refuse}}
-		p.refuse = ""
-		p.give(in)
+		in := record.Input{ID: m.Input.ID + "/answer", Kind: record.InSendAnswer, By: "engine", Sent: &record.Sent{ID: m.Input.ID, Status: events.StatusError, Reason: p.nextRejection}}
+		p.nextRejection = ""
+		p.applyAndPrint(in)
 		return false
 	}
 	p.answerAll()
 	return false
 }
 
-// sendText tells of a message to another run or to a key.
-func sendText(m record.Send) string {
+// formatMessage formats a message to another run, a flag or a key.
+func formatMessage(m record.Send) string {
 	switch in := m.Input; in.Kind {
 	case record.InStart:
 		inputs, _ := json.Marshal(in.Start.Inputs) // plain values always encode
@@ -656,15 +656,15 @@ func deployedText(d *record.Deployment) string {
 	return ", where " + d.Artifact + " is deployed"
 }
 
-func keptText(kept map[string]string) (s string) {
+func retainedLocksText(kept map[string]string) (s string) {
 	for _, env := range sortedKeys(kept) {
 		s += fmt.Sprintf("; %s stays locked: %s", env, kept[env])
 	}
 	return s
 }
 
-// told is an event in a line.
-func told(e record.Emitted) string {
+// formatEvent formats an event on one line.
+func formatEvent(e record.Emitted) string {
 	h, s := e.Data, events.ShortType(e.Type)
 	add := func(format string, v any, there bool) {
 		if there {
@@ -711,8 +711,8 @@ func told(e record.Emitted) string {
 	add(" missing: %s", strings.Join(h.Missing, "; "), len(h.Missing) > 0)
 	add(" %q", h.Text, h.Text != "")
 	add(" comment %q", h.Comment, h.Comment != "")
-	return plainText(s)
+	return singleLine(s)
 }
 
-// plainText has no line breaks in it.
-func plainText(s string) string { return strings.ReplaceAll(s, "\n", " / ") }
+// singleLine replaces line breaks with slashes.
+func singleLine(s string) string { return strings.ReplaceAll(s, "\n", " / ") }

@@ -8,25 +8,25 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// A run remembers people by their names, and a name can change. So it keeps
-// their identities as well, and calls everybody by the name of today: a person
-// with a new name is still the one who started the run, wrote the change or
-// decided. Who speaks is the person that a credential belongs to.
+// A run refers to users by name, but names can change. It therefore also stores
+// their identities and updates the names on every step, so that a renamed user is
+// still recognized as the starter, an author or a voter. The sender of a command is
+// the user that its credential belongs to.
 
-// know keeps the identities of users whom the run remembers.
-func (x *step) know(users ...string) {
+// recordIdentities stores the identities of users involved in the run.
+func (x *step) recordIdentities(users ...string) {
 	for _, user := range users {
 		ids := x.d.Now.IdentitiesOf(user)
 		if len(ids) == 0 {
-			delete(x.s.People, user) // the name is somebody else's now
+			delete(x.s.People, user) // the name no longer belongs to the same user
 			continue
 		}
-		set(&x.s.People, user, ids)
+		setEntry(&x.s.People, user, ids)
 	}
 }
 
-// nameOf gives the present name of somebody whom the run remembers.
-func (x *step) nameOf(user string) string {
+// currentUserName returns the current name of a user that the run has recorded.
+func (x *step) currentUserName(user string) string {
 	ids := x.s.People[user]
 	if len(ids) == 0 || slices.ContainsFunc(x.d.Now.IdentitiesOf(user), func(id string) bool { return slices.Contains(ids, id) }) {
 		return x.d.Now.Person(user)
@@ -39,21 +39,21 @@ func (x *step) nameOf(user string) string {
 	return x.d.Now.Person(user)
 }
 
-// names visits the names of all people in the state.
-func (s *State) names(see func(name *string)) {
-	see(&s.RequestedBy)
-	see(&s.RolledBackBy)
+// forEachUserName calls visit with a pointer to every user name in the state.
+func (s *State) forEachUserName(visit func(name *string)) {
+	visit(&s.RequestedBy)
+	visit(&s.RolledBackBy)
 	for i := range s.Authors {
-		see(&s.Authors[i])
+		visit(&s.Authors[i])
 	}
 	said := func(a *Approval) {
 		for i := range a.Said {
 			d := &a.Said[i]
-			see(&d.User)
-			see(&d.As)
-			see(&d.To)
+			visit(&d.User)
+			visit(&d.As)
+			visit(&d.To)
 			for k := range d.For {
-				see(&d.For[k])
+				visit(&d.For[k])
 			}
 		}
 	}
@@ -65,12 +65,12 @@ func (s *State) names(see func(name *string)) {
 	}
 }
 
-// rename has the run call people by their present names.
-func (x *step) rename() {
+// updateUserNames replaces the user names in the state with the current ones.
+func (x *step) updateUserNames() {
 	names := map[string]string{}
-	x.s.names(func(name *string) {
+	x.s.forEachUserName(func(name *string) {
 		if _, seen := names[*name]; !seen && *name != "" && !strings.Contains(*name, ":") {
-			names[*name] = x.nameOf(*name)
+			names[*name] = x.currentUserName(*name)
 		}
 	})
 	for was, is := range names {
@@ -82,41 +82,41 @@ func (x *step) rename() {
 		return
 	}
 	if _, ok := names[x.s.starter()]; ok {
-		x.alsoStarter(x.s.starter())
+		x.addStarterAliases(x.s.starter())
 	}
 	x.s.Authors = slices.Clone(x.s.Authors)
 	if x.s.Open != nil {
-		x.s.Open = x.s.Open.copied()
+		x.s.Open = x.s.Open.clone()
 	}
 	for i, a := range x.s.Given {
-		x.s.Given[i] = a.copied()
+		x.s.Given[i] = a.clone()
 	}
-	x.s.names(func(name *string) {
+	x.s.forEachUserName(func(name *string) {
 		if is, ok := names[*name]; ok {
 			*name = is
 		}
 	})
 	for _, was := range sortedKeys(names) {
-		x.know(names[was])
+		x.recordIdentities(names[was])
 		if groups, ok := x.s.Groups[was]; ok {
 			delete(x.s.Groups, was)
-			set(&x.s.Groups, names[was], groups)
+			setEntry(&x.s.Groups, names[was], groups)
 		}
 	}
 }
 
-// knowGroups keeps the groups of who decides, as far as they hold roles. They
-// are known until that person decides again.
-func (x *step) knowGroups() {
+// recordSenderGroups stores those login groups of the sender that hold roles. They
+// remain valid until that user decides again.
+func (x *step) recordSenderGroups() {
 	groups := slices.DeleteFunc(slices.Clone(x.in.Groups), func(g string) bool { return len(x.d.Now.RolesOf("", g)) == 0 })
 	delete(x.s.Groups, x.in.By)
 	if len(groups) > 0 {
-		set(&x.s.Groups, x.in.By, groups)
+		setEntry(&x.s.Groups, x.in.By, groups)
 	}
 }
 
-// copied is a copy of which all words may be changed.
-func (a *Approval) copied() *Approval {
+// clone returns a copy whose decisions can be modified.
+func (a *Approval) clone() *Approval {
 	a = new(*a)
 	a.Said = slices.Clone(a.Said)
 	for i := range a.Said {
@@ -125,17 +125,18 @@ func (a *Approval) copied() *Approval {
 	return a
 }
 
-// starter is who asked for what the run does now.
+// starter returns the user who is responsible for the run: its requester, or the
+// user whose retry turned it into a rollback.
 func (s *State) starter() string { return cmp.Or(s.RolledBackBy, s.RequestedBy) }
 
-// knowStarter notes who the starter is by all of today's names.
-func (x *step) knowStarter() {
-	x.know(x.s.starter())
-	x.alsoStarter(x.d.Now.NamesOf(x.s.starter())[1:]...)
+// recordStarterNames stores the identities and all current names of the starter.
+func (x *step) recordStarterNames() {
+	x.recordIdentities(x.s.starter())
+	x.addStarterAliases(x.d.Now.NamesOf(x.s.starter())[1:]...)
 }
 
-// alsoStarter notes other names of who started the run.
-func (x *step) alsoStarter(names ...string) {
+// addStarterAliases adds alternative names of the starter.
+func (x *step) addStarterAliases(names ...string) {
 	for _, name := range names {
 		if !slices.Contains(x.s.Starter, name) {
 			x.s.Starter = append(slices.Clip(x.s.Starter), name)
@@ -143,18 +144,18 @@ func (x *step) alsoStarter(names ...string) {
 	}
 }
 
-// eyes gives the person as whom somebody counts in approvals. Who started the
-// run is that by every name that they had when it began, also by one that the
-// roles do not give them any more.
-func (x *step) eyes(who string) string {
+// canonicalVoter returns the name under which a user counts in approvals. The
+// starter is recognized by every name that they had when the run started, even one
+// that Roles no longer assigns to them.
+func (x *step) canonicalVoter(who string) string {
 	if len(x.s.Starter) > 0 && slices.ContainsFunc(x.d.Now.NamesOf(who), func(name string) bool { return slices.Contains(x.s.Starter, name) }) {
 		return x.s.starter()
 	}
 	return who
 }
 
-// knownPeople are all whom the roles in force name.
-func (x *step) knownPeople() map[string]bool {
+// knownUsers returns the set of users that the active Roles name.
+func (x *step) knownUsers() map[string]bool {
 	known := map[string]bool{}
 	for _, doc := range x.d.Now.Roles {
 		for name := range doc.Spec.Users {
@@ -169,17 +170,18 @@ func (x *step) knownPeople() map[string]bool {
 	return known
 }
 
-// roles are those that the sender of the input holds now.
-func (x *step) roles() []string {
-	held := x.d.Now.RolesOf(x.as, x.in.Groups...)
-	if x.in.Admin && !x.asNamed() {
+// senderRoles returns the roles that the sender of the input currently holds.
+func (x *step) senderRoles() []string {
+	held := x.d.Now.RolesOf(x.credential, x.in.Groups...)
+	if x.in.Admin && !x.requiresNamedUser() {
 		held = append(held, workflows.AdministratorR)
 	}
 	return held
 }
 
-// asNamed reports whether the credential of an administrator counts here only as
-// somebody whom a role names: where another pair of eyes is wanted.
-func (x *step) asNamed() bool {
+// requiresNamedUser reports whether an administrator's credential counts only with
+// the roles of a named user. This applies to approvals and reviews, which need a
+// second person.
+func (x *step) requiresNamedUser() bool {
 	return x.in.Named && (x.in.Decide != nil || x.in.Review != nil) && len(x.d.Now.Roles) > 0
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestAnAdministratorDecidesAsItselfWithoutRoles(t *testing.T) {
-	cat := *catalog(t, parse.File{Name: "workflow.yaml", Content: []byte(`apiVersion: penstock/v1
+func TestApproval_AdministratorDecidesWhenNoRolesExist(t *testing.T) {
+	cat := *loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(`apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
 spec:
@@ -23,26 +23,26 @@ spec:
     stopped: {final: failed}
 `)})
 	cat.Roles = nil
-	w := newWorld(t, &cat, "w")
-	w.do(record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true, Named: true,
+	w := newRunFixture(t, &cat, "w")
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true, Named: true,
 		Start: &record.Start{Core: run.CoreVersion, Run: w.id, Workflow: "w"}})
-	w.do(record.Input{ID: "yes", Kind: record.InDecide, By: "admin", Admin: true, Named: true,
-		Decide: &events.Decide{ID: "yes", Run: w.id, Decision: events.Approve, Content: w.content()}})
+	w.applyInput(record.Input{ID: "yes", Kind: record.InDecide, By: "admin", Admin: true, Named: true,
+		Decide: &events.Decide{ID: "yes", Run: w.id, Decision: events.Approve, Content: w.openApprovalContent()}})
 	if w.state.Outcome != events.Succeeded {
-		t.Errorf("the approval is answered %+v", w.last.Answer)
+		t.Errorf("the approval is answered %+v", w.lastTransition.Answer)
 	}
-	w.verify()
+	w.verifyRecords()
 }
 
-// TestLinesOfRolesMayMove verifies records that name a line after the document
-// has moved in its file.
-func TestLinesOfRolesMayMove(t *testing.T) {
+// TestVerify_IgnoresMovedRoleLines verifies records that cite a line number after
+// the document has moved within its file.
+func TestVerify_IgnoresMovedRoleLines(t *testing.T) {
 	roles := `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: pools}
 spec: {permissions: [{pools: [trusted], environments: [production]}]}
 `
-	cat := *catalog(t, parse.File{Name: "workflow.yaml", Content: []byte(`apiVersion: penstock/v1
+	cat := *loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(`apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
 spec:
@@ -53,16 +53,16 @@ spec:
     stopped: {final: failed}
 `)})
 	lines := func(before string) []*workflows.Roles {
-		return catalog(t, parse.File{Name: "pools.yaml", Content: []byte(before + roles)}).Roles
+		return loadCatalog(t, parse.File{Name: "pools.yaml", Content: []byte(before + roles)}).Roles
 	}
 	cat.Roles = lines("")
-	w := newWorld(t, &cat, "w")
-	w.start("marta", nil)
+	w := newRunFixture(t, &cat, "w")
+	w.startRun("marta", nil)
 	w.clock += 60_000
-	w.do(record.Input{Kind: record.InTimer, By: "engine"})
+	w.applyInput(record.Input{Kind: record.InTimer, By: "engine"})
 	if e := w.state.Path[0].Error; e == nil || !strings.Contains(e.Message, "(pools.yaml:4)") {
 		t.Fatalf("the task ended with %+v", e)
 	}
 	cat.Roles = lines("# Who works for production\n---\n")
-	w.verify()
+	w.verifyRecords()
 }

@@ -7,14 +7,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Lookup gives the definitions that a record was decided with: the catalog
-// that the run was started with and the one in force at the record.
+// Lookup returns the definitions that a record was produced with, given the digests
+// of the catalog that the run started with and of the catalog that was active for
+// the record.
 type Lookup func(started, inForce, workflow string) (Definitions, error)
 
-// Verify refolds a run from its stored records, oldest first: versions are
-// without gap, each record names the hash of the one before, and the same
-// definitions, state and input give the same decisions, events, tasks and
-// state again. All rules are thereby evaluated again on their recorded inputs.
+// Verify replays a run from its stored records, oldest first. It checks that
+// versions have no gaps, that each record contains the hash of the previous one, and
+// that the same definitions, state and input produce the same decisions, events,
+// tasks and state. Every rule is thereby evaluated again on its recorded inputs.
 func Verify(id string, stored [][]byte, lookup Lookup) events.Verification {
 	v := events.Verification{Run: id, Records: len(stored)}
 	var prev *State
@@ -87,7 +88,7 @@ func DecideAgain(prev, s *State, r *record.Record, stored []byte, lookup Lookup)
 // that the record's definitions are missing.
 func Replay(prev, s *State, r *record.Record, stored []byte, lookup Lookup) (differ []string, onlyWording bool, err error) {
 	defer func() {
-		if p := recover(); p != nil { // a state that was changed may be one that cannot be
+		if p := recover(); p != nil { // a tampered state can violate the core's assumptions
 			differ = append(differ, fmt.Sprintf("record %d: cannot be replayed: %v", r.V, p))
 		}
 	}()

@@ -15,106 +15,106 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// story is a run with decisions of every sort, to its end.
-func story(t *testing.T) *world {
-	w := newWorld(t, simCatalogs(t)[0], "road")
-	w.start("marta", nil)
+// completedRun returns a finished run with every kind of decision.
+func completedRun(t *testing.T) *runFixture {
+	w := newRunFixture(t, simCatalogs(t)[0], "road")
+	w.startRun("marta", nil)
 	do := func(path string, authors bool) {
 		task := w.tasks[path][len(w.tasks[path])-1].ID
-		w.take(task, "w1")
-		r := result(events.Succeeded)
+		w.startAttempt(task, "w1")
+		r := resultWithOutputs(events.Succeeded)
 		if authors {
 			r.Facts["authors"] = []any{"ana@acme.example"}
 		}
-		w.finish(task, "w1", r)
+		w.reportResult(task, "w1", r)
 		w.answerAll()
 	}
 	do("build", true)
-	w.grant("staging", 1)
+	w.grantLock("staging", 1)
 	do("verify.test", false)
 	do("verify.scan", false)
 	do("staging", false)
 	do("smoke", false)
-	w.decide("1", "ana", events.Approve, events.Decide{Content: w.content()})
-	w.decide("2", "li", events.Approve, events.Decide{Content: w.content()})
-	w.decide("3", "jonas", events.Approve, events.Decide{Content: w.content()})
-	w.grant("guarded", 4)
+	w.submitDecision("1", "ana", events.Approve, events.Decide{Content: w.openApprovalContent()})
+	w.submitDecision("2", "li", events.Approve, events.Decide{Content: w.openApprovalContent()})
+	w.submitDecision("3", "jonas", events.Approve, events.Decide{Content: w.openApprovalContent()})
+	w.grantLock("guarded", 4)
 	do("production", false)
-	w.grant("staging", 9)
+	w.grantLock("staging", 9)
 	do("finally.1", false)
 	if !w.state.Done() || w.state.Outcome != events.Succeeded {
-		t.Fatalf("the story does not come to its end: %s %s, waits %+v", w.state.At, w.state.Outcome, w.why())
+		t.Fatalf("the story does not come to its end: %s %s, waits %+v", w.state.At, w.state.Outcome, w.waitReasons())
 	}
 	return w
 }
 
-func TestRecordsVerify(t *testing.T) {
-	w := story(t)
-	v := run.Verify(w.id, w.stored, w.lookup)
-	if !v.OK || v.Records != len(w.stored) || v.Head != record.Hash(w.stored[len(w.stored)-1]) || v.Decisions < 10 {
+func TestVerify_ValidRecords(t *testing.T) {
+	w := completedRun(t)
+	v := run.Verify(w.id, w.records, w.lookupDefinitions)
+	if !v.OK || v.Records != len(w.records) || v.Head != record.Hash(w.records[len(w.records)-1]) || v.Decisions < 10 {
 		t.Fatalf("verification: %+v", v)
 	}
 }
 
-func TestAMissingOrMovedRecordIsFound(t *testing.T) {
-	w := story(t)
-	for i := range w.stored {
-		gone := slices.Delete(slices.Clone(w.stored), i, i+1)
-		v := run.Verify(w.id, gone, w.lookup)
-		if last := i == len(w.stored)-1; v.OK && !last || last && v.Head == record.Hash(w.stored[i]) {
+func TestVerify_DetectsMissingOrReorderedRecords(t *testing.T) {
+	w := completedRun(t)
+	for i := range w.records {
+		gone := slices.Delete(slices.Clone(w.records), i, i+1)
+		v := run.Verify(w.id, gone, w.lookupDefinitions)
+		if last := i == len(w.records)-1; v.OK && !last || last && v.Head == record.Hash(w.records[i]) {
 			t.Errorf("record %d was taken out, and nobody noticed", i+1)
 		}
 		if i > 0 {
-			swapped := slices.Clone(w.stored)
+			swapped := slices.Clone(w.records)
 			swapped[i], swapped[i-1] = swapped[i-1], swapped[i]
-			if run.Verify(w.id, swapped, w.lookup).OK {
+			if run.Verify(w.id, swapped, w.lookupDefinitions).OK {
 				t.Errorf("records %d and %d were swapped, and nobody noticed", i, i+1)
 			}
 		}
-		if run.Verify(w.id, slices.Insert(slices.Clone(w.stored), i, w.stored[i]), w.lookup).OK {
+		if run.Verify(w.id, slices.Insert(slices.Clone(w.records), i, w.records[i]), w.lookupDefinitions).OK {
 			t.Errorf("record %d stands there twice, and nobody noticed", i+1)
 		}
 	}
-	if run.Verify("other", w.stored, w.lookup).OK {
+	if run.Verify("other", w.records, w.lookupDefinitions).OK {
 		t.Error("the records of another run verify")
 	}
-	if run.Verify(w.id, nil, w.lookup).OK {
+	if run.Verify(w.id, nil, w.lookupDefinitions).OK {
 		t.Error("nothing verifies")
 	}
 }
 
-// leaf is a value in a decoded record, with its place.
-type leaf struct {
+// jsonLeaf is a scalar in a decoded record, with its path.
+type jsonLeaf struct {
 	path string
 	set  func(any)
 	old  any
 }
 
-func leaves(path string, v any, set func(any)) (out []leaf) {
+func collectLeaves(path string, v any, set func(any)) (out []jsonLeaf) {
 	switch x := v.(type) {
 	case map[string]any:
 		for _, k := range sortedKeys(x) {
-			out = append(out, leaves(path+"."+k, x[k], func(n any) { x[k] = n })...)
+			out = append(out, collectLeaves(path+"."+k, x[k], func(n any) { x[k] = n })...)
 		}
 		return out
 	case []any:
 		for i := range x {
-			out = append(out, leaves(fmt.Sprintf("%s[%d]", path, i), x[i], func(n any) { x[i] = n })...)
+			out = append(out, collectLeaves(fmt.Sprintf("%s[%d]", path, i), x[i], func(n any) { x[i] = n })...)
 		}
 		return out
 	}
-	return []leaf{{path, set, v}}
+	return []jsonLeaf{{path, set, v}}
 }
 
-// changed is another value of the same sort.
-func changed(v any) any {
+// mutateValue returns a different value of the same type.
+func mutateValue(v any) any {
 	switch x := v.(type) {
 	case string:
 		return x + "x"
 	case bool:
 		return !x
 	case json.Number:
-		if x == "0" { // no number begins with a zero
+		if x == "0" { // a JSON number cannot have a leading zero
 			return json.Number("1")
 		}
 		return json.Number(x.String() + "1")
@@ -133,28 +133,28 @@ func decodeAny(t *testing.T, p []byte) map[string]any {
 	return m
 }
 
-// TestAForgedRecordIsFound changes one value of one record, and chains the
-// records after it anew as a forger would. What was answered, decided, told
-// and published, and the state, are found to be different when decided again.
-func TestAForgedRecordIsFound(t *testing.T) {
-	w := story(t)
+// TestVerify_DetectsForgedRecord changes one value in one record and recomputes the
+// hash chain, as a forger would. The replay must detect the change in the response,
+// decisions, events, tasks or state.
+func TestVerify_DetectsForgedRecord(t *testing.T) {
+	w := completedRun(t)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 100 {
-		i := rnd.IntN(len(w.stored))
-		m := decodeAny(t, w.stored[i])
-		all := slices.DeleteFunc(leaves("", m, nil), func(l leaf) bool {
+		i := rnd.IntN(len(w.records))
+		m := decodeAny(t, w.records[i])
+		all := slices.DeleteFunc(collectLeaves("", m, nil), func(l jsonLeaf) bool {
 			section, _, _ := strings.Cut(strings.TrimPrefix(l.path, "."), ".")
 			section, _, _ = strings.Cut(section, "[")
 			return !slices.Contains([]string{"v", "id", "agg", "cat", "t", "ans", "dec", "ev", "tasks", "state"}, section)
 		})
 		l := all[rnd.IntN(len(all))]
-		l.set(changed(l.old))
+		l.set(mutateValue(l.old))
 		p, err := json.Marshal(m)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if v := run.Verify(w.id, rechained(t, w.stored, i, p), w.lookup); v.OK && (v.OtherCore == 0 || !sentencePath.MatchString(l.path)) {
-			t.Fatalf("record %d, %s was changed from %v to %v, and nobody noticed", i+1, l.path, l.old, changed(l.old))
+		if v := run.Verify(w.id, replaceAndRehash(t, w.records, i, p), w.lookupDefinitions); v.OK && (v.OtherCore == 0 || !sentencePath.MatchString(l.path)) {
+			t.Fatalf("record %d, %s was changed from %v to %v, and nobody noticed", i+1, l.path, l.old, mutateValue(l.old))
 		}
 	}
 }
@@ -162,9 +162,9 @@ func TestAForgedRecordIsFound(t *testing.T) {
 // sentencePath matches the values in a record that another release may word differently.
 var sentencePath = regexp.MustCompile(`\.(reason|message|text|authorsOf|missing\[\d+\]|why\[.*)$`)
 
-// rechained puts p in the place of record i and gives those after it the
-// hashes that fit.
-func rechained(t *testing.T, stored [][]byte, i int, p []byte) [][]byte {
+// replaceAndRehash replaces record i with p and updates the hashes in the later
+// records.
+func replaceAndRehash(t *testing.T, stored [][]byte, i int, p []byte) [][]byte {
 	t.Helper()
 	out := slices.Clone(stored)
 	out[i] = p
@@ -175,41 +175,41 @@ func rechained(t *testing.T, stored [][]byte, i int, p []byte) [][]byte {
 	return out
 }
 
-// TestAnyOtherByteIsFound changes one byte anywhere: the chain breaks, or the
-// head is not the one that was known.
-func TestAnyOtherByteIsFound(t *testing.T) {
-	w := story(t)
-	head := run.Verify(w.id, w.stored, w.lookup).Head
+// TestVerify_DetectsChangedByte changes one byte anywhere. Either the chain must
+// break, or the head must differ from the known one.
+func TestVerify_DetectsChangedByte(t *testing.T) {
+	w := completedRun(t)
+	head := run.Verify(w.id, w.records, w.lookupDefinitions).Head
 	rnd := rand.New(rand.NewPCG(1, 3))
 	for range 60 {
-		i := rnd.IntN(len(w.stored))
-		p := bytes.Clone(w.stored[i])
+		i := rnd.IntN(len(w.records))
+		p := bytes.Clone(w.records[i])
 		p[rnd.IntN(len(p))] ^= byte(1 + rnd.IntN(255))
-		forged := slices.Clone(w.stored)
+		forged := slices.Clone(w.records)
 		forged[i] = p
-		if v := run.Verify(w.id, forged, w.lookup); v.OK && (i < len(w.stored)-1 || v.Head == head) {
+		if v := run.Verify(w.id, forged, w.lookupDefinitions); v.OK && (i < len(w.records)-1 || v.Head == head) {
 			t.Fatalf("a byte of record %d was changed, and nobody noticed", i+1)
 		}
 	}
 }
 
-func TestLargeNumbersVerify(t *testing.T) {
-	w := newWorld(t, simCatalogs(t)[0], "cross")
-	w.start("marta", nil)
+func TestVerify_LargeNumbers(t *testing.T) {
+	w := newRunFixture(t, simCatalogs(t)[0], "cross")
+	w.startRun("marta", nil)
 	w.answerAll()
-	w.grant("production", 1<<60+1)
+	w.grantLock("production", 1<<60+1)
 	task := w.tasks["both.b"][0].ID
-	w.take(task, "w1")
-	r := result(events.Succeeded)
+	w.startAttempt(task, "w1")
+	r := resultWithOutputs(events.Succeeded)
 	r.Outputs["size"], r.Outputs["ratio"] = 9007199254740991, 1e300
-	w.finish(task, "w1", r)
-	w.verify()
+	w.reportResult(task, "w1", r)
+	w.verifyRecords()
 }
 
-func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsNoProblem(t *testing.T) {
-	w := story(t)
+func TestVerify_ToleratesOtherCoreVersions(t *testing.T) {
+	w := completedRun(t)
 	for _, core := range []int{0, run.CoreVersion - 1, run.CoreVersion, run.CoreVersion + 1} {
-		r, err := record.Decode(w.stored[1])
+		r, err := record.Decode(w.records[1])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +218,7 @@ func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsNoProblem(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := run.Verify(w.id, rechained(t, w.stored, 1, p), w.lookup)
+		v := run.Verify(w.id, replaceAndRehash(t, w.records, 1, p), w.lookupDefinitions)
 		if same := core == run.CoreVersion; v.OK == same || (v.OtherCore == 1) == same {
 			t.Errorf("version %d: %+v", core, v)
 		}
@@ -226,21 +226,21 @@ func TestWhatAnotherVersionOfTheCoreDecidedOtherwiseIsNoProblem(t *testing.T) {
 }
 
 func TestVerify_CountsRewordedRecordsWithoutANewCoreVersion(t *testing.T) {
-	w := story(t)
+	w := completedRun(t)
 	const today, earlier = "must approve", "has to approve"
 	var reworded [][]byte
 	count := 0
-	for i, p := range w.stored {
+	for i, p := range w.records {
 		if bytes.Contains(p, []byte(today)) {
 			count++
 			p = bytes.ReplaceAll(p, []byte(today), []byte(earlier))
 		}
 		if i > 0 {
-			p = bytes.Replace(p, []byte(record.Hash(w.stored[i-1])), []byte(record.Hash(reworded[i-1])), 1)
+			p = bytes.Replace(p, []byte(record.Hash(w.records[i-1])), []byte(record.Hash(reworded[i-1])), 1)
 		}
 		reworded = append(reworded, p)
 	}
-	if v := run.Verify(w.id, reworded, w.lookup); count == 0 || !v.OK || v.OtherCore != count {
+	if v := run.Verify(w.id, reworded, w.lookupDefinitions); count == 0 || !v.OK || v.OtherCore != count {
 		t.Errorf("%d records were reworded: %+v", count, v)
 	}
 }

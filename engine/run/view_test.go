@@ -9,15 +9,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestARunNamesWhoDecidedWithWhichRoles(t *testing.T) {
+func TestDetails_ListsDecisionsWithRoles(t *testing.T) {
 	hour := int64(3_600_000)
 	s := &State{Phase: phaseDone, Outcome: events.Succeeded, At: "done", Path: []Visited{{State: "approve", Visit: 2, Outcome: events.Succeeded}},
 		Given: []*Approval{{State: "approve", Visit: 2, Said: []Decision{
 			{User: "ana", Roles: []string{"lead"}, Decision: events.RequestChanges, Comment: "a typo", At: hour, Via: "http"},
 			{User: "li", Roles: []string{"lead", "oncall"}, Decision: events.Approve, Comment: "fine", At: 2 * hour, Via: "cli"}}}}}
 	want := []events.DecisionView{
-		{By: "ana", Roles: []string{"lead"}, Decision: events.RequestChanges, Comment: "a typo", At: at(hour), Via: "http", State: "approve", Visit: 2},
-		{By: "li", Roles: []string{"lead", "oncall"}, Decision: events.Approve, Comment: "fine", At: at(2 * hour), Via: "cli", State: "approve", Visit: 2}}
+		{By: "ana", Roles: []string{"lead"}, Decision: events.RequestChanges, Comment: "a typo", At: fromMillis(hour), Via: "http", State: "approve", Visit: 2},
+		{By: "li", Roles: []string{"lead", "oncall"}, Decision: events.Approve, Comment: "fine", At: fromMillis(2 * hour), Via: "cli", State: "approve", Visit: 2}}
 	if diff := cmp.Diff(want, Details(Definitions{}, s, 1, 0).Decisions); diff != "" {
 		t.Errorf("get (-want +got):\n%s", diff)
 	}
@@ -32,7 +32,7 @@ func TestARunNamesWhoDecidedWithWhichRoles(t *testing.T) {
 	if got := View(s, 1).Decisions; got != nil {
 		t.Errorf("a list has %v", got)
 	}
-	if got := s.decisions(); len(got) != 2 {
+	if got := s.decisionViews(); len(got) != 2 {
 		t.Errorf("of an approval that is open: %v", got)
 	}
 }

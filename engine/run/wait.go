@@ -9,12 +9,12 @@ import (
 )
 
 func init() {
-	kinds["wait"] = kind{begin: (*step).beginWait, over: (*step).waitOutcome, unmade: "its wait time cannot be evaluated",
-		reads: func(st *workflows.State) []*workflows.Expr { return []*workflows.Expr{st.Wait.Until, st.Wait.When} }}
+	stateKinds["wait"] = stateKind{begin: (*step).beginWait, outcome: (*step).waitOutcome, beginErrorText: "its wait time cannot be evaluated",
+		expressions: func(st *workflows.State) []*workflows.Expr { return []*workflows.Expr{st.Wait.Until, st.Wait.When} }}
 }
 
-// beginWait goes to sleep, or begins to listen for an event. A time that
-// cannot be evaluated holds the run.
+// beginWait starts a sleep or a wait for an event. If the end time cannot be
+// evaluated, the run is held.
 func (x *step) beginWait(st *workflows.State) {
 	switch w := st.Wait; {
 	case w.Event != "":
@@ -22,9 +22,9 @@ func (x *step) beginWait(st *workflows.State) {
 			x.s.WakeAt = x.now + w.Timeout.D().Milliseconds()
 		}
 	case w.Until != nil:
-		until, err := x.until(w.Until)
+		until, err := x.evalWaitUntil(w.Until)
 		if err != nil {
-			x.hold(heldBegin, err, "")
+			x.holdRun(heldBegin, err, "")
 			return
 		}
 		if until > x.now {
@@ -35,9 +35,9 @@ func (x *step) beginWait(st *workflows.State) {
 	}
 }
 
-// until evaluates the end of a sleep, in milliseconds.
-func (x *step) until(e *workflows.Expr) (int64, error) {
-	v, err := x.value(e, fmt.Sprintf("spec.states.%s.wait.until", x.s.At), nil)
+// evalWaitUntil evaluates the end time of a sleep, in Unix milliseconds.
+func (x *step) evalWaitUntil(e *workflows.Expr) (int64, error) {
+	v, err := x.evalValue(e, fmt.Sprintf("spec.states.%s.wait.until", x.s.At), nil)
 	if err != nil {
 		return 0, err
 	}
@@ -48,7 +48,7 @@ func (x *step) until(e *workflows.Expr) (int64, error) {
 	return t.UnixMilli(), nil
 }
 
-// waitOutcome tells whether the wait is over.
+// waitOutcome returns the outcome of a wait state and whether it has finished.
 func (x *step) waitOutcome(st *workflows.State) (string, *events.TaskError, bool) {
 	w := st.Wait
 	if w.Event == "" {
@@ -63,14 +63,14 @@ func (x *step) waitOutcome(st *workflows.State) (string, *events.TaskError, bool
 	return "", nil, false
 }
 
-// whySleep says what a run that sleeps or listens waits for; ok is false when
-// it does neither.
-func (x *step) whySleep() (r events.WaitReason, ok bool) {
+// explainWait returns the wait reason of a run that is sleeping or waiting for an
+// event. ok is false if it is doing neither.
+func (x *step) explainWait() (r events.WaitReason, ok bool) {
 	r = events.WaitReason{State: x.s.At, What: events.WaitTimer, Until: timePtr(x.s.WakeAt)}
-	st := x.state()
+	st := x.currentState()
 	_, came := x.s.Values[x.s.At]
 	switch {
-	case st == nil || x.lastOutcome() != "" || x.s.Leaving != nil || x.cancelling():
+	case st == nil || x.lastOutcome() != "" || x.s.Leaving != nil || x.isCanceling():
 		return r, false
 	case st.Wait != nil && st.Wait.Event != "" && !came && x.s.Leaving == nil:
 		r.What, r.Event = events.WaitEvent, st.Wait.Event

@@ -2,42 +2,42 @@ package run
 
 import "github.com/penstock-cd/penstock/events"
 
-// Spends tells what the time goes into that a run spends in a state: in the words
-// of events.WaitReason.What, and the environment that it is about. While any work
-// goes on, that is what it is spent on; else on people, and then on all else.
-// It is "" for a run that is through with its work.
+// Spends returns what a run is currently spending its time on, as a value of
+// events.WaitReason.What, and the environment concerned. Work in progress takes
+// precedence over waiting for users, which takes precedence over other waits. what
+// is "" once the run's outcome is decided.
 func (s *State) Spends() (what, environment string) {
 	if s.Phase != phaseRunning {
 		return "", ""
 	}
-	if t := s.worksOn(); t != nil {
+	if t := s.activeTask(); t != nil {
 		return events.WaitTask, t.Env
 	}
-	what, environment = s.waits()
+	what, environment = s.waitKind()
 	switch a := s.Open; {
 	case s.Paused != nil:
 		return events.WaitPaused, environment
 	case s.Held != nil:
 		return events.WaitHeld, environment
 	case a != nil && a.Unasked:
-		return events.WaitRule, only(a.Envs)
+		return events.WaitRule, soleEnvironment(a.Envs)
 	case a != nil:
-		return events.WaitApproval, only(a.About())
+		return events.WaitApproval, soleEnvironment(a.About())
 	}
 	return what, environment
 }
 
-// worksOn is a task on which something goes on.
-func (s *State) worksOn() *Task {
+// activeTask returns a task that is doing work, or nil.
+func (s *State) activeTask() *Task {
 	for _, t := range s.Tasks {
-		if t.Detached || t.waits() && s.rests(t) {
+		if t.Detached || t.isBetweenAttempts() && s.waitsForFlag(t) {
 			continue
 		}
 		switch t.Status {
-		case taskRunning, taskBackoff, taskCancelling, taskPausing, taskAnalyzing, taskSharing, taskUndoing, taskChild, taskStopping:
+		case taskRunning, taskBackoff, taskCancelling, taskInPauseStep, taskAnalyzing, taskUpdatingFlag, taskUndoing, taskChildRunning, taskChildStopping:
 			return t
-		case taskBetween:
-			if t.watched() && s.Paused == nil && s.Open == nil && !s.Doors[t.Env].shut() { // for a sample
+		case taskBetweenSteps:
+			if t.isWatched() && s.Paused == nil && s.Open == nil && !s.Doors[t.Env].isClosed() { // waiting for a sample
 				return t
 			}
 		}
@@ -45,21 +45,22 @@ func (s *State) worksOn() *Task {
 	return nil
 }
 
-// waits is what the first task waits for that has not begun, or the state itself.
-func (s *State) waits() (what, environment string) {
+// waitKind returns what the first waiting task, or else the state itself, is waiting
+// for.
+func (s *State) waitKind() (what, environment string) {
 	if s.Key != nil && s.Key.Grant == 0 {
 		return events.WaitKey, ""
 	}
 	for _, t := range s.Tasks {
 		switch {
 		case t.Detached:
-		case t.Status == taskLocked:
-			return s.waitsAtDoor(t), t.Env
-		case t.Status == taskBetween, t.waits() && s.rests(t):
+		case t.Status == taskAwaitingEnv:
+			return s.entryWaitKind(t), t.Env
+		case t.Status == taskBetweenSteps, t.isBetweenAttempts() && s.waitsForFlag(t):
 			return events.WaitWindow, t.Env
 		case t.Status == taskQueued:
 			return events.WaitWorker, t.Env
-		case t.Status == taskBarred:
+		case t.Status == taskPoolDenied:
 			return events.WaitPool, t.Env
 		}
 	}
@@ -69,22 +70,23 @@ func (s *State) waits() (what, environment string) {
 	return events.WaitEvent, ""
 }
 
-func (s *State) waitsAtDoor(t *Task) string {
+func (s *State) entryWaitKind(t *Task) string {
 	switch {
-	case t.Before == beforeRules:
+	case t.Before == blockedByRules:
 		return events.WaitRule
-	case t.Before == beforeProof:
+	case t.Before == blockedByPromotion:
 		return events.WaitPromotion
-	case t.Before == beforeDoor, s.Doors[t.Env].shut():
+	case t.Before == blockedByWindow, s.Doors[t.Env].isClosed():
 		return events.WaitWindow
-	case t.Before == beforePeople:
+	case t.Before == blockedByApproval:
 		return events.WaitApproval
 	}
 	return events.WaitLock
 }
 
-// only is the one environment of a list; "" where there are more.
-func only(environments []string) string {
+// soleEnvironment returns the only element of a list, or "" unless there is exactly
+// one.
+func soleEnvironment(environments []string) string {
 	if len(environments) == 1 {
 		return environments[0]
 	}

@@ -6,18 +6,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// spentOn are the reasons of why that fit what a run spends its time on.
-var spentOn = map[string][]string{
+// compatibleWaitReasons maps each result of Spends to the wait reasons that are
+// consistent with it.
+var compatibleWaitReasons = map[string][]string{
 	"task":     {"task", "timer", "analysis", "undo", "child"},
 	"approval": {"approval", "people"},
-	"rule":     {"rule", "approval"}, // people are not asked yet
+	"rule":     {"rule", "approval"}, // the approval has not been requested yet
 	"window":   {"window", "environment", "held"},
-	"timer":    {"timer", "event"}, // one that is not waited for forever
+	"timer":    {"timer", "event"}, // an event wait with a timeout
 }
 
-// spendsAsItWaits checks, in every transcript, that a run spends its time on
-// something that it also says it waits for.
-func spendsAsItWaits(w *world) {
+// checkSpendsMatchesWhy checks that Spends is consistent with the run's wait
+// reasons. It runs in every transcript.
+func checkSpendsMatchesWhy(w *runFixture) {
 	w.t.Helper()
 	if w.state == nil {
 		return
@@ -29,11 +30,11 @@ func spendsAsItWaits(w *world) {
 		}
 		return
 	}
-	fits := spentOn[what]
+	fits := compatibleWaitReasons[what]
 	if fits == nil {
 		fits = []string{what}
 	}
-	why := w.why()
+	why := w.waitReasons()
 	if !slices.ContainsFunc(why, func(r events.WaitReason) bool { return slices.Contains(fits, r.What) }) {
 		w.t.Errorf("it spends its time on %s %s, and waits for %+v", what, environment, why)
 	}

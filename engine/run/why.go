@@ -13,71 +13,75 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Why tells everything that a run waits for. It decides nothing.
-func Why(d Definitions, s *State, now int64) []events.WaitReason { return why(d, s, now, false) }
+// Why returns everything that a run is waiting for. It has no side effects.
+func Why(d Definitions, s *State, now int64) []events.WaitReason {
+	return queryWaitReasons(d, s, now, false)
+}
 
-// WhyBriefly is Why for a list of runs: it leaves out who can act, and how the
-// conditions come to their values.
-func WhyBriefly(d Definitions, s *State, now int64) []events.WaitReason { return why(d, s, now, true) }
+// WhyBriefly is like Why, but for run lists: it omits who can act and how the
+// conditions were evaluated.
+func WhyBriefly(d Definitions, s *State, now int64) []events.WaitReason {
+	return queryWaitReasons(d, s, now, true)
+}
 
-func why(d Definitions, s *State, now int64, terse bool) []events.WaitReason {
+func queryWaitReasons(d Definitions, s *State, now int64, summaryOnly bool) []events.WaitReason {
 	if s.Done() {
 		return nil
 	}
-	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), terse: terse, asked: true}
-	x.rename()
+	x := &step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: max(now, s.Now), summaryOnly: summaryOnly, forQuery: true}
+	x.updateUserNames()
 	if x.s.Open != nil {
-		x.lapse(x.s.Open)
+		x.revokeIneligibleVotes(x.s.Open)
 	}
-	return x.why()
+	return x.summarizedWaitReasons()
 }
 
-// why returns what the run is waiting for, with summaries.
-func (x *step) why() []events.WaitReason {
+// summarizedWaitReasons returns what the run is waiting for, with summaries.
+func (x *step) summarizedWaitReasons() []events.WaitReason {
 	reasons := x.waitReasons()
 	render.Summarize(reasons, x.clock())
 	return reasons
 }
 
 // clock formats times in UTC, relative to the time of the step.
-func (x *step) clock() render.Clock { return render.Clock{Now: at(x.now)} }
+func (x *step) clock() render.Clock { return render.Clock{Now: fromMillis(x.now)} }
 
 func (x *step) waitReasons() []events.WaitReason {
-	defer func(mute bool) { x.mute = mute }(x.mute)
-	x.mute = true
+	defer func(mute bool) { x.dryRun = mute }(x.dryRun)
+	x.dryRun = true
 	if x.s.Done() {
 		return nil
 	}
 	var reasons []events.WaitReason
-	if x.paused() {
-		reasons = append(reasons, x.whyPaused())
+	if x.isPaused() {
+		reasons = append(reasons, x.explainPause())
 	}
 	if x.waitsForKey() {
 		return append(reasons, events.WaitReason{State: x.s.At, What: events.WaitKey, Key: x.s.Key.Key})
 	}
 	if h := x.s.Held; h != nil {
-		reasons = append(reasons, x.whyHeld(h))
+		reasons = append(reasons, x.heldSummary(h))
 	}
 	if x.s.Open != nil {
-		reasons = append(reasons, x.whyApproval(x.s.Open))
+		reasons = append(reasons, x.explainApproval(x.s.Open))
 	}
-	if r, ok := x.whySleep(); ok {
+	if r, ok := x.explainWait(); ok {
 		reasons = append(reasons, r)
 	}
 	for _, t := range x.s.Tasks {
 		if t.Detached {
-			continue // nothing waits for it
+			continue // the run does not wait for notifications
 		}
-		if r, ok := x.whyTask(t); ok {
+		if r, ok := x.explainTask(t); ok {
 			if t.Doubt {
-				x.whyDoubted(t, &r)
+				x.explainFinallyCondition(t, &r)
 			}
 			reasons = append(reasons, r)
 		}
 	}
 	if len(reasons) > 0 {
-		reasons[0].Warnings = x.warnings()
-		reasons = append(reasons, x.whyClaims()...)
+		reasons[0].Warnings = x.orderWarnings()
+		reasons = append(reasons, x.explainRetainedLocks()...)
 	}
 	return reasons
 }
@@ -87,63 +91,64 @@ func (x *step) waitReasons() []events.WaitReason {
 // Deprecated: Read events.WhyView.Locks instead.
 const StaysLocked = " stays locked: "
 
-// whyDoubted says that a closing task is done although its condition has no value.
-func (x *step) whyDoubted(t *Task, r *events.WaitReason) {
+// explainFinallyCondition adds that a finally task is running because its condition
+// cannot be evaluated.
+func (x *step) explainFinallyCondition(t *Task, r *events.WaitReason) {
 	r.Notes = append(r.Notes, "The task was not skipped because its condition cannot be evaluated")
-	if f := x.closing(t); f != nil && f.When != nil {
-		r.Rules = append(r.Rules, x.explain("when", x.wf(), f.When, nil))
+	if f := x.finallySpec(t); f != nil && f.When != nil {
+		r.Rules = append(r.Rules, x.explainCondition("when", x.workflowDocName(), f.When, nil))
 	}
 }
 
-// whyHeld returns the wait reason of a run that a condition holds in its state.
-func (x *step) whyHeld(h *Held) events.WaitReason {
+// heldSummary returns the wait reason of a run that a condition holds in its state.
+func (x *step) heldSummary(h *Held) events.WaitReason {
 	r := events.WaitReason{State: x.s.At, What: events.WaitHeld, Code: events.WaitCodeTransitionError, Outcome: h.Outcome, Reason: h.Reason,
-		Rules: x.heldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}}
-	if x.asked { // Rules has the error
+		Rules: x.explainHeldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}}
+	if x.forQuery { // Rules has the error
 		r.Reason = ""
 	}
 	switch h.Of {
 	case heldBegin:
-		if r.Code = events.WaitCodeCannotStart; x.asked && x.state() != nil {
-			r.Reason = kindOf(x.state()).unmade
+		if r.Code = events.WaitCodeCannotStart; x.forQuery && x.currentState() != nil {
+			r.Reason = kindOf(x.currentState()).beginErrorText
 		}
 	case heldEvent:
 		r.Code = events.WaitCodeEventError
 	case heldInvariant:
-		if r.Code, r.Reason = events.WaitCodeInvariant, h.Reason; x.asked && h.failedRule() != nil {
+		if r.Code, r.Reason = events.WaitCodeInvariant, h.Reason; x.forQuery && h.failedRule() != nil {
 			r.Reason = "an invariant cannot be evaluated"
 		}
 	}
 	return r
 }
 
-// because is ": " and an error, for what is stored. Who asks finds the error at
-// its rule, and reads a plain sentence.
-func (x *step) because(err error) string {
-	if x.asked {
+// errorSuffix returns ": " and the error for text that is stored. For a query it
+// returns "", because the error is shown with its rule.
+func (x *step) errorSuffix(err error) string {
+	if x.forQuery {
 		return ""
 	}
 	return ": " + err.Error()
 }
 
-func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
+func (x *step) explainTask(t *Task) (events.WaitReason, bool) {
 	r := events.WaitReason{State: t.Path}
-	if x.whyRoll(t, &r) {
+	if x.explainRollout(t, &r) {
 		return r, true
 	}
-	if t.Status == taskSharing || t.Status == taskCancelling && t.releases() {
-		x.whyShared(t, &r)
+	if t.Status == taskUpdatingFlag || t.Status == taskCancelling && t.isFlagRelease() {
+		x.explainFlagUpdate(t, &r)
 		return r, true
 	}
 	switch t.Status {
-	case taskLocked:
+	case taskAwaitingEnv:
 		if x.s.Open != nil && slices.Contains(x.s.Open.Envs, t.Env) {
-			return r, false // the approval says it
+			return r, false // covered by the approval's wait reason
 		}
-		x.whyLocked(t, &r)
+		x.explainEnvironmentWait(t, &r)
 	case taskQueued:
 		r.What, r.Since, r.Until = events.WaitWorker, timePtr(t.QueuedAt), timePtr(t.StartBy)
-		r.Kind, r.Pool, r.Next = t.Kind, t.Pool, startWorker(t.Kind, t.Pool)
+		r.Kind, r.Pool, r.Next = t.Kind, t.Pool, startWorkerCommands(t.Kind, t.Pool)
 		x.addTaskPurpose(t, &r)
 	case taskRunning:
 		r.What, r.Since, r.Until = events.WaitTask, timePtr(t.BeganAt), timePtr(t.RunBy)
@@ -162,12 +167,12 @@ func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
 		}
 		r.Code, r.Attempt, r.Reason = events.WaitCodeRetry, t.Attempt, t.Error.Message
 		x.addRetryRule(t, &r)
-	case taskBarred:
-		return x.whyBarred(t), true
-	case taskChild, taskStopping:
-		return x.whyChild(t), true
+	case taskPoolDenied:
+		return x.explainPoolDenied(t), true
+	case taskChildRunning, taskChildStopping:
+		return x.explainChild(t), true
 	case taskParked:
-		return r, false // the pause says it
+		return r, false // covered by the pause's wait reason
 	case taskCancelling:
 		r.What, r.Code, r.Until = events.WaitTask, events.WaitCodeStopping, timePtr(t.GiveUpAt)
 		r.Kind, r.Worker = t.Kind, t.Worker
@@ -182,7 +187,7 @@ func (x *step) whyTask(t *Task) (events.WaitReason, bool) {
 
 // addRetryRule adds the retryOn entry that caused a retry, if there is one.
 func (x *step) addRetryRule(t *Task, r *events.WaitReason) {
-	lines := x.activity(t).RetryOn
+	lines := x.taskActivity(t).RetryOn
 	n := len(t.Lines)
 	if n == 0 || t.Lines[n-1] == 0 || t.Lines[n-1] > len(lines) {
 		return
@@ -191,7 +196,7 @@ func (x *step) addRetryRule(t *Task, r *events.WaitReason) {
 	if line.When != nil {
 		r.Rule = line.When.Source
 	}
-	r.Notes = append(r.Notes, fmt.Sprintf("The error matched retryOn entry %d", t.Lines[n-1])+bracketed(strings.Join(line.Codes, ", ")))
+	r.Notes = append(r.Notes, fmt.Sprintf("The error matched retryOn entry %d", t.Lines[n-1])+parenthesize(strings.Join(line.Codes, ", ")))
 }
 
 // Moment formats a time in UTC, with its date unless it is on the same day as now.
@@ -199,23 +204,23 @@ func (x *step) addRetryRule(t *Task, r *events.WaitReason) {
 // Deprecated: Use render.Clock.
 func Moment(ms, now int64) string {
 	layout := "2006-01-02 15:04:05"
-	if at(ms).Format(time.DateOnly) == at(now).Format(time.DateOnly) {
+	if fromMillis(ms).Format(time.DateOnly) == fromMillis(now).Format(time.DateOnly) {
 		layout = time.TimeOnly
 	}
-	return at(ms).Format(layout)
+	return fromMillis(ms).Format(layout)
 }
 
-var shippedKinds = workflows.ShippedKinds()
+var builtinTaskKinds = workflows.ShippedKinds()
 
-// startWorker gives the commands that start a worker of a kind in a pool. A
-// kind that does not come with Penstock needs a program of its own.
-func startWorker(kind, pool string) []string {
+// startWorkerCommands returns the commands that start a worker of a kind in a pool.
+// A kind that is not built in needs its own program.
+func startWorkerCommands(kind, pool string) []string {
 	command, credential := "penstock worker --kinds "+kind, ""
 	var before []string
 	if pool != events.DefaultPool {
 		before, credential = []string{fmt.Sprintf("penstock auth worker add NAME --pool %s --out worker.json", pool)}, " --credential worker.json"
 	}
-	if shippedKinds[kind] == nil {
+	if builtinTaskKinds[kind] == nil {
 		return append(before, fmt.Sprintf("penstock worker exec --kind %s%s -- PROGRAM", kind, credential))
 	}
 	return append(before, command+credential)
@@ -226,15 +231,16 @@ func startWorker(kind, pool string) []string {
 // Deprecated: Use render.Waiting.
 func Shortly(reasons []events.WaitReason) string { return render.Waiting(reasons) }
 
-// maxWhy is how many bytes of why an event has at most, as JSON.
-const maxWhy = 8 << 10
+// maxWaitReasonBytes is the maximum JSON size of the wait reasons in an event.
+const maxWaitReasonBytes = 8 << 10
 
-// bounded is why with so much left out that it fits into an event: first the
-// parts of rules, then the rules, then whole reasons.
-func bounded(reasons []events.WaitReason) []events.WaitReason {
+// truncateWaitReasons shortens wait reasons to fit in an event. It drops
+// subexpressions first, then rules, then ineligible users, and finally whole
+// reasons.
+func truncateWaitReasons(reasons []events.WaitReason) []events.WaitReason {
 	fits := func() bool {
 		p, err := json.Marshal(reasons)
-		return err == nil && len(p) <= maxWhy
+		return err == nil && len(p) <= maxWaitReasonBytes
 	}
 	cut := func(from func(r *events.WaitReason)) bool {
 		reasons = slices.Clone(reasons)

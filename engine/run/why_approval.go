@@ -12,42 +12,43 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// whyApproval says what an approval still needs, by which rules, and from whom.
-func (x *step) whyApproval(a *Approval) events.WaitReason {
+// explainApproval returns the wait reason of an approval: what it still needs, under
+// which rules, and from whom.
+func (x *step) explainApproval(a *Approval) events.WaitReason {
 	r := events.WaitReason{State: a.State, What: events.WaitApproval, Since: timePtr(a.AskedAt), Until: timePtr(a.Expires), Content: a.Content}
-	r.Missing, r.Rules = x.missing(a), x.approvalRules(a)
+	r.Missing, r.Rules = x.unmetRequirements(a), x.explainApprovalRules(a)
 	var rules []string
 	for _, rule := range r.Rules {
 		switch {
-		case rule.Of == x.wf() && (rule.Name == "auto" || rule.Name == "reject"):
-		case rule.Of == x.wf() && rule.Name == "rule":
+		case rule.Of == x.workflowDocName() && (rule.Name == "auto" || rule.Name == "reject"):
+		case rule.Of == x.workflowDocName() && rule.Name == "rule":
 			rules = append(rules, rule.Source)
-		case rule.Of == x.wf():
+		case rule.Of == x.workflowDocName():
 			rules = append(rules, rule.Name+" "+rule.Source)
 		default:
 			rules = append(rules, rule.Of[strings.Index(rule.Of, "/")+1:]+": "+rule.Source)
 		}
 	}
-	if spec := x.spec(a); spec != nil && len(spec.Exclude) > 0 {
+	if spec := x.approvalSpec(a); spec != nil && len(spec.Exclude) > 0 {
 		rules = append(rules, "excluding "+render.And(spec.Exclude))
 	}
-	r.Rule, r.Have = strings.Join(rules, "; "), x.said(a)
-	r.Seats, r.Environments, r.RecheckAt = x.seats(a), x.called(a.About()...), x.recheckTime(x.readsNow(a))
-	if barred := x.barred(a); len(barred) > 0 {
-		r.Code, r.Reason = events.WaitCodeBlocked, joinLines(barred)
+	r.Rule, r.Have = strings.Join(rules, "; "), x.describeDecisions(a)
+	r.Seats, r.Environments, r.RecheckAt = x.seatViews(a), x.displayEnvNames(a.About()...), x.recheckTime(x.approvalReadsNow(a))
+	if barred := x.blockingRules(a); len(barred) > 0 {
+		r.Code, r.Reason = events.WaitCodeBlocked, joinWithSemicolons(barred)
 		return r
 	}
-	x.whoCan(a, &r)
+	x.addEligibleApprovers(a, &r)
 	for _, env := range a.Envs {
 		if steps := x.releaseSteps(env); steps != "" && a.Step == 0 {
-			r.Notes = append(r.Notes, "Steps for "+x.named(env)+": "+steps)
+			r.Notes = append(r.Notes, "Steps for "+x.describeEnvironment(env)+": "+steps)
 		}
 	}
 	if a.Step > 0 {
 		r.Environment = x.d.Now.Called(a.Env)
 		r.Rollout = &events.RolloutView{Step: a.Step, Steps: len(x.bodyAt(a.Of).Rollout().Expanded()), Current: events.RolloutStep{Action: events.StepApproval}}
-		if t := x.asking(); t != nil {
-			r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step)
+		if t := x.rolloutAwaitingApproval(); t != nil {
+			r.Rollout = t.rolloutView(x.rolloutSteps(t), t.Roll.Step)
 			x.addRolloutNotes(t, &r)
 		}
 	}
@@ -55,19 +56,20 @@ func (x *step) whyApproval(a *Approval) events.WaitReason {
 		r.Notes = append(r.Notes, render.Capitalize(x.s.Back))
 	}
 	r.Next = []string{fmt.Sprintf("penstock approve %s %s", x.s.ID, a.State), fmt.Sprintf("penstock reject %s %s", x.s.ID, a.State)}
-	if spec := x.spec(a); len(r.Can) == 0 && spec != nil && slices.Contains(spec.Exclude, "authors") && (!x.authorsKnown() || x.s.AuthorsOf != "") {
+	if spec := x.approvalSpec(a); len(r.Can) == 0 && spec != nil && slices.Contains(spec.Exclude, "authors") && (!x.authorsKnown() || x.s.AuthorsOf != "") {
 		r.Next = []string{fmt.Sprintf("penstock authors %s USER… (names the authors; requires run.authors)", x.s.ID), fmt.Sprintf("penstock cancel %s", x.s.ID)}
 	}
 	return r
 }
 
-// seats tells how many people of which role an approval wants, and has.
-func (x *step) seats(a *Approval) (seats []events.SeatView) {
-	spec := x.spec(a)
+// seatViews returns the required and filled seats for each role of an approval's
+// quorum.
+func (x *step) seatViews(a *Approval) (seats []events.SeatView) {
+	spec := x.approvalSpec(a)
 	if spec == nil {
 		return nil
 	}
-	for i, empty := range seated(spec.Quorum, inForce(a.Said, events.Approve, x.now)) {
+	for i, empty := range unfilledSeats(spec.Quorum, activeDecisions(a.Said, events.Approve, x.now)) {
 		seats = append(seats, events.SeatView{Role: spec.Quorum[i].Role, Count: spec.Quorum[i].Count, Taken: spec.Quorum[i].Count - empty})
 	}
 	return seats
@@ -82,17 +84,19 @@ func (x *step) recheckTime(dependsOnTime bool) *time.Time {
 	return timePtr(x.s.LookAt)
 }
 
-// wf names the workflow as the owner of a rule.
-func (x *step) wf() string { return "Workflow/" + x.s.Workflow }
+// workflowDocName returns the document name of the workflow, for use as the owner of
+// a rule.
+func (x *step) workflowDocName() string { return "Workflow/" + x.s.Workflow }
 
-// approvalRules gives every condition of an approval with how it stands.
-func (x *step) approvalRules(a *Approval) []events.RuleReason {
+// explainApprovalRules returns every condition of an approval with its current
+// result.
+func (x *step) explainApprovalRules(a *Approval) []events.RuleReason {
 	var rules []events.RuleReason
-	if spec := x.spec(a); spec != nil {
+	if spec := x.approvalSpec(a); spec != nil {
 		people := x.approvalScope(a)
-		for i, empty := range seated(spec.Quorum, inForce(a.Said, events.Approve, x.now)) {
+		for i, empty := range unfilledSeats(spec.Quorum, activeDecisions(a.Said, events.Approve, x.now)) {
 			seat := spec.Quorum[i]
-			r := events.RuleReason{Name: "quorum", Of: x.wf(), Source: fmt.Sprintf("%d × %s", seat.Count, seat.Role), Value: empty == 0}
+			r := events.RuleReason{Name: "quorum", Of: x.workflowDocName(), Source: fmt.Sprintf("%d × %s", seat.Count, seat.Role), Value: empty == 0}
 			r.Missing = render.MissingApprovals(events.SeatView{Role: seat.Role, Count: seat.Count, Taken: seat.Count - empty})
 			rules = append(rules, r)
 		}
@@ -103,56 +107,56 @@ func (x *step) approvalRules(a *Approval) []events.RuleReason {
 			if e.expr == nil {
 				continue
 			}
-			r := x.explain(e.name, x.wf(), e.expr, people, "approvals", "rejections")
+			r := x.explainCondition(e.name, x.workflowDocName(), e.expr, people, "approvals", "rejections")
 			if e.name == "rule" && r.Value != true && r.Error == "" {
-				r.Missing = x.message(spec.Message, people, "")
+				r.Missing = x.renderMessage(spec.Message, people, "")
 			}
 			rules = append(rules, r)
 		}
 	}
 	for _, env := range a.Envs {
-		rules = append(rules, x.explainEnvironment(env, slices.Concat(x.approvalsFor(env), a.Said), func(envRule) bool { return true })...)
+		rules = append(rules, x.explainEnvironmentRules(env, slices.Concat(x.votesForEnvironment(env), a.Said), func(envRule) bool { return true })...)
 	}
 	return rules
 }
 
-// explainEnvironment explains the rules of an environment, and of policies,
-// that are asked for.
-func (x *step) explainEnvironment(env string, said []Decision, which func(envRule) bool) []events.RuleReason {
+// explainEnvironmentRules explains the environment and policy rules that include
+// selects.
+func (x *step) explainEnvironmentRules(env string, decisions []Decision, include func(envRule) bool) []events.RuleReason {
 	var rules []events.RuleReason
 	for _, er := range x.environmentRules([]string{env}) {
-		if !which(er) {
+		if !include(er) {
 			continue
 		}
-		for _, artifact := range x.judgedBy(er) {
-			scope := x.ruleScope(env, artifact, said)
-			r := x.explain(er.Name, er.document(), er.Expression, scope, "approvals", "rejections")
+		for _, artifact := range x.artifactsToCheck(er) {
+			scope := x.ruleScope(env, artifact, decisions)
+			r := x.explainCondition(er.Name, er.documentName(), er.Expression, scope, "approvals", "rejections")
 			if r.Value != true && r.Error == "" {
-				r.Missing = x.message(er.Message, scope, "")
+				r.Missing = x.renderMessage(er.Message, scope, "")
 			}
-			r.Error = cmp.Or(x.lacks(er, artifact, r.Error), r.Error)
+			r.Error = cmp.Or(x.explainMissingValue(er, artifact, r.Error), r.Error)
 			rules = append(rules, r)
 			if r.Value != true {
-				break // as it is judged
+				break // evaluation also stops at the first failing artifact
 			}
 		}
 	}
 	return rules
 }
 
-// explain tells how a condition comes to its value. open names what may still
-// change.
-func (x *step) explain(name, of string, e *workflows.Expr, extra map[string]any, open ...string) events.RuleReason {
-	in := x.read(extra, e.Program.Refs())
-	if x.terse {
+// explainCondition returns how a condition evaluates. open names the variables that
+// may still change.
+func (x *step) explainCondition(name, of string, e *workflows.Expr, extra map[string]any, open ...string) events.RuleReason {
+	in := x.readRefs(extra, e.Program.Refs())
+	if x.summaryOnly {
 		if v, err := e.Program.Eval(x.ctx, in); err == nil {
 			return events.RuleReason{Name: name, Of: of, Source: e.Source, Value: v}
 		}
 	}
-	return explained(name, of, e, e.Explain(x.ctx, in, open...))
+	return newRuleReason(name, of, e, e.Explain(x.ctx, in, open...))
 }
 
-func explained(name, of string, e *workflows.Expr, how *workflows.Explanation) events.RuleReason {
+func newRuleReason(name, of string, e *workflows.Expr, how *workflows.Explanation) events.RuleReason {
 	r := events.RuleReason{Name: name, Of: of, Source: e.Source}
 	if e.Pos.Line > 0 {
 		r.At = e.Pos.String()
@@ -165,12 +169,12 @@ func explained(name, of string, e *workflows.Expr, how *workflows.Explanation) e
 	return r
 }
 
-// said tells in words what people have said of an approval.
-func (x *step) said(a *Approval) []string {
+// describeDecisions describes each user's latest decision on an approval.
+func (x *step) describeDecisions(a *Approval) []string {
 	var have []string
 	for i, d := range a.Said {
 		later := slices.ContainsFunc(a.Said[i+1:], func(l Decision) bool { return l.User == d.User && l.Decision != events.Escalate })
-		when := x.clock().Time(at(d.At))
+		when := x.clock().Time(fromMillis(d.At))
 		who := fmt.Sprintf("%s (%s)", cmp.Or(d.As, d.User), rolesText(d.Roles))
 		if len(d.For) > 0 {
 			who += " on behalf of " + joinWords(d.For)
@@ -184,7 +188,7 @@ func (x *step) said(a *Approval) []string {
 		case d.Decision == events.Delegate:
 			have = append(have, fmt.Sprintf("%s delegated to %s at %s", who, d.To, when))
 		case d.Decision == events.Defer:
-			have = append(have, fmt.Sprintf("%s approved at %s, effective %s", who, when, x.clock().Time(at(d.NotBefore))))
+			have = append(have, fmt.Sprintf("%s approved at %s, effective %s", who, when, x.clock().Time(fromMillis(d.NotBefore))))
 		default:
 			have = append(have, fmt.Sprintf("%s %s at %s", who, render.Decision(d.Decision), when))
 		}
@@ -192,19 +196,19 @@ func (x *step) said(a *Approval) []string {
 	return have
 }
 
-// whoCan names, of all known people, those whose approval would count now and
-// those whose would not, with the reason.
-func (x *step) whoCan(a *Approval, r *events.WaitReason) {
-	if x.terse {
+// addEligibleApprovers lists in r the known users whose approval would count now,
+// and the reasons why the others' would not.
+func (x *step) addEligibleApprovers(a *Approval, r *events.WaitReason) {
+	if x.summaryOnly {
 		return
 	}
-	for _, who := range sortedKeys(x.knownPeople()) {
-		known := x.eyes(who)
-		roles, _ := x.decidingRoles(a, known, x.d.Now.RolesOf(who))
-		code, why := x.refused(a, who, roles, x.authorsKnown())
-		if slices.ContainsFunc(inForce(a.Said, events.Approve, x.now), func(d Decision) bool { return d.User == known }) {
+	for _, who := range sortedKeys(x.knownUsers()) {
+		known := x.canonicalVoter(who)
+		roles, _ := x.effectiveRoles(a, known, x.d.Now.RolesOf(who))
+		code, why := x.checkEligibility(a, who, roles, x.authorsKnown())
+		if slices.ContainsFunc(activeDecisions(a.Said, events.Approve, x.now), func(d Decision) bool { return d.User == known }) {
 			code, why = events.CannotDecided, who+" has already approved"
-		} else if word, _ := lastWord(a.Said, known); why == "" && word.Decision == events.Delegate {
+		} else if word, _ := latestDecision(a.Said, known); why == "" && word.Decision == events.Delegate {
 			code, why = events.CannotDelegated, fmt.Sprintf("%s has delegated the decision to %s", who, word.To)
 		}
 		if why == "" {
@@ -212,16 +216,16 @@ func (x *step) whoCan(a *Approval, r *events.WaitReason) {
 		} else if !slices.Contains(r.Cannot, why) {
 			r.Cannot = append(r.Cannot, why)
 		}
-		if x.asked {
+		if x.forQuery {
 			r.People = append(r.People, events.PersonView{User: who, Roles: roles, Can: why == "", Code: code, Reason: why})
 		}
 	}
 	for _, doc := range x.d.Now.Roles {
 		for _, name := range sortedKeys(doc.Spec.Roles) {
 			for _, group := range doc.Spec.Roles[name].Groups {
-				if text := "members of " + group; x.cannot(a, "", []string{name}) == "" && !slices.Contains(r.Can, text) {
+				if text := "members of " + group; x.ineligibleReason(a, "", []string{name}) == "" && !slices.Contains(r.Can, text) {
 					r.Can = append(r.Can, text)
-					if x.asked {
+					if x.forQuery {
 						r.People = append(r.People, events.PersonView{Group: group, Roles: []string{name}, Can: true})
 					}
 				}
@@ -230,24 +234,24 @@ func (x *step) whoCan(a *Approval, r *events.WaitReason) {
 	}
 }
 
-// heldRules explains the conditions that hold a run where it is.
-func (x *step) heldRules(h *Held) []events.RuleReason {
-	if h.Of == heldInvariant && h.failedRule() == nil || x.state() == nil {
+// explainHeldRules explains the conditions that are holding a run.
+func (x *step) explainHeldRules(h *Held) []events.RuleReason {
+	if h.Of == heldInvariant && h.failedRule() == nil || x.currentState() == nil {
 		return nil
 	}
 	if h.Of != "" {
-		if !x.asked {
+		if !x.forQuery {
 			return nil
 		}
 		failed := cmp.Or(h.failedRule(), &FailedRule{Error: h.Reason})
-		return []events.RuleReason{{Name: h.Of, Of: x.wf(), At: failed.At, Source: failed.Source, Error: failed.Error}}
+		return []events.RuleReason{{Name: h.Of, Of: x.workflowDocName(), At: failed.At, Source: failed.Source, Error: failed.Error}}
 	}
 	extra := map[string]any{"outcome": h.Outcome, "error": errorScope(x.lastError())}
-	for _, arm := range x.state().Arms() {
+	for _, arm := range x.currentState().Arms() {
 		if !arm.Takes(h.Outcome) || arm.When == nil {
 			continue
 		}
-		if r := x.explain("when", x.wf(), arm.When, extra); r.Error != "" {
+		if r := x.explainCondition("when", x.workflowDocName(), arm.When, extra); r.Error != "" {
 			return []events.RuleReason{r}
 		}
 	}

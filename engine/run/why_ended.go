@@ -48,7 +48,7 @@ func (c *Cancelled) text() string {
 	if c == nil { // the run has been retried since
 		return "the run was canceled"
 	}
-	return c.By + " canceled the run" + prefixed(": ", c.Reason)
+	return c.By + " canceled the run" + prefixIfSet(": ", c.Reason)
 }
 
 // alreadyEndedText is the reason for rejecting a request to a run that has ended.
@@ -59,7 +59,7 @@ func (x *step) alreadyEndedText() string {
 // Explain returns what a run is waiting for or, if it has ended, how it ended.
 func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 	v := events.WhyView{Run: View(s, records)}
-	v.Run.Untold, v.Run.Glass, v.Run.Decisions = s.untold(now), glassFor(d, s), s.decisions()
+	v.Run.Untold, v.Run.Glass, v.Run.Decisions = s.undeliveredNotifications(now), overrideViews(d, s), s.decisionViews()
 	if !s.Done() {
 		v.Waiting = Why(d, s, now)
 		v.Short = render.Waiting(v.Waiting)
@@ -77,14 +77,14 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 		v.Ended = append(v.Ended, line)
 		for _, d := range v.Run.Decisions {
 			if d.State == p.State && d.Visit == p.Visit && d.Decision == events.Approve {
-				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixed(": ", d.Comment)))
+				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(": ", d.Comment)))
 			}
 		}
 	}
 	if c := s.Cancel; c != nil {
 		v.Ended = append(v.Ended, c.text())
 	}
-	v.Ended = append(v.Ended, (&step{d: d.For(s), s: s}).warnings()...)
+	v.Ended = append(v.Ended, (&step{d: d.For(s), s: s}).orderWarnings()...)
 	for _, env := range sortedKeys(s.Kept) {
 		lock := events.KeptLock{Environment: d.Now.Called(env), Reason: s.Kept[env]}
 		v.Locks, v.Ended = append(v.Locks, lock), append(v.Ended, render.KeptLock(lock))

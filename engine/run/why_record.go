@@ -14,14 +14,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// ExplainRecord says why a record of a run says what it says: what came in,
-// each condition that was evaluated with how it came to its value on what it
-// read then, and what happened. d are the definitions that it was decided with.
+// ExplainRecord explains one record of a run: its input, each evaluated condition
+// with the values that it read, and the resulting events. d must be the definitions
+// that the record was produced with.
 func ExplainRecord(d Definitions, r *record.Record) *events.RecordWhy {
 	if s, err := Load(r.State); err == nil {
 		d = d.For(s)
 	}
-	why := &events.RecordWhy{Record: r.V, Time: at(r.T), Cause: causeText(&r.In, d.Now.Called)}
+	why := &events.RecordWhy{Record: r.V, Time: fromMillis(r.T), Cause: describeInput(&r.In, d.Now.Called)}
 	if r.Answer.Status == events.StatusRefused || r.Answer.Status == events.StatusError || r.Answer.Status == events.StatusStale {
 		why.Answer = withReason(r.Answer.Status, r.Answer.Reason)
 	}
@@ -30,26 +30,26 @@ func ExplainRecord(d Definitions, r *record.Record) *events.RecordWhy {
 	}
 	for _, e := range r.Events {
 		e.Data.Environment = d.Now.Called(e.Data.Environment)
-		why.Happened = append(why.Happened, render.Event(e.Type, &e.Data, render.Clock{Now: at(r.T)})+byArm(d.Workflow, e))
+		why.Happened = append(why.Happened, render.Event(e.Type, &e.Data, render.Clock{Now: fromMillis(r.T)})+describeTransition(d.Workflow, e))
 	}
 	return why
 }
 
-// explainDecision evaluates a decision once more on what it read, to show its
-// parts; the value is the one that was recorded.
+// explainDecision evaluates a decision again on its recorded inputs to show its
+// subexpressions. The result is the recorded one.
 func explainDecision(d Definitions, dec record.Decision) events.RuleReason {
 	r := events.RuleReason{Name: dec.Rule, Of: dec.Of, Source: dec.Source}
-	doc := document(d, dec.Of)
-	if e := expression(doc, dec.Source); e != nil {
-		r = explained(dec.Rule, dec.Of, e, e.Explain(context.Background(), dec.Inputs))
+	doc := findDocument(d, dec.Of)
+	if e := findExpression(doc, dec.Source); e != nil {
+		r = newRuleReason(dec.Rule, dec.Of, e, e.Explain(context.Background(), dec.Inputs))
 	}
 	r.Name = cmp.Or(ruleName(doc, dec.Source), dec.Rule)
 	r.Value, r.Error = dec.Value, dec.Error
 	return r
 }
 
-// document is the definition that owns a rule; nil when it is not there.
-func document(d Definitions, of string) any {
+// findDocument returns the definition that owns a rule, or nil.
+func findDocument(d Definitions, of string) any {
 	kind, name, _ := strings.Cut(of, "/")
 	switch kind {
 	case workflows.KindWorkflow:
@@ -66,7 +66,8 @@ func document(d Definitions, of string) any {
 	return nil
 }
 
-// ruleName is the name of a rule of an environment or a policy.
+// ruleName returns the name of the environment or policy rule with the given source,
+// or "".
 func ruleName(doc any, source string) string {
 	var rules []*workflows.Rule
 	switch doc := doc.(type) {
@@ -83,8 +84,9 @@ func ruleName(doc any, source string) string {
 	return ""
 }
 
-// expression finds an expression in a definition by its source.
-func expression(doc any, source string) *workflows.Expr {
+// findExpression returns the expression in a definition that has the given source,
+// or nil.
+func findExpression(doc any, source string) *workflows.Expr {
 	if doc == nil {
 		return nil
 	}
@@ -125,8 +127,9 @@ func expression(doc any, source string) *workflows.Expr {
 	return find(reflect.ValueOf(doc))
 }
 
-// causeText says what came in. called gives the present names of environments.
-func causeText(in *record.Input, called func(string) string) string {
+// describeInput describes the input of a record. displayName returns the current
+// name of an environment.
+func describeInput(in *record.Input, displayName func(string) string) string {
 	by := in.By
 	text := func(format string, args ...any) string { return fmt.Sprintf(format, args...) }
 	switch in.Kind {
@@ -152,17 +155,17 @@ func causeText(in *record.Input, called func(string) string) string {
 	case record.InResume:
 		return withReason(by+" resumed the run", in.Pause.Reason)
 	case record.InRetry:
-		return withReason(by+" retried the run"+prefixed(" from ", in.Retry.From), in.Retry.Reason)
+		return withReason(by+" retried the run"+prefixIfSet(" from ", in.Retry.From), in.Retry.Reason)
 	case record.InBreakGlass:
-		return withReason(text("%s used an emergency override for %s", by, called(in.Glass.Environment)), in.Glass.Reason)
+		return withReason(text("%s used an emergency override for %s", by, displayName(in.Glass.Environment)), in.Glass.Reason)
 	case record.InReview:
-		return withReason(by+" reviewed the emergency override"+prefixed(" for ", called(in.Review.Environment)), in.Review.Comment)
+		return withReason(by+" reviewed the emergency override"+prefixIfSet(" for ", displayName(in.Review.Environment)), in.Review.Comment)
 	case record.InGranted:
-		return text("%s granted its lock (grant %d)", workflows.PlaceInWords(called(in.Granted.Environment)), in.Granted.Grant)
+		return text("%s granted its lock (grant %d)", workflows.PlaceInWords(displayName(in.Granted.Environment)), in.Granted.Grant)
 	case record.InFreed:
-		return text("a user revoked grant %d of environment %s", in.Freed.Grant, called(in.Freed.Environment))
+		return text("a user revoked grant %d of environment %s", in.Freed.Grant, displayName(in.Freed.Environment))
 	case record.InEnvState:
-		place := workflows.PlaceInWords(called(in.EnvState.Environment))
+		place := workflows.PlaceInWords(displayName(in.EnvState.Environment))
 		switch {
 		case in.EnvState.Off != "":
 			return withReason(place+" reported that it is off", in.EnvState.Off)
@@ -172,13 +175,13 @@ func causeText(in *record.Input, called func(string) string) string {
 		return withReason(place+" reported that it is closed", render.Closure((&Door{Reason: in.EnvState.Reason, Closure: in.EnvState.Closure}).closure()))
 	case record.InProven:
 		if !in.Proof.Proven {
-			return text("environment %s reported that %s cannot be promoted from there yet", called(in.Proof.Environment), shortText(in.Proof.Artifact))
+			return text("environment %s reported that %s cannot be promoted from there yet", displayName(in.Proof.Environment), abbreviate(in.Proof.Artifact))
 		}
-		return text("environment %s reported that %s succeeded there in run %s", called(in.Proof.Environment), shortText(in.Proof.Artifact), in.Proof.By)
+		return text("environment %s reported that %s succeeded there in run %s", displayName(in.Proof.Environment), abbreviate(in.Proof.Artifact), in.Proof.By)
 	case record.InVerdicts:
-		return text("environment %s compared the run's artifacts with its live version", called(in.Watch.Environment))
+		return text("environment %s compared the run's artifacts with its live version", displayName(in.Watch.Environment))
 	case record.InPreempt:
-		return text("rollback %s needs environment %s", in.Preemption.Run, called(in.Preemption.Environment))
+		return text("rollback %s needs environment %s", in.Preemption.Run, displayName(in.Preemption.Environment))
 	case record.InTell:
 		return text("channel %s requested a notification", in.Tell.Channel)
 	case record.InSignal:
@@ -202,8 +205,8 @@ func withReason(text, reason string) string {
 	return text + ": " + reason
 }
 
-// byArm names the arm by which a state was left.
-func byArm(wf *workflows.Workflow, e record.Emitted) string {
+// describeTransition describes the transition by which a state was left.
+func describeTransition(wf *workflows.Workflow, e record.Emitted) string {
 	st := wf.Spec.States[e.Data.State]
 	if e.Type != events.StateLeft || st == nil || e.Data.To == "" {
 		return ""

@@ -6,32 +6,32 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// whyRoll says what a deployment waits for between its workers' attempts, and
-// reports whether it is that which the task waits for.
-func (x *step) whyRoll(t *Task, r *events.WaitReason) bool {
+// explainRollout fills in the wait reason of a rollout that is between worker
+// attempts, and reports whether it did.
+func (x *step) explainRollout(t *Task, r *events.WaitReason) bool {
 	if t.Roll == nil {
 		return false
 	}
 	r.Environment = x.d.Now.Called(t.Env)
-	position := t.rolloutView(x.steps(t), t.Roll.Step)
+	position := t.rolloutView(x.rolloutSteps(t), t.Roll.Step)
 	switch {
-	case t.waits() && t.Status != taskAsking && x.s.rests(t):
-		x.whyRests(t, r)
-	case t.Status == taskPausing:
+	case t.isBetweenAttempts() && t.Status != taskAsking && x.s.waitsForFlag(t):
+		x.explainFlagOff(t, r)
+	case t.Status == taskInPauseStep:
 		r.What, r.Until, r.Rollout = events.WaitTimer, timePtr(t.Roll.Until), position
 		x.addRolloutNotes(t, r)
 	case t.Status == taskAnalyzing:
 		r.What, r.Since, r.Until, r.Rollout = events.WaitAnalysis, timePtr(t.Roll.Began), timePtr(t.Roll.Until), position
 		if t.Roll.Stopped > 0 {
-			r.Reason = x.standsStill(t)
+			r.Reason = x.rolloutBlockedReason(t)
 		}
 		x.addRolloutNotes(t, r)
-	case t.Status == taskBetween:
-		r.What, r.Code, r.Reason, r.Rollout = events.WaitHeld, events.WaitCodeStepDelayed, x.standsStill(t), position
-		if why := x.unsaid(t); why != "" && r.Reason == why {
+	case t.Status == taskBetweenSteps:
+		r.What, r.Code, r.Reason, r.Rollout = events.WaitHeld, events.WaitCodeStepDelayed, x.rolloutBlockedReason(t), position
+		if why := x.blockingMetricText(t); why != "" && r.Reason == why {
 			r.What = events.WaitAnalysis
 		}
-		if users := x.usersNow(t); users != "" {
+		if users := x.releaseProgressText(t); users != "" {
 			r.Notes = append(r.Notes, users)
 		}
 	case t.Status == taskUndoing:
@@ -45,28 +45,28 @@ func (x *step) whyRoll(t *Task, r *events.WaitReason) bool {
 // addRolloutNotes adds the share of users who have a flag, and the latest value of
 // each metric that is being measured.
 func (x *step) addRolloutNotes(t *Task, r *events.WaitReason) {
-	if users := x.usersNow(t); users != "" {
+	if users := x.releaseProgressText(t); users != "" {
 		r.Notes = append(r.Notes, users)
 	}
 	var metrics []string
 	if t.Status == taskAnalyzing {
-		for _, m := range x.metrics(t, false) {
+		for _, m := range x.analysisMetrics(t, false) {
 			metrics = append(metrics, t.metricText(m, t.Roll.Metrics[m.Name]))
 		}
 	}
-	if t.watched() {
-		for _, m := range x.metrics(t, true) {
-			metrics = append(metrics, t.metricText(m, t.Roll.seen(m)))
+	if t.isWatched() {
+		for _, m := range x.analysisMetrics(t, true) {
+			metrics = append(metrics, t.metricText(m, t.Roll.metricState(m)))
 		}
 	}
 	if len(metrics) > 0 {
-		r.Notes = append(r.Notes, "So far, "+joinLines(metrics))
+		r.Notes = append(r.Notes, "So far, "+joinWithSemicolons(metrics))
 	}
 }
 
 // atStep returns a phrase for the step that a deployment has reached.
 func (x *step) atStep(t *Task) string {
-	steps := x.steps(t)
+	steps := x.rolloutSteps(t)
 	switch {
 	case t.Roll.Step >= len(steps):
 		return ""
@@ -84,16 +84,16 @@ func (x *step) addTaskPurpose(t *Task, r *events.WaitReason) {
 	case e != nil && e.Deploys:
 		r.Notes = append(r.Notes, "The task removes "+e.Artifact)
 	case t.Roll != nil:
-		r.Rollout = t.rolloutView(x.steps(t), t.Roll.Step)
+		r.Rollout = t.rolloutView(x.rolloutSteps(t), t.Roll.Step)
 	}
 }
 
-// whyClaims names the environments that a run keeps for what it has not
-// finished there.
-func (x *step) whyClaims() []events.WaitReason {
+// explainRetainedLocks returns a wait reason for each lock that the run keeps
+// because of an unfinished deployment.
+func (x *step) explainRetainedLocks() []events.WaitReason {
 	var reasons []events.WaitReason
 	for _, e := range x.s.Effects {
-		if !x.unfinished(e) || x.working(e) {
+		if !x.isUnfinished(e) || x.hasActiveTask(e) {
 			continue
 		}
 		reasons = append(reasons, events.WaitReason{State: e.Path, What: events.WaitClaim, Environment: x.d.Now.Called(e.Env), Reason: x.effectText(e)})
@@ -101,8 +101,9 @@ func (x *step) whyClaims() []events.WaitReason {
 	return reasons
 }
 
-// working reports whether a task works on an effect now, and says so itself.
-func (x *step) working(e *Effect) bool {
+// hasActiveTask reports whether an unfinished task is working on an effect, and so
+// has its own wait reason.
+func (x *step) hasActiveTask(e *Effect) bool {
 	for _, t := range x.s.Tasks {
 		if t.Status != taskDone && (x.effectOf(t) == e && t.Of == "" || x.effectUndoneBy(t) == e) {
 			return true

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestWhyInAnEventIsBounded(t *testing.T) {
+func TestTruncateWaitReasons(t *testing.T) {
 	parts := make([]events.EvaluationPart, 50)
 	for i := range parts {
 		parts[i] = events.EvaluationPart{Source: strings.Repeat("x", 100), Depth: 1}
@@ -41,9 +41,9 @@ func TestWhyInAnEventIsBounded(t *testing.T) {
 		{"then who cannot", []events.WaitReason{reason(50, 200)}, 1, 0, 0, 0},
 		{"then whole reasons", many, 100, 0, 0, 0},
 	} {
-		got := bounded(c.in)
+		got := truncateWaitReasons(c.in)
 		p, err := json.Marshal(got)
-		if err != nil || len(p) > maxWhy {
+		if err != nil || len(p) > maxWaitReasonBytes {
 			t.Errorf("%s: %d bytes, %v", c.name, len(p), err)
 		}
 		if len(got) < min(c.reasons, 50) || len(got[0].Rules) != c.rules || len(got[0].Cannot) != c.cannots {
@@ -59,7 +59,7 @@ func TestWhyInAnEventIsBounded(t *testing.T) {
 	}
 }
 
-func TestWhyNamesMessagesThatWereNotDelivered(t *testing.T) {
+func TestExplain_ListsUndeliveredNotifications(t *testing.T) {
 	hour := time.Hour.Milliseconds()
 	note := &Note{Channel: "releases"}
 	s := &State{Untold: []Untold{{Channel: "audit", Reason: "it answered 400", At: hour}}, Tasks: []*Task{
@@ -72,7 +72,7 @@ func TestWhyNamesMessagesThatWereNotDelivered(t *testing.T) {
 		"a message to channel releases has waited for a worker of kind notify since 1970-01-01 01:00 UTC",
 		"a message to channel audit was given up at 1970-01-01 01:00 UTC: it answered 400",
 	}
-	if got := s.untold(2 * hour); !slices.Equal(got, want) {
+	if got := s.undeliveredNotifications(2 * hour); !slices.Equal(got, want) {
 		t.Errorf("untold says\n%s", strings.Join(got, "\n"))
 	}
 	if !s.Summary().Untold {
@@ -85,13 +85,13 @@ func TestWhyNamesMessagesThatWereNotDelivered(t *testing.T) {
 	}
 }
 
-func TestWhyNamesAWorkerThatCanBeStarted(t *testing.T) {
+func TestStartWorkerCommands(t *testing.T) {
 	for _, c := range []struct{ kind, pool, want string }{
 		{"build", events.DefaultPool, "penstock worker --kinds build"},
 		{"gopher", events.DefaultPool, "penstock worker exec --kind gopher -- PROGRAM"},
 		{"build", "mac", "penstock auth worker add NAME --pool mac --out worker.json; penstock worker --kinds build --credential worker.json"},
 	} {
-		if got := strings.Join(startWorker(c.kind, c.pool), "; "); got != c.want {
+		if got := strings.Join(startWorkerCommands(c.kind, c.pool), "; "); got != c.want {
 			t.Errorf("%s in pool %s: %s", c.kind, c.pool, got)
 		}
 	}

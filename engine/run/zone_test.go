@@ -8,9 +8,9 @@ import (
 	"github.com/penstock-cd/penstock/engine/run"
 )
 
-// With other time zones the same schedule or window may be decided otherwise.
-func TestOtherTimeZonesComeWithANewVersionOfTheCore(t *testing.T) {
-	zones := map[int]string{7: "8f55634d05f8bca1", 8: "8f55634d05f8bca1", 9: "8f55634d05f8bca1", 10: "8f55634d05f8bca1", 11: "8f55634d05f8bca1", 12: "8f55634d05f8bca1", 13: "8f55634d05f8bca1", 14: "8f55634d05f8bca1"} // the beginning of the data's hash, by the version that they came with
+// Different time zone data can change the result of a schedule or window.
+func TestTimeZoneData_ChangeRequiresNewCoreVersion(t *testing.T) {
+	zones := map[int]string{7: "8f55634d05f8bca1", 8: "8f55634d05f8bca1", 9: "8f55634d05f8bca1", 10: "8f55634d05f8bca1", 11: "8f55634d05f8bca1", 12: "8f55634d05f8bca1", 13: "8f55634d05f8bca1", 14: "8f55634d05f8bca1"} // prefix of the data's hash, by core version
 	data, err := os.ReadFile("../../workflows/zoneinfo.zip")
 	if err != nil {
 		t.Fatal(err)

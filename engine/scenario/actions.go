@@ -19,33 +19,33 @@ import (
 
 // IDs of the other runs that a scenario simulates.
 const (
-	earlierRun = "earlier"
-	anotherRun = "another"
-	thirdRun   = "third"
+	earlierRunID    = "earlier"
+	lockHolderRunID = "another"
+	contenderRunID  = "third"
 )
 
 // startRun sets up the initial state and starts the main run. It returns false if
 // the start is rejected.
-func (w *world) begin() bool {
+func (w *simulation) startRun() bool {
 	for _, name := range sortedKeys(w.spec.Environments) {
-		w.situation(name, w.spec.Environments[name])
+		w.setUpEnvironment(name, w.spec.Environments[name])
 	}
-	w.story = nil // setup is not part of the timeline
+	w.timeline = nil // setup is not part of the timeline
 	for i, p := range w.spec.People {
-		w.at(p.At.D(), byPerson, func() { w.act(i, p) })
+		w.scheduleAfterStart(p.At.D(), priorityUser, func() { w.performUserAction(i, p) })
 	}
 	for i, e := range w.spec.Events {
-		w.at(e.At.D(), byEvent, func() { w.arrive(i, e) })
+		w.scheduleAfterStart(e.At.D(), priorityEvent, func() { w.deliverEvent(i, e) })
 	}
 	in, err := w.startInput()
 	if err != nil {
-		w.refuseStart("spec.trigger", err.Error())
+		w.recordStartFailure("spec.trigger", err.Error())
 		return false
 	}
-	w.key(in)
-	a := w.actor(record.Run, runID)
-	if answer := w.give(a, in); a.state == nil {
-		w.refuseStart("spec.workflow", answer.Reason)
+	w.simulateKeyContention(in)
+	a := w.getOrCreateAggregate(record.Run, mainRunID)
+	if answer := w.sendInput(a, in); a.state == nil {
+		w.recordStartFailure("spec.workflow", answer.Reason)
 		return false
 	}
 	return true
@@ -53,28 +53,28 @@ func (w *world) begin() bool {
 
 // recordStartFailure records that the run did not start. That fails the scenario
 // unless it was expected.
-func (w *world) refuseStart(path, reason string) {
-	w.why = reason
-	w.note("", "the run did not start: %s", reason)
+func (w *simulation) recordStartFailure(path, reason string) {
+	w.startError = reason
+	w.addNote("", "the run did not start: %s", reason)
 	if !w.spec.Expect.NotStarted {
-		w.fail(path, "the run did not start: %s", reason)
+		w.addFailure(path, "the run did not start: %s", reason)
 	}
 }
 
 // startInput returns the input that starts the run on behalf of a user, a
 // placeholder event or the scenario's trigger event.
-func (w *world) startInput() (record.Input, error) {
+func (w *simulation) startInput() (record.Input, error) {
 	by := w.spec.Facts.RequestedBy
-	start := &record.Start{Run: runID, Workflow: w.spec.Workflow, Inputs: record.Values{}}
+	start := &record.Start{Run: mainRunID, Workflow: w.spec.Workflow, Inputs: record.Values{}}
 	for name, v := range w.spec.Inputs {
 		start.Inputs[name] = workflows.Normal(v)
 	}
 	if w.spec.Trigger != nil {
-		return w.triggered()
+		return w.triggerStartInput()
 	}
 	var err error
-	if wf := w.cat.Workflows[w.spec.Workflow]; wf != nil {
-		if start.Inputs, w.secrets, err = run.HideSecrets(wf, start.Inputs, maskOf); err != nil {
+	if wf := w.catalog.Workflows[w.spec.Workflow]; wf != nil {
+		if start.Inputs, w.secrets, err = run.HideSecrets(wf, start.Inputs, secretMask); err != nil {
 			return record.Input{}, err
 		}
 	}
@@ -88,26 +88,26 @@ func (w *world) startInput() (record.Input, error) {
 }
 
 // secretMask returns a deterministic mask for a secret input.
-func maskOf(input, value string) string {
+func secretMask(input, value string) string {
 	sum := sha256.Sum256([]byte(input + "\x00" + value))
 	return run.Mask(hex.EncodeToString(sum[:16]))
 }
 
 // triggerStartInput evaluates the workflow's triggers for the scenario's event and
 // returns the resulting start input.
-func (w *world) triggered() (record.Input, error) {
-	ev, raw, err := w.event("trigger", w.spec.Trigger)
+func (w *simulation) triggerStartInput() (record.Input, error) {
+	ev, raw, err := w.buildEvent("trigger", w.spec.Trigger)
 	if err != nil {
 		return record.Input{}, err
 	}
-	only := *w.cat
-	only.Workflows = map[string]*workflows.Workflow{w.spec.Workflow: w.cat.Workflows[w.spec.Workflow]}
+	only := *w.catalog
+	only.Workflows = map[string]*workflows.Workflow{w.spec.Workflow: w.catalog.Workflows[w.spec.Workflow]}
 	by := w.spec.Facts.RequestedBy
 	if by == "" {
 		by = "event:" + ev.Source
 	}
 	t := env.StepEvent(&only, nil, 1, record.Input{ID: ev.ID, Kind: record.InEvent, By: by, Event: raw}, w.now)
-	w.seen.decisions = append(w.seen.decisions, t.Decisions...)
+	w.trace.decisions = append(w.trace.decisions, t.Decisions...)
 	e, _ := t.State.(*env.Event)
 	if e == nil || len(e.Outbox) == 0 {
 		reason := t.Answer.Reason
@@ -118,43 +118,43 @@ func (w *world) triggered() (record.Input, error) {
 	}
 	in := e.Outbox[0].Input
 	in.Start = new(*in.Start)
-	in.Start.Run = runID
+	in.Start.Run = mainRunID
 	return in, nil
 }
 
 // simulateKeyContention makes another run hold the concurrency lock before the main
 // run starts, or request it later.
-func (w *world) key(in record.Input) {
-	wf := w.cat.Workflows[w.spec.Workflow]
+func (w *simulation) simulateKeyContention(in record.Input) {
+	wf := w.catalog.Workflows[w.spec.Workflow]
 	if w.spec.Key == nil || wf == nil {
 		return
 	}
-	defs := run.Definitions{Workflow: wf, Kinds: w.cat.Kinds, Now: w.cat}
+	defs := run.Definitions{Workflow: wf, Kinds: w.catalog.Kinds, Now: w.catalog}
 	in.Deployed = w.liveVersions(defs, nil)
 	t := run.Step(defs, nil, 1, in, w.now) // a dry run to compute the key
 	if t.State == nil || t.State.Key == nil {
 		return
 	}
-	a := w.actor(record.Key, t.State.Key.Key)
-	claim := record.Claim{Key: a.id, Run: anotherRun, Policy: wf.Spec.Concurrency.Policy}
+	a := w.getOrCreateAggregate(record.Key, t.State.Key.Key)
+	claim := record.Claim{Key: a.id, Run: lockHolderRunID, Policy: wf.Spec.Concurrency.Policy}
 	ask := func() {
-		w.give(a, record.Input{ID: "request/another", Kind: record.InKeyRequest, By: "run:" + anotherRun, Key: &claim})
+		w.sendInput(a, record.Input{ID: "request/another", Kind: record.InKeyRequest, By: "run:" + lockHolderRunID, Key: &claim})
 	}
 	if d := w.spec.Key.LockedFor; d > 0 {
 		ask()
-		w.at(d.D(), byEvent, func() {
-			w.note("", "another run releases the key %s", a.id)
-			back := claim
+		w.scheduleAfterStart(d.D(), priorityEvent, func() {
+			w.addNote("", "another run releases the key %s", a.id)
+			release := claim
 			if k, ok := a.state.(*env.Key); ok && k.Holder != nil {
-				back.Grant = k.Holder.Grant
+				release.Grant = k.Holder.Grant
 			}
-			w.give(a, record.Input{ID: "release/another", Kind: record.InKeyRelease, By: "run:" + anotherRun, Key: &back})
+			w.sendInput(a, record.Input{ID: "release/another", Kind: record.InKeyRelease, By: "run:" + lockHolderRunID, Key: &release})
 		})
 	}
 	if d := w.spec.Key.WantedAt; d > 0 {
-		w.at(d.D(), byEvent, func() {
-			w.note("", "another run requests the key %s", a.id)
-			claim.Run = thirdRun
+		w.scheduleAfterStart(d.D(), priorityEvent, func() {
+			w.addNote("", "another run requests the key %s", a.id)
+			claim.Run = contenderRunID
 			ask()
 		})
 	}
@@ -162,42 +162,42 @@ func (w *world) key(in record.Input) {
 
 // setUpEnvironment puts an environment in its initial state: earlier deployments,
 // flag state, lock and holds.
-func (w *world) situation(name string, s *workflows.Situation) {
-	a := w.actor(record.Environment, w.cat.Known(name))
+func (w *simulation) setUpEnvironment(name string, s *workflows.Situation) {
+	a := w.getOrCreateAggregate(record.Environment, w.catalog.Known(name))
 	before := earlierVersions(s)
 	for i, artifacts := range before {
 		w.deployEarlier(a, i+1, artifacts, nil)
 	}
 	grant := int64(0)
 	if s.Share > 0 {
-		id := fmt.Sprint(earlierRun, len(before)+1)
-		grant = w.lock(a, id)
-		w.give(a, record.Input{ID: "share/" + id, Kind: record.InFlagShare, By: "run:" + id, Share: &record.FlagShare{Run: id, Grant: grant, Share: s.Share}})
-		w.give(a, record.Input{ID: "release/" + id, Kind: record.InEnvRelease, By: "run:" + id, Release: &record.EnvRelease{Run: id, Grant: grant}})
+		id := fmt.Sprint(earlierRunID, len(before)+1)
+		grant = w.acquireLock(a, id)
+		w.sendInput(a, record.Input{ID: "share/" + id, Kind: record.InFlagShare, By: "run:" + id, Share: &record.FlagShare{Run: id, Grant: grant, Share: s.Share}})
+		w.sendInput(a, record.Input{ID: "release/" + id, Kind: record.InEnvRelease, By: "run:" + id, Release: &record.EnvRelease{Run: id, Grant: grant}})
 	}
 	if s.Off {
-		w.give(a, record.Input{ID: "off", Kind: record.InFlagOff, By: "scenario", Admin: true, Hold: &events.HoldEnvironment{ID: "off", Environment: name}})
+		w.sendInput(a, record.Input{ID: "off", Kind: record.InFlagOff, By: "scenario", Admin: true, Hold: &events.HoldEnvironment{ID: "off", Environment: name}})
 	}
 	if s.LockedFor > 0 {
-		grant = w.lock(a, anotherRun)
-		w.at(s.LockedFor.D(), byEvent, func() {
-			w.note("", "another run unlocks %s", name)
-			w.give(a, record.Input{ID: "release/another", Kind: record.InEnvRelease, By: "run:" + anotherRun, Release: &record.EnvRelease{Run: anotherRun, Grant: grant}})
+		grant = w.acquireLock(a, lockHolderRunID)
+		w.scheduleAfterStart(s.LockedFor.D(), priorityEvent, func() {
+			w.addNote("", "another run unlocks %s", name)
+			w.sendInput(a, record.Input{ID: "release/another", Kind: record.InEnvRelease, By: "run:" + lockHolderRunID, Release: &record.EnvRelease{Run: lockHolderRunID, Grant: grant}})
 		})
 	}
 	for i, h := range s.Held {
 		if h.From == 0 {
-			w.hold(a, i, h)
+			w.applyHold(a, i, h)
 			continue
 		}
-		w.at(h.From.D(), byPerson, func() { w.hold(a, i, h) })
+		w.scheduleAfterStart(h.From.D(), priorityUser, func() { w.applyHold(a, i, h) })
 	}
 }
 
 // acquireLock grants an environment to a simulated run, ignoring its deployment
 // windows, and returns the grant number.
-func (w *world) lock(a *actor, id string) int64 {
-	w.give(a, record.Input{ID: "request/" + id, Kind: record.InEnvRequest, By: "run:" + id, Request: &record.EnvRequest{Run: id, Glass: true}})
+func (w *simulation) acquireLock(a *aggregate, id string) int64 {
+	w.sendInput(a, record.Input{ID: "request/" + id, Kind: record.InEnvRequest, By: "run:" + id, Request: &record.EnvRequest{Run: id, Glass: true}})
 	if e, ok := a.state.(*env.Environment); ok && e.Holder != nil && e.Holder.Run == id {
 		return e.Holder.Grant
 	}
@@ -205,43 +205,43 @@ func (w *world) lock(a *actor, id string) int64 {
 }
 
 // applyHold blocks deployments to an environment.
-func (w *world) hold(a *actor, i int, h *workflows.Hold) {
+func (w *simulation) applyHold(a *aggregate, i int, h *workflows.Hold) {
 	id := fmt.Sprint("hold", i+1)
 	hold := &events.HoldEnvironment{ID: id, Environment: a.id, Reason: h.Reason}
 	if h.To > 0 {
 		hold.Until = time.UnixMilli(w.start + h.To.D().Milliseconds()).UTC()
 	}
-	answer := w.give(a, record.Input{ID: id, Kind: record.InEnvHold, By: "scenario", Admin: true, Hold: hold})
+	answer := w.sendInput(a, record.Input{ID: id, Kind: record.InEnvHold, By: "scenario", Admin: true, Hold: hold})
 	if answer.Status != events.StatusApplied {
-		w.fail(workflows.Join("spec.environments", a.id), "cannot hold the environment: %s", answer.Reason)
+		w.addFailure(workflows.Join("spec.environments", a.id), "cannot hold the environment: %s", answer.Reason)
 	}
 }
 
 // performUserAction applies a user's action and checks that it is accepted or
 // rejected as expected.
-func (w *world) act(i int, p *workflows.PersonAct) {
+func (w *simulation) performUserAction(i int, p *workflows.PersonAct) {
 	at := fmt.Sprintf("spec.people[%d]", i)
-	a, in, what := w.input(i, p)
-	told := len(w.story)
-	answer := w.give(a, in)
-	if len(w.story) == told { // a recorded action already has its own event
-		w.note(a.path, "%s %s: %s", p.User, what, join(answer.Status, answer.Reason))
+	a, in, what := w.userActionInput(i, p)
+	timelineLen := len(w.timeline)
+	answer := w.sendInput(a, in)
+	if len(w.timeline) == timelineLen { // a recorded action already has its own event
+		w.addNote(a.pathPrefix, "%s %s: %s", p.User, what, joinWithColon(answer.Status, answer.Reason))
 	}
 	refused := answer.Status != events.StatusApplied && answer.Status != events.StatusAlready
-	w.refusedActs[i] = refused
+	w.rejectedActions[i] = refused
 	switch {
 	case refused && p.Expect != "refused":
-		w.fail(at, "%s %s at %s: expected to be accepted, but was refused: %s", p.User, what, workflows.ShortDuration(p.At.D()), answer.Reason)
+		w.addFailure(at, "%s %s at %s: expected to be accepted, but was refused: %s", p.User, what, workflows.ShortDuration(p.At.D()), answer.Reason)
 	case !refused && p.Expect == "refused":
-		w.fail(at, "%s %s at %s: expected to be refused, but was accepted", p.User, what, workflows.ShortDuration(p.At.D()))
+		w.addFailure(at, "%s %s at %s: expected to be refused, but was accepted", p.User, what, workflows.ShortDuration(p.At.D()))
 	}
 }
 
 // userActionInput returns the target aggregate, the engine command and a description
 // for a user's action.
-func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, string) {
+func (w *simulation) userActionInput(i int, p *workflows.PersonAct) (*aggregate, record.Input, string) {
 	id := fmt.Sprint("act", i+1)
-	a := w.actor(record.Run, runID)
+	a := w.getOrCreateAggregate(record.Run, mainRunID)
 	in := record.Input{ID: p.User + ":" + id, By: p.User, Via: "scenario"}
 	switch {
 	case p.Cancels:
@@ -255,7 +255,7 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 		}
 		return a, in, what
 	case p.Retries != "":
-		in.Kind, in.Retry = record.InRetry, &events.RetryRun{ID: id, Run: a.id, From: p.Retries, Reason: p.Comment, Secrets: w.again(a)}
+		in.Kind, in.Retry = record.InRetry, &events.RetryRun{ID: id, Run: a.id, From: p.Retries, Reason: p.Comment, Secrets: w.secretInputMasks(a)}
 		return a, in, "retries from " + p.Retries
 	case p.BreaksGlass != "":
 		reason := p.Comment
@@ -270,7 +270,7 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 			in.Kind, what, place = record.InFlagOff, "turns off ", p.SwitchesOff
 		}
 		in.Hold = &events.HoldEnvironment{ID: id, Environment: place, Reason: p.Comment}
-		return w.actor(record.Environment, w.cat.Known(place)), in, what + place
+		return w.getOrCreateAggregate(record.Environment, w.catalog.Known(place)), in, what + place
 	}
 	d := &events.Decide{ID: id, Comment: p.Comment, To: p.To}
 	var state, what string
@@ -284,20 +284,20 @@ func (w *world) input(i int, p *workflows.PersonAct) (*actor, record.Input, stri
 	if d.Decision == events.Approve && p.NotBefore > 0 {
 		d.Decision, d.NotBefore = events.Defer, time.UnixMilli(w.start+p.NotBefore.D().Milliseconds()).UTC()
 	}
-	a, d.State = w.runAt(state)
-	d.Run, d.Content = a.id, w.shown(a, d.State)
+	a, d.State = w.resolveRunPath(state)
+	d.Run, d.Content = a.id, w.pendingContentDigest(a, d.State)
 	in.Kind, in.Decide = record.InDecide, d
 	return a, in, what
 }
 
 // secretInputMasks returns the masks of a run's secret inputs, which a retry must
 // supply.
-func (w *world) again(a *actor) map[string]string {
+func (w *simulation) secretInputMasks(a *aggregate) map[string]string {
 	given := map[string]string{}
-	if a.run() == nil {
+	if a.runState() == nil {
 		return nil
 	}
-	for name, v := range a.run().Inputs {
+	for name, v := range a.runState().Inputs {
 		if mask, ok := v.(string); ok && w.secrets[mask] != "" {
 			given[name] = mask
 		}
@@ -307,20 +307,20 @@ func (w *world) again(a *actor) map[string]string {
 
 // resolveRunPath returns the innermost run that contains a state path, and the path
 // relative to that run.
-func (w *world) runAt(path string) (*actor, string) {
-	best := w.actor(record.Run, runID)
-	for _, a := range w.actors {
-		if a.typ == record.Run && a.run() != nil && len(a.path) >= len(best.path) && strings.HasPrefix(path, a.path) {
+func (w *simulation) resolveRunPath(path string) (*aggregate, string) {
+	best := w.getOrCreateAggregate(record.Run, mainRunID)
+	for _, a := range w.aggregates {
+		if a.typ == record.Run && a.runState() != nil && len(a.pathPrefix) >= len(best.pathPrefix) && strings.HasPrefix(path, a.pathPrefix) {
 			best = a
 		}
 	}
-	return best, strings.TrimPrefix(path, best.path)
+	return best, strings.TrimPrefix(path, best.pathPrefix)
 }
 
 // pendingContentDigest returns the content digest of the approval that is pending in
 // state, or "".
-func (w *world) shown(a *actor, state string) string {
-	if s := a.run(); s != nil && s.Open != nil && s.Open.State == state {
+func (w *simulation) pendingContentDigest(a *aggregate, state string) string {
+	if s := a.runState(); s != nil && s.Open != nil && s.Open.State == state {
 		return s.Open.Content
 	}
 	return ""
@@ -328,7 +328,7 @@ func (w *world) shown(a *actor, state string) string {
 
 // buildEvent converts a scenario's entry to a validated CloudEvent and its JSON
 // encoding.
-func (w *world) event(id string, e *workflows.EventAct) (events.Event, []byte, error) {
+func (w *simulation) buildEvent(id string, e *workflows.EventAct) (events.Event, []byte, error) {
 	ev := events.Event{ID: id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: time.UnixMilli(w.now).UTC()}
 	if ev.Source == "" {
 		ev.Source = "scenario"
@@ -344,17 +344,17 @@ func (w *world) event(id string, e *workflows.EventAct) (events.Event, []byte, e
 }
 
 // deliverEvent sends an event to every run that is listening for it.
-func (w *world) arrive(i int, e *workflows.EventAct) {
-	ev, raw, err := w.event(fmt.Sprint("event", i+1), e)
+func (w *simulation) deliverEvent(i int, e *workflows.EventAct) {
+	ev, raw, err := w.buildEvent(fmt.Sprint("event", i+1), e)
 	if err != nil {
-		w.fail(fmt.Sprintf("spec.events[%d]", i), "invalid event: %v", err)
+		w.addFailure(fmt.Sprintf("spec.events[%d]", i), "invalid event: %v", err)
 		return
 	}
-	w.note("", "event %s arrives", e.Type)
+	w.addNote("", "event %s arrives", e.Type)
 	cause := events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type}
-	for _, a := range slices.Clone(w.actors) {
-		if s := a.run(); s != nil && slices.ContainsFunc(s.Listens(), func(typ string) bool { return workflows.Match(typ, ev.Type) }) {
-			w.give(a, record.Input{ID: ev.ID, Kind: record.InSignal, By: "event:" + ev.Source, Signal: &record.Signal{Cause: cause, Event: raw}})
+	for _, a := range slices.Clone(w.aggregates) {
+		if s := a.runState(); s != nil && slices.ContainsFunc(s.Listens(), func(typ string) bool { return workflows.Match(typ, ev.Type) }) {
+			w.sendInput(a, record.Input{ID: ev.ID, Kind: record.InSignal, By: "event:" + ev.Source, Signal: &record.Signal{Cause: cause, Event: raw}})
 		}
 	}
 }

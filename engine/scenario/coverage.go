@@ -17,15 +17,15 @@ import (
 
 // executionTrace records the states, transitions and rule decisions that a
 // simulation exercised.
-type seen struct {
-	states    map[string]bool // "workflow/state"
-	arms      map[string]bool // "workflow/state/key"
-	decisions []record.Decision
+type executionTrace struct {
+	states      map[string]bool // "workflow/state"
+	transitions map[string]bool // "workflow/state/key"
+	decisions   []record.Decision
 }
 
 // recordStep adds what one step of a run exercised. prev is the run's state before
 // the step.
-func (s *seen) add(d run.Definitions, prev *run.State, t *run.Transition) {
+func (s *executionTrace) recordStep(d run.Definitions, prev *run.State, t *run.Transition) {
 	name := d.Workflow.Metadata.Name
 	leaving := prev != nil && prev.Leaving != nil // the transition was chosen in an earlier step
 	for _, e := range t.Events {
@@ -35,12 +35,12 @@ func (s *seen) add(d run.Definitions, prev *run.State, t *run.Transition) {
 		case events.StateEntered:
 			s.states[name+"/"+e.Data.State] = true
 		case events.RunHeard:
-			if key := eventArm(st, e.Data, t.Decisions); key != "" {
-				s.arms[at+key], leaving = true, true
+			if key := takenEventTransitionKey(st, e.Data, t.Decisions); key != "" {
+				s.transitions[at+key], leaving = true, true
 			}
 		case events.StateLeft:
-			if key := armTaken(st, e.Data, t.Decisions); key != "" && !leaving {
-				s.arms[at+key] = true
+			if key := takenTransitionKey(st, e.Data, t.Decisions); key != "" && !leaving {
+				s.transitions[at+key] = true
 			}
 			leaving = false
 		}
@@ -51,13 +51,13 @@ func (s *seen) add(d run.Definitions, prev *run.State, t *run.Transition) {
 // takenTransitionKey returns the key of the transition by which a state was left, or
 // "". That is the first one that matches the outcome and whose condition was true in
 // the same step.
-func armTaken(st *workflows.State, left events.Happening, decisions []record.Decision) string {
+func takenTransitionKey(st *workflows.State, left events.Happening, decisions []record.Decision) string {
 	if st == nil || left.To == "" {
 		return ""
 	}
 	for i, arm := range st.Arms() {
-		if arm.To == left.To && arm.Takes(left.Outcome) && (arm.When == nil || held(decisions, st.Name, armKey(arm, i))) {
-			return armKey(arm, i)
+		if arm.To == left.To && arm.Takes(left.Outcome) && (arm.When == nil || conditionWasTrue(decisions, st.Name, transitionKey(arm, i))) {
+			return transitionKey(arm, i)
 		}
 	}
 	return ""
@@ -65,13 +65,13 @@ func armTaken(st *workflows.State, left events.Happening, decisions []record.Dec
 
 // takenEventTransitionKey returns the key of the transition that an event triggered,
 // or "".
-func eventArm(st *workflows.State, heard events.Happening, decisions []record.Decision) string {
-	if st == nil || heard.To == "" || heard.Cause == nil {
+func takenEventTransitionKey(st *workflows.State, received events.Happening, decisions []record.Decision) string {
+	if st == nil || received.To == "" || received.Cause == nil {
 		return ""
 	}
 	for i, arm := range st.Events {
-		if arm.To == heard.To && workflows.Match(arm.Event, heard.Cause.Type) && (arm.When == nil || held(decisions, st.Name, eventKey(i))) {
-			return eventKey(i)
+		if arm.To == received.To && workflows.Match(arm.Event, received.Cause.Type) && (arm.When == nil || conditionWasTrue(decisions, st.Name, eventTransitionKey(i))) {
+			return eventTransitionKey(i)
 		}
 	}
 	return ""
@@ -79,14 +79,14 @@ func eventArm(st *workflows.State, heard events.Happening, decisions []record.De
 
 // transitionKey returns a transition's key in the definition file, such as "next" or
 // "transitions[1]".
-func armKey(arm *workflows.Transition, i int) string {
+func transitionKey(arm *workflows.Transition, i int) string {
 	return cmp.Or(arm.Key, "transitions["+strconv.Itoa(i)+"]")
 }
 
-func eventKey(i int) string { return "events[" + strconv.Itoa(i) + "]" }
+func eventTransitionKey(i int) string { return "events[" + strconv.Itoa(i) + "]" }
 
 // conditionWasTrue reports whether a transition's condition evaluated to true.
-func held(decisions []record.Decision, state, key string) bool {
+func conditionWasTrue(decisions []record.Decision, state, key string) bool {
 	want := workflows.Join("spec.states", state) + "." + key + ".when"
 	return slices.ContainsFunc(decisions, func(d record.Decision) bool { return d.Rule == want && d.Value == true })
 }
@@ -104,7 +104,7 @@ type Coverage struct {
 	Scenarios int
 	Items     []*Item
 
-	rules map[string]*rule
+	rules map[string]*ruleCoverage
 }
 
 // Item is a unit of coverage: a state, a transition, or one way in which a rule can
@@ -119,14 +119,14 @@ type Item struct {
 }
 
 // ruleCoverage holds the coverage items of one boolean expression.
-type rule struct {
-	of, path string
-	expr     *workflows.Expr
-	values   map[bool]*Item
-	probes   []*probe
+type ruleCoverage struct {
+	document, path string
+	expr           *workflows.Expr
+	itemsByResult  map[bool]*Item
+	probes         []*branchProbe
 }
 
-type probe struct {
+type branchProbe struct {
 	item    *Item
 	program workflows.Program
 }
@@ -136,36 +136,36 @@ type probe struct {
 // excluded, because scenarios do not exercise them.
 func NewCoverage(c *workflows.Catalog, name string) *Coverage {
 	wf := c.Workflows[name]
-	cov := &Coverage{Workflow: name, rules: map[string]*rule{}}
+	cov := &Coverage{Workflow: name, rules: map[string]*ruleCoverage{}}
 	if wf == nil {
 		return cov
 	}
 	for _, st := range wf.Ordered() {
 		at := workflows.Join("spec.states", st.Name)
-		cov.item(SortState, name+"/"+st.Name, st.Name, wf.Origin.Place(at))
+		cov.addItem(SortState, name+"/"+st.Name, st.Name, wf.Origin.Place(at))
 		for i, arm := range st.Arms() {
-			key := armKey(arm, i)
-			cov.item(SortTransition, name+"/"+st.Name+"/"+key, fmt.Sprintf("%s → %s (%s)", st.Name, arm.To, key), wf.Origin.Place(at+"."+key))
+			key := transitionKey(arm, i)
+			cov.addItem(SortTransition, name+"/"+st.Name+"/"+key, fmt.Sprintf("%s → %s (%s)", st.Name, arm.To, key), wf.Origin.Place(at+"."+key))
 		}
 		for i, arm := range st.Events {
-			key := eventKey(i)
-			cov.item(SortTransition, name+"/"+st.Name+"/"+key, fmt.Sprintf("%s → %s (%s)", st.Name, arm.To, key), wf.Origin.Place(at+"."+key))
+			key := eventTransitionKey(i)
+			cov.addItem(SortTransition, name+"/"+st.Name+"/"+key, fmt.Sprintf("%s → %s (%s)", st.Name, arm.To, key), wf.Origin.Place(at+"."+key))
 		}
 	}
-	cov.ruleIn(workflows.KindWorkflow+"/"+name, reflect.ValueOf(wf).Elem(), "")
-	for _, env := range environmentsOf(c, wf) {
+	cov.addRulesIn(workflows.KindWorkflow+"/"+name, reflect.ValueOf(wf).Elem(), "")
+	for _, env := range referencedEnvironments(c, wf) {
 		e := c.Environments[env]
-		cov.ruleIn(workflows.KindEnvironment+"/"+env, reflect.ValueOf(e).Elem(), "")
+		cov.addRulesIn(workflows.KindEnvironment+"/"+env, reflect.ValueOf(e).Elem(), "")
 		for _, policy := range sortedKeys(c.Policies) {
 			if p := c.Policies[policy]; p.Matches(e, name) {
-				cov.ruleIn(workflows.KindPolicy+"/"+policy, reflect.ValueOf(p).Elem(), "")
+				cov.addRulesIn(workflows.KindPolicy+"/"+policy, reflect.ValueOf(p).Elem(), "")
 			}
 		}
 	}
 	return cov
 }
 
-func (c *Coverage) item(sort, key, name string, pos workflows.Pos) *Item {
+func (c *Coverage) addItem(sort, key, name string, pos workflows.Pos) *Item {
 	it := &Item{Sort: sort, Name: name, Pos: pos, key: key}
 	c.Items = append(c.Items, it)
 	return it
@@ -173,42 +173,42 @@ func (c *Coverage) item(sort, key, name string, pos workflows.Pos) *Item {
 
 // nonRuleKeys are the YAML keys whose expressions are not conditions that a run
 // evaluates.
-var notRules = []string{"in", "until", "never", "triggers"}
+var nonRuleKeys = []string{"in", "until", "never", "triggers"}
 
 // addRulesIn adds every rule in a definition of any kind.
-func (c *Coverage) ruleIn(of string, v reflect.Value, path string) {
-	eachExpr(v, path, func(path string, e *workflows.Expr) {
+func (c *Coverage) addRulesIn(document string, v reflect.Value, path string) {
+	walkExprs(v, path, func(path string, e *workflows.Expr) {
 		if e.Program != nil {
-			c.rule(of, path, e)
+			c.addRule(document, path, e)
 		}
 	})
 }
 
 // addRule adds the coverage items of an expression, unless it already has them.
-func (c *Coverage) rule(of, path string, e *workflows.Expr) {
-	key := of + " " + path
+func (c *Coverage) addRule(document, path string, e *workflows.Expr) {
+	key := document + " " + path
 	if c.rules[key] != nil {
 		return
 	}
 	name := shortPath(path)
-	if !strings.HasSuffix(of, "/"+c.Workflow) {
-		name = strings.TrimPrefix(of, workflows.KindEnvironment+"/") + " " + name
+	if !strings.HasSuffix(document, "/"+c.Workflow) {
+		name = strings.TrimPrefix(document, workflows.KindEnvironment+"/") + " " + name
 	}
-	r := &rule{of: of, path: path, expr: e, values: map[bool]*Item{}}
+	r := &ruleCoverage{document: document, path: path, expr: e, itemsByResult: map[bool]*Item{}}
 	c.rules[key] = r
 	for _, v := range []bool{true, false} {
-		r.values[v] = c.item(SortRule, key, fmt.Sprintf("%s is %v: %s", name, v, oneLine(e.Source)), e.Pos)
+		r.itemsByResult[v] = c.addItem(SortRule, key, fmt.Sprintf("%s is %v: %s", name, v, oneLine(e.Source)), e.Pos)
 	}
 	compiler, ok := e.Program.(workflows.Compiler)
 	if !ok {
 		return
 	}
-	for _, b := range branches(e.Source) {
+	for _, b := range findBranches(e.Source) {
 		program, err := compiler.Compile(b.probe)
 		if err != nil {
 			continue // a branch whose probe does not compile is not counted
 		}
-		r.probes = append(r.probes, &probe{c.item(SortRule, key, fmt.Sprintf("%s: %s determines the result when %v", name, oneLine(b.clause), b.value), e.Pos), program})
+		r.probes = append(r.probes, &branchProbe{c.addItem(SortRule, key, fmt.Sprintf("%s: %s determines the result when %v", name, oneLine(b.clause), b.value), e.Pos), program})
 	}
 }
 
@@ -218,18 +218,18 @@ func (c *Coverage) Add(r *Result) {
 	for _, it := range c.Items {
 		switch it.Sort {
 		case SortState:
-			it.Covered = it.Covered || r.seen.states[it.key]
+			it.Covered = it.Covered || r.trace.states[it.key]
 		case SortTransition:
-			it.Covered = it.Covered || r.seen.arms[it.key]
+			it.Covered = it.Covered || r.trace.transitions[it.key]
 		}
 	}
-	for _, d := range r.seen.decisions {
+	for _, d := range r.trace.decisions {
 		v, ok := d.Value.(bool)
-		rule := c.ruleOf(d)
+		rule := c.findRule(d)
 		if !ok || rule == nil {
 			continue
 		}
-		rule.values[v].Covered = true
+		rule.itemsByResult[v].Covered = true
 		for _, p := range rule.probes {
 			if p.item.Covered {
 				continue
@@ -242,14 +242,14 @@ func (c *Coverage) Add(r *Result) {
 
 // findRule returns the rule that a decision evaluated, or nil. If the engine's path
 // for it differs from the path in the file, it matches by document and source.
-func (c *Coverage) ruleOf(d record.Decision) *rule {
+func (c *Coverage) findRule(d record.Decision) *ruleCoverage {
 	if r := c.rules[d.Of+" "+d.Rule]; r != nil {
 		return r
 	}
-	var best *rule
+	var best *ruleCoverage
 	for _, key := range sortedKeys(c.rules) {
 		r := c.rules[key]
-		if r.of == d.Of && r.expr.Source == d.Source && (best == nil || common(r.path, d.Rule) > common(best.path, d.Rule)) {
+		if r.document == d.Of && r.expr.Source == d.Source && (best == nil || commonPrefixLen(r.path, d.Rule) > commonPrefixLen(best.path, d.Rule)) {
 			best = r
 		}
 	}
@@ -260,7 +260,7 @@ func (c *Coverage) ruleOf(d record.Decision) *rule {
 }
 
 // commonPrefixLen returns the length of the longest prefix that a and b share.
-func common(a, b string) int {
+func commonPrefixLen(a, b string) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n] == b[n] {
 		n++
@@ -283,8 +283,8 @@ func (c *Coverage) Count(sort string) (covered, all int) {
 }
 
 // walkExprs calls visit for each rule expression in a definition, with its path.
-func eachExpr(v reflect.Value, path string, visit func(path string, e *workflows.Expr)) {
-	eachPart(v, path, func(path string, v reflect.Value) {
+func walkExprs(v reflect.Value, path string, visit func(path string, e *workflows.Expr)) {
+	walkStructs(v, path, func(path string, v reflect.Value) {
 		if e, ok := v.Addr().Interface().(*workflows.Expr); ok {
 			visit(path, e)
 		}
@@ -293,11 +293,11 @@ func eachExpr(v reflect.Value, path string, visit func(path string, e *workflows
 
 // walkStructs calls visit for each struct reachable from a definition, with its
 // path, in a deterministic order.
-func eachPart(v reflect.Value, path string, visit func(path string, v reflect.Value)) {
+func walkStructs(v reflect.Value, path string, visit func(path string, v reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		if !v.IsNil() {
-			eachPart(v.Elem(), path, visit)
+			walkStructs(v.Elem(), path, visit)
 		}
 	case reflect.Struct:
 		visit(path, v)
@@ -310,14 +310,14 @@ func eachPart(v reflect.Value, path string, visit func(path string, v reflect.Va
 			key, options, _ := strings.Cut(field.Tag.Get("yaml"), ",")
 			switch {
 			case options == "inline":
-				eachPart(v.Field(i), path, visit)
-			case key != "" && key != "-" && !slices.Contains(notRules, key):
-				eachPart(v.Field(i), strings.TrimPrefix(path+"."+key, "."), visit)
+				walkStructs(v.Field(i), path, visit)
+			case key != "" && key != "-" && !slices.Contains(nonRuleKeys, key):
+				walkStructs(v.Field(i), strings.TrimPrefix(path+"."+key, "."), visit)
 			}
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
-			eachPart(v.Index(i), index(path, i), visit)
+			walkStructs(v.Index(i), indexedPath(path, i), visit)
 		}
 	case reflect.Map:
 		if v.Type().Key().Kind() != reflect.String || v.Type().Elem().Kind() != reflect.Pointer {
@@ -326,14 +326,14 @@ func eachPart(v reflect.Value, path string, visit func(path string, v reflect.Va
 		keys := v.MapKeys()
 		slices.SortFunc(keys, func(a, b reflect.Value) int { return cmp.Compare(a.String(), b.String()) })
 		for _, k := range keys {
-			eachPart(v.MapIndex(k), workflows.Join(path, k.String()), visit)
+			walkStructs(v.MapIndex(k), workflows.Join(path, k.String()), visit)
 		}
 	}
 }
 
 // referencedEnvironments returns the sorted names of the environments that a
 // workflow references by name or by label.
-func environmentsOf(c *workflows.Catalog, wf *workflows.Workflow) []string {
+func referencedEnvironments(c *workflows.Catalog, wf *workflows.Workflow) []string {
 	named := map[string]bool{}
 	for _, st := range wf.Spec.States {
 		for _, b := range st.Bodies() {

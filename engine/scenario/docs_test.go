@@ -13,7 +13,7 @@ import (
 
 // buildAndDeployYAML is a workflow that builds an artifact and deploys it to the
 // environment "live".
-const entering = `apiVersion: penstock/v1
+const buildAndDeployYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -28,7 +28,7 @@ spec:
 `
 
 // findDocsExample returns the YAML block in docs/language.md that contains text.
-func example(t *testing.T, text string) string {
+func findDocsExample(t *testing.T, text string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/language.md")
 	if err != nil {
@@ -43,7 +43,7 @@ func example(t *testing.T, text string) string {
 	return ""
 }
 
-func TestTheExampleOfThePageLetsOnlyMainAndReleaseTagsIn(t *testing.T) {
+func TestLanguagePageExample_AllowsOnlyMainAndReleaseTags(t *testing.T) {
 	for facts, expect := range map[string]string{
 		"facts: {branch: main}":               "outcome: succeeded",
 		"facts: {branch: support, tag: v1.2}": "outcome: succeeded",
@@ -53,9 +53,9 @@ func TestTheExampleOfThePageLetsOnlyMainAndReleaseTagsIn(t *testing.T) {
 		"facts: {}":                           "waits: live", // the branch and tag are unknown
 		"facts: {branch: main}\n  inputs: {repository: 'https://elsewhere.example/shop.git'}": "waits: live",
 	} {
-		text := entering + example(t, "artifact.branch") + "---\napiVersion: penstock/v1\nkind: Scenario\nmetadata: {name: s}\nspec:\n  workflow: release\n  " +
+		text := buildAndDeployYAML + findDocsExample(t, "artifact.branch") + "---\napiVersion: penstock/v1\nkind: Scenario\nmetadata: {name: s}\nspec:\n  workflow: release\n  " +
 			facts + "\n  expect: {" + expect + "}\n"
-		c := catalog(t, &txtar.Archive{Files: []txtar.File{{Name: "page.yaml", Data: []byte(text)}}})
+		c := parseCatalog(t, &txtar.Archive{Files: []txtar.File{{Name: "page.yaml", Data: []byte(text)}}})
 		if r := scenario.Play(c, c.Scenarios[0]); len(r.Failures) > 0 {
 			t.Errorf("%s: %+v", facts, r.Failures)
 		}

@@ -15,13 +15,13 @@ import (
 
 // checkExpectations adds a failure to r for each expectation that the result does
 // not meet.
-func (w *world) expect(r *Result) {
-	if w.main().run() == nil {
+func (w *simulation) checkExpectations(r *Result) {
+	if w.mainRun().runState() == nil {
 		return // recordStartFailure has already handled this
 	}
 	x := w.spec.Expect
 	add := func(path, text string, want, got []string) {
-		r.Failures = append(r.Failures, Failure{Pos: w.doc.Origin.Place("spec.expect." + path), Text: text, Want: want, Got: got})
+		r.Failures = append(r.Failures, Failure{Pos: w.scenario.Origin.Place("spec.expect." + path), Text: text, Want: want, Got: got})
 	}
 	if x.NotStarted {
 		add("notStarted", "the run started unexpectedly", nil, nil)
@@ -30,12 +30,12 @@ func (w *world) expect(r *Result) {
 		add("path", "unexpected path", x.Path, r.Path)
 	}
 	if x.Outcome != "" && x.Outcome != r.Outcome {
-		add("outcome", "unexpected outcome", []string{x.Outcome}, []string{outcomeText(r)})
+		add("outcome", "unexpected outcome", []string{x.Outcome}, []string{describeOutcome(r)})
 	}
 	if x.Waits != "" && (r.Outcome != "" || x.Waits != r.At) {
-		add("waits", "the run is not waiting in the expected state", []string{"waiting in " + x.Waits}, []string{outcomeText(r)})
+		add("waits", "the run is not waiting in the expected state", []string{"waiting in " + x.Waits}, []string{describeOutcome(r)})
 	}
-	if (x.Ends > 0 || w.says("ends")) && (r.Outcome == "" || !sameTime(x.Ends.D(), r.Took)) {
+	if (x.Ends > 0 || w.hasExpectation("ends")) && (r.Outcome == "" || !sameTime(x.Ends.D(), r.Took)) {
 		got := workflows.ShortDuration(r.Took)
 		if r.Outcome == "" {
 			got = "not finished"
@@ -43,8 +43,8 @@ func (w *world) expect(r *Result) {
 		add("ends", "unexpected end time", []string{workflows.ShortDuration(x.Ends.D())}, []string{got})
 	}
 	for _, name := range sortedKeys(x.Outputs) {
-		if want, got := x.Outputs[name], r.Outputs[name]; !holds(want, got) {
-			add("outputs."+name, "unexpected value for output "+name, []string{valueText(want)}, []string{valueText(got)})
+		if want, got := x.Outputs[name], r.Outputs[name]; !matchesSubset(want, got) {
+			add("outputs."+name, "unexpected value for output "+name, []string{formatValue(want)}, []string{formatValue(got)})
 		}
 	}
 	for i, n := range x.Notified {
@@ -53,24 +53,24 @@ func (w *world) expect(r *Result) {
 		}
 	}
 	for _, place := range sortedKeys(x.Flags) {
-		e, _ := w.actor(record.Environment, w.cat.Known(place)).state.(*env.Environment)
-		if want, got := x.Flags[place], e.Users(w.cat, place); want != got {
+		e, _ := w.getOrCreateAggregate(record.Environment, w.catalog.Known(place)).state.(*env.Environment)
+		if want, got := x.Flags[place], e.Users(w.catalog, place); want != got {
 			add("flags."+place, "unexpected percentage of users for "+place, []string{fmt.Sprint(want, "%")}, []string{fmt.Sprint(got, "%")})
 		}
 	}
 	if x.Effects != nil {
-		w.expectEffects(r, x.Effects, add)
+		w.checkEffects(r, x.Effects, add)
 	}
 }
 
 // hasExpectation reports whether the file sets a key under expect. It distinguishes
 // 0s from an omitted time.
-func (w *world) says(path string) bool {
-	_, ok := w.doc.Origin.Places["spec.expect."+path]
+func (w *simulation) hasExpectation(path string) bool {
+	_, ok := w.scenario.Origin.Places["spec.expect."+path]
 	return ok
 }
 
-func outcomeText(r *Result) string {
+func describeOutcome(r *Result) string {
 	if r.Outcome == "" {
 		return "still waiting in " + r.At
 	}
@@ -78,36 +78,36 @@ func outcomeText(r *Result) string {
 }
 
 // checkEffects compares the tasks that workers started with the expected ones.
-func (w *world) expectEffects(r *Result, want []*workflows.EffectExpected, add func(path, text string, want, got []string)) {
+func (w *simulation) checkEffects(r *Result, want []*workflows.EffectExpected, add func(path, text string, want, got []string)) {
 	same := len(want) == len(r.Effects)
 	var wanted, got []string
 	for i, e := range want {
-		timed := e.At > 0 || w.says(fmt.Sprintf("effects[%d].at", i))
-		line := effectText(e.Task, e.Kind, e.At.D(), timed, e.With)
-		if i < len(r.Effects) && effectHolds(e, timed, r.Effects[i]) {
+		timed := e.At > 0 || w.hasExpectation(fmt.Sprintf("effects[%d].at", i))
+		line := formatEffect(e.Task, e.Kind, e.At.D(), timed, e.With)
+		if i < len(r.Effects) && effectMatches(e, timed, r.Effects[i]) {
 			got = append(got, line) // fields that are not expected must not show up in the diff
 		} else {
 			same = false
 			if i < len(r.Effects) {
-				got = append(got, effectAs(e, timed, r.Effects[i]))
+				got = append(got, formatEffectLike(e, timed, r.Effects[i]))
 			}
 		}
 		wanted = append(wanted, line)
 	}
 	for _, e := range r.Effects[min(len(want), len(r.Effects)):] {
-		got = append(got, effectText(e.Task, e.Kind, e.At, e.At > 0, nil))
+		got = append(got, formatEffect(e.Task, e.Kind, e.At, e.At > 0, nil))
 	}
 	if !same {
 		add("effects", "workers started different tasks than expected", wanted, got)
 	}
 }
 
-func effectHolds(want *workflows.EffectExpected, timed bool, got Effect) bool {
-	return want.Task == got.Task && (want.Kind == "" || want.Kind == got.Kind) && (!timed || sameTime(want.At.D(), got.At)) && holds(want.With, got.With)
+func effectMatches(want *workflows.EffectExpected, timed bool, got Effect) bool {
+	return want.Task == got.Task && (want.Kind == "" || want.Kind == got.Kind) && (!timed || sameTime(want.At.D(), got.At)) && matchesSubset(want.With, got.With)
 }
 
 // formatEffectLike formats only the fields of got that want specifies.
-func effectAs(want *workflows.EffectExpected, timed bool, got Effect) string {
+func formatEffectLike(want *workflows.EffectExpected, timed bool, got Effect) string {
 	kind, with := "", map[string]any{}
 	if want.Kind != "" {
 		kind = got.Kind
@@ -117,10 +117,10 @@ func effectAs(want *workflows.EffectExpected, timed bool, got Effect) string {
 			with[name] = v
 		}
 	}
-	return effectText(got.Task, kind, got.At, timed, with)
+	return formatEffect(got.Task, kind, got.At, timed, with)
 }
 
-func effectText(task, kind string, at time.Duration, timed bool, with map[string]any) string {
+func formatEffect(task, kind string, at time.Duration, timed bool, with map[string]any) string {
 	s := task
 	if kind != "" {
 		s += " (" + kind + ")"
@@ -129,7 +129,7 @@ func effectText(task, kind string, at time.Duration, timed bool, with map[string
 		s += " at " + workflows.ShortDuration(at)
 	}
 	for _, name := range sortedKeys(with) {
-		s += fmt.Sprintf(" %s=%s", name, valueText(with[name]))
+		s += fmt.Sprintf(" %s=%s", name, formatValue(with[name]))
 	}
 	return s
 }
@@ -144,8 +144,8 @@ func sameTime(want, got time.Duration) bool {
 }
 
 // matchesSubset reports whether got equals want, allowing extra keys in maps.
-func holds(want, got any) bool {
-	want, got = plain(want), plain(got)
+func matchesSubset(want, got any) bool {
+	want, got = normalizeValue(want), normalizeValue(got)
 	w, isMap := want.(map[string]any)
 	if !isMap {
 		return reflect.DeepEqual(want, got)
@@ -155,7 +155,7 @@ func holds(want, got any) bool {
 		return false
 	}
 	for k, v := range w {
-		if x, there := g[k]; !there || !holds(v, x) {
+		if x, there := g[k]; !there || !matchesSubset(v, x) {
 			return false
 		}
 	}
@@ -164,14 +164,14 @@ func holds(want, got any) bool {
 
 // normalizeValue converts v to a canonical form, in which all integers have the same
 // type.
-func plain(v any) any {
+func normalizeValue(v any) any {
 	if values, ok := v.(record.Values); ok {
 		v = map[string]any(values)
 	}
 	return workflows.Normal(v)
 }
 
-func valueText(v any) string {
+func formatValue(v any) string {
 	if s, ok := v.(string); ok {
 		return s
 	}
@@ -183,7 +183,7 @@ func valueText(v any) string {
 }
 
 // joinWithColon returns "a: b", or just one of them if the other is empty.
-func join(a, b string) string {
+func joinWithColon(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}

@@ -65,7 +65,7 @@ func FuzzScenario(f *testing.F) {
 
 // With any task results, user actions and environment states, the run either
 // finishes or reports what it is waiting for.
-func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
+func TestPlay_RandomScenarioFinishesOrWaits(t *testing.T) {
 	var catalogs []*workflows.Catalog
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {
@@ -76,7 +76,7 @@ func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		catalogs = append(catalogs, catalog(t, ar))
+		catalogs = append(catalogs, parseCatalog(t, ar))
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		c := rapid.SampledFrom(catalogs).Draw(t, "catalog")
@@ -84,17 +84,17 @@ func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
 		s.Spec.Tasks, s.Spec.People = map[string][]*workflows.TaskAnswer{}, nil
 		for _, e := range scenario.Play(c, s).Effects {
 			if rapid.Bool().Draw(t, e.Task) {
-				s.Spec.Tasks[e.Task] = rapid.SliceOfN(rapid.Custom(anyAnswer), 1, 3).Draw(t, "answers of "+e.Task)
+				s.Spec.Tasks[e.Task] = rapid.SliceOfN(rapid.Custom(drawTaskAnswer), 1, 3).Draw(t, "answers of "+e.Task)
 			}
 		}
-		s.Spec.People = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *workflows.PersonAct { return anyAct(t, c.Workflows[s.Spec.Workflow]) }), 0, 6).Draw(t, "people")
-		for _, name := range sorted(c.Environments) {
+		s.Spec.People = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *workflows.PersonAct { return drawUserAction(t, c.Workflows[s.Spec.Workflow]) }), 0, 6).Draw(t, "people")
+		for _, name := range sortedKeys(c.Environments) {
 			if rapid.Bool().Draw(t, name) {
 				s.Spec.Environments = maps.Clone(s.Spec.Environments)
 				if s.Spec.Environments == nil {
 					s.Spec.Environments = map[string]*workflows.Situation{}
 				}
-				s.Spec.Environments[name] = anySituation(t)
+				s.Spec.Environments[name] = drawSituation(t)
 			}
 		}
 		r := scenario.Play(c, s)
@@ -109,26 +109,26 @@ func TestAnyScenarioEndsOrWaitsForSomething(t *testing.T) {
 	})
 }
 
-func anyDuration(t *rapid.T) workflows.Duration {
+func drawDuration(t *rapid.T) workflows.Duration {
 	return workflows.Duration(rapid.SampledFrom([]time.Duration{0, time.Second, time.Minute, time.Hour, 25 * time.Hour}).Draw(t, "duration"))
 }
 
-func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-func anySituation(t *rapid.T) *workflows.Situation {
-	s := &workflows.Situation{LockedFor: anyDuration(t)}
+func drawSituation(t *rapid.T) *workflows.Situation {
+	s := &workflows.Situation{LockedFor: drawDuration(t)}
 	if rapid.Bool().Draw(t, "deployed") {
 		s.Deployed = rapid.SampledFrom([]string{"sha256:old", "sha256:aa", "sha256:new"}).Draw(t, "artifact")
 	}
 	if rapid.Bool().Draw(t, "held") {
-		from := anyDuration(t)
+		from := drawDuration(t)
 		s.Held = []*workflows.Hold{{From: from, To: from + workflows.Duration(time.Hour)}}
 	}
 	return s
 }
 
-func anyAnswer(t *rapid.T) *workflows.TaskAnswer {
-	a := &workflows.TaskAnswer{After: anyDuration(t)}
+func drawTaskAnswer(t *rapid.T) *workflows.TaskAnswer {
+	a := &workflows.TaskAnswer{After: drawDuration(t)}
 	switch rapid.IntRange(0, 6).Draw(t, "answer") {
 	case 0:
 		a.Fails = &workflows.TaskFailure{Code: "broken", Retryable: rapid.Bool().Draw(t, "retryable")}
@@ -142,12 +142,12 @@ func anyAnswer(t *rapid.T) *workflows.TaskAnswer {
 	return a
 }
 
-func anyAct(t *rapid.T, wf *workflows.Workflow) *workflows.PersonAct {
+func drawUserAction(t *rapid.T, wf *workflows.Workflow) *workflows.PersonAct {
 	var states []string
 	for _, st := range wf.Ordered() {
 		states = append(states, st.Name)
 	}
-	p := &workflows.PersonAct{At: anyDuration(t), User: rapid.SampledFrom([]string{"ana", "marta", "li", "zoe"}).Draw(t, "user")}
+	p := &workflows.PersonAct{At: drawDuration(t), User: rapid.SampledFrom([]string{"ana", "marta", "li", "zoe"}).Draw(t, "user")}
 	state := rapid.SampledFrom(states).Draw(t, "state")
 	switch rapid.IntRange(0, 11).Draw(t, "act") {
 	case 9:
@@ -169,7 +169,7 @@ func anyAct(t *rapid.T, wf *workflows.Workflow) *workflows.PersonAct {
 	case 7:
 		p.Delegates, p.To = state, "li"
 	case 8:
-		p.NotBefore, p.Approves = anyDuration(t), state
+		p.NotBefore, p.Approves = drawDuration(t), state
 	default:
 		p.Approves = state
 	}

@@ -15,9 +15,9 @@ import (
 
 // Limits of the search.
 const (
-	maxPlays   = 4_000 // scenarios to try per workflow
-	maxQueued  = 400   // candidates waiting to be explored
-	maxLiteral = 6     // values to try per output or input
+	maxSimulations     = 4_000 // scenarios to try per workflow
+	maxQueued          = 400   // candidates waiting to be explored
+	maxCandidateValues = 6     // values to try per output or input
 )
 
 // Generated is a scenario that covers transitions or states that no other scenario
@@ -48,7 +48,7 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 			}
 		}
 	}
-	g := &search{each: each, cat: c, wf: wf, words: wordsOf(c, wf), covered: map[string]bool{}, paths: map[string]bool{}, names: map[string]bool{}, users: map[string]bool{}, tried: map[string]bool{}}
+	g := &generator{forEach: each, catalog: c, wf: wf, literalsByField: collectLiterals(c, wf), covered: map[string]bool{}, seenPaths: map[string]bool{}, usedNames: map[string]bool{}, users: map[string]bool{}, triedChanges: map[string]bool{}}
 	for _, doc := range c.Roles {
 		for user := range doc.Spec.Users {
 			g.users[user] = true
@@ -65,62 +65,64 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 		}
 	}
 	for _, s := range c.Scenarios {
-		g.names[s.Metadata.Name] = true
+		g.usedNames[s.Metadata.Name] = true
 	}
 	for _, s := range list {
 		r := Play(c, s)
-		g.cover(r)
+		g.markCovered(r)
 		g.queue = append(g.queue, candidate{s, true})
 	}
-	plain := &workflows.Scenario{Spec: workflows.ScenarioSpec{Workflow: name, Inputs: plainInputs(wf), Facts: workflows.Facts{Authors: []string{"author"}}}}
-	plain.Spec.Facts.Branch, plain.Spec.Facts.Tag = g.text("branch"), g.text("tag")
+	plain := &workflows.Scenario{Spec: workflows.ScenarioSpec{Workflow: name, Inputs: placeholderInputs(wf), Facts: workflows.Facts{Authors: []string{"author"}}}}
+	plain.Spec.Facts.Branch, plain.Spec.Facts.Tag = g.firstStringLiteral("branch"), g.firstStringLiteral("tag")
 	first := []*workflows.Scenario{plain}
-	if attested := g.attested(); len(attested) > 0 { // without attestations, the run never requests approval
-		first = append([]*workflows.Scenario{with(plain, func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })}, plain)
+	if attested := g.guessAttestations(); len(attested) > 0 { // without attestations, the run never requests approval
+		first = append([]*workflows.Scenario{modifiedCopy(plain, func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })}, plain)
 	}
 	if len(c.ReadsDeployed(wf)) > 0 { // most reads of an empty environment fail
-		first = append([]*workflows.Scenario{with(first[0], g.withLiveVersions)}, first...)
+		first = append([]*workflows.Scenario{modifiedCopy(first[0], g.withLiveVersions)}, first...)
 	}
-	g.try(first)
-	for len(g.queue) > 0 && g.plays < maxPlays && slices.ContainsFunc(g.items, func(it *Item) bool { return !g.covered[it.key] }) {
-		i := slices.IndexFunc(g.queue, func(c candidate) bool { return c.fresh }) // prefer candidates that added coverage
+	g.evaluate(first)
+	for len(g.queue) > 0 && g.simulationCount < maxSimulations && slices.ContainsFunc(g.items, func(it *Item) bool { return !g.covered[it.key] }) {
+		i := slices.IndexFunc(g.queue, func(c candidate) bool { return c.addedCoverage }) // prefer candidates that added coverage
 		next := g.queue[max(i, 0)].scenario
 		g.queue = slices.Delete(g.queue, max(i, 0), max(i, 0)+1)
-		g.try(g.neighbours(next))
+		g.evaluate(g.neighbors(next))
 	}
 	return g.found
 }
 
 // generator holds the state of Generate.
-type search struct {
-	each    func(n int, do func(i int))
-	cat     *workflows.Catalog
-	wf      *workflows.Workflow
-	words   map[string][]any // literals that rules compare each field name with
-	items   []*Item
-	covered map[string]bool // by item key
-	paths   map[string]bool
-	names   map[string]bool // scenario names
-	users   map[string]bool
-	tried   map[string]bool // keyed by the change and the path that leads to it
-	queue   []candidate
-	found   []Generated
-	plays   int
+type generator struct {
+	forEach         func(n int, do func(i int))
+	catalog         *workflows.Catalog
+	wf              *workflows.Workflow
+	literalsByField map[string][]any // literals that rules compare each field name with
+	items           []*Item
+	covered         map[string]bool // by item key
+	seenPaths       map[string]bool
+	usedNames       map[string]bool // scenario names
+	users           map[string]bool
+	triedChanges    map[string]bool // keyed by the change and the path that leads to it
+	queue           []candidate
+	found           []Generated
+	simulationCount int
 }
 
 // candidate is a scenario whose variations are still to be explored.
 type candidate struct {
-	scenario *workflows.Scenario
-	fresh    bool // it covered a new item
+	scenario      *workflows.Scenario
+	addedCoverage bool // it covered a new item
 }
 
-func took(r *Result, it *Item) bool { return r.seen.states[it.key] || r.seen.arms[it.key] }
+func coversItem(r *Result, it *Item) bool {
+	return r.trace.states[it.key] || r.trace.transitions[it.key]
+}
 
 // markCovered records the items that r covers and returns the new ones.
-func (g *search) cover(r *Result) []*Item {
+func (g *generator) markCovered(r *Result) []*Item {
 	var fresh []*Item
 	for _, it := range g.items {
-		if !g.covered[it.key] && took(r, it) {
+		if !g.covered[it.key] && coversItem(r, it) {
 			g.covered[it.key] = true
 			fresh = append(fresh, it)
 		}
@@ -130,39 +132,39 @@ func (g *search) cover(r *Result) []*Item {
 
 // evaluate simulates scenarios and keeps those that reach something new. It works in
 // batches to limit memory, because each result retains its whole simulation.
-func (g *search) try(list []*workflows.Scenario) {
+func (g *generator) evaluate(list []*workflows.Scenario) {
 	for part := range slices.Chunk(list, 64) {
-		g.tryPart(part)
+		g.evaluateBatch(part)
 	}
 }
 
-func (g *search) tryPart(list []*workflows.Scenario) {
+func (g *generator) evaluateBatch(list []*workflows.Scenario) {
 	results := make([]*Result, len(list))
-	g.each(len(list), func(i int) { results[i] = Play(g.cat, list[i]) })
-	g.plays += len(list)
+	g.forEach(len(list), func(i int) { results[i] = Play(g.catalog, list[i]) })
+	g.simulationCount += len(list)
 	for i, r := range results {
-		if r.end.main().run() == nil {
+		if r.sim.mainRun().runState() == nil {
 			continue
 		}
-		fresh := g.cover(r)
+		fresh := g.markCovered(r)
 		way := strings.Join(r.Path, " ") + " " + r.Outcome
 		if slices.ContainsFunc(r.Story, func(m Moment) bool { return m.Event.Type == events.ApprovalRequested }) {
 			way += ", with people"
 		}
-		if len(fresh) == 0 && (g.paths[way] || len(g.queue) >= maxQueued) {
+		if len(fresh) == 0 && (g.seenPaths[way] || len(g.queue) >= maxQueued) {
 			continue
 		}
-		g.paths[way] = true
+		g.seenPaths[way] = true
 		g.queue = append(g.queue, candidate{list[i], len(fresh) > 0})
 		if len(fresh) > 0 {
-			g.keep(list[i], fresh)
+			g.addGenerated(list[i], fresh)
 		}
 	}
 }
 
 // addGenerated minimizes and names a scenario, sets its expectations from its result
 // and adds it to the output.
-func (g *search) keep(s *workflows.Scenario, fresh []*Item) {
+func (g *generator) addGenerated(s *workflows.Scenario, fresh []*Item) {
 	s = g.shrink(s, fresh)
 	var names []string
 	for _, it := range fresh {
@@ -175,52 +177,52 @@ func (g *search) keep(s *workflows.Scenario, fresh []*Item) {
 		}
 	}
 	s.Metadata.Name = last
-	for n := 2; g.names[s.Metadata.Name]; n++ {
+	for n := 2; g.usedNames[s.Metadata.Name]; n++ {
 		s.Metadata.Name = fmt.Sprintf("%s, %d", last, n)
 	}
-	g.names[s.Metadata.Name] = true
-	r := Play(g.cat, s)
+	g.usedNames[s.Metadata.Name] = true
+	r := Play(g.catalog, s)
 	s.Spec.Expect = workflows.Expectation{Path: r.Path, Outcome: r.Outcome}
 	if r.Outcome == "" {
 		s.Spec.Expect.Waits = r.At
 	}
-	if Play(g.cat, s).Passed() {
+	if Play(g.catalog, s).Passed() {
 		g.found = append(g.found, Generated{s, names})
 	}
 }
 
 // shrink removes everything from a scenario that is not needed to cover items, and
 // marks the remaining actions that are rejected as expected to be.
-func (g *search) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenario {
-	less := func(change func(*workflows.ScenarioSpec)) {
-		smaller := with(s, change)
-		if r := Play(g.cat, smaller); !slices.ContainsFunc(items, func(it *Item) bool { return !took(r, it) }) {
+func (g *generator) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenario {
+	tryRemoving := func(change func(*workflows.ScenarioSpec)) {
+		smaller := modifiedCopy(s, change)
+		if r := Play(g.catalog, smaller); !slices.ContainsFunc(items, func(it *Item) bool { return !coversItem(r, it) }) {
 			s = smaller
 		}
 	}
-	s = with(s, func(spec *workflows.ScenarioSpec) { spec.Expect = workflows.Expectation{} })
+	s = modifiedCopy(s, func(spec *workflows.ScenarioSpec) { spec.Expect = workflows.Expectation{} })
 	for i := len(s.Spec.People) - 1; i >= 0; i-- {
-		less(func(spec *workflows.ScenarioSpec) { spec.People = slices.Delete(spec.People, i, i+1) })
+		tryRemoving(func(spec *workflows.ScenarioSpec) { spec.People = slices.Delete(spec.People, i, i+1) })
 	}
 	for i := len(s.Spec.Events) - 1; i >= 0; i-- {
-		less(func(spec *workflows.ScenarioSpec) { spec.Events = slices.Delete(spec.Events, i, i+1) })
+		tryRemoving(func(spec *workflows.ScenarioSpec) { spec.Events = slices.Delete(spec.Events, i, i+1) })
 	}
 	for _, path := range sortedKeys(s.Spec.Tasks) {
-		less(func(spec *workflows.ScenarioSpec) { delete(spec.Tasks, path) })
+		tryRemoving(func(spec *workflows.ScenarioSpec) { delete(spec.Tasks, path) })
 	}
 	for _, name := range sortedKeys(s.Spec.Environments) {
-		less(func(spec *workflows.ScenarioSpec) { delete(spec.Environments, name) })
+		tryRemoving(func(spec *workflows.ScenarioSpec) { delete(spec.Environments, name) })
 	}
-	less(func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = nil })
-	less(func(spec *workflows.ScenarioSpec) { spec.Facts.Authors = nil })
+	tryRemoving(func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = nil })
+	tryRemoving(func(spec *workflows.ScenarioSpec) { spec.Facts.Authors = nil })
 	if len(s.Spec.People) == 0 {
 		s.Spec.People = nil
 	}
 	if len(s.Spec.Events) == 0 {
 		s.Spec.Events = nil
 	}
-	refused := Play(g.cat, s).end.refusedActs
-	return with(s, func(spec *workflows.ScenarioSpec) {
+	refused := Play(g.catalog, s).sim.rejectedActions
+	return modifiedCopy(s, func(spec *workflows.ScenarioSpec) {
 		for i, p := range spec.People {
 			spec.People[i] = new(*p)
 			spec.People[i].Expect = ""
@@ -233,19 +235,19 @@ func (g *search) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenari
 
 // modifiedCopy returns a shallow copy of s after applying change. change can modify
 // the copy's slices and maps, but not their elements.
-func with(s *workflows.Scenario, change func(*workflows.ScenarioSpec)) *workflows.Scenario {
+func modifiedCopy(s *workflows.Scenario, change func(*workflows.ScenarioSpec)) *workflows.Scenario {
 	out := new(*s)
 	out.Origin = workflows.Origin{}
-	out.Spec.Inputs = cloned(s.Spec.Inputs)
-	out.Spec.Tasks = cloned(s.Spec.Tasks)
-	out.Spec.Environments = cloned(s.Spec.Environments)
+	out.Spec.Inputs = cloneOrEmpty(s.Spec.Inputs)
+	out.Spec.Tasks = cloneOrEmpty(s.Spec.Tasks)
+	out.Spec.Environments = cloneOrEmpty(s.Spec.Environments)
 	out.Spec.People = slices.Clone(s.Spec.People)
 	out.Spec.Events = slices.Clone(s.Spec.Events)
 	change(&out.Spec)
 	return out
 }
 
-func cloned[V any](m map[string]V) map[string]V {
+func cloneOrEmpty[V any](m map[string]V) map[string]V {
 	if m == nil {
 		return map[string]V{}
 	}
@@ -253,16 +255,16 @@ func cloned[V any](m map[string]V) map[string]V {
 }
 
 // neighbors returns the scenarios that differ from s by one change.
-func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
-	r := Play(g.cat, s)
+func (g *generator) neighbors(s *workflows.Scenario) []*workflows.Scenario {
+	r := Play(g.catalog, s)
 	var out []*workflows.Scenario
-	add := func(change func(*workflows.ScenarioSpec)) { out = append(out, with(s, change)) }
+	add := func(change func(*workflows.ScenarioSpec)) { out = append(out, modifiedCopy(s, change)) }
 	seen := map[string]bool{}
 	way := ""
 	once := func(change string) bool {
 		change = way + "\x00" + change
-		again := g.tried[change]
-		g.tried[change] = true
+		again := g.triedChanges[change]
+		g.triedChanges[change] = true
 		return !again
 	}
 	for _, m := range r.Story {
@@ -277,24 +279,24 @@ func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
 		seen[key] = true
 		switch m.Event.Type {
 		case events.TaskQueued:
-			g.answers(s, r, path, m.Event.Data.Kind, once, add)
+			g.varyTaskResults(s, r, path, m.Event.Data.Kind, once, add)
 		case events.ApprovalRequested:
 			if once(path + " is decided") {
-				g.decisions(s, path, m.At, add)
+				g.varyDecisions(s, path, m.At, add)
 			}
 		case events.StateEntered:
 			if m.Event.Data.Kind != "" { // the event also queues the state's task
-				g.answers(s, r, path, m.Event.Data.Kind, once, add)
+				g.varyTaskResults(s, r, path, m.Event.Data.Kind, once, add)
 			}
 			way += " " + path
 			if once("events come") {
-				g.arrivals(s, path, m, add)
-				g.together(r, path, add)
+				g.varyEvents(s, path, m, add)
+				g.failAllBranches(r, path, add)
 			}
 		}
 	}
-	g.inputs(s, add)
-	g.situations(s, r, add)
+	g.varyInputs(s, add)
+	g.satisfyEnvironments(s, r, add)
 	add(func(spec *workflows.ScenarioSpec) {
 		if spec.Facts.Authors == nil {
 			spec.Facts.Authors = []string{"author"}
@@ -307,57 +309,57 @@ func (g *search) neighbours(s *workflows.Scenario) []*workflows.Scenario {
 
 // varyTaskResults adds a variation for each result that a task could return. If the
 // task runs more than once, it also varies the result of the next attempt.
-func (g *search) answers(s *workflows.Scenario, r *Result, path, kind string, once func(string) bool, add func(func(*workflows.ScenarioSpec))) {
+func (g *generator) varyTaskResults(s *workflows.Scenario, r *Result, path, kind string, once func(string) bool, add func(func(*workflows.ScenarioSpec))) {
 	ends := []*workflows.TaskAnswer{{}, {Fails: &workflows.TaskFailure{Code: "failed"}}, {Fails: &workflows.TaskFailure{Code: "failed", Retryable: true}},
 		{TimesOut: true}, {NeverStarts: true}, {WorkerLost: true}, {After: workflows.Duration(time.Hour)}}
-	for _, code := range g.words["code"] {
+	for _, code := range g.literalsByField["code"] {
 		if text, ok := code.(string); ok {
 			ends = append(ends, &workflows.TaskAnswer{Fails: &workflows.TaskFailure{Code: text}})
 		}
 	}
 	var outputs map[string]string
-	if k := g.cat.Kinds[kind]; k != nil {
+	if k := g.catalog.Kinds[kind]; k != nil {
 		outputs = k.Spec.Outputs
 	}
 	for _, name := range sortedKeys(outputs) {
 		typ, _ := workflows.Optional(outputs[name])
-		for _, v := range g.values(name, typ) {
+		for _, v := range g.candidateValues(name, typ) {
 			ends = append(ends, &workflows.TaskAnswer{Outputs: map[string]any{name: v}})
 		}
 	}
-	had, begun := s.Spec.Tasks[path], 0
+	existing, startCount := s.Spec.Tasks[path], 0
 	for _, e := range r.Effects {
 		if e.Task == path {
-			begun++
+			startCount++
 		}
 	}
 	for i, a := range ends {
-		if !once(fmt.Sprint(path, i, len(had))) {
+		if !once(fmt.Sprint(path, i, len(existing))) {
 			continue
 		}
 		add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = []*workflows.TaskAnswer{a} })
-		if len(had) == 1 && had[0].Fails == nil && a.Outputs != nil { // also combine it with the existing outputs
-			both := new(*had[0])
-			both.Outputs = cloned(had[0].Outputs)
+		if len(existing) == 1 && existing[0].Fails == nil && a.Outputs != nil { // also combine it with the existing outputs
+			both := new(*existing[0])
+			both.Outputs = cloneOrEmpty(existing[0].Outputs)
 			maps.Copy(both.Outputs, a.Outputs)
 			add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = []*workflows.TaskAnswer{both} })
 		}
-		if begun > 1 && len(had) > 0 && len(had) < 3 {
-			add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = append(slices.Clone(had), a) })
+		if startCount > 1 && len(existing) > 0 && len(existing) < 3 {
+			add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = append(slices.Clone(existing), a) })
 		}
 	}
 }
 
 // candidateValues returns what to try for an output or input, based on the rules
 // that reference its name. It returns nil if none does.
-func (g *search) values(name string, t workflows.Type) []any {
-	literals, spoken := g.words[name]
-	if !spoken {
+func (g *generator) candidateValues(name string, t workflows.Type) []any {
+	literals, referenced := g.literalsByField[name]
+	if !referenced {
 		return nil
 	}
 	var out []any
 	add := func(v any) {
-		if c, err := t.Conform(v); err == nil && len(out) < maxLiteral && !slices.ContainsFunc(out, func(x any) bool { return reflect.DeepEqual(x, c) }) {
+		if c, err := t.Conform(v); err == nil && len(out) < maxCandidateValues && !slices.ContainsFunc(out, func(x any) bool { return reflect.DeepEqual(x, c) }) {
 			out = append(out, c)
 		}
 	}
@@ -391,9 +393,9 @@ func (g *search) values(name string, t workflows.Type) []any {
 
 // varyDecisions adds variations of an approval: no response, approval or rejection
 // by one or all eligible users, and cancellation.
-func (g *search) decisions(s *workflows.Scenario, path string, at time.Duration, add func(func(*workflows.ScenarioSpec))) {
+func (g *generator) varyDecisions(s *workflows.Scenario, path string, at time.Duration, add func(func(*workflows.ScenarioSpec))) {
 	var can []string
-	for _, reason := range PlayUntil(g.cat, s, at).Waiting {
+	for _, reason := range PlayUntil(g.catalog, s, at).Waiting {
 		if reason.Content != "" && reason.State == path {
 			can = slices.DeleteFunc(slices.Clone(reason.Can), func(who string) bool { return !g.users[who] })
 		}
@@ -430,7 +432,7 @@ func (g *search) decisions(s *workflows.Scenario, path string, at time.Duration,
 }
 
 // failAllBranches adds a variation in which every task of a state fails.
-func (g *search) together(r *Result, state string, add func(func(*workflows.ScenarioSpec))) {
+func (g *generator) failAllBranches(r *Result, state string, add func(func(*workflows.ScenarioSpec))) {
 	var paths []string
 	for _, e := range r.Effects {
 		if strings.HasPrefix(e.Task, state+".") && !slices.Contains(paths, e.Task) {
@@ -448,8 +450,8 @@ func (g *search) together(r *Result, state string, add func(func(*workflows.Scen
 
 // satisfyEnvironments adds variations that meet the requirements of environments: an
 // earlier success of the artifact, and attestations.
-func (g *search) situations(s *workflows.Scenario, r *Result, add func(func(*workflows.ScenarioSpec))) {
-	proofs := r.end.main().run().Proofs
+func (g *generator) satisfyEnvironments(s *workflows.Scenario, r *Result, add func(func(*workflows.ScenarioSpec))) {
+	proofs := r.sim.mainRun().runState().Proofs
 	missing := map[string][]string{} // by environment; a deployment may need several artifacts at once
 	for _, key := range sortedKeys(proofs) {
 		if p := proofs[key]; !p.Proven {
@@ -462,15 +464,15 @@ func (g *search) situations(s *workflows.Scenario, r *Result, add func(func(*wor
 			situation.Succeeded = slices.Concat(situation.Succeeded, missing[name])
 		})
 	}
-	if attested := g.attested(); len(attested) > 0 && s.Spec.Facts.Attestations == nil {
+	if attested := g.guessAttestations(); len(attested) > 0 && s.Spec.Facts.Attestations == nil {
 		add(func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })
 	}
 }
 
 // firstStringLiteral returns the first string that rules compare the named field
 // with, or "".
-func (g *search) text(name string) string {
-	for _, v := range g.words[name] {
+func (g *generator) firstStringLiteral(name string) string {
+	for _, v := range g.literalsByField[name] {
 		if s, ok := v.(string); ok {
 			return s
 		}
@@ -480,18 +482,18 @@ func (g *search) text(name string) string {
 
 // guessAttestations returns attestations that are likely to satisfy the rules of the
 // workflow's environments.
-func (g *search) attested() []map[string]any {
+func (g *generator) guessAttestations() []map[string]any {
 	var attested []map[string]any
-	for _, env := range environmentsOf(g.cat, g.wf) {
+	for _, env := range referencedEnvironments(g.catalog, g.wf) {
 		visit := func(_ string, e *workflows.Expr) {
-			if words := tokens(e.Source); len(words) > 0 && words[0].text == "attestations" {
-				attested = append(attested, fieldsFor(words))
+			if words := tokenize(e.Source); len(words) > 0 && words[0].text == "attestations" {
+				attested = append(attested, guessFields(words))
 			}
 		}
-		eachExpr(reflect.ValueOf(g.cat.Environments[env]).Elem(), "", visit)
-		for _, name := range sortedKeys(g.cat.Policies) {
-			if p := g.cat.Policies[name]; p.Matches(g.cat.Environments[env], g.wf.Metadata.Name) {
-				eachExpr(reflect.ValueOf(p).Elem(), "", visit)
+		walkExprs(reflect.ValueOf(g.catalog.Environments[env]).Elem(), "", visit)
+		for _, name := range sortedKeys(g.catalog.Policies) {
+			if p := g.catalog.Policies[name]; p.Matches(g.catalog.Environments[env], g.wf.Metadata.Name) {
+				walkExprs(reflect.ValueOf(p).Elem(), "", visit)
 			}
 		}
 	}
@@ -499,13 +501,13 @@ func (g *search) attested() []map[string]any {
 }
 
 // guessFields returns field values that are likely to satisfy a condition.
-func fieldsFor(words []token) map[string]any {
+func guessFields(words []token) map[string]any {
 	out := map[string]any{}
 	for i := 1; i+2 < len(words); i++ {
-		if words[i-1].kind != 'i' || !words[i].is(".") || words[i+1].kind != 'i' || words[i+2].is("(") {
+		if words[i-1].kind != 'i' || !words[i].isOperator(".") || words[i+1].kind != 'i' || words[i+2].isOperator("(") {
 			continue
 		}
-		if v, ok := wanted(words, i+2); ok {
+		if v, ok := satisfyingValue(words, i+2); ok {
 			out[words[i+1].text] = v
 		}
 	}
@@ -514,15 +516,15 @@ func fieldsFor(words []token) map[string]any {
 
 // satisfyingValue returns a value that satisfies the comparison whose operator is at
 // index i. For a name that is not compared with anything, it returns true.
-func wanted(words []token, i int) (any, bool) {
-	if i >= len(words) || words[i].is("&&") || words[i].is("||") || words[i].is(")") {
+func satisfyingValue(words []token, i int) (any, bool) {
+	if i >= len(words) || words[i].isOperator("&&") || words[i].isOperator("||") || words[i].isOperator(")") {
 		return true, true
 	}
 	if i+1 >= len(words) || words[i].kind != 'o' {
 		return nil, false
 	}
-	v, ok := literal(words[i+1])
-	if n, isInt := v.(int64); isInt && words[i].is(">") {
+	v, ok := parseLiteral(words[i+1])
+	if n, isInt := v.(int64); isInt && words[i].isOperator(">") {
 		v = n + 1
 	}
 	return v, ok
@@ -530,10 +532,10 @@ func wanted(words []token, i int) (any, bool) {
 
 // varyEvents adds a variation for each event that a state listens for, delivered
 // while the state is active.
-func (g *search) arrivals(s *workflows.Scenario, path string, m Moment, add func(func(*workflows.ScenarioSpec))) {
+func (g *generator) varyEvents(s *workflows.Scenario, path string, m Moment, add func(func(*workflows.ScenarioSpec))) {
 	wf := g.wf
 	if m.Run != "" {
-		wf = g.cat.Workflows[m.Event.Data.Workflow]
+		wf = g.catalog.Workflows[m.Event.Data.Workflow]
 	}
 	if wf == nil || wf.Spec.States[m.Event.Data.State] == nil {
 		return
@@ -543,11 +545,11 @@ func (g *search) arrivals(s *workflows.Scenario, path string, m Moment, add func
 	if st.Wait != nil && st.Wait.Event != "" {
 		arms = append(arms, &workflows.EventArm{Event: st.Wait.Event, When: st.Wait.When})
 	}
-	read := readOf(wf, st.Name)
+	read := eventDataRefs(wf, st.Name)
 	for _, arm := range arms {
-		ev := &workflows.EventAct{At: workflows.Duration(m.At + time.Minute), Type: strings.ReplaceAll(arm.Event, "*", "x"), Data: dataFor(arm.When)}
+		ev := &workflows.EventAct{At: workflows.Duration(m.At + time.Minute), Type: strings.ReplaceAll(arm.Event, "*", "x"), Data: guessEventData(arm.When)}
 		for _, path := range read {
-			put(&ev.Data, path, strings.Join(path, "."), false)
+			setNested(&ev.Data, path, strings.Join(path, "."), false)
 		}
 		add(func(spec *workflows.ScenarioSpec) {
 			spec.Events = append(spec.Events, ev)
@@ -563,12 +565,12 @@ func (g *search) arrivals(s *workflows.Scenario, path string, m Moment, add func
 
 // varyInputs adds variations of each input that is an enum or that a rule
 // references.
-func (g *search) inputs(_ *workflows.Scenario, add func(func(*workflows.ScenarioSpec))) {
+func (g *generator) varyInputs(_ *workflows.Scenario, add func(func(*workflows.ScenarioSpec))) {
 	for _, name := range sortedKeys(g.wf.Spec.Inputs) {
 		in := g.wf.Spec.Inputs[name]
 		values := in.Enum
 		if values == nil {
-			values = g.values(name, workflows.Type(in.Type))
+			values = g.candidateValues(name, workflows.Type(in.Type))
 		}
 		for _, v := range values {
 			add(func(spec *workflows.ScenarioSpec) { spec.Inputs[name] = v })
@@ -578,32 +580,32 @@ func (g *search) inputs(_ *workflows.Scenario, add func(func(*workflows.Scenario
 
 // collectLiterals maps each field name in the rules of a workflow and its
 // environments to the literals that appear in the same rule.
-func wordsOf(c *workflows.Catalog, wf *workflows.Workflow) map[string][]any {
+func collectLiterals(c *workflows.Catalog, wf *workflows.Workflow) map[string][]any {
 	out := map[string][]any{}
 	visit := func(_ string, e *workflows.Expr) {
-		words := tokens(e.Source)
+		words := tokenize(e.Source)
 		var literals []any
 		for _, t := range words {
-			if v, ok := literal(t); ok {
+			if v, ok := parseLiteral(t); ok {
 				literals = append(literals, v)
 			}
 		}
 		for i, t := range words {
-			if i > 0 && t.kind == 'i' && (words[i-1].is(".") || words[i-1].is(".?")) {
+			if i > 0 && t.kind == 'i' && (words[i-1].isOperator(".") || words[i-1].isOperator(".?")) {
 				out[t.text] = append(out[t.text], literals...)
 			}
 		}
 	}
-	eachExpr(reflect.ValueOf(wf).Elem(), "", visit)
-	for _, env := range environmentsOf(c, wf) {
-		eachExpr(reflect.ValueOf(c.Environments[env]).Elem(), "", visit)
+	walkExprs(reflect.ValueOf(wf).Elem(), "", visit)
+	for _, env := range referencedEnvironments(c, wf) {
+		walkExprs(reflect.ValueOf(c.Environments[env]).Elem(), "", visit)
 	}
 	return out
 }
 
 // parseLiteral returns the value of a number token or of a string token without
 // escapes.
-func literal(t token) (any, bool) {
+func parseLiteral(t token) (any, bool) {
 	switch t.kind {
 	case 'n':
 		if n, err := strconv.ParseInt(t.text, 10, 64); err == nil {
@@ -621,23 +623,23 @@ func literal(t token) (any, bool) {
 
 // guessEventData returns event data that is likely to satisfy a condition, by
 // setting each field to the literal that it is compared with.
-func dataFor(when *workflows.Expr) map[string]any {
+func guessEventData(when *workflows.Expr) map[string]any {
 	if when == nil {
 		return nil
 	}
 	var data map[string]any
-	words := tokens(when.Source)
+	words := tokenize(when.Source)
 	for i := 0; i+2 < len(words); i++ {
-		if words[i].text != "event" || !words[i+1].is(".") || words[i+2].text != "data" {
+		if words[i].text != "event" || !words[i+1].isOperator(".") || words[i+2].text != "data" {
 			continue
 		}
 		var path []string
 		j := i + 3
-		for ; j+1 < len(words) && words[j].is(".") && words[j+1].kind == 'i'; j += 2 {
+		for ; j+1 < len(words) && words[j].isOperator(".") && words[j+1].kind == 'i'; j += 2 {
 			path = append(path, words[j+1].text)
 		}
-		if v, ok := wanted(words, j); ok && len(path) > 0 {
-			put(&data, path, v, true)
+		if v, ok := satisfyingValue(words, j); ok && len(path) > 0 {
+			setNested(&data, path, v, true)
 		}
 	}
 	return data
@@ -645,7 +647,7 @@ func dataFor(when *workflows.Expr) map[string]any {
 
 // setNested sets the value at a path of keys, creating maps as needed. It replaces
 // an existing value only if overwrite is true.
-func put(into *map[string]any, path []string, v any, over bool) {
+func setNested(into *map[string]any, path []string, v any, overwrite bool) {
 	if *into == nil {
 		*into = map[string]any{}
 	}
@@ -653,7 +655,7 @@ func put(into *map[string]any, path []string, v any, over bool) {
 	for _, key := range path[:len(path)-1] {
 		next, ok := m[key].(map[string]any)
 		if !ok {
-			if m[key] != nil && !over {
+			if m[key] != nil && !overwrite {
 				return
 			}
 			next = map[string]any{}
@@ -661,14 +663,14 @@ func put(into *map[string]any, path []string, v any, over bool) {
 		}
 		m = next
 	}
-	if last := path[len(path)-1]; over || m[last] == nil {
+	if last := path[len(path)-1]; overwrite || m[last] == nil {
 		m[last] = v
 	}
 }
 
 // eventDataRefs returns the paths that a workflow reads from the data of the event
 // that a state waits for.
-func readOf(wf *workflows.Workflow, state string) [][]string {
+func eventDataRefs(wf *workflows.Workflow, state string) [][]string {
 	var out [][]string
 	see := func(refs [][]string) {
 		for _, ref := range refs {
@@ -677,7 +679,7 @@ func readOf(wf *workflows.Workflow, state string) [][]string {
 			}
 		}
 	}
-	eachPart(reflect.ValueOf(wf).Elem(), "", func(_ string, v reflect.Value) {
+	walkStructs(reflect.ValueOf(wf).Elem(), "", func(_ string, v reflect.Value) {
 		switch part := v.Addr().Interface().(type) {
 		case *workflows.Data:
 			see(part.Refs())

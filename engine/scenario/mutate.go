@@ -39,14 +39,14 @@ func Mutants(c *workflows.Catalog, name string) []*Mutant {
 	if wf == nil {
 		return nil
 	}
-	out := mutate(wf, &wf.Origin, "", func(changed *workflows.Workflow) *workflows.Catalog {
+	out := mutateDocument(wf, &wf.Origin, "", func(changed *workflows.Workflow) *workflows.Catalog {
 		with := *c
 		with.Workflows = withEntry(c.Workflows, name, changed)
 		return &with
 	})
-	for _, env := range environmentsOf(c, wf) {
+	for _, env := range referencedEnvironments(c, wf) {
 		e := c.Environments[env]
-		out = append(out, mutate(e, &e.Origin, env+" ", func(changed *workflows.Environment) *workflows.Catalog {
+		out = append(out, mutateDocument(e, &e.Origin, env+" ", func(changed *workflows.Environment) *workflows.Catalog {
 			with := *c
 			with.Environments = withEntry(c.Environments, env, changed)
 			for _, name := range e.Metadata.Formerly {
@@ -57,10 +57,10 @@ func Mutants(c *workflows.Catalog, name string) []*Mutant {
 	}
 	for _, policy := range sortedKeys(c.Policies) {
 		p := c.Policies[policy]
-		if !slices.ContainsFunc(environmentsOf(c, wf), func(env string) bool { return p.Matches(c.Environments[env], name) }) {
+		if !slices.ContainsFunc(referencedEnvironments(c, wf), func(env string) bool { return p.Matches(c.Environments[env], name) }) {
 			continue
 		}
-		out = append(out, mutate(p, &p.Origin, policy+" ", func(changed *workflows.Policy) *workflows.Catalog {
+		out = append(out, mutateDocument(p, &p.Origin, policy+" ", func(changed *workflows.Policy) *workflows.Catalog {
 			with := *c
 			with.Policies = withEntry(c.Policies, policy, changed)
 			return &with
@@ -76,28 +76,28 @@ func withEntry[V any](m map[string]V, key string, v V) map[string]V {
 }
 
 // mutateDocument returns the mutants of one definition.
-func mutate[T any](doc *T, origin *workflows.Origin, prefix string, catalog func(*T) *workflows.Catalog) []*Mutant {
+func mutateDocument[T any](doc *T, origin *workflows.Origin, prefix string, catalog func(*T) *workflows.Catalog) []*Mutant {
 	var out []*Mutant
 	add := func(pos workflows.Pos, path, what string, change func(reflect.Value)) {
 		out = append(out, &Mutant{Pos: pos, What: prefix + shortPath(path) + ": " + what, catalog: func() *workflows.Catalog {
-			changed := clone(reflect.ValueOf(doc))
+			changed := cloneDefinition(reflect.ValueOf(doc))
 			change(changed.Elem())
 			return catalog(changed.Interface().(*T))
 		}})
 	}
-	eachExpr(reflect.ValueOf(doc).Elem(), "", func(path string, e *workflows.Expr) {
+	walkExprs(reflect.ValueOf(doc).Elem(), "", func(path string, e *workflows.Expr) {
 		compiler, ok := e.Program.(workflows.Compiler)
 		if !ok || strings.HasSuffix(path, ".warn") {
 			return
 		}
-		for _, v := range variants(e.Source) {
+		for _, v := range exprMutations(e.Source) {
 			program, err := compiler.Compile(v.source)
 			if err != nil {
 				continue
 			}
 			pos := e.Pos
-			add(pos, path, v.what+" in "+oneLine(e.Source), func(root reflect.Value) {
-				eachExpr(root, "", func(p string, e *workflows.Expr) {
+			add(pos, path, v.description+" in "+oneLine(e.Source), func(root reflect.Value) {
+				walkExprs(root, "", func(p string, e *workflows.Expr) {
 					if p == path {
 						e.Source, e.Program = v.source, program
 					}
@@ -105,16 +105,16 @@ func mutate[T any](doc *T, origin *workflows.Origin, prefix string, catalog func
 			})
 		}
 	})
-	eachPart(reflect.ValueOf(doc).Elem(), "", func(path string, part reflect.Value) {
-		for _, c := range partChanges(part) {
+	walkStructs(reflect.ValueOf(doc).Elem(), "", func(path string, part reflect.Value) {
+		for _, c := range fieldMutations(part) {
 			place := path
 			if c.key != "" {
 				place += "." + c.key
 			}
-			add(origin.Place(place), place, c.what, func(root reflect.Value) {
-				eachPart(root, "", func(p string, v reflect.Value) {
+			add(origin.Place(place), place, c.description, func(root reflect.Value) {
+				walkStructs(root, "", func(p string, v reflect.Value) {
 					if p == path && v.Type() == part.Type() {
-						c.change(v)
+						c.apply(v)
 					}
 				})
 			})
@@ -124,84 +124,84 @@ func mutate[T any](doc *T, origin *workflows.Origin, prefix string, catalog func
 }
 
 // fieldMutation is a change to a field of a definition that is not an expression.
-type partChange struct {
-	key, what string
-	change    func(reflect.Value)
+type fieldMutation struct {
+	key, description string
+	apply            func(reflect.Value)
 }
 
 // newFieldMutation returns a fieldMutation for a struct of type T.
-func changed[T any](key, what string, change func(*T)) partChange {
-	return partChange{key, what, func(v reflect.Value) { change(v.Addr().Interface().(*T)) }}
+func newFieldMutation[T any](key, what string, change func(*T)) fieldMutation {
+	return fieldMutation{key, what, func(v reflect.Value) { change(v.Addr().Interface().(*T)) }}
 }
 
 // fieldMutations returns the mutations of one struct in a definition.
-func partChanges(v reflect.Value) []partChange {
+func fieldMutations(v reflect.Value) []fieldMutation {
 	switch part := v.Addr().Interface().(type) {
 	case *workflows.Seat:
-		return counted("count", part.Count, 1, func(s *workflows.Seat) *int { return &s.Count })
+		return countMutations("count", part.Count, 1, func(s *workflows.Seat) *int { return &s.Count })
 	case *workflows.Retry:
 		if part.Attempts > 1 {
-			return counted("attempts", part.Attempts, 1, func(r *workflows.Retry) *int { return &r.Attempts })[1:]
+			return countMutations("attempts", part.Attempts, 1, func(r *workflows.Retry) *int { return &r.Attempts })[1:]
 		}
 	case *workflows.Metric:
-		return counted("failures", part.Failures, 0, func(m *workflows.Metric) *int { return &m.Failures })
+		return countMutations("failures", part.Failures, 0, func(m *workflows.Metric) *int { return &m.Failures })
 	case *workflows.Approval:
-		out := without("quorum", part.Quorum, func(a *workflows.Approval) *[]*workflows.Seat { return &a.Quorum })
-		out = append(out, without("exclude", part.Exclude, func(a *workflows.Approval) *[]string { return &a.Exclude })...)
-		out = append(out, emptied("rule", part.Rule, "", func(a *workflows.Approval) **workflows.Expr { return &a.Rule })...)
-		out = append(out, emptied("reject", part.Reject, "", func(a *workflows.Approval) **workflows.Expr { return &a.Reject })...)
-		return append(out, emptied("auto", part.Auto, "", func(a *workflows.Approval) **workflows.Expr { return &a.Auto })...)
+		out := removalMutations("quorum", part.Quorum, func(a *workflows.Approval) *[]*workflows.Seat { return &a.Quorum })
+		out = append(out, removalMutations("exclude", part.Exclude, func(a *workflows.Approval) *[]string { return &a.Exclude })...)
+		out = append(out, clearMutations("rule", part.Rule, "", func(a *workflows.Approval) **workflows.Expr { return &a.Rule })...)
+		out = append(out, clearMutations("reject", part.Reject, "", func(a *workflows.Approval) **workflows.Expr { return &a.Reject })...)
+		return append(out, clearMutations("auto", part.Auto, "", func(a *workflows.Approval) **workflows.Expr { return &a.Auto })...)
 	case *workflows.State:
-		return without("gate", part.Gate, func(s *workflows.State) *[]*workflows.Requirement { return &s.Gate })
+		return removalMutations("gate", part.Gate, func(s *workflows.State) *[]*workflows.Requirement { return &s.Gate })
 	case *workflows.EnvironmentSpec:
-		out := without("require", part.Require, func(e *workflows.EnvironmentSpec) *[]*workflows.Rule { return &e.Require })
+		out := removalMutations("require", part.Require, func(e *workflows.EnvironmentSpec) *[]*workflows.Rule { return &e.Require })
 		if p := part.Promotes(); p != nil {
-			out = append(out, changed("promotesFrom", strings.Join(p.Environments, ", ")+" removed", func(e *workflows.EnvironmentSpec) { e.PromotesFrom, e.Promotion = "", nil }))
+			out = append(out, newFieldMutation("promotesFrom", strings.Join(p.Environments, ", ")+" removed", func(e *workflows.EnvironmentSpec) { e.PromotesFrom, e.Promotion = "", nil }))
 		}
 		return out
 	case *workflows.Windows:
-		out := without("allow", part.Allow, func(w *workflows.Windows) *[]*workflows.AllowWindow { return &w.Allow })
-		return append(out, without("freeze", part.Freeze, func(w *workflows.Windows) *[]*workflows.FreezeWindow { return &w.Freeze })...)
+		out := removalMutations("allow", part.Allow, func(w *workflows.Windows) *[]*workflows.AllowWindow { return &w.Allow })
+		return append(out, removalMutations("freeze", part.Freeze, func(w *workflows.Windows) *[]*workflows.FreezeWindow { return &w.Freeze })...)
 	case *workflows.AllowWindow: // widen the window to all days, or to the start or end of the day
-		var out []partChange
+		var out []fieldMutation
 		if len(part.Days) > 0 {
-			out = append(out, changed("days", "removed", func(w *workflows.AllowWindow) { w.Days = nil }))
+			out = append(out, newFieldMutation("days", "removed", func(w *workflows.AllowWindow) { w.Days = nil }))
 		}
-		out = append(out, emptied("from", part.From, part.From+" ", func(w *workflows.AllowWindow) *string { return &w.From })...)
-		return append(out, emptied("to", part.To, part.To+" ", func(w *workflows.AllowWindow) *string { return &w.To })...)
+		out = append(out, clearMutations("from", part.From, part.From+" ", func(w *workflows.AllowWindow) *string { return &w.From })...)
+		return append(out, clearMutations("to", part.To, part.To+" ", func(w *workflows.AllowWindow) *string { return &w.To })...)
 	case *workflows.PolicySpec:
-		return without("require", part.Require, func(p *workflows.PolicySpec) *[]*workflows.Rule { return &p.Require })
+		return removalMutations("require", part.Require, func(p *workflows.PolicySpec) *[]*workflows.Rule { return &p.Require })
 	}
 	return nil
 }
 
 // countMutations returns mutations that increment a number and, if it is above
 // minimum, decrement it.
-func counted[T any](key string, n, least int, in func(*T) *int) []partChange {
-	out := []partChange{changed(key, fmt.Sprintf("%d → %d", n, n+1), func(of *T) { *in(of)++ })}
-	if n > least {
-		out = append(out, changed(key, fmt.Sprintf("%d → %d", n, n-1), func(of *T) { *in(of)-- }))
+func countMutations[T any](key string, n, minimum int, field func(*T) *int) []fieldMutation {
+	out := []fieldMutation{newFieldMutation(key, fmt.Sprintf("%d → %d", n, n+1), func(of *T) { *field(of)++ })}
+	if n > minimum {
+		out = append(out, newFieldMutation(key, fmt.Sprintf("%d → %d", n, n-1), func(of *T) { *field(of)-- }))
 	}
 	return out
 }
 
 // clearMutations returns a mutation that clears a field, or nil if the field is
 // already empty.
-func emptied[T any, V comparable](key string, value V, name string, in func(*T) *V) []partChange {
+func clearMutations[T any, V comparable](key string, value V, name string, field func(*T) *V) []fieldMutation {
 	var none V
 	if value == none {
 		return nil
 	}
-	return []partChange{changed(key, name+"removed", func(of *T) { *in(of) = none })}
+	return []fieldMutation{newFieldMutation(key, name+"removed", func(of *T) { *field(of) = none })}
 }
 
 // removalMutations returns one mutation per element of a list, each of which removes
 // that element.
-func without[T, E any](key string, list []E, in func(*T) *[]E) []partChange {
-	var out []partChange
+func removalMutations[T, E any](key string, list []E, field func(*T) *[]E) []fieldMutation {
+	var out []fieldMutation
 	for i := range list {
-		out = append(out, changed(index(key, i), nameOf(list[i])+"removed", func(of *T) {
-			l := in(of)
+		out = append(out, newFieldMutation(indexedPath(key, i), elementLabel(list[i])+"removed", func(of *T) {
+			l := field(of)
 			*l = slices.Delete(slices.Clone(*l), i, i+1)
 		}))
 	}
@@ -210,7 +210,7 @@ func without[T, E any](key string, list []E, in func(*T) *[]E) []partChange {
 
 // elementLabel returns the name of a list element followed by a space, or "" if it
 // has no name.
-func nameOf(v any) string {
+func elementLabel(v any) string {
 	switch x := v.(type) {
 	case string:
 		return x + " "
@@ -226,34 +226,34 @@ func nameOf(v any) string {
 
 // exprMutation is the source of a mutated expression and a description of the
 // change.
-type variant struct{ source, what string }
+type exprMutation struct{ source, description string }
 
 // operatorMutations maps each comparison operator to its replacement.
-var others = map[string]string{"<": "<=", "<=": "<", ">": ">=", ">=": ">", "==": "!=", "!=": "=="}
+var operatorMutations = map[string]string{"<": "<=", "<=": "<", ">": ">=", ">=": ">", "==": "!=", "!=": "=="}
 
 // exprMutations returns the mutations of an expression.
-func variants(source string) []variant {
-	e := readExpression(source)
-	var out []variant
+func exprMutations(source string) []exprMutation {
+	e := newExpression(source)
+	var out []exprMutation
 	put := func(from, to int, text, what string) {
-		out = append(out, variant{source[:from] + text + source[to:], what})
+		out = append(out, exprMutation{source[:from] + text + source[to:], what})
 	}
-	for i, t := range e.words {
-		end := t.at + len(t.text)
+	for i, t := range e.tokens {
+		end := t.offset + len(t.text)
 		switch {
 		case t.kind == 'n':
-			for _, other := range numbersBeside(t.text) {
-				put(t.at, end, other, t.text+" → "+other)
+			for _, other := range nearbyNumbers(t.text) {
+				put(t.offset, end, other, t.text+" → "+other)
 			}
-		case t.kind == 'o' && others[t.text] != "":
-			put(t.at, end, others[t.text], t.text+" → "+others[t.text])
-		case t.is("!") && (i+1 == len(e.words) || !e.words[i+1].is("=")):
-			put(t.at, end, "", "! removed")
-		case t.is("&&"), t.is("||"):
-			left, right := e.clauses(i)
-			put(e.words[left].at, e.words[i+1].at, "", e.part(left, i).text()+" "+t.text+" removed")
-			last := e.words[right-1]
-			put(e.words[i-1].at+len(e.words[i-1].text), last.at+len(last.text), "", t.text+" "+e.part(i+1, right).text()+" removed")
+		case t.kind == 'o' && operatorMutations[t.text] != "":
+			put(t.offset, end, operatorMutations[t.text], t.text+" → "+operatorMutations[t.text])
+		case t.isOperator("!") && (i+1 == len(e.tokens) || !e.tokens[i+1].isOperator("=")):
+			put(t.offset, end, "", "! removed")
+		case t.isOperator("&&"), t.isOperator("||"):
+			left, right := e.operandBounds(i)
+			put(e.tokens[left].offset, e.tokens[i+1].offset, "", e.slice(left, i).sourceText()+" "+t.text+" removed")
+			last := e.tokens[right-1]
+			put(e.tokens[i-1].offset+len(e.tokens[i-1].text), last.offset+len(last.text), "", t.text+" "+e.slice(i+1, right).sourceText()+" removed")
 		}
 	}
 	return out
@@ -261,7 +261,7 @@ func variants(source string) []variant {
 
 // nearbyNumbers returns replacements for a numeric literal: one less and one more
 // for an integer, and half and double for a float.
-func numbersBeside(text string) []string {
+func nearbyNumbers(text string) []string {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		if n > 0 {
 			return []string{strconv.FormatInt(n-1, 10), strconv.FormatInt(n+1, 10)}
@@ -287,21 +287,21 @@ func numbersBeside(text string) []string {
 
 // operandBounds returns the token range that spans both operands of the && or || at
 // index i.
-func (e expression) clauses(i int) (left, right int) {
+func (e expression) operandBounds(i int) (left, right int) {
 	ends := func(t token) bool {
-		return t.is("?") || t.is(":") || t.is(",") || t.is("||") || t.is("&&")
+		return t.isOperator("?") || t.isOperator(":") || t.isOperator(",") || t.isOperator("||") || t.isOperator("&&")
 	}
 	level := 0
 	for left = i; left > 0; left-- {
-		t := e.words[left-1]
-		if level -= t.depth(); level < 0 || level == 0 && ends(t) {
+		t := e.tokens[left-1]
+		if level -= t.nestingDelta(); level < 0 || level == 0 && ends(t) {
 			break
 		}
 	}
 	level = 0
-	for right = i + 1; right < len(e.words); right++ {
-		t := e.words[right]
-		if level += t.depth(); level < 0 || level == 0 && ends(t) {
+	for right = i + 1; right < len(e.tokens); right++ {
+		t := e.tokens[right]
+		if level += t.nestingDelta(); level < 0 || level == 0 && ends(t) {
 			break
 		}
 	}
@@ -310,21 +310,21 @@ func (e expression) clauses(i int) (left, right int) {
 
 // cloneDefinition copies a definition deeply enough that its structs and expressions
 // can be mutated. Values that are never mutated are shared.
-func clone(v reflect.Value) reflect.Value {
+func cloneDefinition(v reflect.Value) reflect.Value {
 	switch v.Kind() {
 	case reflect.Pointer:
 		if _, shared := v.Interface().(*workflows.Data); v.IsNil() || shared {
 			return v
 		}
 		out := reflect.New(v.Type().Elem())
-		out.Elem().Set(clone(v.Elem()))
+		out.Elem().Set(cloneDefinition(v.Elem()))
 		return out
 	case reflect.Struct:
 		out := reflect.New(v.Type()).Elem()
 		out.Set(v)
 		for i := range v.NumField() {
 			if k := v.Field(i).Kind(); k == reflect.Pointer || k == reflect.Struct || k == reflect.Slice || k == reflect.Map {
-				out.Field(i).Set(clone(v.Field(i)))
+				out.Field(i).Set(cloneDefinition(v.Field(i)))
 			}
 		}
 		return out
@@ -334,7 +334,7 @@ func clone(v reflect.Value) reflect.Value {
 		}
 		out := reflect.MakeSlice(v.Type(), v.Len(), v.Len())
 		for i := range v.Len() {
-			out.Index(i).Set(clone(v.Index(i)))
+			out.Index(i).Set(cloneDefinition(v.Index(i)))
 		}
 		return out
 	case reflect.Map:
@@ -343,11 +343,11 @@ func clone(v reflect.Value) reflect.Value {
 		}
 		out := reflect.MakeMapWithSize(v.Type(), v.Len())
 		for it := v.MapRange(); it.Next(); {
-			out.SetMapIndex(it.Key(), clone(it.Value()))
+			out.SetMapIndex(it.Key(), cloneDefinition(it.Value()))
 		}
 		return out
 	}
 	return v
 }
 
-func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
+func indexedPath(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }

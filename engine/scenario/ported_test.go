@@ -13,7 +13,7 @@ import (
 // TestPortedPipelines runs the scenarios in testdata/retold/KIND/NAME.yaml, which
 // are public pipelines from other systems ported to Penstock. Each file must be
 // self-contained, have no errors or warnings, and credit its source.
-func TestRetoldPipelinesDoWhatTheirScenariosSay(t *testing.T) {
+func TestPortedPipelines(t *testing.T) {
 	names, err := filepath.Glob("testdata/retold/*/*.yaml")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no pipelines: %v", err)

@@ -16,7 +16,7 @@ import (
 // gateWorkflow returns a workflow whose only rule is the gate expr, and one scenario
 // per answer. An answer has the form "test outputs|scan outputs", with a leading "!"
 // if the run must fail.
-func ruled(t testing.TB, expr string, answers ...string) (*workflows.Catalog, []*workflows.Scenario) {
+func gateWorkflow(t testing.TB, expr string, answers ...string) (*workflows.Catalog, []*workflows.Scenario) {
 	t.Helper()
 	text := `-- flow.yaml --
 apiVersion: penstock/v1
@@ -51,13 +51,13 @@ spec:
   expect: {outcome: %s}
 `, i, i, test, scan, outcome)
 	}
-	c := catalog(t, txtar.Parse([]byte(text)))
+	c := parseCatalog(t, txtar.Parse([]byte(text)))
 	return c, c.Scenarios
 }
 
 // ruleCoverageLines lists the rule coverage items, prefixed with "+" if covered and
 // "-" if not.
-func rules(c *workflows.Catalog, list []*workflows.Scenario) []string {
+func ruleCoverageLines(c *workflows.Catalog, list []*workflows.Scenario) []string {
 	cov := scenario.NewCoverage(c, "flow")
 	for _, s := range list {
 		cov.Add(scenario.Play(c, s))
@@ -75,7 +75,7 @@ func rules(c *workflows.Catalog, list []*workflows.Scenario) []string {
 	return out
 }
 
-func TestEachClauseOfARuleIsCountedByItself(t *testing.T) {
+func TestCoverage_CountsEachClause(t *testing.T) {
 	for _, x := range []struct {
 		rule    string
 		answers []string
@@ -105,20 +105,20 @@ func TestEachClauseOfARuleIsCountedByItself(t *testing.T) {
 			`- : t != "x" determines the result when false`,
 			`+ : t != "y || z" determines the result when false`}},
 	} {
-		c, list := ruled(t, x.rule, x.answers...)
+		c, list := gateWorkflow(t, x.rule, x.answers...)
 		for _, s := range list {
 			if r := scenario.Play(c, s); !r.Passed() {
 				t.Errorf("%s: %s: %+v", x.rule, s.Metadata.Name, r.Failures)
 			}
 		}
-		if d := cmp.Diff(x.want, rules(c, list)); d != "" {
+		if d := cmp.Diff(x.want, ruleCoverageLines(c, list)); d != "" {
 			t.Errorf("%s (-want +got):\n%s", x.rule, d)
 		}
 	}
 }
 
-func TestAMutantIsOneChangeOfARule(t *testing.T) {
-	c, list := ruled(t, "test.passed > 9 && (test.failed < 2 || !(scan.high >= 1)) && scan.total != 7", "passed: 10, failed: 1|", "!passed: 9|", "!passed: 10, failed: 2|high: 1")
+func TestMutants_Expressions(t *testing.T) {
+	c, list := gateWorkflow(t, "test.passed > 9 && (test.failed < 2 || !(scan.high >= 1)) && scan.total != 7", "passed: 10, failed: 1|", "!passed: 9|", "!passed: 10, failed: 2|high: 1")
 	var got []string
 	for _, m := range scenario.Mutants(c, "flow") {
 		what, _, _ := strings.Cut(strings.TrimPrefix(m.What, "verify.gate[0]"), " in test.passed")
@@ -159,8 +159,8 @@ func TestAMutantIsOneChangeOfARule(t *testing.T) {
 
 // Deployment windows, freezes and a metric's failure limit are mutated just like CEL
 // rules.
-func TestWhatAnEnvironmentForbidsIsTakenAwayOneByOne(t *testing.T) {
-	c := catalog(t, txtar.Parse([]byte(`-- flow.yaml --
+func TestMutants_WindowsAndFailureLimits(t *testing.T) {
+	c := parseCatalog(t, txtar.Parse([]byte(`-- flow.yaml --
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
@@ -229,13 +229,13 @@ spec:
 
 // Starting with no scenarios, Generate must cover every transition of every workflow
 // in testdata.
-func TestEveryTransitionOfEveryFeatureIsFound(t *testing.T) {
+func TestGenerate_CoversEveryTransition(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		c := catalog(t, archive(t, strings.TrimSuffix(filepath.Base(name), ".txtar")))
+		c := parseCatalog(t, loadArchive(t, strings.TrimSuffix(filepath.Base(name), ".txtar")))
 		for wf := range c.Workflows {
 			cov := scenario.NewCoverage(c, wf)
 			for _, g := range scenario.Generate(c, wf, nil, nil) {
@@ -254,8 +254,8 @@ func TestEveryTransitionOfEveryFeatureIsFound(t *testing.T) {
 	}
 }
 
-func TestGeneratedScenariosPassAndCoverWhatTheySay(t *testing.T) {
-	c, _ := ruled(t, "test.passed > 9 && scan.critical == 0")
+func TestGenerate_PassesAndIsDeterministic(t *testing.T) {
+	c, _ := gateWorkflow(t, "test.passed > 9 && scan.critical == 0")
 	found := scenario.Generate(c, "flow", nil, nil)
 	cov := scenario.NewCoverage(c, "flow")
 	for _, g := range found {

@@ -81,13 +81,13 @@ import (
 
 // Limits of a simulation.
 const (
-	maxInputs = 20_000 // inputs to all aggregates
-	maxIdle   = 1_000  // consecutive deadlines without progress
-	maxRuns   = 1_000
+	maxInputs        = 20_000 // inputs to all aggregates
+	maxIdleDeadlines = 1_000  // consecutive deadlines without progress
+	maxRuns          = 1_000
 )
 
 // defaultStartTime is a Monday morning, used if a scenario does not set spec.start.
-var firstMonday = time.Date(2026, 1, 5, 9, 0, 0, 0, time.UTC)
+var defaultStartTime = time.Date(2026, 1, 5, 9, 0, 0, 0, time.UTC)
 
 // Result is the outcome of simulating a scenario.
 type Result struct {
@@ -104,8 +104,8 @@ type Result struct {
 	Effects  []Effect
 	Notified map[string]int // number of notifications per channel
 
-	seen seen
-	end  *world
+	trace executionTrace
+	sim   *simulation
 }
 
 // Passed reports whether all expectations were met.
@@ -142,14 +142,14 @@ func Play(c *workflows.Catalog, s *workflows.Scenario) *Result { return PlayUnti
 // PlayUntil simulates a scenario up to a time after its start, without checking
 // spec.expect. If until is negative, it is the same as Play.
 func PlayUntil(c *workflows.Catalog, s *workflows.Scenario, until time.Duration) *Result {
-	w := newWorld(c, s)
+	w := newSimulation(c, s)
 	w.until = until
-	if w.begin() {
-		w.play()
+	if w.startRun() {
+		w.runToCompletion()
 	}
-	r := w.result()
+	r := w.buildResult()
 	if until < 0 {
-		w.expect(r)
+		w.checkExpectations(r)
 	}
 	return r
 }
@@ -157,10 +157,10 @@ func PlayUntil(c *workflows.Catalog, s *workflows.Scenario, until time.Duration)
 // Evaluate evaluates an expression against the run's state at the end of the
 // simulation. It returns an error if the run did not start.
 func (r *Result) Evaluate(p workflows.Program, environment string) (events.Evaluation, error) {
-	a := r.end.main()
-	if a.run() == nil {
-		return events.Evaluation{}, errors.New("the run did not start: " + r.end.why)
+	a := r.sim.mainRun()
+	if a.runState() == nil {
+		return events.Evaluation{}, errors.New("the run did not start: " + r.sim.startError)
 	}
-	s := run.WithLiveVersions(a.run(), p, func(name string) record.Values { return r.end.environment(name).Scope() })
-	return run.Evaluation(run.Inspect(a.defs, s, p, environment, r.end.now)), nil
+	s := run.WithLiveVersions(a.runState(), p, func(name string) record.Values { return r.sim.environment(name).Scope() })
+	return run.Evaluation(run.Inspect(a.defs, s, p, environment, r.sim.now)), nil
 }

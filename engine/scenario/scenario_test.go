@@ -22,7 +22,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the expected results in testdata")
 
 // parseCatalog parses the YAML files in an archive.
-func catalog(t testing.TB, ar *txtar.Archive) *workflows.Catalog {
+func parseCatalog(t testing.TB, ar *txtar.Archive) *workflows.Catalog {
 	t.Helper()
 	var files []parse.File
 	for _, f := range ar.Files {
@@ -51,10 +51,10 @@ func TestScenarios(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c := catalog(t, ar)
+			c := parseCatalog(t, ar)
 			var b strings.Builder
 			for _, s := range c.Scenarios {
-				tell(&b, scenario.Play(c, s))
+				writeTranscript(&b, scenario.Play(c, s))
 			}
 			i := slices.IndexFunc(ar.Files, func(f txtar.File) bool { return f.Name == "result" })
 			if i < 0 {
@@ -76,7 +76,7 @@ func TestScenarios(t *testing.T) {
 }
 
 // writeTranscript writes the outcome, failures and timeline of a scenario.
-func tell(b *strings.Builder, r *scenario.Result) {
+func writeTranscript(b *strings.Builder, r *scenario.Result) {
 	end := r.Outcome
 	if end == "" {
 		end = "waits in " + r.At
@@ -95,7 +95,7 @@ func tell(b *strings.Builder, r *scenario.Result) {
 		if m.Run != "" {
 			fmt.Fprintf(b, " (%s)", m.Run)
 		}
-		fmt.Fprintf(b, " %s\n", told(m))
+		fmt.Fprintf(b, " %s\n", formatMoment(m))
 	}
 	for _, w := range r.Waiting {
 		fmt.Fprintf(b, "  waits: %s: %s\n", w.State, w.What)
@@ -104,7 +104,7 @@ func tell(b *strings.Builder, r *scenario.Result) {
 
 // formatMoment formats a timeline entry as one line. It uses the event's fields
 // instead of the engine's wording, which the engine's own tests cover.
-func told(m scenario.Moment) string {
+func formatMoment(m scenario.Moment) string {
 	if m.Text != "" {
 		return m.Text
 	}
@@ -127,7 +127,7 @@ func told(m scenario.Moment) string {
 }
 
 // loadArchive reads the named txtar file from testdata.
-func archive(t testing.TB, name string) *txtar.Archive {
+func loadArchive(t testing.TB, name string) *txtar.Archive {
 	t.Helper()
 	ar, err := txtar.ParseFile(filepath.Join("testdata", name+".txtar"))
 	if err != nil {
@@ -136,20 +136,20 @@ func archive(t testing.TB, name string) *txtar.Archive {
 	return ar
 }
 
-func TestTheSameScenarioGivesTheSameForEver(t *testing.T) {
-	c := catalog(t, archive(t, "task-results"))
+func TestPlay_IsDeterministic(t *testing.T) {
+	c := parseCatalog(t, loadArchive(t, "task-results"))
 	for _, s := range c.Scenarios {
 		var a, b strings.Builder
-		tell(&a, scenario.Play(c, s))
-		tell(&b, scenario.Play(c, s))
+		writeTranscript(&a, scenario.Play(c, s))
+		writeTranscript(&b, scenario.Play(c, s))
 		if a.String() != b.String() {
 			t.Errorf("%s: first\n%s\nthen\n%s", s.Metadata.Name, a.String(), b.String())
 		}
 	}
 }
 
-func TestAWorldCanBeLookedAtOnItsWay(t *testing.T) {
-	c := catalog(t, archive(t, "approval-binding"))
+func TestPlayUntil_StopsAtGivenTime(t *testing.T) {
+	c := parseCatalog(t, loadArchive(t, "approval-binding"))
 	for _, x := range []struct {
 		at   time.Duration
 		want string

@@ -7,17 +7,17 @@ import (
 
 // token is a lexical element of a CEL expression.
 type token struct {
-	kind byte // 'n' number, 's' string, 'i' identifier, 'o' operator
-	text string
-	at   int // in bytes, from the start of the source
+	kind   byte // 'n' number, 's' string, 'i' identifier, 'o' operator
+	text   string
+	offset int // in bytes, from the start of the source
 }
 
 // multiCharOperators are the tokens of more than one punctuation character, longest
 // first.
-var operators = []string{"&&", "||", "<=", ">=", "==", "!=", ".?", "[?", "{?"}
+var multiCharOperators = []string{"&&", "||", "<=", ">=", "==", "!=", ".?", "[?", "{?"}
 
 // tokenize splits an expression that is known to compile.
-func tokens(source string) []token {
+func tokenize(source string) []token {
 	var out []token
 	for i := 0; i < len(source); {
 		c := source[i]
@@ -31,7 +31,7 @@ func tokens(source string) []token {
 			}
 			continue
 		}
-		kind, n := wordAt(source[i:])
+		kind, n := scanToken(source[i:])
 		out = append(out, token{kind, source[i : i+n], i})
 		i += n
 	}
@@ -39,27 +39,27 @@ func tokens(source string) []token {
 }
 
 // scanToken returns the kind and length of the first token in s.
-func wordAt(s string) (byte, int) {
-	if n := textLength(s); n > 0 {
+func scanToken(s string) (byte, int) {
+	if n := stringLiteralLength(s); n > 0 {
 		return 's', n
 	}
 	c := s[0]
 	switch {
 	case c >= '0' && c <= '9':
 		n := 1
-		for n < len(s) && (isWord(s[n]) || s[n] == '.' && n+1 < len(s) && s[n+1] >= '0' && s[n+1] <= '9' ||
+		for n < len(s) && (isIdentChar(s[n]) || s[n] == '.' && n+1 < len(s) && s[n+1] >= '0' && s[n+1] <= '9' ||
 			(s[n] == '-' || s[n] == '+') && (s[n-1] == 'e' || s[n-1] == 'E')) {
 			n++
 		}
 		return 'n', n
-	case isWord(c):
+	case isIdentChar(c):
 		n := 1
-		for n < len(s) && isWord(s[n]) {
+		for n < len(s) && isIdentChar(s[n]) {
 			n++
 		}
 		return 'i', n
 	}
-	for _, o := range operators {
+	for _, o := range multiCharOperators {
 		if strings.HasPrefix(s, o) {
 			return 'o', len(o)
 		}
@@ -67,13 +67,13 @@ func wordAt(s string) (byte, int) {
 	return 'o', 1
 }
 
-func isWord(c byte) bool {
+func isIdentChar(c byte) bool {
 	return c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c >= 0x80
 }
 
 // stringLiteralLength returns the length of the string literal at the start of s, or
 // 0 if there is none.
-func textLength(s string) int {
+func stringLiteralLength(s string) int {
 	prefix := 0
 	for prefix < len(s) && prefix < 2 && strings.IndexByte("rRbB", s[prefix]) >= 0 {
 		prefix++
@@ -98,7 +98,7 @@ func textLength(s string) int {
 
 // nestingDelta returns 1 for an opening bracket, -1 for a closing bracket and 0 for
 // any other token.
-func (t token) depth() int {
+func (t token) nestingDelta() int {
 	if t.kind != 'o' {
 		return 0
 	}
@@ -111,86 +111,86 @@ func (t token) depth() int {
 	return 0
 }
 
-func (t token) is(text string) bool { return t.kind == 'o' && t.text == text }
+func (t token) isOperator(text string) bool { return t.kind == 'o' && t.text == text }
 
 // expression is a range of tokens in a CEL source string.
 type expression struct {
 	source string
-	words  []token
+	tokens []token
 }
 
-func readExpression(source string) expression { return expression{source, tokens(source)} }
+func newExpression(source string) expression { return expression{source, tokenize(source)} }
 
 // sourceText returns the substring of the source that e covers.
-func (e expression) text() string {
-	if len(e.words) == 0 {
+func (e expression) sourceText() string {
+	if len(e.tokens) == 0 {
 		return ""
 	}
-	last := e.words[len(e.words)-1]
-	return e.source[e.words[0].at : last.at+len(last.text)]
+	last := e.tokens[len(e.tokens)-1]
+	return e.source[e.tokens[0].offset : last.offset+len(last.text)]
 }
 
-func (e expression) part(from, to int) expression { return expression{e.source, e.words[from:to]} }
+func (e expression) slice(from, to int) expression { return expression{e.source, e.tokens[from:to]} }
 
 // splitTopLevel divides e at each occurrence of operator that is outside all
 // brackets.
-func (e expression) split(operator string) []expression {
+func (e expression) splitTopLevel(operator string) []expression {
 	var parts []expression
 	level, from := 0, 0
-	for i, t := range e.words {
-		if level == 0 && t.is(operator) {
-			parts = append(parts, e.part(from, i))
+	for i, t := range e.tokens {
+		if level == 0 && t.isOperator(operator) {
+			parts = append(parts, e.slice(from, i))
 			from = i + 1
 		}
-		level += t.depth()
+		level += t.nestingDelta()
 	}
-	return append(parts, e.part(from, len(e.words)))
+	return append(parts, e.slice(from, len(e.tokens)))
 }
 
 // trimParens removes the parentheses that enclose all of e.
-func (e expression) bare() expression {
-	for len(e.words) >= 2 && e.words[0].is("(") && e.closing(0) == len(e.words)-1 {
-		e = e.part(1, len(e.words)-1)
+func (e expression) trimParens() expression {
+	for len(e.tokens) >= 2 && e.tokens[0].isOperator("(") && e.matchingBracket(0) == len(e.tokens)-1 {
+		e = e.slice(1, len(e.tokens)-1)
 	}
 	return e
 }
 
 // matchingBracket returns the index of the token that closes the bracket at i.
-func (e expression) closing(i int) int {
+func (e expression) matchingBracket(i int) int {
 	level := 0
-	for j := i; j < len(e.words); j++ {
-		if level += e.words[j].depth(); level == 0 {
+	for j := i; j < len(e.tokens); j++ {
+		if level += e.tokens[j].nestingDelta(); level == 0 {
 			return j
 		}
 	}
-	return len(e.words)
+	return len(e.tokens)
 }
 
 // splitTernary splits "condition ? ifTrue : ifFalse". ok is false if e is not a
 // conditional expression.
-func (e expression) choice() (condition, one, other expression, ok bool) {
+func (e expression) splitTernary() (condition, ifTrue, ifFalse expression, ok bool) {
 	level, open, mark := 0, 0, -1
-	for i, t := range e.words {
+	for i, t := range e.tokens {
 		if level == 0 {
 			switch {
-			case t.is("?"):
+			case t.isOperator("?"):
 				if open++; mark < 0 {
 					mark = i
 				}
-			case t.is(":") && open > 0:
+			case t.isOperator(":") && open > 0:
 				if open--; open == 0 {
-					return e.part(0, mark), e.part(mark+1, i), e.part(i+1, len(e.words)), true
+					return e.slice(0, mark), e.slice(mark+1, i), e.slice(i+1, len(e.tokens)), true
 				}
 			}
 		}
-		level += t.depth()
+		level += t.nestingDelta()
 	}
 	return e, e, e, false
 }
 
 // quantifierMacros are the CEL macros that evaluate a predicate for each element of
 // a list.
-var quantifiers = []string{"all", "exists", "exists_one", "existsOne", "filter"}
+var quantifierMacros = []string{"all", "exists", "exists_one", "existsOne", "filter"}
 
 // quantifier is a macro call of the form list.exists(names, body).
 type quantifier struct {
@@ -198,23 +198,23 @@ type quantifier struct {
 }
 
 // findQuantifiers returns the outermost quantifiers in e.
-func (e expression) quantified() []quantifier {
+func (e expression) findQuantifiers() []quantifier {
 	var out []quantifier
-	for i := 1; i+2 < len(e.words); i++ {
-		if !e.words[i].is(".") || e.words[i+1].kind != 'i' || !slices.Contains(quantifiers, e.words[i+1].text) || !e.words[i+2].is("(") {
+	for i := 1; i+2 < len(e.tokens); i++ {
+		if !e.tokens[i].isOperator(".") || e.tokens[i+1].kind != 'i' || !slices.Contains(quantifierMacros, e.tokens[i+1].text) || !e.tokens[i+2].isOperator("(") {
 			continue
 		}
-		end := e.closing(i + 2)
-		if end >= len(e.words) {
+		end := e.matchingBracket(i + 2)
+		if end >= len(e.tokens) {
 			continue
 		}
-		parts := e.part(i+3, end).split(",")
+		parts := e.slice(i+3, end).splitTopLevel(",")
 		if len(parts) < 2 {
 			continue
 		}
 		body := parts[len(parts)-1]
-		names := e.part(i+3, end-len(body.words)-1)
-		out = append(out, quantifier{e.part(e.operand(i), i), names, body})
+		names := e.slice(i+3, end-len(body.tokens)-1)
+		out = append(out, quantifier{e.slice(e.operandStart(i), i), names, body})
 		i = end
 	}
 	return out
@@ -222,24 +222,24 @@ func (e expression) quantified() []quantifier {
 
 // operandStart returns the index of the first token of the term that ends just
 // before i.
-func (e expression) operand(i int) int {
+func (e expression) operandStart(i int) int {
 	for i > 0 {
-		t := e.words[i-1]
+		t := e.tokens[i-1]
 		switch {
-		case t.depth() < 0:
+		case t.nestingDelta() < 0:
 			level := 0
 			for i--; i >= 0; i-- {
-				if level += e.words[i].depth(); level == 0 {
+				if level += e.tokens[i].nestingDelta(); level == 0 {
 					break
 				}
 			}
 			i = max(i, 0)
-		case t.kind == 'i', t.kind == 's', t.is("."), t.is(".?"):
+		case t.kind == 'i', t.kind == 's', t.isOperator("."), t.isOperator(".?"):
 			i--
 		default:
 			return i
 		}
-		if i > 0 && e.words[i-1].kind != 'o' && e.words[i].kind == 'i' {
+		if i > 0 && e.tokens[i-1].kind != 'o' && e.tokens[i].kind == 'i' {
 			return i // two adjacent identifiers, such as "in list"
 		}
 	}

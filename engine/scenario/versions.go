@@ -32,21 +32,21 @@ func earlierVersions(s *workflows.Situation) (versions [][]record.Artifact) {
 
 // deployEarlier simulates the nth deployment to an environment before the scenario
 // starts.
-func (w *world) deployEarlier(a *actor, n int, artifacts []record.Artifact, ancestry map[string]events.CommitAncestry) {
-	id := fmt.Sprint(earlierRun, n)
-	grant := w.lock(a, id)
+func (w *simulation) deployEarlier(a *aggregate, n int, artifacts []record.Artifact, ancestry map[string]events.CommitAncestry) {
+	id := fmt.Sprint(earlierRunID, n)
+	grant := w.acquireLock(a, id)
 	entry := &record.DeploymentEntry{ID: id, Kind: events.KindDeploy, Status: events.DeploymentLive, Run: id, Grant: grant,
 		Artifacts: artifacts, StartedAt: w.now, ServedAt: w.now, LiveAt: w.now}
-	w.give(a, record.Input{ID: "report/" + id, Kind: record.InEnvReport, By: "run:" + id,
+	w.sendInput(a, record.Input{ID: "report/" + id, Kind: record.InEnvReport, By: "run:" + id,
 		Report: &record.Report{Run: id, Grant: grant, Deployment: entry, Ancestry: ancestry}})
-	w.give(a, record.Input{ID: "release/" + id, Kind: record.InEnvRelease, By: "run:" + id, Release: &record.EnvRelease{Run: id, Grant: grant,
+	w.sendInput(a, record.Input{ID: "release/" + id, Kind: record.InEnvRelease, By: "run:" + id, Release: &record.EnvRelease{Run: id, Grant: grant,
 		Deployed: &record.Deployment{Run: id, Artifact: artifacts[0].Ref, Source: artifacts[0].Source, Grant: grant, At: w.now}}})
 }
 
 // environment returns the state of an environment, or nil if it has received no
 // input.
-func (w *world) environment(name string) *env.Environment {
-	a := w.byName[[2]string{record.Environment, w.cat.Known(name)}]
+func (w *simulation) environment(name string) *env.Environment {
+	a := w.aggregatesByKey[[2]string{record.Environment, w.catalog.Known(name)}]
 	if a == nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (w *world) environment(name string) *env.Environment {
 
 // liveVersions returns the values of deployed() that a run has not read yet, as the
 // engine passes them with each input.
-func (w *world) liveVersions(d run.Definitions, s *run.State) map[string]record.Values {
+func (w *simulation) liveVersions(d run.Definitions, s *run.State) map[string]record.Values {
 	versions := map[string]record.Values{}
 	for _, name := range run.UnreadEnvironments(d, s) {
 		versions[name] = w.environment(name).Scope()
@@ -66,8 +66,8 @@ func (w *world) liveVersions(d run.Definitions, s *run.State) map[string]record.
 
 // withLiveVersions gives a live version to every environment that the workflow reads
 // with deployed(), including the named artifacts that it reads.
-func (g *search) withLiveVersions(spec *workflows.ScenarioSpec) {
-	for _, wf := range append(g.cat.StartedBy(g.wf), g.wf) {
+func (g *generator) withLiveVersions(spec *workflows.ScenarioSpec) {
+	for _, wf := range append(g.catalog.StartedBy(g.wf), g.wf) {
 		for _, ref := range wf.Reads {
 			if ref[0] != workflows.DeployedScope || len(ref) < 2 {
 				continue
@@ -76,7 +76,7 @@ func (g *search) withLiveVersions(spec *workflows.ScenarioSpec) {
 			s := editSituation(spec, name)
 			s.Repository, s.Commit, s.Branch, s.Tag = name+".repository", record.Hash([]byte(name))[:40], spec.Facts.Branch, spec.Facts.Tag
 			if len(ref) > 3 && ref[2] == "artifacts" && workflows.CheckField(ref[3]) == "" {
-				s.Artifacts = cloned(s.Artifacts)
+				s.Artifacts = cloneOrEmpty(s.Artifacts)
 				s.Artifacts[ref[3]] = name + "." + ref[3]
 			}
 			if s.Deployed = ""; len(s.Artifacts) == 0 {

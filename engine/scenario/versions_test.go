@@ -44,7 +44,7 @@ func TestEvaluate_UnreadEnvironment(t *testing.T) {
 	if got, err := r.Evaluate(p, ""); got.Value != "web-2" || err != nil {
 		t.Errorf("got %+v, %v; want web-2", got, err)
 	}
-	if _, recorded := r.end.main().run().Reads["production"]; recorded {
+	if _, recorded := r.sim.mainRun().runState().Reads["production"]; recorded {
 		t.Error("the evaluation changed the run")
 	}
 }
@@ -60,7 +60,7 @@ func TestGenerate_FillsEnvironments(t *testing.T) {
 
 // loadStarter returns the definitions of a built-in workflow and its first scenario
 // that succeeds.
-func starter(t *testing.T, name string) (*workflows.Catalog, *workflows.Scenario) {
+func loadStarter(t *testing.T, name string) (*workflows.Catalog, *workflows.Scenario) {
 	t.Helper()
 	found, _ := library.Named(name)
 	shipped, err := found.Files()
@@ -85,22 +85,22 @@ func starter(t *testing.T, name string) (*workflows.Catalog, *workflows.Scenario
 func TestStarters_OutdatedCommit(t *testing.T) {
 	for _, name := range []string{"service-canary", "nightly-train", "multi-region", "hotfix", "database-migration", "mobile-rollout"} {
 		t.Run(name, func(t *testing.T) {
-			c, s := starter(t, name)
-			built := Play(c, s).end.main().run().Source
-			s = with(s, func(spec *workflows.ScenarioSpec) {
+			c, s := loadStarter(t, name)
+			built := Play(c, s).sim.mainRun().runState().Source
+			s = modifiedCopy(s, func(spec *workflows.ScenarioSpec) {
 				spec.Facts.RequestedBy, spec.Facts.Branch, spec.Environments = "", "main", nil
 			})
 			newer := record.Source{Repository: built.Repository, Commit: strings.Repeat("f", 40), Branch: "main", Located: true}
-			w := newWorld(c, s)
+			w := newSimulation(c, s)
 			w.until = -1
 			for _, environment := range run.Enters(c.Workflows[name], c) {
-				w.deployEarlier(w.actor(record.Environment, environment), 1, []record.Artifact{{Ref: "newer", Source: newer}},
+				w.deployEarlier(w.getOrCreateAggregate(record.Environment, environment), 1, []record.Artifact{{Ref: "newer", Source: newer}},
 					map[string]events.CommitAncestry{newer.Commit: {Ancestors: run.AncestorPrefix(built.Commit)}})
 			}
-			if w.begin() {
-				w.play()
+			if w.startRun() {
+				w.runToCompletion()
 			}
-			r := w.result()
+			r := w.buildResult()
 			if r.Outcome != events.Superseded {
 				t.Errorf("outcome %q after %v, want superseded", r.Outcome, r.Path)
 			}
@@ -122,10 +122,10 @@ func TestStarters_FailedCheckIsNotPromoted(t *testing.T) {
 		{"nightly-train", "load", "staging", workflows.TaskAnswer{Fails: &workflows.TaskFailure{Code: "failed"}}},
 		{"database-migration", "prove", "production", workflows.TaskAnswer{Outputs: map[string]any{"failed": 1}}},
 	} {
-		c, s := starter(t, row.name)
+		c, s := loadStarter(t, row.name)
 		succeeded := func(s *workflows.Scenario) (artifacts []string) {
-			for _, success := range Play(c, s).end.environment(row.environment).Succeeded {
-				if success.Run == runID && success.Revoked == "" {
+			for _, success := range Play(c, s).sim.environment(row.environment).Succeeded {
+				if success.Run == mainRunID && success.Revoked == "" {
 					artifacts = append(artifacts, success.Artifact)
 				}
 			}
@@ -134,7 +134,7 @@ func TestStarters_FailedCheckIsNotPromoted(t *testing.T) {
 		if got := succeeded(s); len(got) != 1 {
 			t.Errorf("%s: %v succeeded in %s, want one artifact", row.name, got, row.environment)
 		}
-		failing := with(s, func(spec *workflows.ScenarioSpec) { spec.Tasks[row.task] = []*workflows.TaskAnswer{&row.answer} })
+		failing := modifiedCopy(s, func(spec *workflows.ScenarioSpec) { spec.Tasks[row.task] = []*workflows.TaskAnswer{&row.answer} })
 		if got := succeeded(failing); len(got) > 0 {
 			t.Errorf("%s: %v counts as succeeded in %s although %s failed", row.name, got, row.environment, row.task)
 		}

@@ -12,72 +12,72 @@ import (
 )
 
 // workerID identifies the simulated process that takes all tasks.
-const worker = "worker"
+const workerID = "worker"
 
 // taskAttempt is a task that the simulated worker is running.
-type attempt struct {
-	run    *actor
-	task   *events.Task
-	answer *workflows.TaskAnswer
-	silent bool // the worker is lost or has already been told to stop
+type taskAttempt struct {
+	run          *aggregate
+	task         *events.Task
+	answer       *workflows.TaskAnswer
+	ignoreCancel bool // the worker is lost or has already been told to stop
 }
 
 // startAttempt starts a task and schedules its result.
-func (w *world) take(a *actor, task *events.Task) {
+func (w *simulation) startAttempt(a *aggregate, task *events.Task) {
 	answer := w.nextAnswer(a, task)
-	path := a.path + task.State
+	path := a.pathPrefix + task.State
 	if answer.NeverStarts {
-		w.note(a.path, "no worker picks up %s", path)
+		w.addNote(a.pathPrefix, "no worker picks up %s", path)
 		return
 	}
-	t := &attempt{run: a, task: task, answer: answer, silent: answer.WorkerLost}
-	detached := notice(a, task)
-	if w.give(a, attemptInput(record.InAttemptStart, task.ID, nil)).Status != events.StatusApplied {
+	t := &taskAttempt{run: a, task: task, answer: answer, ignoreCancel: answer.WorkerLost}
+	detached := isNotificationTask(a, task)
+	if w.sendInput(a, attemptInput(record.InAttemptStart, task.ID, nil)).Status != events.StatusApplied {
 		return
 	}
 	w.attempts[task.ID] = t
 	if !detached {
 		w.effects = append(w.effects, Effect{Task: path, Kind: task.Kind, At: w.elapsed(), With: task.Unmask(w.secrets)})
 	}
-	w.work(t)
-	w.supervise(a)
+	w.scheduleResult(t)
+	w.stopUnwantedAttempts(a)
 }
 
 // scheduleResult schedules the end of an attempt.
-func (w *world) work(t *attempt) {
+func (w *simulation) scheduleResult(t *taskAttempt) {
 	task, answer, path := t.task, t.answer, t.path()
 	timeout := time.Duration(task.Timeout) * time.Millisecond
 	after := answer.After.D()
 	switch {
 	case answer.WorkerLost:
-		w.note(t.run.path, "the worker running %s stops responding", path)
-		w.plan(w.now+task.HeartbeatTimeout, byWorker, func() { w.lost(t) })
+		w.addNote(t.run.pathPrefix, "the worker running %s stops responding", path)
+		w.scheduleAt(w.now+task.HeartbeatTimeout, priorityWorker, func() { w.reportWorkerLost(t) })
 	case timeout > 0 && (answer.TimesOut || after >= timeout):
-		w.plan(w.now+timeout.Milliseconds(), byWorker, func() {
-			w.report(t, stopped(task, events.TimedOut, events.CodeTimeout, "the task exceeded its timeout"))
+		w.scheduleAt(w.now+timeout.Milliseconds(), priorityWorker, func() {
+			w.finishAttempt(t, interruptedResult(task, events.TimedOut, events.CodeTimeout, "the task exceeded its timeout"))
 		})
 	case answer.TimesOut:
-		w.fail("spec.tasks", "%s has no timeout, so it cannot time out", path)
+		w.addFailure("spec.tasks", "%s has no timeout, so it cannot time out", path)
 	case answer.Fails != nil:
 		f := answer.Fails
 		message := f.Message
 		if message == "" {
 			message = f.Code
 		}
-		w.plan(w.now+after.Milliseconds(), byWorker, func() {
-			w.report(t, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: f.Code, Message: message, Retryable: f.Retryable}})
+		w.scheduleAt(w.now+after.Milliseconds(), priorityWorker, func() {
+			w.finishAttempt(t, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: f.Code, Message: message, Retryable: f.Retryable}})
 		})
 	default:
-		w.plan(w.now+after.Milliseconds(), byWorker, func() {
-			w.report(t, events.Result{Outcome: events.Succeeded, Outputs: w.outputs(t)})
+		w.scheduleAt(w.now+after.Milliseconds(), priorityWorker, func() {
+			w.finishAttempt(t, events.Result{Outcome: events.Succeeded, Outputs: w.buildOutputs(t)})
 		})
 	}
 }
 
 // isNotificationTask reports whether a task delivers a notification, which the run
 // does not wait for.
-func notice(a *actor, task *events.Task) bool {
-	for _, t := range a.run().Tasks {
+func isNotificationTask(a *aggregate, task *events.Task) bool {
+	for _, t := range a.runState().Tasks {
 		if t.ID == task.ID {
 			return t.Detached
 		}
@@ -86,12 +86,12 @@ func notice(a *actor, task *events.Task) bool {
 }
 
 func attemptInput(kind, task string, r *events.Result) record.Input {
-	return record.Input{ID: kind + "/" + task, Kind: kind, By: "worker:" + worker, Attempt: &record.Attempt{Task: task, Worker: worker, Result: r, Secrets: true}}
+	return record.Input{ID: kind + "/" + task, Kind: kind, By: "worker:" + workerID, Attempt: &record.Attempt{Task: task, Worker: workerID, Result: r, Secrets: true}}
 }
 
 // interruptedResult returns the result of a task that did not finish. An interrupted
 // deployment is reported as rolled back.
-func stopped(task *events.Task, outcome, code, message string) events.Result {
+func interruptedResult(task *events.Task, outcome, code, message string) events.Result {
 	r := events.Result{Outcome: outcome, Error: &events.TaskError{Code: code, Message: message}, Facts: map[string]any{}}
 	if task.Kind == "deploy" {
 		r.Facts["undone"] = true
@@ -101,7 +101,7 @@ func stopped(task *events.Task, outcome, code, message string) events.Result {
 
 // finishAttempt sends an attempt's result to its run. The first result of a run also
 // carries the scenario's authors and attestations.
-func (w *world) report(t *attempt, r events.Result) {
+func (w *simulation) finishAttempt(t *taskAttempt, r events.Result) {
 	if w.attempts[t.task.ID] != t {
 		return
 	}
@@ -112,17 +112,17 @@ func (w *world) report(t *attempt, r events.Result) {
 			r.Facts["branch"], r.Facts["tag"] = of.Branch, of.Tag
 		}
 	}
-	if !w.told[t.run] && !notice(t.run, t.task) {
-		w.told[t.run] = true
-		r.Facts = w.facts(r.Facts)
+	if !w.factsSent[t.run] && !isNotificationTask(t.run, t.task) {
+		w.factsSent[t.run] = true
+		r.Facts = w.withScenarioFacts(r.Facts)
 	}
-	w.give(t.run, attemptInput(record.InAttemptFinish, t.task.ID, &r))
+	w.sendInput(t.run, attemptInput(record.InAttemptFinish, t.task.ID, &r))
 }
 
 // withScenarioFacts returns a copy of found with the scenario's authors and
 // attestations added.
-func (w *world) facts(found map[string]any) map[string]any {
-	out := cloned(found)
+func (w *simulation) withScenarioFacts(found map[string]any) map[string]any {
+	out := cloneOrEmpty(found)
 	if authors := w.spec.Facts.Authors; authors != nil {
 		out["authors"] = workflows.Normal(append([]string{}, authors...))
 	}
@@ -137,25 +137,27 @@ func (w *world) facts(found map[string]any) map[string]any {
 }
 
 // reportWorkerLost tells the run that an attempt's heartbeat has timed out.
-func (w *world) lost(t *attempt) {
+func (w *simulation) reportWorkerLost(t *taskAttempt) {
 	if w.attempts[t.task.ID] != t {
 		return
 	}
 	delete(w.attempts, t.task.ID)
-	w.give(t.run, record.Input{ID: "lost/" + t.task.ID, Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: t.task.ID, Worker: worker}})
+	w.sendInput(t.run, record.Input{ID: "lost/" + t.task.ID, Kind: record.InAttemptLost, By: "engine", Attempt: &record.Attempt{Task: t.task.ID, Worker: workerID}})
 }
 
 // stopUnwantedAttempts cancels or discards the attempts that a run no longer needs.
-func (w *world) supervise(a *actor) {
+func (w *simulation) stopUnwantedAttempts(a *aggregate) {
 	for _, id := range sortedKeys(w.attempts) {
 		t := w.attempts[id]
 		if t.run != a {
 			continue
 		}
-		switch verdict := a.run().Verdict(id, worker); {
-		case verdict == events.Cancel && !t.silent:
-			t.silent = true // cancel only once
-			w.plan(w.now, byWorker, func() { w.report(t, stopped(t.task, events.Cancelled, "cancelled", "the task was canceled")) })
+		switch verdict := a.runState().Verdict(id, workerID); {
+		case verdict == events.Cancel && !t.ignoreCancel:
+			t.ignoreCancel = true // cancel only once
+			w.scheduleAt(w.now, priorityWorker, func() {
+				w.finishAttempt(t, interruptedResult(t.task, events.Cancelled, "cancelled", "the task was canceled"))
+			})
 		case verdict == events.Stale:
 			delete(w.attempts, id)
 		}
@@ -163,14 +165,14 @@ func (w *world) supervise(a *actor) {
 }
 
 // nextAnswer consumes and returns the next scripted result for a task's path.
-func (w *world) nextAnswer(a *actor, task *events.Task) *workflows.TaskAnswer {
-	path := a.path + task.State
+func (w *simulation) nextAnswer(a *aggregate, task *events.Task) *workflows.TaskAnswer {
+	path := a.pathPrefix + task.State
 	answers := w.spec.Tasks[path]
-	if len(answers) == 0 || notice(a, task) {
+	if len(answers) == 0 || isNotificationTask(a, task) {
 		return &workflows.TaskAnswer{}
 	}
-	n := w.answers[path]
-	w.answers[path]++
+	n := w.answersUsed[path]
+	w.answersUsed[path]++
 	for _, answer := range answers {
 		if n -= max(answer.Times, 1); n < 0 {
 			return answer
@@ -181,7 +183,7 @@ func (w *world) nextAnswer(a *actor, task *events.Task) *workflows.TaskAnswer {
 
 // buildOutputs returns the values from an attempt's scripted result, with
 // placeholders for the omitted ones.
-func (w *world) outputs(t *attempt) map[string]any {
+func (w *simulation) buildOutputs(t *taskAttempt) map[string]any {
 	out := map[string]any{}
 	blanked := map[string]string{} // real workers redact secrets too
 	for mask := range w.secrets {
@@ -192,16 +194,16 @@ func (w *world) outputs(t *attempt) map[string]any {
 	if kind != nil {
 		for name, declared := range kind.Spec.Outputs {
 			if typ, optional := workflows.Optional(declared); !optional {
-				out[name] = plausible(t.path(), name, typ, with)
+				out[name] = placeholderValue(t.path(), name, typ, with)
 			}
 		}
 	}
 	if e := t.task.Environment; e != nil && t.task.Kind == "deploy" {
-		out["url"], out["previous"] = "https://"+e.Name+".example", w.deployed(e.Name)
+		out["url"], out["previous"] = "https://"+e.Name+".example", w.liveArtifact(e.Name)
 	}
 	if image, _ := with["image"].(string); image != "" && kind != nil && kind.Origin.Digest == "" { // a built-in task kind
 		out["digest"] = cmp.Or(t.answer.Outputs["digest"], any("sha256:"+record.Hash([]byte(image)))) // a tag always resolves to the same digest
-		out["image"], out["tag"] = resolved(image, out["digest"])
+		out["image"], out["tag"] = pinImage(image, out["digest"])
 	}
 	for name, v := range t.answer.Outputs {
 		out[name] = workflows.Normal(v)
@@ -213,7 +215,7 @@ func (w *world) outputs(t *attempt) map[string]any {
 }
 
 // pinImage returns the image reference by digest, and its original tag.
-func resolved(image string, digest any) (byDigest, tag string) {
+func pinImage(image string, digest any) (byDigest, tag string) {
 	name, _, _ := strings.Cut(image, "@")
 	if i := strings.LastIndexByte(name, ':'); i > strings.LastIndexByte(name, '/') {
 		name, tag = name[:i], name[i+1:]
@@ -222,7 +224,7 @@ func resolved(image string, digest any) (byDigest, tag string) {
 }
 
 // liveArtifact returns the artifact that an environment is running, or "".
-func (w *world) deployed(name string) string {
+func (w *simulation) liveArtifact(name string) string {
 	if e := w.environment(name); e != nil && e.Deployed != nil {
 		return e.Deployed.Artifact
 	}
@@ -230,11 +232,11 @@ func (w *world) deployed(name string) string {
 }
 
 // path returns the task's path relative to the main run.
-func (t *attempt) path() string { return t.run.path + t.task.State }
+func (t *taskAttempt) path() string { return t.run.pathPrefix + t.task.State }
 
 // placeholderValue returns a value of type t for an output or input that the
 // scenario does not set.
-func plausible(path, name string, t workflows.Type, with map[string]any) any {
+func placeholderValue(path, name string, t workflows.Type, with map[string]any) any {
 	if v, ok := with[name]; ok {
 		if same, err := t.Conform(v); err == nil {
 			return same
@@ -251,7 +253,7 @@ func plausible(path, name string, t workflows.Type, with map[string]any) any {
 	case "duration":
 		return "0s"
 	case "timestamp":
-		return firstMonday.Format(time.RFC3339)
+		return defaultStartTime.Format(time.RFC3339)
 	case "list":
 		return []any{}
 	case "map":

@@ -23,7 +23,7 @@ func randomBytes(n int) []byte {
 
 func TestArtifacts_RoundTrip(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	a := dial(t, in.worker).Artifacts()
 	for _, size := range []int{0, 1, artifactChunk, artifactChunk + 1, 20*artifactChunk + 7} {
 		want := randomBytes(size)
@@ -64,7 +64,7 @@ func readInParts(t *testing.T, a *Artifacts, digest string, size uint64) (conten
 }
 
 func TestArtifactIsStoredOnce(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	a := dial(t, in.worker).Artifacts()
 	js, _ := jetstream.New(in.work)
 	count := func() uint64 {
@@ -85,7 +85,7 @@ func TestArtifactIsStoredOnce(t *testing.T) {
 }
 
 func TestArtifacts_ReadableAsObjectStore(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	want := randomBytes(3*artifactChunk + 5)
 	digest, _, err := dial(t, in.worker).Artifacts().Put(timeoutContext(t), "app.tar", bytes.NewReader(want))
 	if err != nil {
@@ -111,7 +111,7 @@ func TestArtifacts_ReadableAsObjectStore(t *testing.T) {
 }
 
 func TestMissingAndDamagedArtifactsAreErrors(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	a := dial(t, in.worker).Artifacts()
 	none := "sha256:" + strings.Repeat("0", 64)
 	if err := a.Get(timeoutContext(t), none, &bytes.Buffer{}); !errors.Is(err, ErrNoArtifact) {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestConnect_ErrorMessages(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -46,8 +46,8 @@ func TestConnect_ErrorMessages(t *testing.T) {
 }
 
 func TestConnectWaitsForTheServer(t *testing.T) {
-	in := start(t)
-	in.down()
+	in := startInstallation(t)
+	in.stopServer()
 	done := make(chan error, 1)
 	go func() {
 		conn, err := Connect(timeoutContext(t), in.bot, Wait())
@@ -56,7 +56,7 @@ func TestConnectWaitsForTheServer(t *testing.T) {
 		}
 		done <- err
 	}()
-	if err := in.up(); err != nil {
+	if err := in.startServer(); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-done; err != nil {
@@ -70,7 +70,7 @@ func TestConnectWaitsForTheServer(t *testing.T) {
 }
 
 func TestConnectInProcess(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	c := *in.bot
 	c.URL = ""
 	if conn := dial(t, &c, InProcess(in.server), WithRole("demo")); !conn.Connected() {

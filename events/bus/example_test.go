@@ -19,12 +19,12 @@ func demo() (*installation, func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	in, err := serve(dir)
+	in, err := newInstallation(dir)
 	if err != nil {
 		log.Fatal(err)
 	}
 	return in, func() {
-		in.down()
+		in.stopServer()
 		os.RemoveAll(dir)
 	}
 }

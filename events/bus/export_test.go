@@ -28,7 +28,7 @@ func ServeBot(decide func(events.Decide) events.Answer) (bot *Credential, end fu
 		if err := in.publishApprovalNotice(); err != nil {
 			return events.Answer{Status: events.StatusError, Reason: err.Error()}
 		}
-		return result(events.EventPage{}) // start the bot's cursor before the notification
+		return appliedAnswer(events.EventPage{}) // start the bot's cursor before the notification
 	})
 	respond(events.VerbDecide, func(m *nats.Msg) events.Answer {
 		var d events.Decide

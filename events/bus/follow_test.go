@@ -43,7 +43,7 @@ func newFakeEventEngine(t *testing.T, in *installation) *fakeEventEngine {
 		if err != nil {
 			return events.Answer{Status: events.StatusBusy, Reason: err.Error()}
 		}
-		return result(page)
+		return appliedAnswer(page)
 	})
 	return r
 }
@@ -107,7 +107,7 @@ type eventCollector struct {
 	done   chan error
 }
 
-func follow(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *eventCollector {
+func startFollower(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *eventCollector {
 	t.Helper()
 	f := &eventCollector{done: make(chan error, 1)}
 	o.OnCursor = func(c uint64) {
@@ -131,16 +131,16 @@ func follow(t *testing.T, conn *Conn, o FollowOptions, each func(id string)) *ev
 	return f
 }
 
-func (f *eventCollector) got() []string {
+func (f *eventCollector) receivedIDs() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.ids)
 }
 
-func (f *eventCollector) want(t *testing.T, ids ...string) {
+func (f *eventCollector) waitForIDs(t *testing.T, ids ...string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("events %v arrive", ids), func() bool { return len(f.got()) >= len(ids) })
-	if got := f.got(); !slices.Equal(got, ids) {
+	eventually(t, fmt.Sprintf("events %v arrive", ids), func() bool { return len(f.receivedIDs()) >= len(ids) })
+	if got := f.receivedIDs(); !slices.Equal(got, ids) {
 		t.Fatalf("got %v, want %v", got, ids)
 	}
 }
@@ -156,34 +156,34 @@ func (r *fakeEventEngine) waitForFollower(t *testing.T) {
 }
 
 func TestFollow_DeliversOnlyNewEvents(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	r.emit(t, "before", events.RunStarted, "r1")
-	f := follow(t, dial(t, in.bot), FollowOptions{}, nil)
+	f := startFollower(t, dial(t, in.bot), FollowOptions{}, nil)
 	r.waitForFollower(t)
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "b", events.RunFinished, "r1")
-	f.want(t, "a", "b")
+	f.waitForIDs(t, "a", "b")
 	eventually(t, "the cursor is told", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.cursor == 3 })
 }
 
 func TestFollow_ResumesFromCursor(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	for i := range 5 {
 		r.emit(t, fmt.Sprint(i+1), events.RunStarted, "r1")
 	}
-	f := follow(t, dial(t, in.bot), FollowOptions{After: 2}, nil)
-	f.want(t, "3", "4", "5")
+	f := startFollower(t, dial(t, in.bot), FollowOptions{After: 2}, nil)
+	f.waitForIDs(t, "3", "4", "5")
 	r.emit(t, "6", events.RunStarted, "r1")
-	f.want(t, "3", "4", "5", "6")
+	f.waitForIDs(t, "3", "4", "5", "6")
 }
 
 func TestFollow_NoGapsAfterReconnect(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	conn := dial(t, in.bot)
-	f := follow(t, conn, FollowOptions{}, nil)
+	f := startFollower(t, conn, FollowOptions{}, nil)
 	r.waitForFollower(t)
 	var want []string
 	for i := range 60 {
@@ -196,31 +196,31 @@ func TestFollow_NoGapsAfterReconnect(t *testing.T) {
 		r.emit(t, id, events.RunStarted, "r1")
 		want = append(want, id)
 	}
-	f.want(t, want...)
+	f.waitForIDs(t, want...)
 }
 
 func TestFollow_NoGapsAfterServerRestart(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
-	f := follow(t, dial(t, in.bot), FollowOptions{}, nil)
+	f := startFollower(t, dial(t, in.bot), FollowOptions{}, nil)
 	r.waitForFollower(t)
 	r.emit(t, "a", events.RunStarted, "r1")
-	f.want(t, "a")
-	in.down()
-	if err := in.up(); err != nil {
+	f.waitForIDs(t, "a")
+	in.stopServer()
+	if err := in.startServer(); err != nil {
 		t.Fatal(err)
 	}
 	r.emit(t, "b", events.RunStarted, "r1")
-	f.want(t, "a", "b")
+	f.waitForIDs(t, "a", "b")
 }
 
 func TestFollow_NoGapsWithSlowCallback(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	blocked, once := make(chan struct{}), sync.Once{}
-	f := follow(t, dial(t, in.bot), FollowOptions{}, func(string) { <-blocked })
+	f := startFollower(t, dial(t, in.bot), FollowOptions{}, func(string) { <-blocked })
 	r.waitForFollower(t)
 	body := func(i int) []byte {
 		p, _ := json.Marshal(events.Event{ID: fmt.Sprint(i), Source: "penstock", Type: events.RunStarted})
@@ -239,28 +239,28 @@ func TestFollow_NoGapsWithSlowCallback(t *testing.T) {
 	for i := range n {
 		want = append(want, fmt.Sprint(i))
 	}
-	f.want(t, want...)
+	f.waitForIDs(t, want...)
 }
 
 func TestFollow_FiltersAndDeduplicates(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	conn := dial(t, in.bot)
-	f := follow(t, conn, FollowOptions{Types: []string{"run.*"}, Run: "r1", Workflow: "release", Environment: "prod"}, nil)
-	g := follow(t, conn, FollowOptions{Environment: "staging"}, nil)
+	f := startFollower(t, conn, FollowOptions{Types: []string{"run.*"}, Run: "r1", Workflow: "release", Environment: "prod"}, nil)
+	g := startFollower(t, conn, FollowOptions{Environment: "staging"}, nil)
 	eventually(t, "both begin", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return r.requests >= 2 })
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "x", events.StateEntered, "r1")
 	r.emit(t, "y", events.RunStarted, "r2")
 	r.emit(t, "a", events.RunStarted, "r1") // stored twice after a crash of the engine
 	r.emit(t, "b", events.RunFinished, "r1")
-	f.want(t, "a", "b")
+	f.waitForIDs(t, "a", "b")
 	eventually(t, "the other one has passed over all", func() bool { g.mu.Lock(); defer g.mu.Unlock(); return g.cursor == 5 })
-	g.want(t)
+	g.waitForIDs(t)
 }
 
 func TestFollow_ReturnsCallbackError(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	r := newFakeEventEngine(t, in)
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "b", events.RunStarted, "r1")

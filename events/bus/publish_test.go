@@ -13,7 +13,7 @@ import (
 )
 
 func TestPublish_StoresEventUnchanged(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.ci)
 	e := &events.Event{ID: "1", Source: "ci/checkout", Type: "org.example.built", Subject: "main", Data: []byte(`{"commit":"abc"}`)}
 	for range 2 { // publishing twice is harmless
@@ -32,7 +32,7 @@ func TestPublish_StoresEventUnchanged(t *testing.T) {
 }
 
 func TestPublish_RejectsInvalidOrDeniedEvents(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.ci)
 	for name, c := range map[string]struct {
 		event events.Event
@@ -58,7 +58,7 @@ func TestPublish_RejectsInvalidOrDeniedEvents(t *testing.T) {
 
 func TestPublish_StoreFull(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.ci)
 	for i := range 100 {
 		err := conn.Publish(timeoutContext(t), &events.Event{ID: fmt.Sprint(i), Type: "x", Data: fmt.Appendf(nil, "%q", strings.Repeat("x", 200<<10))})
@@ -75,7 +75,7 @@ func TestPublish_StoreFull(t *testing.T) {
 }
 
 func TestUsersPublishThroughTheEngine(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	got := make(chan *events.Event, 1)
 	in.handleRequests(t, "penstock.api.u.bot.event.publish", func(m *nats.Msg) events.Answer {
 		e, err := events.Parse(map[string][]string{"Content-Type": {events.ContentType}}, m.Data)

@@ -14,7 +14,7 @@ import (
 )
 
 func TestRequest_RetriesUntilEngineResponds(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.bot)
 	var info events.ServerInfo
 	done := make(chan error, 1)
@@ -27,7 +27,7 @@ func TestRequest_RetriesUntilEngineResponds(t *testing.T) {
 		if calls.Add(1) < 3 {
 			return events.Answer{Status: events.StatusBusy, RetryAfter: 1}
 		}
-		return result(events.ServerInfo{Version: "9"})
+		return appliedAnswer(events.ServerInfo{Version: "9"})
 	})
 	if err := <-done; err != nil || info.Version != "9" || calls.Load() != 3 {
 		t.Fatalf("got %v, version %q after %d calls", err, info.Version, calls.Load())
@@ -38,7 +38,7 @@ func TestRequest_RetriesUntilEngineResponds(t *testing.T) {
 // are resent before the attempt times out.
 func TestRequest_ResentWhenEngineStalls(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	var copies atomic.Int32
 	sub, err := in.engine.Subscribe("penstock.api.>", func(m *nats.Msg) {
 		if copies.Add(1) == 2 {
@@ -62,16 +62,16 @@ func TestRequest_ResentWhenEngineStalls(t *testing.T) {
 
 func TestRequestSurvivesARestartOfTheServer(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.bot)
-	in.handleRequests(t, "penstock.api.u.bot.>", func(*nats.Msg) events.Answer { return result(events.ServerInfo{Version: "9"}) })
-	in.down()
+	in.handleRequests(t, "penstock.api.u.bot.>", func(*nats.Msg) events.Answer { return appliedAnswer(events.ServerInfo{Version: "9"}) })
+	in.stopServer()
 	done := make(chan error, 1)
 	go func() {
 		_, err := conn.Request(timeoutContext(t), events.VerbServer, nil, nil)
 		done <- err
 	}()
-	if err := in.up(); err != nil {
+	if err := in.startServer(); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-done; err != nil {
@@ -80,7 +80,7 @@ func TestRequestSurvivesARestartOfTheServer(t *testing.T) {
 }
 
 func TestRequest_SubjectPerPrincipalKind(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	var last atomic.Value
 	in.handleRequests(t, "penstock.api.>", func(m *nats.Msg) events.Answer {
 		last.Store(m.Subject)
@@ -111,7 +111,7 @@ func TestRequest_SubjectPerPrincipalKind(t *testing.T) {
 }
 
 func TestRequest_RefusalIncludesReason(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.bot)
 	for _, status := range []string{events.StatusRefused, events.StatusStale, events.StatusError} {
 		in.handleRequests(t, "penstock.api.u.bot."+status, func(*nats.Msg) events.Answer {
@@ -126,7 +126,7 @@ func TestRequest_RefusalIncludesReason(t *testing.T) {
 }
 
 func TestRequest_FailsFastWhenDenied(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	pretender := *in.bot
 	pretender.Kind = KindAdmin // the server still treats it as a regular user
 	_, err := dial(t, &pretender).Request(timeoutContext(t), events.VerbAuthAdd, nil, nil)
@@ -138,7 +138,7 @@ func TestRequest_FailsFastWhenDenied(t *testing.T) {
 
 func TestRequest_TimeoutIncludesReason(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.bot)
 	in.handleRequests(t, "penstock.api.u.bot.busy", func(*nats.Msg) events.Answer {
 		return events.Answer{Status: events.StatusBusy, Reason: "too many runs"}
@@ -157,7 +157,7 @@ func TestRequest_TimeoutIncludesReason(t *testing.T) {
 }
 
 func TestTry_ReturnsResponseUnchanged(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.bot)
 	if _, err := conn.Try(timeoutContext(t), events.VerbServer, nil); !errors.Is(err, nats.ErrNoResponders) || !strings.Contains(err.Error(), "no engine is connected") {
 		t.Errorf("without an engine: %v", err)

@@ -32,17 +32,17 @@ type installation struct {
 	bot, admin, ci, worker    *Credential
 }
 
-func password(who string) string { return "p" + strings.ToLower(who) + "-secret" }
+func passwordFor(who string) string { return "p" + strings.ToLower(who) + "-secret" }
 
 // envMu is held while the configuration reads environment variables, which all tests share.
 var envMu sync.Mutex
 
 // newInstallation starts a server with deployments/nats.conf that stores its data in
 // dir.
-func serve(dir string) (*installation, error) {
+func newInstallation(dir string) (*installation, error) {
 	envMu.Lock()
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
-		os.Setenv("PENSTOCK_"+who+"_PASSWORD", password(who))
+		os.Setenv("PENSTOCK_"+who+"_PASSWORD", passwordFor(who))
 	}
 	os.Setenv("PENSTOCK_SERVER_NAME", "one")
 	os.Setenv("PENSTOCK_STORE_DIR", dir)
@@ -53,14 +53,14 @@ func serve(dir string) (*installation, error) {
 	}
 	o.Host, o.Port, o.NoSigs, o.NoLog, o.SyncAlways = "127.0.0.1", server.RANDOM_PORT, true, true, false
 	in := &installation{options: o}
-	if err := in.up(); err != nil {
+	if err := in.startServer(); err != nil {
 		return nil, err
 	}
-	return in, in.prepare()
+	return in, in.setUpClientsAndStreams()
 }
 
 // startServer starts the server, reusing its previous port on a restart.
-func (in *installation) up() (err error) {
+func (in *installation) startServer() (err error) {
 	if in.server, err = server.NewServer(in.options); err != nil {
 		return err
 	}
@@ -72,20 +72,20 @@ func (in *installation) up() (err error) {
 	return nil
 }
 
-func (in *installation) down() {
+func (in *installation) stopServer() {
 	in.server.Shutdown()
 	in.server.WaitForShutdown()
 }
 
-func (in *installation) prepare() (err error) {
+func (in *installation) setUpClientsAndStreams() (err error) {
 	url := in.server.ClientURL()
 	for user, nc := range map[string]**nats.Conn{"engine": &in.engine, "engine-work": &in.work, "engine-notify": &in.notify, "engine-ext": &in.ext} {
-		if *nc, err = nats.Connect(url, nats.UserInfo(user, password("ENGINE")), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond)); err != nil {
+		if *nc, err = nats.Connect(url, nats.UserInfo(user, passwordFor("ENGINE")), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond)); err != nil {
 			return err
 		}
 	}
 	cred := func(kind, name, who string) *Credential {
-		return &Credential{URL: url, User: name, Password: password(who), Kind: kind, Name: name}
+		return &Credential{URL: url, User: name, Password: passwordFor(who), Kind: kind, Name: name}
 	}
 	in.bot, in.admin = cred(KindUser, "bot", "BOT"), cred(KindAdmin, "admin", "ADMIN")
 	in.ci, in.worker = cred(KindPublisher, "ci", "PUBLISHER"), cred(KindWorker, "worker", "WORKER")
@@ -127,9 +127,9 @@ func (in *installation) makeStreams() error {
 	return err
 }
 
-func start(t *testing.T) *installation {
+func startInstallation(t *testing.T) *installation {
 	t.Helper()
-	in, err := serve(t.TempDir())
+	in, err := newInstallation(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func start(t *testing.T) *installation {
 		for _, nc := range []*nats.Conn{in.engine, in.work, in.notify, in.ext} {
 			nc.Close()
 		}
-		in.down()
+		in.stopServer()
 	})
 	return in
 }
@@ -168,7 +168,7 @@ func (in *installation) handleRequests(t *testing.T, subject string, fn func(m *
 	}
 }
 
-func result(v any) events.Answer {
+func appliedAnswer(v any) events.Answer {
 	p, _ := json.Marshal(v)
 	return events.Answer{Status: events.StatusApplied, Result: p}
 }

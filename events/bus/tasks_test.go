@@ -44,7 +44,7 @@ func buildTask(id string) events.Task {
 
 func TestFetch_AckAndNak(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	const to = int64(20261218153012345)
 	one := buildTask("1")
 	one.With = map[string]any{"to": to}
@@ -81,7 +81,7 @@ func TestFetch_AckAndNak(t *testing.T) {
 // A pending fetch is lost with its connection. If Fetch kept waiting on it, new tasks
 // would sit in the queue.
 func TestFetch_RecoversAfterReconnect(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	c := dial(t, in.worker)
 	s := c.Tasks("", "build")
 	consumer, err := s.lookupConsumer(timeoutContext(t))
@@ -122,7 +122,7 @@ func TestFetch_RecoversAfterReconnect(t *testing.T) {
 }
 
 func TestFetch_SkipsUntrustedTasks(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	_, foreign, _ := ed25519.GenerateKey(nil)
 	other := buildTask("other kind")
 	other.Kind = "deploy" // signed, but put on another kind's subject
@@ -159,7 +159,7 @@ func TestFetch_SkipsUntrustedTasks(t *testing.T) {
 }
 
 func TestFetch_Errors(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	conn := dial(t, in.worker)
 	if _, err := conn.Tasks("", "scan").Fetch(timeoutContext(t), 1, time.Millisecond); !errors.Is(err, ErrNoTasks) {
 		t.Errorf("no consumer: got %v", err)
@@ -176,7 +176,7 @@ func TestFetch_Errors(t *testing.T) {
 }
 
 func TestOutput_CloseFlushesAllChunks(t *testing.T) {
-	in := start(t)
+	in := startInstallation(t)
 	w := dial(t, in.worker).Output("r1", "verify.test", "1")
 	const n = 500
 	for i := range n {
@@ -202,18 +202,18 @@ func TestOutput_CloseFlushesAllChunks(t *testing.T) {
 
 func TestOutputSurvivesARestartOfTheServer(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	w := dial(t, in.worker).Output("r1", "build", "1")
 	if err := w.Write(events.Chunk{Seq: 1}); err != nil {
 		t.Fatal(err)
 	}
-	in.down()
+	in.stopServer()
 	for i := range 10 {
 		if err := w.Write(events.Chunk{Seq: int64(i + 2)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := in.up(); err != nil {
+	if err := in.startServer(); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Close(timeoutContext(t)); err != nil {
@@ -228,7 +228,7 @@ func TestOutputSurvivesARestartOfTheServer(t *testing.T) {
 
 func TestOutput_ReportsDeniedPublish(t *testing.T) {
 	t.Parallel()
-	in := start(t)
+	in := startInstallation(t)
 	w := dial(t, in.bot).Output("r1", "build", "1")
 	_ = w.Write(events.Chunk{Seq: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

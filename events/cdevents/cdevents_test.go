@@ -60,16 +60,16 @@ func schemas(t *testing.T) map[string]*jsonschema.Schema {
 	return all
 }
 
-var at = time.Date(2026, 11, 23, 15, 15, 38, 0, time.UTC)
+var eventTime = time.Date(2026, 11, 23, 15, 15, 38, 0, time.UTC)
 
-func event(t *testing.T, typ string, h events.Happening) *events.Event {
+func newEvent(t *testing.T, typ string, h events.Happening) *events.Event {
 	t.Helper()
 	h.Run, h.Workflow = "3j4qym5tgsvnv6bk", "release"
 	data, err := json.Marshal(h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &events.Event{ID: "e1", Source: "/penstock/run/3j4qym5tgsvnv6bk", Type: typ, Subject: h.Run, Time: at, Data: data}
+	return &events.Event{ID: "e1", Source: "/penstock/run/3j4qym5tgsvnv6bk", Type: typ, Subject: h.Run, Time: eventTime, Data: data}
 }
 
 const digest = "sha256:2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
@@ -103,7 +103,7 @@ func TestFrom_ProducesValidCDEvents(t *testing.T) {
 	} {
 		var types []string
 		last := ""
-		for _, e := range cdevents.From(event(t, c.typ, c.h), "https://cd.acme.example/") {
+		for _, e := range cdevents.From(newEvent(t, c.typ, c.h), "https://cd.acme.example/") {
 			if err := e.Validate(); err != nil {
 				t.Error(err)
 			}
@@ -134,15 +134,15 @@ func TestFrom_ProducesValidCDEvents(t *testing.T) {
 // A short task's start is emitted when it finishes, and may duplicate an earlier start event.
 func TestFrom_StartEventIDIsStable(t *testing.T) {
 	h := events.Happening{State: "build", Kind: "build", Attempt: 1, Worker: "w"}
-	first := cdevents.From(event(t, events.TaskStarted, h), "")
+	first := cdevents.From(newEvent(t, events.TaskStarted, h), "")
 	h.DurationMs = 2000
-	again := cdevents.From(event(t, events.TaskFinished, h), "")
+	again := cdevents.From(newEvent(t, events.TaskFinished, h), "")
 	for i, e := range first {
 		if again[i].ID != e.ID || again[i].Type != e.Type {
 			t.Errorf("it is told as %s, and again as %s", e.ID, again[i].ID)
 		}
 	}
-	if took := at.Sub(again[0].Time); took != 2*time.Second {
+	if took := eventTime.Sub(again[0].Time); took != 2*time.Second {
 		t.Errorf("it began %v before its end", took)
 	}
 }

@@ -30,7 +30,7 @@ func staticToken(token string) func() (string, error) {
 }
 
 // startFakeProvider starts a fake Git provider and returns its URL.
-func serve(t *testing.T, h http.HandlerFunc) string {
+func startFakeProvider(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	s := httptest.NewServer(h)
 	t.Cleanup(s.Close)
@@ -70,7 +70,7 @@ func TestNew_DerivesAPIRootFromWebURL(t *testing.T) {
 
 func TestDo_AuthHeaderPerProvider(t *testing.T) {
 	var got http.Header
-	address := serve(t, func(_ http.ResponseWriter, r *http.Request) { got = r.Header })
+	address := startFakeProvider(t, func(_ http.ResponseWriter, r *http.Request) { got = r.Header })
 	for _, c := range []struct{ kind, token, header, value string }{
 		{forgeapi.GitHub, "ghp_1", "Authorization", "Bearer ghp_1"},
 		{forgeapi.GitLab, "glpat-1", "PRIVATE-TOKEN", "glpat-1"},
@@ -86,7 +86,7 @@ func TestDo_AuthHeaderPerProvider(t *testing.T) {
 
 func TestDo_ReloadsRotatedToken(t *testing.T) {
 	token := "old"
-	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	address := startFakeProvider(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer new" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
@@ -134,7 +134,7 @@ func TestDo_ClassifiesErrors(t *testing.T) {
 		{forgeapi.Bitbucket, 401, nil, `{"errors":[{"context":null,"message":"Authentication failed for ghp_1","exceptionName":"x"}]}`, true, 0, "Authentication failed for [token]"},
 		{forgeapi.Bitbucket, 500, nil, ``, false, 0, "500 Internal Server Error"},
 	} {
-		address := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		address := startFakeProvider(t, func(w http.ResponseWriter, _ *http.Request) {
 			for k, v := range c.header {
 				w.Header().Set(k, v)
 			}
@@ -158,9 +158,9 @@ func TestDo_ClassifiesErrors(t *testing.T) {
 }
 
 func TestDo_RedirectKeepsMethodAndBody(t *testing.T) {
-	stranger := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("a stranger got %s", r.Header) })
+	stranger := startFakeProvider(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("a stranger got %s", r.Header) })
 	var got string
-	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	address := startFakeProvider(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		switch r.URL.Path {
 		case "/api/v3/repos/acme/old":
@@ -182,7 +182,7 @@ func TestDo_RedirectKeepsMethodAndBody(t *testing.T) {
 }
 
 func TestPagination(t *testing.T) {
-	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	address := startFakeProvider(t, func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		switch r.URL.Path + " " + q.Get("page") + q.Get("start") {
 		case "/api/v3/list ", "/api/v4/list ", "/api/v1/list ":
@@ -210,10 +210,10 @@ func TestPagination(t *testing.T) {
 		"per_page=100": newClient(t, forgeapi.GitHub, address, "t"), "per_page=100 ": newClient(t, forgeapi.GitLab, address, "t"),
 		"limit=50": newClient(t, forgeapi.Gitea, address, "t"), "limit=100": newClient(t, forgeapi.Bitbucket, address, "t"), "pagelen=50": cloud,
 	} {
-		read := func(path string, most int) (all []string) {
+		read := func(path string, limit int) (all []string) {
 			if err := c.Pages(t.Context(), path, func(item json.RawMessage) (bool, error) {
 				all = append(all, strings.Trim(string(item), `"`))
-				return len(all) < most, nil
+				return len(all) < limit, nil
 			}); err != nil {
 				t.Errorf("%s: %v", c.Root(), err)
 			}

@@ -23,7 +23,7 @@ type fakeProvider struct {
 	graphQLError                   string // error for GitHub's GraphQL API to return
 }
 
-func (d *fakeProvider) merge() {
+func (d *fakeProvider) autoMergeIfReady() {
 	if d.autoMerge && d.ready {
 		d.state = "merged"
 	}
@@ -85,14 +85,14 @@ func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*
 		d.open(in, "title", "body", fmt.Sprint(in["head"]), fmt.Sprint(in["base"]))
 		return 201, pull()
 	})
-	handle("GET "+root+"/pulls/7", func(*http.Request, fields) (int, any) { d.merge(); return 200, pull() })
+	handle("GET "+root+"/pulls/7", func(*http.Request, fields) (int, any) { d.autoMergeIfReady(); return 200, pull() })
 	handle("PATCH "+root+"/pulls/7", func(_ *http.Request, in fields) (int, any) {
 		d.state = fmt.Sprint(in["state"])
 		return 200, pull()
 	})
 }
 
-var forges = map[string]struct {
+var providers = map[string]struct {
 	kind   string
 	api    string // API path, if it cannot be derived from the URL
 	routes func(d *fakeProvider, handle func(string, func(*http.Request, fields) (int, any)))
@@ -153,7 +153,7 @@ var forges = map[string]struct {
 			d.open(in, "title", "description", fmt.Sprint(in["source_branch"]), fmt.Sprint(in["target_branch"]))
 			return 201, request()
 		})
-		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { d.merge(); return 200, request() })
+		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { d.autoMergeIfReady(); return 200, request() })
 		handle("PUT "+root+"/7", func(_ *http.Request, in fields) (int, any) {
 			if in["state_event"] == "close" {
 				d.state = "closed"
@@ -206,7 +206,7 @@ var forges = map[string]struct {
 			d.open(in, "title", "description", branch(in["fromRef"]), branch(in["toRef"]))
 			return 201, request()
 		})
-		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { d.merge(); return 200, request() })
+		handle("GET "+root+"/7", func(*http.Request, fields) (int, any) { d.autoMergeIfReady(); return 200, request() })
 		handle("POST "+root+"/7/decline", func(r *http.Request, _ fields) (int, any) { return changes(r, func() { d.state = "closed" }) })
 		handle("POST "+root+"/7/merge", func(r *http.Request, in fields) (int, any) {
 			return changes(r, func() { d.autoMerge = in["autoMerge"] == true })
@@ -215,7 +215,7 @@ var forges = map[string]struct {
 }
 
 func TestMergeRequest_Lifecycle(t *testing.T) {
-	for name, f := range forges {
+	for name, f := range providers {
 		t.Run(name, func(t *testing.T) {
 			d, address := newFakeProvider(t, f.routes)
 			o := forgeapi.Options{Name: name, Kind: f.kind, URL: address, Token: staticToken("t")}
@@ -275,7 +275,7 @@ func TestMergeRequest_Lifecycle(t *testing.T) {
 }
 
 func TestMergeWhenReady_ReportsGitHubError(t *testing.T) {
-	d, address := newFakeProvider(t, forges["GitHub"].routes)
+	d, address := newFakeProvider(t, providers["GitHub"].routes)
 	d.state, d.graphQLError = "open", "Auto merge is not allowed for this repository"
 	requests := newClient(t, forgeapi.GitHub, address, "t").MergeRequests("acme/clusters")
 	r, err := requests.Get(t.Context(), 7)

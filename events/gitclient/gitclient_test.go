@@ -133,7 +133,7 @@ func TestRun_CancelKillsChildProcesses(t *testing.T) {
 		ended <- gitclient.New(ctx, t.TempDir(), "file").Run(ctx, gitclient.Command{Dir: t.TempDir(),
 			Args: []string{"-c", "alias.wait=!sleep 600 & echo $! > '" + file + "'; wait", "wait"}})
 	}()
-	for len(read(file)) == 0 {
+	for len(readFileOrEmpty(file)) == 0 {
 		time.Sleep(5 * time.Millisecond)
 	}
 	reason := errors.New("enough")
@@ -141,12 +141,12 @@ func TestRun_CancelKillsChildProcesses(t *testing.T) {
 	if err := <-ended; !errors.Is(err, reason) {
 		t.Errorf("got %v", err)
 	}
-	for stat := filepath.Join("/proc", strings.TrimSpace(read(file)), "stat"); strings.Contains(read(stat), ") S"); {
+	for stat := filepath.Join("/proc", strings.TrimSpace(readFileOrEmpty(file)), "stat"); strings.Contains(readFileOrEmpty(stat), ") S"); {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-func read(path string) string {
+func readFileOrEmpty(path string) string {
 	text, _ := os.ReadFile(path) // the file may not exist
 	return string(text)
 }

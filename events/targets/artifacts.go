@@ -6,27 +6,27 @@ import (
 	"strings"
 )
 
-// NamedArtifacts explains why a target with some settings cannot deploy artifacts
-// with these names together, and what to write instead. Both results are empty if
-// it can, and for an unknown kind.
+// NamedArtifacts explains why a target with the given settings cannot deploy
+// artifacts with these names together, and suggests a fix. Both results are empty if
+// it can, or if the kind is unknown.
 func NamedArtifacts(kind string, settings map[string]any, names []string) (why, hint string) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	all := strings.Join(names, ", ")
 	switch {
 	case kind == "command":
 		return variableConflict(names)
-	case kind == "git" && given(settings, "artifacts"):
+	case kind == "git" && hasSetting(settings, "artifacts"):
 		if name := firstUnlisted(settings["artifacts"], names); name != "" {
 			return fmt.Sprintf("the git target has no location for artifact %s", name), fmt.Sprintf("add %s under artifacts in the target", name)
 		}
-	case kind == "docker" && given(settings, "compose") && given(settings, "services"):
+	case kind == "docker" && hasSetting(settings, "compose") && hasSetting(settings, "services"):
 		if name := firstUnlisted(settings["services"], names); name != "" {
 			return fmt.Sprintf("the docker target has no Compose service for artifact %s", name), fmt.Sprintf("add %s under services in the target", name)
 		}
 	case len(names) < 2:
 	case kind == "git":
 		return fmt.Sprintf("the git target sets one value, but there are %d artifacts (%s)", len(names), all), "list each name and its location under artifacts in the target"
-	case kind == "docker" && given(settings, "compose"):
+	case kind == "docker" && hasSetting(settings, "compose"):
 		return fmt.Sprintf("the docker target deploys one Compose service, but there are %d artifacts (%s)", len(names), all), "map each name to its service under services in the target"
 	case kind == "local", kind == "docker":
 		return fmt.Sprintf("the %s target runs one artifact, but there are %d (%s)", kind, len(names), all), "use one environment for each artifact, or the docker target with compose"
@@ -73,9 +73,9 @@ func SingleArtifact(kind string, settings map[string]any) bool {
 	case "local", "kubernetes":
 		return true
 	case "docker":
-		return !given(settings, "services")
+		return !hasSetting(settings, "services")
 	case "git": // without at, each image has its own value in the file
-		return given(settings, "at") && !given(settings, "artifacts")
+		return hasSetting(settings, "at") && !hasSetting(settings, "artifacts")
 	}
 	return false
 }

@@ -7,11 +7,11 @@ func RollbackStrategy(kind string, settings map[string]any, original string) str
 	switch {
 	case original == "recreate": // two versions may not be able to run together
 		return original
-	case kind == "git", kind == "docker" && given(settings, "compose"):
+	case kind == "git", kind == "docker" && hasSetting(settings, "compose"):
 		return "recreate" // their only strategy
 	case kind == "local", kind == "docker":
 		return "blue-green" // rolling would keep traffic on the bad version until its last instance is replaced
-	case kind == "command" && original == "canary" && !given(settings, "shift"):
+	case kind == "command" && original == "canary" && !hasSetting(settings, "shift"):
 		return "blue-green" // the target has lost shift; recreate would ask the tool for downtime
 	}
 	// A command may not know another strategy. On kubernetes, blue-green needs a

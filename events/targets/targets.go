@@ -1,29 +1,29 @@
-// Package targets says what each kind of target can do. Definitions are checked by
-// it, and workers refuse by it what nobody has checked.
+// Package targets describes the capabilities of each kind of target. It is used to
+// validate definitions, and by workers to reject tasks that were not validated.
 package targets
 
 import "fmt"
 
-// Strategy says why a target with some settings is not deployed to by a strategy,
-// and what to write instead. Both are empty where it is, and for a kind that is
-// not known.
+// Strategy explains why a target with the given settings does not support a
+// strategy, and suggests a fix. Both results are empty if it does, or if the kind is
+// unknown.
 func Strategy(kind string, settings map[string]any, strategy string) (why, hint string) {
 	switch {
 	case kind == "git" && strategy != "recreate":
-		return notPossible("the environment replaces instances on its own", strategy), "set strategy: recreate"
-	case kind == "docker" && given(settings, "compose") && strategy != "recreate":
-		return notPossible("docker compose replaces the containers of a service", strategy), "set strategy: recreate, or deploy the image without compose"
-	case kind == "command" && !given(settings, "shift") && strategy == "canary":
+		return unsupportedStrategyText("the environment replaces instances on its own", strategy), "set strategy: recreate"
+	case kind == "docker" && hasSetting(settings, "compose") && strategy != "recreate":
+		return unsupportedStrategyText("docker compose replaces the containers of a service", strategy), "set strategy: recreate, or deploy the image without compose"
+	case kind == "command" && !hasSetting(settings, "shift") && strategy == "canary":
 		return "a canary requires the shift command, which splits the traffic", "add it, or choose another strategy"
 	}
 	return "", ""
 }
 
-func notPossible(reason, strategy string) string {
+func unsupportedStrategyText(reason, strategy string) string {
 	return fmt.Sprintf("%s, so the %s strategy is not supported", reason, strategy)
 }
 
-// Metric does the same for a provider of the metrics of a canary.
+// Metric is like Strategy, but checks a provider of canary metrics.
 func Metric(kind, provider string) (why, hint string) {
 	if (kind == "command" || kind == "kubernetes") && (provider == "router" || provider == "log") {
 		return fmt.Sprintf("the %s target does not use Penstock's router or collect application output", kind), "use another provider: prometheus, http or command"
@@ -31,7 +31,7 @@ func Metric(kind, provider string) (why, hint string) {
 	return "", ""
 }
 
-// Output does the same for what applications print.
+// Output is like Strategy, but checks whether workers can read application logs.
 func Output(kind string) (why, hint string) {
 	switch kind {
 	case "local", "docker":
@@ -44,7 +44,7 @@ func Output(kind string) (why, hint string) {
 	return fmt.Sprintf("workers cannot read application output on the %s target", kind), hint
 }
 
-func given(settings map[string]any, key string) bool {
+func hasSetting(settings map[string]any, key string) bool {
 	switch v := settings[key].(type) {
 	case nil:
 		return false

@@ -35,7 +35,7 @@ type Cluster struct {
 	Limited    string // the same for the user "penstock", who has only what RBAC grants
 
 	t     testing.TB
-	plane *plane
+	plane *controlPlane
 }
 
 // New creates a namespace for a test. The first call starts the control plane, which
@@ -44,7 +44,7 @@ type Cluster struct {
 func New(t testing.TB) *Cluster {
 	t.Helper()
 	Programs(t)
-	p, err := start()
+	p, err := sharedControlPlane()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,14 +52,14 @@ func New(t testing.TB) *Cluster {
 	dir := t.TempDir()
 	c.Kubeconfig, c.Limited = filepath.Join(dir, "admin.kubeconfig"), filepath.Join(dir, "penstock.kubeconfig")
 	for path, user := range map[string]string{c.Kubeconfig: "admin", c.Limited: "penstock"} {
-		if err := p.kubeconfig(path, user, c.Namespace); err != nil {
+		if err := p.writeKubeconfig(path, user, c.Namespace); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := p.namespace(t.Context(), c.Namespace); err != nil {
+	if err := p.createNamespace(t.Context(), c.Namespace); err != nil {
 		t.Fatalf("the namespace of the test: %v", err)
 	}
-	t.Cleanup(func() { p.remove(c.Namespace) })
+	t.Cleanup(func() { p.deleteNamespace(c.Namespace) })
 	return c
 }
 
@@ -67,7 +67,7 @@ func New(t testing.TB) *Cluster {
 // binaries. It skips the test under the same conditions as New.
 func Programs(t testing.TB) string {
 	t.Helper()
-	dir, err := programs()
+	dir, err := findBinDir()
 	if err == nil {
 		return dir
 	}
@@ -95,14 +95,14 @@ func (c *Cluster) Apply(manifests string) {
 // HTTPRoutes are then reported as ready.
 func (c *Cluster) Gateways() {
 	c.t.Helper()
-	if err := c.plane.gateways(); err != nil {
+	if err := c.plane.ensureGateways(); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
 func (c *Cluster) kubectl(stdin string, args ...string) string {
 	c.t.Helper()
-	cmd := exec.CommandContext(c.t.Context(), filepath.Join(c.plane.programs, "kubectl"), append([]string{"--kubeconfig", c.Kubeconfig}, args...)...)
+	cmd := exec.CommandContext(c.t.Context(), filepath.Join(c.plane.binDir, "kubectl"), append([]string{"--kubeconfig", c.Kubeconfig}, args...)...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &stdout, &stderr
 	if err := cmd.Run(); err != nil {
@@ -112,7 +112,7 @@ func (c *Cluster) kubectl(stdin string, args ...string) string {
 }
 
 // findBinDir asks integration/kube/build where the binaries are.
-func programs() (string, error) {
+func findBinDir() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err

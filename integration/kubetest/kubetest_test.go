@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/integration/kubetest"
 )
 
-const web = `
+const deploymentFormat = `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: %[1]s}
@@ -26,7 +26,7 @@ spec:
       containers: [{name: web, image: 'registry.acme.example/web:1'}]
 `
 
-func TestPodsEndAsTheirAnnotationsSay(t *testing.T) {
+func TestPods_FollowFaultAnnotation(t *testing.T) {
 	c := kubetest.New(t)
 	waiting := "{.items[0].status.containerStatuses[0].state.waiting.reason}"
 	for _, x := range []struct{ name, ill, path, want string }{
@@ -35,7 +35,7 @@ func TestPodsEndAsTheirAnnotationsSay(t *testing.T) {
 		{"broken", kubetest.Crashes, waiting, "CrashLoopBackOff"},
 		{"slow", kubetest.Unready, "{.items[0].status.containerStatuses[0].ready}", "false"},
 	} {
-		c.Apply(fmt.Sprintf(web, x.name, x.ill))
+		c.Apply(fmt.Sprintf(deploymentFormat, x.name, x.ill))
 		c.Kubectl("wait", "pod", "-l", "app="+x.name, "--for=jsonpath={.status.startTime}", "--timeout=2m")
 		if got := c.Kubectl("get", "pods", "-l", "app="+x.name, "-o", "jsonpath="+x.path); got != x.want {
 			t.Errorf("%s: %q, want %q", x.name, got, x.want)
@@ -46,7 +46,7 @@ func TestPodsEndAsTheirAnnotationsSay(t *testing.T) {
 	c.Kubectl("wait", "job/migrate", "--for=condition=Complete", "--timeout=2m")
 }
 
-func TestALimitedUserMayDoWhatARoleGrants(t *testing.T) {
+func TestLimitedUser_FollowsRBAC(t *testing.T) {
 	c := kubetest.New(t)
 	pods := func() error {
 		return exec.Command(filepath.Join(kubetest.Programs(t), "kubectl"), "--kubeconfig", c.Limited, "get", "pods").Run()
@@ -61,7 +61,7 @@ func TestALimitedUserMayDoWhatARoleGrants(t *testing.T) {
 	}
 }
 
-func TestGatewaysAndRoutesWork(t *testing.T) {
+func TestGateways_BecomeReady(t *testing.T) {
 	c := kubetest.New(t)
 	c.Gateways()
 	c.Apply(`
@@ -85,7 +85,7 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 }
 
 // The test runs this binary in a child process and kills it.
-func TestNothingIsLeftOfAKilledTest(t *testing.T) {
+func TestControlPlane_CleansUpAfterKill(t *testing.T) {
 	if os.Getenv("PENSTOCK_KUBETEST_WAITS") != "" {
 		fmt.Println("kubeconfig", kubetest.New(t).Kubeconfig)
 		select {}

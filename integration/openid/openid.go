@@ -24,11 +24,11 @@ import (
 // 7636), and the device flow (RFC 8628).
 type Provider struct {
 	*httptest.Server
-	t      *testing.T
-	key    *rsa.PrivateKey
-	mu     sync.Mutex
-	person map[string]any        // claims of the signed-in user
-	codes  map[string]url.Values // request parameters by authorization code
+	t          *testing.T
+	key        *rsa.PrivateKey
+	mu         sync.Mutex
+	userClaims map[string]any        // claims of the signed-in user
+	codes      map[string]url.Values // request parameters by authorization code
 }
 
 // Credentials of the only registered client.
@@ -47,24 +47,24 @@ func New(t *testing.T) *Provider {
 	p := &Provider{t: t, key: key, codes: map[string]url.Values{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
-		p.answer(w, map[string]any{"issuer": p.URL, "authorization_endpoint": p.URL + "/authorize", "token_endpoint": p.URL + "/token", "device_authorization_endpoint": p.URL + "/device", "jwks_uri": p.URL + "/keys",
+		p.writeJSON(w, map[string]any{"issuer": p.URL, "authorization_endpoint": p.URL + "/authorize", "token_endpoint": p.URL + "/token", "device_authorization_endpoint": p.URL + "/device", "jwks_uri": p.URL + "/keys",
 			"response_types_supported": []string{"code"}, "subject_types_supported": []string{"public"}, "id_token_signing_alg_values_supported": []string{"RS256"}})
 	})
 	mux.HandleFunc("GET /keys", func(w http.ResponseWriter, _ *http.Request) {
-		p.answer(w, map[string]any{"keys": []any{map[string]string{"kty": "RSA", "alg": "RS256", "use": "sig", "kid": "1",
-			"n": encoded(key.N.Bytes()), "e": encoded(big.NewInt(int64(key.E)).Bytes())}}})
+		p.writeJSON(w, map[string]any{"keys": []any{map[string]string{"kty": "RSA", "alg": "RS256", "use": "sig", "kid": "1",
+			"n": base64URL(key.N.Bytes()), "e": base64URL(big.NewInt(int64(key.E)).Bytes())}}})
 	})
-	mux.HandleFunc("GET /authorize", p.authorize)
-	mux.HandleFunc("POST /device", p.device)
-	mux.HandleFunc("POST /token", p.token)
+	mux.HandleFunc("GET /authorize", p.handleAuthorize)
+	mux.HandleFunc("POST /device", p.handleDevice)
+	mux.HandleFunc("POST /token", p.handleToken)
 	p.Server = httptest.NewServer(mux)
 	t.Cleanup(p.Close)
 	return p
 }
 
-func encoded(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
+func base64URL(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 
-func (p *Provider) answer(w http.ResponseWriter, body any) {
+func (p *Provider) writeJSON(w http.ResponseWriter, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(body); err != nil {
 		p.t.Error(err)
@@ -75,10 +75,10 @@ func (p *Provider) answer(w http.ResponseWriter, body any) {
 func (p *Provider) Is(claims map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.person = claims
+	p.userClaims = claims
 }
 
-func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
+func (p *Provider) handleAuthorize(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if q.Get("response_type") != "code" || q.Get("client_id") != Client || q.Get("code_challenge_method") != "S256" || !strings.Contains(q.Get("scope"), "openid") || q.Get("state") == "" || q.Get("nonce") == "" {
 		p.t.Errorf("asked for %v", q)
@@ -91,7 +91,7 @@ func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
 }
 
 // handleDevice starts an RFC 8628 flow, which succeeds on the second token request.
-func (p *Provider) device(w http.ResponseWriter, r *http.Request) {
+func (p *Provider) handleDevice(w http.ResponseWriter, r *http.Request) {
 	if r.FormValue("client_id") != Client || r.FormValue("client_secret") != Secret || !strings.Contains(r.FormValue("scope"), "openid") {
 		p.t.Errorf("a device asks for %v", r.Form)
 	}
@@ -99,16 +99,16 @@ func (p *Provider) device(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	p.codes[code] = url.Values{}
 	p.mu.Unlock()
-	p.answer(w, map[string]any{"device_code": code, "user_code": "WDJB-MJHT", "verification_uri": p.URL + "/confirm", "expires_in": 60, "interval": 1})
+	p.writeJSON(w, map[string]any{"device_code": code, "user_code": "WDJB-MJHT", "verification_uri": p.URL + "/confirm", "expires_in": 60, "interval": 1})
 }
 
-func (p *Provider) refuse(w http.ResponseWriter, why string) {
+func (p *Provider) writeError(w http.ResponseWriter, code string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusBadRequest)
-	_, _ = w.Write([]byte(`{"error":"` + why + `"}`))
+	_, _ = w.Write([]byte(`{"error":"` + code + `"}`))
 }
 
-func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
+func (p *Provider) handleToken(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id, secret, _ := r.BasicAuth()
@@ -118,26 +118,26 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 		code = r.FormValue("device_code")
 		if q := p.codes[code]; q != nil && !q.Has("asked") {
 			q.Set("asked", "once")
-			p.refuse(w, "authorization_pending")
+			p.writeError(w, "authorization_pending")
 			return
 		}
 	}
 	q := p.codes[code]
 	delete(p.codes, code)
 	verifier := sha256.Sum256([]byte(r.FormValue("code_verifier")))
-	proved := q.Has("asked") || r.FormValue("redirect_uri") == q.Get("redirect_uri") && encoded(verifier[:]) == q.Get("code_challenge")
+	proved := q.Has("asked") || r.FormValue("redirect_uri") == q.Get("redirect_uri") && base64URL(verifier[:]) == q.Get("code_challenge")
 	if q == nil || id != Client || secret != Secret || !proved {
-		p.refuse(w, "invalid_grant")
+		p.writeError(w, "invalid_grant")
 		return
 	}
 	claims := map[string]any{"iss": p.URL, "aud": Client, "nonce": q.Get("nonce"), "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
-	maps.Copy(claims, p.person)
+	maps.Copy(claims, p.userClaims)
 	body, _ := json.Marshal(claims) // strings and numbers always encode
-	signed := encoded([]byte(`{"alg":"RS256","kid":"1"}`)) + "." + encoded(body)
+	signed := base64URL([]byte(`{"alg":"RS256","kid":"1"}`)) + "." + base64URL(body)
 	sum := sha256.Sum256([]byte(signed))
 	signature, err := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])
 	if err != nil {
 		p.t.Error(err)
 	}
-	p.answer(w, map[string]any{"access_token": "none", "token_type": "Bearer", "id_token": signed + "." + encoded(signature)})
+	p.writeJSON(w, map[string]any{"access_token": "none", "token_type": "Bearer", "id_token": signed + "." + base64URL(signature)})
 }

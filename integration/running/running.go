@@ -20,7 +20,7 @@ func Engine(t testing.TB, o engine.Options) *engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended := run(t, "the engine", e.Run)
+	ended := runInBackground(t, "the engine", e.Run)
 	select {
 	case <-e.Ready():
 	case err := <-ended:
@@ -46,12 +46,12 @@ func Worker(t testing.TB, cred *bus.Credential, kind string, do func() events.Re
 		t.Fatal(err)
 	}
 	t.Cleanup(conn.Close)
-	run(t, "the worker", w.Run)
+	runInBackground(t, "the worker", w.Run)
 }
 
 // runInBackground calls do in a goroutine until the test ends, and returns a channel
 // that receives its error.
-func run(t testing.TB, what string, do func(context.Context) error) chan error {
+func runInBackground(t testing.TB, what string, do func(context.Context) error) chan error {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- do(ctx) }()

@@ -49,19 +49,19 @@ func TestMovedDefinitionStillVerifies(t *testing.T) {
 	}
 	for from, first := range places {
 		t.Run(from, func(t *testing.T) {
-			l := newLogged(t)
-			f := newForgeOf(t, l, first)
-			f.start("x")
-			f.cancel("x")
-			f.do(record.Event, "e", record.Input{ID: "e", Kind: record.InEvent, By: "event:github", Event: json.RawMessage(
+			l := newLogFixture(t)
+			f := newRecordBuilderFor(t, l, first)
+			f.startRun("x")
+			f.cancelRun("x")
+			f.applyInput(record.Event, "e", record.Input{ID: "e", Kind: record.InEvent, By: "event:github", Event: json.RawMessage(
 				`{"specversion":"1.0","id":"1","source":"github","type":"org.example.go","data":{"commit":"abc"}}`)})
-			f.do(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
+			f.applyInput(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
 			f.now = f.states["asked/1"].(*env.Schedule).Next
-			f.do(record.Schedule, "asked/1", record.Input{ID: "t", Kind: record.InTimer, By: "engine", Commit: new(env.CommitOf(f.cat, "asked/1"))})
-			l.run(l.writer("a"))
+			f.applyInput(record.Schedule, "asked/1", record.Input{ID: "t", Kind: record.InTimer, By: "engine", Commit: new(env.CommitOf(f.cat, "asked/1"))})
+			l.runUntilCaughtUp(l.newWriter("a"))
 			was := f.cat.Digest
 			for to, file := range places {
-				if f.use(file); f.cat.Digest != was {
+				if f.setDefinitions(file); f.cat.Digest != was {
 					t.Fatalf("the definitions from %s are others", to)
 				}
 				for _, vp := range []int{events.Partition(record.Run, "x"), events.Partition(record.Event, "e"), events.Partition(record.Schedule, "asked/1")} {
@@ -75,10 +75,10 @@ func TestMovedDefinitionStillVerifies(t *testing.T) {
 }
 
 func TestTemporarilyUnreadableDefinitionsAreNotAProblem(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	f.cat = nil
 	r, err := (&Verifier{Log: l.log, Store: l.audit, Definitions: f}).Partition(t.Context(), vp, time.Time{})
 	if err == nil || len(r.Problems) > 0 {
@@ -88,13 +88,13 @@ func TestTemporarilyUnreadableDefinitionsAreNotAProblem(t *testing.T) {
 
 // sweptLog simulates the janitor removing a run's older records after the first one
 // has been read.
-type sweeping struct {
+type sweptLog struct {
 	journal.Journal
 	run   string
 	swept bool
 }
 
-func (s *sweeping) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (s *sweptLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	newest, err := s.Last(ctx, events.LogSubject(record.Run, s.run))
 	if err != nil {
 		return err
@@ -109,16 +109,16 @@ func (s *sweeping) Select(ctx context.Context, filter string, seq uint64, fn fun
 }
 
 func TestRecordsRemovedDuringVerificationAreNotLost(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
-	f.start("x")
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
+	f.startRun("x")
 	for i := range 2 {
-		f.do(record.Run, "x", record.Input{ID: fmt.Sprint("p", i), Kind: record.InPause, By: "marta", Admin: true, Pause: &events.PauseRun{ID: fmt.Sprint("p", i), Run: "x"}})
-		f.do(record.Run, "x", record.Input{ID: fmt.Sprint("r", i), Kind: record.InResume, By: "marta", Admin: true, Pause: &events.PauseRun{ID: fmt.Sprint("r", i), Run: "x"}})
+		f.applyInput(record.Run, "x", record.Input{ID: fmt.Sprint("p", i), Kind: record.InPause, By: "marta", Admin: true, Pause: &events.PauseRun{ID: fmt.Sprint("p", i), Run: "x"}})
+		f.applyInput(record.Run, "x", record.Input{ID: fmt.Sprint("r", i), Kind: record.InResume, By: "marta", Admin: true, Pause: &events.PauseRun{ID: fmt.Sprint("r", i), Run: "x"}})
 	}
-	f.cancel("x")
-	l.run(l.writer("a"))
-	log := &sweeping{Journal: l.log, run: "x"}
+	f.cancelRun("x")
+	l.runUntilCaughtUp(l.newWriter("a"))
+	log := &sweptLog{Journal: l.log, run: "x"}
 	if r := f.verify(log, events.Partition(record.Run, "x")); len(r.Problems) > 0 || !log.swept {
 		t.Errorf("%v", r.Problems)
 	}
@@ -127,12 +127,12 @@ func TestRecordsRemovedDuringVerificationAreNotLost(t *testing.T) {
 // A run may have ended while the clock was ahead. Both the janitor and verification
 // use the time at which its last record was stored.
 func TestEndedAggregateAgeUsesStorageTime(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	f.now += (90 * 24 * time.Hour).Milliseconds()
-	f.start("x")
-	f.cancel("x")
-	l.run(l.writer("a"))
+	f.startRun("x")
+	f.cancelRun("x")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	gone := filteredLog{l.log, func(e journal.Entry) bool { return false }}
 	for days, lost := range map[time.Duration]bool{10: true, 31: false} {
 		v := &Verifier{Log: gone, Store: l.audit, Definitions: f, Now: func() time.Time { return time.Now().Add(days * 24 * time.Hour) }}
@@ -145,16 +145,16 @@ func TestEndedAggregateAgeUsesStorageTime(t *testing.T) {
 
 // During an upgrade, a newer engine may write records that this one cannot read.
 func TestNewerRecordFormatStopsNoPartition(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
-	f.start("x")
-	newer := fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2,"prev":%q,"more":true}`, record.FormatVersion+1, f.hash["x"])
-	l.bytes(record.Run, "x", newer)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
+	f.startRun("x")
+	newer := fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2,"prev":%q,"more":true}`, record.FormatVersion+1, f.lastHashes["x"])
+	l.appendRaw(record.Run, "x", newer)
 	r := f.verify(l.log, events.Partition(record.Run, "x"))
 	if r.Broken() != nil || len(r.Problems) != 1 {
 		t.Errorf("before it is in the audit log: %v", r.Problems)
 	}
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	if r := f.verify(l.log, events.Partition(record.Run, "x")); r.Broken() != nil || len(r.Problems) != 1 {
 		t.Errorf("%v", r.Problems)
 	}
@@ -166,11 +166,11 @@ func TestNewerRecordFormatStopsNoPartition(t *testing.T) {
 // An attacker who changes a stored record can recompute the later hashes and claim
 // that another version decided it. The audit log still has the original.
 func TestRewrittenChainIsDetected(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
-	f.start("x")
-	f.cancel("x")
-	l.run(l.writer("a"))
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
+	f.startRun("x")
+	f.cancelRun("x")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	list, err := l.log.History(t.Context(), events.LogSubject(record.Run, "x"))
 	if err != nil {
 		t.Fatal(err)
@@ -193,17 +193,17 @@ func TestRewrittenChainIsDetected(t *testing.T) {
 	if problems, err := Altered(t.Context(), l.audit, list, time.Now()); len(problems) != 2 || err != nil {
 		t.Errorf("altered: %v %v", problems, err)
 	}
-	forged := replaced{l.log, list}
+	forged := substitutedLog{l.log, list}
 	if r := f.verify(forged, events.Partition(record.Run, "x")); r.Broken() == nil {
 		t.Errorf("its partition goes on: %v", r.Problems)
 	}
 }
 
 func TestUnreadableAuditRecordCountsAsAltered(t *testing.T) {
-	l := newLogged(t)
-	l.add("x")
-	l.add("x")
-	l.run(l.writer("a"))
+	l := newLogFixture(t)
+	l.appendNext("x")
+	l.appendNext("x")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	list, err := l.log.History(t.Context(), events.LogSubject(record.Run, "x"))
 	if err != nil || len(list) != 2 {
 		t.Fatal(list, err)
@@ -220,14 +220,14 @@ func TestUnreadableAuditRecordCountsAsAltered(t *testing.T) {
 }
 
 // substitutedLog is a LOG in which some records are substituted.
-type replaced struct {
+type substitutedLog struct {
 	journal.Journal
-	with []journal.Entry
+	substitutes []journal.Entry
 }
 
-func (r replaced) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (r substitutedLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	return r.Journal.Select(ctx, filter, seq, func(e journal.Entry) error {
-		for _, other := range r.with {
+		for _, other := range r.substitutes {
 			if other.Seq == e.Seq {
 				e = other
 			}

@@ -55,18 +55,18 @@ type recordBuilder struct {
 	now    int64
 }
 
-func newForge(t *testing.T, l *logFixture) *recordBuilder {
-	return newForgeOf(t, l, parse.File{Name: "d.yaml", Content: []byte(definitions)})
+func newRecordBuilder(t *testing.T, l *logFixture) *recordBuilder {
+	return newRecordBuilderFor(t, l, parse.File{Name: "d.yaml", Content: []byte(definitions)})
 }
 
-func newForgeOf(t *testing.T, l *logFixture, file parse.File) *recordBuilder {
+func newRecordBuilderFor(t *testing.T, l *logFixture, file parse.File) *recordBuilder {
 	f := &recordBuilder{logFixture: l, states: map[string]any{}, now: time.Now().UnixMilli()}
-	f.use(file)
+	f.setDefinitions(file)
 	return f
 }
 
 // setDefinitions makes a file the active definitions.
-func (f *recordBuilder) use(file parse.File) {
+func (f *recordBuilder) setDefinitions(file parse.File) {
 	f.Helper()
 	set, problems := parse.Files([]parse.File{file})
 	for _, p := range problems {
@@ -86,12 +86,12 @@ func (f *recordBuilder) ByDigest(digest string) (*workflows.Catalog, error) {
 }
 
 // applyInput applies an input to an aggregate and stores the record.
-func (f *recordBuilder) do(agg, id string, in record.Input) {
+func (f *recordBuilder) applyInput(agg, id string, in record.Input) {
 	f.Helper()
 	f.now += 1000
 	r := &record.Record{Aggregate: agg, ID: id, V: 1, T: f.now, Core: run.CoreVersion, In: in, Catalog: f.cat.Digest}
-	if before := f.heads[id]; before != nil {
-		r.V, r.Prev = before.V+1, f.hash[id]
+	if before := f.lastRecords[id]; before != nil {
+		r.V, r.Prev = before.V+1, f.lastHashes[id]
 	}
 	var next any
 	recorded := false
@@ -127,12 +127,12 @@ func (f *recordBuilder) do(agg, id string, in record.Input) {
 		f.Fatal(err)
 	}
 	r.State = state
-	f.put(r)
+	f.appendRecord(r)
 	f.states[id] = next
 }
 
 // idInSamePartition returns an ID in the same partition as the run "x".
-func near(agg, name string) string {
+func idInSamePartition(agg, name string) string {
 	for i := 0; ; i++ {
 		if id := fmt.Sprintf("%s%d", name, i); events.Partition(agg, id) == events.Partition(record.Run, "x") {
 			return id
@@ -140,29 +140,29 @@ func near(agg, name string) string {
 	}
 }
 
-func (f *recordBuilder) start(id string) {
-	f.do(record.Run, id, record.Input{ID: "s" + id, Kind: record.InStart, By: "marta", Start: &record.Start{Run: id, Workflow: "asked",
+func (f *recordBuilder) startRun(id string) {
+	f.applyInput(record.Run, id, record.Input{ID: "s" + id, Kind: record.InStart, By: "marta", Start: &record.Start{Run: id, Workflow: "asked",
 		Inputs: record.Values{"commit": "abc"}}})
 }
 
-func (f *recordBuilder) cancel(id string) {
-	f.do(record.Run, id, record.Input{ID: "c" + id, Kind: record.InCancel, By: "marta", Groups: nil, Admin: true, Cancel: &events.CancelRun{ID: "c" + id, Run: id, Reason: "no"}})
+func (f *recordBuilder) cancelRun(id string) {
+	f.applyInput(record.Run, id, record.Input{ID: "c" + id, Kind: record.InCancel, By: "marta", Groups: nil, Admin: true, Cancel: &events.CancelRun{ID: "c" + id, Run: id, Reason: "no"}})
 }
 
 // populate fills a partition with aggregates of every kind.
 func (f *recordBuilder) populate() (vp int) {
-	f.start("x")
-	other := near(record.Run, "y")
-	f.start(other)
-	f.cancel("x")
-	event := near(record.Event, "e")
-	f.do(record.Event, event, record.Input{ID: event, Kind: record.InEvent, By: "event:github", Event: json.RawMessage(
+	f.startRun("x")
+	other := idInSamePartition(record.Run, "y")
+	f.startRun(other)
+	f.cancelRun("x")
+	event := idInSamePartition(record.Event, "e")
+	f.applyInput(record.Event, event, record.Input{ID: event, Kind: record.InEvent, By: "event:github", Event: json.RawMessage(
 		`{"specversion":"1.0","id":"1","source":"github","type":"org.example.other","data":{"commit":"abc"}}`)})
-	key := near(record.Key, "k")
-	f.do(record.Key, key, record.Input{ID: "1", Kind: record.InKeyRequest, By: "run:x", Key: &record.Claim{Key: key, Run: "x"}})
-	environment := near(record.Environment, "production")
-	f.do(record.Environment, environment, record.Input{ID: "h", Kind: record.InEnvHold, By: "marta", Admin: true, Hold: &events.HoldEnvironment{ID: "h", Environment: environment, Reason: "fire"}})
-	f.do(record.Environment, environment, record.Input{ID: "u", Kind: record.InEnvUnhold, By: "marta", Admin: true, Hold: &events.HoldEnvironment{ID: "u", Environment: environment, Reason: "out"}})
+	key := idInSamePartition(record.Key, "k")
+	f.applyInput(record.Key, key, record.Input{ID: "1", Kind: record.InKeyRequest, By: "run:x", Key: &record.Claim{Key: key, Run: "x"}})
+	environment := idInSamePartition(record.Environment, "production")
+	f.applyInput(record.Environment, environment, record.Input{ID: "h", Kind: record.InEnvHold, By: "marta", Admin: true, Hold: &events.HoldEnvironment{ID: "h", Environment: environment, Reason: "fire"}})
+	f.applyInput(record.Environment, environment, record.Input{ID: "u", Kind: record.InEnvUnhold, By: "marta", Admin: true, Hold: &events.HoldEnvironment{ID: "u", Environment: environment, Reason: "out"}})
 	return events.Partition(record.Run, "x")
 }
 
@@ -176,9 +176,9 @@ func (f *recordBuilder) verify(log verifierLog, vp int) *Report {
 	return r
 }
 
-func TestAPartitionVerifies(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+func TestIntactPartitionVerifies(t *testing.T) {
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
 	check := func(when string, records int) {
 		t.Helper()
@@ -188,10 +188,10 @@ func TestAPartitionVerifies(t *testing.T) {
 		}
 	}
 	check("before anything is in the audit log", 7)
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	check("when all is in the audit log", 7)
-	f.start(near(record.Run, "z"))
-	f.do(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
+	f.startRun(idInSamePartition(record.Run, "z"))
+	f.applyInput(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
 	check("when something is newer", 8)
 	if r := f.verify(l.log, events.Partition(record.Schedule, "asked/1")); len(r.Problems) > 0 || r.Records != 1 {
 		t.Errorf("the schedule: %d records, %v", r.Records, r.Problems)
@@ -232,10 +232,10 @@ func (s filteredLog) Select(ctx context.Context, filter string, seq uint64, fn f
 
 // Verification detects any tampering with the store and names the aggregate.
 func TestStoreTamperingIsDetected(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	var all []journal.Entry
 	if err := l.log.Select(t.Context(), fmt.Sprintf("penstock.log.%d.>", vp), 0, func(e journal.Entry) error { all = append(all, e); return nil }); err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestStoreTamperingIsDetected(t *testing.T) {
 				t.Errorf("record %d of %s was taken out: %v", i, who, r.Problems)
 			}
 		}
-		r := f.verify(flipped{l.log, e.Seq}, vp)
+		r := f.verify(bitFlipLog{l.log, e.Seq}, vp)
 		if r.Broken() == nil {
 			t.Errorf("a bit of record %d of %s was changed: %v", i, who, r.Problems)
 		}
@@ -258,12 +258,12 @@ func TestStoreTamperingIsDetected(t *testing.T) {
 }
 
 // bitFlipLog is a LOG with one corrupted bit in one record.
-type flipped struct {
+type bitFlipLog struct {
 	journal.Journal
 	seq uint64
 }
 
-func (f flipped) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (f bitFlipLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	return f.Journal.Select(ctx, filter, seq, func(e journal.Entry) error {
 		if e.Seq == f.seq {
 			e.Data[len(e.Data)/2] ^= 2
@@ -274,16 +274,16 @@ func (f flipped) Select(ctx context.Context, filter string, seq uint64, fn func(
 
 // A record that contradicts its rules is detected even if the hash chain is intact.
 func TestForgedRecordIsDetected(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
-	f.start("x")
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
+	f.startRun("x")
 	f.now += 1000
-	r := *f.heads["x"]
-	r.V, r.Prev, r.T = 2, f.hash["x"], f.now
+	r := *f.lastRecords["x"]
+	r.V, r.Prev, r.T = 2, f.lastHashes["x"], f.now
 	r.In = record.Input{ID: "c", Kind: record.InCancel, By: "mallory", Cancel: &events.CancelRun{ID: "c", Run: "x"}}
 	r.Answer = record.Answer{Status: events.StatusApplied}
-	f.put(&r)
-	l.run(l.writer("a"))
+	f.appendRecord(&r)
+	l.runUntilCaughtUp(l.newWriter("a"))
 	got := f.verify(l.log, events.Partition(record.Run, "x"))
 	if len(got.Problems) == 0 || !strings.Contains(got.Problems[0], "decided again") {
 		t.Errorf("got %v", got.Problems)
@@ -295,16 +295,16 @@ func TestForgedRecordIsDetected(t *testing.T) {
 
 // An upgrade may reword a response. That is only counted.
 func TestMismatchFromOtherCoreVersionIsOnlyCounted(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
-	f.start("x")
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
+	f.startRun("x")
 	f.now += 1000
-	r := *f.heads["x"]
-	r.V, r.Prev, r.T, r.Core = 2, f.hash["x"], f.now, run.CoreVersion-1
+	r := *f.lastRecords["x"]
+	r.V, r.Prev, r.T, r.Core = 2, f.lastHashes["x"], f.now, run.CoreVersion-1
 	r.In = record.Input{ID: "c", Kind: record.InCancel, By: "marta", Cancel: &events.CancelRun{ID: "c", Run: "x"}}
 	r.Answer = record.Answer{Status: events.StatusApplied, Reason: "in other words"}
-	f.put(&r)
-	l.run(l.writer("a"))
+	f.appendRecord(&r)
+	l.runUntilCaughtUp(l.newWriter("a"))
 	if got := f.verify(l.log, events.Partition(record.Run, "x")); len(got.Problems) > 0 || got.Broken() != nil || got.OtherCore != 1 {
 		t.Errorf("got %+v", got)
 	}
@@ -313,11 +313,11 @@ func TestMismatchFromOtherCoreVersionIsOnlyCounted(t *testing.T) {
 // After an epoch, the loss is reported as known and later records are verified
 // normally.
 func TestEpochResumesPartition(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
-	f.start("kept")
-	l.run(l.writer("a"))
+	f.startRun("kept")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	before := f.verify(l.log, vp)
 	if len(before.Problems) > 0 {
 		t.Fatal(before.Problems)
@@ -341,12 +341,12 @@ func TestEpochResumesPartition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.heads["x"], f.hash["x"] = first, record.Hash(r1[0].Data)
+	f.lastRecords["x"], f.lastHashes["x"] = first, record.Hash(r1[0].Data)
 	if f.states["x"], err = run.Load(first.State); err != nil {
 		t.Fatal(err)
 	}
-	f.cancel("x")
-	l.run(l.writer("b"))
+	f.cancelRun("x")
+	l.runUntilCaughtUp(l.newWriter("b"))
 	if len(l.stopped) > 0 {
 		t.Errorf("the writer has stopped %v", l.stopped)
 	}
@@ -359,21 +359,21 @@ func TestEpochResumesPartition(t *testing.T) {
 // A recorded loss stops its partition on any engine until an epoch starts, because the
 // engine that recorded it may not be the owner.
 func TestRecordedLossBreaksPartitionUntilEpoch(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
-	f.do(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
-	f.start("lost")
+	f.applyInput(record.Schedule, "asked/1", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
+	f.startRun("lost")
 	other, hurt := vp, events.Partition(record.Run, "lost")
-	l.run(l.writer("a"))
-	end := l.end()
+	l.runUntilCaughtUp(l.newWriter("a"))
+	end := l.lastLogSeq()
 	l.mem.LoseTail(1)
-	w := l.writer("b")
+	w := l.newWriter("b")
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	over := make(chan struct{})
 	go func() { defer close(over); w.Run(ctx) }()
-	l.await(func() bool {
+	l.waitFor(func() bool {
 		at, err := findPosition(t.Context(), l.audit)
 		return err == nil && at.pos < end
 	})

@@ -11,12 +11,12 @@ import (
 )
 
 // countingLog is a LOG that counts how often it is read.
-type counting struct {
+type countingLog struct {
 	filteredLog
 	reads int
 }
 
-func (c *counting) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
+func (c *countingLog) Select(ctx context.Context, filter string, seq uint64, fn func(journal.Entry) error) error {
 	c.reads++
 	return c.filteredLog.Select(ctx, filter, seq, fn)
 }
@@ -24,34 +24,34 @@ func (c *counting) Select(ctx context.Context, filter string, seq uint64, fn fun
 // One pass finds problems in every partition, and the number of store reads does not
 // depend on the number of runs.
 func TestEverythingIsVerifiedInOnePass(t *testing.T) {
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	f.populate()
 	const runs = 40
 	for i := range runs {
-		f.start(fmt.Sprint("r", i))
+		f.startRun(fmt.Sprint("r", i))
 	}
-	l.run(l.writer("a"))
-	f.start("newest")
+	l.runUntilCaughtUp(l.newWriter("a"))
+	f.startRun("newest")
 	lost := f.lastSeq("r7")
-	for _, most := range []int{maxTrackedAggregates, 10} {
+	for _, limit := range []int{maxTrackedAggregates, 10} {
 		for name, log := range map[string]filteredLog{
 			"whole": {l.log, func(journal.Entry) bool { return true }},
 			"lost":  {l.log, func(e journal.Entry) bool { return e.Seq != lost }},
 		} {
-			c := &counting{filteredLog: log}
-			r, err := (&Verifier{Log: c, Store: l.audit, Definitions: f}).all(t.Context(), most)
+			c := &countingLog{filteredLog: log}
+			r, err := (&Verifier{Log: c, Store: l.audit, Definitions: f}).all(t.Context(), limit)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if r.Records != runs+8 || r.Aggregates != runs+6 {
-				t.Errorf("%s, %d at once: %d records of %d aggregates", name, most, r.Records, r.Aggregates)
+				t.Errorf("%s, %d at once: %d records of %d aggregates", name, limit, r.Records, r.Aggregates)
 			}
 			if name == "whole" && len(r.Problems) > 0 || name == "lost" && (len(r.Problems) != 1 || !strings.Contains(r.Problems[0], "run r7")) {
-				t.Errorf("%s, %d at once: %v", name, most, r.Problems)
+				t.Errorf("%s, %d at once: %v", name, limit, r.Problems)
 			}
-			if most == maxTrackedAggregates && c.reads > 5 || most < maxTrackedAggregates && c.reads > events.Partitions {
-				t.Errorf("%s, %d at once: the store was read %d times", name, most, c.reads)
+			if limit == maxTrackedAggregates && c.reads > 5 || limit < maxTrackedAggregates && c.reads > events.Partitions {
+				t.Errorf("%s, %d at once: the store was read %d times", name, limit, c.reads)
 			}
 		}
 	}

@@ -64,14 +64,14 @@ func (s *server) stop() {
 }
 
 // newServerFixture returns a logFixture backed by real streams.
-func onServer(t *testing.T, dir string) (*logFixture, *server) {
+func newServerFixture(t *testing.T, dir string) (*logFixture, *server) {
 	s := startServer(t, dir)
-	l := &logFixture{T: t, log: s.log, audit: Open(s.js), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
-	own(t, s.log)
+	l := &logFixture{T: t, log: s.log, audit: Open(s.js), lastRecords: map[string]*record.Record{}, lastHashes: map[string]string{}, stopped: map[int]string{}}
+	ownAllPartitions(t, s.log)
 	return l, s
 }
 
-func own(t testing.TB, log journal.Journal) {
+func ownAllPartitions(t testing.TB, log journal.Journal) {
 	t.Helper()
 	all := make([]int, events.Partitions)
 	for vp := range all {
@@ -82,16 +82,16 @@ func own(t testing.TB, log journal.Journal) {
 	}
 }
 
-func TestTheAuditLogOnAServer(t *testing.T) {
+func TestAuditLog_JetStream(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	l, s := onServer(t, dir)
+	l, s := newServerFixture(t, dir)
 	for i := range 600 {
-		l.add(fmt.Sprint("r", i%70))
+		l.appendNext(fmt.Sprint("r", i%70))
 	}
 	large := &record.Record{Aggregate: record.Run, ID: "large", V: 1, State: []byte(`"` + strings.Repeat("x", 600<<10) + `"`)}
-	l.put(large)
-	l.run(l.writer("a"), l.writer("b"))
+	l.appendRecord(large)
+	l.runUntilCaughtUp(l.newWriter("a"), l.newWriter("b"))
 	l.assertMatchesLog()
 	if err := appendStandalone(t.Context(), l.audit, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
 		t.Fatal(err)
@@ -99,12 +99,12 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 
 	s.stop()
 	s = startServer(t, dir)
-	own(t, s.log)
+	ownAllPartitions(t, s.log)
 	l.log, l.audit = s.log, Open(s.js)
 	for i := range 300 {
-		l.add(fmt.Sprint("r", i%70))
+		l.appendNext(fmt.Sprint("r", i%70))
 	}
-	l.run(l.writer("c"))
+	l.runUntilCaughtUp(l.newWriter("c"))
 	l.assertMatchesLog()
 	if len(l.stopped) > 0 {
 		t.Errorf("partitions were stopped: %v", l.stopped)
@@ -135,13 +135,13 @@ func TestTheAuditLogOnAServer(t *testing.T) {
 
 // A writer that was overtaken while paused stores nothing.
 func TestStaleWriterIsRejected(t *testing.T) {
-	l, _ := onServer(t, t.TempDir())
-	l.add("x")
+	l, _ := newServerFixture(t, t.TempDir())
+	l.appendNext("x")
 	before, err := findPosition(t.Context(), l.audit)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.run(l.writer("awake"))
+	l.runUntilCaughtUp(l.newWriter("awake"))
 	msgs := make([]Out, 5)
 	for i := range msgs {
 		msgs[i] = Out{Subject: subject(i, time.Now()), Data: []byte("{}")}
@@ -157,7 +157,7 @@ func TestStaleWriterIsRejected(t *testing.T) {
 // BenchmarkWriter measures the cost of copying a record to the audit log.
 func BenchmarkWriter(b *testing.B) {
 	s := startServer(b, b.TempDir())
-	own(b, s.log)
+	ownAllPartitions(b, s.log)
 	state := []byte(`{"x":"` + strings.Repeat("state ", 150) + `"}`)
 	var work sync.WaitGroup
 	for i := range b.N {

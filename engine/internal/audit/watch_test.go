@@ -12,15 +12,15 @@ import (
 )
 
 // slowLog is a LOG that delays every read and tracks the total time.
-type slow struct {
-	takes time.Duration
-	spent time.Duration
-	reads int
+type slowLog struct {
+	delay      time.Duration
+	totalDelay time.Duration
+	reads      int
 }
 
-func (s *slow) Select(ctx context.Context, _ string, _ uint64, _ func(journal.Entry) error) error {
-	s.spent, s.reads = s.spent+s.takes, s.reads+1
-	repeat.Pause(ctx, s.takes)
+func (s *slowLog) Select(ctx context.Context, _ string, _ uint64, _ func(journal.Entry) error) error {
+	s.totalDelay, s.reads = s.totalDelay+s.delay, s.reads+1
+	repeat.Pause(ctx, s.delay)
 	return ctx.Err()
 }
 
@@ -32,11 +32,11 @@ func TestWatch_LimitsStoreLoad(t *testing.T) {
 	for name, takes := range map[string]time.Duration{"large": 5 * time.Second, "small": time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				log := &slow{takes: takes}
+				log := &slowLog{delay: takes}
 				ctx, cancel := context.WithTimeout(t.Context(), span)
 				defer cancel()
 				Watch(ctx, WatchOptions{Verifier: &Verifier{Log: log, Store: NewMemory(nil)}, Share: share, Owns: func(int) bool { return true }})
-				if part := log.spent.Seconds() / span.Seconds(); part > share*1.01 {
+				if part := log.totalDelay.Seconds() / span.Seconds(); part > share*1.01 {
 					t.Errorf("the store is read for %.3f of the time", part)
 				}
 				if log.reads < 2*events.Partitions {
@@ -66,11 +66,11 @@ func (r corruptedLog) Select(ctx context.Context, filter string, seq uint64, fn 
 // records change. It leaves other partitions to their owners.
 func TestWatch_StopsPartitionWithChangedRecords(t *testing.T) {
 	t.Parallel()
-	l := newLogged(t)
-	f := newForge(t, l)
+	l := newLogFixture(t)
+	f := newRecordBuilder(t, l)
 	vp := f.populate()
-	f.start("elsewhere")
-	l.run(l.writer("a"))
+	f.startRun("elsewhere")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	synctest.Test(t, func(t *testing.T) {
 		const good, span = 10 * time.Minute, 12 * time.Minute
 		changed := time.Now().Add(good)

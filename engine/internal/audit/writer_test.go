@@ -21,25 +21,25 @@ import (
 // logFixture is an in-memory LOG with an audit log and helpers for writers.
 type logFixture struct {
 	*testing.T
-	mem   *memory.Store
-	log   journal.Journal
-	store *Memory
-	audit Store // defaults to store
-	heads map[string]*record.Record
-	hash  map[string]string
+	mem         *memory.Store
+	log         journal.Journal
+	store       *Memory
+	audit       Store // defaults to store
+	lastRecords map[string]*record.Record
+	lastHashes  map[string]string
 
 	mu      sync.Mutex
 	stopped map[int]string
 }
 
-func newLogged(t *testing.T) *logFixture {
-	l := &logFixture{T: t, mem: memory.New(), store: NewMemory(nil), heads: map[string]*record.Record{}, hash: map[string]string{}, stopped: map[int]string{}}
+func newLogFixture(t *testing.T) *logFixture {
+	l := &logFixture{T: t, mem: memory.New(), store: NewMemory(nil), lastRecords: map[string]*record.Record{}, lastHashes: map[string]string{}, stopped: map[int]string{}}
 	l.audit = l.store
-	l.open()
+	l.openJournal()
 	return l
 }
 
-func (l *logFixture) open() {
+func (l *logFixture) openJournal() {
 	l.log = l.mem.Open()
 	l.Cleanup(func() { _ = l.log.Close(context.Background()) })
 	all := make([]int, events.Partitions)
@@ -52,29 +52,29 @@ func (l *logFixture) open() {
 }
 
 // appendNext stores the next record of a run.
-func (l *logFixture) add(id string) *record.Record {
+func (l *logFixture) appendNext(id string) *record.Record {
 	l.Helper()
 	r := &record.Record{Aggregate: record.Run, ID: id, V: 1, State: []byte(`{"x":1}`)}
-	if before := l.heads[id]; before != nil {
-		r.V, r.Prev = before.V+1, l.hash[id]
+	if before := l.lastRecords[id]; before != nil {
+		r.V, r.Prev = before.V+1, l.lastHashes[id]
 	}
-	l.put(r)
+	l.appendRecord(r)
 	return r
 }
 
 // appendRecord stores a record unchanged.
-func (l *logFixture) put(r *record.Record) {
+func (l *logFixture) appendRecord(r *record.Record) {
 	l.Helper()
 	data, err := r.Encode()
 	if err != nil {
 		l.Fatal(err)
 	}
-	l.heads[r.ID], l.hash[r.ID] = r, record.Hash(data)
-	l.bytes(r.Aggregate, r.ID, string(data))
+	l.lastRecords[r.ID], l.lastHashes[r.ID] = r, record.Hash(data)
+	l.appendRaw(r.Aggregate, r.ID, string(data))
 }
 
 // appendRaw stores arbitrary data as a record.
-func (l *logFixture) bytes(aggregate, id, data string) {
+func (l *logFixture) appendRaw(aggregate, id, data string) {
 	l.Helper()
 	done := make(chan error, 1)
 	l.log.Append(events.Partition(aggregate, id), events.LogSubject(aggregate, id), []byte(data), func(_ uint64, err error) { done <- err })
@@ -83,7 +83,7 @@ func (l *logFixture) bytes(aggregate, id, data string) {
 	}
 }
 
-func (l *logFixture) writer(name string) *Writer {
+func (l *logFixture) newWriter(name string) *Writer {
 	w := NewWriter(Options{Source: l.log, Store: l.audit, Instance: name, Stop: func(vp int, err error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -94,19 +94,19 @@ func (l *logFixture) writer(name string) *Writer {
 }
 
 // runUntilCaughtUp runs writers until the audit log has caught up with LOG.
-func (l *logFixture) run(writers ...*Writer) {
+func (l *logFixture) runUntilCaughtUp(writers ...*Writer) {
 	l.Helper()
 	ctx, stop := context.WithCancel(l.Context())
 	var work sync.WaitGroup
 	for _, w := range writers {
 		work.Go(func() { w.Run(ctx) })
 	}
-	l.await(func() bool { return l.position() >= l.end() })
+	l.waitFor(func() bool { return l.auditPosition() >= l.lastLogSeq() })
 	stop()
 	work.Wait()
 }
 
-func (l *logFixture) await(done func() bool) {
+func (l *logFixture) waitFor(done func() bool) {
 	l.Helper()
 	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -115,7 +115,7 @@ func (l *logFixture) await(done func() bool) {
 	}
 }
 
-func (l *logFixture) position() uint64 {
+func (l *logFixture) auditPosition() uint64 {
 	p, err := findPosition(l.Context(), l.audit)
 	if err != nil {
 		l.Fatal(err)
@@ -126,7 +126,7 @@ func (l *logFixture) position() uint64 {
 	return p.pos
 }
 
-func (l *logFixture) end() (end uint64) {
+func (l *logFixture) lastLogSeq() (end uint64) {
 	err := l.log.From(l.Context(), 1, func(e journal.Entry) error { end = e.Seq; return nil })
 	if err != nil {
 		l.Fatal(err)
@@ -172,12 +172,12 @@ func (l *logFixture) assertMatchesLog() {
 			l.Errorf("sequence %d: LOG has %s %s, the audit log %s %s", e.Seq, e.Subject, e.Data, a.Subject(), a.Data)
 		}
 	}
-	if problems := l.whole(); len(problems) > 0 {
+	if problems := l.verifyAuditLog(); len(problems) > 0 {
 		l.Errorf("the audit log does not verify: %v", problems)
 	}
 }
 
-func (l *logFixture) whole() []string {
+func (l *logFixture) verifyAuditLog() []string {
 	l.Helper()
 	r, err := VerifyLog(l.Context(), l.audit)
 	if err != nil {
@@ -187,17 +187,17 @@ func (l *logFixture) whole() []string {
 }
 
 func TestEveryRecordIsInTheAuditLogOnce(t *testing.T) {
-	l := newLogged(t)
+	l := newLogFixture(t)
 	for i := range 500 {
-		l.add(fmt.Sprint("r", i%70))
+		l.appendNext(fmt.Sprint("r", i%70))
 	}
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	l.assertMatchesLog()
 	for range 20 {
-		l.add("r1")
+		l.appendNext("r1")
 	}
-	l.open() // simulate another engine, whose owner records are audited too
-	l.run(l.writer("a"))
+	l.openJournal() // simulate another engine, whose owner records are audited too
+	l.runUntilCaughtUp(l.newWriter("a"))
 	l.assertMatchesLog()
 	if len(l.stopped) > 0 {
 		t.Errorf("partitions were stopped: %v", l.stopped)
@@ -210,9 +210,9 @@ func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		l := newLogged(t)
+		l := newLogFixture(t)
 		for i := range 300 {
-			l.add(fmt.Sprint("r", i%50))
+			l.appendNext(fmt.Sprint("r", i%50))
 		}
 		faults := 20
 		l.store.Inject(func(n int) Fault {
@@ -221,7 +221,7 @@ func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 			}
 			return Fault{Stored: rng.IntN(n + 1), Err: errors.New("no answer")}
 		})
-		writers := []*Writer{l.writer("a"), l.writer("b")}
+		writers := []*Writer{l.newWriter("a"), l.newWriter("b")}
 		ctx, stop := context.WithCancel(t.Context())
 		var work sync.WaitGroup
 		for _, w := range writers {
@@ -232,14 +232,14 @@ func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 			})
 		}
 		for i := range 200 {
-			l.add(fmt.Sprint("r", i%30))
+			l.appendNext(fmt.Sprint("r", i%30))
 			if i%50 == 0 {
 				if err := appendStandalone(ctx, l.store, Header{Kind: KindNote, VP: noteVP, Notes: []Note{{Verb: "auth.add", By: "marta"}}}, time.Now()); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		l.await(func() bool { return l.position() >= l.end() })
+		l.waitFor(func() bool { return l.auditPosition() >= l.lastLogSeq() })
 		stop()
 		work.Wait()
 		l.assertMatchesLog()
@@ -258,19 +258,19 @@ func TestChainBreakIsRecordedAndStopsPartition(t *testing.T) {
 		"it is no record":       nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLogged(t)
-			l.add("x")
-			r := *l.add("x")
-			l.add("other")
-			r.V, r.Prev = 3, l.hash["x"]
+			l := newLogFixture(t)
+			l.appendNext("x")
+			r := *l.appendNext("x")
+			l.appendNext("other")
+			r.V, r.Prev = 3, l.lastHashes["x"]
 			if spoil != nil {
 				spoil(&r)
-				l.put(&r)
+				l.appendRecord(&r)
 			} else {
-				l.bytes(record.Run, "x", `{"f":1,"agg":`)
+				l.appendRaw(record.Run, "x", `{"f":1,"agg":`)
 			}
-			l.add("other")
-			l.run(l.writer("a"))
+			l.appendNext("other")
+			l.runUntilCaughtUp(l.newWriter("a"))
 			l.assertMatchesLog()
 			vp := events.Partition(record.Run, "x")
 			if len(l.stopped) != 1 || l.stopped[vp] == "" {
@@ -296,13 +296,13 @@ func TestChainBreakIsRecordedAndStopsPartition(t *testing.T) {
 // in an unknown format. They do not break the chain or stop a partition. Other records
 // are still checked.
 func TestNewerRecordFormatIsStoredWithoutBreak(t *testing.T) {
-	l := newLogged(t)
-	first := *l.add("x")
-	l.bytes(record.Run, "x", fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2}`, record.FormatVersion+1))
+	l := newLogFixture(t)
+	first := *l.appendNext("x")
+	l.appendRaw(record.Run, "x", fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2}`, record.FormatVersion+1))
 	first.V, first.Prev = 3, strings.Repeat("1", 64) // an unknown predecessor
-	l.put(&first)
-	l.add("other")
-	l.run(l.writer("a"))
+	l.appendRecord(&first)
+	l.appendNext("other")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	l.assertMatchesLog()
 	if len(l.stopped) != 0 {
 		t.Errorf("stopped: %v", l.stopped)
@@ -320,24 +320,24 @@ func TestNewerRecordFormatIsStoredWithoutBreak(t *testing.T) {
 func TestLostTailIsDetectedAndRecorded(t *testing.T) {
 	for _, more := range []int{0, 2, 40} {
 		t.Run(fmt.Sprint(more, " records after it"), func(t *testing.T) {
-			l := newLogged(t)
+			l := newLogFixture(t)
 			for i := range 30 {
-				l.add(fmt.Sprint("r", i))
+				l.appendNext(fmt.Sprint("r", i))
 			}
-			l.add("lost")
-			l.run(l.writer("a"))
-			end := l.end()
+			l.appendNext("lost")
+			l.runUntilCaughtUp(l.newWriter("a"))
+			end := l.lastLogSeq()
 			l.mem.LoseTail(1)
-			delete(l.heads, "lost")
+			delete(l.lastRecords, "lost")
 			for i := range more {
-				l.add(fmt.Sprint("r", i%30))
+				l.appendNext(fmt.Sprint("r", i%30))
 			}
-			w := l.writer("b")
+			w := l.newWriter("b")
 			ctx, stop := context.WithCancel(t.Context())
 			var work sync.WaitGroup
 			work.Go(func() { w.Run(ctx) })
 			var losses []*Loss
-			l.await(func() bool {
+			l.waitFor(func() bool {
 				losses = nil
 				_ = l.store.Read(t.Context(), Query{}, func(raw Raw) error {
 					m, err := decode(raw)
@@ -346,7 +346,7 @@ func TestLostTailIsDetectedAndRecorded(t *testing.T) {
 					}
 					return err
 				})
-				return len(losses) > 0 && l.position() == l.end()
+				return len(losses) > 0 && l.auditPosition() == l.lastLogSeq()
 			})
 			stop()
 			work.Wait()
@@ -357,7 +357,7 @@ func TestLostTailIsDetectedAndRecorded(t *testing.T) {
 			if len(l.stopped) != 1 || l.stopped[vp] == "" {
 				t.Errorf("stopped: %v, want partition %d", l.stopped, vp)
 			}
-			if problems := l.whole(); len(problems) > 0 {
+			if problems := l.verifyAuditLog(); len(problems) > 0 {
 				t.Errorf("the audit log does not verify: %v", problems)
 			}
 		})
@@ -367,24 +367,24 @@ func TestLostTailIsDetectedAndRecorded(t *testing.T) {
 // A power failure truncates the audit log while its writer is running but idle. The
 // lost part is stored again.
 func TestLostAuditTailIsStoredAgain(t *testing.T) {
-	l := newLogged(t)
+	l := newLogFixture(t)
 	for i := range 20 {
-		l.add(fmt.Sprint("r", i))
+		l.appendNext(fmt.Sprint("r", i))
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var work sync.WaitGroup
-	w := l.writer("a")
+	w := l.newWriter("a")
 	work.Go(func() { w.Run(ctx) })
-	l.await(func() bool { return l.position() == l.end() })
+	l.waitFor(func() bool { return l.auditPosition() == l.lastLogSeq() })
 	l.store.Change(func(msgs []Raw) []Raw { return msgs[:len(msgs)-1] })
-	l.await(func() bool { return l.position() == l.end() })
+	l.waitFor(func() bool { return l.auditPosition() == l.lastLogSeq() })
 	stop()
 	work.Wait()
 	l.assertMatchesLog()
 }
 
-func TestNotesAreKeptInOrderAndNoneIsLostOnACleanStop(t *testing.T) {
-	l := newLogged(t)
+func TestNotes_OrderedAndFlushedOnClose(t *testing.T) {
+	l := newLogFixture(t)
 	n := NewNotes(l.store, "a", slog.New(slog.DiscardHandler))
 	const many = 3000
 	for i := range many {
@@ -419,28 +419,28 @@ func TestNotesAreKeptInOrderAndNoneIsLostOnACleanStop(t *testing.T) {
 // cancelingSource stops a writer as soon as it has received the last record.
 type cancelingSource struct {
 	journal.Journal
-	last uint64
-	end  func()
+	last   uint64
+	cancel func()
 }
 
 func (c cancelingSource) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
 	return c.Journal.Tail(ctx, seq, func(e journal.Entry) error {
 		if e.Seq == c.last {
-			defer c.end()
+			defer c.cancel()
 		}
 		return fn(e)
 	})
 }
 
 func TestCleanStopStoresPendingRecords(t *testing.T) {
-	l := newLogged(t)
+	l := newLogFixture(t)
 	for range 50 {
-		l.add("a")
+		l.appendNext("a")
 		ctx, end := context.WithCancel(t.Context())
-		w := l.writer("a")
-		w.o.Source, w.flushInterval = cancelingSource{l.log, l.end(), end}, time.Hour
+		w := l.newWriter("a")
+		w.o.Source, w.flushInterval = cancelingSource{l.log, l.lastLogSeq(), end}, time.Hour
 		w.Run(ctx)
-		if got, want := l.position(), l.end(); got != want {
+		if got, want := l.auditPosition(), l.lastLogSeq(); got != want {
 			t.Fatalf("the audit log ends at %d, and %d was read", got, want)
 		}
 	}
@@ -449,7 +449,7 @@ func TestCleanStopStoresPendingRecords(t *testing.T) {
 // A stopping engine cancels its requests, but their completed actions must still be
 // noted.
 func TestNoteIsStoredAfterRequestIsCanceled(t *testing.T) {
-	n := NewNotes(newLogged(t).store, "a", slog.New(slog.DiscardHandler))
+	n := NewNotes(newLogFixture(t).store, "a", slog.New(slog.DiscardHandler))
 	ended, end := context.WithCancel(t.Context())
 	end()
 	for range 20 {
@@ -464,7 +464,7 @@ func TestNoteIsStoredAfterRequestIsCanceled(t *testing.T) {
 
 // Denials that do not fit in the queue are counted.
 func TestDenialsAreNotedOrCounted(t *testing.T) {
-	l := newLogged(t)
+	l := newLogFixture(t)
 	hold := make(chan struct{})
 	l.store.Inject(func(int) Fault { <-hold; return Fault{Stored: -1} })
 	n := NewNotes(l.store, "a", slog.New(slog.DiscardHandler))
@@ -490,17 +490,17 @@ func TestDenialsAreNotedOrCounted(t *testing.T) {
 }
 
 func TestHistoryIncludesCompactedRecords(t *testing.T) {
-	l := newLogged(t)
+	l := newLogFixture(t)
 	for i := range 60 {
-		l.add(fmt.Sprint("r", i%3))
+		l.appendNext(fmt.Sprint("r", i%3))
 	}
-	l.run(l.writer("a"))
+	l.runUntilCaughtUp(l.newWriter("a"))
 	full, err := History(t.Context(), l.log, l.store, record.Run, "r1", time.Time{})
 	if err != nil || len(full) != 20 {
 		t.Fatalf("%d records, %v", len(full), err)
 	}
 	for _, keep := range []int{1, 7, 0} {
-		got, err := History(t.Context(), purged{l.log, keep}, l.store, record.Run, "r1", time.Now().Add(-time.Minute))
+		got, err := History(t.Context(), purgedLog{l.log, keep}, l.store, record.Run, "r1", time.Now().Add(-time.Minute))
 		if err != nil || len(got) != 20 {
 			t.Fatalf("with %d records in LOG: %d records, %v", keep, len(got), err)
 		}
@@ -511,31 +511,31 @@ func TestHistoryIncludesCompactedRecords(t *testing.T) {
 		}
 	}
 	// An unknown or wrong start time only makes the lookup slower.
-	if got, err := History(t.Context(), purged{l.log, 1}, l.store, record.Run, "r2", time.Now().Add(time.Hour)); err != nil || len(got) != 20 {
+	if got, err := History(t.Context(), purgedLog{l.log, 1}, l.store, record.Run, "r2", time.Now().Add(time.Hour)); err != nil || len(got) != 20 {
 		t.Errorf("with a wrong beginning: %d records, %v", len(got), err)
 	}
 }
 
 // purgedLog is a LOG in which only the last records of a subject are left.
-type purged struct {
+type purgedLog struct {
 	journal.Journal
 	keep int
 }
 
-func (p purged) History(ctx context.Context, subject string) ([]journal.Entry, error) {
+func (p purgedLog) History(ctx context.Context, subject string) ([]journal.Entry, error) {
 	all, err := p.Journal.History(ctx, subject)
 	return all[len(all)-p.keep:], err
 }
 
 // A recorded loss survives a restart. It is reported to any engine that takes the
 // partition until it is confirmed.
-func TestALossIsKnownUntilItIsConfirmed(t *testing.T) {
-	l := newLogged(t)
+func TestLost_ReportsLossUntilConfirmed(t *testing.T) {
+	l := newLogFixture(t)
 	for i := range 30 {
-		l.add(fmt.Sprint("r", i))
+		l.appendNext(fmt.Sprint("r", i))
 	}
-	l.add("lost")
-	l.run(l.writer("a"))
+	l.appendNext("lost")
+	l.runUntilCaughtUp(l.newWriter("a"))
 	l.mem.LoseTail(1)
 	vp := events.Partition(record.Run, "lost")
 	for _, when := range []string{"found by whoever takes the partition", "written down by the writer"} {
@@ -559,8 +559,8 @@ func TestALossIsKnownUntilItIsConfirmed(t *testing.T) {
 func (l *logFixture) writeLoss() {
 	ctx, stop := context.WithCancel(l.Context())
 	var work sync.WaitGroup
-	work.Go(func() { l.writer("b").Run(ctx) })
-	l.await(func() (written bool) {
+	work.Go(func() { l.newWriter("b").Run(ctx) })
+	l.waitFor(func() (written bool) {
 		_ = l.store.Read(ctx, Query{}, func(raw Raw) error {
 			m, err := decode(raw)
 			written = written || err == nil && m.Loss != nil
@@ -573,36 +573,36 @@ func (l *logFixture) writeLoss() {
 }
 
 // levelRecorder is a log handler that records the level of each message.
-type levels struct {
+type levelRecorder struct {
 	slog.Handler
-	told chan slog.Level
+	logged chan slog.Level
 }
 
-func (l levels) Enabled(context.Context, slog.Level) bool { return true }
+func (l levelRecorder) Enabled(context.Context, slog.Level) bool { return true }
 
-func (l levels) Handle(_ context.Context, r slog.Record) error {
-	l.told <- r.Level
+func (l levelRecorder) Handle(_ context.Context, r slog.Record) error {
+	l.logged <- r.Level
 	return nil
 }
 
 // Every note advances the audit log, and the writer resumes after it. That is routine
 // in a quiet installation and must not log a warning.
 func TestNotesDoNotCauseWriterWarnings(t *testing.T) {
-	l := newLogged(t)
-	log := levels{slog.DiscardHandler, make(chan slog.Level, 100)}
-	w := l.writer("a")
+	l := newLogFixture(t)
+	log := levelRecorder{slog.DiscardHandler, make(chan slog.Level, 100)}
+	w := l.newWriter("a")
 	w.o.Log = slog.New(log)
 	ctx, stop := context.WithCancel(t.Context())
 	over := make(chan struct{})
 	go func() { defer close(over); w.Run(ctx) }()
-	l.add("x")
-	l.await(func() bool { return l.position() >= l.end() })
+	l.appendNext("x")
+	l.waitFor(func() bool { return l.auditPosition() >= l.lastLogSeq() })
 	for heard := 0; heard < 5; { // the writer does not notice a note that arrives while it restarts
 		if err := appendStandalone(ctx, l.audit, Header{Kind: KindNote, Writer: "b", VP: noteVP, Notes: []Note{{By: "marta", Verb: "auth.add"}}}, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		select {
-		case level := <-log.told:
+		case level := <-log.logged:
 			if heard++; level >= slog.LevelWarn {
 				t.Errorf("the writer tells of a note as %v", level)
 			}

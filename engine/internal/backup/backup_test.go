@@ -38,7 +38,7 @@ func connsOf(b *broker.Broker) Conns {
 	return Conns{events.AccountEngine: b.Engine, events.AccountWork: b.Work, events.AccountNotify: b.Notify, events.AccountExt: b.Ext}
 }
 
-func streamsOf(t *testing.T, nc *nats.Conn) jetstream.JetStream {
+func newJetStream(t *testing.T, nc *nats.Conn) jetstream.JetStream {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -48,9 +48,9 @@ func streamsOf(t *testing.T, nc *nats.Conn) jetstream.JetStream {
 }
 
 // readStream returns the contents of a stream by sequence.
-func messages(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
+func readStream(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
 	t.Helper()
-	s, err := streamsOf(t, nc).Stream(t.Context(), stream)
+	s, err := newJetStream(t, nc).Stream(t.Context(), stream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	js, work := streamsOf(t, b.Engine), streamsOf(t, b.Work)
+	js, work := newJetStream(t, b.Engine), newJetStream(t, b.Work)
 	publish := func(js jetstream.JetStream, subject, text string) uint64 {
 		ack, err := js.Publish(context.Background(), subject, []byte(text))
 		if err != nil {
@@ -137,7 +137,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 	if principals != "[]" {
 		t.Errorf("the principals are %q", principals)
 	}
-	info, err := streamsOf(t, other.Work).Consumer(t.Context(), events.StreamTasks, events.TaskConsumer(events.DefaultPool, "build"))
+	info, err := newJetStream(t, other.Work).Consumer(t.Context(), events.StreamTasks, events.TaskConsumer(events.DefaultPool, "build"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 	if err := other.EnsureStreams(t.Context()); err != nil {
 		t.Errorf("the streams are not as they have to be: %v", err)
 	}
-	have, was := messages(t, other.Engine, events.StreamLog), messages(t, b.Engine, events.StreamLog)
+	have, was := readStream(t, other.Engine, events.StreamLog), readStream(t, b.Engine, events.StreamLog)
 	var last uint64
 	for seq, text := range have {
 		if was[seq] != text {
@@ -161,7 +161,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 		}
 	}
 	checkStopped(t, other, last)
-	if next := publish(streamsOf(t, other.Engine), "penstock.log.7.run.r1", "new"); next != last+1 {
+	if next := publish(newJetStream(t, other.Engine), "penstock.log.7.run.r1", "new"); next != last+1 {
 		t.Errorf("the next record is %d, want %d", next, last+1)
 	}
 	if _, err := Read(t.Context(), bytes.NewReader(file.Bytes()), to); err == nil || !strings.Contains(err.Error(), "already exists") {
@@ -176,7 +176,7 @@ func smallBackup(t *testing.T) []byte {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := streamsOf(t, b.Engine).Publish(t.Context(), "penstock.log.7.run.r", []byte("record")); err != nil {
+	if _, err := newJetStream(t, b.Engine).Publish(t.Context(), "penstock.log.7.run.r", []byte("record")); err != nil {
 		t.Fatal(err)
 	}
 	var file bytes.Buffer
@@ -199,7 +199,7 @@ func TestRestoreToSmallerServer(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s, err := streamsOf(t, b.Work).Stream(t.Context(), events.StreamOutput)
+	s, err := newJetStream(t, b.Work).Stream(t.Context(), events.StreamOutput)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func TestFailedRestoreLeavesNoUsableData(t *testing.T) {
 	seen := false
 	to := Into{Conns: into, Replicas: 1}
 	_, err := Read(asked, &hookedReader{bytes.NewReader(file), func() {
-		log, err := streamsOf(t, b.Engine).Stream(t.Context(), events.StreamLog)
+		log, err := newJetStream(t, b.Engine).Stream(t.Context(), events.StreamLog)
 		if err != nil || seen {
 			return
 		}
@@ -231,7 +231,7 @@ func TestFailedRestoreLeavesNoUsableData(t *testing.T) {
 	if !seen || err == nil || !strings.Contains(err.Error(), "was removed") {
 		t.Fatalf("it failed with %v", err)
 	}
-	for name := range streamsOf(t, b.Engine).StreamNames(t.Context()).Name() {
+	for name := range newJetStream(t, b.Engine).StreamNames(t.Context()).Name() {
 		t.Errorf("stream %s is left", name)
 	}
 
@@ -268,7 +268,7 @@ func (w *hookedReader) Read(p []byte) (int, error) {
 // its earlier fields.
 func checkStopped(t *testing.T, b *broker.Broker, last uint64) {
 	t.Helper()
-	s, err := streamsOf(t, b.Engine).Stream(t.Context(), events.StreamCkpt)
+	s, err := newJetStream(t, b.Engine).Stream(t.Context(), events.StreamCkpt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -296,7 +296,7 @@ func TestDamagedBackupIsRejectedBeforeRestore(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := streamsOf(t, b.Engine).Publish(t.Context(), "penstock.log.7.run.r", []byte("record")); err != nil {
+	if _, err := newJetStream(t, b.Engine).Publish(t.Context(), "penstock.log.7.run.r", []byte("record")); err != nil {
 		t.Fatal(err)
 	}
 	var file bytes.Buffer
@@ -326,7 +326,7 @@ func TestDamagedBackupIsRejectedBeforeRestore(t *testing.T) {
 			t.Errorf("%s: got %v, want it to say %q", name, err, c.want)
 		}
 	}
-	for range streamsOf(t, into[events.AccountEngine]).StreamNames(t.Context()).Name() {
+	for range newJetStream(t, into[events.AccountEngine]).StreamNames(t.Context()).Name() {
 		t.Error("a stream was restored")
 	}
 }

@@ -103,15 +103,15 @@ type Result struct {
 }
 
 // benchmarkIDs lists all benchmarks, in report order.
-var ids = []string{"B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "B10", "B11"}
+var benchmarkIDs = []string{"B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "B10", "B11"}
 
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir == "" || o.Work == nil {
 		return o, errors.New("bench: Options.Dir and Options.Work are required")
 	}
 	for _, id := range o.Only {
-		if !slices.Contains(ids, id) {
-			return o, fmt.Errorf("bench: unknown benchmark %q; valid benchmarks are %s", id, strings.Join(ids, ", "))
+		if !slices.Contains(benchmarkIDs, id) {
+			return o, fmt.Errorf("bench: unknown benchmark %q; valid benchmarks are %s", id, strings.Join(benchmarkIDs, ", "))
 		}
 	}
 	for _, n := range o.InFlight {
@@ -123,7 +123,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("bench: invalid duration %v: must be at most a minute", o.Span)
 	}
 	if len(o.Only) == 0 {
-		o.Only = ids
+		o.Only = benchmarkIDs
 	}
 	if len(o.InFlight) == 0 {
 		o.InFlight = []int{100, 1000}
@@ -156,23 +156,23 @@ func Run(ctx context.Context, start Start, version string, o Options) (*Report, 
 		if len(ids) == 0 {
 			continue
 		}
-		if err := measureSync(ctx, o, r, sync, ids); err != nil {
+		if err := measureRoundTrips(ctx, o, r, sync, ids); err != nil {
 			return nil, err
 		}
 	}
 	for _, id := range o.Only {
-		results, err := o.alone(ctx, id)
+		results, err := o.runStandalone(ctx, id)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", id, err)
 		}
 		r.Results = append(r.Results, results...)
 	}
-	slices.SortStableFunc(r.Results, func(a, b Result) int { return slices.Index(ids, a.ID) - slices.Index(ids, b.ID) })
+	slices.SortStableFunc(r.Results, func(a, b Result) int { return slices.Index(benchmarkIDs, a.ID) - slices.Index(benchmarkIDs, b.ID) })
 	return r, nil
 }
 
 // runStandalone runs one of B4 to B11 in its own directory.
-func (o Options) alone(ctx context.Context, id string) ([]Result, error) {
+func (o Options) runStandalone(ctx context.Context, id string) ([]Result, error) {
 	measure := map[string]func(context.Context, Options, string) ([]Result, error){
 		"B4": measureIdle, "B5": measureTakeover, "B6": measureHistory, "B7": measureStart, "B8": measureFiles, "B11": measureScale}[id]
 	switch {
@@ -201,12 +201,12 @@ func loadAverage() string {
 }
 
 // resultWithLimit returns a result that meets its target if value is at most target.
-func atMost(id, what, unit string, value, target float64, shown string) Result {
-	return Result{ID: id, What: what, Unit: unit, Value: value, Target: "≤ " + shown, Met: value <= target}
+func resultWithLimit(id, what, unit string, value, target float64, targetText string) Result {
+	return Result{ID: id, What: what, Unit: unit, Value: value, Target: "≤ " + targetText, Met: value <= target}
 }
 
 // withBaseline returns r with its baseline and ratio set.
-func (r Result) beside(floor float64, what string) Result {
+func (r Result) withBaseline(floor float64, what string) Result {
 	r.Floor, r.FloorIs = floor, what
 	if floor > 0 {
 		r.Ratio = r.Value / floor
@@ -215,7 +215,7 @@ func (r Result) beside(floor float64, what string) Result {
 }
 
 // medianSeconds calls do repeatedly and returns the median duration in seconds.
-func medianOf(times int, do func() (time.Duration, error)) (float64, error) {
+func medianSeconds(times int, do func() (time.Duration, error)) (float64, error) {
 	var took []time.Duration
 	for range times {
 		d, err := do()

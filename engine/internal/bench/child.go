@@ -24,13 +24,13 @@ const (
 
 // statusTimeout limits the wait for each status message from a child process.
 // Loading a million runs is slow.
-const readyIn = 15 * time.Minute
+const statusTimeout = 15 * time.Minute
 
 // Serve is the entry point of a benchmark's child process. It runs the given role
 // with JSON-encoded options until ctx is canceled or in is closed, and writes status
 // messages to out.
 func Serve(ctx context.Context, start Start, role, options string, in io.Reader, out io.Writer) error {
-	ctx, cancel := untilClosed(ctx, in)
+	ctx, cancel := cancelOnEOF(ctx, in)
 	defer cancel()
 	var process interface {
 		run(ctx context.Context, out io.Writer) error
@@ -68,7 +68,7 @@ type engineProcess struct {
 // engineStatus is the status message of an engineProcess. Each message adds to the
 // previous one: first the run counts, then memory use, then start latency, then the
 // number of owned partitions.
-type engineSays struct {
+type engineStatus struct {
 	Runs    int           `json:"runs"`
 	Waiting int           `json:"waiting"`
 	Live    int64         `json:"live,omitempty"` // heap bytes in use
@@ -87,29 +87,29 @@ func (o *engineProcess) run(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	say := json.NewEncoder(out)
-	var all engineSays
-	all.Runs, all.Waiting = e.Counts()
-	err = say.Encode(all)
+	enc := json.NewEncoder(out)
+	var status engineStatus
+	status.Runs, status.Waiting = e.Counts()
+	err = enc.Encode(status)
 	runtime.GC()
 	runtime.GC() // the second cycle frees what finalizers and pools held
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	all.Live = int64(m.HeapAlloc)
-	err = errors.Join(err, say.Encode(all))
+	status.Live = int64(m.HeapAlloc)
+	err = errors.Join(err, enc.Encode(status))
 	if o.Steps > 0 {
-		err = errors.Join(err, o.steps(ctx, e, &all), say.Encode(all))
+		err = errors.Join(err, o.measureStartLatency(ctx, e, &status), enc.Encode(status))
 	}
 	if o.Engines > 0 {
-		all.Held = o.share(ctx, e)
-		err = errors.Join(err, say.Encode(all))
+		status.Held = o.waitForPartitions(ctx, e)
+		err = errors.Join(err, enc.Encode(status))
 	}
 	return errors.Join(err, <-e.Done)
 }
 
 // measureStartLatency starts runs sequentially and records the median and p99
 // latency in status.
-func (o *engineProcess) steps(ctx context.Context, e *Engine, all *engineSays) error {
+func (o *engineProcess) measureStartLatency(ctx context.Context, e *Engine, status *engineStatus) error {
 	load := NewLoad(e.Do)
 	var took []time.Duration
 	for n := range o.Steps {
@@ -120,25 +120,25 @@ func (o *engineProcess) steps(ctx context.Context, e *Engine, all *engineSays) e
 		}
 		took = append(took, time.Since(began))
 	}
-	all.Median, all.P99 = Median(took), Quantile(took, 0.99)
+	status.Median, status.P99 = Median(took), Quantile(took, 0.99)
 	return nil
 }
 
 // waitForPartitions waits until all engines have joined and this one owns the
 // partitions assigned to it. It returns their number, which varies by engine.
-func (o *engineProcess) share(ctx context.Context, e *Engine) int {
+func (o *engineProcess) waitForPartitions(ctx context.Context, e *Engine) int {
 	for ctx.Err() == nil {
 		held, members := e.Keeper.Held().Partitions, e.Keeper.Members()
 		if len(members) == o.Engines && held == cluster.Desired(e.Info().Instance, members).Partitions {
 			return held.Len()
 		}
-		_ = wait(ctx, 50*time.Millisecond) // the loop condition checks ctx
+		_ = sleepContext(ctx, 50*time.Millisecond) // the loop condition checks ctx
 	}
 	return 0
 }
 
 // startChild starts a child process that runs Serve.
-func (o Options) apart(ctx context.Context, role string, options any) (*Process, error) {
+func (o Options) startChild(ctx context.Context, role string, options any) (*Process, error) {
 	if o.Process == nil {
 		return nil, errors.New("bench: Options.Process is required")
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // rolesYAML is the Roles definition that Workflows and Scenarios write.
-const everybody = `apiVersion: penstock/v1
+const rolesYAML = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
 spec:
@@ -22,7 +22,7 @@ spec:
 `
 
 // workflowFormat is a medium-sized definition. Its format argument is the name.
-const workflow = `apiVersion: penstock/v1
+const workflowFormat = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: %s}
 spec:
@@ -65,7 +65,7 @@ spec:
     stopped: {final: failed}
 `
 
-const scenario = `apiVersion: penstock/v1
+const scenarioFormat = `apiVersion: penstock/v1
 kind: Scenario
 metadata: {name: 'release %d of %s'}
 spec:
@@ -85,25 +85,25 @@ spec:
     outcome: succeeded
 `
 
-func write(dir, name, text string) error {
+func writeFile(dir, name, text string) error {
 	return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)
 }
 
 // Workflows writes n workflow files to dir.
 func Workflows(dir string, n int) error {
 	for i := range n {
-		if err := write(dir, fmt.Sprintf("workflow%04d.yaml", i), fmt.Sprintf(workflow, fmt.Sprintf("release-%d", i))); err != nil {
+		if err := writeFile(dir, fmt.Sprintf("workflow%04d.yaml", i), fmt.Sprintf(workflowFormat, fmt.Sprintf("release-%d", i))); err != nil {
 			return err
 		}
 	}
-	return write(dir, "people.yaml", everybody)
+	return writeFile(dir, "people.yaml", rolesYAML)
 }
 
 // Scenarios writes n scenario files to dir, and the 20 workflows that they test.
 func Scenarios(dir string, n int) error {
 	const workflows = 20
 	for i := range n {
-		if err := write(dir, fmt.Sprintf("scenario%04d.yaml", i), fmt.Sprintf(scenario, i, fmt.Sprintf("release-%d", i%workflows))); err != nil {
+		if err := writeFile(dir, fmt.Sprintf("scenario%04d.yaml", i), fmt.Sprintf(scenarioFormat, i, fmt.Sprintf("release-%d", i%workflows))); err != nil {
 			return err
 		}
 	}
@@ -135,8 +135,8 @@ func Digest(dir string) (took time.Duration, err error) {
 }
 
 const (
-	manyFiles = 1000
-	checks    = 3
+	fileCount  = 1000
+	fileRounds = 3
 )
 
 // measureFiles times penstock check and penstock test against reading and hashing
@@ -145,20 +145,20 @@ func measureFiles(ctx context.Context, o Options, dir string) (results []Result,
 	for _, c := range []struct {
 		command, what string
 		write         func(dir string, n int) error
-	}{{"check", fmt.Sprintf("check of %d workflow files", manyFiles), Workflows},
-		{"test", fmt.Sprintf("%d scenario tests", manyFiles), Scenarios}} {
+	}{{"check", fmt.Sprintf("check of %d workflow files", fileCount), Workflows},
+		{"test", fmt.Sprintf("%d scenario tests", fileCount), Scenarios}} {
 		files := filepath.Join(dir, c.command)
 		if err := os.Mkdir(files, 0o700); err != nil {
 			return nil, err
 		}
-		if err := c.write(files, manyFiles); err != nil {
+		if err := c.write(files, fileCount); err != nil {
 			return nil, err
 		}
-		floor, err := medianOf(checks, func() (time.Duration, error) { return Digest(files) })
+		floor, err := medianSeconds(fileRounds, func() (time.Duration, error) { return Digest(files) })
 		if err != nil {
 			return nil, err
 		}
-		took, err := medianOf(checks, func() (time.Duration, error) {
+		took, err := medianSeconds(fileRounds, func() (time.Duration, error) {
 			o.Progress("B8: " + c.what)
 			began := time.Now()
 			if out, err := o.Process(ctx, c.command, files).CombinedOutput(); err != nil {
@@ -169,7 +169,7 @@ func measureFiles(ctx context.Context, o Options, dir string) (results []Result,
 		if err != nil {
 			return nil, err
 		}
-		results = append(results, atMost("B8", c.what, "s", took, 2, "2 s").beside(floor, "reading and hashing the files"))
+		results = append(results, resultWithLimit("B8", c.what, "s", took, 2, "2 s").withBaseline(floor, "reading and hashing the files"))
 	}
 	return results, nil
 }

@@ -56,24 +56,24 @@ type Filled struct {
 // state. Like an engine, it computes the records with the core and writes them
 // behind fences. It then writes checkpoints that mark them all as processed.
 func Fill(ctx context.Context, j journal.Journal, n, size int) (Filled, error) {
-	f, err := newFilling(j, size)
+	f, err := newFiller(j, size)
 	if err != nil {
 		return Filled{}, err
 	}
-	vps := make([]int, events.Partitions)
-	for i := range vps {
-		vps[i] = i
+	partitionIDs := make([]int, events.Partitions)
+	for i := range partitionIDs {
+		partitionIDs[i] = i
 	}
-	if err := j.Own(ctx, vps, []byte("bench")); err != nil {
+	if err := j.Own(ctx, partitionIDs, []byte("bench")); err != nil {
 		return Filled{}, err
 	}
-	defer j.Disown(vps)
+	defer j.Disown(partitionIDs)
 	numbers := make(chan int)
 	var work sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		work.Go(func() {
 			for i := range numbers {
-				f.store(i)
+				f.storeRun(i)
 			}
 		})
 	}
@@ -82,54 +82,54 @@ func Fill(ctx context.Context, j journal.Journal, n, size int) (Filled, error) {
 	}
 	close(numbers)
 	work.Wait()
-	f.underWay.Wait()
+	f.pendingAppends.Wait()
 	if err := errors.Join(ctx.Err(), f.err); err != nil {
 		return Filled{}, err
 	}
-	return Filled{n, f.bytes, f.state}, j.Checkpoint(ctx, f.checkpoints())
+	return Filled{n, f.bytes, f.stateSize}, j.Checkpoint(ctx, f.encodeCheckpoints())
 }
 
 // filler holds the state of one call to Fill.
-type filling struct {
-	j        journal.Journal
-	d        run.Definitions
-	note     int // length of each run's note input
-	state    int
-	started  int64
-	turns    chan struct{} // limits the appends in flight
-	underWay sync.WaitGroup
+type filler struct {
+	log            journal.Journal
+	defs           run.Definitions
+	noteLen        int // length of each run's note input
+	stateSize      int
+	startMillis    int64
+	appendSlots    chan struct{} // limits the appends in flight
+	pendingAppends sync.WaitGroup
 
-	mu    sync.Mutex
-	err   error
-	bytes int64
-	last  map[int]partition.Checkpoint
+	mu             sync.Mutex
+	err            error
+	bytes          int64
+	lastCheckpoint map[int]partition.Checkpoint
 }
 
-func newFilling(j journal.Journal, size int) (*filling, error) {
+func newFiller(j journal.Journal, size int) (*filler, error) {
 	set, problems := parse.Files([]parse.File{{Name: "bench.yaml", Content: []byte(Definitions)}})
 	if len(problems) > 0 {
 		return nil, fmt.Errorf("invalid benchmark definitions: %s", problems[0].Message)
 	}
 	cat := set.Catalog()
-	f := &filling{j: j, d: run.Definitions{Workflow: cat.Workflows["waits"], Kinds: workflows.ShippedKinds(), Now: cat},
-		started: time.Now().UnixMilli(), turns: make(chan struct{}, 20_000), last: map[int]partition.Checkpoint{}}
+	f := &filler{log: j, defs: run.Definitions{Workflow: cat.Workflows["waits"], Kinds: workflows.ShippedKinds(), Now: cat},
+		startMillis: time.Now().UnixMilli(), appendSlots: make(chan struct{}, 20_000), lastCheckpoint: map[int]partition.Checkpoint{}}
 	for range 2 { // part of the note appears twice in the state
-		r, err := f.record(0)
+		r, err := f.buildStartRecord(0)
 		if err != nil {
 			return nil, err
 		}
-		f.note = max(0, f.note+size-len(r.State))
+		f.noteLen = max(0, f.noteLen+size-len(r.State))
 	}
-	r, err := f.record(0)
+	r, err := f.buildStartRecord(0)
 	if err != nil {
 		return nil, err
 	}
-	f.state = len(r.State)
+	f.stateSize = len(r.State)
 	return f, nil
 }
 
 // randomNote returns an incompressible string, seeded by number.
-func note(number, length int) string {
+func randomNote(number, length int) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 	text := make([]byte, length)
 	random := rand.NewPCG(uint64(number), 0)
@@ -141,21 +141,21 @@ func note(number, length int) string {
 
 // buildStartRecord returns the first entry in the log of the run with the given
 // number.
-func (f *filling) record(number int) (*record.Record, error) {
+func (f *filler) buildStartRecord(number int) (*record.Record, error) {
 	id := record.Derive("bench", "waits", number)
-	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": note(number, f.note)}}}
-	at := f.started + int64(number)/50
-	t := run.Step(f.d, nil, 1, in, at)
+	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": randomNote(number, f.noteLen)}}}
+	at := f.startMillis + int64(number)/50
+	t := run.Step(f.defs, nil, 1, in, at)
 	if !t.Record || t.State.Status() != run.StatusWaiting {
 		return nil, fmt.Errorf("run is not waiting for approval: %s %s", t.Answer.Code, t.Answer.Reason)
 	}
 	state, err := json.Marshal(t.State)
-	return &record.Record{Aggregate: record.Run, ID: id, V: 1, T: at, Summary: new(t.State.Summary()), Catalog: f.d.Now.Digest, Engine: "bench", Core: run.CoreVersion,
+	return &record.Record{Aggregate: record.Run, ID: id, V: 1, T: at, Summary: new(t.State.Summary()), Catalog: f.defs.Now.Digest, Engine: "bench", Core: run.CoreVersion,
 		In: in, Answer: t.Answer, Decisions: t.Decisions, Events: t.Events, Tasks: t.Tasks, State: state}, err
 }
 
-func (f *filling) store(number int) {
-	r, err := f.record(number)
+func (f *filler) storeRun(number int) {
+	r, err := f.buildStartRecord(number)
 	if err != nil {
 		f.fail(err)
 		return
@@ -165,29 +165,29 @@ func (f *filling) store(number int) {
 		f.fail(err)
 		return
 	}
-	vp := events.Partition(record.Run, r.ID)
-	f.turns <- struct{}{}
-	f.underWay.Add(1)
-	f.j.Append(vp, events.LogSubject(record.Run, r.ID), stored, func(seq uint64, err error) {
-		defer func() { <-f.turns; f.underWay.Done() }()
+	partitionID := events.Partition(record.Run, r.ID)
+	f.appendSlots <- struct{}{}
+	f.pendingAppends.Add(1)
+	f.log.Append(partitionID, events.LogSubject(record.Run, r.ID), stored, func(seq uint64, err error) {
+		defer func() { <-f.appendSlots; f.pendingAppends.Done() }()
 		if err != nil {
 			f.fail(err)
 			return
 		}
-		f.stored(vp, seq, stored)
+		f.trackStored(partitionID, seq, stored)
 	})
 }
 
-func (f *filling) stored(vp int, seq uint64, stored []byte) {
+func (f *filler) trackStored(partitionID int, seq uint64, stored []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.bytes += int64(len(stored))
-	if seq > f.last[vp].Seq {
-		f.last[vp] = partition.Checkpoint{Seq: seq, Last: seq, Hash: record.Hash(stored)}
+	if seq > f.lastCheckpoint[partitionID].Seq {
+		f.lastCheckpoint[partitionID] = partition.Checkpoint{Seq: seq, Last: seq, Hash: record.Hash(stored)}
 	}
 }
 
-func (f *filling) fail(err error) {
+func (f *filler) fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err == nil {
@@ -195,15 +195,15 @@ func (f *filling) fail(err error) {
 	}
 }
 
-func (f *filling) failed() bool {
+func (f *filler) failed() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.err != nil
 }
 
-func (f *filling) checkpoints() map[int][]byte {
+func (f *filler) encodeCheckpoints() map[int][]byte {
 	stored := map[int][]byte{}
-	for vp, c := range f.last {
+	for vp, c := range f.lastCheckpoint {
 		stored[vp], _ = json.Marshal(c) // numbers and strings always encode
 	}
 	return stored
@@ -213,9 +213,9 @@ func (f *filling) checkpoints() map[int][]byte {
 // one client can. This is a lower bound for an engine's startup time.
 func Read(ctx context.Context, js jetstream.JetStream, aggregates int) (took time.Duration, err error) {
 	began := time.Now()
-	making, cancel := context.WithTimeout(ctx, 2*time.Minute) // the server finds the last message of every subject before it responds
+	createCtx, cancel := context.WithTimeout(ctx, 2*time.Minute) // the server finds the last message of every subject before it responds
 	defer cancel()
-	c, err := js.CreateConsumer(making, events.StreamLog, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy,
+	c, err := js.CreateConsumer(createCtx, events.StreamLog, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy,
 		DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: journal.AllRecords, MemoryStorage: true, InactiveThreshold: time.Minute})
 	if err != nil {
 		return 0, err

@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestRunsThatWaitAreStoredAsAnEngineStoresThem(t *testing.T) {
+func TestFill_StoresWaitingRuns(t *testing.T) {
 	const n, size = 300, 1024
 	j := memory.New().Open()
 	filled, err := bench.Fill(t.Context(), j, n, size)
@@ -45,7 +45,7 @@ func TestRunsThatWaitAreStoredAsAnEngineStoresThem(t *testing.T) {
 	}
 }
 
-func TestFilesThatAreWrittenAreGood(t *testing.T) {
+func TestGeneratedFiles_AreValid(t *testing.T) {
 	for name, write := range map[string]func(string, int) error{"workflows": bench.Workflows, "scenarios": bench.Scenarios} {
 		dir := t.TempDir()
 		if err := write(dir, 25); err != nil {
@@ -72,7 +72,7 @@ func TestFilesThatAreWrittenAreGood(t *testing.T) {
 	}
 }
 
-func TestAProcessThatSaysNothingIsNotWaitedForForEver(t *testing.T) {
+func TestProcessHear_TimesOut(t *testing.T) {
 	silent, err := exec.LookPath("cat") // cat prints nothing until it gets input
 	if err != nil {
 		t.Skip(err)

@@ -26,35 +26,35 @@ import (
 // nothing, and tracks only each run's record count. Its worker does not start a
 // goroutine per task.
 type Floor struct {
-	b      *broker.Broker
-	kind   string
-	shape  *Shape
-	log    *journal.Log
-	tasks  *journal.Relay
-	out    *journal.Relay
-	told   func(Event)
-	api    *nats.Subscription
-	base   Counts
-	cancel context.CancelFunc
-	work   sync.WaitGroup
+	broker        *broker.Broker
+	taskKind      string
+	shape         *Shape
+	log           *journal.Log
+	taskRelay     *journal.Relay
+	eventRelay    *journal.Relay
+	notify        func(Event)
+	apiSub        *nats.Subscription
+	initialCounts Counts
+	cancel        context.CancelFunc
+	wg            sync.WaitGroup
 
-	behind atomic.Int64 // messages published but not yet stored
-	next   atomic.Uint64
-	mu     sync.Mutex
-	runs   map[string]*floorRun
-	moved  map[int]uint64 // last sequence of each partition written since its last checkpoint
+	backlog   atomic.Int64 // messages published but not yet stored
+	lastRunID atomic.Uint64
+	mu        sync.Mutex
+	runs      map[string]*floorRun
+	dirtySeqs map[int]uint64 // last sequence of each partition written since its last checkpoint
 }
 
 type floorRun struct {
-	id, log, task string
-	vp            int
-	stored        atomic.Int32
+	id, logSubject, taskSubject string
+	partitionID                 int
+	recordCount                 atomic.Int32
 }
 
 // NewFloor starts a NATS server in dir and takes ownership of all partitions.
 func NewFloor(ctx context.Context, dir, sync, kind string, shape *Shape, log *slog.Logger) (f *Floor, err error) {
-	f = &Floor{kind: kind, shape: shape, runs: map[string]*floorRun{}, moved: map[int]uint64{}}
-	f.b, err = broker.Start(ctx, broker.Options{Dir: dir, Listen: broker.ListenNot, Sync: sync, Log: log})
+	f = &Floor{taskKind: kind, shape: shape, runs: map[string]*floorRun{}, dirtySeqs: map[int]uint64{}}
+	f.broker, err = broker.Start(ctx, broker.Options{Dir: dir, Listen: broker.ListenNot, Sync: sync, Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -65,16 +65,16 @@ func NewFloor(ctx context.Context, dir, sync, kind string, shape *Shape, log *sl
 }
 
 func (f *Floor) open(ctx context.Context, sync string) error {
-	if err := f.b.EnsureStreams(ctx); err != nil {
+	if err := f.broker.EnsureStreams(ctx); err != nil {
 		return err
 	}
-	if err := f.syncTasks(ctx); err != nil {
+	if err := f.makeTaskStreamDurable(ctx); err != nil {
 		return err
 	}
-	if err := f.b.EnsureTaskConsumer(ctx, events.DefaultPool, f.kind); err != nil {
+	if err := f.broker.EnsureTaskConsumer(ctx, events.DefaultPool, f.taskKind); err != nil {
 		return err
 	}
-	js, err := jetstream.New(f.b.Engine)
+	js, err := jetstream.New(f.broker.Engine)
 	if err != nil {
 		return err
 	}
@@ -85,41 +85,41 @@ func (f *Floor) open(ctx context.Context, sync string) error {
 	if f.log, err = journal.Open(ctx, js, o); err != nil {
 		return err
 	}
-	if f.tasks, err = publisher(ctx, f.b.Work, events.StreamTasks, o); err != nil {
+	if f.taskRelay, err = newPublisher(ctx, f.broker.Work, events.StreamTasks, o); err != nil {
 		return err
 	}
-	if f.out, err = publisher(ctx, f.b.Notify, events.StreamOut, o); err != nil {
+	if f.eventRelay, err = newPublisher(ctx, f.broker.Notify, events.StreamOut, o); err != nil {
 		return err
 	}
-	vps := make([]int, events.Partitions)
-	for i := range vps {
-		vps[i] = i
+	partitionIDs := make([]int, events.Partitions)
+	for i := range partitionIDs {
+		partitionIDs[i] = i
 	}
-	if err := f.log.Own(ctx, vps, []byte("floor")); err != nil {
+	if err := f.log.Own(ctx, partitionIDs, []byte("floor")); err != nil {
 		return err
 	}
-	if f.base, err = stored(ctx, f.b); err != nil {
+	if f.initialCounts, err = countStored(ctx, f.broker); err != nil {
 		return err
 	}
-	if f.api, err = f.b.Engine.QueueSubscribe("penstock.api.>", "penstock-engine", f.answer); err != nil {
+	if f.apiSub, err = f.broker.Engine.QueueSubscribe("penstock.api.>", "penstock-engine", f.handleFinish); err != nil {
 		return err
 	}
-	if err := f.api.SetPendingLimits(-1, -1); err != nil {
+	if err := f.apiSub.SetPendingLimits(-1, -1); err != nil {
 		return err
 	}
 	background, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	f.cancel = cancel
-	f.work.Go(func() { f.checkpoints(background) })
-	keeper := audit.NewWriter(audit.Options{Source: unchained{f.log}, Store: audit.Open(js), Instance: "floor"})
-	f.work.Go(func() { keeper.Run(background) })
+	f.wg.Go(func() { f.checkpointLoop(background) })
+	keeper := audit.NewWriter(audit.Options{Source: unchainedSource{f.log}, Store: audit.Open(js), Instance: "floor"})
+	f.wg.Go(func() { keeper.Run(background) })
 	return nil
 }
 
 // makeTaskStreamDurable recreates the task stream so that tasks are synced to disk
 // before a worker receives them. An engine does not need this, but the floor keeps
 // it so that results stay comparable across versions.
-func (f *Floor) syncTasks(ctx context.Context) error {
-	js, err := jetstream.New(f.b.Work)
+func (f *Floor) makeTaskStreamDurable(ctx context.Context) error {
+	js, err := jetstream.New(f.broker.Work)
 	if err == nil {
 		err = js.DeleteStream(ctx, events.StreamTasks)
 	}
@@ -131,7 +131,7 @@ func (f *Floor) syncTasks(ctx context.Context) error {
 	return err
 }
 
-func publisher(ctx context.Context, nc *nats.Conn, stream string, o journal.Options) (*journal.Relay, error) {
+func newPublisher(ctx context.Context, nc *nats.Conn, stream string, o journal.Options) (*journal.Relay, error) {
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return nil, err
@@ -143,19 +143,19 @@ func publisher(ctx context.Context, nc *nats.Conn, stream string, o journal.Opti
 // engine's writer, which does little more than read records in order and store them
 // again. The floor's copied records have no valid hash chain, so they are presented
 // as owner records, whose chain is not verified.
-type unchained struct{ *journal.Log }
+type unchainedSource struct{ *journal.Log }
 
 // From implements audit.Source.
-func (u unchained) From(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
-	return u.Log.From(ctx, seq, renamed(fn))
+func (u unchainedSource) From(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
+	return u.Log.From(ctx, seq, asOwnerRecords(fn))
 }
 
 // Tail implements audit.Source.
-func (u unchained) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
-	return u.Log.Tail(ctx, seq, renamed(fn))
+func (u unchainedSource) Tail(ctx context.Context, seq uint64, fn func(journal.Entry) error) error {
+	return u.Log.Tail(ctx, seq, asOwnerRecords(fn))
 }
 
-func renamed(fn func(journal.Entry) error) func(journal.Entry) error {
+func asOwnerRecords(fn func(journal.Entry) error) func(journal.Entry) error {
 	return func(e journal.Entry) error {
 		if rest, ok := strings.CutPrefix(e.Subject, "penstock.log."); ok {
 			vp, _, _ := strings.Cut(rest, ".")
@@ -166,36 +166,36 @@ func renamed(fn func(journal.Entry) error) func(journal.Entry) error {
 }
 
 // Watch implements Side.
-func (f *Floor) Watch(told func(Event)) { f.told = told }
+func (f *Floor) Watch(notify func(Event)) { f.notify = notify }
 
 // Start implements Side.
 func (f *Floor) Start(context.Context) error {
-	r := &floorRun{id: fmt.Sprintf("%0*d", len(f.shape.id), f.next.Add(1))}
-	r.vp, r.log = events.Partition(record.Run, r.id), events.LogSubject(record.Run, r.id)
-	r.task = events.TaskSubject(events.DefaultPool, f.kind, r.vp)
+	r := &floorRun{id: fmt.Sprintf("%0*d", len(f.shape.runID), f.lastRunID.Add(1))}
+	r.partitionID, r.logSubject = events.Partition(record.Run, r.id), events.LogSubject(record.Run, r.id)
+	r.taskSubject = events.TaskSubject(events.DefaultPool, f.taskKind, r.partitionID)
 	f.mu.Lock()
 	f.runs[r.id] = r
 	f.mu.Unlock()
-	f.store(r, 0, func() { f.told(Event{Run: r.id}) })
+	f.appendRecord(r, 0, func() { f.notify(Event{Run: r.id}) })
 	return nil
 }
 
 // appendRecord appends a run's nth record (zero-based) and publishes its tasks and
 // events.
-func (f *Floor) store(r *floorRun, n int32, then func()) {
+func (f *Floor) appendRecord(r *floorRun, n int32, done func()) {
 	st := f.shape.steps[n]
-	f.log.Append(r.vp, r.log, f.shape.as(r.id, st.record), func(seq uint64, err error) {
+	f.log.Append(r.partitionID, r.logSubject, f.shape.withRunID(r.id, st.record), func(seq uint64, err error) {
 		if err != nil {
-			f.told(Event{Err: err})
+			f.notify(Event{Err: err})
 			return
 		}
-		r.stored.Store(n + 1)
+		r.recordCount.Store(n + 1)
 		f.mu.Lock()
-		f.moved[r.vp] = max(f.moved[r.vp], seq)
+		f.dirtySeqs[r.partitionID] = max(f.dirtySeqs[r.partitionID], seq)
 		f.mu.Unlock()
-		f.publish(r, f.tasks, st.tasks, r.task)
-		f.publish(r, f.out, st.events, "")
-		then()
+		f.publish(r, f.taskRelay, st.tasks, r.taskSubject)
+		f.publish(r, f.eventRelay, st.events, "")
+		done()
 	})
 }
 
@@ -203,14 +203,14 @@ func (f *Floor) publish(r *floorRun, p journal.Publisher, list []journal.Message
 	if len(list) == 0 {
 		return
 	}
-	f.behind.Add(int64(len(list)))
+	f.backlog.Add(int64(len(list)))
 	msgs := make([]journal.Message, len(list))
 	for i, m := range list {
-		m.Data = f.shape.as(r.id, m.Data)
+		m.Data = f.shape.withRunID(r.id, m.Data)
 		m.Done = func(_ uint64, err error) {
-			f.behind.Add(-1)
+			f.backlog.Add(-1)
 			if err != nil {
-				f.told(Event{Err: err})
+				f.notify(Event{Err: err})
 			}
 		}
 		if subject != "" {
@@ -221,22 +221,22 @@ func (f *Floor) publish(r *floorRun, p journal.Publisher, list []journal.Message
 	p.Publish(msgs...)
 }
 
-var applied = []byte(`{"status":"applied","record":10}`)
+var appliedResponse = []byte(`{"status":"applied","record":10}`)
 
 // handleFinish handles a worker's request to finish a task.
-func (f *Floor) answer(m *nats.Msg) {
-	id := runOf(m.Data)
+func (f *Floor) handleFinish(m *nats.Msg) {
+	id := extractRunID(m.Data)
 	f.mu.Lock()
 	r := f.runs[id]
 	f.mu.Unlock()
 	if r == nil {
-		f.told(Event{Err: fmt.Errorf("request %s refers to unknown run %q", m.Subject, id)})
+		f.notify(Event{Err: fmt.Errorf("request %s refers to unknown run %q", m.Subject, id)})
 		return
 	}
-	n := r.stored.Load()
-	f.store(r, n, func() {
-		if err := m.Respond(applied); err != nil {
-			f.told(Event{Err: err})
+	n := r.recordCount.Load()
+	f.appendRecord(r, n, func() {
+		if err := m.Respond(appliedResponse); err != nil {
+			f.notify(Event{Err: err})
 		}
 		last := int(n)+1 == len(f.shape.steps)
 		if last {
@@ -244,42 +244,44 @@ func (f *Floor) answer(m *nats.Msg) {
 			delete(f.runs, r.id)
 			f.mu.Unlock()
 		}
-		f.told(Event{Run: r.id, Task: int(n), Last: last})
+		f.notify(Event{Run: r.id, Task: int(n), Last: last})
 	})
 }
 
 // checkpointLoop saves each partition's progress once a second.
-func (f *Floor) checkpoints(ctx context.Context) {
-	for wait(ctx, time.Second) == nil {
+func (f *Floor) checkpointLoop(ctx context.Context) {
+	for sleepContext(ctx, time.Second) == nil {
 		f.mu.Lock()
-		data := make(map[int][]byte, len(f.moved))
-		for vp, seq := range f.moved {
+		data := make(map[int][]byte, len(f.dirtySeqs))
+		for vp, seq := range f.dirtySeqs {
 			data[vp] = fmt.Appendf(nil, `{"seq":%d}`, seq)
 		}
-		clear(f.moved)
+		clear(f.dirtySeqs)
 		f.mu.Unlock()
 		if len(data) == 0 {
 			continue
 		}
 		if err := f.log.Checkpoint(ctx, data); err != nil && ctx.Err() == nil {
-			f.told(Event{Err: err})
+			f.notify(Event{Err: err})
 		}
 	}
 }
 
 // Behind implements Side.
-func (f *Floor) Behind() int64 { return f.behind.Load() }
+func (f *Floor) Behind() int64 { return f.backlog.Load() }
 
 // Stored implements Side.
-func (f *Floor) Stored(ctx context.Context) (Counts, error) { return Since(ctx, f.b, f.base) }
+func (f *Floor) Stored(ctx context.Context) (Counts, error) {
+	return Since(ctx, f.broker, f.initialCounts)
+}
 
 // Since returns the number of messages that b has stored, minus base.
 func Since(ctx context.Context, b *broker.Broker, base Counts) (Counts, error) {
-	c, err := stored(ctx, b)
+	c, err := countStored(ctx, b)
 	return Counts{c.Records - base.Records, c.Tasks - base.Tasks, c.Events - base.Events}, err
 }
 
-func stored(ctx context.Context, b *broker.Broker) (c Counts, err error) {
+func countStored(ctx context.Context, b *broker.Broker) (c Counts, err error) {
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
 		return c, err
@@ -309,13 +311,13 @@ func stored(ctx context.Context, b *broker.Broker) (c Counts, err error) {
 func (f *Floor) Close(ctx context.Context) error {
 	if f.cancel != nil {
 		f.cancel()
-		f.work.Wait()
+		f.wg.Wait()
 	}
 	var errs []error
-	if f.api != nil {
-		errs = append(errs, f.api.Unsubscribe())
+	if f.apiSub != nil {
+		errs = append(errs, f.apiSub.Unsubscribe())
 	}
-	for _, p := range []*journal.Relay{f.tasks, f.out} {
+	for _, p := range []*journal.Relay{f.taskRelay, f.eventRelay} {
 		if p != nil {
 			errs = append(errs, p.Close(ctx))
 		}
@@ -323,7 +325,7 @@ func (f *Floor) Close(ctx context.Context) error {
 	if f.log != nil {
 		errs = append(errs, f.log.Close(ctx))
 	}
-	return errors.Join(append(errs, f.b.Close(ctx))...)
+	return errors.Join(append(errs, f.broker.Close(ctx))...)
 }
 
-func itoa(n uint64) string { return strconv.FormatUint(n, 36) }
+func formatBase36(n uint64) string { return strconv.FormatUint(n, 36) }

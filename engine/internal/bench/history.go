@@ -32,69 +32,69 @@ spec:
 `
 
 const (
-	longHistory  = 10_000
-	shortHistory = 10
-	loops        = 8  // number of concurrent looping runs
-	roundSteps   = 60 // records that each run adds in one measurement
-	roundTimes   = 15 // number of alternating measurements of each history length
+	longHistory     = 10_000
+	shortHistory    = 10
+	loopRuns        = 8  // number of concurrent looping runs
+	recordsPerRound = 60 // records that each run adds in one measurement
+	historyRounds   = 15 // number of alternating measurements of each history length
 )
 
 // loopDriver advances looping runs as fast as an in-process engine allows.
-type looper struct{ *Engine }
+type loopDriver struct{ *Engine }
 
 // measureHistory compares the transition rate of runs with a long history to that of
 // new runs.
 func measureHistory(ctx context.Context, o Options, dir string) (results []Result, err error) {
-	e, err := o.startIn(ctx, dir, broker.SyncLazy, loopDefinitions, nil)
+	e, err := o.startEngine(ctx, dir, broker.SyncLazy, loopDefinitions, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, e.Stop()) }()
-	l := looper{e}
-	o.Progress(fmt.Sprintf("B6: advancing %d runs to %d records each", loops, longHistory))
-	old, err := l.runs(ctx, "old", longHistory)
+	l := loopDriver{e}
+	o.Progress(fmt.Sprintf("B6: advancing %d runs to %d records each", loopRuns, longHistory))
+	old, err := l.startRuns(ctx, "old", longHistory)
 	if err != nil {
 		return nil, err
 	}
 	var long, short []float64
-	for i := range roundTimes {
-		o.Progress(fmt.Sprintf("B6: transitions of runs with %d and with %d records, round %d of %d", longHistory, shortHistory, i+1, roundTimes))
-		young, err := l.runs(ctx, fmt.Sprint("young", i), shortHistory)
+	for i := range historyRounds {
+		o.Progress(fmt.Sprintf("B6: transitions of runs with %d and with %d records, round %d of %d", longHistory, shortHistory, i+1, historyRounds))
+		young, err := l.startRuns(ctx, fmt.Sprint("young", i), shortHistory)
 		if err != nil {
 			return nil, err
 		}
-		s, err := l.rate(ctx, young)
+		s, err := l.measureRate(ctx, young)
 		if err != nil {
 			return nil, err
 		}
-		g, err := l.rate(ctx, old)
+		g, err := l.measureRate(ctx, old)
 		if err != nil {
 			return nil, err
 		}
 		short, long = append(short, s), append(long, g)
 	}
-	what := fmt.Sprintf("transitions of %d runs with %d records each, lazy sync", loops, longHistory)
+	what := fmt.Sprintf("transitions of %d runs with %d records each, lazy sync", loopRuns, longHistory)
 	r := Result{ID: "B6", What: what, Unit: "1/s", Value: Median(long), Target: "ratio ≥ 0.9"}.
-		beside(Median(short), fmt.Sprintf("the same with %d records", shortHistory))
+		withBaseline(Median(short), fmt.Sprintf("the same with %d records", shortHistory))
 	r.Met = r.Ratio >= 0.9
 	return []Result{r}, nil
 }
 
 // startRuns starts loopRuns workflow executions and advances each by the given
 // number of records.
-func (l looper) runs(ctx context.Context, name string, records int64) ([]string, error) {
+func (l loopDriver) startRuns(ctx context.Context, name string, records int64) ([]string, error) {
 	var ids []string
-	for i := range loops {
+	for i := range loopRuns {
 		id := record.Derive("bench", "loop", name, i)
 		if err := l.startRun(ctx, id, "loop"); err != nil {
 			return nil, err
 		}
 		ids = append(ids, id)
 	}
-	return ids, l.all(ids, func(id string) error { return l.turn(ctx, id, records) })
+	return ids, l.forEachParallel(ids, func(id string) error { return l.advanceRun(ctx, id, records) })
 }
 
-func (l looper) all(ids []string, do func(id string) error) error {
+func (l loopDriver) forEachParallel(ids []string, do func(id string) error) error {
 	var work sync.WaitGroup
 	errs := make([]error, len(ids))
 	for i, id := range ids {
@@ -106,15 +106,15 @@ func (l looper) all(ids []string, do func(id string) error) error {
 
 // measureRate advances the runs and returns the number of records written per
 // second.
-func (l looper) rate(ctx context.Context, ids []string) (float64, error) {
+func (l loopDriver) measureRate(ctx context.Context, ids []string) (float64, error) {
 	began := time.Now()
-	err := l.all(ids, func(id string) error { return l.turn(ctx, id, roundSteps) })
-	return float64(len(ids)*roundSteps) / time.Since(began).Seconds(), err
+	err := l.forEachParallel(ids, func(id string) error { return l.advanceRun(ctx, id, recordsPerRound) })
+	return float64(len(ids)*recordsPerRound) / time.Since(began).Seconds(), err
 }
 
 // advanceRun adds records to a run by alternately starting and finishing its current
 // task.
-func (l looper) turn(ctx context.Context, id string, records int64) error {
+func (l loopDriver) advanceRun(ctx context.Context, id string, records int64) error {
 	for range records {
 		state, _, err := l.Partition.State(ctx, record.Run, id)
 		if err != nil {

@@ -22,29 +22,29 @@ type Do func(ctx context.Context, agg, id string, in record.Input) events.Answer
 // Load is a load generator that starts and cancels runs of the workflow in
 // Definitions. It keeps a ledger of the acknowledged commands.
 type Load struct {
-	do   Do
-	next atomic.Int64
+	send   Do
+	lastID atomic.Int64
 
-	mu        sync.Mutex
-	started   map[string]bool // runs whose start was acknowledged; true if the cancellation was too
-	inputs    int
-	ending    atomic.Bool
-	work      sync.WaitGroup
-	exhausted error
+	mu       sync.Mutex
+	started  map[string]bool // runs whose start was acknowledged; true if the cancellation was too
+	ackCount int
+	stopping atomic.Bool
+	wg       sync.WaitGroup
+	err      error
 }
 
 // NewLoad returns an idle Load that sends its commands through do.
-func NewLoad(do Do) *Load { return &Load{do: do, started: map[string]bool{}} }
+func NewLoad(do Do) *Load { return &Load{send: do, started: map[string]bool{}} }
 
 // Begin starts the given number of goroutines, which start and cancel runs until End
 // is called.
-func (l *Load) Begin(ctx context.Context, at int) {
-	for range at {
-		l.work.Go(func() {
-			for !l.ending.Load() {
-				if err := l.round(ctx); err != nil {
+func (l *Load) Begin(ctx context.Context, concurrency int) {
+	for range concurrency {
+		l.wg.Go(func() {
+			for !l.stopping.Load() {
+				if err := l.startAndCancelRun(ctx); err != nil {
 					l.mu.Lock()
-					l.exhausted = errors.Join(l.exhausted, err)
+					l.err = errors.Join(l.err, err)
 					l.mu.Unlock()
 					return
 				}
@@ -57,39 +57,39 @@ func (l *Load) Begin(ctx context.Context, at int) {
 // when it is compared with the ledger. It returns the errors of commands that failed
 // or timed out.
 func (l *Load) End() error {
-	l.ending.Store(true)
-	l.work.Wait()
+	l.stopping.Store(true)
+	l.wg.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.exhausted
+	return l.err
 }
 
-func (l *Load) round(ctx context.Context) error {
-	id := record.Derive("bench", "load", l.next.Add(1))
+func (l *Load) startAndCancelRun(ctx context.Context) error {
+	id := record.Derive("bench", "load", l.lastID.Add(1))
 	if err := l.Start(ctx, id); err != nil {
 		return err
 	}
 	in := record.Input{ID: id + "/cancel", Kind: record.InCancel, By: "bench", Admin: true, Cancel: &events.CancelRun{ID: id + "/cancel", Run: id}}
-	return l.acked(ctx, id, in, true)
+	return l.sendUntilAcked(ctx, id, in, true)
 }
 
 // Start starts a run and adds it to the ledger.
 func (l *Load) Start(ctx context.Context, id string) error {
 	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": "x"}}}
-	return l.acked(ctx, id, in, false)
+	return l.sendUntilAcked(ctx, id, in, false)
 }
 
 // sendUntilAcked retries a command with the same ID until it is acknowledged.
-func (l *Load) acked(ctx context.Context, id string, in record.Input, ends bool) error {
-	deadline := time.Now().Add(patience)
+func (l *Load) sendUntilAcked(ctx context.Context, id string, in record.Input, ends bool) error {
+	deadline := time.Now().Add(completionTimeout)
 	for {
-		a := l.do(ctx, record.Run, id, in)
+		a := l.send(ctx, record.Run, id, in)
 		switch {
 		case a.Status == events.StatusApplied || a.Status == events.StatusAlready:
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.started[id] = ends
-			l.inputs++
+			l.ackCount++
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -103,7 +103,7 @@ func (l *Load) acked(ctx context.Context, id string, in record.Input, ends bool)
 func (l *Load) Inputs() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.inputs
+	return l.ackCount
 }
 
 // Lost returns the acknowledged commands that are missing from the log: runs that do
@@ -138,7 +138,7 @@ func (l *Load) Lost(ctx context.Context, j journal.Journal) (lost []string, othe
 func (l *Load) Everywhere(ctx context.Context) (time.Duration, error) {
 	ids := map[int]string{}
 	for len(ids) < events.Partitions {
-		id := record.Derive("bench", "everywhere", l.next.Add(1))
+		id := record.Derive("bench", "everywhere", l.lastID.Add(1))
 		ids[events.Partition(record.Run, id)] = id
 	}
 	began := time.Now()

@@ -54,7 +54,7 @@ func (e *Engine) Stop() error {
 }
 
 // startEngine writes the definitions to dir and starts an engine there.
-func (o Options) startIn(ctx context.Context, dir, sync, definitions string, observe func(partition.Entry)) (*Engine, error) {
+func (o Options) startEngine(ctx context.Context, dir, sync, definitions string, observe func(partition.Entry)) (*Engine, error) {
 	defs, err := writeDefinitions(dir, definitions)
 	if err != nil {
 		return nil, err
@@ -83,12 +83,12 @@ func (e *Engine) startRun(ctx context.Context, id, workflow string) error {
 
 // engineSide is the Side that measures a complete engine. Workers connect over the
 // bus; runs are started and observed in process.
-type penstock struct {
+type engineSide struct {
 	*Engine
-	o    Options
-	base Counts
-	next atomic.Uint64
-	told atomic.Pointer[func(Event)]
+	opts          Options
+	initialCounts Counts
+	lastID        atomic.Uint64
+	notify        atomic.Pointer[func(Event)]
 }
 
 const taskDefinitions = `apiVersion: penstock/v1
@@ -111,9 +111,9 @@ spec:
     failed: {final: failed}
 `
 
-func newPenstock(ctx context.Context, o Options, dir, sync string) (p *penstock, err error) {
-	p = &penstock{o: o}
-	if p.Engine, err = o.startIn(ctx, dir, sync, taskDefinitions, p.observe); err != nil {
+func newEngineSide(ctx context.Context, o Options, dir, sync string) (p *engineSide, err error) {
+	p = &engineSide{opts: o}
+	if p.Engine, err = o.startEngine(ctx, dir, sync, taskDefinitions, p.observe); err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -121,7 +121,7 @@ func newPenstock(ctx context.Context, o Options, dir, sync string) (p *penstock,
 
 // captureShape executes one run and returns the messages that it stored. Stored does
 // not count this run.
-func (p *penstock) shape(ctx context.Context) (*Shape, error) {
+func (p *engineSide) captureShape(ctx context.Context) (*Shape, error) {
 	ended := make(chan Event, 1)
 	p.Watch(func(e Event) {
 		if e.Last || e.Err != nil {
@@ -147,7 +147,7 @@ func (p *penstock) shape(ctx context.Context) (*Shape, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.base, err = Since(ctx, p.Broker, Counts{})
+		p.initialCounts, err = Since(ctx, p.Broker, Counts{})
 		return shape, err
 	case <-ctx.Done():
 		return nil, fmt.Errorf("the first run did not finish: %w", context.Cause(ctx))
@@ -155,47 +155,47 @@ func (p *penstock) shape(ctx context.Context) (*Shape, error) {
 }
 
 // Start implements Side.
-func (p *penstock) Start(ctx context.Context) error {
-	return p.startRun(ctx, record.Derive("bench", p.next.Add(1)), "bench")
+func (p *engineSide) Start(ctx context.Context) error {
+	return p.startRun(ctx, record.Derive("bench", p.lastID.Add(1)), "bench")
 }
 
 // Watch implements Side.
-func (p *penstock) Watch(told func(Event)) { p.told.Store(&told) }
+func (p *engineSide) Watch(notify func(Event)) { p.notify.Store(&notify) }
 
-func (p *penstock) observe(e partition.Entry) {
+func (p *engineSide) observe(e partition.Entry) {
 	s, ok := e.State.(*run.State)
-	told := p.told.Load()
-	if !ok || told == nil {
+	notify := p.notify.Load()
+	if !ok || notify == nil {
 		return
 	}
 	n := len(s.Ended)
 	switch {
 	case s.Done() && s.Outcome != events.Succeeded:
-		(*told)(Event{Err: fmt.Errorf("run %s ended with outcome %s", s.ID, s.Outcome)})
+		(*notify)(Event{Err: fmt.Errorf("run %s ended with outcome %s", s.ID, s.Outcome)})
 	case e.V == 1:
-		(*told)(Event{Run: s.ID})
+		(*notify)(Event{Run: s.ID})
 	case n > 0 && s.Ended[n-1].V == e.V:
-		(*told)(Event{Run: s.ID, Task: n, Last: s.Done()})
+		(*notify)(Event{Run: s.ID, Task: n, Last: s.Done()})
 	}
 }
 
 // Serve implements Side.
-func (p *penstock) Serve(slots int) (stop func() error, err error) {
-	name := fmt.Sprintf("bench%d", p.next.Add(1))
+func (p *engineSide) Serve(slots int) (stop func() error, err error) {
+	name := fmt.Sprintf("bench%d", p.lastID.Add(1))
 	cred, err := p.Broker.AddPrincipal(bus.KindWorker, name, "")
 	if err != nil {
 		return nil, err
 	}
 	cred.TaskKeys = p.Info().TaskKeys
 	ctx, cancel := context.WithCancel(context.Background())
-	conn, err := bus.Connect(ctx, &cred, bus.InProcess(p.Broker.InProcess()), bus.WithLogger(p.o.Log))
+	conn, err := bus.Connect(ctx, &cred, bus.InProcess(p.Broker.InProcess()), bus.WithLogger(p.opts.Log))
 	if err != nil {
 		cancel()
 		return nil, err
 	}
 	var failed error
 	var working sync.WaitGroup
-	working.Go(func() { failed = p.o.Work(ctx, conn, slots) })
+	working.Go(func() { failed = p.opts.Work(ctx, conn, slots) })
 	return func() error {
 		cancel()
 		working.Wait()
@@ -205,7 +205,9 @@ func (p *penstock) Serve(slots int) (stop func() error, err error) {
 }
 
 // Behind implements Side.
-func (p *penstock) Behind() int64 { return p.Engine.Behind() }
+func (p *engineSide) Behind() int64 { return p.Engine.Behind() }
 
 // Stored implements Side.
-func (p *penstock) Stored(ctx context.Context) (Counts, error) { return Since(ctx, p.Broker, p.base) }
+func (p *engineSide) Stored(ctx context.Context) (Counts, error) {
+	return Since(ctx, p.Broker, p.initialCounts)
+}

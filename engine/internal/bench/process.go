@@ -16,16 +16,16 @@ import (
 
 // Process is a child process that reports its status as JSON on stdout.
 type Process struct {
-	cmd   *exec.Cmd
-	stdin io.Closer
-	out   io.ReadCloser
-	said  *json.Decoder
-	errs  *tail
+	cmd     *exec.Cmd
+	stdin   io.Closer
+	stdout  io.ReadCloser
+	decoder *json.Decoder
+	stderr  *tailBuffer
 }
 
 // StartProcess starts cmd with pipes for its input and output.
 func StartProcess(cmd *exec.Cmd) (*Process, error) {
-	p := &Process{cmd: cmd, errs: &tail{}}
+	p := &Process{cmd: cmd, stderr: &tailBuffer{}}
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func StartProcess(cmd *exec.Cmd) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.stdin, p.out, p.said, cmd.Stderr = in, out, json.NewDecoder(out), p.errs
+	p.stdin, p.stdout, p.decoder, cmd.Stderr = in, out, json.NewDecoder(out), p.stderr
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
@@ -43,14 +43,14 @@ func StartProcess(cmd *exec.Cmd) (*Process, error) {
 
 // Hear decodes the next JSON value that the process prints into v. It kills the
 // process if nothing arrives before the timeout.
-func (p *Process) Hear(within time.Duration, v any) error {
-	late := time.AfterFunc(within, func() { p.cmd.Process.Kill() })
-	err := p.said.Decode(v)
+func (p *Process) Hear(timeout time.Duration, v any) error {
+	late := time.AfterFunc(timeout, func() { p.cmd.Process.Kill() })
+	err := p.decoder.Decode(v)
 	switch silent := !late.Stop(); {
 	case err != nil && silent:
-		return fmt.Errorf("process %d printed nothing for %v and was killed: %w: %s", p.cmd.Process.Pid, within, err, p.errs)
+		return fmt.Errorf("process %d printed nothing for %v and was killed: %w: %s", p.cmd.Process.Pid, timeout, err, p.stderr)
 	case err != nil:
-		return fmt.Errorf("cannot read the output of process %d: %w: %s", p.cmd.Process.Pid, err, p.errs)
+		return fmt.Errorf("cannot read the output of process %d: %w: %s", p.cmd.Process.Pid, err, p.stderr)
 	}
 	return nil
 }
@@ -59,15 +59,15 @@ func (p *Process) Hear(within time.Duration, v any) error {
 func (p *Process) Stop() error {
 	p.stdin.Close()
 	_ = p.cmd.Process.Signal(os.Interrupt) // not supported on Windows
-	patience := time.AfterFunc(time.Minute, func() { p.cmd.Process.Kill() })
-	defer patience.Stop()
-	io.Copy(io.Discard, p.out)
+	killTimer := time.AfterFunc(time.Minute, func() { p.cmd.Process.Kill() })
+	defer killTimer.Stop()
+	io.Copy(io.Discard, p.stdout)
 	err := p.cmd.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.String() == "signal: interrupt" {
 		return nil // it was already exiting and had stopped handling signals
 	}
 	if err != nil {
-		return fmt.Errorf("process %d: %w: %s", p.cmd.Process.Pid, err, p.errs)
+		return fmt.Errorf("process %d: %w: %s", p.cmd.Process.Pid, err, p.stderr)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (p *Process) Stop() error {
 // Kill kills the process, simulating a crash, and waits for it to exit.
 func (p *Process) Kill() {
 	p.cmd.Process.Kill()
-	io.Copy(io.Discard, p.out)
+	io.Copy(io.Discard, p.stdout)
 	_ = p.cmd.Wait() // it was killed
 }
 
@@ -99,7 +99,7 @@ func (p *Process) Resident() int64 {
 
 // cancelOnEOF returns a context that is canceled with ctx or when in is closed, so
 // that a child process does not outlive its parent.
-func untilClosed(ctx context.Context, in io.Reader) (context.Context, context.CancelFunc) {
+func cancelOnEOF(ctx context.Context, in io.Reader) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		io.Copy(io.Discard, in)
@@ -109,12 +109,12 @@ func untilClosed(ctx context.Context, in io.Reader) (context.Context, context.Ca
 }
 
 // tailBuffer keeps the last 4 KiB written to it.
-type tail struct {
+type tailBuffer struct {
 	mu   sync.Mutex
 	text []byte
 }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.text = append(t.text, p...)
@@ -122,7 +122,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tail) String() string {
+func (t *tailBuffer) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return strings.TrimSpace(string(t.text))

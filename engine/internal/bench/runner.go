@@ -21,7 +21,7 @@ type Side interface {
 	Start(ctx context.Context) error
 	// Watch registers the callback for run events. It is called before any run starts.
 	// The callback must not block.
-	Watch(told func(Event))
+	Watch(notify func(Event))
 	// Serve starts a worker that handles up to slots tasks concurrently until stop is
 	// called.
 	Serve(slots int) (stop func() error, err error)
@@ -56,11 +56,11 @@ func (c Counts) Times(runs uint64) Counts {
 // a side starts no new runs. It is roughly what one round trip produces. Without a
 // limit, a side could defer background work: it would be measured on only half of
 // its work, and the next side would pay for the rest.
-const allowed = 5
+const maxBacklogPerRun = 5
 
 // completionTimeout limits the wait for runs in flight to finish, and for a command
 // to get a final response.
-const patience = 2 * time.Minute
+const completionTimeout = 2 * time.Minute
 
 // Runner keeps a side's runs in flight and tracks their progress.
 type Runner struct {
@@ -68,21 +68,21 @@ type Runner struct {
 	trips atomic.Int64
 	runs  atomic.Uint64 // number of runs started
 
-	mu      sync.Mutex
-	open    map[string]time.Time // by run ID
-	flying  int
-	owed    int  // runs to start once the backlog shrinks
-	going   bool // start a new run whenever one ends
-	keep    bool
-	took    []time.Duration
-	fault   error
-	changed chan struct{} // signaled when a run ends or fails
+	mu              sync.Mutex
+	lastEventAt     map[string]time.Time // by run ID
+	inFlight        int
+	pendingStarts   int  // runs to start once the backlog shrinks
+	replaceFinished bool // start a new run whenever one ends
+	recordLatency   bool
+	latencies       []time.Duration
+	err             error
+	runEnded        chan struct{} // signaled when a run ends or fails
 }
 
 // NewRunner returns a runner for side. A side can have only one.
 func NewRunner(side Side) *Runner {
-	r := &Runner{side: side, open: map[string]time.Time{}, changed: make(chan struct{}, 1)}
-	side.Watch(r.told)
+	r := &Runner{side: side, lastEventAt: map[string]time.Time{}, runEnded: make(chan struct{}, 1)}
+	side.Watch(r.handleEvent)
 	return r
 }
 
@@ -92,7 +92,7 @@ func (r *Runner) Runs() uint64 { return r.runs.Load() }
 // Trips returns the number of completed task round trips.
 func (r *Runner) Trips() int64 { return r.trips.Load() }
 
-func (r *Runner) told(e Event) {
+func (r *Runner) handleEvent(e Event) {
 	now := time.Now()
 	if e.Err != nil {
 		r.fail(e.Err)
@@ -102,53 +102,53 @@ func (r *Runner) told(e Event) {
 		r.trips.Add(1)
 	}
 	r.mu.Lock()
-	if r.keep && e.Task > 0 {
-		r.took = append(r.took, now.Sub(r.open[e.Run]))
+	if r.recordLatency && e.Task > 0 {
+		r.latencies = append(r.latencies, now.Sub(r.lastEventAt[e.Run]))
 	}
 	if !e.Last {
-		if r.keep {
-			r.open[e.Run] = now
+		if r.recordLatency {
+			r.lastEventAt[e.Run] = now
 		}
 		r.mu.Unlock()
 		return
 	}
-	delete(r.open, e.Run)
-	if r.going {
-		r.owed++
+	delete(r.lastEventAt, e.Run)
+	if r.replaceFinished {
+		r.pendingStarts++
 	} else {
-		r.flying--
+		r.inFlight--
 	}
 	r.mu.Unlock()
-	r.follow()
-	r.signal()
+	r.startPendingRuns()
+	r.signalRunEnded()
 }
 
 // startPendingRuns replaces finished runs, unless the side's backlog is too large.
-func (r *Runner) follow() {
+func (r *Runner) startPendingRuns() {
 	behind := r.side.Behind()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case !r.going:
-		r.flying -= r.owed
-	case behind > int64(allowed*r.flying):
+	case !r.replaceFinished:
+		r.inFlight -= r.pendingStarts
+	case behind > int64(maxBacklogPerRun*r.inFlight):
 		return
 	default:
-		for range r.owed {
-			go r.start(context.Background())
+		for range r.pendingStarts {
+			go r.startRun(context.Background())
 		}
 	}
-	r.owed = 0
+	r.pendingStarts = 0
 }
 
-func (r *Runner) signal() {
+func (r *Runner) signalRunEnded() {
 	select {
-	case r.changed <- struct{}{}:
+	case r.runEnded <- struct{}{}:
 	default:
 	}
 }
 
-func (r *Runner) start(ctx context.Context) {
+func (r *Runner) startRun(ctx context.Context) {
 	r.runs.Add(1)
 	if err := r.side.Start(ctx); err != nil {
 		r.fail(err)
@@ -157,11 +157,11 @@ func (r *Runner) start(ctx context.Context) {
 
 func (r *Runner) fail(err error) {
 	r.mu.Lock()
-	if r.fault == nil {
-		r.fault = err
+	if r.err == nil {
+		r.err = err
 	}
 	r.mu.Unlock()
-	r.signal()
+	r.signalRunEnded()
 }
 
 // Rate is the throughput of a side.
@@ -176,59 +176,59 @@ type Rate struct {
 // ended.
 func (r *Runner) Throughput(ctx context.Context, inFlight int, warm, span time.Duration) (rate Rate, err error) {
 	r.mu.Lock()
-	r.going, r.flying = true, inFlight
+	r.replaceFinished, r.inFlight = true, inFlight
 	r.mu.Unlock()
 	cold := r.trips.Load()
 	for range inFlight {
-		go r.start(ctx)
+		go r.startRun(ctx)
 	}
-	following := r.keepFollowing()
-	err = r.reached(ctx, warm, cold+int64(inFlight))
+	stopRefill := r.startRefillLoop()
+	err = r.waitForTrips(ctx, warm, cold+int64(inFlight))
 	before, began, cpu := r.trips.Load(), time.Now(), cpuTime()
 	if err == nil {
-		err = r.reached(ctx, span, before+1)
+		err = r.waitForTrips(ctx, span, before+1)
 	}
 	trips := r.trips.Load() - before
 	rate.PerSecond = float64(trips) / time.Since(began).Seconds()
 	rate.CPU = (cpuTime() - cpu) / time.Duration(max(trips, 1))
 	r.mu.Lock()
-	r.going = false
+	r.replaceFinished = false
 	r.mu.Unlock()
-	following()
-	return rate, errors.Join(err, r.ended(ctx))
+	stopRefill()
+	return rate, errors.Join(err, r.waitForRuns(ctx))
 }
 
 // startRefillLoop polls for pending runs until end is called, so that they start
 // even when no events arrive.
-func (r *Runner) keepFollowing() (end func()) {
+func (r *Runner) startRefillLoop() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	work.Go(func() {
-		for wait(ctx, time.Millisecond) == nil {
-			r.follow()
+		for sleepContext(ctx, time.Millisecond) == nil {
+			r.startPendingRuns()
 		}
 	})
 	return func() {
 		cancel()
 		work.Wait()
-		r.follow()
+		r.startPendingRuns()
 	}
 }
 
 // waitForTrips waits for d, and then until the round trip count reaches trips.
-func (r *Runner) reached(ctx context.Context, d time.Duration, trips int64) error {
-	if err := wait(ctx, d); err != nil {
+func (r *Runner) waitForTrips(ctx context.Context, d time.Duration, trips int64) error {
+	if err := sleepContext(ctx, d); err != nil {
 		return err
 	}
-	limit := time.Now().Add(patience)
+	limit := time.Now().Add(completionTimeout)
 	for r.trips.Load() < trips {
-		if err := r.broken(); err != nil {
+		if err := r.firstError(); err != nil {
 			return err
 		}
 		if time.Now().After(limit) {
-			return fmt.Errorf("only %d round trips completed in %v", r.trips.Load(), patience)
+			return fmt.Errorf("only %d round trips completed in %v", r.trips.Load(), completionTimeout)
 		}
-		if err := wait(ctx, time.Millisecond); err != nil {
+		if err := sleepContext(ctx, time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -236,44 +236,44 @@ func (r *Runner) reached(ctx context.Context, d time.Duration, trips int64) erro
 }
 
 // firstError returns the first error that the side reported.
-func (r *Runner) broken() error {
+func (r *Runner) firstError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.fault
+	return r.err
 }
 
 // Latency executes runs sequentially and returns the duration of each task round
 // trip.
 func (r *Runner) Latency(ctx context.Context, runs int) ([]time.Duration, error) {
 	r.mu.Lock()
-	r.keep, r.took = true, nil
+	r.recordLatency, r.latencies = true, nil
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.keep, r.took = false, nil
+		r.recordLatency, r.latencies = false, nil
 	}()
 	for range runs {
 		r.mu.Lock()
-		r.flying = 1
+		r.inFlight = 1
 		r.mu.Unlock()
-		r.start(ctx)
-		if err := r.ended(ctx); err != nil {
+		r.startRun(ctx)
+		if err := r.waitForRuns(ctx); err != nil {
 			return nil, err
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.took, nil
+	return r.latencies, nil
 }
 
 // waitForRuns waits until no runs are in flight.
-func (r *Runner) ended(ctx context.Context) error {
-	limit := time.NewTimer(patience)
+func (r *Runner) waitForRuns(ctx context.Context) error {
+	limit := time.NewTimer(completionTimeout)
 	defer limit.Stop()
 	for {
 		r.mu.Lock()
-		flying, fault := r.flying, r.fault
+		flying, fault := r.inFlight, r.err
 		r.mu.Unlock()
 		if fault != nil {
 			return fault
@@ -282,11 +282,11 @@ func (r *Runner) ended(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-r.changed:
+		case <-r.runEnded:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-limit.C:
-			return fmt.Errorf("%d runs did not finish within %v", flying, patience)
+			return fmt.Errorf("%d runs did not finish within %v", flying, completionTimeout)
 		}
 	}
 }
@@ -305,17 +305,17 @@ func (r *Runner) Check(ctx context.Context, perRun Counts) error {
 		if got == want {
 			return nil
 		}
-		if err := r.broken(); err != nil {
+		if err := r.firstError(); err != nil {
 			return err
 		}
 		more := got.Records > want.Records || got.Tasks > want.Tasks || got.Events > want.Events
-		if more || wait(ctx, 50*time.Millisecond) != nil {
+		if more || sleepContext(ctx, 50*time.Millisecond) != nil {
 			return fmt.Errorf("%d runs stored %+v, expected %+v", r.Runs(), got, want)
 		}
 	}
 }
 
-func wait(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	repeat.Pause(ctx, d)
 	return context.Cause(ctx)
 }

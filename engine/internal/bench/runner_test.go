@@ -14,55 +14,55 @@ import (
 )
 
 // fakeSide is a Side whose runs finish their tasks immediately.
-type fake struct {
-	told  func(bench.Event)
-	runs  atomic.Uint64
-	extra uint64
-	fails bool
-	empty uint64 // number of runs that end without a task
-	ended atomic.Uint64
-	held  atomic.Int64 // value that Behind returns
-	asked atomic.Uint64
+type fakeSide struct {
+	notify      func(bench.Event)
+	runs        atomic.Uint64
+	extraEvents uint64
+	failStart   bool
+	emptyRuns   uint64 // number of runs that end without a task
+	ended       atomic.Uint64
+	backlog     atomic.Int64 // value that Behind returns
+	behindCalls atomic.Uint64
 }
 
-func (f *fake) Watch(told func(bench.Event)) { f.told = told }
+func (f *fakeSide) Watch(notify func(bench.Event)) { f.notify = notify }
 
-func (f *fake) Start(context.Context) error {
-	if f.fails {
+func (f *fakeSide) Start(context.Context) error {
+	if f.failStart {
 		return errors.New("it does not start")
 	}
 	n := f.runs.Add(1)
 	id := fmt.Sprint(n)
 	go func() {
 		defer f.ended.Add(1)
-		if n <= f.empty {
-			f.told(bench.Event{Run: id, Last: true})
+		if n <= f.emptyRuns {
+			f.notify(bench.Event{Run: id, Last: true})
 			return
 		}
 		for task := range bench.Tasks + 1 {
-			f.told(bench.Event{Run: id, Task: task, Last: task == bench.Tasks})
+			f.notify(bench.Event{Run: id, Task: task, Last: task == bench.Tasks})
 		}
 	}()
 	return nil
 }
 
-func (f *fake) Serve(int) (func() error, error) { return func() error { return nil }, nil }
+func (f *fakeSide) Serve(int) (func() error, error) { return func() error { return nil }, nil }
 
-func (f *fake) Behind() int64 {
-	f.asked.Add(1)
-	return f.held.Load()
+func (f *fakeSide) Behind() int64 {
+	f.behindCalls.Add(1)
+	return f.backlog.Load()
 }
 
 var perRun = bench.Counts{Records: 6, Tasks: 5, Events: 18}
 
-func (f *fake) Stored(context.Context) (bench.Counts, error) {
+func (f *fakeSide) Stored(context.Context) (bench.Counts, error) {
 	c := perRun.Times(f.runs.Load())
-	c.Events += f.extra
+	c.Events += f.extraEvents
 	return c, nil
 }
 
-func TestThroughputCountsTripsAndEndsAllRuns(t *testing.T) {
-	f := &fake{}
+func TestThroughput_CountsTripsAndEndsAllRuns(t *testing.T) {
+	f := &fakeSide{}
 	r := bench.NewRunner(f)
 	rate, err := r.Throughput(t.Context(), 7, 0, 20*time.Millisecond)
 	if err != nil || rate.PerSecond <= 0 {
@@ -76,21 +76,21 @@ func TestThroughputCountsTripsAndEndsAllRuns(t *testing.T) {
 	}
 }
 
-func TestASideThatIsFarBehindBeginsNoMoreRunsUntilItIsNot(t *testing.T) {
-	f := &fake{empty: 7} // Throughput cannot return until more runs have started
-	f.held.Store(1_000_000)
+func TestThroughput_PausesDuringBacklog(t *testing.T) {
+	f := &fakeSide{emptyRuns: 7} // Throughput cannot return until more runs have started
+	f.backlog.Store(1_000_000)
 	done := make(chan error, 1)
 	go func() {
 		_, err := bench.NewRunner(f).Throughput(t.Context(), 7, 0, time.Millisecond)
 		done <- err
 	}()
-	until(t, func() bool { return f.ended.Load() == 7 })
-	asked := f.asked.Load()
-	until(t, func() bool { return f.asked.Load() >= asked+2 })
+	waitUntil(t, func() bool { return f.ended.Load() == 7 })
+	asked := f.behindCalls.Load()
+	waitUntil(t, func() bool { return f.behindCalls.Load() >= asked+2 })
 	if n := f.runs.Load(); n != 7 {
 		t.Errorf("%d runs were begun, and 7 were in flight", n)
 	}
-	f.held.Store(0)
+	f.backlog.Store(0)
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
@@ -100,22 +100,22 @@ func TestASideThatIsFarBehindBeginsNoMoreRunsUntilItIsNot(t *testing.T) {
 }
 
 // waitUntil blocks while ok returns false.
-func until(t *testing.T, ok func() bool) {
+func waitUntil(t *testing.T, ok func() bool) {
 	t.Helper()
 	for t.Context().Err() == nil && !ok() {
 		runtime.Gosched()
 	}
 }
 
-func TestLatencyHasOneSampleForEachTrip(t *testing.T) {
-	took, err := bench.NewRunner(&fake{}).Latency(t.Context(), 4)
+func TestLatency_OneSamplePerTrip(t *testing.T) {
+	took, err := bench.NewRunner(&fakeSide{}).Latency(t.Context(), 4)
 	if err != nil || len(took) != 4*bench.Tasks {
 		t.Errorf("%d samples, %v", len(took), err)
 	}
 }
 
-func TestSideThatStoresMoreIsAnError(t *testing.T) {
-	r := bench.NewRunner(&fake{extra: 1})
+func TestCheck_RejectsExtraMessages(t *testing.T) {
+	r := bench.NewRunner(&fakeSide{extraEvents: 1})
 	if _, err := r.Latency(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -124,8 +124,8 @@ func TestSideThatStoresMoreIsAnError(t *testing.T) {
 	}
 }
 
-func TestRunThatDoesNotStartIsAnError(t *testing.T) {
-	if _, err := bench.NewRunner(&fake{fails: true}).Throughput(t.Context(), 2, 0, time.Millisecond); err == nil {
+func TestThroughput_StartError(t *testing.T) {
+	if _, err := bench.NewRunner(&fakeSide{failStart: true}).Throughput(t.Context(), 2, 0, time.Millisecond); err == nil {
 		t.Error("no error")
 	}
 }

@@ -11,23 +11,23 @@ import (
 )
 
 const (
-	manyServices  = 500
+	scaleServices = 500
 	maxScaleRatio = 1.5
 	scaleRepeats  = 5 // repetitions of a read-only request per sampled service
 )
 
 // scaleRequest is a request about one service whose cost must not depend on the others.
 type scaleRequest struct {
-	what    string
-	repeats int
-	send    func(ctx context.Context, in *installation, service string) error
+	description string
+	repeats     int
+	send        func(ctx context.Context, in *installation, service string) error
 }
 
 var scaleRequests = []scaleRequest{
 	{"history of an environment", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
 		var h events.History
 		_, err := in.admin.Request(ctx, events.VerbEnvHistory, events.ReadHistory{Environment: service + "-staging"}, &h)
-		return expect(err, "deployments in the history", len(h.Deployments), runsPerService)
+		return checkCount(err, "deployments in the history", len(h.Deployments), runsPerService)
 	}},
 	{"commits behind", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
 		var c events.EnvironmentComparison
@@ -36,12 +36,12 @@ var scaleRequests = []scaleRequest{
 		for _, a := range c.Artifacts {
 			behind += a.Commits
 		}
-		return expect(err, "commits behind", behind, unpromoted)
+		return checkCount(err, "commits behind", behind, unpromotedRuns)
 	}},
 	{"rollback plan", scaleRepeats, func(ctx context.Context, in *installation, service string) error {
 		plan := events.RollbackPlan{CommitsRemoved: new(0)}
 		_, err := in.admin.Request(ctx, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: service + "-production"}, &plan)
-		return expect(err, "commits removed", *plan.CommitsRemoved, 1)
+		return checkCount(err, "commits removed", *plan.CommitsRemoved, 1)
 	}},
 	{"start of a rollback", 1, func(ctx context.Context, in *installation, service string) error {
 		_, err := in.admin.Request(ctx, events.VerbEnvRollback, events.RollbackEnvironment{ID: service, Environment: service + "-production"}, nil)
@@ -50,7 +50,7 @@ var scaleRequests = []scaleRequest{
 }
 
 // checkCount keeps a wrong response from being measured as a fast one.
-func expect(err error, what string, got, want int) error {
+func checkCount(err error, what string, got, want int) error {
 	if err == nil && got != want {
 		return fmt.Errorf("%s: got %d, want %d", what, got, want)
 	}
@@ -58,7 +58,7 @@ func expect(err error, what string, got, want int) error {
 }
 
 func measureScale(ctx context.Context, o Options, dir string) ([]Result, error) {
-	return compareSizes(ctx, o, dir, manyServices)
+	return compareSizes(ctx, o, dir, scaleServices)
 }
 
 // compareSizes times requests alternately in an installation and in one with a tenth
@@ -76,21 +76,21 @@ func compareSizes(ctx context.Context, o Options, dir string, services int) (res
 	}
 	small := sides[1].services
 	for _, request := range scaleRequests {
-		o.Progress("B11: " + request.what)
+		o.Progress("B11: " + request.description)
 		var took [2][]time.Duration
 		for n := range small * request.repeats {
 			for turn := range sides {
 				side := (n + turn) % 2 // neither always goes first
 				in, began := sides[side], time.Now()
 				if err := request.send(ctx, in, serviceName(n%small*in.services/small)); err != nil {
-					return nil, fmt.Errorf("%s: %w", request.what, err)
+					return nil, fmt.Errorf("%s: %w", request.description, err)
 				}
 				took[side] = append(took[side], time.Since(began))
 			}
 		}
 		ms := func(side int) float64 { return Median(took[side]).Seconds() * 1000 }
-		r := Result{ID: "B11", What: fmt.Sprintf("%s with %d services and %d runs", request.what, services, services*runsPerService), Unit: "ms", Value: ms(0),
-			Target: fmt.Sprint("ratio ≤ ", maxScaleRatio)}.beside(ms(1), "the same with a tenth of the services and runs")
+		r := Result{ID: "B11", What: fmt.Sprintf("%s with %d services and %d runs", request.description, services, services*runsPerService), Unit: "ms", Value: ms(0),
+			Target: fmt.Sprint("ratio ≤ ", maxScaleRatio)}.withBaseline(ms(1), "the same with a tenth of the services and runs")
 		r.Met = r.Ratio <= maxScaleRatio
 		results = append(results, r)
 	}

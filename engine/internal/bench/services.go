@@ -57,9 +57,9 @@ spec:
 `
 
 const (
-	runsPerService = 20
-	unpromoted     = 3 // the last runs of each service stop at staging
-	fillers        = 16
+	runsPerService  = 20
+	unpromotedRuns  = 3 // the last runs of each service stop at staging
+	fillConcurrency = 16
 )
 
 // installation is an engine with many services, and an administrator's connection to it.
@@ -71,7 +71,7 @@ type installation struct {
 
 func serviceName(n int) string { return fmt.Sprint("service", n) }
 
-func commitOf(service, n int) string {
+func fakeCommitHash(service, n int) string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, service, n)))[:40]
 }
 
@@ -98,13 +98,13 @@ func (o Options) newInstallation(ctx context.Context, dir string, services int) 
 	if err != nil {
 		return nil, errors.Join(err, e.Stop())
 	}
-	errs := make([]error, fillers)
+	errs := make([]error, fillConcurrency)
 	var work sync.WaitGroup
-	for i := range fillers {
+	for i := range fillConcurrency {
 		work.Go(func() {
-			for service := i; service < services; service += fillers {
+			for service := i; service < services; service += fillConcurrency {
 				for n := 0; n < runsPerService && errs[i] == nil; n++ {
-					errs[i] = in.release(ctx, service, n)
+					errs[i] = in.runRelease(ctx, service, n)
 				}
 			}
 		})
@@ -122,29 +122,29 @@ func (in *installation) close() error {
 }
 
 // runRelease completes the run for the nth commit of a service.
-func (in *installation) release(ctx context.Context, service, n int) error {
-	id, commit := record.Derive("bench", "release", service, n), commitOf(service, n)
-	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromoted}}
+func (in *installation) runRelease(ctx context.Context, service, n int) error {
+	id, commit := record.Derive("bench", "release", service, n), fakeCommitHash(service, n)
+	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromotedRuns}}
 	if a := in.Partition.Do(ctx, record.Run, id, record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: start}); a.Status != events.StatusApplied {
 		return fmt.Errorf("cannot start run: %s %s %s", a.Status, a.Code, a.Reason)
 	}
 	ancestry := events.CommitAncestry{Depth: n + 1}
 	for earlier := n - 1; earlier >= 0; earlier-- {
-		ancestry.Ancestors += commitOf(service, earlier)[:events.AncestorDigits]
+		ancestry.Ancestors += fakeCommitHash(service, earlier)[:events.AncestorDigits]
 	}
-	digest := func(n int) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(commitOf(service, n)))) }
+	digest := func(n int) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(fakeCommitHash(service, n)))) }
 	deployed := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": digest(n), "previous": "", "instances": 1, "url": "", "durationMs": 1}}
 	if n > 0 {
 		deployed.Outputs["previous"] = digest(n - 1)
 	}
-	return in.complete(ctx, id, map[string]events.Result{"deploy": deployed, "build": {Outcome: events.Succeeded,
+	return in.completeRun(ctx, id, map[string]events.Result{"deploy": deployed, "build": {Outcome: events.Succeeded,
 		Outputs: map[string]any{"digest": digest(n), "size": 1, "durationMs": 1, "name": "app", "commit": commit, "sbom": "", "sbomComponents": 0},
 		Facts:   map[string]any{"commit": commit, "branch": "main", events.FactAncestry: ancestry}}})
 }
 
 // completeRun simulates workers until the run succeeds. results is keyed by task
 // kind.
-func (in *installation) complete(ctx context.Context, id string, results map[string]events.Result) error {
+func (in *installation) completeRun(ctx context.Context, id string, results map[string]events.Result) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	for {
@@ -158,7 +158,7 @@ func (in *installation) complete(ctx context.Context, id string, results map[str
 		case s.Done():
 			return fmt.Errorf("run %s ended with outcome %s", id, s.Outcome)
 		case len(s.Tasks) == 0 || s.Tasks[0].ID == "": // the run is waiting for a lock
-			if err := wait(ctx, time.Millisecond); err != nil {
+			if err := sleepContext(ctx, time.Millisecond); err != nil {
 				return fmt.Errorf("run %s is stuck: %w", id, err)
 			}
 			continue

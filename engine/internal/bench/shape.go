@@ -22,11 +22,11 @@ import (
 // tasks and events that it publishes. It is captured from a real run so that the
 // floor stores the same data.
 type Shape struct {
-	id    string // ID of the captured run, which appears in the messages
-	steps []step
+	runID string // ID of the captured run, which appears in the messages
+	steps []shapeStep
 }
 
-type step struct {
+type shapeStep struct {
 	record []byte
 	tasks  []journal.Message // the floor replaces their subjects
 	events []journal.Message
@@ -60,40 +60,40 @@ func (s *Shape) Bytes() (n int) {
 func ReadShape(ctx context.Context, b *broker.Broker, run string) (*Shape, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	s := &Shape{id: run}
+	s := &Shape{runID: run}
 	tasks, outs := 0, 0
-	err := each(ctx, b.Engine, events.StreamLog, events.LogSubject(record.Run, run), func(m jetstream.Msg) (bool, error) {
+	err := scanStream(ctx, b.Engine, events.StreamLog, events.LogSubject(record.Run, run), func(m jetstream.Msg) (bool, error) {
 		r, err := record.Decode(m.Data())
 		if err != nil {
 			return false, err
 		}
 		tasks, outs = tasks+len(r.Tasks), outs+len(r.Events)
-		s.steps = append(s.steps, step{record: m.Data()})
+		s.steps = append(s.steps, shapeStep{record: m.Data()})
 		return len(s.steps) < 1+Tasks, nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	err = s.read(ctx, b.Work, events.StreamTasks, "penstock.task.>", tasks, taskRecord, func(st *step) *[]journal.Message { return &st.tasks })
+	err = s.collectMessages(ctx, b.Work, events.StreamTasks, "penstock.task.>", tasks, locateTaskRecord, func(st *shapeStep) *[]journal.Message { return &st.tasks })
 	if err != nil {
 		return nil, err
 	}
-	return s, s.read(ctx, b.Notify, events.StreamOut, "penstock.out.>", outs, eventRecord, func(st *step) *[]journal.Message { return &st.events })
+	return s, s.collectMessages(ctx, b.Notify, events.StreamOut, "penstock.out.>", outs, locateEventRecord, func(st *shapeStep) *[]journal.Message { return &st.events })
 }
 
 // collectMessages reads n messages of the run from stream and adds each to its step.
 // locate returns a message's run ID and record version.
-func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, n int, which func([]byte) (string, int64, error), list func(*step) *[]journal.Message) error {
-	return each(ctx, nc, stream, filter, func(m jetstream.Msg) (bool, error) {
-		run, v, err := which(m.Data())
-		if err != nil || run != s.id {
+func (s *Shape) collectMessages(ctx context.Context, nc *nats.Conn, stream, filter string, n int, locate func([]byte) (string, int64, error), list func(*shapeStep) *[]journal.Message) error {
+	return scanStream(ctx, nc, stream, filter, func(m jetstream.Msg) (bool, error) {
+		run, v, err := locate(m.Data())
+		if err != nil || run != s.runID {
 			return true, err
 		}
 		if v < 1 || v > int64(len(s.steps)) {
 			return false, fmt.Errorf("a message in stream %s refers to record %d, but the run has %d records", stream, v, len(s.steps))
 		}
 		msgs := list(&s.steps[v-1])
-		*msgs = append(*msgs, journal.Message{Subject: m.Subject(), Header: unbatched(m.Headers()), Data: m.Data()})
+		*msgs = append(*msgs, journal.Message{Subject: m.Subject(), Header: stripBatchHeaders(m.Headers()), Data: m.Data()})
 		n--
 		return n > 0, nil
 	})
@@ -101,18 +101,18 @@ func (s *Shape) read(ctx context.Context, nc *nats.Conn, stream, filter string, 
 
 // stripBatchHeaders removes the atomic batch headers from h, because the server
 // would reject a copy that has them.
-func unbatched(h nats.Header) nats.Header {
+func stripBatchHeaders(h nats.Header) nats.Header {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Nats-Batch-") })
 	return h
 }
 
-func taskRecord(p []byte) (string, int64, error) {
+func locateTaskRecord(p []byte) (string, int64, error) {
 	var t events.Task
 	err := json.Unmarshal(p, &t)
 	return t.Run, t.Fence.Version, err
 }
 
-func eventRecord(p []byte) (string, int64, error) {
+func locateEventRecord(p []byte) (string, int64, error) {
 	var e events.Event
 	if err := json.Unmarshal(p, &e); err != nil {
 		return "", 0, err
@@ -124,7 +124,7 @@ func eventRecord(p []byte) (string, int64, error) {
 
 // scanStream calls visit for the messages of a stream, from the start, until it
 // returns false.
-func each(ctx context.Context, nc *nats.Conn, stream, filter string, more func(jetstream.Msg) (bool, error)) error {
+func scanStream(ctx context.Context, nc *nats.Conn, stream, filter string, visit func(jetstream.Msg) (bool, error)) error {
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func each(ctx context.Context, nc *nats.Conn, stream, filter string, more func(j
 		if err != nil {
 			return fmt.Errorf("stream %s: %w", stream, err)
 		}
-		if again, err := more(m); err != nil || !again {
+		if keepGoing, err := visit(m); err != nil || !keepGoing {
 			return err
 		}
 	}
@@ -151,10 +151,10 @@ func each(ctx context.Context, nc *nats.Conn, stream, filter string, more func(j
 
 // withRunID returns a copy of p in which id replaces the captured run's ID. The two
 // IDs must have the same length.
-func (s *Shape) as(id string, p []byte) []byte {
+func (s *Shape) withRunID(id string, p []byte) []byte {
 	p = bytes.Clone(p)
 	for rest := p; ; {
-		i := bytes.Index(rest, []byte(s.id))
+		i := bytes.Index(rest, []byte(s.runID))
 		if i < 0 {
 			return p
 		}

@@ -8,9 +8,9 @@ import (
 )
 
 // On a busy machine, the captured run's messages are stored in batches.
-func TestACopiedMessageBelongsToNoBatch(t *testing.T) {
+func TestStripBatchHeaders(t *testing.T) {
 	stored := nats.Header{"Content-Type": {"application/json"}, "Nats-Batch-Id": {"a"}, "Nats-Batch-Sequence": {"2"}, "Nats-Batch-Commit": {"1"}}
-	if diff := cmp.Diff(nats.Header{"Content-Type": {"application/json"}}, unbatched(stored)); diff != "" {
+	if diff := cmp.Diff(nats.Header{"Content-Type": {"application/json"}}, stripBatchHeaders(stored)); diff != "" {
 		t.Errorf("headers (-want +got):\n%s", diff)
 	}
 }

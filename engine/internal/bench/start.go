@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	coldStarts = 5
-	settling   = 2 * time.Second // time for a newly started process to become idle
+	coldStarts  = 5
+	settleDelay = 2 * time.Second // time for a newly started process to become idle
 )
 
 // measureStart measures the cold start time and idle memory of penstock server, with
@@ -20,10 +20,10 @@ const (
 func measureStart(ctx context.Context, o Options, dir string) ([]Result, error) {
 	var resident, bare int64
 	n := 0
-	ready, err := medianOf(coldStarts, func() (time.Duration, error) {
+	ready, err := medianSeconds(coldStarts, func() (time.Duration, error) {
 		n++
 		o.Progress(fmt.Sprintf("B7: cold start %d of %d", n, coldStarts))
-		return coldStart(n == coldStarts, &resident, func() (*Process, error) {
+		return timeColdStart(n == coldStarts, &resident, func() (*Process, error) {
 			return StartProcess(o.Process(ctx, "server", "--data", filepath.Join(dir, fmt.Sprint("server", n)), "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--no-remember", "-o", "json"))
 		})
 	})
@@ -31,31 +31,31 @@ func measureStart(ctx context.Context, o Options, dir string) ([]Result, error) 
 		return nil, err
 	}
 	n = 0
-	floor, err := medianOf(coldStarts, func() (time.Duration, error) {
+	floor, err := medianSeconds(coldStarts, func() (time.Duration, error) {
 		n++
-		return coldStart(n == coldStarts, &bare, func() (*Process, error) {
+		return timeColdStart(n == coldStarts, &bare, func() (*Process, error) {
 			store := filepath.Join(dir, fmt.Sprint("nats", n))
 			if err := os.Mkdir(store, 0o700); err != nil {
 				return nil, err
 			}
-			return o.apart(ctx, processNATS, newServer(store, false))
+			return o.startChild(ctx, processNATS, newServerOptions(store, false))
 		})
 	})
 	if err != nil {
 		return nil, err
 	}
 	const mb = 1 << 20
-	results := []Result{atMost("B7", "server ready from a cold start with no data", "s", ready, 0.5, "0.5 s").beside(floor, "nats-server alone, with no streams to create")}
+	results := []Result{resultWithLimit("B7", "server ready from a cold start with no data", "s", ready, 0.5, "0.5 s").withBaseline(floor, "nats-server alone, with no streams to create")}
 	if resident == 0 {
 		return results, nil // resident memory is not available on this system
 	}
-	return append(results, atMost("B7", "resident memory of the idle server", "MB", float64(resident)/mb, 80, "80 MB").
-		beside(float64(bare)/mb, "nats-server alone")), nil
+	return append(results, resultWithLimit("B7", "resident memory of the idle server", "MB", float64(resident)/mb, 80, "80 MB").
+		withBaseline(float64(bare)/mb, "nats-server alone")), nil
 }
 
 // timeColdStart starts a process and returns the time until its first status
 // message.
-func coldStart(settle bool, resident *int64, start func() (*Process, error)) (took time.Duration, err error) {
+func timeColdStart(settle bool, resident *int64, start func() (*Process, error)) (took time.Duration, err error) {
 	began := time.Now()
 	p, err := start()
 	if err != nil {
@@ -63,12 +63,12 @@ func coldStart(settle bool, resident *int64, start func() (*Process, error)) (to
 	}
 	defer func() { err = errors.Join(err, p.Stop()) }()
 	var ready json.RawMessage
-	if err := p.Hear(readyIn, &ready); err != nil {
+	if err := p.Hear(statusTimeout, &ready); err != nil {
 		return 0, err
 	}
 	took = time.Since(began)
 	if settle {
-		time.Sleep(settling)
+		time.Sleep(settleDelay)
 		*resident = p.Resident()
 	}
 	return took, nil

@@ -26,7 +26,7 @@ type serverOptions struct {
 
 // natsConfigFormat is the server configuration, with the engine's accounts and
 // users.
-const conf = `
+const natsConfigFormat = `
 server_name: "bench"
 listen: "127.0.0.1:-1"
 max_payload: 4MB
@@ -40,13 +40,13 @@ accounts {
 `
 
 // userByAccount lists the user names in natsConfigFormat.
-var users = map[string]string{events.AccountEngine: "engine", events.AccountWork: "engine-work",
+var userByAccount = map[string]string{events.AccountEngine: "engine", events.AccountWork: "engine-work",
 	events.AccountNotify: "engine-notify", events.AccountExt: "engine-ext"}
 
 // logins returns the engine's credentials for each account.
 func (o serverOptions) logins() map[string]broker.Login {
 	logins := map[string]broker.Login{}
-	for account, user := range users {
+	for account, user := range userByAccount {
 		logins[account] = broker.Login{User: user, Password: o.Password}
 	}
 	return logins
@@ -60,7 +60,7 @@ func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 		sync = "2m"
 	}
 	file := filepath.Join(o.Dir, "nats.conf")
-	if err := os.WriteFile(file, fmt.Appendf(nil, conf, o.Dir, sync, o.Password), 0o600); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, natsConfigFormat, o.Dir, sync, o.Password), 0o600); err != nil {
 		return err
 	}
 	options, err := server.ProcessConfigFile(file)
@@ -77,7 +77,7 @@ func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 	if !s.ReadyForConnections(time.Minute) {
 		return errors.New("timed out waiting for the NATS server to start")
 	}
-	if err := json.NewEncoder(out).Encode(address{s.ClientURL()}); err != nil {
+	if err := json.NewEncoder(out).Encode(serverAddress{s.ClientURL()}); err != nil {
 		return err
 	}
 	<-ctx.Done()
@@ -85,42 +85,42 @@ func (o serverOptions) run(ctx context.Context, out io.Writer) error {
 }
 
 // serverAddress is the status message of a NATS child process.
-type address struct {
+type serverAddress struct {
 	URL string `json:"url"`
 }
 
 // newServerOptions returns options with a random password.
-func newServer(dir string, lazy bool) serverOptions {
+func newServerOptions(dir string, lazy bool) serverOptions {
 	return serverOptions{Dir: dir, Lazy: lazy, Password: "p" + rand.Text()} // a value that starts with a digit could be parsed as a number
 }
 
 // natsProcess is a NATS server running in a child process.
-type store struct {
+type natsProcess struct {
 	*Process
 	url    string
 	logins map[string]broker.Login
 }
 
-func (o Options) startStore(ctx context.Context, dir string, lazy bool) (*store, error) {
+func (o Options) startNATS(ctx context.Context, dir string, lazy bool) (*natsProcess, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	options := newServer(dir, lazy)
-	p, err := o.apart(ctx, processNATS, options)
+	options := newServerOptions(dir, lazy)
+	p, err := o.startChild(ctx, processNATS, options)
 	if err != nil {
 		return nil, err
 	}
-	var at address
-	if err := p.Hear(readyIn, &at); err != nil {
+	var at serverAddress
+	if err := p.Hear(statusTimeout, &at); err != nil {
 		p.Kill()
 		return nil, fmt.Errorf("cannot start the NATS server: %w", err)
 	}
-	return &store{p, at.URL, options.logins()}, nil
+	return &natsProcess{p, at.URL, options.logins()}, nil
 }
 
 // writeExternalConfig writes the file that points an engine at this server and
 // returns its path.
-func (s *store) external(dir string) (string, error) {
+func (s *natsProcess) writeExternalConfig(dir string) (string, error) {
 	p, err := json.Marshal(broker.External{URL: s.url, Accounts: s.logins})
 	if err != nil {
 		return "", err
@@ -130,6 +130,6 @@ func (s *store) external(dir string) (string, error) {
 }
 
 // connect connects this process to the server.
-func (s *store) broker(ctx context.Context, dir string) (*broker.Broker, error) {
+func (s *natsProcess) connect(ctx context.Context, dir string) (*broker.Broker, error) {
 	return broker.Start(ctx, broker.Options{Dir: dir, External: &broker.External{URL: s.url, Accounts: s.logins}})
 }

@@ -19,21 +19,21 @@ import (
 )
 
 const (
-	takeoverEngines = 3
-	takeoverRuns    = 10_000          // runs that wait throughout the benchmark
-	takeoverLoad    = 16              // commands in flight
-	takeoverBefore  = 3 * time.Second // duration of the load before an engine is killed
-	shareIn         = 2 * time.Minute // for an engine to become ready, and again to acquire its partitions
-	lookIn          = 2 * time.Minute // for comparing the log with the ledger
-	takeoverIn      = 15 * time.Minute
+	takeoverEngines     = 3
+	takeoverRuns        = 10_000          // runs that wait throughout the benchmark
+	takeoverConcurrency = 16              // commands in flight
+	takeoverWarmup      = 3 * time.Second // duration of the load before an engine is killed
+	rebalanceTimeout    = 2 * time.Minute // for an engine to become ready, and again to acquire its partitions
+	ledgerCheckTimeout  = 2 * time.Minute // for comparing the log with the ledger
+	takeoverTimeout     = 15 * time.Minute
 )
 
 // measureTakeover kills one of three engines under load and measures the time until
 // every partition responds again.
 func measureTakeover(ctx context.Context, o Options, dir string) (results []Result, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, takeoverIn, fmt.Errorf("timed out after %v", takeoverIn))
+	ctx, cancel := context.WithTimeoutCause(ctx, takeoverTimeout, fmt.Errorf("timed out after %v", takeoverTimeout))
 	defer cancel()
-	s, err := o.startStore(ctx, filepath.Join(dir, "nats"), false)
+	s, err := o.startNATS(ctx, filepath.Join(dir, "nats"), false)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 		return nil, err
 	}
 	o.Progress(fmt.Sprintf("B5: distributing the partitions across %d engines", takeoverEngines))
-	engines, err := o.startShare(ctx, s, dir)
+	engines, err := o.startEngines(ctx, s, dir)
 	defer func() {
 		for _, p := range engines {
 			err = errors.Join(err, p.Stop())
@@ -53,12 +53,12 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 	if err != nil {
 		return nil, err
 	}
-	b, err := s.broker(ctx, filepath.Join(dir, "load"))
+	b, err := s.connect(ctx, filepath.Join(dir, "load"))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, b.Close(context.WithoutCancel(ctx))) }()
-	peers := cluster.NewPeers(cluster.PeerOptions{Conn: b.Engine, Instance: "bench", Owner: ownsNothing{}})
+	peers := cluster.NewPeers(cluster.PeerOptions{Conn: b.Engine, Instance: "bench", Owner: noopOwner{}})
 	defer peers.Close()
 	load := NewLoad(peers.Do)
 	o.Progress("B5: killing one engine under load")
@@ -74,16 +74,16 @@ func measureTakeover(ctx context.Context, o Options, dir string) (results []Resu
 		return nil, err
 	}
 	what := fmt.Sprintf("one of %d engines, %d runs waiting, kill -9 under load", takeoverEngines, runs)
-	takeover := atMost("B5", "takeover after kill -9: until every partition responds", "s", took.Seconds(), 10, "10 s")
+	takeover := resultWithLimit("B5", "takeover after kill -9: until every partition responds", "s", took.Seconds(), 10, "10 s")
 	takeover.Note = what
-	acked := atMost("B5", "acked inputs lost", "", float64(len(lost)), 0, "0")
+	acked := resultWithLimit("B5", "acked inputs lost", "", float64(len(lost)), 0, "0")
 	acked.Note = strings.Join(append([]string{fmt.Sprintf("%d inputs were acknowledged", load.Inputs())}, lost[:min(len(lost), 10)]...), "; ")
 	return []Result{takeover, acked}, nil
 }
 
 // startEngines starts the engines and waits until each owns its share of the
 // partitions. The first engine applies the definitions.
-func (o Options) startShare(ctx context.Context, s *store, dir string) (engines []*Process, err error) {
+func (o Options) startEngines(ctx context.Context, s *natsProcess, dir string) (engines []*Process, err error) {
 	defs, err := writeDefinitions(dir, Definitions)
 	if err != nil {
 		return nil, err
@@ -93,22 +93,22 @@ func (o Options) startShare(ctx context.Context, s *store, dir string) (engines 
 		if err := os.MkdirAll(own, 0o700); err != nil {
 			return engines, err
 		}
-		external, err := s.external(own)
+		external, err := s.writeExternalConfig(own)
 		if err != nil {
 			return engines, err
 		}
-		p, err := o.apart(ctx, processEngine, engineProcess{Dir: filepath.Join(own, "data"), External: external, Engines: takeoverEngines, Workflows: defs})
+		p, err := o.startChild(ctx, processEngine, engineProcess{Dir: filepath.Join(own, "data"), External: external, Engines: takeoverEngines, Workflows: defs})
 		if err != nil {
 			return engines, err
 		}
 		engines = append(engines, p)
-		var ready engineSays // the second message reports memory use
-		if err := errors.Join(p.Hear(shareIn, &ready), p.Hear(shareIn, &ready)); err != nil {
+		var ready engineStatus // the second message reports memory use
+		if err := errors.Join(p.Hear(rebalanceTimeout, &ready), p.Hear(rebalanceTimeout, &ready)); err != nil {
 			return engines, err
 		}
 	}
 	for _, p := range engines {
-		if err := p.Hear(shareIn, &engineSays{}); err != nil {
+		if err := p.Hear(rebalanceTimeout, &engineStatus{}); err != nil {
 			return engines, err
 		}
 	}
@@ -122,9 +122,9 @@ func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.
 		victim.Kill()
 		return 0, err
 	}
-	load.Begin(ctx, takeoverLoad)
+	load.Begin(ctx, takeoverConcurrency)
 	defer func() { err = errors.Join(err, load.End()) }()
-	_ = wait(ctx, takeoverBefore) // cancellation also stops the commands
+	_ = sleepContext(ctx, takeoverWarmup) // cancellation also stops the commands
 	killed := time.Now()
 	victim.Kill()
 	if _, err := load.Everywhere(ctx); err != nil {
@@ -136,7 +136,7 @@ func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.
 // lostInputs returns the acknowledged commands that are missing from the log. It
 // also checks that the waiting runs still exist.
 func lostInputs(ctx context.Context, b *broker.Broker, load *Load, runs int) ([]string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, lookIn, fmt.Errorf("timed out reading the log after %v", lookIn))
+	ctx, cancel := context.WithTimeoutCause(ctx, ledgerCheckTimeout, fmt.Errorf("timed out reading the log after %v", ledgerCheckTimeout))
 	defer cancel()
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
@@ -158,20 +158,20 @@ func lostInputs(ctx context.Context, b *broker.Broker, load *Load, runs int) ([]
 }
 
 // noopOwner owns no partitions, so every command is forwarded to another engine.
-type ownsNothing struct{}
+type noopOwner struct{}
 
-func (ownsNothing) Owns(int) bool                  { return false }
-func (ownsNothing) Now() int64                     { return time.Now().UnixMilli() }
-func (ownsNothing) Progress(string, string) string { return "" }
-func (ownsNothing) Do(context.Context, string, string, record.Input) events.Answer {
+func (noopOwner) Owns(int) bool                  { return false }
+func (noopOwner) Now() int64                     { return time.Now().UnixMilli() }
+func (noopOwner) Progress(string, string) string { return "" }
+func (noopOwner) Do(context.Context, string, string, record.Input) events.Answer {
 	return events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner}
 }
-func (ownsNothing) Go(_, _ string, _ record.Input, reply func(events.Answer)) {
+func (noopOwner) Go(_, _ string, _ record.Input, reply func(events.Answer)) {
 	reply(events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner})
 }
-func (ownsNothing) Heartbeat(context.Context, events.HeartbeatRequest) events.Answer {
+func (noopOwner) Heartbeat(context.Context, events.HeartbeatRequest) events.Answer {
 	return events.Answer{Status: events.StatusBusy, Code: events.CodeNotOwner}
 }
-func (ownsNothing) State(context.Context, string, string) (any, int64, error) {
+func (noopOwner) State(context.Context, string, string) (any, int64, error) {
 	return nil, 0, errors.New("this process owns no partitions")
 }

@@ -19,73 +19,73 @@ import (
 )
 
 const (
-	fetchers = 2   // one fetch is pending while the other's tasks arrive
-	fetchMax = 500 // tasks per fetch
+	fetchConcurrency = 2   // one fetch is pending while the other's tasks arrive
+	maxFetchBatch    = 500 // tasks per fetch
 )
 
 // floorWorker reports each task as finished immediately and acknowledges it when the
 // response arrives. It uses only callbacks, on one connection.
 type floorWorker struct {
-	f      *Floor
-	nc     *nats.Conn
-	inbox  string
-	finish request
-	next   atomic.Uint64
+	floor         *Floor
+	nc            *nats.Conn
+	inbox         string
+	finishRequest requestTemplate
+	lastToken     atomic.Uint64
 
 	mu      sync.Mutex
-	waiting map[string]jetstream.Msg // tasks whose completion is not yet recorded, by reply token
+	unacked map[string]jetstream.Msg // tasks whose completion is not yet recorded, by reply token
 }
 
 // requestTemplate is an encoded message with a placeholder for the run ID.
-type request struct {
-	subject string
-	body    []byte
-	at      int
+type requestTemplate struct {
+	subject     string
+	body        []byte
+	runIDOffset int
 }
 
 // Serve implements Side.
 func (f *Floor) Serve(slots int) (func() error, error) {
 	name := fmt.Sprintf("floor%d", time.Now().UnixNano())
-	cred, err := f.b.AddPrincipal(bus.KindWorker, name, "")
+	cred, err := f.broker.AddPrincipal(bus.KindWorker, name, "")
 	if err != nil {
 		return nil, err
 	}
-	nc, err := nats.Connect("", nats.InProcessServer(f.b.InProcess()), nats.UserInfo(cred.User, cred.Password), nats.CustomInboxPrefix(cred.InboxPrefix))
+	nc, err := nats.Connect("", nats.InProcessServer(f.broker.InProcess()), nats.UserInfo(cred.User, cred.Password), nats.CustomInboxPrefix(cred.InboxPrefix))
 	if err != nil {
 		return nil, err
 	}
-	w := &floorWorker{f: f, nc: nc, inbox: nc.NewInbox() + ".", waiting: map[string]jetstream.Msg{}}
-	id := strings.Repeat("0", len(f.shape.id))
-	w.finish = newRequest(name, events.VerbAttemptFinish, id, events.FinishRequest{Task: id, Run: id, Worker: name, Result: events.Result{Outcome: events.Succeeded}})
+	w := &floorWorker{floor: f, nc: nc, inbox: nc.NewInbox() + ".", unacked: map[string]jetstream.Msg{}}
+	id := strings.Repeat("0", len(f.shape.runID))
+	w.finishRequest = newRequestTemplate(name, events.VerbAttemptFinish, id, events.FinishRequest{Task: id, Run: id, Worker: name, Result: events.Result{Outcome: events.Succeeded}})
 	ctx, cancel := context.WithCancel(context.Background())
 	stop := func() error {
 		cancel()
 		nc.Close()
-		return f.b.RevokePrincipal(bus.KindWorker, name)
+		return f.broker.RevokePrincipal(bus.KindWorker, name)
 	}
-	if err := w.run(ctx, min(slots, fetchMax)); err != nil {
+	if err := w.run(ctx, min(slots, maxFetchBatch)); err != nil {
 		return nil, errors.Join(err, stop())
 	}
 	return stop, nil
 }
 
-func newRequest(worker, verb, id string, body any) request {
+func newRequestTemplate(worker, verb, id string, body any) requestTemplate {
 	p, _ := json.Marshal(body) // plain structs always encode
-	return request{subject: events.WorkerSubject(events.DefaultDomain, events.DefaultPool, worker, verb), body: p, at: runAt(p)}
+	return requestTemplate{subject: events.WorkerSubject(events.DefaultDomain, events.DefaultPool, worker, verb), body: p, runIDOffset: findRunID(p)}
 }
 
 var runKey = []byte(`"run":"`)
 
-func runAt(p []byte) int { return bytes.Index(p, runKey) + len(runKey) }
+func findRunID(p []byte) int { return bytes.Index(p, runKey) + len(runKey) }
 
 // extractRunID returns the run ID in an encoded task or request.
-func runOf(p []byte) string {
-	p = p[runAt(p):]
+func extractRunID(p []byte) string {
+	p = p[findRunID(p):]
 	return string(p[:max(0, bytes.IndexByte(p, '"'))])
 }
 
 func (w *floorWorker) run(ctx context.Context, n int) error {
-	sub, err := w.nc.Subscribe(w.inbox+"*", w.answered)
+	sub, err := w.nc.Subscribe(w.inbox+"*", w.handleResponse)
 	if err != nil {
 		return err
 	}
@@ -96,61 +96,61 @@ func (w *floorWorker) run(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	c, err := js.Consumer(ctx, events.StreamTasks, events.TaskConsumer(events.DefaultPool, w.f.kind))
+	c, err := js.Consumer(ctx, events.StreamTasks, events.TaskConsumer(events.DefaultPool, w.floor.taskKind))
 	if err != nil {
 		return err
 	}
-	for range fetchers {
-		go w.fetch(ctx, c, n)
+	for range fetchConcurrency {
+		go w.fetchLoop(ctx, c, n)
 	}
 	return nil
 }
 
-func (w *floorWorker) fetch(ctx context.Context, c jetstream.Consumer, n int) {
+func (w *floorWorker) fetchLoop(ctx context.Context, c jetstream.Consumer, n int) {
 	for ctx.Err() == nil {
 		batch, err := c.Fetch(n, jetstream.FetchMaxWait(time.Second))
 		if err != nil {
-			w.fail(ctx, err)
+			w.reportError(ctx, err)
 			return
 		}
 		for m := range batch.Messages() {
-			w.do(ctx, m)
+			w.finishTask(ctx, m)
 		}
 	}
 }
 
 // finishTask reports a task as finished.
-func (w *floorWorker) do(ctx context.Context, m jetstream.Msg) {
-	token := itoa(w.next.Add(1))
+func (w *floorWorker) finishTask(ctx context.Context, m jetstream.Msg) {
+	token := formatBase36(w.lastToken.Add(1))
 	w.mu.Lock()
-	w.waiting[token] = m
+	w.unacked[token] = m
 	w.mu.Unlock()
-	w.fail(ctx, w.ask(w.finish, runOf(m.Data()), token))
+	w.reportError(ctx, w.sendRequest(w.finishRequest, extractRunID(m.Data()), token))
 }
 
-func (w *floorWorker) ask(r request, run, token string) error {
+func (w *floorWorker) sendRequest(r requestTemplate, run, token string) error {
 	body := bytes.Clone(r.body)
-	copy(body[r.at:], run)
+	copy(body[r.runIDOffset:], run)
 	return w.nc.PublishMsg(&nats.Msg{Subject: r.subject, Reply: w.inbox + token, Data: body})
 }
 
 // handleResponse acknowledges a task once its completion is recorded.
-func (w *floorWorker) answered(m *nats.Msg) {
+func (w *floorWorker) handleResponse(m *nats.Msg) {
 	token := m.Subject[len(w.inbox):]
 	w.mu.Lock()
-	task := w.waiting[token]
-	delete(w.waiting, token)
+	task := w.unacked[token]
+	delete(w.unacked, token)
 	w.mu.Unlock()
 	ctx := context.Background()
 	if len(m.Data) == 0 || task == nil {
-		w.fail(ctx, errors.New("no response from the floor's partition owner"))
+		w.reportError(ctx, errors.New("no response from the floor's partition owner"))
 		return
 	}
-	w.fail(ctx, task.Ack())
+	w.reportError(ctx, task.Ack())
 }
 
-func (w *floorWorker) fail(ctx context.Context, err error) {
+func (w *floorWorker) reportError(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil && !w.nc.IsClosed() {
-		w.f.told(Event{Err: err})
+		w.floor.notify(Event{Err: err})
 	}
 }

@@ -23,7 +23,7 @@ type requestInfo struct {
 	Kind    string `json:"kind"`
 }
 
-func infoOf(t *testing.T, m *nats.Msg) requestInfo {
+func parseRequestInfo(t *testing.T, m *nats.Msg) requestInfo {
 	t.Helper()
 	var i requestInfo
 	if text := m.Header.Get("Nats-Request-Info"); text != "" {
@@ -58,7 +58,7 @@ func nextMsg(t *testing.T, sub *nats.Subscription) *nats.Msg {
 
 // collectUntilMarker sends a marker request as the bot and returns the messages
 // before it.
-func untilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before []*nats.Msg) {
+func collectUntilMarker(t *testing.T, in *installation, sub *nats.Subscription) (before []*nats.Msg) {
 	t.Helper()
 	nc := connect(t, in.bot)
 	if err := nc.Publish("penstock.api.u.bot.marker", nil); err != nil {
@@ -92,7 +92,7 @@ func TestRequesterIdentityCannotBeForged(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := requestInfo{Account: c.account, User: c.cred.User, Kind: "Client"}
-			if got := infoOf(t, nextMsg(t, api)); got != want {
+			if got := parseRequestInfo(t, nextMsg(t, api)); got != want {
 				t.Errorf("%s: the server says %+v, want %+v", c.subject, got, want)
 			}
 		}
@@ -122,7 +122,7 @@ func TestCannotRequestAsAnotherPrincipal(t *testing.T) {
 		if err := m.Respond(m.Data); err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range untilMarker(t, in, api) {
+		for _, m := range collectUntilMarker(t, in, api) {
 			t.Errorf("a request reached the API on %s: %s", m.Subject, m.Data)
 		}
 	})
@@ -167,11 +167,11 @@ func TestWorkerCannotImpersonateWorkerThroughJetStream(t *testing.T) {
 		if _, err := nc.Request("$JS.API.STREAM.MSG.GET.OBJ_PENSTOCK_ARTIFACTS", []byte(`{"seq":1}`), 5*time.Second); err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range untilMarker(t, in, api) {
+		for _, m := range collectUntilMarker(t, in, api) {
 			if m.Subject != victim {
 				continue
 			}
-			if i := infoOf(t, m); i.Kind == "Client" {
+			if i := parseRequestInfo(t, m); i.Kind == "Client" {
 				t.Errorf("arrived as from a client %+v: %s", i, m.Data)
 			}
 			var f events.FinishRequest
@@ -184,7 +184,7 @@ func TestWorkerCannotImpersonateWorkerThroughJetStream(t *testing.T) {
 
 // A message that a worker makes JetStream publish on a task subject is not signed by
 // the engine, so no worker accepts it.
-func TestForgedTaskIsNeverTaken(t *testing.T) {
+func TestWorkerRejectsForgedTask(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
 		pub, key, err := ed25519.GenerateKey(rand.Reader)
@@ -241,7 +241,7 @@ func TestForgedTaskIsNeverTaken(t *testing.T) {
 func TestWorkerCannotWipeArtifacts(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
-		publish(t, in.Work, "$O.PENSTOCK_ARTIFACTS.C.mine", "precious")
+		mustPublish(t, in.Work, "$O.PENSTOCK_ARTIFACTS.C.mine", "precious")
 		nc := connect(t, in.worker)
 		m := nats.NewMsg("$O.PENSTOCK_ARTIFACTS.C.evil")
 		m.Header.Set("Nats-Rollup", "all")
@@ -332,9 +332,9 @@ func TestPublisherCannotForgeAnotherSourcesEvent(t *testing.T) {
 // worker that is restricted to certain kinds cannot fetch any other kind.
 func TestDeclaredKindsReachTheirPoolOnly(t *testing.T) {
 	t.Parallel()
-	in := withStreams(t, embedded(t))
-	other := mustAdd(t, in.Broker, bus.KindWorker, "other", "gpu")
-	narrow := mustAdd(t, in.Broker, bus.KindWorker, "narrow", "", "build")
+	in := withStreams(t, newEmbeddedInstallation(t))
+	other := mustAddPrincipal(t, in.Broker, bus.KindWorker, "other", "gpu")
+	narrow := mustAddPrincipal(t, in.Broker, bus.KindWorker, "narrow", "", "build")
 	here, there, few := connect(t, in.worker), connect(t, other), connect(t, narrow)
 	pull := "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-render"
 	if tryCall(t, here, pull) == nil {
@@ -377,8 +377,8 @@ func TestDeclaredKindsAreKnownAfterARestart(t *testing.T) {
 	if err := b.EnsureTaskConsumer(t.Context(), "my pool", "render.3d"); err != nil {
 		t.Fatal(err)
 	}
-	cred := mustAdd(t, b, bus.KindWorker, "worker", "my pool")
-	stop(t, b)
+	cred := mustAddPrincipal(t, b, bus.KindWorker, "worker", "my pool")
+	stopBroker(t, b)
 
 	cred.URL = startBroker(t, Options{Dir: dir}).URL()
 	if err := tryCall(t, connect(t, cred), "pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS."+events.TaskConsumer("my pool", "render.3d")); err != nil {

@@ -32,11 +32,11 @@ func startBroker(t *testing.T, o Options) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stop(t, b) })
+	t.Cleanup(func() { stopBroker(t, b) })
 	return b
 }
 
-func stop(t *testing.T, b *Broker) {
+func stopBroker(t *testing.T, b *Broker) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -45,7 +45,7 @@ func stop(t *testing.T, b *Broker) {
 	}
 }
 
-func mustAdd(t *testing.T, b *Broker, kind, name, pool string, kinds ...string) bus.Credential {
+func mustAddPrincipal(t *testing.T, b *Broker, kind, name, pool string, kinds ...string) bus.Credential {
 	t.Helper()
 	c, err := b.AddPrincipal(kind, name, pool, kinds...)
 	if err != nil {
@@ -127,10 +127,10 @@ func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 	if limit <= 0 {
 		t.Fatal("no limit was chosen")
 	}
-	cred := mustAdd(t, b, bus.KindUser, "alice", "")
-	publish(t, b.Ext, "penstock.ev.default.ci.x.y", "kept")
+	cred := mustAddPrincipal(t, b, bus.KindUser, "alice", "")
+	mustPublish(t, b.Ext, "penstock.ev.default.ci.x.y", "kept")
 	before := b.ListPrincipals()
-	stop(t, b)
+	stopBroker(t, b)
 
 	b = startBroker(t, Options{Dir: dir})
 	if b.maxStore != limit {
@@ -154,8 +154,8 @@ func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 
 func TestRestartSavesNewStorageLimit(t *testing.T) {
 	dir := t.TempDir()
-	stop(t, startBroker(t, Options{Dir: dir, MaxStore: 100 << 20}))
-	stop(t, startBroker(t, Options{Dir: dir, MaxStore: 200 << 20}))
+	stopBroker(t, startBroker(t, Options{Dir: dir, MaxStore: 100 << 20}))
+	stopBroker(t, startBroker(t, Options{Dir: dir, MaxStore: 200 << 20}))
 	if b := startBroker(t, Options{Dir: dir}); b.maxStore != 200<<20 {
 		t.Errorf("limit is %d, want the last one that was asked for", b.maxStore)
 	}
@@ -163,7 +163,7 @@ func TestRestartSavesNewStorageLimit(t *testing.T) {
 
 func TestRevokeDisconnectsAndBlocksPrincipal(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	alice, bob := mustAdd(t, b, bus.KindUser, "alice", ""), mustAdd(t, b, bus.KindUser, "bob", "")
+	alice, bob := mustAddPrincipal(t, b, bus.KindUser, "alice", ""), mustAddPrincipal(t, b, bus.KindUser, "bob", "")
 	gone := make(chan struct{}, 8)
 	connect(t, alice, nats.NoReconnect(), nats.ClosedHandler(func(*nats.Conn) { gone <- struct{}{} }))
 	other := connect(t, bob, nats.NoReconnect())
@@ -193,7 +193,7 @@ func TestRevokeDisconnectsAndBlocksPrincipal(t *testing.T) {
 func TestRevokedClientGetsRevocationError(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	cred := mustAdd(t, b, bus.KindUser, "alice", "")
+	cred := mustAddPrincipal(t, b, bus.KindUser, "alice", "")
 	conn, err := bus.Connect(t.Context(), &cred)
 	if err != nil {
 		t.Fatal(err)
@@ -215,7 +215,7 @@ func TestRenewedCredentialFileIsUsedWithoutRestart(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	file := filepath.Join(t.TempDir(), "alice.json")
-	cred := mustAdd(t, b, bus.KindUser, "alice", "")
+	cred := mustAddPrincipal(t, b, bus.KindUser, "alice", "")
 	if err := cred.Write(file); err != nil {
 		t.Fatal(err)
 	}
@@ -224,17 +224,17 @@ func TestRenewedCredentialFileIsUsedWithoutRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	renewed := renew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "alice"})
+	renewed := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "alice"})
 	if err := renewed.Write(file); err != nil {
 		t.Fatal(err)
 	}
-	renew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "alice", EndOld: true})
+	mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "alice", EndOld: true})
 	eventually(t, "it uses the new secret", func() bool { return conn.Connected() && b.principals.uses.isProven(hashSecret(renewed.Password)) })
 }
 
 func TestWrongSecretsAreRejected(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	alice, bob := mustAdd(t, b, bus.KindUser, "alice", ""), mustAdd(t, b, bus.KindUser, "bob", "")
+	alice, bob := mustAddPrincipal(t, b, bus.KindUser, "alice", ""), mustAddPrincipal(t, b, bus.KindUser, "bob", "")
 	for name, opts := range map[string][]nats.Option{
 		"no user":             {},
 		"empty password":      {nats.UserInfo("alice", "")},
@@ -251,9 +251,9 @@ func TestWrongSecretsAreRejected(t *testing.T) {
 	}
 }
 
-func TestPrincipalsAreCheckedAndTheirFileIsPrivate(t *testing.T) {
+func TestAddPrincipal_ValidatesInputAndKeepsFilePrivate(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	c := mustAdd(t, b, bus.KindUser, "alice", "")
+	c := mustAddPrincipal(t, b, bus.KindUser, "alice", "")
 	for _, bad := range []struct{ kind, name, pool string }{
 		{bus.KindUser, "alice", ""}, {bus.KindAdmin, "alice", ""}, // one person, one name
 		{"robot", "x", ""}, {bus.KindUser, "", ""}, {bus.KindUser, "a\nb", ""}, {bus.KindUser, " a", ""},
@@ -294,7 +294,7 @@ func TestPermanentlyClosedConnectionCancelsLost(t *testing.T) {
 	}
 }
 
-func TestDriftIsListedAndNothingIsChanged(t *testing.T) {
+func TestEnsureStreams_ReportsConfigDrift(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.EnsureStreams(t.Context()); err != nil {
@@ -328,7 +328,7 @@ func TestFullStoreRejectsWritesWithoutDataLoss(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	cred := mustAdd(t, b, bus.KindPublisher, "ci", "")
+	cred := mustAddPrincipal(t, b, bus.KindPublisher, "ci", "")
 	conn, err := bus.Connect(t.Context(), &cred)
 	if err != nil {
 		t.Fatal(err)
@@ -352,15 +352,15 @@ func TestFullStoreRejectsWritesWithoutDataLoss(t *testing.T) {
 		t.Fatalf("%d events were taken, refusal %v", acked, refusal)
 	}
 	// The journal still has room, no matter what the other streams use.
-	publish(t, b.Engine, "penstock.audit.202601.7", "record")
-	stop(t, b)
+	mustPublish(t, b.Engine, "penstock.audit.202601.7", "record")
+	stopBroker(t, b)
 	b = startBroker(t, Options{Dir: dir})
 	if n := messageCount(t, b.Ext, events.StreamIngress); n != uint64(acked) {
 		t.Errorf("%d events are stored, %d were acknowledged", n, acked)
 	}
 }
 
-func publish(t *testing.T, nc *nats.Conn, subject, body string) {
+func mustPublish(t *testing.T, nc *nats.Conn, subject, body string) {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {

@@ -58,12 +58,12 @@ func TestBucketGet_ReadsFromLeaderAndMatchesClient(t *testing.T) {
 // electingCluster is a cluster that has no leader until the second request.
 type electingCluster struct {
 	nats.JetStreamManager
-	asked bool
+	requested bool
 }
 
 func (e *electingCluster) GetLastMsg(string, string, ...nats.JSOpt) (*nats.RawStreamMsg, error) {
-	if !e.asked {
-		e.asked = true
+	if !e.requested {
+		e.requested = true
 		return nil, &nats.APIError{Code: 503, ErrorCode: 10008, Description: "JetStream system temporarily unavailable"}
 	}
 	return &nats.RawStreamMsg{Data: []byte("value")}, nil

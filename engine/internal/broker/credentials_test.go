@@ -16,13 +16,13 @@ import (
 )
 
 // startWithClock starts a broker whose clock the test controls.
-func startWithClock(t *testing.T, o Options) (b *Broker, after func(time.Duration)) {
+func startWithClock(t *testing.T, o Options) (b *Broker, setElapsed func(time.Duration)) {
 	t.Helper()
 	b = startBroker(t, o)
 	start := time.Now()
-	after = func(d time.Duration) { b.SetClock(func() time.Time { return start.Add(d) }) }
-	after(0)
-	return b, after
+	setElapsed = func(d time.Duration) { b.SetClock(func() time.Time { return start.Add(d) }) }
+	setElapsed(0)
+	return b, setElapsed
 }
 
 // connectUntilClosed connects and returns a channel that is closed when the server
@@ -34,7 +34,7 @@ func connectUntilClosed(t *testing.T, c bus.Credential) <-chan struct{} {
 	return gone
 }
 
-func wait(t *testing.T, what string, done <-chan struct{}) {
+func waitForClose(t *testing.T, what string, done <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-done:
@@ -43,7 +43,7 @@ func wait(t *testing.T, what string, done <-chan struct{}) {
 	}
 }
 
-func add(t *testing.T, b *Broker, req events.AddPrincipal) bus.Credential {
+func mustAddFromRequest(t *testing.T, b *Broker, req events.AddPrincipal) bus.Credential {
 	t.Helper()
 	c, err := b.Add(req)
 	if err != nil {
@@ -52,7 +52,7 @@ func add(t *testing.T, b *Broker, req events.AddPrincipal) bus.Credential {
 	return c
 }
 
-func renew(t *testing.T, b *Broker, req events.RenewPrincipal) bus.Credential {
+func mustRenew(t *testing.T, b *Broker, req events.RenewPrincipal) bus.Credential {
 	t.Helper()
 	c, err := b.RenewPrincipal(req)
 	if err != nil {
@@ -68,8 +68,8 @@ func tokenWorks(b *Broker, c bus.Credential) bool {
 
 func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 	b, after := startWithClock(t, Options{Dir: t.TempDir()})
-	kim := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: (14 * day).Milliseconds()}})
-	li := mustAdd(t, b, bus.KindUser, "li", "")
+	kim := mustAddFromRequest(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: (14 * day).Milliseconds()}})
+	li := mustAddPrincipal(t, b, bus.KindUser, "li", "")
 	gone, other := connectUntilClosed(t, kim), connect(t, li, nats.NoReconnect())
 	after(13 * day)
 	if ends, err := b.Admit(bus.KindUser, "kim"); err != nil || !ends.Equal(kim.Expires) || !tokenWorks(b, kim) {
@@ -79,7 +79,7 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 		t.Errorf("these end soon: %+v", list)
 	}
 	after(14*day + time.Second)
-	wait(t, "who is connected with an ended credential is cut off", gone)
+	waitForClose(t, "who is connected with an ended credential is cut off", gone)
 	if _, err := b.Admit(bus.KindUser, "kim"); err == nil || !strings.Contains(err.Error(), "expired on ") || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("a request: %v", err)
 	}
@@ -100,7 +100,7 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 	if _, err := b.AddPrincipal(bus.KindUser, "kim", ""); err == nil || !strings.Contains(err.Error(), "expired on ") {
 		t.Errorf("a second kim: %v", err)
 	}
-	again := renew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "kim", SameSecret: true})
+	again := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindUser, Name: "kim", SameSecret: true})
 	if got := again.Expires.Sub(kim.Expires).Round(time.Minute); got != 14*day || again.Token != "" || again.Password != "" {
 		t.Errorf("it ends %v later, want as long as it lasted before", got)
 	}
@@ -111,8 +111,8 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 func TestConnectionClosesWhenCredentialExpires(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	kim := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: 1000}})
-	wait(t, "it is cut off", connectUntilClosed(t, kim))
+	kim := mustAddFromRequest(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: 1000}})
+	waitForClose(t, "it is cut off", connectUntilClosed(t, kim))
 	if late := time.Since(kim.Expires); late < 0 || late > expiryCheckInterval/2 {
 		t.Errorf("it is cut off %v after the end", late)
 	}
@@ -121,10 +121,10 @@ func TestConnectionClosesWhenCredentialExpires(t *testing.T) {
 func TestOldSecretStaysValidDuringOverlap(t *testing.T) {
 	t.Parallel()
 	b, after := startWithClock(t, Options{Dir: t.TempDir()})
-	old := mustAdd(t, b, bus.KindWorker, "builder", "")
+	old := mustAddPrincipal(t, b, bus.KindWorker, "builder", "")
 	cut := connectUntilClosed(t, old)
-	newer := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
-	newest := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
+	newer := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
+	newest := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
 	stays := connect(t, newest, nats.NoReconnect())
 	for _, c := range []bus.Credential{old, newer, newest} {
 		connect(t, c)
@@ -141,12 +141,12 @@ func TestOldSecretStaysValidDuringOverlap(t *testing.T) {
 	default:
 	}
 	after(events.SecretOverlap + time.Second)
-	wait(t, "the former secret ends after a week", cut)
+	waitForClose(t, "the former secret ends after a week", cut)
 	if err := b.WhyNot(old.Token); tokenWorks(b, old) || tokenWorks(b, newer) || !tokenWorks(b, newest) || err == nil || !strings.Contains(err.Error(), "was replaced") {
 		t.Errorf("after a week: %v", err)
 	}
-	last := renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
-	renew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder", EndOld: true})
+	last := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder"})
+	mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindWorker, Name: "builder", EndOld: true})
 	if tokenWorks(b, newest) || !tokenWorks(b, last) {
 		t.Error("a former secret does not end at once")
 	}
@@ -162,24 +162,24 @@ func TestAdministratorCannotBeLockedOut(t *testing.T) {
 	if _, err := b.Add(events.AddPrincipal{Kind: bus.KindAdmin, Name: "temp", Lifetime: tomorrow}); err == nil || !strings.Contains(err.Error(), "cannot expire") {
 		t.Errorf("one with an end: %v", err)
 	}
-	mustAdd(t, b, bus.KindAdmin, "ops", "")
+	mustAddPrincipal(t, b, bus.KindAdmin, "ops", "")
 	if _, err := b.RenewPrincipal(events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops", Lifetime: tomorrow}); err == nil {
 		t.Error("it gets an end")
 	}
-	c := renew(t, b, events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops"})
+	c := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops"})
 	endOld := events.RenewPrincipal{Kind: bus.KindAdmin, Name: "ops", EndOld: true}
 	if _, err := b.RenewPrincipal(endOld); err == nil || !strings.Contains(err.Error(), "has not been used yet") {
 		t.Errorf("the former secret ends before anybody is known to have the new one: %v", err)
 	}
 	connect(t, c)
-	renew(t, b, endOld)
+	mustRenew(t, b, endOld)
 }
 
 func TestLastUseIsThrottledAndSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := startBroker(t, Options{Dir: dir})
-	marta := mustAdd(t, b, bus.KindUser, "marta", "")
-	mustAdd(t, b, bus.KindUser, "never", "")
+	marta := mustAddPrincipal(t, b, bus.KindUser, "marta", "")
+	mustAddPrincipal(t, b, bus.KindUser, "never", "")
 	file := filepath.Join(dir, filepath.FromSlash(PrincipalsFile))
 	stat := func() os.FileInfo {
 		info, err := os.Stat(file)
@@ -206,7 +206,7 @@ func TestLastUseIsThrottledAndSurvivesRestart(t *testing.T) {
 	if err := b.principals.storeUses(t.Context()); err != nil || !os.SameFile(first, stat()) {
 		t.Errorf("it is written again after some minutes: %v", err)
 	}
-	stop(t, b)
+	stopBroker(t, b)
 	b = startBroker(t, Options{Dir: dir})
 	list := b.ListPrincipals()
 	if used := list[0].LastUsedAt; time.Since(used) > time.Minute || !list[1].LastUsedAt.IsZero() {
@@ -216,13 +216,13 @@ func TestLastUseIsThrottledAndSurvivesRestart(t *testing.T) {
 
 // startTwoBrokers returns the brokers of two engines that share an external NATS
 // server.
-func twoEngines(t *testing.T) (one, two *Broker) {
+func startTwoBrokers(t *testing.T) (one, two *Broker) {
 	t.Helper()
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	x.URL = confServer(t).ClientURL()
+	x.URL = startShippedServer(t).ClientURL()
 	start := func() *Broker {
 		b := startBroker(t, Options{Dir: t.TempDir(), External: x})
 		if err := b.EnsureStreams(t.Context()); err != nil {
@@ -235,8 +235,8 @@ func twoEngines(t *testing.T) (one, two *Broker) {
 
 func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 	t.Parallel()
-	one, two := twoEngines(t)
-	marta := mustAdd(t, one, bus.KindUser, "marta", "")
+	one, two := startTwoBrokers(t)
+	marta := mustAddPrincipal(t, one, bus.KindUser, "marta", "")
 	if err := two.AwaitCredentials(t.Context(), one.CredentialsAt()); err != nil {
 		t.Fatal(err)
 	}
@@ -271,11 +271,11 @@ func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 // Events published before a credential expired stay valid.
 func TestAdmitEvent_ChecksExpiryAtPublishTime(t *testing.T) {
 	t.Parallel()
-	in := external(t)
+	in := newExternalInstallation(t)
 	if err := in.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ci := add(t, in.Broker, events.AddPrincipal{Kind: bus.KindPublisher, Name: "ci", Lifetime: events.Lifetime{ExpiresAt: time.Now().Add(day)}})
+	ci := mustAddFromRequest(t, in.Broker, events.AddPrincipal{Kind: bus.KindPublisher, Name: "ci", Lifetime: events.Lifetime{ExpiresAt: time.Now().Add(day)}})
 	if err := in.AdmitEvent("ci", ci.Expires.Add(-time.Second)); err != nil {
 		t.Errorf("before the end: %v", err)
 	}
@@ -287,7 +287,7 @@ func TestAdmitEvent_ChecksExpiryAtPublishTime(t *testing.T) {
 func TestClientTokenHasNoBusAccess(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, Options{Dir: t.TempDir()})
-	c := add(t, b, events.AddPrincipal{Kind: bus.KindClient, Name: "web", Environments: []string{"production"}})
+	c := mustAddFromRequest(t, b, events.AddPrincipal{Kind: bus.KindClient, Name: "web", Environments: []string{"production"}})
 	if c.URL != "" || c.User != "" || c.Password != "" || !strings.HasPrefix(c.Token, clientTokenPrefix) {
 		t.Errorf("%+v", c)
 	}
@@ -306,7 +306,7 @@ func TestClientTokenHasNoBusAccess(t *testing.T) {
 	if plain := sha256.Sum256([]byte(c.Token)); b.principals.find("client:web").Secret == hex.EncodeToString(plain[:]) {
 		t.Error("an earlier version would let the client in on the bus")
 	}
-	next := renew(t, b, events.RenewPrincipal{Kind: bus.KindClient, Name: "web"})
+	next := mustRenew(t, b, events.RenewPrincipal{Kind: bus.KindClient, Name: "web"})
 	if err := b.RevokePrincipal(bus.KindClient, "web"); err != nil {
 		t.Fatal(err)
 	}

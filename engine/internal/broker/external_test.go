@@ -34,7 +34,7 @@ func TestEmbeddedServerSyncsByDefault(t *testing.T) {
 		if b.URL() != "" {
 			t.Errorf("it listens at %s, though it must not", b.URL())
 		}
-		stop(t, b)
+		stopBroker(t, b)
 	}
 	if _, err := Start(t.Context(), Options{Dir: t.TempDir(), Sync: "never"}); err == nil {
 		t.Error("an unknown way of syncing is taken")
@@ -43,7 +43,7 @@ func TestEmbeddedServerSyncsByDefault(t *testing.T) {
 
 func TestStart_MisconfiguredExternalServer(t *testing.T) {
 	t.Parallel()
-	s := confServer(t)
+	s := startShippedServer(t)
 	good := map[string]Login{
 		events.AccountEngine: {User: "engine", Password: "$PENSTOCK_ENGINE_PASSWORD"},
 		events.AccountWork:   {User: "engine-work", Password: "$PENSTOCK_ENGINE_PASSWORD"},
@@ -85,7 +85,7 @@ func TestStart_MisconfiguredExternalServer(t *testing.T) {
 	}
 }
 
-func TestVersionsAreCompared(t *testing.T) {
+func TestOlderThan(t *testing.T) {
 	for v, older := range map[string]bool{"2.14.0": false, "2.15.2": false, "3.0.0": false, "2.14.0-RC.1": false, "2.9.25": true, "2.13.9": true, "": true} {
 		if got := olderThan(v, minVersion); got != older {
 			t.Errorf("%q older than %s: %v", v, minVersion, got)
@@ -93,7 +93,7 @@ func TestVersionsAreCompared(t *testing.T) {
 	}
 }
 
-func TestLoginsAreFoundByConvention(t *testing.T) {
+func TestFindExternal_ResolvesLogins(t *testing.T) {
 	for _, v := range []string{"NATS_URL", "NATS_USER", "NATS_PASSWORD", "NATS_CREDS", "NATS_CONTEXT", "NATS_CA", "PENSTOCK_ENGINE_PASSWORD", "PENSTOCK_SYS_PASSWORD"} {
 		t.Setenv(v, "")
 	}
@@ -189,8 +189,8 @@ func mustWrite(t *testing.T, path string) {
 	}
 }
 
-func TestContextsOfTheNATSClientAreUsed(t *testing.T) {
-	s := confServer(t)
+func TestFindExternal_UsesNATSContexts(t *testing.T) {
+	s := startShippedServer(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, n := range engineAccounts {
 		path := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "nats", "context", "prod"+n.suffix+".json")
@@ -261,7 +261,7 @@ func TestAssessServers(t *testing.T) {
 
 func TestStrictRejectsDurabilityRisks(t *testing.T) {
 	t.Parallel()
-	s := confServer(t)
+	s := startShippedServer(t)
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -280,7 +280,7 @@ func TestStrictRejectsDurabilityRisks(t *testing.T) {
 
 func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	t.Parallel()
-	s := confServer(t)
+	s := startShippedServer(t)
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -296,8 +296,8 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	// The directory of an older version has principals of its own.
 	dir := t.TempDir()
 	old := startBroker(t, Options{Dir: dir, Listen: ListenNot})
-	moved := mustAdd(t, old, bus.KindUser, "moved", "").Token
-	stop(t, old)
+	moved := mustAddPrincipal(t, old, bus.KindUser, "moved", "").Token
+	stopBroker(t, old)
 	one, two := start(dir), start(t.TempDir())
 	if p, ok := two.AuthenticateToken(moved); !ok || p.Name != "moved" {
 		t.Errorf("what the directory had: the other engine says %v, %v", p, ok)
@@ -305,7 +305,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "auth", "principals.json")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the file is still there: %v", err)
 	}
-	c := mustAdd(t, one, bus.KindUser, "alice", "")
+	c := mustAddPrincipal(t, one, bus.KindUser, "alice", "")
 	eventually(t, "the other engine accepts the token", func() bool { _, ok := two.AuthenticateToken(c.Token); return ok })
 	if _, err := two.AddPrincipal(bus.KindAdmin, "alice", ""); err == nil || !strings.Contains(err.Error(), "already exists") {
 		t.Errorf("the same name on the other engine: got %v", err)
@@ -317,11 +317,11 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 		t.Error("a revoked token is accepted where it was revoked")
 	}
 	eventually(t, "the other engine refuses the token", func() bool { _, ok := one.AuthenticateToken(c.Token); return !ok })
-	mustAdd(t, one, bus.KindUser, "alice", "") // the name is free again
-	eventually(t, "both have the same", func() bool { return reflect.DeepEqual(names(one), names(two)) })
+	mustAddPrincipal(t, one, bus.KindUser, "alice", "") // the name is free again
+	eventually(t, "both have the same", func() bool { return reflect.DeepEqual(principalSummaries(one), principalSummaries(two)) })
 }
 
-func names(b *Broker) (list []string) {
+func principalSummaries(b *Broker) (list []string) {
 	for _, p := range b.ListPrincipals() {
 		list = append(list, p.Kind+" "+p.Name+" "+p.CreatedAt.String())
 	}
@@ -330,18 +330,18 @@ func names(b *Broker) (list []string) {
 
 func TestExternalServer_BrokerManagesOnlyHTTPTokens(t *testing.T) {
 	t.Parallel()
-	in := external(t)
+	in := newExternalInstallation(t)
 	if err := in.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c := mustAdd(t, in.Broker, bus.KindUser, "alice", "")
+	c := mustAddPrincipal(t, in.Broker, bus.KindUser, "alice", "")
 	if c.URL == "" || c.User != "alice" || c.Password != "" || c.Token == "" {
 		t.Errorf("a credential without a password for the bus looks so: %+v", c)
 	}
 	if p, ok := in.AuthenticateToken(c.Token); !ok || p.Name != "alice" || p.Kind != bus.KindUser {
 		t.Errorf("its token gives %+v, %v", p, ok)
 	}
-	if w := mustAdd(t, in.Broker, bus.KindWorker, "w", ""); w.User != "w" || w.Pool != events.DefaultPool {
+	if w := mustAddPrincipal(t, in.Broker, bus.KindWorker, "w", ""); w.User != "w" || w.Pool != events.DefaultPool {
 		t.Errorf("the credential of a worker looks so: %+v", w)
 	}
 	for _, name := range []string{"alice", "bot"} { // only the server knows bot
@@ -355,7 +355,7 @@ func TestExternalServer_BrokerManagesOnlyHTTPTokens(t *testing.T) {
 	if _, ok := in.AuthenticateToken(c.Token); ok {
 		t.Error("a revoked token is accepted")
 	}
-	mustAdd(t, in.Broker, bus.KindUser, "alice", "")
+	mustAddPrincipal(t, in.Broker, bus.KindUser, "alice", "")
 	if _, err := in.Admit(bus.KindUser, "alice"); err != nil {
 		t.Errorf("a new credential does not count: %v", err)
 	}

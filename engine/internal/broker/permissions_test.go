@@ -40,7 +40,7 @@ var (
 		"ci": {"pub penstock.ev.default.ci.key.type", "sub _INBOX.ci.abc.*"},
 	}
 
-	deniedToEverybody = []string{
+	deniedCallsForAll = []string{
 		"pub $JS.API.INFO", "pub $JS.API.STREAM.LIST", "pub $JS.API.STREAM.CREATE.X",
 		"pub $JS.API.STREAM.PURGE.PENSTOCK_TASKS", "pub $JS.API.STREAM.DELETE.PENSTOCK_INGRESS_default",
 		"pub $JS.API.STREAM.MSG.DELETE.OBJ_PENSTOCK_ARTIFACTS", "pub $JS.API.STREAM.UPDATE.PENSTOCK_TASKS",
@@ -63,7 +63,7 @@ var (
 		"sub _R_.>",
 	}
 
-	deniedTo = map[string][]string{
+	deniedCalls = map[string][]string{
 		"bot": {"pub penstock.api.a.bot.auth.add", "pub penstock.api.u.admin.run.start", "pub penstock.ev.default.ci.k.t",
 			"pub $JS.API.CONSUMER.MSG.NEXT.PENSTOCK_TASKS.default-build", "pub penstock.output.r1.build.1"},
 		"admin":  {"pub penstock.api.u.bot.run.decide", "pub penstock.api.a.bot.auth.add", "pub $JS.API.STREAM.MSG.GET.OBJ_PENSTOCK_ARTIFACTS"},
@@ -82,7 +82,7 @@ func TestPermissionMatrix(t *testing.T) {
 					t.Errorf("%s: %s: %v, must be allowed", name, call, err)
 				}
 			}
-			for _, call := range append(deniedTo[name], deniedToEverybody...) {
+			for _, call := range append(deniedCalls[name], deniedCallsForAll...) {
 				if err := tryCall(t, nc, call); err == nil {
 					t.Errorf("%s: %s is allowed", name, call)
 				}

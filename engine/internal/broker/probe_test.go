@@ -26,21 +26,21 @@ func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 		write:     func(context.Context) error { writes++; return fails },
 		notify:    func(f Frozen) { told = append(told, fmt.Sprint(f.Stream, ": ", f.Err)) },
 		setBroken: func(stream string, err error) { broken[stream] = err }}
-	look := func(want int) {
+	checkExpectingWrites := func(want int) {
 		t.Helper()
 		if p.check(t.Context()); writes != want {
 			t.Fatalf("%d probes were written, want %d", writes, want)
 		}
 	}
 	last = 7
-	look(0) // the stream had a write
-	look(1) // the stream was idle
+	checkExpectingWrites(0) // the stream had a write
+	checkExpectingWrites(1) // the stream was idle
 	last = 8
-	look(2) // the only write was the probe
+	checkExpectingWrites(2) // the only write was the probe
 	last = 10
-	look(2) // another client wrote
+	checkExpectingWrites(2) // another client wrote
 	fails = fmt.Errorf("limit: %w", journal.ErrFull)
-	look(3)
+	checkExpectingWrites(3)
 	if len(told) != 0 || broken["S"] != nil {
 		t.Fatalf("a full stream is taken for a frozen one: %v, %v", told, broken)
 	}
@@ -48,21 +48,21 @@ func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 		t.Fatalf("a full stream is not known to be full: %v", full)
 	}
 	fails = errors.New("no answer")
-	look(4)
+	checkExpectingWrites(4)
 	if len(told) != 0 || broken["S"] == nil {
 		t.Fatalf("after one failure: told %v, broken %v; want it not ready and not yet told", told, broken)
 	}
-	look(5)
-	look(6)
+	checkExpectingWrites(5)
+	checkExpectingWrites(6)
 	if len(told) != 1 || told[0] != "S: stream S is not accepting writes: no answer" || lost != nil {
 		t.Fatalf("after three failures: told %v, given up %v", told, lost)
 	}
-	look(7)
+	checkExpectingWrites(7)
 	if !errors.Is(lost, ErrFrozen) {
 		t.Fatalf("after four failures: given up with %v", lost)
 	}
 	fails = nil
-	look(8)
+	checkExpectingWrites(8)
 	if len(told) != 2 || told[1] != "S: <nil>" || broken["S"] != nil {
 		t.Errorf("when it takes writes again: told %v, broken %v", told, broken)
 	}

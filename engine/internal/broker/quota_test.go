@@ -23,7 +23,7 @@ import (
 // smallServerOptions starts an external server limited to mib MiB and returns the
 // options for connecting to it.
 func smallServerOptions(t *testing.T, mib int64) Options {
-	s := confServer(t, func(o *server.Options) { o.JetStreamMaxStore, o.SyncAlways = mib<<20, false })
+	s := startShippedServer(t, func(o *server.Options) { o.JetStreamMaxStore, o.SyncAlways = mib<<20, false })
 	return Options{Dir: t.TempDir(), External: externalLogins(s.ClientURL())}
 }
 
@@ -34,7 +34,7 @@ func externalLogins(url string) *External {
 }
 
 // publishMiB stores mib MiB on a subject and returns the first error.
-func fill(t *testing.T, js jetstream.JetStream, subject string, mib int) error {
+func publishMiB(t *testing.T, js jetstream.JetStream, subject string, mib int) error {
 	t.Helper()
 	noise := make([]byte, 512<<10) // random data does not compress
 	_, _ = rand.Read(noise)
@@ -46,7 +46,7 @@ func fill(t *testing.T, js jetstream.JetStream, subject string, mib int) error {
 	return nil
 }
 
-func streamsOf(t *testing.T, b *Broker) (engine, work jetstream.JetStream) {
+func jetStreamClients(t *testing.T, b *Broker) (engine, work jetstream.JetStream) {
 	t.Helper()
 	var errs [2]error
 	engine, errs[0] = jetstream.New(b.Engine)
@@ -70,20 +70,20 @@ func TestFullExternalServerStillAcceptsLeases(t *testing.T) {
 	if b.maxStore < 56<<20 || b.maxStore > 64<<20 {
 		t.Errorf("of 64 MiB it takes %d", b.maxStore>>20)
 	}
-	engine, work := streamsOf(t, b)
-	if err := fill(t, work, events.OutputSubject("r", "s", "a"), 80); err != nil {
+	engine, work := jetStreamClients(t, b)
+	if err := publishMiB(t, work, events.OutputSubject("r", "s", "a"), 80); err != nil {
 		t.Fatalf("output does not drop its oldest: %v", err)
 	}
-	if err := fill(t, work, events.TaskSubject("default", "build", 1), 64); err == nil {
+	if err := publishMiB(t, work, events.TaskSubject("default", "build", 1), 64); err == nil {
 		t.Error("tasks may fill the whole server")
 	}
-	if err := fill(t, engine, "penstock.log.1.run.r", 64); err == nil {
+	if err := publishMiB(t, engine, "penstock.log.1.run.r", 64); err == nil {
 		t.Error("the record may fill the whole server")
 	}
 	for err := error(nil); err == nil; {
 		_, err = engine.Publish(t.Context(), "penstock.log.1.run.r", make([]byte, 8<<10), jetstream.WithRetryAttempts(0))
 	}
-	if err := fill(t, engine, "penstock.own.probe", 1); err == nil {
+	if err := publishMiB(t, engine, "penstock.own.probe", 1); err == nil {
 		t.Error("a full record takes something")
 	}
 	live, err := engine.KeyValue(t.Context(), events.BucketLive)
@@ -99,9 +99,9 @@ func TestFullExternalServerStillAcceptsLeases(t *testing.T) {
 
 // The server removes an empty account's directory in the background, even if a new
 // stream is being created in it.
-func TestTheAccountIsNeverWithoutAStream(t *testing.T) {
+func TestSizingLockStreamIsKeptUntilStreamsExist(t *testing.T) {
 	b := startBroker(t, smallServerOptions(t, 64))
-	engine, _ := streamsOf(t, b)
+	engine, _ := jetStreamClients(t, b)
 	if _, err := engine.Stream(t.Context(), sizingLockStream); err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestConcurrentEnginesDiscoverStorageLimit(t *testing.T) {
 		one.Dir = t.TempDir()
 		work.Go(func() {
 			if all[i], errs[i] = Start(t.Context(), one); errs[i] == nil {
-				t.Cleanup(func() { stop(t, all[i]) })
+				t.Cleanup(func() { stopBroker(t, all[i]) })
 				errs[i] = all[i].EnsureStreams(t.Context())
 			}
 		})
@@ -151,21 +151,21 @@ func TestUnlimitedStreamsGetLimitsWithoutLosingRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	engine, work := streamsOf(t, b)
-	if err := fill(t, engine, "penstock.log.1.run.r", 12); err != nil { // more than its share
+	engine, work := jetStreamClients(t, b)
+	if err := publishMiB(t, engine, "penstock.log.1.run.r", 12); err != nil { // more than its share
 		t.Fatal(err)
 	}
-	if err := fill(t, work, events.OutputSubject("r", "s", "a"), 80); err == nil {
+	if err := publishMiB(t, work, events.OutputSubject("r", "s", "a"), 80); err == nil {
 		t.Fatal("the server does not get full")
 	}
-	stop(t, b)
+	stopBroker(t, b)
 
 	o.Dir, o.Log = t.TempDir(), slog.New(slog.NewTextHandler(t.Output(), nil))
 	b = startBroker(t, o)
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	engine, _ = streamsOf(t, b)
+	engine, _ = jetStreamClients(t, b)
 	log, err := engine.Stream(t.Context(), events.StreamLog)
 	if err != nil {
 		t.Fatal(err)
@@ -174,11 +174,11 @@ func TestUnlimitedStreamsGetLimitsWithoutLosingRecords(t *testing.T) {
 	if info.State.Msgs != 24 || info.Config.MaxBytes <= int64(info.State.Bytes) {
 		t.Errorf("%d of 24 records are there, %d bytes of at most %d", info.State.Msgs, info.State.Bytes, info.Config.MaxBytes)
 	}
-	if err := fill(t, engine, "penstock.log.1.run.r", 1); err != nil {
+	if err := publishMiB(t, engine, "penstock.log.1.run.r", 1); err != nil {
 		t.Errorf("nothing is stored though there is room again: %v", err)
 	}
 	before := info.Config.MaxBytes
-	stop(t, b)
+	stopBroker(t, b)
 
 	// Later starts keep the existing limits.
 	o.Dir = t.TempDir()
@@ -187,7 +187,7 @@ func TestUnlimitedStreamsGetLimitsWithoutLosingRecords(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	engine, _ = streamsOf(t, b)
+	engine, _ = jetStreamClients(t, b)
 	if log, err = engine.Stream(t.Context(), events.StreamLog); err != nil || log.CachedInfo().Config.MaxBytes < before {
 		t.Errorf("the limit shrinks from %d to %d (%v, after %v)", before, log.CachedInfo().Config.MaxBytes, err, time.Since(began))
 	}
@@ -200,7 +200,7 @@ func TestConcurrentEnginesDiscoverClusterStorageLimit(t *testing.T) {
 	ports := []int{natstest.FreePort(t), natstest.FreePort(t), natstest.FreePort(t)}
 	var servers []*server.Server
 	for i := range ports {
-		servers = append(servers, startConf(t, func(o *server.Options) {
+		servers = append(servers, startShippedServerNoWait(t, func(o *server.Options) {
 			o.ServerName, o.StoreDir, o.JetStreamMaxStore, o.SyncAlways = fmt.Sprint("s", i), t.TempDir(), 400<<20, false
 			o.Cluster = server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: ports[i]}
 			o.Routes = server.RoutesFromStr(fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d", ports[0], ports[1]))

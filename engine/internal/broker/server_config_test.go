@@ -24,8 +24,8 @@ type installation struct {
 // forEachServer runs a test against the embedded server and against an external server
 // that uses deployments/nats.conf.
 func forEachServer(t *testing.T, test func(t *testing.T, in *installation)) {
-	t.Run("embedded", func(t *testing.T) { test(t, withStreams(t, embedded(t))) })
-	t.Run("external", func(t *testing.T) { test(t, withStreams(t, external(t))) })
+	t.Run("embedded", func(t *testing.T) { test(t, withStreams(t, newEmbeddedInstallation(t))) })
+	t.Run("external", func(t *testing.T) { test(t, withStreams(t, newExternalInstallation(t))) })
 }
 
 func withStreams(t *testing.T, in *installation) *installation {
@@ -41,17 +41,17 @@ func withStreams(t *testing.T, in *installation) *installation {
 	return in
 }
 
-func embedded(t *testing.T) *installation {
+func newEmbeddedInstallation(t *testing.T) *installation {
 	in := &installation{Broker: startBroker(t, Options{Dir: t.TempDir()})}
-	in.admin = mustAdd(t, in.Broker, bus.KindAdmin, "admin", "")
-	in.bot = mustAdd(t, in.Broker, bus.KindUser, "bot", "")
-	in.worker = mustAdd(t, in.Broker, bus.KindWorker, "worker", "")
-	in.ci = mustAdd(t, in.Broker, bus.KindPublisher, "ci", "")
+	in.admin = mustAddPrincipal(t, in.Broker, bus.KindAdmin, "admin", "")
+	in.bot = mustAddPrincipal(t, in.Broker, bus.KindUser, "bot", "")
+	in.worker = mustAddPrincipal(t, in.Broker, bus.KindWorker, "worker", "")
+	in.ci = mustAddPrincipal(t, in.Broker, bus.KindPublisher, "ci", "")
 	return in
 }
 
-func external(t *testing.T) *installation {
-	s := confServer(t)
+func newExternalInstallation(t *testing.T) *installation {
+	s := startShippedServer(t)
 	x, err := ReadExternal(filepath.FromSlash("../../../deployments/external.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -120,9 +120,9 @@ func TestMain(m *testing.M) {
 }
 
 // startShippedServer runs a plain server with the shipped configuration file.
-func confServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
+func startShippedServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	t.Helper()
-	s := startConf(t, prepare...)
+	s := startShippedServerNoWait(t, prepare...)
 	if !s.ReadyForConnections(time.Minute) {
 		t.Fatal("the server does not get ready")
 	}
@@ -131,7 +131,7 @@ func confServer(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 
 // startShippedServerNoWait is like startShippedServer but does not wait for the
 // server to be ready.
-func startConf(t *testing.T, prepare ...func(*server.Options)) *server.Server {
+func startShippedServerNoWait(t *testing.T, prepare ...func(*server.Options)) *server.Server {
 	t.Helper()
 	o, err := server.ProcessConfigFile(filepath.FromSlash("../../../deployments/nats.conf"))
 	if err != nil {

@@ -23,29 +23,29 @@ func signIn(t *testing.T, b *Broker, name, what string) SignedIn {
 	return in
 }
 
-func signedIn(b *Broker, in SignedIn) bool {
+func isSignedIn(b *Broker, in SignedIn) bool {
 	p, ok := b.AuthenticateToken(in.Secret)
 	return ok && p.Name == in.Name && p.Kind == in.Kind
 }
 
 func TestSessionExpires(t *testing.T) {
 	b, after := startWithClock(t, Options{Dir: t.TempDir()})
-	mustAdd(t, b, bus.KindUser, "marta", "")
+	mustAddPrincipal(t, b, bus.KindUser, "marta", "")
 	used, idle := signIn(t, b, "marta", events.SessionBrowser), signIn(t, b, "marta", events.SessionBrowser)
 	for at := time.Duration(0); at < sessionLifetime; at += sessionIdleTimeout / 2 {
-		if after(at); !signedIn(b, used) {
+		if after(at); !isSignedIn(b, used) {
 			t.Fatalf("it ended after %v though it was used", at)
 		}
 	}
-	if list := b.Sessions(); len(list) != 1 || list[0].ID != events.SessionID(used.Secret) || signedIn(b, idle) {
+	if list := b.Sessions(); len(list) != 1 || list[0].ID != events.SessionID(used.Secret) || isSignedIn(b, idle) {
 		t.Errorf("who did nothing for hours is signed in: %+v", list)
 	}
-	if after(sessionLifetime); signedIn(b, used) {
+	if after(sessionLifetime); isSignedIn(b, used) {
 		t.Error("it goes on for ever")
 	}
-	token := add(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: time.Minute.Milliseconds()}}).Token
+	token := mustAddFromRequest(t, b, events.AddPrincipal{Kind: bus.KindUser, Name: "kim", Lifetime: events.Lifetime{Lasts: time.Minute.Milliseconds()}}).Token
 	kim := signIn(t, b, "kim", events.SessionBrowser)
-	if after(sessionLifetime + 2*time.Minute); signedIn(b, kim) {
+	if after(sessionLifetime + 2*time.Minute); isSignedIn(b, kim) {
 		t.Error("it goes on after the credential has ended")
 	}
 	if _, err := b.SignIn(token, ""); err == nil || !strings.Contains(err.Error(), "penstock auth user renew kim") {
@@ -53,53 +53,53 @@ func TestSessionExpires(t *testing.T) {
 	}
 }
 
-func TestASessionEndsWithItsCredentialAndSurvivesARestart(t *testing.T) {
+func TestSession_EndsWithCredentialAndSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := startBroker(t, Options{Dir: dir})
 	for _, name := range []string{"marta", "li", "ana"} {
-		mustAdd(t, b, bus.KindUser, name, "")
+		mustAddPrincipal(t, b, bus.KindUser, name, "")
 	}
-	if _, err := b.SignIn(mustAdd(t, b, bus.KindWorker, "w", "").Token, ""); err == nil || !strings.Contains(err.Error(), "only users") {
+	if _, err := b.SignIn(mustAddPrincipal(t, b, bus.KindWorker, "w", "").Token, ""); err == nil || !strings.Contains(err.Error(), "only users") {
 		t.Errorf("a worker signs in: %v", err)
 	}
 	marta, li, ana, other := signIn(t, b, "marta", events.SessionBrowser), signIn(t, b, "li", events.SessionBrowser), signIn(t, b, "ana", events.SessionBrowser), signIn(t, b, "ana", events.SessionBrowser)
-	stop(t, b)
+	stopBroker(t, b)
 	stored, err := os.ReadFile(filepath.Join(dir, PrincipalsFile))
 	if err != nil || strings.Contains(string(stored), marta.Secret) {
 		t.Fatalf("the secret is stored: %v", err)
 	}
 
 	b = startBroker(t, Options{Dir: dir})
-	if !signedIn(b, marta) || !signedIn(b, li) || !signedIn(b, ana) {
+	if !isSignedIn(b, marta) || !isSignedIn(b, li) || !isSignedIn(b, ana) {
 		t.Fatal("a restart signs people out")
 	}
-	if err := b.RevokePrincipal(bus.KindUser, "marta"); err != nil || signedIn(b, marta) {
+	if err := b.RevokePrincipal(bus.KindUser, "marta"); err != nil || isSignedIn(b, marta) {
 		t.Errorf("a revoked person is signed in: %v", err)
 	}
-	mustAdd(t, b, bus.KindUser, "marta", "")
-	if signedIn(b, marta) {
+	mustAddPrincipal(t, b, bus.KindUser, "marta", "")
+	if isSignedIn(b, marta) {
 		t.Error("a session is back with a new credential of that name")
 	}
-	if _, err := b.RenewPrincipal(events.RenewPrincipal{Kind: bus.KindUser, Name: "li", EndOld: true}); err != nil || signedIn(b, li) {
+	if _, err := b.RenewPrincipal(events.RenewPrincipal{Kind: bus.KindUser, Name: "li", EndOld: true}); err != nil || isSignedIn(b, li) {
 		t.Errorf("whoever had the former secret is signed in: %v", err)
 	}
-	if ended, err := b.EndSession("ana", ana.ID); err != nil || len(ended) != 1 || signedIn(b, ana) || !signedIn(b, other) {
+	if ended, err := b.EndSession("ana", ana.ID); err != nil || len(ended) != 1 || isSignedIn(b, ana) || !isSignedIn(b, other) {
 		t.Errorf("signing out ended %+v, %v", ended, err)
 	}
 }
 
 func TestSignInLinkIsSingleUse(t *testing.T) {
 	b, after := startWithClock(t, Options{Dir: t.TempDir()})
-	mustAdd(t, b, bus.KindUser, "marta", "")
+	mustAddPrincipal(t, b, bus.KindUser, "marta", "")
 	link := signIn(t, b, "marta", events.SessionLink)
-	if signedIn(b, link) {
+	if isSignedIn(b, link) {
 		t.Error("the link is a token")
 	}
 	var followed atomic.Int32
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
-			if in, err := b.SignIn(link.Secret, "a browser"); err == nil && signedIn(b, in) {
+			if in, err := b.SignIn(link.Secret, "a browser"); err == nil && isSignedIn(b, in) {
 				followed.Add(1)
 			} else if !errors.Is(err, errUnknownToken) {
 				t.Error(err)
@@ -118,20 +118,20 @@ func TestSignInLinkIsSingleUse(t *testing.T) {
 
 func TestSessionsAreTheSameOnEveryEngine(t *testing.T) {
 	t.Parallel()
-	one, two := twoEngines(t)
-	heard := func(from, to *Broker) {
+	one, two := startTwoBrokers(t)
+	syncCredentials := func(from, to *Broker) {
 		t.Helper()
 		if err := to.AwaitCredentials(t.Context(), from.CredentialsAt()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	link := signIn(t, one, "alice", events.SessionLink) // authenticated by the server's configuration
-	heard(one, two)
+	syncCredentials(one, two)
 	in, err := two.SignIn(link.Secret, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if heard(two, one); !signedIn(one, in) {
+	if syncCredentials(two, one); !isSignedIn(one, in) {
 		t.Error("who signed in at one engine is unknown to the other")
 	}
 	if _, err := one.SignIn(link.Secret, ""); !errors.Is(err, errUnknownToken) {
@@ -140,7 +140,7 @@ func TestSessionsAreTheSameOnEveryEngine(t *testing.T) {
 	if err := one.ForgetPrincipal(bus.KindUser, "alice"); err != nil {
 		t.Fatal(err)
 	}
-	if heard(one, two); signedIn(two, in) {
+	if syncCredentials(one, two); isSignedIn(two, in) {
 		t.Error("the other engine has a revoked person signed in")
 	}
 }

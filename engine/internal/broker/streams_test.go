@@ -20,7 +20,7 @@ func TestLargerStoreRaisesStreamLimits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer stop(t, b)
+		defer stopBroker(t, b)
 		if err := b.EnsureStreams(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +57,7 @@ func TestStreamFromEarlierVersionIsUpgraded(t *testing.T) {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	publish(t, b.Engine, "penstock.audit.202601.7", "record")
+	mustPublish(t, b.Engine, "penstock.audit.202601.7", "record")
 	// A manually changed stream is still rejected.
 	s, err := js.Stream(t.Context(), events.StreamAudit)
 	if err != nil {

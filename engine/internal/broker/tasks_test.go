@@ -32,11 +32,11 @@ func TestTaskStreamIsRecreatedAfterUncleanStop(t *testing.T) {
 			b := startBroker(t, Options{Dir: dir})
 			must(t, b.EnsureStreams(t.Context()))
 			must(t, b.EnsureTaskConsumer(t.Context(), "north-1", "deploy-all"))
-			publish(t, b.Work, events.TaskSubject("north-1", "deploy-all", 7), "task")
+			mustPublish(t, b.Work, events.TaskSubject("north-1", "deploy-all", 7), "task")
 			if c.frozen {
 				b.markLost(ErrFrozen)
 			}
-			stop(t, b)
+			stopBroker(t, b)
 			c.between(t, dir)
 
 			b = startBroker(t, Options{Dir: dir})

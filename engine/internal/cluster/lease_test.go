@@ -20,25 +20,25 @@ import (
 // testCluster is a set of engines that share a registry, in synctest time.
 type testCluster struct {
 	*testing.T
-	server   *fakejs.Server
-	conn     *fakejs.Client
-	bucket   jetstream.KeyValue
-	registry cluster.Registry
-	mu       sync.Mutex
-	holder   map[int]string // by partition, according to the callbacks
-	runs     map[string]string
-	twice    []string
-	fails    error // returned by Take
+	server           *fakejs.Server
+	conn             *fakejs.Client
+	bucket           jetstream.KeyValue
+	registry         cluster.Registry
+	mu               sync.Mutex
+	holder           map[int]string // by partition, according to the callbacks
+	singletonHolder  map[string]string
+	doubleOwnerships []string
+	takeErr          error // returned by Take
 }
 
-func newWorld(t *testing.T) *testCluster {
+func newTestCluster(t *testing.T) *testCluster {
 	server := fakejs.New(fakejs.Options{})
 	conn := server.Client("engines")
 	bucket, err := conn.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: events.BucketLive})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &testCluster{T: t, server: server, conn: conn, bucket: bucket, registry: cluster.InBucket(bucket), holder: map[int]string{}, runs: map[string]string{}}
+	return &testCluster{T: t, server: server, conn: conn, bucket: bucket, registry: cluster.InBucket(bucket), holder: map[int]string{}, singletonHolder: map[string]string{}}
 }
 
 // keys returns the registry keys that have values.
@@ -55,20 +55,20 @@ func (w *testCluster) keys() []string {
 type engine struct {
 	*testCluster
 	*cluster.Lease
-	name  string
-	kill  context.CancelFunc
-	ended chan error
-	takes time.Duration // duration of Take
-	stops time.Duration // how long a singleton takes to stop
+	name         string
+	kill         context.CancelFunc
+	ended        chan error
+	takeDuration time.Duration // duration of Take
+	stopDuration time.Duration // how long a singleton takes to stop
 }
 
-var offers = []string{"janitor", "router"}
+var offeredSingletons = []string{"janitor", "router"}
 
-func (w *testCluster) start(name string) *engine { return w.startWith(name, 0) }
+func (w *testCluster) start(name string) *engine { return w.startWithTakeDuration(name, 0) }
 
-func (w *testCluster) startWith(name string, takes time.Duration) *engine {
-	e := &engine{testCluster: w, name: name, ended: make(chan error, 1), takes: takes}
-	e.Lease = cluster.New(cluster.Options{Registry: w.registry, Callbacks: e, Self: cluster.Member{Instance: name, TaskKey: "key of " + name, Offers: offers}})
+func (w *testCluster) startWithTakeDuration(name string, takes time.Duration) *engine {
+	e := &engine{testCluster: w, name: name, ended: make(chan error, 1), takeDuration: takes}
+	e.Lease = cluster.New(cluster.Options{Registry: w.registry, Callbacks: e, Self: cluster.Member{Instance: name, TaskKey: "key of " + name, Offers: offeredSingletons}})
 	var ctx context.Context
 	ctx, e.kill = context.WithCancel(w.Context())
 	go func() { e.ended <- e.Run(ctx) }()
@@ -77,18 +77,18 @@ func (w *testCluster) startWith(name string, takes time.Duration) *engine {
 
 func (e *engine) Take(ctx context.Context, vps []int) error {
 	select {
-	case <-time.After(e.takes):
+	case <-time.After(e.takeDuration):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.fails != nil {
-		return e.fails
+	if e.takeErr != nil {
+		return e.takeErr
 	}
 	for _, vp := range vps {
 		if h := e.holder[vp]; h != "" {
-			e.twice = append(e.twice, fmt.Sprintf("%d: %s and %s", vp, h, e.name))
+			e.doubleOwnerships = append(e.doubleOwnerships, fmt.Sprintf("%d: %s and %s", vp, h, e.name))
 		}
 		e.holder[vp] = e.name
 	}
@@ -112,24 +112,24 @@ func (e *engine) Release(ctx context.Context, vps []int) error {
 func (e *engine) Start(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if by := e.runs[name]; by != "" {
-		e.twice = append(e.twice, name+": "+by+" and "+e.name)
+	if by := e.singletonHolder[name]; by != "" {
+		e.doubleOwnerships = append(e.doubleOwnerships, name+": "+by+" and "+e.name)
 	}
-	e.runs[name] = e.name
+	e.singletonHolder[name] = e.name
 }
 
 func (e *engine) Stop(name string) {
-	time.Sleep(e.stops)
+	time.Sleep(e.stopDuration)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.runs[name] == e.name {
-		delete(e.runs, name)
+	if e.singletonHolder[name] == e.name {
+		delete(e.singletonHolder, name)
 	}
 }
 
 // crash simulates a kill. The engine's partitions stay assigned to it until its
 // lease expires.
-func (e *engine) die() {
+func (e *engine) crash() {
 	e.kill()
 	<-e.ended
 	e.mu.Lock()
@@ -139,16 +139,16 @@ func (e *engine) die() {
 			delete(e.holder, vp)
 		}
 	}
-	for name, h := range e.runs {
+	for name, h := range e.singletonHolder {
 		if h == e.name {
-			delete(e.runs, name)
+			delete(e.singletonHolder, name)
 		}
 	}
 }
 
 // partitionCount returns how many partitions an engine holds according to its
 // callbacks.
-func (w *testCluster) share(name string) (n int) {
+func (w *testCluster) partitionCount(name string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, h := range w.holder {
@@ -161,14 +161,14 @@ func (w *testCluster) share(name string) (n int) {
 
 // advanceAndCheck advances time and checks that every partition and singleton has
 // exactly one holder among engines.
-func (w *testCluster) after(d time.Duration, engines ...*engine) {
+func (w *testCluster) advanceAndCheck(d time.Duration, engines ...*engine) {
 	w.Helper()
 	time.Sleep(d)
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.twice) > 0 {
-		w.Fatalf("two held the same: %v", w.twice)
+	if len(w.doubleOwnerships) > 0 {
+		w.Fatalf("two held the same: %v", w.doubleOwnerships)
 	}
 	var names []string
 	for _, e := range engines {
@@ -179,14 +179,14 @@ func (w *testCluster) after(d time.Duration, engines ...*engine) {
 			w.Fatalf("after %v partition %d is held by %q, not by one of %v", d, vp, w.holder[vp], names)
 		}
 	}
-	for _, name := range offers {
-		if !slices.Contains(names, w.runs[name]) {
-			w.Fatalf("after %v the %s is run by %q, not by one of %v", d, name, w.runs[name], names)
+	for _, name := range offeredSingletons {
+		if !slices.Contains(names, w.singletonHolder[name]) {
+			w.Fatalf("after %v the %s is run by %q, not by one of %v", d, name, w.singletonHolder[name], names)
 		}
 	}
 }
 
-func (w *testCluster) end(engines ...*engine) {
+func (w *testCluster) killAll(engines ...*engine) {
 	for _, e := range engines {
 		e.kill()
 	}
@@ -194,9 +194,9 @@ func (w *testCluster) end(engines ...*engine) {
 
 func TestFirstEngineTakesEverythingImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(10*time.Millisecond, a)
+		w.advanceAndCheck(10*time.Millisecond, a)
 		select {
 		case <-a.Settled():
 		default:
@@ -205,21 +205,21 @@ func TestFirstEngineTakesEverythingImmediately(t *testing.T) {
 		if n := a.Held().Partitions.Len(); n != events.Partitions || !a.Valid() {
 			t.Errorf("it holds %d, valid %v", n, a.Valid())
 		}
-		w.end(a)
+		w.killAll(a)
 	})
 }
 
 func TestEnginesShareAndHandOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
+		w.advanceAndCheck(time.Second, a)
 		b := w.start("b")
-		w.after(100*time.Millisecond, a, b)
+		w.advanceAndCheck(100*time.Millisecond, a, b)
 		c := w.start("c")
-		w.after(100*time.Millisecond, a, b, c)
+		w.advanceAndCheck(100*time.Millisecond, a, b, c)
 		for _, e := range []*engine{a, b, c} {
-			if n := w.share(e.name); n < 40 || n > 140 || n != e.Held().Partitions.Len() {
+			if n := w.partitionCount(e.name); n < 40 || n > 140 || n != e.Held().Partitions.Len() {
 				t.Errorf("%s holds %d, and says %d", e.name, n, e.Held().Partitions.Len())
 			}
 			if n := len(e.Members()); n != 3 || e.Members()[0].Instance != e.name {
@@ -237,59 +237,59 @@ func TestEnginesShareAndHandOver(t *testing.T) {
 		if err := <-b.ended; err != nil {
 			t.Error(err)
 		}
-		w.after(100*time.Millisecond, a, c)
+		w.advanceAndCheck(100*time.Millisecond, a, c)
 		if got := w.keys(); slices.Contains(got, "engine.b") {
 			t.Errorf("it has left an entry: %v", got)
 		}
-		w.end(a, c)
+		w.killAll(a, c)
 	})
 }
 
-func TestAnEngineThatDiesIsReplaced(t *testing.T) {
+func TestDeadEngineIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a, b := w.start("a"), w.start("b")
-		w.after(time.Second, a, b)
-		b.die()
+		w.advanceAndCheck(time.Second, a, b)
+		b.crash()
 		time.Sleep(5 * time.Second)
-		if w.share("a") == events.Partitions {
+		if w.partitionCount("a") == events.Partitions {
 			t.Error("it was given up too soon")
 		}
-		w.after(2100*time.Millisecond, a)
-		w.end(a)
+		w.advanceAndCheck(2100*time.Millisecond, a)
+		w.killAll(a)
 	})
 }
 
 func TestNewEngineDoesNotWaitForStaleEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
-		a.die()
+		w.advanceAndCheck(time.Second, a)
+		a.crash()
 		time.Sleep(time.Hour)
 		b := w.start("b")
-		w.after(10*time.Millisecond, b)
-		w.end(b)
+		w.advanceAndCheck(10*time.Millisecond, b)
+		w.killAll(b)
 	})
 }
 
 func TestRestartedEngineDoesNotWaitForItsOldLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
-		a.die()
+		w.advanceAndCheck(time.Second, a)
+		a.crash()
 		again := w.start("a")
-		w.after(10*time.Millisecond, again)
-		w.end(again)
+		w.advanceAndCheck(10*time.Millisecond, again)
+		w.killAll(again)
 	})
 }
 
 func TestDuplicateNameStopsEarlierEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
+		w.advanceAndCheck(time.Second, a)
 		other := w.start("a")
 		if err := <-a.ended; !errors.Is(err, cluster.ErrReplaced) {
 			t.Errorf("it ended with %v", err)
@@ -301,46 +301,46 @@ func TestDuplicateNameStopsEarlierEngine(t *testing.T) {
 
 func TestRegistryOutageDoesNotExpireEngines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a, b, c := w.start("a"), w.start("b"), w.start("c")
-		w.after(3*time.Second, a, b, c)
-		before := w.share("a")
+		w.advanceAndCheck(3*time.Second, a, b, c)
+		before := w.partitionCount("a")
 		w.conn.Disconnect()
 		time.Sleep(5 * time.Second)
 		if !a.Valid() {
 			t.Error("the lease has run out already")
 		}
 		time.Sleep(time.Minute)
-		if a.Valid() || w.share("a")+w.share("b")+w.share("c") > 0 {
-			t.Errorf("the lease is valid: %v; partitions are held: %d", a.Valid(), w.share("a"))
+		if a.Valid() || w.partitionCount("a")+w.partitionCount("b")+w.partitionCount("c") > 0 {
+			t.Errorf("the lease is valid: %v; partitions are held: %d", a.Valid(), w.partitionCount("a"))
 		}
 		w.conn.Reconnect()
-		w.after(3*time.Second, a, b, c)
-		if w.share("a") != before {
-			t.Errorf("it holds %d, before %d", w.share("a"), before)
+		w.advanceAndCheck(3*time.Second, a, b, c)
+		if w.partitionCount("a") != before {
+			t.Errorf("it holds %d, before %d", w.partitionCount("a"), before)
 		}
-		w.end(a, b, c)
+		w.killAll(a, b, c)
 	})
 }
 
 func TestLostWatchIsRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a, b := w.start("a"), w.start("b")
-		w.after(3*time.Second, a, b)
+		w.advanceAndCheck(3*time.Second, a, b)
 		w.server.ForgetWatches(events.BucketLive)
-		w.after(5*time.Second, a, b)
-		b.die()
-		w.after(8*time.Second, a)
-		w.end(a)
+		w.advanceAndCheck(5*time.Second, a, b)
+		b.crash()
+		w.advanceAndCheck(8*time.Second, a)
+		w.killAll(a)
 	})
 }
 
 func TestLostPartitionIsRetakenOnlyWhenUnheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
+		w.advanceAndCheck(time.Second, a)
 		w.mu.Lock()
 		delete(w.holder, 7)
 		w.mu.Unlock()
@@ -349,50 +349,50 @@ func TestLostPartitionIsRetakenOnlyWhenUnheld(t *testing.T) {
 		if a.Held().Partitions.Has(7) {
 			t.Error("it is still said to be held, or was taken back at once")
 		}
-		w.after(3*time.Second, a)
-		w.end(a)
+		w.advanceAndCheck(3*time.Second, a)
+		w.killAll(a)
 	})
 }
 
 func TestFailedTakeIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.fails = errors.New("no")
+		w := newTestCluster(t)
+		w.takeErr = errors.New("no")
 		a := w.start("a")
 		time.Sleep(time.Second)
 		if n := a.Held().Partitions.Len(); n != 0 {
 			t.Errorf("it says that it holds %d", n)
 		}
 		w.mu.Lock()
-		w.fails = nil
+		w.takeErr = nil
 		w.mu.Unlock()
-		w.after(5*time.Second, a)
-		w.end(a)
+		w.advanceAndCheck(5*time.Second, a)
+		w.killAll(a)
 	})
 }
 
 func TestEngineStaysAliveDuringSlowTake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		w.after(time.Second, a)
-		b := w.startWith("b", time.Minute)
+		w.advanceAndCheck(time.Second, a)
+		b := w.startWithTakeDuration("b", time.Minute)
 		time.Sleep(30 * time.Second)
 		if held, told := b.Held().Partitions.Len(), b.Told().Partitions.Len(); held > 0 || told < 64 {
 			t.Errorf("it holds %d and tells of %d while it takes them", held, told)
 		}
-		w.after(90*time.Second, a, b)
-		if n := w.share("b"); n < 64 {
+		w.advanceAndCheck(90*time.Second, a, b)
+		if n := w.partitionCount("b"); n < 64 {
 			t.Errorf("it holds %d", n)
 		}
-		w.end(a, b)
+		w.killAll(a, b)
 	})
 }
 
 func TestLeavingDoesNotWaitForATakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		a := w.startWith("a", time.Hour)
+		w := newTestCluster(t)
+		a := w.startWithTakeDuration("a", time.Hour)
 		time.Sleep(time.Second)
 		began := time.Now()
 		a.Leave(t.Context())
@@ -405,12 +405,12 @@ func TestLeavingDoesNotWaitForATakeover(t *testing.T) {
 
 func TestSlowSingletonsDoNotShortenReleaseTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a := w.start("a")
-		a.stops = time.Minute
-		w.after(time.Second, a)
+		a.stopDuration = time.Minute
+		w.advanceAndCheck(time.Second, a)
 		a.Leave(t.Context())
-		if n := w.share("a"); n > 0 {
+		if n := w.partitionCount("a"); n > 0 {
 			t.Errorf("it still holds %d", n)
 		}
 		<-a.ended
@@ -419,58 +419,58 @@ func TestSlowSingletonsDoNotShortenReleaseTimeout(t *testing.T) {
 
 func TestUnreadableEntriesAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		if _, err := w.registry.Put(t.Context(), "engine.odd", []byte("{"), 0); err != nil {
 			t.Fatal(err)
 		}
 		a := w.start("a")
-		w.after(time.Second, a)
+		w.advanceAndCheck(time.Second, a)
 		if n := len(a.Members()); n != 1 {
 			t.Errorf("%d engines", n)
 		}
-		w.end(a)
+		w.killAll(a)
 	})
 }
 
 func TestStaleEntriesAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		a, b := w.start("a"), w.start("b")
-		w.after(time.Second, a, b)
-		b.die()
-		w.after(3*time.Minute, a)
+		w.advanceAndCheck(time.Second, a, b)
+		b.crash()
+		w.advanceAndCheck(3*time.Minute, a)
 		if got := w.keys(); slices.Contains(got, "engine.b") || !slices.Contains(got, "engine.a") {
 			t.Errorf("the registry has %v", got)
 		}
 		if got := a.TaskKeys(); len(got) != 2 {
 			t.Errorf("the keys of what was signed before: %v", got)
 		}
-		w.end(a)
+		w.killAll(a)
 	})
 }
 
 func TestSingleHoldsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		e := &engine{testCluster: w, name: "a", kill: func() {}}
-		a := cluster.NewSingle(cluster.Options{Callbacks: e, Self: cluster.Member{Instance: "a", TaskKey: "k", Offers: offers}})
+		a := cluster.NewSingle(cluster.Options{Callbacks: e, Self: cluster.Member{Instance: "a", TaskKey: "k", Offers: offeredSingletons}})
 		ended := make(chan error, 1)
 		go func() { ended <- a.Run(t.Context()) }()
 		<-a.Settled()
-		w.after(0, e)
+		w.advanceAndCheck(0, e)
 		if a.Lost(3); a.Held().Partitions.Has(3) || a.Held().Partitions.Len() != events.Partitions-1 {
 			t.Error("what is lost is held")
 		}
 		a.Leave(t.Context())
-		if err := <-ended; err != nil || len(w.runs) > 0 {
-			t.Errorf("%v; %v still run", err, w.runs)
+		if err := <-ended; err != nil || len(w.singletonHolder) > 0 {
+			t.Errorf("%v; %v still run", err, w.singletonHolder)
 		}
 	})
 }
 
 func TestOthersDetectsEnginesBeforeJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		sees := func(name string, want bool) {
 			t.Helper()
 			if others, err := cluster.Others(t.Context(), w.registry, name); err != nil || others != want {

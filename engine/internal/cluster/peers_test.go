@@ -37,9 +37,9 @@ type fakeOwner struct {
 	owns  [events.Partitions]atomic.Bool
 	valid atomic.Bool
 
-	mu   sync.Mutex
-	got  []record.Input
-	hold chan struct{} // if non-nil, Do blocks on it
+	mu    sync.Mutex
+	got   []record.Input
+	block chan struct{} // if non-nil, Do blocks on it
 }
 
 func (d *fakeOwner) Do(_ context.Context, agg, id string, in record.Input) events.Answer {
@@ -48,7 +48,7 @@ func (d *fakeOwner) Do(_ context.Context, agg, id string, in record.Input) event
 	}
 	d.mu.Lock()
 	d.got = append(d.got, in)
-	hold := d.hold
+	hold := d.block
 	d.mu.Unlock()
 	if hold != nil {
 		<-hold
@@ -96,7 +96,7 @@ func (d *fakeOwner) inputs() []record.Input {
 	return slices.Clone(d.got)
 }
 
-func natsServer(t *testing.T) *server.Server {
+func startNATSServer(t *testing.T) *server.Server {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true})
 	if err != nil {
@@ -117,7 +117,7 @@ type node struct {
 	nc *nats.Conn
 }
 
-func start(t *testing.T, s *server.Server, name string, owns ...int) *node {
+func startNode(t *testing.T, s *server.Server, name string, owns ...int) *node {
 	t.Helper()
 	nc, err := nats.Connect(s.ClientURL())
 	if err != nil {
@@ -127,11 +127,11 @@ func start(t *testing.T, s *server.Server, name string, owns ...int) *node {
 	d.valid.Store(true)
 	e := &node{fakeOwner: d, nc: nc, Peers: cluster.NewPeers(cluster.PeerOptions{Conn: nc, Instance: name, Owner: d, Code: codeOf, Valid: d.valid.Load})}
 	t.Cleanup(func() { e.Peers.Close(); nc.Close() })
-	e.take(t, owns...)
+	e.acquirePartitions(t, owns...)
 	return e
 }
 
-func (e *node) take(t *testing.T, vps ...int) {
+func (e *node) acquirePartitions(t *testing.T, vps ...int) {
 	t.Helper()
 	for _, vp := range vps {
 		e.owns[vp].Store(true)
@@ -153,17 +153,17 @@ func environmentIn(vp int) string {
 	}
 }
 
-func input(id string) record.Input {
+func newInput(id string) record.Input {
 	return record.Input{ID: id, Kind: record.InEnvFree, By: "marta"}
 }
 
 func TestPeersReachLocalAndRemoteOwners(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a", 1), start(t, s, "b", 2)
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a", 1), startNode(t, s, "b", 2)
 	ctx := t.Context()
 	for vp, want := range map[int]string{1: "a", 2: "b"} {
 		for _, from := range []*node{a, b} {
-			if got := from.Peers.Do(ctx, record.Environment, environmentIn(vp), input("1")); got.Reason != want || got.Record != 7 {
+			if got := from.Peers.Do(ctx, record.Environment, environmentIn(vp), newInput("1")); got.Reason != want || got.Record != 7 {
 				t.Errorf("%s asks for partition %d: %+v", from.name, vp, got)
 			}
 			st, v, err := from.Peers.State(ctx, record.Environment, environmentIn(vp))
@@ -188,9 +188,9 @@ func TestPeersReachLocalAndRemoteOwners(t *testing.T) {
 }
 
 func TestState_NotFound(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a"), start(t, s, "b")
-	b.take(t, events.Partition(record.Environment, "none"), events.Partition(record.Environment, "bad"))
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a"), startNode(t, s, "b")
+	b.acquirePartitions(t, events.Partition(record.Environment, "none"), events.Partition(record.Environment, "bad"))
 	if st, v, err := a.Peers.State(t.Context(), record.Environment, "none"); st != nil || v != 0 || err != nil {
 		t.Errorf("%v, %d, %v", st, v, err)
 	}
@@ -201,10 +201,10 @@ func TestState_NotFound(t *testing.T) {
 
 // An empty listener list and a nil one must stay distinct on the wire.
 func TestEmptyListenersDifferFromUnknown(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a"), start(t, s, "b", 2)
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a"), startNode(t, s, "b", 2)
 	for id, listening := range map[string][]string{"unknown": nil, "none": {}, "one": {"r1"}} {
-		i := input(id)
+		i := newInput(id)
 		i.Listening = listening
 		if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Reason != "b" {
 			t.Fatalf("%+v", got)
@@ -217,13 +217,13 @@ func TestEmptyListenersDifferFromUnknown(t *testing.T) {
 }
 
 func TestRequestWaitsForPartitionMove(t *testing.T) {
-	s := natsServer(t)
-	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c", 2)
+	s := startNATSServer(t)
+	a, b, c := startNode(t, s, "a"), startNode(t, s, "b"), startNode(t, s, "c", 2)
 	c.owns[2].Store(false) // still subscribed, but no longer the owner
 	got := make(chan events.Answer)
-	go func() { got <- a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("1")) }()
+	go func() { got <- a.Peers.Do(t.Context(), record.Environment, environmentIn(2), newInput("1")) }()
 	c.Quit(2)
-	b.take(t, 2)
+	b.acquirePartitions(t, 2)
 	if a := <-got; a.Reason != "b" {
 		t.Errorf("%+v", a)
 	}
@@ -236,13 +236,13 @@ func TestRequestWaitsForPartitionMove(t *testing.T) {
 }
 
 func TestExpiredLeaseServesNothing(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a"), start(t, s, "b", 2)
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a"), startNode(t, s, "b", 2)
 	b.valid.Store(false)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	for _, from := range []*node{a, b} {
-		got := from.Peers.Do(ctx, record.Environment, environmentIn(2), input("1"))
+		got := from.Peers.Do(ctx, record.Environment, environmentIn(2), newInput("1"))
 		if got.Status != events.StatusBusy || got.Code != events.CodeNotOwner || !strings.Contains(got.Reason, "partition 2") {
 			t.Errorf("%s: %+v", from.name, got)
 		}
@@ -262,21 +262,21 @@ func TestLeaseExpiryMidRequestReturnsOnlyRecordedResults(t *testing.T) {
 		for id, want := range map[string]string{"lapses stale": events.CodeNotOwner, "lapses recorded": ""} {
 			for how, do := range map[string]func(context.Context, *node) events.Answer{
 				"Do": func(ctx context.Context, from *node) events.Answer {
-					return from.Peers.Do(ctx, record.Environment, environmentIn(2), input(id))
+					return from.Peers.Do(ctx, record.Environment, environmentIn(2), newInput(id))
 				},
 				"Go": func(ctx context.Context, from *node) events.Answer {
 					got := make(chan events.Answer, 1)
-					from.Peers.Go(ctx, record.Environment, environmentIn(2), input(id), func(a events.Answer) { got <- a })
+					from.Peers.Go(ctx, record.Environment, environmentIn(2), newInput(id), func(a events.Answer) { got <- a })
 					return <-got
 				},
 			} {
-				s := natsServer(t) // a request from the previous case may still be in flight
-				nodes := map[string]*node{"a": start(t, s, "a"), "b": start(t, s, "b", 2)}
-				patience := 300 * time.Millisecond // stale responses are retried until then
+				s := startNATSServer(t) // a request from the previous case may still be in flight
+				nodes := map[string]*node{"a": startNode(t, s, "a"), "b": startNode(t, s, "b", 2)}
+				timeout := 300 * time.Millisecond // stale responses are retried until then
 				if want == "" {
-					patience = time.Minute
+					timeout = time.Minute
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				if got := do(ctx, nodes[from]); got.Code != want || got.Status == events.StatusStale {
 					t.Errorf("%s, %s, %s: %+v", from, how, id, got)
 				}
@@ -287,33 +287,33 @@ func TestLeaseExpiryMidRequestReturnsOnlyRecordedResults(t *testing.T) {
 }
 
 func TestCallerTimeoutReturnsBusy(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a"), start(t, s, "b", 2)
-	b.hold = make(chan struct{})
-	defer close(b.hold)
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a"), startNode(t, s, "b", 2)
+	b.block = make(chan struct{})
+	defer close(b.block)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if got := a.Peers.Do(ctx, record.Environment, environmentIn(2), input("1")); got.Status != events.StatusBusy {
+	if got := a.Peers.Do(ctx, record.Environment, environmentIn(2), newInput("1")); got.Status != events.StatusBusy {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestSizesAreBounded(t *testing.T) {
-	s := natsServer(t)
-	a, _ := start(t, s, "a"), start(t, s, "b", 2)
-	i := input("1")
+	s := startNATSServer(t)
+	a, _ := startNode(t, s, "a"), startNode(t, s, "b", 2)
+	i := newInput("1")
 	i.By = strings.Repeat("x", 2<<20)
 	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), i); got.Status != events.StatusError || !strings.Contains(got.Reason, "exceeds the NATS server's limit") {
 		t.Errorf("a large command: %s %.200s", got.Status, got.Reason)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), input("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "exceeds the NATS server's limit") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(2), newInput("large")); got.Status != events.StatusError || !strings.Contains(got.Reason, "exceeds the NATS server's limit") {
 		t.Errorf("a large answer: %s %.200s", got.Status, got.Reason)
 	}
 }
 
 func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
-	s := natsServer(t)
-	a, b := start(t, s, "a", 1), start(t, s, "b")
+	s := startNATSServer(t)
+	a, b := startNode(t, s, "a", 1), startNode(t, s, "b")
 	for question, want := range map[string]string{
 		`{"f":2,"op":"do"}`:                     "has format 2",
 		`{"f":1,"op":"fly"}`:                    `"fly"`,
@@ -342,7 +342,7 @@ func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
 	if err := b.nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(9), input("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has format 7") {
+	if got := a.Peers.Do(t.Context(), record.Environment, environmentIn(9), newInput("1")); got.Status != events.StatusBusy || !strings.Contains(got.Reason, "has format 7") {
 		t.Errorf("%+v", got)
 	}
 	if n := len(a.inputs()); n != 0 {
@@ -351,8 +351,8 @@ func TestUnknownWireVersionIsRejectedWithReason(t *testing.T) {
 }
 
 func TestTellAndGatherReachAllOtherEngines(t *testing.T) {
-	s := natsServer(t)
-	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
+	s := startNATSServer(t)
+	a, b, c := startNode(t, s, "a"), startNode(t, s, "b"), startNode(t, s, "c")
 	heard := make(chan string, 10)
 	for _, e := range []*node{a, b, c} {
 		err := e.Listen("news", func(_ context.Context, body []byte) (any, error) {
@@ -397,7 +397,7 @@ func TestStandaloneEngineSendsNothing(t *testing.T) {
 	}
 	p.Tell("x", 1)
 	p.Quit(1)
-	if got := p.Do(t.Context(), record.Environment, "e", input("1")); got.Reason != "a" {
+	if got := p.Do(t.Context(), record.Environment, "e", newInput("1")); got.Reason != "a" {
 		t.Errorf("%+v", got)
 	}
 	if st, _, err := p.State(t.Context(), record.Environment, "e"); err != nil || st == nil {

@@ -11,17 +11,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-var names = []string{"audit", "janitor", "router", "sources"}
+var singletonNames = []string{"audit", "janitor", "router", "sources"}
 
 // drawMembers generates engines with unique names. Some are leaving, and some run a
 // version that offers fewer singletons.
-func drawMembers(t *rapid.T, least int) []Member {
-	n := rapid.IntRange(least, 9).Draw(t, "engines")
+func drawMembers(t *rapid.T, minEngines int) []Member {
+	n := rapid.IntRange(minEngines, 9).Draw(t, "engines")
 	var members []Member
 	for i := range n {
-		m := Member{Format: 1, Instance: fmt.Sprintf("engine-%d-%d", i, rapid.IntRange(0, 1_000_000).Draw(t, "name")), Offers: names}
+		m := Member{Format: 1, Instance: fmt.Sprintf("engine-%d-%d", i, rapid.IntRange(0, 1_000_000).Draw(t, "name")), Offers: singletonNames}
 		if rapid.Bool().Draw(t, "older") {
-			m.Offers = names[1:]
+			m.Offers = singletonNames[1:]
 		}
 		m.Leaving = rapid.IntRange(0, 5).Draw(t, "leaving") == 0
 		members = append(members, m)
@@ -29,7 +29,7 @@ func drawMembers(t *rapid.T, least int) []Member {
 	return members
 }
 
-func staying(members []Member) []Member {
+func nonLeavingMembers(members []Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Leaving })
 }
 
@@ -37,23 +37,23 @@ func staying(members []Member) []Member {
 // engine's records.
 func TestSingletonsPreferNewestRecordFormat(t *testing.T) {
 	for i := range 50 {
-		older := Member{Instance: fmt.Sprint("a", i), Record: 1, Offers: names}
-		newer := Member{Instance: fmt.Sprint("b", i), Record: 2, Offers: names}
+		older := Member{Instance: fmt.Sprint("a", i), Record: 1, Offers: singletonNames}
+		newer := Member{Instance: fmt.Sprint("b", i), Record: 2, Offers: singletonNames}
 		members := []Member{older, newer}
-		if want := Desired(newer.Instance, members); len(want.Singletons) != len(names) {
+		if want := Desired(newer.Instance, members); len(want.Singletons) != len(singletonNames) {
 			t.Fatalf("the newer one should hold %v", want.Singletons)
 		}
 		if want := Desired(older.Instance, members); len(want.Singletons) != 0 || want.Partitions.Len() == 0 {
 			t.Fatalf("the older one should hold %v", want)
 		}
 		members[1].Leaving = true
-		if want := Desired(older.Instance, members); len(want.Singletons) != len(names) {
+		if want := Desired(older.Instance, members); len(want.Singletons) != len(singletonNames) {
 			t.Fatalf("when the newer one leaves, the older one should hold %v", want.Singletons)
 		}
 	}
 }
 
-func TestEverythingIsDesiredByExactlyOne(t *testing.T) {
+func TestDesired_AssignsEverythingExactlyOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := drawMembers(t, 1)
 		var all Set
@@ -72,11 +72,11 @@ func TestEverythingIsDesiredByExactlyOne(t *testing.T) {
 			all = all.Union(want)
 			count += want.Partitions.Len()
 		}
-		stay := staying(members)
+		stay := nonLeavingMembers(members)
 		if want := min(len(stay), 1) * events.Partitions; count != want {
 			t.Fatalf("%d partitions have somebody, want %d", count, want)
 		}
-		for _, name := range names {
+		for _, name := range singletonNames {
 			offered := slices.ContainsFunc(stay, func(m Member) bool { return slices.Contains(m.Offers, name) })
 			if all.Has(name) != offered {
 				t.Fatalf("%s has somebody: %v, can be had: %v", name, all.Has(name), offered)
@@ -145,7 +145,7 @@ func TestRebalancingNeverCreatesTwoHolders(t *testing.T) {
 					members = slices.Delete(members, i, i+1)
 				}
 			case 2:
-				members = append(members, Member{Instance: fmt.Sprintf("late-%d-%d", n, rapid.IntRange(0, 1<<30).Draw(t, "late")), Offers: names})
+				members = append(members, Member{Instance: fmt.Sprintf("late-%d-%d", n, rapid.IntRange(0, 1<<30).Draw(t, "late")), Offers: singletonNames})
 			default:
 				step(i)
 			}

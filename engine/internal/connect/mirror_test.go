@@ -19,29 +19,29 @@ import (
 )
 
 // fakeEventLog is a fake event log in which an event's position is its cursor.
-type installation struct {
-	mu     sync.Mutex
-	events []events.Event
-	more   chan struct{}
+type fakeEventLog struct {
+	mu       sync.Mutex
+	events   []events.Event
+	appended chan struct{}
 }
 
-func newInstallation() *installation { return &installation{more: make(chan struct{})} }
+func newFakeEventLog() *fakeEventLog { return &fakeEventLog{appended: make(chan struct{})} }
 
-func (in *installation) happen(runs ...string) {
+func (in *fakeEventLog) appendEvents(runs ...string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, run := range runs {
 		in.events = append(in.events, events.Event{ID: fmt.Sprint(len(in.events) + 1), Subject: run})
 	}
-	close(in.more)
-	in.more = make(chan struct{})
+	close(in.appended)
+	in.appended = make(chan struct{})
 }
 
-func (in *installation) ask(ctx context.Context, verb string, request, result any) error {
+func (in *fakeEventLog) serveRequest(ctx context.Context, verb string, request, result any) error {
 	switch r := request.(type) {
 	case events.ReadEvents:
 		in.mu.Lock()
-		page, more := result.(*events.EventPage), in.more
+		page, more := result.(*events.EventPage), in.appended
 		page.Next = uint64(len(in.events))
 		for i := r.After; i < page.Next && !r.End; i++ {
 			page.Events, page.Cursors = append(page.Events, in.events[i]), append(page.Cursors, i+1)
@@ -62,18 +62,18 @@ func (in *installation) ask(ctx context.Context, verb string, request, result an
 
 // recordingMirror is a Mirror that records its updates. fail can make an update
 // fail.
-type board struct {
-	fail  func(n int, c connect.Change) error
-	again func(c connect.Change) time.Time
+type recordingMirror struct {
+	fail       func(n int, c connect.Change) error
+	nextUpdate func(c connect.Change) time.Time
 
-	mu   sync.Mutex
-	n    int
-	told chan string
+	mu      sync.Mutex
+	n       int
+	updates chan string
 }
 
-func (b *board) Shows(e *events.Event) bool { return e.Subject != "quiet" }
+func (b *recordingMirror) Shows(e *events.Event) bool { return e.Subject != "quiet" }
 
-func (b *board) Update(_ context.Context, c connect.Change) (connect.Shown, error) {
+func (b *recordingMirror) Update(_ context.Context, c connect.Change) (connect.Shown, error) {
 	call := c.Run.ID + ":"
 	for _, e := range c.News {
 		call += " " + e.ID
@@ -83,27 +83,27 @@ func (b *board) Update(_ context.Context, c connect.Change) (connect.Shown, erro
 	b.n++
 	if b.fail != nil {
 		if err := b.fail(b.n, c); err != nil {
-			b.told <- call + " failed"
+			b.updates <- call + " failed"
 			return connect.Shown{}, err
 		}
 	}
 	s := connect.Shown{Memory: append(c.Before, '+')}
-	if b.again != nil {
-		s.Again = b.again(c)
+	if b.nextUpdate != nil {
+		s.Again = b.nextUpdate(c)
 	}
-	b.told <- call + " " + string(s.Memory)
+	b.updates <- call + " " + string(s.Memory)
 	return s, nil
 }
 
 // runMirror runs a mirror until it has received n updates.
-func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int, meanwhile func()) (told []string) {
+func runMirror(t *testing.T, kv jetstream.KeyValue, in *fakeEventLog, b *recordingMirror, n int, meanwhile func()) (told []string) {
 	t.Helper()
-	b.told = make(chan string, 100)
+	b.updates = make(chan string, 100)
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		connect.Run(ctx, connect.Options{Mirror: b, Memory: connect.NewMemory(kv, "board"), Ask: in.ask, Log: slog.New(slog.DiscardHandler),
+		connect.Run(ctx, connect.Options{Mirror: b, Memory: connect.NewMemory(kv, "board"), Ask: in.serveRequest, Log: slog.New(slog.DiscardHandler),
 			Settle: 20 * time.Millisecond, Pause: 10 * time.Millisecond})
 	}()
 	if meanwhile != nil {
@@ -111,7 +111,7 @@ func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int,
 	}
 	for range n {
 		select {
-		case call := <-b.told:
+		case call := <-b.updates:
 			told = append(told, call)
 		case <-time.After(20 * time.Second):
 			t.Fatalf("it was told %q only", told)
@@ -123,7 +123,7 @@ func run(t *testing.T, kv jetstream.KeyValue, in *installation, b *board, n int,
 }
 
 // waitForCursor waits until a mirror has found the end of the events.
-func started(t *testing.T, kv jetstream.KeyValue) {
+func waitForCursor(t *testing.T, kv jetstream.KeyValue) {
 	t.Helper()
 	w, err := kv.Watch(t.Context(), "board.cursor")
 	if err != nil {
@@ -138,26 +138,26 @@ func started(t *testing.T, kv jetstream.KeyValue) {
 }
 
 func TestRun_BatchesEvents(t *testing.T) {
-	kv, in := natstest.Bucket(t), newInstallation()
-	in.happen("old")
-	told := run(t, kv, in, &board{}, 2, func() {
-		started(t, kv)
-		in.happen("a", "quiet", "b", "a")
+	kv, in := natstest.Bucket(t), newFakeEventLog()
+	in.appendEvents("old")
+	told := runMirror(t, kv, in, &recordingMirror{}, 2, func() {
+		waitForCursor(t, kv)
+		in.appendEvents("a", "quiet", "b", "a")
 	})
 	if slices.Sort(told); !slices.Equal(told, []string{"a: 2 5 +", "b: 4 +"}) {
 		t.Errorf("told %q", told)
 	}
-	in.happen("a", "quiet") // while the mirror is stopped
-	if told := run(t, kv, in, &board{}, 1, nil); !slices.Equal(told, []string{"a: 6 ++"}) {
+	in.appendEvents("a", "quiet") // while the mirror is stopped
+	if told := runMirror(t, kv, in, &recordingMirror{}, 1, nil); !slices.Equal(told, []string{"a: 6 ++"}) {
 		t.Errorf("after a start, told %q", told)
 	}
 }
 
 func TestRun_RetriesFailures(t *testing.T) {
-	kv, in := natstest.Bucket(t), newInstallation()
-	in.happen("old")
+	kv, in := natstest.Bucket(t), newFakeEventLog()
+	in.appendEvents("old")
 	away := errors.New("away")
-	b := &board{fail: func(n int, c connect.Change) error {
+	b := &recordingMirror{fail: func(n int, c connect.Change) error {
 		switch {
 		case n <= 2:
 			return &connect.Busy{Err: away}
@@ -166,36 +166,36 @@ func TestRun_RetriesFailures(t *testing.T) {
 		}
 		return nil
 	}}
-	told := run(t, kv, in, b, 4, func() {
-		started(t, kv)
-		in.happen("a")
+	told := runMirror(t, kv, in, b, 4, func() {
+		waitForCursor(t, kv)
+		in.appendEvents("a")
 	})
 	if !slices.Equal(told, []string{"a: 2 failed", "a: 2 failed", "a: 2 failed", "a: 2 +"}) {
 		t.Errorf("told %q", told)
 	}
-	in.happen("a")
-	run(t, kv, in, &board{fail: func(int, connect.Change) error { return away }}, 1, nil)
+	in.appendEvents("a")
+	runMirror(t, kv, in, &recordingMirror{fail: func(int, connect.Change) error { return away }}, 1, nil)
 	status, err := connect.NewMemory(kv, "board").Status(t.Context())
 	if err != nil || status.Error != "away" || status.Since.IsZero() {
 		t.Errorf("its status is %+v, %v", status, err)
 	}
-	if told := run(t, kv, in, &board{}, 1, nil); !slices.Equal(told, []string{"a: 3 ++"}) {
+	if told := runMirror(t, kv, in, &recordingMirror{}, 1, nil); !slices.Equal(told, []string{"a: 3 ++"}) {
 		t.Errorf("after a start, told %q", told)
 	}
 }
 
 func TestRun_RefusedUpdateDoesNotBlockOthers(t *testing.T) {
-	kv, in := natstest.Bucket(t), newInstallation()
-	in.happen("old")
-	b := &board{fail: func(_ int, c connect.Change) error {
+	kv, in := natstest.Bucket(t), newFakeEventLog()
+	in.appendEvents("old")
+	b := &recordingMirror{fail: func(_ int, c connect.Change) error {
 		if c.Run.ID == "gone" {
 			return &connect.Refused{Err: errors.New("no such repository")}
 		}
 		return nil
 	}}
-	run(t, kv, in, b, 1, func() {
-		started(t, kv)
-		in.happen("gone")
+	runMirror(t, kv, in, b, 1, func() {
+		waitForCursor(t, kv)
+		in.appendEvents("gone")
 	})
 	status := func() connect.Status {
 		s, err := connect.NewMemory(kv, "board").Status(t.Context())
@@ -207,8 +207,8 @@ func TestRun_RefusedUpdateDoesNotBlockOthers(t *testing.T) {
 	if s := status(); s.Error != "no such repository" {
 		t.Errorf("its status is %+v", s)
 	}
-	in.happen("a")
-	if told := run(t, kv, in, b, 1, nil); !slices.Equal(told, []string{"a: 3 +"}) {
+	in.appendEvents("a")
+	if told := runMirror(t, kv, in, b, 1, nil); !slices.Equal(told, []string{"a: 3 +"}) {
 		t.Errorf("after a start, told %q", told)
 	}
 	if s := status(); s != (connect.Status{}) {
@@ -217,31 +217,34 @@ func TestRun_RefusedUpdateDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestRun_ScheduledUpdate(t *testing.T) {
-	kv, in := natstest.Bucket(t), newInstallation()
-	in.happen("old")
+	kv, in := natstest.Bucket(t), newFakeEventLog()
+	in.appendEvents("old")
 	at := time.Now().Add(300 * time.Millisecond)
-	run(t, kv, in, &board{again: func(connect.Change) time.Time { return at }}, 1, func() {
-		started(t, kv)
-		in.happen("a")
+	runMirror(t, kv, in, &recordingMirror{nextUpdate: func(connect.Change) time.Time { return at }}, 1, func() {
+		waitForCursor(t, kv)
+		in.appendEvents("a")
 	})
-	told := run(t, kv, in, &board{}, 1, nil)
+	told := runMirror(t, kv, in, &recordingMirror{}, 1, nil)
 	if !slices.Equal(told, []string{"a: ++"}) || time.Now().Before(at) {
 		t.Errorf("told %q", told)
 	}
 }
 
 // plaintextVault stores secrets unencrypted.
-type vault map[string][]byte
+type plaintextVault map[string][]byte
 
-func (v vault) PutNamed(_ context.Context, name string, value []byte) error {
+func (v plaintextVault) PutNamed(_ context.Context, name string, value []byte) error {
 	v[name] = value
 	return nil
 }
-func (v vault) GetNamed(_ context.Context, name string) ([]byte, error) { return v[name], nil }
-func (v vault) RemoveNamed(_ context.Context, name string) error        { delete(v, name); return nil }
+func (v plaintextVault) GetNamed(_ context.Context, name string) ([]byte, error) { return v[name], nil }
+func (v plaintextVault) RemoveNamed(_ context.Context, name string) error {
+	delete(v, name)
+	return nil
+}
 
 func TestStore_SharedByAllEngines(t *testing.T) {
-	kv, v := natstest.Bucket(t), vault{}
+	kv, v := natstest.Bucket(t), plaintextVault{}
 	one, err := connect.Open(t.Context(), kv, v)
 	if err != nil {
 		t.Fatal(err)

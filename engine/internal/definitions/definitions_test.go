@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func open(t *testing.T, kv jetstream.KeyValue) *definitions.Store {
+func openStore(t *testing.T, kv jetstream.KeyValue) *definitions.Store {
 	t.Helper()
 	s, err := definitions.Open(t.Context(), kv, slog.New(slog.DiscardHandler), true)
 	if err != nil {
@@ -35,7 +35,7 @@ func setOwner(t *testing.T, s *definitions.Store, source string) {
 	}
 }
 
-func workflow(name, kind string) parse.File {
+func workflowFile(name, kind string) parse.File {
 	return parse.File{Name: name + ".yaml", Content: []byte("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: " + name +
 		"}\nspec:\n  initial: a\n  states:\n    a: {task: " + kind + ", with: {text: hello, channel: c}, next: z, onFail: z}\n    z: {final: succeeded}\n")}
 }
@@ -63,9 +63,9 @@ func addStored(t *testing.T, kv jetstream.KeyValue, kind, name, source, digest s
 
 func TestOpen_SkipsOnlyUnparsableDocument(t *testing.T) {
 	kv := natstest.Bucket(t)
-	apply(t, open(t, kv), workflow("release", "notify"))
+	apply(t, openStore(t, kv), workflowFile("release", "notify"))
 	old := addStored(t, kv, "Workflow", "late", "kind: [", "0ld")
-	s := open(t, kv)
+	s := openStore(t, kv)
 	now := s.Current()
 	if now.Workflows["release"] == nil || now.Workflows["late"] != nil {
 		t.Fatalf("in force are %v", now.Workflows)
@@ -74,9 +74,9 @@ func TestOpen_SkipsOnlyUnparsableDocument(t *testing.T) {
 		t.Errorf("a run that was started before finds %v, %v", cat, err)
 	}
 	// A run started now can still load its definitions after a restart.
-	later := open(t, kv)
-	apply(t, later, workflow("another", "notify"))
-	for _, s := range []*definitions.Store{later, open(t, kv)} {
+	later := openStore(t, kv)
+	apply(t, later, workflowFile("another", "notify"))
+	for _, s := range []*definitions.Store{later, openStore(t, kv)} {
 		if cat, err := s.ByDigest(now.Digest); err != nil || cat.Workflows["release"] == nil {
 			t.Errorf("a run that was started meanwhile finds %v, %v", cat, err)
 		}
@@ -85,9 +85,9 @@ func TestOpen_SkipsOnlyUnparsableDocument(t *testing.T) {
 
 func TestOpen_DetectsDigestMismatch(t *testing.T) {
 	kv := natstest.Bucket(t)
-	s := open(t, kv)
-	apply(t, s, workflow("release", "notify"))
-	old := addStored(t, kv, "Workflow", "late", string(workflow("late", "notify").Content), "0ld")
+	s := openStore(t, kv)
+	apply(t, s, workflowFile("release", "notify"))
+	old := addStored(t, kv, "Workflow", "late", string(workflowFile("late", "notify").Content), "0ld")
 	if _, err := s.ByDigest(old); err == nil || !strings.Contains(err.Error(), "Workflow/late was modified") {
 		t.Errorf("got %v", err)
 	}
@@ -107,14 +107,14 @@ func apply(t *testing.T, s *definitions.Store, files ...parse.File) *events.Appl
 
 func TestApply_SurvivesRestart(t *testing.T) {
 	kv := natstest.Bucket(t)
-	s := open(t, kv)
+	s := openStore(t, kv)
 	empty := s.Current().Digest
-	if applied := apply(t, s, workflow("one", "notify")); applied.Definitions[0].Change != "created" {
+	if applied := apply(t, s, workflowFile("one", "notify")); applied.Definitions[0].Change != "created" {
 		t.Errorf("%+v %s", applied.Definitions, applied.Text)
 	}
 	first := s.Current().Digest
-	apply(t, s, workflow("two", "notify"))
-	again := open(t, kv)
+	apply(t, s, workflowFile("two", "notify"))
+	again := openStore(t, kv)
 	if again.Current().Digest != s.Current().Digest || again.Current().Workflows["one"] == nil || again.Current().Workflows["two"] == nil {
 		t.Errorf("after a restart: %+v", again.List())
 	}
@@ -129,10 +129,10 @@ func TestApply_SurvivesRestart(t *testing.T) {
 }
 
 func TestApply_InvalidDocumentKeepsPreviousVersion(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
-	apply(t, s, workflow("one", "notify"))
+	s := openStore(t, natstest.Bucket(t))
+	apply(t, s, workflowFile("one", "notify"))
 	stood := s.Current().Workflows["one"].Origin.Digest
-	applied := apply(t, s, workflow("one", "nothing"), workflow("two", "notify"))
+	applied := apply(t, s, workflowFile("one", "nothing"), workflowFile("two", "notify"))
 	if !strings.Contains(applied.Text, "one.yaml:") || !strings.Contains(applied.Text, "nothing") {
 		t.Errorf("told: %s", applied.Text)
 	}
@@ -145,9 +145,9 @@ func TestApply_InvalidDocumentKeepsPreviousVersion(t *testing.T) {
 }
 
 func TestApply_DryRun(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
+	s := openStore(t, natstest.Bucket(t))
 	before := s.Current().Digest
-	applied, err := s.Apply(t.Context(), definitions.Change{Files: []parse.File{workflow("one", "notify")}, DryRun: true})
+	applied, err := s.Apply(t.Context(), definitions.Change{Files: []parse.File{workflowFile("one", "notify")}, DryRun: true})
 	if err != nil || len(applied.Definitions) != 1 {
 		t.Fatalf("%+v %v", applied, err)
 	}
@@ -157,20 +157,20 @@ func TestApply_DryRun(t *testing.T) {
 }
 
 func TestApply_Idempotent(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
-	apply(t, s, workflow("one", "notify"))
+	s := openStore(t, natstest.Bucket(t))
+	apply(t, s, workflowFile("one", "notify"))
 	before := s.Current().Digest
-	if applied := apply(t, s, workflow("one", "notify")); applied.Definitions[0].Change != "unchanged" || s.Current().Digest != before {
+	if applied := apply(t, s, workflowFile("one", "notify")); applied.Definitions[0].Change != "unchanged" || s.Current().Digest != before {
 		t.Errorf("%+v", applied.Definitions)
 	}
 }
 
 func TestRead_ReturnsSourceText(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
-	apply(t, s, workflow("one", "notify"))
+	s := openStore(t, natstest.Bucket(t))
+	apply(t, s, workflowFile("one", "notify"))
 	first := s.Current().Workflows["one"].Origin.Digest
-	old := workflow("one", "notify")
-	apply(t, s, parse.File{Name: "again.yaml", Content: append([]byte("# newer\n"), old.Content...), Commit: "1f2e3d4", Author: "ana"}, workflow("two", "notify"))
+	old := workflowFile("one", "notify")
+	apply(t, s, parse.File{Name: "again.yaml", Content: append([]byte("# newer\n"), old.Content...), Commit: "1f2e3d4", Author: "ana"}, workflowFile("two", "notify"))
 	catalog := s.Current().Digest
 	var read []events.DefinitionText
 	for q := (events.ReadDefinitions{}); ; {
@@ -180,7 +180,7 @@ func TestRead_ReturnsSourceText(t *testing.T) {
 		}
 		read = append(read, page.Documents...)
 		if len(read) == 1 {
-			apply(t, s, workflow("three", "notify")) // must not affect later pages
+			apply(t, s, workflowFile("three", "notify")) // must not affect later pages
 		}
 		if page.Next == 0 {
 			break
@@ -205,11 +205,11 @@ func TestRead_ReturnsSourceText(t *testing.T) {
 }
 
 func TestApply_WarnsAboutSubmittedAndAffectedDocuments(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
-	loose := document("loose.yaml", "kind: Workflow\nmetadata: {name: loose}\nspec:\n  initial: a\n  states:\n"+
+	s := openStore(t, natstest.Bucket(t))
+	loose := documentFile("loose.yaml", "kind: Workflow\nmetadata: {name: loose}\nspec:\n  initial: a\n  states:\n"+
 		"    a: {approval: {quorum: [{role: lead, count: 2}], exclude: [starter], expires: 1h}, next: z}\n    z: {final: succeeded}\n")
 	people := func(names string) parse.File {
-		return document("roles.yaml", "kind: Roles\nmetadata: {name: people}\nspec:\n  users: {ana: {}, li: {}, marta: {}}\n"+
+		return documentFile("roles.yaml", "kind: Roles\nmetadata: {name: people}\nspec:\n  users: {ana: {}, li: {}, marta: {}}\n"+
 			"  roles: {lead: {users: ["+names+"]}}\n  permissions: [{roles: [lead], allow: ['*']}]\n")
 	}
 	told := func(what string, files []parse.File, want ...string) {
@@ -225,12 +225,12 @@ func TestApply_WarnsAboutSubmittedAndAffectedDocuments(t *testing.T) {
 		}
 	}
 	told("what is new", []parse.File{loose, people("ana, li, marta")}, "loose.yaml:7:5: warning: the state a may have no transition")
-	told("something else", []parse.File{workflow("one", "notify")})
+	told("something else", []parse.File{workflowFile("one", "notify")})
 	told("the same again", []parse.File{loose}, "loose.yaml:7:5: warning: the state a may have no transition")
 	told("what makes another doubtful", []parse.File{people("ana, li")}, "loose.yaml:7", "warning", "lead")
 
 	asked := ""
-	applied, err := s.Apply(t.Context(), definitions.Change{Source: "apply:test", Files: []parse.File{workflow("one", "notify"), workflow("two", "notify")},
+	applied, err := s.Apply(t.Context(), definitions.Change{Source: "apply:test", Files: []parse.File{workflowFile("one", "notify"), workflowFile("two", "notify")},
 		Warn: func(_ *workflows.Catalog, w *workflows.Workflow) []workflows.Problem {
 			asked += w.Metadata.Name
 			return []workflows.Problem{{Pos: w.Origin.Pos, Warning: true, Message: "nobody does it"}}
@@ -242,29 +242,29 @@ func TestApply_WarnsAboutSubmittedAndAffectedDocuments(t *testing.T) {
 
 func TestOwner_SharedByAllEngines(t *testing.T) {
 	kv := natstest.Bucket(t)
-	one, two := open(t, kv), open(t, kv)
+	one, two := openStore(t, kv), openStore(t, kv)
 	if one.Owner() != "" {
 		t.Errorf("it belongs to %s", one.Owner())
 	}
 	for _, owner := range []string{"folder:/srv/platform", ""} {
 		setOwner(t, one, owner)
-		if changed, err := two.Refresh(t.Context()); !changed || err != nil || one.Owner() != owner || two.Owner() != owner || open(t, kv).Owner() != owner {
+		if changed, err := two.Refresh(t.Context()); !changed || err != nil || one.Owner() != owner || two.Owner() != owner || openStore(t, kv).Owner() != owner {
 			t.Errorf("engines know %q and %q, changed %t, %v", one.Owner(), two.Owner(), changed, err)
 		}
 	}
 }
 
 // racingBucket is a bucket that lets another engine write right after a key is read.
-type overtaken struct {
+type racingBucket struct {
 	jetstream.KeyValue
-	at string
-	by func()
+	raceKey  string
+	afterGet func()
 }
 
-func (o *overtaken) Get(ctx context.Context, key string) (jetstream.KeyValueEntry, error) {
+func (o *racingBucket) Get(ctx context.Context, key string) (jetstream.KeyValueEntry, error) {
 	e, err := o.KeyValue.Get(ctx, key)
-	if by := o.by; key == o.at && by != nil {
-		o.by = nil
+	if by := o.afterGet; key == o.raceKey && by != nil {
+		o.afterGet = nil
 		by()
 	}
 	return e, err
@@ -272,31 +272,31 @@ func (o *overtaken) Get(ctx context.Context, key string) (jetstream.KeyValueEntr
 
 func TestOpen_ConcurrentFirstStartKeepsOwner(t *testing.T) {
 	for _, key := range []string{"installation", "current", "owner"} {
-		t.Run(key, func(t *testing.T) { overtakenAt(t, key) })
+		t.Run(key, func(t *testing.T) { testConcurrentFirstStart(t, key) })
 	}
 }
 
-func overtakenAt(t *testing.T, key string) {
+func testConcurrentFirstStart(t *testing.T, key string) {
 	kv := natstest.Bucket(t)
 	const platform, team = "folder:/srv/platform", "folder:/srv/team"
-	slow, err := definitions.Open(t.Context(), &overtaken{kv, key, func() {
-		fast := open(t, kv)
+	slow, err := definitions.Open(t.Context(), &racingBucket{kv, key, func() {
+		fast := openStore(t, kv)
 		setOwner(t, fast, platform)
-		apply(t, fast, workflow("one", "notify"))
+		apply(t, fast, workflowFile("one", "notify"))
 	}}, slog.New(slog.DiscardHandler), true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if slow.Owner() != platform || len(slow.List().Definitions) != 1 || open(t, kv).Owner() != platform {
-		t.Errorf("the slower engine knows %q as the owner, the next one %q", slow.Owner(), open(t, kv).Owner())
+	if slow.Owner() != platform || len(slow.List().Definitions) != 1 || openStore(t, kv).Owner() != platform {
+		t.Errorf("the slower engine knows %q as the owner, the next one %q", slow.Owner(), openStore(t, kv).Owner())
 	}
 
 	// The slower engine must not claim ownership for its own folder either.
-	setOwner(t, open(t, kv), definitions.ByHand)
+	setOwner(t, openStore(t, kv), definitions.ByHand)
 	if _, err := slow.Refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	setOwner(t, open(t, kv), platform)
+	setOwner(t, openStore(t, kv), platform)
 	isNew := func() bool { return slow.Owner() == definitions.ByHand }
 	if before, err := slow.SetOwner(t.Context(), team, isNew); before != nil || err != nil || slow.Owner() != platform {
 		t.Errorf("it took the installation from %v, %v; it belongs to %s", before, err, slow.Owner())

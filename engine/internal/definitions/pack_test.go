@@ -12,7 +12,7 @@ import (
 )
 
 // bucketBytes returns the size of a bucket.
-func stored(t *testing.T, kv jetstream.KeyValue) uint64 {
+func bucketBytes(t *testing.T, kv jetstream.KeyValue) uint64 {
 	t.Helper()
 	status, err := kv.Status(t.Context())
 	if err != nil {
@@ -23,14 +23,14 @@ func stored(t *testing.T, kv jetstream.KeyValue) uint64 {
 
 func TestPack_RoundTrip(t *testing.T) {
 	kv := natstest.Bucket(t)
-	s := open(t, kv)
+	s := openStore(t, kv)
 	for i := range 40 {
-		f := workflow(fmt.Sprintf("service-%d", i), "notify")
+		f := workflowFile(fmt.Sprintf("service-%d", i), "notify")
 		f.Commit, f.Author = fmt.Sprintf("%040d", i), "ana"
 		apply(t, s, f)
 	}
 	want := map[string]string{}
-	look := func(s *definitions.Store, digest string) string {
+	describeCatalog := func(s *definitions.Store, digest string) string {
 		c, err := s.ByDigest(digest)
 		if err != nil {
 			t.Fatal(err)
@@ -44,29 +44,29 @@ func TestPack_RoundTrip(t *testing.T) {
 		return text
 	}
 	change := func(n int) {
-		f := workflow("service-7", "notify")
+		f := workflowFile("service-7", "notify")
 		f.Content = fmt.Appendf(f.Content, "# change %d\n", n)
 		apply(t, s, f)
 	}
 	for n := range 5 {
 		change(n)
-		want[s.Current().Digest] = look(s, s.Current().Digest)
+		want[s.Current().Digest] = describeCatalog(s, s.Current().Digest)
 	}
 	if len(want) != 5 {
 		t.Fatalf("there are %d catalogs", len(want))
 	}
-	before := stored(t, kv)
+	before := bucketBytes(t, kv)
 	for n := range 4 { // a packed catalog becomes active again and may be repacked
 		if err := s.Pack(t.Context(), time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
-		again := open(t, kv)
+		again := openStore(t, kv)
 		for digest, text := range want {
-			if got := look(again, digest); got != text {
+			if got := describeCatalog(again, digest); got != text {
 				t.Errorf("%s is read back as\n%s\nwant\n%s", digest, got, text)
 			}
 		}
-		if after := stored(t, kv); after > before/2 {
+		if after := bucketBytes(t, kv); after > before/2 {
 			t.Errorf("%d bytes are stored, before %d", after, before)
 		}
 		change(n)

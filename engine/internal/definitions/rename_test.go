@@ -11,7 +11,7 @@ import (
 )
 
 func TestApply_EnvironmentKeepsOriginalName(t *testing.T) {
-	s := open(t, natstest.Bucket(t))
+	s := openStore(t, natstest.Bucket(t))
 	apply := func(metadata, want string) {
 		t.Helper()
 		out, err := s.Apply(t.Context(), definitions.Change{Files: []parse.File{{Name: "e.yaml", Content: []byte("apiVersion: penstock/v1\nkind: Environment\nmetadata: " + metadata + "\n")}}})
@@ -44,21 +44,21 @@ func TestApply_EnvironmentKeepsOriginalName(t *testing.T) {
 }
 
 func TestApply_RenamesReferencedEnvironment(t *testing.T) {
-	s := owned(t)
-	want(t, "a workflow of another source", became(from(t, s, other, release("tidy", "payroll"))), "tidy created")
+	s := newOwnedStore(t)
+	assertEqual(t, "a workflow of another source", describeOutcomes(applyFromSource(t, s, otherSource, releaseWorkflowFile("tidy", "payroll"))), "tidy created")
 	named := func(metadata string) []parse.File {
-		return append(slices.Clone(acme[:2]), document("payroll.yaml", "kind: Environment\nmetadata: "+metadata+"\n"))
+		return append(slices.Clone(platformFiles[:2]), documentFile("payroll.yaml", "kind: Environment\nmetadata: "+metadata+"\n"))
 	}
-	a := from(t, s, platform, named("{name: Wages, formerly: [payroll]}")...)
+	a := applyFromSource(t, s, platformSource, named("{name: Wages, formerly: [payroll]}")...)
 	if e := s.Current().Environments["payroll"]; e == nil || e.Metadata.Name != "payroll" || !strings.Contains(a.Text, "cannot be the name") {
 		t.Errorf("a bad new name: payroll is %+v, told %q", e, a.Text)
 	}
-	a = from(t, s, platform, named("{name: wages, formerly: [payroll]}")...)
-	want(t, "a good one", became(a), "wages changed")
+	a = applyFromSource(t, s, platformSource, named("{name: wages, formerly: [payroll]}")...)
+	assertEqual(t, "a good one", describeOutcomes(a), "wages changed")
 	if e := s.Current().Environments["payroll"]; a.Text != "" || e == nil || e.Metadata.Name != "wages" || s.Current().Workflows["tidy"] == nil {
 		t.Errorf("payroll is %+v, told %q", e, a.Text)
 	}
-	want(t, "back as it was", became(from(t, s, platform, named("{name: payroll}")...)), "payroll changed")
+	assertEqual(t, "back as it was", describeOutcomes(applyFromSource(t, s, platformSource, named("{name: payroll}")...)), "payroll changed")
 	if s.Current().Known("payroll") != "payroll" || s.Current().Workflows["tidy"] == nil {
 		t.Error("it is not what it was")
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func observe(x *index.Index, id, workflow, phase string, started int64, v int64) {
+func observeRun(x *index.Index, id, workflow, phase string, started int64, v int64) {
 	s := &run.State{ID: id, Workflow: workflow, Phase: phase, Outcome: "succeeded", StartedAt: started}
 	x.Observe(partition.Entry{Aggregate: record.Run, ID: id, V: v, Seq: uint64(started), Summary: s.Summary()})
 }
@@ -21,13 +21,13 @@ func observe(x *index.Index, id, workflow, phase string, started int64, v int64)
 func TestList_PaginatesNewestFirst(t *testing.T) {
 	x := index.New()
 	for _, i := range []int{3, 1, 7, 5, 2, 6, 4} { // records are read in any order
-		observe(x, fmt.Sprintf("run%d", i), "w", "running", int64(i), 1)
+		observeRun(x, fmt.Sprintf("run%d", i), "w", "running", int64(i), 1)
 	}
-	observe(x, "run7", "w", "done", 7, 2) // a later record changes the summary but not its position
+	observeRun(x, "run7", "w", "done", 7, 2) // a later record changes the summary but not its position
 	var got []string
 	q := events.ListRuns{Limit: 3}
 	for {
-		page := x.List(q, everything)
+		page := x.List(q, allowAll)
 		for _, r := range page.Lines {
 			got = append(got, r.ID)
 		}
@@ -49,19 +49,19 @@ func TestObserve_ManyRunsOutOfOrder(t *testing.T) {
 	x := index.New()
 	for i := range n {
 		at := (i*7919)%n + 1 // each once, shuffled
-		observe(x, fmt.Sprintf("run%06d", at), "w", "running", int64(at), 1)
+		observeRun(x, fmt.Sprintf("run%06d", at), "w", "running", int64(at), 1)
 	}
 	for i := range 2 * 50 { // later inserts still work
-		observe(x, fmt.Sprintf("run%06d", n+1+(i^1)), "w", "running", int64(n+1+(i^1)), 1)
+		observeRun(x, fmt.Sprintf("run%06d", n+1+(i^1)), "w", "running", int64(n+1+(i^1)), 1)
 		q := events.ListRuns{Limit: -1}
-		if page := x.List(q, everything); len(page.Lines) != 50 {
+		if page := x.List(q, allowAll); len(page.Lines) != 50 {
 			t.Fatalf("a page of %d runs", len(page.Lines))
 		}
 	}
 	want := n + 100
 	q := events.ListRuns{Limit: 1000}
 	for {
-		page := x.List(q, everything)
+		page := x.List(q, allowAll)
 		for _, r := range page.Lines {
 			if r.ID != fmt.Sprintf("run%06d", want) {
 				t.Fatalf("got %s, want number %d", r.ID, want)
@@ -79,13 +79,13 @@ func TestObserve_ManyRunsOutOfOrder(t *testing.T) {
 
 func TestList_FiltersByWorkflowStatusAndOutcome(t *testing.T) {
 	x := index.New()
-	observe(x, "a", "w1", "done", 1, 1)
-	observe(x, "b", "w1", "running", 2, 1)
-	observe(x, "c", "w2", "running", 3, 1)
+	observeRun(x, "a", "w1", "done", 1, 1)
+	observeRun(x, "b", "w1", "running", 2, 1)
+	observeRun(x, "c", "w2", "running", 3, 1)
 	for want, q := range map[string]events.ListRuns{
 		"b a": {Workflow: "w1"}, "c b": {Status: "running"}, "a": {Status: "done"}, "a ": {Status: "succeeded"}, "": {Workflow: "w3"}} {
 		got := ""
-		for i, r := range x.List(q, everything).Lines {
+		for i, r := range x.List(q, allowAll).Lines {
 			if i > 0 {
 				got += " "
 			}
@@ -99,9 +99,9 @@ func TestList_FiltersByWorkflowStatusAndOutcome(t *testing.T) {
 
 func TestResolve_UniquePrefix(t *testing.T) {
 	x := index.New()
-	observe(x, "abc1", "w", "running", 1, 1)
-	observe(x, "abc2", "w", "running", 2, 1)
-	observe(x, "abc", "w", "running", 3, 1)
+	observeRun(x, "abc1", "w", "running", 1, 1)
+	observeRun(x, "abc2", "w", "running", 2, 1)
+	observeRun(x, "abc", "w", "running", 3, 1)
 	for prefix, want := range map[string]struct {
 		id   string
 		fits int
@@ -112,12 +112,12 @@ func TestResolve_UniquePrefix(t *testing.T) {
 	}
 }
 
-func everything(string) bool { return true }
+func allowAll(string) bool { return true }
 
 func TestList_OmitsUnauthorizedRuns(t *testing.T) {
 	x := index.New()
-	observe(x, "a", "w1", "done", 1, 1)
-	observe(x, "b", "w2", "done", 2, 1)
+	observeRun(x, "a", "w1", "done", 1, 1)
+	observeRun(x, "b", "w2", "done", 2, 1)
 	got := x.List(events.ListRuns{}, func(workflow string) bool { return workflow == "w1" })
 	if len(got.Lines) != 1 || got.Lines[0].ID != "a" {
 		t.Errorf("%+v", got)

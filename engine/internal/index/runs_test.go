@@ -20,16 +20,16 @@ import (
 )
 
 // referenceIndex is a naive reference implementation of the index.
-type plain map[string]partition.Entry
+type referenceIndex map[string]partition.Entry
 
-func (p plain) line(id string) index.Line {
+func (p referenceIndex) line(id string) index.Line {
 	e := p[id]
 	return index.Line{ID: id, Workflow: e.Summary.Workflow, Status: e.Summary.Status, Outcome: e.Summary.Outcome,
 		StartedAt: time.UnixMilli(e.Summary.Started).UTC(), Records: e.V}
 }
 
 // list returns all matching runs, newest first.
-func (p plain) list(q events.ListRuns) []index.Line {
+func (p referenceIndex) list(q events.ListRuns) []index.Line {
 	var all []index.Line
 	for id, e := range p {
 		s := e.Summary
@@ -46,7 +46,7 @@ func (p plain) list(q events.ListRuns) []index.Line {
 	return all
 }
 
-func (p plain) begin(prefix string) (fits []string) {
+func (p referenceIndex) idsWithPrefix(prefix string) (fits []string) {
 	for id := range p {
 		if strings.HasPrefix(id, prefix) {
 			fits = append(fits, id)
@@ -55,7 +55,7 @@ func (p plain) begin(prefix string) (fits []string) {
 	return fits
 }
 
-func (p plain) children(of string) (ids []string) {
+func (p referenceIndex) children(of string) (ids []string) {
 	for id, e := range p {
 		if e.Summary.Parent == of {
 			ids = append(ids, id)
@@ -65,9 +65,9 @@ func (p plain) children(of string) (ids []string) {
 	return ids
 }
 
-func pages(x *index.Index, q events.ListRuns) (all []index.Line) {
+func listAllPages(x *index.Index, q events.ListRuns) (all []index.Line) {
 	for {
-		page := x.List(q, everything)
+		page := x.List(q, allowAll)
 		all = append(all, page.Lines...)
 		if q.Cursor = page.Next; q.Cursor == "" {
 			return all
@@ -75,7 +75,7 @@ func pages(x *index.Index, q events.ListRuns) (all []index.Line) {
 	}
 }
 
-func anyRun(t *rapid.T) string {
+func drawRunID(t *rapid.T) string {
 	n := rapid.IntRange(0, 60).Draw(t, "run")
 	if n < 50 {
 		return record.Derive(n)
@@ -86,9 +86,9 @@ func anyRun(t *rapid.T) string {
 // TestIndexMatchesReference feeds runs to both implementations in any order.
 func TestIndexMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x, want := index.New(), plain{}
+		x, want := index.New(), referenceIndex{}
 		for range rapid.IntRange(1, 100).Draw(t, "records") {
-			id := anyRun(t)
+			id := drawRunID(t)
 			e, known := want[id]
 			if !known {
 				e = partition.Entry{Aggregate: record.Run, ID: id, Summary: record.Summary{Workflow: rapid.SampledFrom([]string{"w1", "w2"}).Draw(t, "workflow"),
@@ -103,7 +103,7 @@ func TestIndexMatchesReference(t *testing.T) {
 			x.Observe(e)
 		}
 		for _, q := range []events.ListRuns{{Limit: 7}, {Limit: 1, Workflow: "w1"}, {Status: "waiting"}, {Status: "failed", Workflow: "w2"}} {
-			if d := cmp.Diff(want.list(q), pages(x, q)); d != "" {
+			if d := cmp.Diff(want.list(q), listAllPages(x, q)); d != "" {
 				t.Fatalf("%+v (-want +got):\n%s", q, d)
 			}
 		}
@@ -111,12 +111,12 @@ func TestIndexMatchesReference(t *testing.T) {
 		if all != len(want) || waiting != len(want.list(events.ListRuns{Status: "waiting"})) {
 			t.Fatalf("%d runs, %d waiting", all, waiting)
 		}
-		checkOne(t, x, want, anyRun(t))
+		checkRunLookups(t, x, want, drawRunID(t))
 	})
 }
 
 // checkRunLookups compares the results for one run, which may not exist.
-func checkOne(t *rapid.T, x *index.Index, want plain, id string) {
+func checkRunLookups(t *rapid.T, x *index.Index, want referenceIndex, id string) {
 	line, ok := x.Run(id)
 	if _, there := want[id]; ok != there || ok && line != want.line(id) {
 		t.Fatalf("%s: %+v, %v; want %+v, %v", id, line, ok, want.line(id), there)
@@ -127,7 +127,7 @@ func checkOne(t *rapid.T, x *index.Index, want plain, id string) {
 		}
 	}
 	prefix := id[:rapid.IntRange(1, len(id)).Draw(t, "length")]
-	fits := want.begin(prefix)
+	fits := want.idsWithPrefix(prefix)
 	if _, whole := want[prefix]; whole {
 		fits = []string{prefix}
 	}
@@ -150,23 +150,23 @@ func summary(i int, status string) record.Summary {
 }
 
 func TestMemoryPerRun(t *testing.T) {
-	const n, most = 100_000, 64
+	const n, maxBytes = 100_000, 64
 	for _, status := range []string{run.StatusWaiting, run.StatusDone} {
-		before := heap()
+		before := heapBytes()
 		x := index.New()
 		for i := range n {
 			at := (i * 7919) % n // shuffled
 			x.Observe(partition.Entry{Aggregate: record.Run, ID: record.Derive(at), V: 3, Summary: summary(at, status)})
 		}
-		x.List(events.ListRuns{}, everything)
-		if each := (heap() - before) / n; each > most {
-			t.Errorf("a run that is %s takes %d bytes, at most %d are allowed", status, each, most)
+		x.List(events.ListRuns{}, allowAll)
+		if each := (heapBytes() - before) / n; each > maxBytes {
+			t.Errorf("a run that is %s takes %d bytes, at most %d are allowed", status, each, maxBytes)
 		}
 		runtime.KeepAlive(x)
 	}
 }
 
-func heap() int64 {
+func heapBytes() int64 {
 	runtime.GC()
 	runtime.GC() // collect objects that finalizers kept alive
 	var m runtime.MemStats
@@ -174,7 +174,7 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-func BenchmarkMillion(b *testing.B) {
+func BenchmarkMillionRuns(b *testing.B) {
 	const n = 1_000_000
 	ids := make([]string, n)
 	for i := range ids {
@@ -199,7 +199,7 @@ func BenchmarkMillion(b *testing.B) {
 	for name, q := range map[string]events.ListRuns{"page": {}, "deep page": {Cursor: ids[10_000]}, "nothing fits": {Status: "failed"}} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				x.List(q, everything)
+				x.List(q, allowAll)
 			}
 		})
 	}

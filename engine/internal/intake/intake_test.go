@@ -7,21 +7,21 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/intake"
 )
 
-const event = `{"specversion":"1.0","id":"1","source":"git","type":"t"}`
+const validEventJSON = `{"specversion":"1.0","id":"1","source":"git","type":"t"}`
 
 func TestInput_DeduplicatesPerPublisher(t *testing.T) {
-	a, id := intake.Input("git", nil, []byte(event), "1@1")
-	b, again := intake.Input("git", nil, []byte(event), "2@2")
+	a, id := intake.Input("git", nil, []byte(validEventJSON), "1@1")
+	b, again := intake.Input("git", nil, []byte(validEventJSON), "2@2")
 	if id != again || a.ID != b.ID || a.Bad != "" {
 		t.Errorf("%s and %s, bad %q", id, again, a.Bad)
 	}
-	if _, other := intake.Input("user:ana", nil, []byte(event), "1@1"); other == id {
+	if _, other := intake.Input("user:ana", nil, []byte(validEventJSON), "1@1"); other == id {
 		t.Error("another publisher's event has the same identity: it could keep ours from counting")
 	}
 	if a.By != "event:git" {
 		t.Errorf("by %q", a.By)
 	}
-	if p, _ := intake.Input("user:ana", nil, []byte(event), "1@1"); p.By != "ana" || p.Bad != "" {
+	if p, _ := intake.Input("user:ana", nil, []byte(validEventJSON), "1@1"); p.By != "ana" || p.Bad != "" {
 		t.Errorf("ana's event is by %q, bad %q: its runs would not be hers", p.By, p.Bad)
 	}
 }
@@ -44,7 +44,7 @@ func TestInput_InvalidEventOrWrongSource(t *testing.T) {
 }
 
 func TestInput_AllowsSourceUnderPublisherName(t *testing.T) {
-	in, _ := intake.Input("git", nil, []byte(strings.Replace(event, `"git"`, `"git/acme/shop"`, 1)), "1@1")
+	in, _ := intake.Input("git", nil, []byte(strings.Replace(validEventJSON, `"git"`, `"git/acme/shop"`, 1)), "1@1")
 	if in.Bad != "" {
 		t.Error(in.Bad)
 	}

@@ -20,22 +20,22 @@ import (
 
 // fakeDoer collects its inputs and responds with the result of respond.
 type fakeDoer struct {
-	mu     sync.Mutex
-	got    []record.Input
-	answer func(in record.Input) events.Answer
-	enough func(got []record.Input) bool
-	done   chan struct{} // closed once isDone returns true
-	once   sync.Once
+	mu      sync.Mutex
+	got     []record.Input
+	respond func(in record.Input) events.Answer
+	isDone  func(got []record.Input) bool
+	done    chan struct{} // closed once isDone returns true
+	once    sync.Once
 }
 
 func (d *fakeDoer) Do(_ context.Context, _, _ string, in record.Input) events.Answer {
 	a := events.Answer{Status: events.StatusApplied}
-	if d.answer != nil {
-		a = d.answer(in)
+	if d.respond != nil {
+		a = d.respond(in)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.got = append(d.got, in); d.enough(d.got) {
+	if d.got = append(d.got, in); d.isDone(d.got) {
 		d.once.Do(func() { close(d.done) })
 	}
 	return a
@@ -89,7 +89,7 @@ func (w *fixture) publish(ids ...int) {
 
 // runForCalls runs intake until the doer has been called n times. It returns the
 // doer's inputs and the arguments passed to Lost.
-func (w *fixture) run(n int, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
+func (w *fixture) runForCalls(n int, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
 	return w.runUntil(func(got []record.Input) bool { return len(got) >= n }, answer)
 }
@@ -97,7 +97,7 @@ func (w *fixture) run(n int, answer func(record.Input) events.Answer) (got []rec
 // runUntil is like runForCalls but stops when enough returns true.
 func (w *fixture) runUntil(enough func(got []record.Input) bool, answer func(record.Input) events.Answer) (got []record.Input, lost []uint64) {
 	w.Helper()
-	d := &fakeDoer{answer: answer, enough: enough, done: make(chan struct{})}
+	d := &fakeDoer{respond: answer, isDone: enough, done: make(chan struct{})}
 	ctx, stop := context.WithCancel(w.Context())
 	ended := make(chan error, 1)
 	go func() {
@@ -118,7 +118,7 @@ func (w *fixture) runUntil(enough func(got []record.Input) bool, answer func(rec
 	return d.got, lost
 }
 
-func (w *fixture) mark() uint64 {
+func (w *fixture) storedPosition() uint64 {
 	w.Helper()
 	m, err := intake.Mark(w.Context(), w.marks, w.ext)
 	if err != nil {
@@ -130,9 +130,9 @@ func (w *fixture) mark() uint64 {
 func TestEventsAreReadOnceAndInOrder(t *testing.T) {
 	w := newFixture(t)
 	w.publish(1, 2, 3)
-	got, lost := w.run(3, nil)
+	got, lost := w.runForCalls(3, nil)
 	w.publish(4, 5)
-	more, _ := w.run(2, nil)
+	more, _ := w.runForCalls(2, nil)
 	var ids []string
 	for _, in := range slices.Concat(got, more) {
 		ids = append(ids, in.ID)
@@ -141,8 +141,8 @@ func TestEventsAreReadOnceAndInOrder(t *testing.T) {
 	for i := range 5 {
 		want = append(want, record.Derive("event", "git", "git", i+1))
 	}
-	if !slices.Equal(ids, want) || lost != nil || w.mark() != 5 {
-		t.Errorf("read %v, want %v; mark %d, lost %v", ids, want, w.mark(), lost)
+	if !slices.Equal(ids, want) || lost != nil || w.storedPosition() != 5 {
+		t.Errorf("read %v, want %v; mark %d, lost %v", ids, want, w.storedPosition(), lost)
 	}
 }
 
@@ -173,34 +173,34 @@ func (w *fixture) recreateStream() {
 func TestEventsAtReusedSequencesAreNotSkipped(t *testing.T) {
 	w := newFixture(t)
 	w.publish(1, 2)
-	w.run(2, nil)
+	w.runForCalls(2, nil)
 	w.recreateStream()
 	w.publish(3, 4, 5)
-	if m := w.mark(); m != 0 { // so they are not removed either
+	if m := w.storedPosition(); m != 0 { // so they are not removed either
 		t.Errorf("before they are read, the mark stands at %d", m)
 	}
-	got, lost := w.run(3, nil)
-	if len(got) != 3 || !slices.Equal(lost, []uint64{2, 3}) || w.mark() != 3 {
-		t.Errorf("read %d of 3 events, told %v, mark %d", len(got), lost, w.mark())
+	got, lost := w.runForCalls(3, nil)
+	if len(got) != 3 || !slices.Equal(lost, []uint64{2, 3}) || w.storedPosition() != 3 {
+		t.Errorf("read %d of 3 events, told %v, mark %d", len(got), lost, w.storedPosition())
 	}
 }
 
 func TestRecreatedStreamIsReportedAndReadFromStart(t *testing.T) {
 	w := newFixture(t)
 	w.publish(1, 2, 3, 4, 5)
-	w.run(5, nil)
+	w.runForCalls(5, nil)
 	w.recreateStream()
 	w.publish(6, 7)
-	got, lost := w.run(2, nil)
-	if len(got) != 2 || !slices.Equal(lost, []uint64{5, 2}) || w.mark() != 2 {
-		t.Errorf("read %d of 2 events, told %v, mark %d", len(got), lost, w.mark())
+	got, lost := w.runForCalls(2, nil)
+	if len(got) != 2 || !slices.Equal(lost, []uint64{5, 2}) || w.storedPosition() != 2 {
+		t.Errorf("read %d of 2 events, told %v, mark %d", len(got), lost, w.storedPosition())
 	}
 }
 
 func TestUnrecordableEventIsRecordedWithReason(t *testing.T) {
 	w := newFixture(t)
 	w.publish(1, 2)
-	got, _ := w.run(3, func(in record.Input) events.Answer {
+	got, _ := w.runForCalls(3, func(in record.Input) events.Answer {
 		if len(in.Event) > 0 && strings.Contains(string(in.Event), `"1"`) {
 			return events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: "too large with its decisions"}
 		}
@@ -209,8 +209,8 @@ func TestUnrecordableEventIsRecordedWithReason(t *testing.T) {
 	if in := got[1]; in.ID != got[0].ID || in.Event != nil || !strings.Contains(in.Bad, "too large with its decisions") {
 		t.Errorf("then it is recorded as %+v", in)
 	}
-	if w.mark() != 2 {
-		t.Errorf("the mark is %d", w.mark())
+	if w.storedPosition() != 2 {
+		t.Errorf("the mark is %d", w.storedPosition())
 	}
 }
 
@@ -238,8 +238,8 @@ func TestStoppedPartitionIsRetriedWithoutBlockingOthers(t *testing.T) {
 			third := slices.IndexFunc(got, func(in record.Input) bool { return in.ID == id(3) })
 			return third >= 0 && got[len(got)-1].ID == id(2)
 		}, answers(3, true))
-		if w.mark() != 1 {
-			t.Errorf("%s: the mark is %d, behind an event that has no record", name, w.mark())
+		if w.storedPosition() != 1 {
+			t.Errorf("%s: the mark is %d, behind an event that has no record", name, w.storedPosition())
 		}
 		w.publish(4)
 		got, _ := w.runUntil(func(got []record.Input) bool { // after a restart
@@ -249,8 +249,8 @@ func TestStoppedPartitionIsRetriedWithoutBlockingOthers(t *testing.T) {
 		if got[0].ID != id(2) {
 			t.Errorf("%s: after a start, the first is %+v", name, got[0])
 		}
-		if w.mark() != 4 {
-			t.Errorf("%s: the mark is %d, and everything has a record", name, w.mark())
+		if w.storedPosition() != 4 {
+			t.Errorf("%s: the mark is %d, and everything has a record", name, w.storedPosition())
 		}
 	}
 }

@@ -33,9 +33,9 @@ const benchPartitions = 16
 var benchData = make([]byte, 400)
 
 func benchAppend(b *testing.B, mode string, inFlight int) {
-	s := newBroker(b, mode)
+	s := newTestServer(b, mode)
 	nc := s.connect("", nats.InProcessServer(s.server))
-	j := s.open(b, nc, generousTimeout)
+	j := s.openJournal(b, nc, generousTimeout)
 	vps := make([]int, benchPartitions)
 	for i := range vps {
 		vps[i] = i

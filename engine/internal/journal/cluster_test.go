@@ -46,11 +46,11 @@ func TestFencingInCluster(t *testing.T) {
 		return j
 	}
 	one, two := open(0), open(1)
-	own(t, one, 1, 2, 3, 4)
+	mustOwn(t, one, 1, 2, 3, 4)
 	if failed := appendAll(t, one, "a", 400, 4); len(failed) > 0 {
 		t.Fatalf("%d records failed: %v", len(failed), failed)
 	}
-	own(t, two, 2)
+	mustOwn(t, two, 2)
 	failed := appendAll(t, one, "b", 400, 4)
 	if len(failed) != 100 {
 		t.Fatalf("%d records failed, want the 100 of partition 2", len(failed))
@@ -69,7 +69,7 @@ func TestFencingInCluster(t *testing.T) {
 	}
 }
 
-func own(t *testing.T, j journal.Journal, vps ...int) {
+func mustOwn(t *testing.T, j journal.Journal, vps ...int) {
 	t.Helper()
 	if err := j.Own(t.Context(), vps, []byte("me")); err != nil {
 		t.Fatal(err)

@@ -21,13 +21,13 @@ func TestJetStreamConformance(t *testing.T) {
 	for _, sync := range []string{journal.SyncAlways, journal.SyncLazy} {
 		t.Run(sync, func(t *testing.T) {
 			t.Parallel()
-			journaltest.Run(t, func(t *testing.T) journaltest.Harness { return newBroker(t, sync).harness() })
+			journaltest.Run(t, func(t *testing.T) journaltest.Harness { return newTestServer(t, sync).harness() })
 		})
 	}
 }
 
 // testServer is a NATS server that keeps its port across restarts.
-type broker struct {
+type testServer struct {
 	t      testing.TB
 	sync   string
 	dir    string
@@ -35,8 +35,8 @@ type broker struct {
 	server *server.Server
 }
 
-func newBroker(t testing.TB, sync string) *broker {
-	b := &broker{t: t, sync: sync, dir: t.TempDir(), port: -1}
+func newTestServer(t testing.TB, sync string) *testServer {
+	b := &testServer{t: t, sync: sync, dir: t.TempDir(), port: -1}
 	b.start()
 	t.Cleanup(b.stop)
 	nc := b.connect(b.server.ClientURL())
@@ -47,7 +47,7 @@ func newBroker(t testing.TB, sync string) *broker {
 	return b
 }
 
-func (b *broker) start() {
+func (b *testServer) start() {
 	s, err := server.NewServer(&server.Options{
 		Host: "127.0.0.1", Port: b.port, JetStream: true, StoreDir: b.dir,
 		NoSigs: true, NoLog: true, SyncAlways: b.sync == journal.SyncAlways,
@@ -62,12 +62,12 @@ func (b *broker) start() {
 	b.server, b.port = s, s.Addr().(*net.TCPAddr).Port
 }
 
-func (b *broker) stop() {
+func (b *testServer) stop() {
 	b.server.Shutdown()
 	b.server.WaitForShutdown()
 }
 
-func (b *broker) connect(url string, opts ...nats.Option) *nats.Conn {
+func (b *testServer) connect(url string, opts ...nats.Option) *nats.Conn {
 	b.t.Helper()
 	opts = append(opts, nats.ReconnectWait(20*time.Millisecond), nats.MaxReconnects(-1), nats.ReconnectJitter(0, 0))
 	nc, err := nats.Connect(url, opts...)
@@ -78,7 +78,7 @@ func (b *broker) connect(url string, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-func (b *broker) jetStream(nc *nats.Conn) jetstream.JetStream {
+func (b *testServer) jetStream(nc *nats.Conn) jetstream.JetStream {
 	js, err := jetstream.New(nc)
 	if err != nil {
 		b.t.Fatal(err)
@@ -86,7 +86,7 @@ func (b *broker) jetStream(nc *nats.Conn) jetstream.JetStream {
 	return js
 }
 
-func (b *broker) open(t testing.TB, nc *nats.Conn, timeout time.Duration) *journal.Log {
+func (b *testServer) openJournal(t testing.TB, nc *nats.Conn, timeout time.Duration) *journal.Log {
 	t.Helper()
 	j, err := journal.Open(context.Background(), b.jetStream(nc), journal.Options{Sync: b.sync, AckTimeout: timeout})
 	if err != nil {
@@ -106,13 +106,15 @@ func closeJournal(t testing.TB, j journal.Journal) {
 
 const generousTimeout = 30 * time.Second // so that a busy machine is not mistaken for a lost response
 
-func (b *broker) harness() journaltest.Harness {
+func (b *testServer) harness() journaltest.Harness {
 	return journaltest.Harness{
-		Open: func(t *testing.T) journal.Journal { return b.open(t, b.connect(b.server.ClientURL()), generousTimeout) },
+		Open: func(t *testing.T) journal.Journal {
+			return b.openJournal(t, b.connect(b.server.ClientURL()), generousTimeout)
+		},
 		OpenShaky: func(t *testing.T) (journal.Journal, func(), func()) {
 			p := newProxy(t, b.server.Addr().String())
-			j := b.open(t, b.connect("nats://"+p.addr(), nats.PingInterval(time.Hour)), 2*time.Second)
-			return j, func() { p.mute.Store(true) }, p.heal
+			j := b.openJournal(t, b.connect("nats://"+p.addr(), nats.PingInterval(time.Hour)), 2*time.Second)
+			return j, func() { p.muted.Store(true) }, p.heal
 		},
 		Restart: func(t *testing.T) {
 			b.stop()
@@ -140,10 +142,10 @@ func (b *broker) harness() journaltest.Harness {
 // proxy forwards bytes between clients and the server. When muted, it drops the
 // server's output.
 type proxy struct {
-	t    *testing.T
-	l    net.Listener
-	to   string
-	mute atomic.Bool
+	t      *testing.T
+	l      net.Listener
+	target string
+	muted  atomic.Bool
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -154,7 +156,7 @@ func newProxy(t *testing.T, to string) *proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &proxy{t: t, l: l, to: to}
+	p := &proxy{t: t, l: l, target: to}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -184,7 +186,7 @@ func newProxy(t *testing.T, to string) *proxy {
 
 func (p *proxy) addr() string { return p.l.Addr().String() }
 
-func (p *proxy) forward(to io.Writer, from io.Reader, answers bool) {
+func (p *proxy) forward(to io.Writer, from io.Reader, fromServer bool) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
@@ -192,7 +194,7 @@ func (p *proxy) forward(to io.Writer, from io.Reader, answers bool) {
 			p.closeConn(to)
 			return
 		}
-		if answers && p.mute.Load() {
+		if fromServer && p.muted.Load() {
 			continue
 		}
 		if _, err := to.Write(buf[:n]); err != nil {
@@ -215,6 +217,6 @@ func (p *proxy) closeAll() {
 // heal unmutes the proxy and forces a reconnect, because the old connection has lost
 // bytes.
 func (p *proxy) heal() {
-	p.mute.Store(false)
+	p.muted.Store(false)
 	p.closeAll()
 }

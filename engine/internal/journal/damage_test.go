@@ -16,10 +16,10 @@ import (
 
 // openDamaged returns a journal in which each record that contains one of the
 // markers had a bit flipped while the server was stopped.
-func openDamaged(t *testing.T, records [][2]string, what ...string) journal.Journal {
+func openDamaged(t *testing.T, records [][2]string, markers ...string) journal.Journal {
 	t.Helper()
-	b := newBroker(t, journal.SyncAlways)
-	j := b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
+	b := newTestServer(t, journal.SyncAlways)
+	j := b.openJournal(t, b.connect(b.server.ClientURL()), generousTimeout)
 	if err := j.Own(t.Context(), []int{0, 1, 2}, []byte("owner")); err != nil {
 		t.Fatal(err)
 	}
@@ -31,13 +31,13 @@ func openDamaged(t *testing.T, records [][2]string, what ...string) journal.Jour
 		}
 	}
 	closeJournal(t, j)
-	b.damage(t, events.StreamLog, what...)
-	return b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
+	b.corruptMessages(t, events.StreamLog, markers...)
+	return b.openJournal(t, b.connect(b.server.ClientURL()), generousTimeout)
 }
 
 // corruptMessages stops the server, flips a bit in each message that contains one of
 // the given strings, and restarts the server.
-func (b *broker) damage(t *testing.T, stream string, what ...string) {
+func (b *testServer) corruptMessages(t *testing.T, stream string, markers ...string) {
 	t.Helper()
 	b.stop()
 	files, err := filepath.Glob(filepath.Join(b.dir, "jetstream", "*", "streams", stream, "msgs", "*.blk"))
@@ -48,7 +48,7 @@ func (b *broker) damage(t *testing.T, stream string, what ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, w := range what {
+	for _, w := range markers {
 		at := bytes.Index(p, []byte(w))
 		if at < 0 {
 			t.Fatalf("%s does not hold %q", files[0], w)
@@ -136,16 +136,16 @@ func TestRead_EndsAtDamagedLastRecord(t *testing.T) {
 // An unreadable checkpoint is reported as present and can be replaced.
 func TestDamagedCheckpointIsReportedAndReplaced(t *testing.T) {
 	t.Parallel()
-	b := newBroker(t, journal.SyncAlways)
-	j := b.open(t, b.connect(b.server.ClientURL()), generousTimeout)
+	b := newTestServer(t, journal.SyncAlways)
+	j := b.openJournal(t, b.connect(b.server.ClientURL()), generousTimeout)
 	if err := j.Checkpoint(t.Context(), map[int][]byte{1: []byte("first"), 2: []byte("second"), 3: []byte("third")}); err != nil {
 		t.Fatal(err)
 	}
 	closeJournal(t, j)
-	b.damage(t, events.StreamCkpt, "second")
+	b.corruptMessages(t, events.StreamCkpt, "second")
 	for mended, want := range []string{"", "instead"} {
 		nc := b.connect(b.server.ClientURL())
-		j := b.open(t, nc, generousTimeout)
+		j := b.openJournal(t, nc, generousTimeout)
 		got, err := j.LoadCheckpoints(t.Context())
 		if err != nil || len(got) != 3 || string(got[1]) != "first" || got[2] == nil || string(got[2]) != want || string(got[3]) != "third" {
 			t.Errorf("the checkpoints are %v, %v; want %q as that of partition 2", got, err, want)

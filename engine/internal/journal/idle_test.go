@@ -16,16 +16,16 @@ func TestIdleReaderDetectsKilledServer(t *testing.T) {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
 	t.Parallel()
-	b := newBroker(t, journal.SyncLazy)
+	b := newTestServer(t, journal.SyncLazy)
 	p := newProxy(t, b.server.Addr().String())
-	l := b.open(t, b.connect("nats://"+p.addr()), time.Second)
-	own(t, l, 0)
+	l := b.openJournal(t, b.connect("nats://"+p.addr()), time.Second)
+	mustOwn(t, l, 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	got, over := make(chan journal.Entry, 100), make(chan error, 1)
 	go func() { over <- l.Tail(ctx, 1, func(e journal.Entry) error { got <- e; return nil }) }()
 	<-got
 	time.Sleep(9 * time.Second) // the fetch timeout grows while idle and has reached its maximum by then
-	p.mute.Store(true)          // a killed server sends nothing
+	p.muted.Store(true)         // a killed server sends nothing
 	b.stop()
 	b.start()
 	p.heal()

@@ -15,8 +15,8 @@ import (
 
 const relayStream = "RELAYED"
 
-func newRelayStream(t *testing.T, sync string, maxMsgs int64) (*broker, jetstream.JetStream) {
-	b := newBroker(t, sync)
+func newRelayStream(t *testing.T, sync string, maxMsgs int64) (*testServer, jetstream.JetStream) {
+	b := newTestServer(t, sync)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
 		Name: relayStream, Subjects: []string{"relayed.>"}, AllowAtomicPublish: true,
@@ -46,7 +46,7 @@ func closePublisher(t *testing.T, p journal.Publisher) {
 }
 
 // publishAndWait sends msgs in one call and returns the result passed to each Done.
-func publish(p journal.Publisher, msgs []journal.Message) (seqs []uint64, errs []error) {
+func publishAndWait(p journal.Publisher, msgs []journal.Message) (seqs []uint64, errs []error) {
 	seqs, errs = make([]uint64, len(msgs)), make([]error, len(msgs))
 	var wg sync.WaitGroup
 	wg.Add(len(msgs))
@@ -75,7 +75,7 @@ func TestPublisher_ReportsStoredSequences(t *testing.T) {
 						Data:    fmt.Append(nil, i),
 					}
 				}
-				seqs, errs := publish(newPublisher(t, js, sync), msgs)
+				seqs, errs := publishAndWait(newPublisher(t, js, sync), msgs)
 				if err := errors.Join(errs...); err != nil {
 					t.Fatal(err)
 				}
@@ -107,10 +107,10 @@ func TestPublisher_FullStream(t *testing.T) {
 	for i := range msgs {
 		msgs[i].Subject = "relayed.a"
 	}
-	if _, errs := publish(p, msgs); errors.Join(errs...) != nil {
+	if _, errs := publishAndWait(p, msgs); errors.Join(errs...) != nil {
 		t.Fatal(errs)
 	}
-	_, errs := publish(p, fortyMessages("relayed.b"))
+	_, errs := publishAndWait(p, fortyMessages("relayed.b"))
 	for _, err := range errs {
 		if !errors.Is(err, journal.ErrFull) {
 			t.Fatalf("error is %v, want %v", err, journal.ErrFull)
@@ -133,7 +133,7 @@ func TestPublisher_BadMessageDoesNotBlockOthers(t *testing.T) {
 	msgs := fortyMessages("relayed.a")
 	msgs[5].Data = make([]byte, 65<<10)
 	msgs[7].Header = map[string][]string{"Nats-Expected-Stream": {"ANOTHER"}} // only the server can detect this error
-	_, errs := publish(p, msgs)
+	_, errs := publishAndWait(p, msgs)
 	for i, err := range errs {
 		switch i {
 		case 5:
@@ -158,7 +158,7 @@ func TestPublisher_MissingStreamIsUnavailable(t *testing.T) {
 	if err := js.DeleteStream(t.Context(), relayStream); err != nil {
 		t.Fatal(err)
 	}
-	_, errs := publish(p, fortyMessages("relayed.a"))
+	_, errs := publishAndWait(p, fortyMessages("relayed.a"))
 	for _, err := range errs {
 		if !errors.Is(err, journal.ErrUnavailable) {
 			t.Fatalf("error is %v, want %v", err, journal.ErrUnavailable)
@@ -181,7 +181,7 @@ func TestPublisher_CloseFlushesQueue(t *testing.T) {
 	if got := s.CachedInfo().State.Msgs; got != 40 {
 		t.Fatalf("%d messages are stored, want 40", got)
 	}
-	_, errs := publish(p, fortyMessages("relayed.a"))
+	_, errs := publishAndWait(p, fortyMessages("relayed.a"))
 	if !errors.Is(errs[0], journal.ErrClosed) {
 		t.Fatalf("error is %v, want %v", errs[0], journal.ErrClosed)
 	}

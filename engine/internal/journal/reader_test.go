@@ -16,8 +16,8 @@ import (
 // hookedTransport runs a hook before a consumer is created.
 type hookedTransport struct {
 	journal.Transport
-	before func()
-	fetch  func(jetstream.Consumer, int) (jetstream.MessageBatch, error) // replaces Fetch on the next consumer; may be nil
+	beforeCreate func()
+	fetch        func(jetstream.Consumer, int) (jetstream.MessageBatch, error) // replaces Fetch on the next consumer; may be nil
 }
 
 func (m *hookedTransport) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
@@ -31,8 +31,8 @@ type hookedStream struct {
 }
 
 func (s *hookedStream) CreateConsumer(ctx context.Context, cfg jetstream.ConsumerConfig) (jetstream.Consumer, error) {
-	if before := s.m.before; before != nil {
-		s.m.before = nil
+	if before := s.m.beforeCreate; before != nil {
+		s.m.beforeCreate = nil
 		before()
 	}
 	cons, err := s.Stream.CreateConsumer(ctx, cfg)
@@ -55,18 +55,18 @@ func (p *hookedConsumer) Fetch(n int, _ ...jetstream.FetchOpt) (jetstream.Messag
 
 // openHookedLog returns a journal that owns partition 1 and uses a hookedTransport.
 func openHookedLog(t *testing.T) (*journal.Log, *hookedTransport) {
-	b := newBroker(t, journal.SyncLazy)
+	b := newTestServer(t, journal.SyncLazy)
 	m := &hookedTransport{Transport: journal.On(b.jetStream(b.connect(b.server.ClientURL())))}
 	l, err := journal.OpenOn(t.Context(), m, journal.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { closeJournal(t, l) })
-	own(t, l, 1)
+	mustOwn(t, l, 1)
 	return l, m
 }
 
-func store(t *testing.T, l *journal.Log, id string, data []byte) {
+func mustAppend(t *testing.T, l *journal.Log, id string, data []byte) {
 	stored := make(chan error, 1)
 	l.Append(1, "penstock.log.1.run."+id, data, func(_ uint64, err error) { stored <- err })
 	if err := <-stored; err != nil {
@@ -78,9 +78,9 @@ func store(t *testing.T, l *journal.Log, id string, data []byte) {
 // subjects, moves to the end of the list.
 func TestLastPerSubject_SubjectWrittenAsReadStarts(t *testing.T) {
 	l, m := openHookedLog(t)
-	store(t, l, "a", []byte("1"))
-	store(t, l, "b", []byte("1"))
-	m.before = func() { store(t, l, "a", []byte("2")) }
+	mustAppend(t, l, "a", []byte("1"))
+	mustAppend(t, l, "b", []byte("1"))
+	m.beforeCreate = func() { mustAppend(t, l, "a", []byte("2")) }
 	got := map[string]string{}
 	err := l.LastPerSubject(t.Context(), []string{"penstock.log.>"}, func(e journal.Entry) error {
 		got[e.Subject] = string(e.Data)
@@ -135,7 +135,7 @@ func TestRead_ManyAndLargeRecordsInOrder(t *testing.T) {
 func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 	t.Parallel()
 	// A fetch with a byte limit below the record size has the same effect.
-	passOver := func(c jetstream.Consumer) error {
+	skipRecord := func(c jetstream.Consumer) error {
 		b, err := c.FetchBytes(1, jetstream.FetchMaxWait(time.Second))
 		if err != nil {
 			return err
@@ -151,7 +151,7 @@ func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 			l, m := openHookedLog(t)
 			at := min(before, 1)
 			for i := range records {
-				store(t, l, fmt.Sprint("r", i), []byte("x"))
+				mustAppend(t, l, fmt.Sprint("r", i), []byte("x"))
 			}
 			fetches := 0
 			m.fetch = func(c jetstream.Consumer, n int) (jetstream.MessageBatch, error) {
@@ -159,7 +159,7 @@ func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 					return c.Fetch(before) // fewer than requested
 				}
 				if fetches == at+1 {
-					if err := passOver(c); err != nil {
+					if err := skipRecord(c); err != nil {
 						return nil, err
 					}
 				}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestEnsureStreams_Idempotent(t *testing.T) {
-	b := newBroker(t, journal.SyncLazy)
+	b := newTestServer(t, journal.SyncLazy)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	if err := journal.EnsureStreams(t.Context(), js, journal.Streams(1)...); err != nil {
 		t.Fatal(err)
@@ -17,7 +17,7 @@ func TestEnsureStreams_Idempotent(t *testing.T) {
 }
 
 func TestEnsureStreams_ListsEveryDifference(t *testing.T) {
-	b := newBroker(t, journal.SyncLazy)
+	b := newTestServer(t, journal.SyncLazy)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	s, err := js.Stream(t.Context(), events.StreamLog)
 	if err != nil {
@@ -43,9 +43,9 @@ func TestEnsureStreams_ListsEveryDifference(t *testing.T) {
 }
 
 func TestRecordsCannotBeDeleted(t *testing.T) {
-	b := newBroker(t, journal.SyncLazy)
+	b := newTestServer(t, journal.SyncLazy)
 	nc := b.connect(b.server.ClientURL())
-	j := b.open(t, nc, generousTimeout)
+	j := b.openJournal(t, nc, generousTimeout)
 	if err := j.Own(t.Context(), []int{1}, []byte("me")); err != nil {
 		t.Fatal(err)
 	}
@@ -58,8 +58,8 @@ func TestRecordsCannotBeDeleted(t *testing.T) {
 	}
 }
 
-func TestOpenNeedsTheStreams(t *testing.T) {
-	b := newBroker(t, journal.SyncLazy)
+func TestOpen_RequiresStreams(t *testing.T) {
+	b := newTestServer(t, journal.SyncLazy)
 	js := b.jetStream(b.connect(b.server.ClientURL()))
 	if err := js.DeleteStream(t.Context(), events.StreamLog); err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const kept = `
+const blockedDefinitions = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asks}
@@ -52,26 +52,26 @@ spec: {runs: repeatable, outputs: {n: int}}
 // aggregates, the next owner wakes them.
 func TestTakeoverWakesRunsUnblockedByNewDefinitions(t *testing.T) {
 	m, c := memory.New(), &flakyCatalogs{}
-	c.old.Store(compile(t, kept))
-	c.now.Store(c.old.Load())
-	f := startOn(t, m.Open(), c, nil)
-	f.begin(t, "r1", "asks")
-	f.begin(t, "r2", "enters")
-	f.out.until(t, "the run stands at the environment", func() bool {
+	c.pinned.Store(compile(t, blockedDefinitions))
+	c.current.Store(c.pinned.Load())
+	f := startOwnerOn(t, m.Open(), c, nil)
+	f.startRun(t, "r1", "asks")
+	f.startRun(t, "r2", "enters")
+	f.out.waitFor(t, "the run stands at the environment", func() bool {
 		state, _, err := f.State(t.Context(), record.Environment, "frozen")
 		e, _ := state.(*env.Environment)
 		return err == nil && e != nil && e.Waited()
 	})
-	if s := f.run(t, "r1"); s.Status() != run.StatusWaiting {
+	if s := f.runState(t, "r1"); s.Status() != run.StatusWaiting {
 		t.Fatalf("r1 is %s", s.Status())
 	}
 	f.Close(t.Context())
 
-	c.now.Store(compile(t, strings.NewReplacer(`artifact.digest == "x"`, "true", "2099-01-01", "2021-01-01").Replace(kept)))
-	f = startOn(t, m.Open(), c, nil)
-	f.untilDone(t, "r1", events.Succeeded)
-	task := f.task(t, "r2", 1)
-	f.take(t, task, "w")
-	f.finish(t, task, "w")
-	f.untilDone(t, "r2", events.Succeeded)
+	c.current.Store(compile(t, strings.NewReplacer(`artifact.digest == "x"`, "true", "2099-01-01", "2021-01-01").Replace(blockedDefinitions)))
+	f = startOwnerOn(t, m.Open(), c, nil)
+	f.waitForOutcome(t, "r1", events.Succeeded)
+	task := f.waitForTask(t, "r2", 1)
+	f.startAttempt(t, task, "w")
+	f.finishAttempt(t, task, "w")
+	f.waitForOutcome(t, "r2", events.Succeeded)
 }

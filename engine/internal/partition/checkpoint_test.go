@@ -16,7 +16,7 @@ import (
 )
 
 // startInput returns the input that starts a run of the workflow "job".
-func startOf(id string) record.Input {
+func startInput(id string) record.Input {
 	return record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true, Start: &record.Start{Run: id, Workflow: "job"}}
 }
 
@@ -44,26 +44,26 @@ func (n *node) wantStopped(t *testing.T, id, why string) {
 }
 
 // handOver releases all partitions and lets a new engine take them.
-func (g *group) handOver(from *node, name string) *node {
+func (g *engineGroup) handOver(from *node, name string) *node {
 	g.t.Helper()
-	if err := from.Release(g.t.Context(), all()); err != nil {
+	if err := from.Release(g.t.Context(), allPartitions()); err != nil {
 		g.t.Fatal(err)
 	}
-	return g.join(name)
+	return g.addEngine(name)
 }
 
 func TestLostTailStopsOnlyItsPartition(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-	a.Do(t.Context(), record.Run, "r2", startOf("r2"))
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
+	a.Do(t.Context(), record.Run, "r2", startInput("r2"))
 	b := g.handOver(a, "b")
 	m.LoseTail(1)
-	b.take(t, all()...)
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r2", "the newest records were lost")
-	if x := b.Do(t.Context(), record.Run, "r1", startOf("r1")); x.Status != events.StatusAlready {
+	if x := b.Do(t.Context(), record.Run, "r1", startInput("r1")); x.Status != events.StatusAlready {
 		t.Errorf("another partition: %+v", x)
 	}
 }
@@ -81,10 +81,10 @@ func TestExpiredRecordIsNotALoss(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			g := newGroup(t, m)
-			a := g.join("a")
-			a.take(t, all()...)
-			g.job("r1")
+			g := newEngineGroup(t, m)
+			a := g.addEngine("a")
+			a.mustTake(t, allPartitions()...)
+			g.completeJobRun("r1")
 			vp := events.Partition(record.Run, "r1")
 			newest := a.Newest(vp)
 			g.ended = func(_ context.Context, asked map[int]uint64) (map[int]string, error) {
@@ -95,7 +95,7 @@ func TestExpiredRecordIsNotALoss(t *testing.T) {
 			}
 			b := g.handOver(a, "b")
 			m.LoseTail(1)
-			b.take(t, all()...)
+			b.mustTake(t, allPartitions()...)
 			if !c.good {
 				b.wantStopped(t, "r1", "the newest records were lost")
 				return
@@ -105,7 +105,7 @@ func TestExpiredRecordIsNotALoss(t *testing.T) {
 			}
 			g.ended = nil // the checkpoint was replaced, so the audit log is no longer needed
 			third := g.handOver(b, "c")
-			third.take(t, all()...)
+			third.mustTake(t, allPartitions()...)
 			if stopped := third.Stopped(); len(stopped) != 0 {
 				t.Errorf("stopped at the next takeover: %v", stopped)
 			}
@@ -114,35 +114,35 @@ func TestExpiredRecordIsNotALoss(t *testing.T) {
 }
 
 func TestReusedSequenceStopsPartition(t *testing.T) {
-	for name, later := range map[string]func(g *group, n *node){
-		"by a record of the same run": func(g *group, n *node) { n.Do(g.t.Context(), record.Run, "r2", startOf("r2")) },
-		"by a record of another partition": func(g *group, n *node) {
-			n.Do(g.t.Context(), record.Run, "r3", startOf("r3"))
-			n.Do(g.t.Context(), record.Run, "r2", startOf("r2"))
+	for name, later := range map[string]func(g *engineGroup, n *node){
+		"by a record of the same run": func(g *engineGroup, n *node) { n.Do(g.t.Context(), record.Run, "r2", startInput("r2")) },
+		"by a record of another partition": func(g *engineGroup, n *node) {
+			n.Do(g.t.Context(), record.Run, "r3", startInput("r3"))
+			n.Do(g.t.Context(), record.Run, "r2", startInput("r2"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			g := newGroup(t, m)
-			a := g.join("a")
-			a.take(t, all()...)
-			a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-			a.Do(t.Context(), record.Run, "r2", startOf("r2"))
+			g := newEngineGroup(t, m)
+			a := g.addEngine("a")
+			a.mustTake(t, allPartitions()...)
+			a.Do(t.Context(), record.Run, "r1", startInput("r1"))
+			a.Do(t.Context(), record.Run, "r2", startInput("r2"))
 			b := g.handOver(a, "b")
 			m.LoseTail(1)
-			restore(t, m, func() { // an engine without checkpoints continues in the meantime
-				c := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "c", Beat: time.Second, BeatOut: time.Minute})
+			withoutCheckpoints(t, m, func() { // an engine without checkpoints continues in the meantime
+				c := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "c", Beat: time.Second, BeatOut: time.Minute})
 				later(g, &node{Owner: c.Owner})
 				c.Close(t.Context())
 			})
-			b.take(t, all()...)
+			b.mustTake(t, allPartitions()...)
 			b.wantStopped(t, "r2", "does not match the checkpoint")
 		})
 	}
 }
 
 // withoutCheckpoints runs f as if there were no checkpoints.
-func restore(t *testing.T, m *memory.Store, f func()) {
+func withoutCheckpoints(t *testing.T, m *memory.Store, f func()) {
 	t.Helper()
 	j := m.Open()
 	stored, err := j.LoadCheckpoints(t.Context())
@@ -181,11 +181,11 @@ func appendModified(t *testing.T, m *memory.Store, id string, change func(fields
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, m, id, p)
+	appendRaw(t, m, id, p)
 }
 
 // appendRaw stores bytes as a record of a run.
-func put(t *testing.T, m *memory.Store, id string, p []byte) {
+func appendRaw(t *testing.T, m *memory.Store, id string, p []byte) {
 	t.Helper()
 	j := m.Open()
 	vp := events.Partition(record.Run, id)
@@ -215,22 +215,22 @@ func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			g := newGroup(t, m)
-			a := g.join("a")
-			a.take(t, all()...)
-			a.Do(t.Context(), record.Run, "r1", startOf("r1"))
+			g := newEngineGroup(t, m)
+			a := g.addEngine("a")
+			a.mustTake(t, allPartitions()...)
+			a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 			appendModified(t, m, "r1", c.change)
-			b := g.join("b") // a was killed, so its checkpoint may be stale
-			b.take(t, all()...)
+			b := g.addEngine("b") // a was killed, so its checkpoint may be stale
+			b.mustTake(t, allPartitions()...)
 			b.wantStopped(t, "r1", c.why)
 		})
 	}
 	t.Run("that is no record at all", func(t *testing.T) {
 		m := memory.New()
-		g := newGroup(t, m)
-		put(t, m, "r1", []byte{0, 1, 2})
-		b := g.join("b")
-		b.take(t, all()...)
+		g := newEngineGroup(t, m)
+		appendRaw(t, m, "r1", []byte{0, 1, 2})
+		b := g.addEngine("b")
+		b.mustTake(t, allPartitions()...)
 		b.wantStopped(t, "r1", "record")
 	})
 }
@@ -241,8 +241,8 @@ func TestUnreadableCheckpointStopsPartition(t *testing.T) {
 	if err := m.Open().Checkpoint(t.Context(), map[int][]byte{vp: []byte("{")}); err != nil {
 		t.Fatal(err)
 	}
-	n := newGroup(t, m).join("a")
-	n.take(t, all()...)
+	n := newEngineGroup(t, m).addEngine("a")
+	n.mustTake(t, allPartitions()...)
 	n.wantStopped(t, "r1", "cannot parse the checkpoint")
 }
 
@@ -250,13 +250,13 @@ func TestUnreadableCheckpointStopsPartition(t *testing.T) {
 // checkpoint named it.
 func TestRecordOlderThanCachedStopsPartition(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-	a.Do(t.Context(), record.Run, "r1", record.Input{ID: "s", Kind: record.InAttemptStart, By: "worker:w", Attempt: &record.Attempt{Task: g.taskOf("r1"), Worker: "w"}})
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
+	a.Do(t.Context(), record.Run, "r1", record.Input{ID: "s", Kind: record.InAttemptStart, By: "worker:w", Attempt: &record.Attempt{Task: g.firstTaskID("r1"), Worker: "w"}})
 	m.LoseTail(1)
-	unknownOnce(m, "r1", memory.UnknownLost)
+	injectFaultOnce(m, "r1", memory.UnknownLost)
 	if x := a.Do(t.Context(), record.Run, "r1", record.Input{ID: "f", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}}); x.Final() {
 		t.Errorf("it is decided on what is not there: %+v", x)
 	}
@@ -264,12 +264,12 @@ func TestRecordOlderThanCachedStopsPartition(t *testing.T) {
 }
 
 // A partition restored from a backup stays stopped until an administrator confirms it.
-func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
+func TestRestoredPartitionIsStoppedUntilNewEpoch(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 	b := g.handOver(a, "b")
 	vp := events.Partition(record.Run, "r1")
 	own := m.Open()
@@ -279,7 +279,7 @@ func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 	if err := own.Checkpoint(t.Context(), map[int][]byte{vp: []byte(`{"stop":"restored from a backup"}`)}); err != nil {
 		t.Fatal(err)
 	}
-	b.take(t, all()...)
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r1", "restored from a backup")
 	meanwhile := func(partition.Epoch) error { // it stays stopped until the epoch has started
 		if b.Stopped()[vp] == nil {
@@ -303,18 +303,18 @@ func TestARestoredPartitionIsStoppedUntilANewEpoch(t *testing.T) {
 // partition resumes automatically; one that was stopped for a loss does not.
 func TestPartitionStoppedForReplayMismatchResumes(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
-	a.Do(t.Context(), record.Run, "r2", startOf("r2"))
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
+	a.Do(t.Context(), record.Run, "r2", startInput("r2"))
 	differs, lost := events.Partition(record.Run, "r1"), events.Partition(record.Run, "r2")
 	a.Stop(differs, errors.New("run r1: record 1: decided again, its state differ: stored …ship.yaml…, again …release.yaml…"))
 	a.Stop(lost, errors.New("run r2: the audit log has version 2, the newest in the store is 1: records were lost"))
 	b := g.handOver(a, "b")
-	b.take(t, all()...)
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r2", "records were lost")
-	if x := b.Do(t.Context(), record.Run, "r1", cancelOf()); x.Status != events.StatusApplied {
+	if x := b.Do(t.Context(), record.Run, "r1", cancelInput()); x.Status != events.StatusApplied {
 		t.Errorf("a command for the other: %+v", x)
 	}
 }

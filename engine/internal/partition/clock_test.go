@@ -13,18 +13,20 @@ type fakeClocks struct {
 	mu           sync.Mutex
 	wall         time.Time
 	mono, asleep time.Duration
-	told         []string
+	notices      []string
 }
 
-func newTimes() *fakeClocks { return &fakeClocks{wall: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)} }
+func newFakeClocks() *fakeClocks {
+	return &fakeClocks{wall: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
+}
 
 // advance moves all clocks forward, stepWall moves only the wall clock, and suspend
 // simulates a system suspend.
-func (x *fakeClocks) pass(d time.Duration)    { x.change(d, d, 0) }
-func (x *fakeClocks) step(d time.Duration)    { x.change(d, 0, 0) }
-func (x *fakeClocks) suspend(d time.Duration) { x.change(d, 0, d) }
+func (x *fakeClocks) advance(d time.Duration)  { x.shiftClocks(d, d, 0) }
+func (x *fakeClocks) stepWall(d time.Duration) { x.shiftClocks(d, 0, 0) }
+func (x *fakeClocks) suspend(d time.Duration)  { x.shiftClocks(d, 0, d) }
 
-func (x *fakeClocks) change(wall, mono, asleep time.Duration) {
+func (x *fakeClocks) shiftClocks(wall, mono, asleep time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.wall, x.mono, x.asleep = x.wall.Add(wall), x.mono+mono, x.asleep+asleep
@@ -43,88 +45,88 @@ func (x *fakeClocks) options() Options {
 			Asleep: func() (d time.Duration) { get(func() { d = x.asleep }); return }}}
 }
 
-func (x *fakeClocks) tell(why string) {
+func (x *fakeClocks) recordNotice(why string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.told = append(x.told, why)
+	x.notices = append(x.notices, why)
 }
 
 // realTimeOptions returns options that use the real wall clock.
-func (x *fakeClocks) realTime() Options {
+func (x *fakeClocks) realTimeOptions() Options {
 	o, begin := x.options(), time.Now()
 	o.Clock.Wall, o.Clock.Mono = time.Now, func() time.Duration { return time.Since(begin) }
 	return o
 }
 
 // elapsedSince returns the logical time elapsed since begin.
-func after(c *clock, begin int64) time.Duration {
+func elapsedSince(c *clock, begin int64) time.Duration {
 	return time.Duration(c.now()-begin) * time.Millisecond
 }
 
 func TestClock_FollowsSmallAdjustments(t *testing.T) {
-	x := newTimes()
-	c := newClock(x.options(), x.tell)
+	x := newFakeClocks()
+	c := newClock(x.options(), x.recordNotice)
 	begin := c.now()
-	x.pass(time.Hour)
-	x.step(20 * time.Second)
-	if got := after(c, begin); got != time.Hour+20*time.Second || c.reason() != "" {
+	x.advance(time.Hour)
+	x.stepWall(20 * time.Second)
+	if got := elapsedSince(c, begin); got != time.Hour+20*time.Second || c.reason() != "" {
 		t.Errorf("after a small step forward: %v, %q", got, c.reason())
 	}
-	x.step(-20 * time.Second)
-	if got := after(c, begin); got != time.Hour+20*time.Second {
+	x.stepWall(-20 * time.Second)
+	if got := elapsedSince(c, begin); got != time.Hour+20*time.Second {
 		t.Errorf("it runs backwards, to %v", got)
 	}
-	x.pass(30 * time.Second)
-	if got := after(c, begin); got != time.Hour+30*time.Second || c.reason() != "" {
+	x.advance(30 * time.Second)
+	if got := elapsedSince(c, begin); got != time.Hour+30*time.Second || c.reason() != "" {
 		t.Errorf("after the wall clock has caught up: %v, %q", got, c.reason())
 	}
-	if len(x.told) > 0 {
-		t.Errorf("told %q", x.told)
+	if len(x.notices) > 0 {
+		t.Errorf("told %q", x.notices)
 	}
 }
 
 func TestClock_StepHoldsTimersUntilCorrected(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
-		x := newTimes()
-		c := newClock(x.options(), x.tell)
+		x := newFakeClocks()
+		c := newClock(x.options(), x.recordNotice)
 		begin := c.now()
-		x.step(by)
-		x.pass(time.Minute)
-		if got := after(c, begin); got != time.Minute {
+		x.stepWall(by)
+		x.advance(time.Minute)
+		if got := elapsedSince(c, begin); got != time.Minute {
 			t.Errorf("%v: time goes on by what has passed: %v", by, got)
 		}
 		if why := c.reason(); !strings.Contains(why, "jumped by "+by.String()) {
 			t.Errorf("%v: %q", by, why)
 		}
-		x.pass(10 * time.Hour)
+		x.advance(10 * time.Hour)
 		if c.reason() == "" {
 			t.Errorf("%v: a step that stays is believed", by)
 		}
-		x.step(-by)
-		if got := after(c, begin); got != 10*time.Hour+time.Minute || c.reason() != "" {
+		x.stepWall(-by)
+		if got := elapsedSince(c, begin); got != 10*time.Hour+time.Minute || c.reason() != "" {
 			t.Errorf("%v: after it was set right: %v, %q", by, got, c.reason())
 		}
-		if len(x.told) != 2 || x.told[0] == "" || x.told[1] != "" {
-			t.Errorf("%v: told %q", by, x.told)
+		if len(x.notices) != 2 || x.notices[0] == "" || x.notices[1] != "" {
+			t.Errorf("%v: told %q", by, x.notices)
 		}
 	}
 }
 
 func TestClock_AcceptedStepIsTrusted(t *testing.T) {
-	x := newTimes()
-	c := newClock(x.options(), x.tell)
+	x := newFakeClocks()
+	c := newClock(x.options(), x.recordNotice)
 	begin := c.now()
-	x.step(2 * time.Hour)
+	x.stepWall(2 * time.Hour)
 	c.now()
 	c.accept()
-	if got := after(c, begin); got != 2*time.Hour || c.reason() != "" {
+	if got := elapsedSince(c, begin); got != 2*time.Hour || c.reason() != "" {
 		t.Errorf("forward: %v, %q", got, c.reason())
 	}
-	x.step(-3 * time.Hour)
+	x.stepWall(-3 * time.Hour)
 	c.now()
 	c.accept()
-	x.pass(time.Minute)
-	if got := after(c, begin); got != 2*time.Hour+time.Minute || c.reason() != "" {
+	x.advance(time.Minute)
+	if got := elapsedSince(c, begin); got != 2*time.Hour+time.Minute || c.reason() != "" {
 		t.Errorf("back: %v, %q; it goes on from where it is", got, c.reason())
 	}
 }
@@ -133,89 +135,89 @@ func TestClock_AcceptedStepIsTrusted(t *testing.T) {
 // the local clock agrees.
 func TestClock_SkewFromServerIsNotTrusted(t *testing.T) {
 	for _, by := range []time.Duration{72 * time.Hour, -72 * time.Hour} {
-		x := newTimes()
+		x := newFakeClocks()
 		right := x.wall.UnixMilli()
-		x.step(by)
+		x.stepWall(by)
 		o := x.options()
 		o.Clock.Skew = -by
-		c := newClock(o, x.tell)
-		x.pass(time.Minute)
-		if got := after(c, right); got != time.Minute || c.wallTime() != right+60_000 {
+		c := newClock(o, x.recordNotice)
+		x.advance(time.Minute)
+		if got := elapsedSince(c, right); got != time.Minute || c.wallTime() != right+60_000 {
 			t.Errorf("%v: time is %v, and %v on the wall", by, got, time.Duration(c.wallTime()-right)*time.Millisecond)
 		}
 		if why := c.reason(); !strings.Contains(why, "72h0m0s "+map[bool]string{true: "ahead of", false: "behind"}[by > 0]) || !strings.Contains(why, "NATS server") {
 			t.Errorf("%v: %q", by, why)
 		}
-		x.step(-by)
-		if got := after(c, right); got != time.Minute || c.reason() != "" {
+		x.stepWall(-by)
+		if got := elapsedSince(c, right); got != time.Minute || c.reason() != "" {
 			t.Errorf("%v: after it was set right: %v, %q", by, got, c.reason())
 		}
 	}
-	x := newTimes()
+	x := newFakeClocks()
 	o := x.options()
 	o.Clock.Skew = 10 * time.Second
-	if why := newClock(o, x.tell).reason(); why != "" {
+	if why := newClock(o, x.recordNotice).reason(); why != "" {
 		t.Errorf("a little difference: %q", why)
 	}
 }
 
 // Calendars use the wall clock even when logical time stays ahead of it.
 func TestClock_WallTimeMovesBackAfterCorrection(t *testing.T) {
-	x := newTimes()
-	x.step(480 * time.Hour) // wrong before NTP syncs, and undetected
-	c := newClock(x.options(), x.tell)
+	x := newFakeClocks()
+	x.stepWall(480 * time.Hour) // wrong before NTP syncs, and undetected
+	c := newClock(x.options(), x.recordNotice)
 	c.now()
-	x.step(-480 * time.Hour)
+	x.stepWall(-480 * time.Hour)
 	if got := c.wallTime(); got != x.wall.UnixMilli() || c.reason() == "" {
 		t.Errorf("after it was set right: %v, %q", time.UnixMilli(got).UTC(), c.reason())
 	}
 	c.accept()
-	x.pass(time.Hour)
+	x.advance(time.Hour)
 	if got, logical := c.wallTime(), c.now(); got != x.wall.UnixMilli() || logical-got != (480*time.Hour).Milliseconds() {
 		t.Errorf("after it was accepted: %v on the wall, %v ahead", time.UnixMilli(got).UTC(), time.Duration(logical-got)*time.Millisecond)
 	}
-	x.step(2 * time.Hour) // a forward jump does not open a window either
+	x.stepWall(2 * time.Hour) // a forward jump does not open a window either
 	if got := c.wallTime(); got != x.wall.Add(-2*time.Hour).UnixMilli() {
 		t.Errorf("after a step ahead: %v", time.UnixMilli(got).UTC())
 	}
 }
 
-func TestAfterASuspendTimersWaitAMinute(t *testing.T) {
-	x := newTimes()
-	c := newClock(x.options(), x.tell)
+func TestClock_HoldsTimersForOneMinuteAfterSuspend(t *testing.T) {
+	x := newFakeClocks()
+	c := newClock(x.options(), x.recordNotice)
 	begin := c.now()
-	x.pass(time.Hour)
+	x.advance(time.Hour)
 	c.tick()
 	x.suspend(8 * time.Hour)
 	c.tick()
 	if why := c.reason(); !strings.Contains(why, "suspended for 8h") {
 		t.Errorf("held: %q", why)
 	}
-	x.pass(59 * time.Second)
-	if got := after(c, begin); got != time.Hour+59*time.Second || c.reason() == "" {
+	x.advance(59 * time.Second)
+	if got := elapsedSince(c, begin); got != time.Hour+59*time.Second || c.reason() == "" {
 		t.Errorf("before the minute is over: %v, %q", got, c.reason())
 	}
-	x.pass(time.Second)
-	if got := after(c, begin); got != 9*time.Hour+time.Minute || c.reason() != "" {
+	x.advance(time.Second)
+	if got := elapsedSince(c, begin); got != 9*time.Hour+time.Minute || c.reason() != "" {
 		t.Errorf("after it: %v, %q", got, c.reason())
 	}
 	// An earlier suspend does not explain a later step.
-	x.step(8 * time.Hour)
+	x.stepWall(8 * time.Hour)
 	c.now()
-	x.pass(time.Hour)
+	x.advance(time.Hour)
 	if c.reason() == "" {
 		t.Error("a step is taken for a suspend")
 	}
 }
 
 func TestClock_SecondStepIsDetected(t *testing.T) {
-	x := newTimes()
-	c := newClock(x.options(), x.tell)
+	x := newFakeClocks()
+	c := newClock(x.options(), x.recordNotice)
 	x.suspend(time.Hour)
 	c.now()
-	x.step(time.Hour)
+	x.stepWall(time.Hour)
 	c.now()
-	x.pass(time.Hour)
+	x.advance(time.Hour)
 	if why := c.reason(); !strings.Contains(why, "jumped by 2h") {
 		t.Errorf("held: %q", why)
 	}
@@ -229,13 +231,13 @@ func TestSuspendedReadsSystemClocks(t *testing.T) {
 
 // A due deadline does not fire while timers are held.
 func TestDeadlines_DoNotFireWhileHeld(t *testing.T) {
-	x := newTimes()
-	c := newClock(x.options(), x.tell)
+	x := newFakeClocks()
+	c := newClock(x.options(), x.recordNotice)
 	d := newDeadlines()
 	due := c.now() + 1
 	d.set(key{"run", "r"}, due)
-	x.step(time.Hour)
-	x.pass(time.Minute)
+	x.stepWall(time.Hour)
+	x.advance(time.Minute)
 	fired := make(chan int64, 1)
 	go func() {
 		_, at, _ := d.wait(t.Context(), c)

@@ -21,7 +21,7 @@ func earliest(m map[key]int64) int64 {
 	return at
 }
 
-func TestTheEarliestDeadlineComesFirst(t *testing.T) {
+func TestDeadlines_EarliestFirst(t *testing.T) {
 	aggregate := rapid.Custom(func(t *rapid.T) key {
 		n := rapid.IntRange(0, 30).Draw(t, "aggregate")
 		switch {
@@ -70,7 +70,7 @@ func TestTheEarliestDeadlineComesFirst(t *testing.T) {
 
 // Sets an earlier deadline while wait is sleeping until one an hour ahead.
 func TestDeadlines_EarlierDeadlineWakesWait(t *testing.T) {
-	c := newClock(newTimes().realTime(), func(string) {})
+	c := newClock(newFakeClocks().realTimeOptions(), func(string) {})
 	d := newDeadlines()
 	late, soon := key{record.Run, record.Derive("late")}, key{record.Run, record.Derive("soon")}
 	d.set(late, c.now()+time.Hour.Milliseconds())
@@ -90,8 +90,8 @@ func TestDeadlines_EarlierDeadlineWakesWait(t *testing.T) {
 	}
 }
 
-func TestADeadlineTakesLittleMemory(t *testing.T) {
-	const n, most = 200_000, 60
+func TestDeadlines_MemoryPerEntry(t *testing.T) {
+	const n, maxBytes = 200_000, 60
 	heap := func() int64 {
 		runtime.GC()
 		runtime.GC() // collect objects that finalizers kept alive
@@ -104,8 +104,8 @@ func TestADeadlineTakesLittleMemory(t *testing.T) {
 	for i := range n {
 		d.set(key{record.Run, record.Derive(i)}, int64(1+i*7919%n))
 	}
-	if each := (heap() - before) / n; each > most {
-		t.Errorf("a deadline takes %d bytes, at most %d are allowed", each, most)
+	if each := (heap() - before) / n; each > maxBytes {
+		t.Errorf("a deadline takes %d bytes, at most %d are allowed", each, maxBytes)
 	}
 	runtime.KeepAlive(d)
 }

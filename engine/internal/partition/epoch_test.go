@@ -12,19 +12,19 @@ import (
 )
 
 // cancelInput returns the input that cancels a run.
-func cancelOf() record.Input {
+func cancelInput() record.Input {
 	return record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}}
 }
 
 func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 	b := g.handOver(a, "b")
 	m.LoseTail(1)
-	b.take(t, all()...)
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r1", "the newest records were lost")
 	vp := events.Partition(record.Run, "r1")
 
@@ -41,11 +41,11 @@ func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 	if told.Partition != vp || told.Known.Last == 0 || told.Known.Hash == "" || told.Newest.Seq != 0 || !strings.Contains(told.Stopped, "lost") {
 		t.Errorf("told: %+v", told)
 	}
-	if x := b.Do(t.Context(), record.Run, "r1", startOf("r1")); x.Status != events.StatusApplied {
+	if x := b.Do(t.Context(), record.Run, "r1", startInput("r1")); x.Status != events.StatusApplied {
 		t.Errorf("the run that was lost is started again: %+v", x)
 	}
 	c := g.handOver(b, "c")
-	c.take(t, all()...)
+	c.mustTake(t, allPartitions()...)
 	if s := c.Stopped(); len(s) > 0 {
 		t.Errorf("the next engine stops %v", s)
 	}
@@ -56,34 +56,34 @@ func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 
 func TestNewEpoch_ConfirmedGapIsNotReportedAgain(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
-	a.Do(t.Context(), record.Run, "r1", startOf("r1"))
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
+	a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 	appendModified(t, m, "r1", func(f map[string]any) { f["v"] = 9 })
-	b := g.join("b")
-	b.take(t, all()...)
+	b := g.addEngine("b")
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r1", "version 9 does not follow the previous record, version 1")
 	if err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(partition.Epoch) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	c := g.join("c") // b is killed
-	c.take(t, all()...)
-	if x := c.Do(t.Context(), record.Run, "r1", cancelOf()); x.Status != events.StatusApplied || x.Record != 10 {
+	c := g.addEngine("c") // b is killed
+	c.mustTake(t, allPartitions()...)
+	if x := c.Do(t.Context(), record.Run, "r1", cancelInput()); x.Status != events.StatusApplied || x.Record != 10 {
 		t.Errorf("the run goes on: %+v; stopped: %v", x, c.Stopped())
 	}
 }
 
 func TestNewEpoch_ClosesUnreadableRunAndOthersContinue(t *testing.T) {
 	m := memory.New()
-	g := newGroup(t, m)
-	a := g.join("a")
-	a.take(t, all()...)
+	g := newEngineGroup(t, m)
+	a := g.addEngine("a")
+	a.mustTake(t, allPartitions()...)
 	neighbour := idInSamePartition("r1")
-	a.Do(t.Context(), record.Run, neighbour, startOf(neighbour))
-	put(t, m, "r1", []byte("{"))
-	b := g.join("b")
-	b.take(t, all()...)
+	a.Do(t.Context(), record.Run, neighbour, startInput(neighbour))
+	appendRaw(t, m, "r1", []byte("{"))
+	b := g.addEngine("b")
+	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r1", "record")
 	var told partition.Epoch
 	if err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(e partition.Epoch) error { told = e; return nil }); err != nil {
@@ -93,11 +93,11 @@ func TestNewEpoch_ClosesUnreadableRunAndOthersContinue(t *testing.T) {
 		t.Errorf("told: %+v", told)
 	}
 	c := g.handOver(b, "c")
-	c.take(t, all()...)
-	if x := c.Do(t.Context(), record.Run, neighbour, cancelOf()); x.Status != events.StatusApplied {
+	c.mustTake(t, allPartitions()...)
+	if x := c.Do(t.Context(), record.Run, neighbour, cancelInput()); x.Status != events.StatusApplied {
 		t.Errorf("its neighbour: %+v", x)
 	}
-	if x := c.Do(t.Context(), record.Run, "r1", cancelOf()); x.Status != events.StatusError || !strings.Contains(x.Reason, "is unreadable") {
+	if x := c.Do(t.Context(), record.Run, "r1", cancelInput()); x.Status != events.StatusError || !strings.Contains(x.Reason, "is unreadable") {
 		t.Errorf("the unreadable run: %+v", x)
 	}
 	if s := c.Stopped(); len(s) > 0 {
@@ -115,13 +115,13 @@ func TestNewEpoch_RejectsNewerFormat(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			g := newGroup(t, m)
-			a := g.join("a")
-			a.take(t, all()...)
-			a.Do(t.Context(), record.Run, "r1", startOf("r1"))
+			g := newEngineGroup(t, m)
+			a := g.addEngine("a")
+			a.mustTake(t, allPartitions()...)
+			a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 			appendModified(t, m, "r1", change)
-			b := g.join("b")
-			b.take(t, all()...)
+			b := g.addEngine("b")
+			b.mustTake(t, allPartitions()...)
 			err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(partition.Epoch) error {
 				t.Error("a loss is recorded")
 				return nil

@@ -7,7 +7,7 @@ import (
 )
 
 // VerifyOwnership runs the ownership check that follows a process pause.
-func (o *Owner) Reassure() { o.verifyOwnership() }
+func (o *Owner) VerifyOwnership() { o.verifyOwnership() }
 
 // Newest returns the newest record of a partition known to be stored.
 func (o *Owner) Newest(vp int) Mark { return o.parts[vp].Load().out.last() }

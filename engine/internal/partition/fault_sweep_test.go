@@ -34,7 +34,7 @@ func TestSurvivesFaultAtEveryWrite(t *testing.T) {
 					}
 					return memory.None
 				})
-				scenario(t, m, m.Open(), fmt.Sprintf("%s, write %d", name, n))
+				runHandoverScenario(t, m, m.Open(), fmt.Sprintf("%s, write %d", name, n))
 				if count.Load() < n {
 					if n < 4 {
 						t.Fatalf("only %d writes were met", n)
@@ -51,7 +51,7 @@ func TestSurvivesFaultAtEveryRead(t *testing.T) {
 	for n := int64(1); ; n++ {
 		var count atomic.Int64
 		m := memory.New()
-		scenario(t, m, &failing{m.Open(), func() error {
+		runHandoverScenario(t, m, &failingReadJournal{m.Open(), func() error {
 			if count.Add(1) == n {
 				return errors.New("no answer")
 			}
@@ -67,27 +67,27 @@ func TestSurvivesFaultAtEveryRead(t *testing.T) {
 }
 
 // failingReadJournal is a journal whose reads can fail.
-type failing struct {
+type failingReadJournal struct {
 	journal.Journal
-	fails func() error
+	injectError func() error
 }
 
-func (f *failing) Last(ctx context.Context, subject string) (journal.Entry, error) {
-	if err := f.fails(); err != nil {
+func (f *failingReadJournal) Last(ctx context.Context, subject string) (journal.Entry, error) {
+	if err := f.injectError(); err != nil {
 		return journal.Entry{}, err
 	}
 	return f.Journal.Last(ctx, subject)
 }
 
-func (f *failing) LastPerSubject(ctx context.Context, filters []string, fn func(journal.Entry) error) error {
-	if err := f.fails(); err != nil {
+func (f *failingReadJournal) LastPerSubject(ctx context.Context, filters []string, fn func(journal.Entry) error) error {
+	if err := f.injectError(); err != nil {
 		return err
 	}
 	return f.Journal.LastPerSubject(ctx, filters, fn)
 }
 
-func (f *failing) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
-	if err := f.fails(); err != nil {
+func (f *failingReadJournal) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
+	if err := f.injectError(); err != nil {
 		return nil, err
 	}
 	return f.Journal.LoadCheckpoints(ctx)
@@ -95,10 +95,10 @@ func (f *failing) LoadCheckpoints(ctx context.Context) (map[int][]byte, error) {
 
 // runHandoverScenario takes a partition, starts a run, releases the partition, takes
 // it again and finishes the run, retrying commands until their response is final.
-func scenario(t *testing.T, m *memory.Store, j journal.Journal, what string) {
+func runHandoverScenario(t *testing.T, m *memory.Store, j journal.Journal, what string) {
 	t.Helper()
-	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
-	f.Owner = partition.New(partition.Options{Journal: j, Catalogs: catalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signing, Instance: "e", Beat: time.Second, BeatOut: time.Minute})
+	f := &fixture{out: &recordingPublisher{publishedSignal: make(chan struct{}, 1)}}
+	f.Owner = partition.New(partition.Options{Journal: j, Catalogs: staticCatalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signingKey, Instance: "e", Beat: time.Second, BeatOut: time.Minute})
 	defer f.Close(context.Background())
 	vp := events.Partition(record.Run, "r1")
 	take := func() {
@@ -119,19 +119,19 @@ func scenario(t *testing.T, m *memory.Store, j journal.Journal, what string) {
 		}
 	}
 	take()
-	final(func() events.Answer { return f.begin(t, "r1", "job") })
+	final(func() events.Answer { return f.startRun(t, "r1", "job") })
 	if err := f.Release(t.Context(), []int{vp}); err != nil {
 		t.Errorf("%s: %v", what, err)
 	}
 	m.DeliverLate()
 	take()
-	task := f.task(t, "r1", 1)
-	final(func() events.Answer { return f.take(t, task, "w") })
+	task := f.waitForTask(t, "r1", 1)
+	final(func() events.Answer { return f.startAttempt(t, task, "w") })
 	m.DeliverLate()
-	final(func() events.Answer { return f.finish(t, task, "w") })
+	final(func() events.Answer { return f.finishAttempt(t, task, "w") })
 	m.DeliverLate()
 	if s := f.Stopped(); len(s) > 0 {
 		t.Errorf("%s: stopped %v", what, s)
 	}
-	verify(t, m, "r1", 3)
+	verifyChain(t, m, "r1", 3)
 }

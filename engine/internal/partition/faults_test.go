@@ -22,27 +22,27 @@ import (
 // hookedJournal is a journal whose calls a test can intercept.
 type hookedJournal struct {
 	journal.Journal
-	own  func(vps []int) // also called before ownership is renewed
-	last func(subject string) error
+	onOwn  func(vps []int) // also called before ownership is renewed
+	onLast func(subject string) error
 }
 
 func (w *hookedJournal) Own(ctx context.Context, vps []int, who []byte) error {
-	if w.own != nil {
-		w.own(vps)
+	if w.onOwn != nil {
+		w.onOwn(vps)
 	}
 	return w.Journal.Own(ctx, vps, who)
 }
 
 func (w *hookedJournal) Renew(ctx context.Context, vp int, expect uint64, who []byte) error {
-	if w.own != nil {
-		w.own([]int{vp})
+	if w.onOwn != nil {
+		w.onOwn([]int{vp})
 	}
 	return w.Journal.Renew(ctx, vp, expect, who)
 }
 
 func (w *hookedJournal) Last(ctx context.Context, subject string) (journal.Entry, error) {
-	if w.last != nil {
-		if err := w.last(subject); err != nil {
+	if w.onLast != nil {
+		if err := w.onLast(subject); err != nil {
 			return journal.Entry{}, err
 		}
 	}
@@ -51,19 +51,19 @@ func (w *hookedJournal) Last(ctx context.Context, subject string) (journal.Entry
 
 // flakyCatalogs is a definition store whose lookups by digest can fail.
 type flakyCatalogs struct {
-	old, now atomic.Pointer[workflows.Catalog]
-	fails    atomic.Bool
+	pinned, current atomic.Pointer[workflows.Catalog]
+	failLookups     atomic.Bool
 }
 
-func (c *flakyCatalogs) Current() *workflows.Catalog { return c.now.Load() }
+func (c *flakyCatalogs) Current() *workflows.Catalog { return c.current.Load() }
 func (c *flakyCatalogs) ByDigest(string) (*workflows.Catalog, error) {
-	if c.fails.Load() {
+	if c.failLookups.Load() {
 		return nil, errors.New("the store does not answer")
 	}
-	return c.old.Load(), nil
+	return c.pinned.Load(), nil
 }
 
-const another = `
+const extraEnvironmentYAML = `
 ---
 apiVersion: penstock/v1
 kind: Environment
@@ -80,16 +80,16 @@ func compile(t testing.TB, text string) *workflows.Catalog {
 	return set.Catalog()
 }
 
-func newUnreliable(t *testing.T) *flakyCatalogs {
+func newFlakyCatalogs(t *testing.T) *flakyCatalogs {
 	c := &flakyCatalogs{}
-	c.old.Store(compile(t, definitions))
-	c.now.Store(c.old.Load())
+	c.pinned.Store(compile(t, definitions))
+	c.current.Store(c.pinned.Load())
 	return c
 }
 
-func startOn(t *testing.T, j journal.Journal, c partition.Catalogs, wall func() time.Time) *fixture {
+func startOwnerOn(t *testing.T, j journal.Journal, c partition.Catalogs, wall func() time.Time) *fixture {
 	t.Helper()
-	return startWith(t, partition.Options{Journal: j, Catalogs: c, Instance: "e", Beat: time.Second, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}})
+	return startOwnerWith(t, partition.Options{Journal: j, Catalogs: c, Instance: "e", Beat: time.Second, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}})
 }
 
 // idInSamePartition returns another run ID in the same partition as id.
@@ -102,7 +102,7 @@ func idInSamePartition(id string) string {
 }
 
 // injectFaultOnce injects a fault into the next write of a run's record.
-func unknownOnce(m *memory.Store, id string, fault memory.Fault) {
+func injectFaultOnce(m *memory.Store, id string, fault memory.Fault) {
 	var once atomic.Bool
 	m.Inject(func(subject string, _ []byte) memory.Fault {
 		if subject == events.LogSubject(record.Run, id) && once.CompareAndSwap(false, true) {
@@ -115,20 +115,20 @@ func unknownOnce(m *memory.Store, id string, fault memory.Fault) {
 func TestLostAckDoesNotAffectOtherRuns(t *testing.T) {
 	m := memory.New()
 	w := &hookedJournal{Journal: m.Open()}
-	f := startOn(t, w, catalogs{compile(t, definitions)}, nil)
+	f := startOwnerOn(t, w, staticCatalogs{compile(t, definitions)}, nil)
 	other := make(chan events.Answer, 1)
 	appended := make(chan struct{})
 	var once atomic.Bool
-	w.own = func(vps []int) {
+	w.onOwn = func(vps []int) {
 		if !once.CompareAndSwap(false, true) {
 			return
 		}
 		w.Disown(vps) // Own does this first, so the fence rejects the other run's record
-		go func() { other <- f.begin(t, idInSamePartition("r1"), "job") }()
+		go func() { other <- f.startRun(t, idInSamePartition("r1"), "job") }()
 		close(appended)
 	}
-	unknownOnce(m, "r1", memory.UnknownStored)
-	if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied {
+	injectFaultOnce(m, "r1", memory.UnknownStored)
+	if a := f.startRun(t, "r1", "job"); a.Status != events.StatusApplied {
 		t.Errorf("the run whose answer was lost: %+v", a)
 	}
 	<-appended
@@ -141,52 +141,52 @@ func TestLostAckBlocksDecisionsUntilResolved(t *testing.T) {
 	t.Parallel()
 	m := memory.New()
 	w := &hookedJournal{Journal: m.Open()}
-	f := startOn(t, w, catalogs{compile(t, definitions)}, nil)
-	f.begin(t, "r1", "job")
-	task := f.task(t, "r1", 1)
+	f := startOwnerOn(t, w, staticCatalogs{compile(t, definitions)}, nil)
+	f.startRun(t, "r1", "job")
+	task := f.waitForTask(t, "r1", 1)
 	var fails atomic.Int64
-	w.last = func(string) error {
+	w.onLast = func(string) error {
 		if fails.Add(1) <= 3 {
 			return errors.New("no answer")
 		}
 		return nil
 	}
-	unknownOnce(m, "r1", memory.UnknownStored)
-	if a := f.take(t, task, "A"); a.Status != events.StatusApplied {
+	injectFaultOnce(m, "r1", memory.UnknownStored)
+	if a := f.startAttempt(t, task, "A"); a.Status != events.StatusApplied {
 		t.Errorf("first worker: %+v", a)
 	}
-	if b := f.take(t, task, "B"); b.Status != events.StatusRefused {
+	if b := f.startAttempt(t, task, "B"); b.Status != events.StatusRefused {
 		t.Errorf("second worker: %+v", b)
 	}
-	verify(t, m, "r1", 2)
+	verifyChain(t, m, "r1", 2)
 }
 
 // A record rejected under a current fence may still be stored, because the rejecting
 // server is not the leader. It must be looked up, not decided again.
 func TestRecordRejectedUnderCurrentFenceIsLookedUp(t *testing.T) {
 	m := memory.New()
-	f := startOn(t, m.Open(), catalogs{compile(t, definitions)}, nil)
-	unknownOnce(m, "r1", memory.FencedStored)
-	if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied {
+	f := startOwnerOn(t, m.Open(), staticCatalogs{compile(t, definitions)}, nil)
+	injectFaultOnce(m, "r1", memory.FencedStored)
+	if a := f.startRun(t, "r1", "job"); a.Status != events.StatusApplied {
 		t.Errorf("the start: %+v", a)
 	}
-	verify(t, m, "r1", 1)
-	unknownOnce(m, "r1", memory.FencedStored)
-	if a := f.take(t, f.task(t, "r1", 1), "A"); a.Status != events.StatusApplied {
+	verifyChain(t, m, "r1", 1)
+	injectFaultOnce(m, "r1", memory.FencedStored)
+	if a := f.startAttempt(t, f.waitForTask(t, "r1", 1), "A"); a.Status != events.StatusApplied {
 		t.Errorf("the worker: %+v", a)
 	}
-	verify(t, m, "r1", 2)
+	verifyChain(t, m, "r1", 2)
 }
 
-func TestADeadlineIsNotLostWhileDefinitionsCannotBeRead(t *testing.T) {
+func TestDeadlineSurvivesUnreadableDefinitions(t *testing.T) {
 	t.Parallel()
-	c := newUnreliable(t)
-	f := startOn(t, memory.New().Open(), c, nil)
-	f.begin(t, "s1", "sleeper")
-	c.now.Store(compile(t, definitions+another))
-	c.fails.Store(true)
-	time.AfterFunc(1500*time.Millisecond, func() { c.fails.Store(false) })
-	f.untilDone(t, "s1", events.Succeeded)
+	c := newFlakyCatalogs(t)
+	f := startOwnerOn(t, memory.New().Open(), c, nil)
+	f.startRun(t, "s1", "sleeper")
+	c.current.Store(compile(t, definitions+extraEnvironmentYAML))
+	c.failLookups.Store(true)
+	time.AfterFunc(1500*time.Millisecond, func() { c.failLookups.Store(false) })
+	f.waitForOutcome(t, "s1", events.Succeeded)
 }
 
 // Applying definitions wakes the environments that runs wait for. The last record
@@ -196,37 +196,37 @@ func TestDefinitionsAppliedDuringWriteAdmitBlockedRun(t *testing.T) {
 	frozen := compile(t, strings.Replace(definitions, "spec: {target: {local: {}}}",
 		"spec: {target: {local: {}}, windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: for ever}]}}", 1))
 	c := &flakyCatalogs{}
-	c.old.Store(frozen)
-	c.now.Store(frozen)
+	c.pinned.Store(frozen)
+	c.current.Store(frozen)
 	m := memory.New()
-	f := startOn(t, m.Open(), c, nil)
+	f := startOwnerOn(t, m.Open(), c, nil)
 	m.Inject(func(subject string, r []byte) memory.Fault {
 		if subject == events.LogSubject(record.Environment, "prod") && strings.Contains(string(r), record.InSendAnswer) {
-			c.now.Store(open)
+			c.current.Store(open)
 		}
 		return memory.None
 	})
-	f.begin(t, "t1", "tenant")
-	f.task(t, "t1", 1)
+	f.startRun(t, "t1", "tenant")
+	f.waitForTask(t, "t1", 1)
 }
 
 func TestResultIsNotRejectedWhileDefinitionsAreUnreadable(t *testing.T) {
-	c := newUnreliable(t)
-	f := startOn(t, memory.New().Open(), c, nil)
-	f.begin(t, "t1", "tenant")
-	task := f.task(t, "t1", 1)
-	f.take(t, task, "A")
-	f.begin(t, "t2", "tenant")
-	c.now.Store(compile(t, definitions+another))
-	c.fails.Store(true)
-	if a := f.finish(t, task, "A"); a.Final() {
+	c := newFlakyCatalogs(t)
+	f := startOwnerOn(t, memory.New().Open(), c, nil)
+	f.startRun(t, "t1", "tenant")
+	task := f.waitForTask(t, "t1", 1)
+	f.startAttempt(t, task, "A")
+	f.startRun(t, "t2", "tenant")
+	c.current.Store(compile(t, definitions+extraEnvironmentYAML))
+	c.failLookups.Store(true)
+	if a := f.finishAttempt(t, task, "A"); a.Final() {
 		t.Errorf("the worker would drop its result: %+v", a)
 	}
-	c.fails.Store(false)
-	if a := f.finish(t, task, "A"); a.Status != events.StatusApplied {
+	c.failLookups.Store(false)
+	if a := f.finishAttempt(t, task, "A"); a.Status != events.StatusApplied {
 		t.Errorf("repeated: %+v", a)
 	}
-	f.task(t, "t2", 1) // the environment admitted the next run
+	f.waitForTask(t, "t2", 1) // the environment admitted the next run
 }
 
 func TestStartTimeoutReportsWorkerLiveness(t *testing.T) {
@@ -253,10 +253,10 @@ spec: {runs: once}
 		"no worker of kind noop in pool default took":       func(string, string) (int, bool) { return 0, false },
 		"no worker of kind noop in pool default took the t": nil,
 	} {
-		f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, quick)}, Instance: "e", Workers: fakeDeps{serving: serving}})
-		f.begin(t, "r1", "quick")
+		f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, quick)}, Instance: "e", Workers: fakeDeps{serving: serving}})
+		f.startRun(t, "r1", "quick")
 		var st *run.State
-		f.out.until(t, "the run ends", func() bool {
+		f.out.waitFor(t, "the run ends", func() bool {
 			state, _, err := f.State(t.Context(), record.Run, "r1")
 			st, _ = state.(*run.State)
 			return err == nil && st.Done()
@@ -286,10 +286,10 @@ metadata: {name: noop}
 spec: {runs: once, outputs: {n: int}}
 `
 	m := memory.New()
-	f := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, slow)}, Instance: "e",
+	f := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, slow)}, Instance: "e",
 		Beat: 500 * time.Millisecond, BeatOut: time.Second})
-	f.begin(t, "r1", "slow")
-	task := f.task(t, "r1", 1)
+	f.startRun(t, "r1", "slow")
+	task := f.waitForTask(t, "r1", 1)
 	var full atomic.Bool
 	full.Store(true)
 	hit := make(chan struct{}, 100)
@@ -305,7 +305,7 @@ spec: {runs: once, outputs: {n: int}}
 	})
 	<-hit // the start timeout fired but was not stored
 	full.Store(false)
-	f.take(t, task, "A")
+	f.startAttempt(t, task, "A")
 	stop := make(chan struct{})
 	defer close(stop)
 	go func() { // keep sending heartbeats, so that only the run's timeout can end it
@@ -318,18 +318,18 @@ spec: {runs: once, outputs: {n: int}}
 			}
 		}
 	}()
-	f.out.until(t, "the run ends", func() bool {
-		return f.run(t, "r1").Done()
+	f.out.waitFor(t, "the run ends", func() bool {
+		return f.runState(t, "r1").Done()
 	})
 }
 
-func TestTimersOfAPartitionWhoseRecordsAreAheadWaitUntilTheClockIsAccepted(t *testing.T) {
+func TestFutureRecordsHoldTimersUntilClockIsAccepted(t *testing.T) {
 	t.Parallel()
 	m := memory.New()
-	cat := catalogs{compile(t, definitions)}
-	ahead := startOn(t, m.Open(), cat, func() time.Time { return time.Now().Add(2 * time.Hour) })
-	ahead.begin(t, "r0", "job")
-	again := startOn(t, m.Open(), cat, nil)
+	cat := staticCatalogs{compile(t, definitions)}
+	ahead := startOwnerOn(t, m.Open(), cat, func() time.Time { return time.Now().Add(2 * time.Hour) })
+	ahead.startRun(t, "r0", "job")
+	again := startOwnerOn(t, m.Open(), cat, nil)
 	// The records of one partition are ahead of the clock; the others' timers fire.
 	near, far := "s1", ""
 	for i := 0; far == "" || events.Partition(record.Run, near) == events.Partition(record.Run, "r0"); i++ {
@@ -339,17 +339,17 @@ func TestTimersOfAPartitionWhoseRecordsAreAheadWaitUntilTheClockIsAccepted(t *te
 			near = id
 		}
 	}
-	again.begin(t, near, "sleeper")
-	again.begin(t, far, "sleeper")
-	again.untilDone(t, near, events.Succeeded)
+	again.startRun(t, near, "sleeper")
+	again.startRun(t, far, "sleeper")
+	again.waitForOutcome(t, near, events.Succeeded)
 	if why := again.ClockHeld(); !strings.Contains(why, "of 1 partitions") || !strings.Contains(why, "penstock admin clock accept") {
 		t.Errorf("of the partition whose timers are held it says %q", why)
 	}
-	if again.run(t, far).Done() {
+	if again.runState(t, far).Done() {
 		t.Error("a timer has fired while nobody knew whether its time had come")
 	}
 	again.AcceptClock()
-	again.untilDone(t, far, events.Succeeded)
+	again.waitForOutcome(t, far, events.Succeeded)
 	if why := again.ClockHeld(); why != "" {
 		t.Errorf("after the clock was accepted: %q", why)
 	}
@@ -357,15 +357,15 @@ func TestTimersOfAPartitionWhoseRecordsAreAheadWaitUntilTheClockIsAccepted(t *te
 
 func TestStoppedPartitionIsReportedAndOthersContinue(t *testing.T) {
 	m := memory.New()
-	f := startOn(t, m.Open(), catalogs{compile(t, definitions)}, nil)
-	f.begin(t, "r1", "job")
-	f.begin(t, "r2", "job")
+	f := startOwnerOn(t, m.Open(), staticCatalogs{compile(t, definitions)}, nil)
+	f.startRun(t, "r1", "job")
+	f.startRun(t, "r2", "job")
 	f.Stop(events.Partition(record.Run, "r1"), errors.New("its records are lost"))
-	if a := f.begin(t, "r1", "job"); a.Final() || !strings.Contains(a.Reason, "its records are lost") {
+	if a := f.startRun(t, "r1", "job"); a.Final() || !strings.Contains(a.Reason, "its records are lost") {
 		t.Errorf("the stopped one: %+v", a)
 	}
-	task := f.task(t, "r2", 1)
-	if a := f.take(t, task, "w"); a.Status != events.StatusApplied {
+	task := f.waitForTask(t, "r2", 1)
+	if a := f.startAttempt(t, task, "w"); a.Status != events.StatusApplied {
 		t.Errorf("the other one: %+v", a)
 	}
 }

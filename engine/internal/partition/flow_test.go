@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const flows = `
+const flowDefinitions = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: ears}
@@ -111,10 +111,10 @@ metadata: {name: noop}
 spec: {runs: repeatable, outputs: {n: int}}
 `
 
-func startFlows(t *testing.T, m *memory.Store, instance string, wall func() time.Time) *fixture {
+func startWithFlowDefinitions(t *testing.T, m *memory.Store, instance string, wall func() time.Time) *fixture {
 	t.Helper()
 	index := index.New()
-	f := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: instance,
+	f := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, flowDefinitions)}, Instance: instance,
 		Beat: 50 * time.Millisecond, BeatOut: time.Minute, Clock: partition.Clock{Wall: wall}, Index: fakeDeps{observe: index.Observe}})
 	f.index = index
 	return f
@@ -138,10 +138,10 @@ func (f *fixture) sendEvent(t *testing.T, id, typ, data string) *env.Event {
 	return state.(*env.Event)
 }
 
-func TestAnEventReachesTheRunsThatListenForIt(t *testing.T) {
-	f := startFlows(t, memory.New(), "e", nil)
-	f.begin(t, "r1", "ears")
-	f.begin(t, "r2", "ears")
+func TestEventIsDeliveredToListeningRuns(t *testing.T) {
+	f := startWithFlowDefinitions(t, memory.New(), "e", nil)
+	f.startRun(t, "r1", "ears")
+	f.startRun(t, "r2", "ears")
 	if e := f.sendEvent(t, "e0", "com.acme.other", `{}`); len(e.Reasons) != 1 || strings.Contains(e.Reasons[0], "told") {
 		t.Errorf("nobody listens for it: %v", e.Reasons)
 	}
@@ -149,8 +149,8 @@ func TestAnEventReachesTheRunsThatListenForIt(t *testing.T) {
 	if !strings.Contains(strings.Join(e.Reasons, "\n"), "2 runs listen for it and are told: r1, r2") {
 		t.Errorf("its record says %v", e.Reasons)
 	}
-	f.untilDone(t, "r1", events.Succeeded)
-	f.untilDone(t, "r2", events.Succeeded)
+	f.waitForOutcome(t, "r1", events.Succeeded)
+	f.waitForOutcome(t, "r2", events.Succeeded)
 	if e := f.sendEvent(t, "e2", "com.acme.stop", `{}`); strings.Contains(strings.Join(e.Reasons, "\n"), "told") {
 		t.Errorf("runs that have ended are told: %v", e.Reasons)
 	}
@@ -158,77 +158,77 @@ func TestAnEventReachesTheRunsThatListenForIt(t *testing.T) {
 
 func TestRunListensForEventsAfterRestart(t *testing.T) {
 	m := memory.New()
-	f := startFlows(t, m, "e", nil)
-	f.begin(t, "r1", "ears")
+	f := startWithFlowDefinitions(t, m, "e", nil)
+	f.startRun(t, "r1", "ears")
 	f.Close(t.Context())
-	g := startFlows(t, m, "f", nil)
+	g := startWithFlowDefinitions(t, m, "f", nil)
 	g.sendEvent(t, "e1", "com.acme.stop", `{}`)
-	g.untilDone(t, "r1", events.Failed)
+	g.waitForOutcome(t, "r1", events.Failed)
 }
 
 func TestChildRunReportsToParent(t *testing.T) {
-	f := startFlows(t, memory.New(), "e", nil)
-	f.begin(t, "r1", "parent")
-	child := f.run(t, "r1").Tasks[0].Child
-	task := f.task(t, child, 1)
-	if s := f.run(t, child); s.RequestedBy != "admin" || s.Parent.Run != "r1" {
+	f := startWithFlowDefinitions(t, memory.New(), "e", nil)
+	f.startRun(t, "r1", "parent")
+	child := f.runState(t, "r1").Tasks[0].Child
+	task := f.waitForTask(t, child, 1)
+	if s := f.runState(t, child); s.RequestedBy != "admin" || s.Parent.Run != "r1" {
 		t.Errorf("asked for by %s, for %+v", s.RequestedBy, s.Parent)
 	}
-	f.take(t, task, "w")
-	f.finish(t, task, "w")
-	f.untilDone(t, "r1", events.Succeeded)
+	f.startAttempt(t, task, "w")
+	f.finishAttempt(t, task, "w")
+	f.waitForOutcome(t, "r1", events.Succeeded)
 }
 
-func TestACancelOfTheParentEndsTheChild(t *testing.T) {
-	f := startFlows(t, memory.New(), "e", nil)
-	f.begin(t, "r1", "parent")
-	child := f.run(t, "r1").Tasks[0].Child
-	f.task(t, child, 1)
+func TestCancelingParentCancelsChild(t *testing.T) {
+	f := startWithFlowDefinitions(t, memory.New(), "e", nil)
+	f.startRun(t, "r1", "parent")
+	child := f.runState(t, "r1").Tasks[0].Child
+	f.waitForTask(t, child, 1)
 	f.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{ID: "c", Run: "r1"}})
-	f.untilDone(t, child, events.Cancelled)
-	f.untilDone(t, "r1", events.Cancelled)
+	f.waitForOutcome(t, child, events.Cancelled)
+	f.waitForOutcome(t, "r1", events.Cancelled)
 }
 
-func TestAChildRunHasTheDefinitionsOfItsParent(t *testing.T) {
+func TestChildRunUsesParentDefinitions(t *testing.T) {
 	c := &flakyCatalogs{}
-	c.old.Store(compile(t, flows))
-	c.now.Store(compile(t, strings.ReplaceAll(flows, "work.n }}", "work.n + 7 }}")))
-	f := startOn(t, memory.New().Open(), c, nil)
-	start := &record.Start{Run: "c1", Workflow: "piece", Catalog: c.old.Load().Digest, Parent: &record.Parent{Run: "r1", Path: "piece", Task: "t", RequestedBy: "ana"}}
+	c.pinned.Store(compile(t, flowDefinitions))
+	c.current.Store(compile(t, strings.ReplaceAll(flowDefinitions, "work.n }}", "work.n + 7 }}")))
+	f := startOwnerOn(t, memory.New().Open(), c, nil)
+	start := &record.Start{Run: "c1", Workflow: "piece", Catalog: c.pinned.Load().Digest, Parent: &record.Parent{Run: "r1", Path: "piece", Task: "t", RequestedBy: "ana"}}
 	if a := f.Do(t.Context(), record.Run, "c1", record.Input{ID: "s", Kind: record.InStart, By: "run:r1", Start: start}); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	task := f.task(t, "c1", 1)
-	f.take(t, task, "w")
-	f.finish(t, task, "w")
-	f.untilDone(t, "c1", events.Succeeded)
-	if s := f.run(t, "c1"); s.Catalog != c.old.Load().Digest || s.Outputs["n"] != int64(1) {
+	task := f.waitForTask(t, "c1", 1)
+	f.startAttempt(t, task, "w")
+	f.finishAttempt(t, task, "w")
+	f.waitForOutcome(t, "c1", events.Succeeded)
+	if s := f.runState(t, "c1"); s.Catalog != c.pinned.Load().Digest || s.Outputs["n"] != int64(1) {
 		t.Errorf("with definitions %s it gives %v", s.Catalog, s.Outputs)
 	}
 }
 
 func TestRunsWithSameKeyAreSerialized(t *testing.T) {
-	f := startFlows(t, memory.New(), "e", nil)
-	f.begin(t, "r1", "alone")
-	first := f.task(t, "r1", 1)
-	f.begin(t, "r2", "alone")
-	f.out.until(t, "r2 is in the queue", func() bool {
+	f := startWithFlowDefinitions(t, memory.New(), "e", nil)
+	f.startRun(t, "r1", "alone")
+	first := f.waitForTask(t, "r1", 1)
+	f.startRun(t, "r2", "alone")
+	f.out.waitFor(t, "r2 is in the queue", func() bool {
 		state, _, err := f.State(t.Context(), record.Key, "train")
 		k, _ := state.(*env.Key)
 		return err == nil && k != nil && k.Place("r2") == 1
 	})
-	if s := f.run(t, "r2"); len(s.Path) != 0 || s.Key.Grant != 0 {
+	if s := f.runState(t, "r2"); len(s.Path) != 0 || s.Key.Grant != 0 {
 		t.Errorf("the second one has begun: %+v", s.Path)
 	}
-	f.take(t, first, "w")
-	f.finish(t, first, "w")
-	second := f.task(t, "r2", 1)
-	if s := f.run(t, "r1"); !s.Done() {
+	f.startAttempt(t, first, "w")
+	f.finishAttempt(t, first, "w")
+	second := f.waitForTask(t, "r2", 1)
+	if s := f.runState(t, "r1"); !s.Done() {
 		t.Error("the second one goes on before the first one has ended")
 	}
-	f.take(t, second, "w")
-	f.finish(t, second, "w")
-	f.untilDone(t, "r2", events.Succeeded)
+	f.startAttempt(t, second, "w")
+	f.finishAttempt(t, second, "w")
+	f.waitForOutcome(t, "r2", events.Succeeded)
 }
 
 func TestScheduleFiresWhenDue(t *testing.T) {
@@ -237,11 +237,11 @@ func TestScheduleFiresWhenDue(t *testing.T) {
 	minute := begin.Truncate(time.Minute).Add(time.Minute)
 	ahead := minute.Add(-time.Second).Sub(begin) // one second is left of the minute
 	wall := func() time.Time { return time.Now().Add(ahead) }
-	f := startFlows(t, memory.New(), "e", wall)
+	f := startWithFlowDefinitions(t, memory.New(), "e", wall)
 	if a := f.Do(t.Context(), record.Schedule, "minutely/0", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"}); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	f.out.until(t, "a run that was started by the clock ends", f.out.holds(func() bool { return slices.Contains(f.out.types, events.RunFinished) }))
+	f.out.waitFor(t, "a run that was started by the clock ends", f.out.locked(func() bool { return slices.Contains(f.out.types, events.RunFinished) }))
 	state, _, err := f.State(t.Context(), record.Schedule, "minutely/0")
 	if err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestScheduleFiresWhenDue(t *testing.T) {
 	if s.Last != minute.UnixMilli() || s.Next != minute.Add(time.Minute).UnixMilli() || len(s.Runs) != 1 {
 		t.Fatalf("%+v", s)
 	}
-	if r := f.run(t, s.Runs[0]); r.RequestedBy != "event:schedule:minutely/0" || r.Cause.Type != events.ScheduleFired {
+	if r := f.runState(t, s.Runs[0]); r.RequestedBy != "event:schedule:minutely/0" || r.Cause.Type != events.ScheduleFired {
 		t.Errorf("asked for by %s, cause %+v", r.RequestedBy, r.Cause)
 	}
 }
@@ -259,7 +259,7 @@ func TestScheduleFiresWhenDue(t *testing.T) {
 func (f *fixture) emittedEvent(t *testing.T, run, state string) *env.Event {
 	t.Helper()
 	var e *env.Event
-	f.out.until(t, "the event of "+run+" is recorded", func() bool {
+	f.out.waitFor(t, "the event of "+run+" is recorded", func() bool {
 		is, _, err := f.State(t.Context(), record.Event, record.Derive("emit", run, state, 1))
 		e, _ = is.(*env.Event)
 		return err == nil && e != nil
@@ -282,7 +282,7 @@ func TestEmittedEventIsDeliveredOnceAfterCrash(t *testing.T) {
 		}
 		var first, second *fixture
 		ready, reached := make(chan struct{}), make(chan struct{}, 1)
-		first = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "e", Index: fakeDeps{observe: index.Observe},
+		first = startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, flowDefinitions)}, Instance: "e", Index: fakeDeps{observe: index.Observe},
 			Send: func(ctx context.Context, agg, id string, in record.Input) events.Answer {
 				<-ready
 				if recorded && agg == record.Event {
@@ -295,37 +295,37 @@ func TestEmittedEventIsDeliveredOnceAfterCrash(t *testing.T) {
 				return events.Answer{Status: events.StatusBusy}
 			}})
 		close(ready)
-		first.begin(t, "r1", "teller")
+		first.startRun(t, "r1", "teller")
 		<-reached
 		first.Close(t.Context())
 
 		ready = make(chan struct{})
-		second = startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, flows)}, Instance: "f", Index: fakeDeps{observe: index.Observe},
+		second = startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, flowDefinitions)}, Instance: "f", Index: fakeDeps{observe: index.Observe},
 			Send: func(ctx context.Context, agg, id string, in record.Input) events.Answer {
 				<-ready
 				return sends(&second)(ctx, agg, id, in)
 			}})
 		close(ready)
-		second.untilDone(t, "r1", events.Succeeded) // it was already waiting when the reply arrived
+		second.waitForOutcome(t, "r1", events.Succeeded) // it was already waiting when the reply arrived
 		e := second.emittedEvent(t, "r1", "tell")
 		if len(e.Runs) != 1 || e.Cause.Source != "/penstock/workflow/teller/r1" {
 			t.Fatalf("%+v", e)
 		}
-		second.untilDone(t, e.Runs[0], events.Succeeded)
-		if r := second.run(t, e.Runs[0]); r.RequestedBy != "admin" || r.Cause.Depth != 1 || r.Inputs["n"] != int64(42) {
+		second.waitForOutcome(t, e.Runs[0], events.Succeeded)
+		if r := second.runState(t, e.Runs[0]); r.RequestedBy != "admin" || r.Cause.Depth != 1 || r.Inputs["n"] != int64(42) {
 			t.Errorf("started by %s, %+v, with %v", r.RequestedBy, r.Cause, r.Inputs)
 		}
 	}
 }
 
 func TestRunTriggerLoopTerminates(t *testing.T) {
-	f := startFlows(t, memory.New(), "e", nil)
-	f.begin(t, "r0", "echo")
+	f := startWithFlowDefinitions(t, memory.New(), "e", nil)
+	f.startRun(t, "r0", "echo")
 	run, n := "r0", 0
 	for e := f.emittedEvent(t, run, "call"); len(e.Runs) > 0; e = f.emittedEvent(t, run, "call") {
 		run = e.Runs[0]
 		n++
-		f.untilDone(t, run, events.Succeeded)
+		f.waitForOutcome(t, run, events.Succeeded)
 	}
 	if e := f.emittedEvent(t, run, "call"); n != 20 || !strings.Contains(strings.Join(e.Reasons, ""), "20 runs have started each other") {
 		t.Errorf("%d runs: %v", n, e.Reasons)

@@ -58,9 +58,9 @@ func (f *fixture) runWithOutputs(t *testing.T, text string, bytes int, after fun
 		t.Fatalf("start: %s %.300s", a.Status, a.Reason)
 	}
 	done, ended := map[string]bool{}, 0
-	f.out.until(t, "the run ends", func() bool {
+	f.out.waitFor(t, "the run ends", func() bool {
 		var next []*events.Task
-		f.out.holds(func() bool {
+		f.out.locked(func() bool {
 			for _, task := range f.out.tasks {
 				if !done[task.ID] {
 					done[task.ID] = true
@@ -70,7 +70,7 @@ func (f *fixture) runWithOutputs(t *testing.T, text string, bytes int, after fun
 			return true
 		})()
 		for _, task := range next {
-			f.take(t, task, "w1")
+			f.startAttempt(t, task, "w1")
 			a := f.Do(t.Context(), record.Run, task.Run, record.Input{ID: "f", Kind: record.InAttemptFinish, By: "worker:w1",
 				Attempt: &record.Attempt{Task: task.ID, Worker: "w1", Result: &events.Result{Outcome: events.Succeeded,
 					Outputs: map[string]any{"text": strings.Repeat("x", bytes)}}}})
@@ -80,9 +80,9 @@ func (f *fixture) runWithOutputs(t *testing.T, text string, bytes int, after fun
 			ended++
 			after(ended)
 		}
-		return f.run(t, "r1").Done()
+		return f.runState(t, "r1").Done()
 	})
-	return f.run(t, "r1")
+	return f.runState(t, "r1")
 }
 
 // The total size of a run's results is limited by what the run keeps, not by how often
@@ -106,7 +106,7 @@ func TestRunWithLargeResultsEndsAndReleasesEnvironment(t *testing.T) {
 		"an input of the largest size": {branches: 2, with: ", with: {text: '${{ inputs.text }}'}", input: run.MaxInputs - 100, result: 45_000, outcome: events.Succeeded},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, wideWorkflow(c.branches, c.with))}, Instance: "e1"})
+			f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, wideWorkflow(c.branches, c.with))}, Instance: "e1"})
 			s := f.runWithOutputs(t, strings.Repeat("x", c.input), c.result, func(done int) {
 				if c.cancel > 0 && done == c.cancel {
 					f.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{ID: "c", Run: "r1"}})
@@ -126,7 +126,7 @@ func TestRunWithLargeResultsEndsAndReleasesEnvironment(t *testing.T) {
 }
 
 func TestOversizedInputsAreRejectedByName(t *testing.T) {
-	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, wideWorkflow(1, ""))}, Instance: "e1"})
+	f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, wideWorkflow(1, ""))}, Instance: "e1"})
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: "r1", Workflow: "broad", Inputs: record.Values{"text": strings.Repeat("x", 700_000)}}})
 	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, `input "text" has 700`) || !strings.Contains(a.Reason, "262144") {
@@ -141,7 +141,7 @@ func TestMembersTooLargeForOneRecordStartInBatches(t *testing.T) {
 	for i := range members {
 		members[i] = fmt.Sprintf("%0150d", i)
 	}
-	f := startWith(t, partition.Options{Journal: memory.New().Open(), Instance: "e1", Catalogs: catalogs{compile(t, definitions+`
+	f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Instance: "e1", Catalogs: staticCatalogs{compile(t, definitions+`
 ---
 apiVersion: penstock/v1
 kind: TaskKind
@@ -164,16 +164,16 @@ spec:
 		t.Fatalf("start: %s %.300s", a.Status, a.Reason)
 	}
 	published := func() (tasks []*events.Task) {
-		f.out.holds(func() bool { tasks = slices.Clone(f.out.tasks); return true })()
+		f.out.locked(func() bool { tasks = slices.Clone(f.out.tasks); return true })()
 		return tasks
 	}
-	f.out.until(t, "some begin at once", func() bool { return len(published()) > 0 })
+	f.out.waitFor(t, "some begin at once", func() bool { return len(published()) > 0 })
 	first := published()
 	if len(first) < 20 || len(first) == len(members) {
 		t.Fatalf("%d begin at once", len(first))
 	}
 	for _, task := range first[:3] {
-		f.finish(t, task, "w1")
+		f.finishAttempt(t, task, "w1")
 	}
-	f.out.until(t, "others begin when these have ended", func() bool { return len(published()) > len(first) })
+	f.out.waitFor(t, "others begin when these have ended", func() bool { return len(published()) > len(first) })
 }

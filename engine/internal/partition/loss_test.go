@@ -16,24 +16,24 @@ func TestRunningOwnerDetectsLostTail(t *testing.T) {
 	for name, since := range map[string]string{"nothing was stored since": "", "the sequence was used again": "r3"} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			g := newGroup(t, m)
-			n := g.join("a")
-			n.take(t, all()...)
-			n.Do(t.Context(), record.Run, "r1", startOf("r1"))
-			n.Do(t.Context(), record.Run, "r2", startOf("r2"))
+			g := newEngineGroup(t, m)
+			n := g.addEngine("a")
+			n.mustTake(t, allPartitions()...)
+			n.Do(t.Context(), record.Run, "r1", startInput("r1"))
+			n.Do(t.Context(), record.Run, "r2", startInput("r2"))
 			m.LoseTail(1)
 			if since != "" {
-				n.Do(t.Context(), record.Run, since, startOf(since))
+				n.Do(t.Context(), record.Run, since, startInput(since))
 			}
 			vp := events.Partition(record.Run, "r2")
-			n.await(t, "the partition is stopped", func() bool { return len(n.alarms) > 0 })
+			n.waitFor(t, "the partition is stopped", func() bool { return len(n.alarms) > 0 })
 			if stopped := n.Stopped(); len(stopped) != 1 || stopped[vp] == nil {
 				t.Errorf("stopped: %v, want partition %d", stopped, vp)
 			}
-			if x := n.Do(t.Context(), record.Run, "r1", startOf("r1")); x.Status != events.StatusAlready {
+			if x := n.Do(t.Context(), record.Run, "r1", startInput("r1")); x.Status != events.StatusAlready {
 				t.Errorf("another partition: %+v", x)
 			}
-			if x := n.Do(t.Context(), record.Run, "r2", startOf("r2")); x.Code != events.CodeStopped {
+			if x := n.Do(t.Context(), record.Run, "r2", startInput("r2")); x.Code != events.CodeStopped {
 				t.Errorf("the partition that has lost a record: %+v", x)
 			}
 		})
@@ -41,11 +41,11 @@ func TestRunningOwnerDetectsLostTail(t *testing.T) {
 }
 
 // waitFor waits until ok returns true. ok is called with the node's lock held.
-func (n *node) await(t *testing.T, what string, ok func() bool) {
+func (n *node) waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(2 * time.Millisecond) {
 		held := false
-		n.note(func() { held = ok() })
+		n.withLock(func() { held = ok() })
 		if held {
 			return
 		}

@@ -14,13 +14,13 @@ import (
 
 func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
 	t.Parallel()
-	g := newGroup(t, memory.New())
-	a, b := g.join("a"), g.join("b")
-	a.take(t, all()...)
+	g := newEngineGroup(t, memory.New())
+	a, b := g.addEngine("a"), g.addEngine("b")
+	a.mustTake(t, allPartitions()...)
 	const callers = 5000
 	var wg sync.WaitGroup
 	wg.Go(func() { // a has died without releasing its partitions
-		if err := b.Take(t.Context(), all()); err != nil {
+		if err := b.Take(t.Context(), allPartitions()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -28,7 +28,7 @@ func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
 	for i := range callers {
 		wg.Go(func() {
 			id := fmt.Sprintf("storm%d", i%(callers/2)) // each run is requested twice
-			if x := g.do(record.Run, id, startOf(id)); x.Status == events.StatusApplied {
+			if x := g.sendUntilFinal(record.Run, id, startInput(id)); x.Status == events.StatusApplied {
 				first.Add(1)
 			} else if x.Status != events.StatusAlready {
 				t.Errorf("%s: %+v", id, x)
@@ -45,19 +45,19 @@ func TestFullQueueReturnsBusyAndOtherRunsContinue(t *testing.T) {
 	m := memory.New()
 	w := &hookedJournal{Journal: m.Open()}
 	goOn := make(chan struct{})
-	w.last = func(subject string) error {
+	w.onLast = func(subject string) error {
 		if strings.HasSuffix(subject, ".slow") {
 			<-goOn
 		}
 		return nil
 	}
-	f := startOn(t, w, catalogs{compile(t, definitions)}, nil)
+	f := startOwnerOn(t, w, staticCatalogs{compile(t, definitions)}, nil)
 	var wg sync.WaitGroup
 	var busy, done atomic.Int64
 	crowded := make(chan struct{})
 	for range 1101 {
 		wg.Go(func() {
-			x := f.begin(t, "slow", "job")
+			x := f.startRun(t, "slow", "job")
 			if x.Final() {
 				done.Add(1)
 				return
@@ -71,7 +71,7 @@ func TestFullQueueReturnsBusyAndOtherRunsContinue(t *testing.T) {
 		})
 	}
 	<-crowded // one is in flight and a thousand are queued
-	if x := f.begin(t, "quick", "job"); x.Status != events.StatusApplied {
+	if x := f.startRun(t, "quick", "job"); x.Status != events.StatusApplied {
 		t.Errorf("another run: %+v", x)
 	}
 	close(goOn)

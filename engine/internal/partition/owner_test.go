@@ -62,10 +62,10 @@ metadata: {name: prod}
 spec: {target: {local: {}}}
 `
 
-type catalogs struct{ cat *workflows.Catalog }
+type staticCatalogs struct{ cat *workflows.Catalog }
 
-func (c catalogs) Current() *workflows.Catalog { return c.cat }
-func (c catalogs) ByDigest(digest string) (*workflows.Catalog, error) {
+func (c staticCatalogs) Current() *workflows.Catalog { return c.cat }
+func (c staticCatalogs) ByDigest(digest string) (*workflows.Catalog, error) {
 	if digest != c.cat.Digest {
 		return nil, fmt.Errorf("no definitions %s", digest)
 	}
@@ -104,10 +104,10 @@ func (o fakeDeps) Ended(ctx context.Context, newest map[int]uint64) (map[int]str
 
 // recordingPublisher collects what an owner publishes.
 type recordingPublisher struct {
-	mu    sync.Mutex
-	tasks []*events.Task
-	types []string
-	seen  chan struct{}
+	mu              sync.Mutex
+	tasks           []*events.Task
+	types           []string
+	publishedSignal chan struct{}
 }
 
 // Publish implements journal.Publisher, for tasks and events.
@@ -130,7 +130,7 @@ func (c *recordingPublisher) Publish(msgs ...journal.Message) {
 		c.types = append(c.types, e.Type)
 	}
 	select {
-	case c.seen <- struct{}{}:
+	case c.publishedSignal <- struct{}{}:
 	default:
 	}
 	go func() {
@@ -142,11 +142,11 @@ func (c *recordingPublisher) Publish(msgs ...journal.Message) {
 
 func (c *recordingPublisher) Close(context.Context) error { return nil }
 
-var _, signing, _ = ed25519.GenerateKey(nil)
+var _, signingKey, _ = ed25519.GenerateKey(nil)
 
 // locked wraps a condition on the published messages in the lock. The condition must
 // not call the owner, which may be waiting to publish.
-func (c *recordingPublisher) holds(ok func() bool) func() bool {
+func (c *recordingPublisher) locked(ok func() bool) func() bool {
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -155,7 +155,7 @@ func (c *recordingPublisher) holds(ok func() bool) func() bool {
 }
 
 // waitFor waits for a condition, which is checked after each stored record.
-func (c *recordingPublisher) until(t *testing.T, what string, ok func() bool) {
+func (c *recordingPublisher) waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(20 * time.Second)
 	for {
@@ -163,7 +163,7 @@ func (c *recordingPublisher) until(t *testing.T, what string, ok func() bool) {
 			return
 		}
 		select {
-		case <-c.seen:
+		case <-c.publishedSignal:
 		case <-time.After(20 * time.Millisecond):
 		case <-deadline:
 			t.Fatalf("never happened: %s", what)
@@ -178,17 +178,17 @@ type fixture struct {
 	index *index.Index // set by tests that send events
 }
 
-func start(t *testing.T, m *memory.Store, instance string) *fixture {
+func startOwner(t *testing.T, m *memory.Store, instance string) *fixture {
 	t.Helper()
-	return startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: instance,
+	return startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: instance,
 		Beat: time.Second, BeatOut: time.Minute})
 }
 
 // startOwnerWith starts an owner that publishes to a recordingPublisher.
-func startWith(t *testing.T, o partition.Options) *fixture {
+func startOwnerWith(t *testing.T, o partition.Options) *fixture {
 	t.Helper()
-	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
-	o.Tasks, o.Out, o.Key = f.out, f.out, signing
+	f := &fixture{out: &recordingPublisher{publishedSignal: make(chan struct{}, 1)}}
+	o.Tasks, o.Out, o.Key = f.out, f.out, signingKey
 	f.Owner = partition.New(o)
 	if err := f.Start(t.Context()); err != nil {
 		t.Fatal(err)
@@ -201,16 +201,16 @@ func startWith(t *testing.T, o partition.Options) *fixture {
 	return f
 }
 
-func (f *fixture) begin(t *testing.T, id, workflow string) events.Answer {
+func (f *fixture) startRun(t *testing.T, id, workflow string) events.Answer {
 	t.Helper()
 	return f.Do(t.Context(), record.Run, id, record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: id, Workflow: workflow}})
 }
 
-func (f *fixture) task(t *testing.T, run string, attempt int) *events.Task {
+func (f *fixture) waitForTask(t *testing.T, run string, attempt int) *events.Task {
 	t.Helper()
 	var found *events.Task
-	f.out.until(t, fmt.Sprintf("task of %s, attempt %d", run, attempt), f.out.holds(func() bool {
+	f.out.waitFor(t, fmt.Sprintf("task of %s, attempt %d", run, attempt), f.out.locked(func() bool {
 		for _, task := range f.out.tasks {
 			if task.Run == run && task.Attempt == attempt {
 				found = task
@@ -221,17 +221,17 @@ func (f *fixture) task(t *testing.T, run string, attempt int) *events.Task {
 	return found
 }
 
-func (f *fixture) take(t *testing.T, task *events.Task, worker string) events.Answer {
+func (f *fixture) startAttempt(t *testing.T, task *events.Task, worker string) events.Answer {
 	return f.Do(t.Context(), record.Run, task.Run, record.Input{ID: "s", Kind: record.InAttemptStart, By: "worker:" + worker,
 		Attempt: &record.Attempt{Task: task.ID, Worker: worker}})
 }
 
-func (f *fixture) finish(t *testing.T, task *events.Task, worker string) events.Answer {
+func (f *fixture) finishAttempt(t *testing.T, task *events.Task, worker string) events.Answer {
 	return f.Do(t.Context(), record.Run, task.Run, record.Input{ID: "f", Kind: record.InAttemptFinish, By: "worker:" + worker,
 		Attempt: &record.Attempt{Task: task.ID, Worker: worker, Result: &events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"n": 1.0}}}})
 }
 
-func (f *fixture) run(t *testing.T, id string) *run.State {
+func (f *fixture) runState(t *testing.T, id string) *run.State {
 	t.Helper()
 	state, _, err := f.State(t.Context(), record.Run, id)
 	if err != nil {
@@ -241,49 +241,49 @@ func (f *fixture) run(t *testing.T, id string) *run.State {
 	return s
 }
 
-func (f *fixture) untilDone(t *testing.T, id, outcome string) {
+func (f *fixture) waitForOutcome(t *testing.T, id, outcome string) {
 	t.Helper()
-	f.out.until(t, "run "+id+" ends", func() bool {
-		s := f.run(t, id)
+	f.out.waitFor(t, "run "+id+" ends", func() bool {
+		s := f.runState(t, id)
 		return s != nil && s.Done()
 	})
-	if s := f.run(t, id); s.Outcome != outcome {
+	if s := f.runState(t, id); s.Outcome != outcome {
 		t.Errorf("run %s ended %s, want %s", id, s.Outcome, outcome)
 	}
 }
 
 func TestRunCompletesAndStartIsIdempotent(t *testing.T) {
-	f := start(t, memory.New(), "e1")
-	if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied || a.Record != 1 {
+	f := startOwner(t, memory.New(), "e1")
+	if a := f.startRun(t, "r1", "job"); a.Status != events.StatusApplied || a.Record != 1 {
 		t.Fatalf("start: %+v", a)
 	}
-	if a := f.begin(t, "r1", "job"); a.Status != events.StatusAlready || a.Record != 1 {
+	if a := f.startRun(t, "r1", "job"); a.Status != events.StatusAlready || a.Record != 1 {
 		t.Fatalf("repeated start: %+v", a)
 	}
-	task := f.task(t, "r1", 1)
-	if a := f.take(t, task, "w1"); a.Status != events.StatusApplied {
+	task := f.waitForTask(t, "r1", 1)
+	if a := f.startAttempt(t, task, "w1"); a.Status != events.StatusApplied {
 		t.Fatalf("take: %+v", a)
 	}
-	if a := f.take(t, task, "w2"); a.Status != events.StatusRefused {
+	if a := f.startAttempt(t, task, "w2"); a.Status != events.StatusRefused {
 		t.Fatalf("second worker: %+v", a)
 	}
-	if a := f.finish(t, task, "w1"); a.Status != events.StatusApplied {
+	if a := f.finishAttempt(t, task, "w1"); a.Status != events.StatusApplied {
 		t.Fatalf("finish: %+v", a)
 	}
-	if a := f.finish(t, task, "w1"); a.Status != events.StatusAlready {
+	if a := f.finishAttempt(t, task, "w1"); a.Status != events.StatusAlready {
 		t.Fatalf("repeated finish: %+v", a)
 	}
-	f.untilDone(t, "r1", events.Succeeded)
+	f.waitForOutcome(t, "r1", events.Succeeded)
 }
 
-func TestAnUnknownWorkflowIsNotFoundAndStoresNothing(t *testing.T) {
+func TestStart_UnknownWorkflowStoresNothing(t *testing.T) {
 	m := memory.New()
-	f := start(t, m, "e1")
-	a := f.begin(t, "r1", "nothing")
+	f := startOwner(t, m, "e1")
+	a := f.startRun(t, "r1", "nothing")
 	if a.Status != events.StatusError || a.Code != events.CodeNotFound || !strings.Contains(a.Reason, `"nothing"`) {
 		t.Fatalf("%+v", a)
 	}
-	if f.run(t, "r1") != nil {
+	if f.runState(t, "r1") != nil {
 		t.Error("there is a run")
 	}
 }
@@ -294,7 +294,7 @@ func TestUnknownOutcomeIsResolvedWithoutDuplicates(t *testing.T) {
 	for name, fault := range map[string]memory.Fault{"stored": memory.UnknownStored, "lost": memory.UnknownLost, "late": memory.UnknownLate} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()
-			f := start(t, m, "e1")
+			f := startOwner(t, m, "e1")
 			var n atomic.Int64
 			m.Inject(func(subject string, _ []byte) memory.Fault {
 				if strings.HasPrefix(subject, "penstock.log.") && n.Add(1)%2 == 1 {
@@ -302,24 +302,24 @@ func TestUnknownOutcomeIsResolvedWithoutDuplicates(t *testing.T) {
 				}
 				return memory.None
 			})
-			if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied {
+			if a := f.startRun(t, "r1", "job"); a.Status != events.StatusApplied {
 				t.Fatalf("start: %+v", a)
 			}
 			m.DeliverLate()
-			task := f.task(t, "r1", 1)
-			f.take(t, task, "w1")
+			task := f.waitForTask(t, "r1", 1)
+			f.startAttempt(t, task, "w1")
 			m.DeliverLate()
-			f.finish(t, task, "w1")
-			f.untilDone(t, "r1", events.Succeeded)
+			f.finishAttempt(t, task, "w1")
+			f.waitForOutcome(t, "r1", events.Succeeded)
 			m.Inject(nil)
-			verify(t, m, "r1", 3)
+			verifyChain(t, m, "r1", 3)
 		})
 	}
 }
 
 // verifyChain checks that a run has want records with consecutive versions, each
 // linked to the previous one by its hash.
-func verify(t *testing.T, m *memory.Store, id string, want int) {
+func verifyChain(t *testing.T, m *memory.Store, id string, want int) {
 	t.Helper()
 	list, err := m.Open().History(t.Context(), events.LogSubject(record.Run, id))
 	if err != nil {
@@ -343,19 +343,19 @@ func verify(t *testing.T, m *memory.Store, id string, want int) {
 
 func TestFullStoreIsReportedAndRecoversWithoutLoss(t *testing.T) {
 	m := memory.New()
-	f := start(t, m, "e1")
+	f := startOwner(t, m, "e1")
 	m.Inject(func(subject string, _ []byte) memory.Fault {
 		if strings.HasPrefix(subject, "penstock.log.") {
 			return memory.Full
 		}
 		return memory.None
 	})
-	a := f.begin(t, "r1", "job")
+	a := f.startRun(t, "r1", "job")
 	if a.Status != events.StatusBusy || a.Code != events.CodeFull || a.RetryAfter == 0 {
 		t.Fatalf("start on a full store: %+v", a)
 	}
 	m.Inject(nil)
-	if a := f.begin(t, "r1", "job"); a.Status != events.StatusApplied {
+	if a := f.startRun(t, "r1", "job"); a.Status != events.StatusApplied {
 		t.Fatalf("start after there is room: %+v", a)
 	}
 }
@@ -363,118 +363,118 @@ func TestFullStoreIsReportedAndRecoversWithoutLoss(t *testing.T) {
 func TestTakeoverFencesOldOwner(t *testing.T) {
 	m := memory.New()
 	lost := make(chan int, events.Partitions)
-	old := startWith(t, partition.Options{Journal: m.Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "e1",
+	old := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "e1",
 		Beat: time.Second, BeatOut: time.Minute, Lost: func(vp int, _ error) { lost <- vp }})
-	old.begin(t, "r1", "job")
-	task := old.task(t, "r1", 1)
-	old.take(t, task, "w1")
+	old.startRun(t, "r1", "job")
+	task := old.waitForTask(t, "r1", 1)
+	old.startAttempt(t, task, "w1")
 
-	next := start(t, m, "e2")
-	if a := old.finish(t, task, "w1"); a.Status != events.StatusBusy || a.Code != events.CodeNotOwner {
+	next := startOwner(t, m, "e2")
+	if a := old.finishAttempt(t, task, "w1"); a.Status != events.StatusBusy || a.Code != events.CodeNotOwner {
 		t.Fatalf("the old owner answers %+v", a)
 	}
 	if vp := <-lost; vp != events.Partition(record.Run, "r1") || old.Owns(vp) {
 		t.Errorf("the old owner reports partition %d as lost, and holds it: %v", vp, old.Owns(vp))
 	}
-	if a := next.finish(t, task, "w1"); a.Status != events.StatusApplied {
+	if a := next.finishAttempt(t, task, "w1"); a.Status != events.StatusApplied {
 		t.Fatalf("the new owner: %+v", a)
 	}
-	next.untilDone(t, "r1", events.Succeeded)
-	verify(t, m, "r1", 3)
+	next.waitForOutcome(t, "r1", events.Succeeded)
+	verifyChain(t, m, "r1", 3)
 }
 
 func TestDeadlineFiresAfterRestart(t *testing.T) {
 	t.Parallel()
 	m := memory.New()
-	f := start(t, m, "e1")
-	f.begin(t, "s1", "sleeper")
+	f := startOwner(t, m, "e1")
+	f.startRun(t, "s1", "sleeper")
 	f.Close(t.Context())
-	again := start(t, m, "e2")
-	again.untilDone(t, "s1", events.Succeeded)
-	verify(t, m, "s1", 2)
+	again := startOwner(t, m, "e2")
+	again.waitForOutcome(t, "s1", events.Succeeded)
+	verifyChain(t, m, "s1", 2)
 }
 
 func TestSilentWorkerLosesItsAttempt(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(t, definitions)}, Instance: "e1",
+	f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "e1",
 		Beat: 500 * time.Millisecond, BeatOut: 2 * time.Second})
-	f.begin(t, "r1", "job")
-	first := f.task(t, "r1", 1)
-	f.take(t, first, "w1")
+	f.startRun(t, "r1", "job")
+	first := f.waitForTask(t, "r1", 1)
+	f.startAttempt(t, first, "w1")
 	if a := f.Heartbeat(t.Context(), events.HeartbeatRequest{Task: first.ID, Run: "r1", Worker: "w1"}); a.Verdict != events.GoOn {
 		t.Fatalf("heartbeat: %+v", a)
 	}
 	if a := f.Heartbeat(t.Context(), events.HeartbeatRequest{Task: first.ID, Run: "r1", Worker: "w2"}); a.Verdict != events.Stale {
 		t.Fatalf("heartbeat of another worker: %+v", a)
 	}
-	second := f.task(t, "r1", 2)
-	if a := f.finish(t, first, "w1"); a.Status != events.StatusStale {
+	second := f.waitForTask(t, "r1", 2)
+	if a := f.finishAttempt(t, first, "w1"); a.Status != events.StatusStale {
 		t.Fatalf("the lost worker's result: %+v", a)
 	}
-	f.take(t, second, "w2")
-	f.finish(t, second, "w2")
-	f.untilDone(t, "r1", events.Succeeded)
+	f.startAttempt(t, second, "w2")
+	f.finishAttempt(t, second, "w2")
+	f.waitForOutcome(t, "r1", events.Succeeded)
 }
 
 func TestEnvironmentLockSurvivesRestart(t *testing.T) {
 	m := memory.New()
-	f := start(t, m, "e1")
-	f.begin(t, "t1", "tenant")
-	first := f.task(t, "t1", 1)
-	f.begin(t, "t2", "tenant")
+	f := startOwner(t, m, "e1")
+	f.startRun(t, "t1", "tenant")
+	first := f.waitForTask(t, "t1", 1)
+	f.startRun(t, "t2", "tenant")
 	f.Close(t.Context())
 
-	f = start(t, m, "e2")
-	f.take(t, first, "w1")
-	f.finish(t, first, "w1")
-	f.untilDone(t, "t1", events.Succeeded)
-	second := f.task(t, "t2", 1)
+	f = startOwner(t, m, "e2")
+	f.startAttempt(t, first, "w1")
+	f.finishAttempt(t, first, "w1")
+	f.waitForOutcome(t, "t1", events.Succeeded)
+	second := f.waitForTask(t, "t2", 1)
 	if !first.Fence.Before(second.Fence) {
 		t.Errorf("fence %+v is not before %+v", first.Fence, second.Fence)
 	}
-	f.take(t, second, "w1")
-	f.finish(t, second, "w1")
-	f.untilDone(t, "t2", events.Succeeded)
+	f.startAttempt(t, second, "w1")
+	f.finishAttempt(t, second, "w1")
+	f.waitForOutcome(t, "t2", events.Succeeded)
 }
 
 func TestConcurrentRunsProgressIndependently(t *testing.T) {
 	m := memory.New()
-	f := start(t, m, "e1")
+	f := startOwner(t, m, "e1")
 	var wg sync.WaitGroup
 	const runs = 200
 	for i := range runs {
 		wg.Go(func() {
 			id := fmt.Sprintf("run%d", i)
-			if a := f.begin(t, id, "job"); a.Status != events.StatusApplied {
+			if a := f.startRun(t, id, "job"); a.Status != events.StatusApplied {
 				t.Errorf("%s: %+v", id, a)
 			}
 		})
 	}
 	wg.Wait()
-	f.out.until(t, "all tasks", f.out.holds(func() bool { return len(f.out.tasks) == runs }))
+	f.out.waitFor(t, "all tasks", f.out.locked(func() bool { return len(f.out.tasks) == runs }))
 	for _, task := range f.out.tasks {
 		wg.Go(func() {
-			f.take(t, task, "w")
-			f.finish(t, task, "w")
+			f.startAttempt(t, task, "w")
+			f.finishAttempt(t, task, "w")
 		})
 	}
 	wg.Wait()
 	for i := range runs {
-		f.untilDone(t, fmt.Sprintf("run%d", i), events.Succeeded)
+		f.waitForOutcome(t, fmt.Sprintf("run%d", i), events.Succeeded)
 	}
 }
 
 func TestNewerRecordFormatStopsOnlyItsPartition(t *testing.T) {
 	m := memory.New()
-	f := start(t, m, "e1")
-	f.begin(t, "r1", "job")
-	f.begin(t, "r2", "job")
+	f := startOwner(t, m, "e1")
+	f.startRun(t, "r1", "job")
+	f.startRun(t, "r2", "job")
 	f.Close(t.Context())
 	if events.Partition(record.Run, "r1") == events.Partition(record.Run, "r2") {
 		t.Fatal("the runs must be in two partitions")
 	}
-	newer(t, m, "r1")
-	again := start(t, m, "e2")
+	appendFutureFormat(t, m, "r1")
+	again := startOwner(t, m, "e2")
 	a := again.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}})
 	if a.Status == events.StatusApplied || !strings.Contains(a.Reason, "run the newer version") {
 		t.Errorf("the stopped partition answers %+v", a)
@@ -486,7 +486,7 @@ func TestNewerRecordFormatStopsOnlyItsPartition(t *testing.T) {
 }
 
 // appendFutureFormat stores a record in a future format.
-func newer(t *testing.T, m *memory.Store, id string) {
+func appendFutureFormat(t *testing.T, m *memory.Store, id string) {
 	t.Helper()
 	j := m.Open()
 	subject := events.LogSubject(record.Run, id)
@@ -517,7 +517,7 @@ func newer(t *testing.T, m *memory.Store, id string) {
 // BenchmarkStart measures a command from arrival to response: decided, encoded and
 // stored in memory, with its messages discarded.
 func BenchmarkStart(b *testing.B) {
-	o := partition.New(partition.Options{Journal: memory.New().Open(), Catalogs: catalogs{compile(b, definitions)}, Instance: "a", Tasks: discardPublisher{}, Out: discardPublisher{}, Key: signing})
+	o := partition.New(partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(b, definitions)}, Instance: "a", Tasks: discardPublisher{}, Out: discardPublisher{}, Key: signingKey})
 	if err := o.Start(b.Context()); err != nil {
 		b.Fatal(err)
 	}

@@ -13,24 +13,24 @@ import (
 // ackPublisher acknowledges all messages immediately.
 type ackPublisher struct {
 	journal.Publisher
-	took *sync.WaitGroup
+	acked *sync.WaitGroup
 }
 
 func (t ackPublisher) Publish(msgs ...journal.Message) {
 	go func() {
 		for _, m := range msgs {
 			m.Done(1, nil)
-			t.took.Done()
+			t.acked.Done()
 		}
 	}()
 }
 
 // BenchmarkDispatch publishes the records of 256 finished tasks, each with a signed
 // next task and three events.
-func BenchmarkCarryOut(b *testing.B) {
+func BenchmarkDispatch(b *testing.B) {
 	const n = 256
 	var took sync.WaitGroup
-	o := New(Options{Journal: memory.New().Open(), Tasks: ackPublisher{took: &took}, Out: ackPublisher{took: &took}, Key: private, Catalogs: empty{}})
+	o := New(Options{Journal: memory.New().Open(), Tasks: ackPublisher{acked: &took}, Out: ackPublisher{acked: &took}, Key: testPrivateKey, Catalogs: emptyCatalogs{}})
 	if err := o.Take(b.Context(), []int{7}); err != nil {
 		b.Fatal(err)
 	}

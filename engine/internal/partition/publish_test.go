@@ -19,27 +19,27 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-var public, private, _ = ed25519.GenerateKey(nil)
+var testPublicKey, testPrivateKey, _ = ed25519.GenerateKey(nil)
 
 // emptyCatalogs provides no definitions.
-type empty struct{}
+type emptyCatalogs struct{}
 
-func (empty) Current() *workflows.Catalog                 { return &workflows.Catalog{} }
-func (empty) ByDigest(string) (*workflows.Catalog, error) { return &workflows.Catalog{}, nil }
+func (emptyCatalogs) Current() *workflows.Catalog                 { return &workflows.Catalog{} }
+func (emptyCatalogs) ByDigest(string) (*workflows.Catalog, error) { return &workflows.Catalog{}, nil }
 
 // publishFixture is an Owner whose records are supplied by the test.
-type rig struct {
+type publishFixture struct {
 	*Owner
-	t     *testing.T
-	heads map[string]string // hash of the last record, by run
+	t          *testing.T
+	lastHashes map[string]string // hash of the last record, by run
 }
 
-func newRig(t *testing.T, m *memory.Store) *rig {
-	return &rig{t: t, heads: map[string]string{}, Owner: New(Options{Journal: m.Open(), Tasks: m.Publisher(events.StreamTasks), Out: m.Publisher(events.StreamOut),
-		Key: private, Catalogs: empty{}, Instance: "e"})}
+func newPublishFixture(t *testing.T, m *memory.Store) *publishFixture {
+	return &publishFixture{t: t, lastHashes: map[string]string{}, Owner: New(Options{Journal: m.Open(), Tasks: m.Publisher(events.StreamTasks), Out: m.Publisher(events.StreamOut),
+		Key: testPrivateKey, Catalogs: emptyCatalogs{}, Instance: "e"})}
 }
 
-func (r *rig) start() {
+func (r *publishFixture) start() {
 	r.t.Helper()
 	if err := r.Start(r.t.Context()); err != nil {
 		r.t.Fatal(err)
@@ -50,25 +50,27 @@ func (r *rig) start() {
 }
 
 // partitionFor returns a run's partition.
-func (r *rig) of(id string) *partition { return r.parts[events.Partition(record.Run, id)].Load() }
+func (r *publishFixture) partitionFor(id string) *partition {
+	return r.parts[events.Partition(record.Run, id)].Load()
+}
 
-func aRecord(id string, v int64) *record.Record {
+func newTestRecord(id string, v int64) *record.Record {
 	return &record.Record{Format: 1, Aggregate: record.Run, ID: id, V: v, T: 1000, State: json.RawMessage(`{}`),
 		Events: []record.Emitted{{Type: events.TaskQueued, Data: events.Happening{Run: id, Workflow: "w", Environment: "prod"}}},
 		Tasks:  []*events.Task{{ID: fmt.Sprintf("%s-%d", id, v), Run: id, Kind: "build", Pool: "default"}}}
 }
 
 // storeRecord appends a record and dispatches it unless crash is set.
-func (r *rig) store(rec *record.Record, crash bool) uint64 {
+func (r *publishFixture) storeRecord(rec *record.Record, crash bool) uint64 {
 	r.t.Helper()
-	p := r.of(rec.ID)
+	p := r.partitionFor(rec.ID)
 	sent := p.begin()
-	rec.Prev = r.heads[rec.ID]
+	rec.Prev = r.lastHashes[rec.ID]
 	data, err := rec.Encode()
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.heads[rec.ID] = record.Hash(data)
+	r.lastHashes[rec.ID] = record.Hash(data)
 	seq := make(chan uint64, 1)
 	r.o.Journal.Append(p.vp, events.LogSubject(rec.Aggregate, rec.ID), data, func(s uint64, err error) {
 		if err != nil {
@@ -85,7 +87,7 @@ func (r *rig) store(rec *record.Record, crash bool) uint64 {
 
 // close waits briefly for pending messages. Tests that depend on the result run in
 // virtual time.
-func (r *rig) close() {
+func (r *publishFixture) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
 	r.Close(ctx)
@@ -104,10 +106,10 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 func TestTasksAreSignedAndEventIDsAreStable(t *testing.T) {
 	m := memory.New()
-	r := newRig(t, m)
+	r := newPublishFixture(t, m)
 	r.start()
 	for i := range 5 {
-		r.store(aRecord(fmt.Sprintf("r%d", i), 1), false)
+		r.storeRecord(newTestRecord(fmt.Sprintf("r%d", i), 1), false)
 	}
 	eventually(t, "all is published", func() bool {
 		tasks := m.Published(events.StreamTasks)
@@ -116,7 +118,7 @@ func TestTasksAreSignedAndEventIDsAreStable(t *testing.T) {
 	})
 	tasks := m.Published(events.StreamTasks)
 	for i, task := range tasks {
-		if err := events.VerifySigned([]ed25519.PublicKey{public}, task.Data, tasks[i].Header[events.HeaderSignature][0]); err != nil {
+		if err := events.VerifySigned([]ed25519.PublicKey{testPublicKey}, task.Data, tasks[i].Header[events.HeaderSignature][0]); err != nil {
 			t.Error(err)
 		}
 	}
@@ -137,13 +139,13 @@ func TestTasksAreSignedAndEventIDsAreStable(t *testing.T) {
 // Messages are built while the append is in flight, and published only if it succeeds.
 func TestPrebuiltMessagesArePublishedOnlyIfStored(t *testing.T) {
 	m := memory.New()
-	r := newRig(t, m)
+	r := newPublishFixture(t, m)
 	r.start()
-	r.store(aRecord("first", 1), false) // prepares the pool and kind
+	r.storeRecord(newTestRecord("first", 1), false) // prepares the pool and kind
 	eventually(t, "the first is published", func() bool { tasks := m.Published(events.StreamTasks); return len(tasks) == 1 })
 	for i, stored := range []bool{false, true, false, true} {
-		rec := aRecord(fmt.Sprint("r", i), 1)
-		sent := r.of(rec.ID).begin()
+		rec := newTestRecord(fmt.Sprint("r", i), 1)
+		sent := r.partitionFor(rec.ID).begin()
 		r.pub.prebuild(sent, rec)
 		if stored {
 			sent.acknowledged(Mark{Seq: uint64(1000 + i)}, rec)
@@ -162,7 +164,7 @@ func TestPrebuiltMessagesArePublishedOnlyIfStored(t *testing.T) {
 		if err := json.Unmarshal(tasks[i].Data, &task); err != nil || task.ID != want {
 			t.Errorf("task %d is %s, %v; want %s", i, task.ID, err, want)
 		}
-		if err := events.VerifySigned([]ed25519.PublicKey{public}, tasks[i].Data, tasks[i].Header[events.HeaderSignature][0]); err != nil {
+		if err := events.VerifySigned([]ed25519.PublicKey{testPublicKey}, tasks[i].Data, tasks[i].Header[events.HeaderSignature][0]); err != nil {
 			t.Error(err)
 		}
 	}
@@ -172,15 +174,15 @@ func TestPrebuiltMessagesArePublishedOnlyIfStored(t *testing.T) {
 func TestUnpublishedRecordsArePublishedAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
-		r := newRig(t, m)
+		r := newPublishFixture(t, m)
 		r.start()
-		r.store(aRecord("a", 1), false)
-		r.store(aRecord("b", 1), true) // the engine dies between the record and the relay
-		r.store(aRecord("c", 1), false)
+		r.storeRecord(newTestRecord("a", 1), false)
+		r.storeRecord(newTestRecord("b", 1), true) // the engine dies between the record and the relay
+		r.storeRecord(newTestRecord("c", 1), false)
 		eventually(t, "a and c are published", func() bool { out := m.Published(events.StreamOut); return len(out) == 2 })
 		r.close() // stores a checkpoint, which must stay below b
 
-		again := newRig(t, m)
+		again := newPublishFixture(t, m)
 		again.start()
 		eventually(t, "b is published", func() bool {
 			tasks := m.Published(events.StreamTasks)
@@ -234,16 +236,16 @@ func TestPendingMessagesArePublishedBeforeCheckpointIsReplaced(t *testing.T) {
 			}
 			return memory.None
 		})
-		r := newRig(t, m)
+		r := newPublishFixture(t, m)
 		r.start()
-		r.store(aRecord("a", 1), false)
-		r.store(aRecord("a", 2), false)
+		r.storeRecord(newTestRecord("a", 1), false)
+		r.storeRecord(newTestRecord("a", 2), false)
 		r.close()
 		m.Inject(nil)
 		m.LoseTail(1) // simulates expiry
 
-		again := newRig(t, m)
-		again.o.Audit = fakeAudit{r.heads["a"]}
+		again := newPublishFixture(t, m)
+		again.o.Audit = fakeAudit{r.lastHashes["a"]}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := again.Start(ctx); err != nil {
@@ -262,14 +264,14 @@ func TestPendingMessagesArePublishedBeforeCheckpointIsReplaced(t *testing.T) {
 func TestNothingIsRepublishedAfterCleanStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
-		r := newRig(t, m)
+		r := newPublishFixture(t, m)
 		r.start()
-		r.store(aRecord("a", 1), false)
+		r.storeRecord(newTestRecord("a", 1), false)
 		eventually(t, "a is published", func() bool { out := m.Published(events.StreamOut); return len(out) == 1 })
 		r.close()
-		again := newRig(t, m)
+		again := newPublishFixture(t, m)
 		again.start()
-		again.store(aRecord("z", 1), false)
+		again.storeRecord(newTestRecord("z", 1), false)
 		eventually(t, "z is published", func() bool { out := m.Published(events.StreamOut); return len(out) >= 2 })
 		if out := m.Published(events.StreamOut); len(out) != 2 {
 			t.Errorf("%d events, want 2", len(out))
@@ -287,9 +289,9 @@ func TestRejectedMessageIsRepublished(t *testing.T) {
 		}
 		return memory.None
 	})
-	r := newRig(t, m)
+	r := newPublishFixture(t, m)
 	r.start()
-	r.store(aRecord("a", 1), false)
+	r.storeRecord(newTestRecord("a", 1), false)
 	eventually(t, "the task is published", func() bool { tasks := m.Published(events.StreamTasks); return len(tasks) == 1 })
 	if tasks := m.Published(events.StreamTasks); len(tasks[0].Header[events.HeaderSignature]) != 1 {
 		t.Error("the repeated task is not signed")
@@ -298,7 +300,7 @@ func TestRejectedMessageIsRepublished(t *testing.T) {
 }
 
 // A record's events keep their order when they are republished after an outage.
-func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
+func TestRepublishedEventsKeepOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New()
 		var down atomic.Bool
@@ -308,14 +310,14 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 			}
 			return memory.None
 		})
-		r := newRig(t, m)
+		r := newPublishFixture(t, m)
 		r.start()
-		rec := aRecord("a", 1)
+		rec := newTestRecord("a", 1)
 		for i := range 8 {
 			rec.Events = append(rec.Events, record.Emitted{Type: fmt.Sprint(events.TaskQueued, i), Data: events.Happening{Run: "a", Workflow: "w"}})
 		}
 		down.Store(true)
-		r.store(rec, false)
+		r.storeRecord(rec, false)
 		time.Sleep(50 * time.Millisecond) // virtual time, so all pending work finishes
 		down.Store(false)
 		time.Sleep(time.Minute)
@@ -337,12 +339,12 @@ func TestEventsThatArePublishedAgainKeepTheirOrder(t *testing.T) {
 
 func TestCheckpointStaysBelowUnknownOutcome(t *testing.T) {
 	m := memory.New()
-	r := newRig(t, m)
+	r := newPublishFixture(t, m)
 	r.start()
-	first := r.store(aRecord("a", 1), false)
+	first := r.storeRecord(newTestRecord("a", 1), false)
 	vp := events.Partition(record.Run, "a")
-	r.of("a").begin().abandon()
-	second := r.store(aRecord("a", 2), false)
+	r.partitionFor("a").begin().abandon()
+	second := r.storeRecord(newTestRecord("a", 2), false)
 	if err := r.Release(t.Context(), []int{vp}); err != nil {
 		t.Fatal(err)
 	}
@@ -361,7 +363,7 @@ func TestCheckpointStaysBelowUnknownOutcome(t *testing.T) {
 }
 
 func TestCloseBeforeStart(t *testing.T) {
-	newRig(t, memory.New()).close()
+	newPublishFixture(t, memory.New()).close()
 }
 
 // prepareFunc implements Workers with only a Prepare function.
@@ -373,7 +375,7 @@ func (f prepareFunc) Serving(string, string) (int, bool)                 { retur
 func TestFailedConsumerCreationIsRetried(t *testing.T) {
 	var tries atomic.Int64
 	made := make(chan string, 10)
-	r := newRig(t, memory.New())
+	r := newPublishFixture(t, memory.New())
 	r.o.Workers = prepareFunc(func(pool, kind string) error {
 		if tries.Add(1) < 3 {
 			return fmt.Errorf("not now")

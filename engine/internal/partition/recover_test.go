@@ -15,7 +15,7 @@ import (
 
 // encodeEntry returns the record of a state, in the current format or the older one
 // without summaries.
-func stored(t *testing.T, agg, id string, state interface{ Summary() record.Summary }, old bool) journal.Entry {
+func encodeEntry(t *testing.T, agg, id string, state interface{ Summary() record.Summary }, old bool) journal.Entry {
 	t.Helper()
 	p, err := json.Marshal(state)
 	if err != nil {
@@ -39,7 +39,7 @@ func TestEntryOf_SkipsIdleState(t *testing.T) {
 		old   bool
 		want  any
 	}{"idle": {idle, false, nil}, "idle, of before": {idle, true, idle}, "with a message": {sends, false, sends}, "with a message, of before": {sends, true, sends}} {
-		got, err := partition.EntryOf(stored(t, record.Schedule, c.state.ID, c.state, c.old))
+		got, err := partition.EntryOf(encodeEntry(t, record.Schedule, c.state.ID, c.state, c.old))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestEntryOf_SkipsIdleState(t *testing.T) {
 
 func TestEntryOf_UnknownAggregateIsNotSkipped(t *testing.T) {
 	for _, old := range []bool{false, true} {
-		if e, err := partition.EntryOf(stored(t, "moon", "m", &env.Schedule{}, old)); err == nil {
+		if e, err := partition.EntryOf(encodeEntry(t, "moon", "m", &env.Schedule{}, old)); err == nil {
 			t.Errorf("read: %+v", e)
 		}
 	}

@@ -32,16 +32,16 @@ func TestStatesOverLimitAreEvictedAndReloaded(t *testing.T) {
 	for name, limit := range map[string]int64{"small": 0, "large": 4096} {
 		t.Run(name, func(t *testing.T) {
 			log := &countingJournal{Journal: memory.New().Open()}
-			f := startWith(t, partition.Options{Journal: log, Catalogs: catalogs{compile(t, definitions)}, Instance: "e1", Resident: limit})
+			f := startOwnerWith(t, partition.Options{Journal: log, Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "e1", Resident: limit})
 			for i := range runs {
-				if a := f.begin(t, fmt.Sprint("r", i), "job"); a.Status != events.StatusApplied {
+				if a := f.startRun(t, fmt.Sprint("r", i), "job"); a.Status != events.StatusApplied {
 					t.Fatalf("%+v", a)
 				}
 			}
 			begun := log.n.Load()
 			readAll := func() {
 				for i := range runs {
-					if s := f.run(t, fmt.Sprint("r", i)); s == nil || s.Done() {
+					if s := f.runState(t, fmt.Sprint("r", i)); s == nil || s.Done() {
 						t.Fatalf("run %d is %+v", i, s)
 					}
 				}

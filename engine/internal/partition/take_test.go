@@ -29,26 +29,26 @@ type node struct {
 }
 
 // engineGroup is a set of engines that share a store.
-type group struct {
+type engineGroup struct {
 	t     *testing.T
 	m     *memory.Store
 	nodes []*node
 	ended func(context.Context, map[int]uint64) (map[int]string, error) // passed to engines that join; may be nil
 }
 
-func newGroup(t *testing.T, m *memory.Store) *group { return &group{t: t, m: m} }
+func newEngineGroup(t *testing.T, m *memory.Store) *engineGroup { return &engineGroup{t: t, m: m} }
 
 // addEngine adds an engine that owns no partitions yet. Messages from its aggregates
 // are routed to the owner of their target.
-func (g *group) join(name string) *node {
+func (g *engineGroup) addEngine(name string) *node {
 	g.t.Helper()
 	j := g.m.Open()
 	n := &node{lost: map[int]int{}}
 	out := journaltest.Listened{Publisher: g.m.Publisher(events.StreamOut), Type: events.PartitionStopped,
-		Heard: func(m journal.Message) { n.note(func() { n.alarms = append(n.alarms, string(m.Data)) }) }}
-	o := partition.Options{Journal: j, Tasks: g.m.Publisher(events.StreamTasks), Out: out, Key: signing,
-		Catalogs: catalogs{compile(g.t, definitions)}, Instance: name, Beat: time.Second, BeatOut: time.Minute, Send: g.try,
-		Lost: func(vp int, _ error) { n.note(func() { n.lost[vp]++ }) }}
+		Heard: func(m journal.Message) { n.withLock(func() { n.alarms = append(n.alarms, string(m.Data)) }) }}
+	o := partition.Options{Journal: j, Tasks: g.m.Publisher(events.StreamTasks), Out: out, Key: signingKey,
+		Catalogs: staticCatalogs{compile(g.t, definitions)}, Instance: name, Beat: time.Second, BeatOut: time.Minute, Send: g.sendOnce,
+		Lost: func(vp int, _ error) { n.withLock(func() { n.lost[vp]++ }) }}
 	if g.ended != nil {
 		o.Audit = fakeDeps{ended: g.ended}
 	}
@@ -62,22 +62,22 @@ func (g *group) join(name string) *node {
 	return n
 }
 
-func (n *node) note(f func()) {
+func (n *node) withLock(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f()
 }
 
-func (n *node) take(t *testing.T, vps ...int) {
+func (n *node) mustTake(t *testing.T, vps ...int) {
 	t.Helper()
 	if err := n.Take(t.Context(), vps); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func all() []int { return span(0, events.Partitions) }
+func allPartitions() []int { return partitionRange(0, events.Partitions) }
 
-func span(from, to int) (vps []int) {
+func partitionRange(from, to int) (vps []int) {
 	for vp := from; vp < to; vp++ {
 		vps = append(vps, vp)
 	}
@@ -85,7 +85,7 @@ func span(from, to int) (vps []int) {
 }
 
 // sendOnce sends a command to each engine once.
-func (g *group) try(ctx context.Context, agg, id string, in record.Input) events.Answer {
+func (g *engineGroup) sendOnce(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	var a events.Answer
 	first := rand.IntN(len(g.nodes))
 	for i := range g.nodes {
@@ -98,9 +98,9 @@ func (g *group) try(ctx context.Context, agg, id string, in record.Input) events
 }
 
 // sendUntilFinal retries a command until an engine has handled it.
-func (g *group) do(agg, id string, in record.Input) events.Answer {
+func (g *engineGroup) sendUntilFinal(agg, id string, in record.Input) events.Answer {
 	for {
-		a := g.try(g.t.Context(), agg, id, in)
+		a := g.sendOnce(g.t.Context(), agg, id, in)
 		if a.Final() || g.t.Context().Err() != nil {
 			return a
 		}
@@ -109,12 +109,12 @@ func (g *group) do(agg, id string, in record.Input) events.Answer {
 }
 
 // completeJobRun starts a run and drives it to completion.
-func (g *group) job(id string) {
-	g.do(record.Run, id, record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true,
+func (g *engineGroup) completeJobRun(id string) {
+	g.sendUntilFinal(record.Run, id, record.Input{ID: "start-" + id, Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: id, Workflow: "job"}})
-	task := g.taskOf(id)
-	g.do(record.Run, id, record.Input{ID: "s", Kind: record.InAttemptStart, By: "worker:w", Attempt: &record.Attempt{Task: task, Worker: "w"}})
-	a := g.do(record.Run, id, record.Input{ID: "f", Kind: record.InAttemptFinish, By: "worker:w",
+	task := g.firstTaskID(id)
+	g.sendUntilFinal(record.Run, id, record.Input{ID: "s", Kind: record.InAttemptStart, By: "worker:w", Attempt: &record.Attempt{Task: task, Worker: "w"}})
+	a := g.sendUntilFinal(record.Run, id, record.Input{ID: "f", Kind: record.InAttemptFinish, By: "worker:w",
 		Attempt: &record.Attempt{Task: task, Worker: "w", Result: &events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"n": 1.0}}}})
 	if a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 		g.t.Errorf("%s: its result is answered %+v", id, a)
@@ -122,7 +122,7 @@ func (g *group) job(id string) {
 }
 
 // firstTaskID returns the ID of the first task of a run.
-func (g *group) taskOf(id string) string {
+func (g *engineGroup) firstTaskID(id string) string {
 	for g.t.Context().Err() == nil {
 		for _, n := range g.nodes {
 			state, _, err := n.State(g.t.Context(), record.Run, id)
@@ -136,7 +136,7 @@ func (g *group) taskOf(id string) string {
 }
 
 // generateLoad keeps completing runs until wait is called, which returns their IDs.
-func (g *group) load(lanes int) (wait func() []string) {
+func (g *engineGroup) generateLoad(lanes int) (wait func() []string) {
 	stop := make(chan struct{})
 	var mu sync.Mutex
 	var ids []string
@@ -150,7 +150,7 @@ func (g *group) load(lanes int) (wait func() []string) {
 				default:
 				}
 				id := fmt.Sprintf("r%d-%d", lane, i)
-				g.job(id)
+				g.completeJobRun(id)
 				mu.Lock()
 				ids = append(ids, id)
 				mu.Unlock()
@@ -165,7 +165,7 @@ func (g *group) load(lanes int) (wait func() []string) {
 }
 
 // waitForFinishEvents waits until each run's run.finished event is in the stream.
-func (g *group) published(ids []string) {
+func (g *engineGroup) waitForFinishEvents(ids []string) {
 	g.t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for {
@@ -196,27 +196,27 @@ func (g *group) published(ids []string) {
 	}
 }
 
-func TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled(t *testing.T) {
+func TestHandoverUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 	t.Parallel()
-	g := newGroup(t, memory.New())
-	a, b := g.join("a"), g.join("b")
-	a.take(t, all()...)
-	wait := g.load(8)
+	g := newEngineGroup(t, memory.New())
+	a, b := g.addEngine("a"), g.addEngine("b")
+	a.mustTake(t, allPartitions()...)
+	wait := g.generateLoad(8)
 	from, to := a, b
 	for round := range 6 {
 		for vp := 0; vp < events.Partitions; vp += 32 {
-			if err := from.Release(t.Context(), span(vp, vp+32)); err != nil {
+			if err := from.Release(t.Context(), partitionRange(vp, vp+32)); err != nil {
 				t.Fatalf("round %d: %v", round, err)
 			}
-			to.take(t, span(vp, vp+32)...)
+			to.mustTake(t, partitionRange(vp, vp+32)...)
 		}
 		from, to = to, from
 	}
 	ids := wait()
 	for _, id := range ids {
-		verify(t, g.m, id, 3)
+		verifyChain(t, g.m, id, 3)
 	}
-	g.published(ids)
+	g.waitForFinishEvents(ids)
 	for _, n := range g.nodes {
 		if len(n.lost) > 0 {
 			t.Errorf("a partition that was given back was reported lost: %v", n.lost)
@@ -225,36 +225,36 @@ func TestPartitionsAreHandedOverUnderLoadAndNothingIsLostOrDoubled(t *testing.T)
 }
 
 func TestForcedTakeoverLosesAndDuplicatesNothing(t *testing.T) {
-	g := newGroup(t, memory.New())
-	a, b := g.join("a"), g.join("b")
-	a.take(t, all()...)
-	wait := g.load(8)
+	g := newEngineGroup(t, memory.New())
+	a, b := g.addEngine("a"), g.addEngine("b")
+	a.mustTake(t, allPartitions()...)
+	wait := g.generateLoad(8)
 	from, to := a, b
 	for range 4 {
-		to.take(t, all()...)
+		to.mustTake(t, allPartitions()...)
 		// An engine that was taken over notices on its next command, and drops the remaining
 		// partitions before taking them back.
 		target := to.Applied() + 100
 		for to.Applied() < target && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
-		from.Reassure()
-		if left := holdings(from); len(left) > 0 {
+		from.VerifyOwnership()
+		if left := ownedPartitions(from); len(left) > 0 {
 			t.Fatalf("it still believes that it holds %v", left)
 		}
 		from, to = to, from
 	}
 	ids := wait()
 	for _, id := range ids {
-		verify(t, g.m, id, 3)
+		verifyChain(t, g.m, id, 3)
 	}
-	g.published(ids)
+	g.waitForFinishEvents(ids)
 	if len(a.lost) == 0 || len(b.lost) == 0 {
 		t.Errorf("lost partitions were not reported: %d and %d", len(a.lost), len(b.lost))
 	}
 }
 
-func holdings(n *node) (vps []int) {
+func ownedPartitions(n *node) (vps []int) {
 	for vp := range events.Partitions {
 		if n.Owns(vp) {
 			vps = append(vps, vp)
@@ -265,19 +265,19 @@ func holdings(n *node) (vps []int) {
 
 // The journal stays consistent whatever three engines attempt concurrently.
 func TestCompetingEnginesKeepJournalConsistent(t *testing.T) {
-	g := newGroup(t, memory.New())
+	g := newEngineGroup(t, memory.New())
 	for _, name := range []string{"a", "b", "c"} {
-		g.join(name)
+		g.addEngine(name)
 	}
-	g.nodes[0].take(t, all()...)
-	wait := g.load(6)
+	g.nodes[0].mustTake(t, allPartitions()...)
+	wait := g.generateLoad(6)
 	var wg sync.WaitGroup
 	for i, n := range g.nodes {
 		rnd := rand.New(rand.NewPCG(1, uint64(i)))
 		wg.Go(func() {
 			for range 60 {
 				vp := rnd.IntN(events.Partitions - 16)
-				vps := span(vp, vp+1+rnd.IntN(16))
+				vps := partitionRange(vp, vp+1+rnd.IntN(16))
 				if rnd.IntN(3) == 0 {
 					n.Release(t.Context(), vps) // another engine may own the checkpoint by now
 				} else if err := n.Take(t.Context(), vps); err != nil && !strings.Contains(err.Error(), "already") {
@@ -296,20 +296,20 @@ func TestCompetingEnginesKeepJournalConsistent(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	g.nodes[1].Release(t.Context(), all())
-	g.nodes[1].take(t, all()...)
+	g.nodes[1].Release(t.Context(), allPartitions())
+	g.nodes[1].mustTake(t, allPartitions()...)
 	ids := wait()
 	for _, id := range ids {
-		verify(t, g.m, id, 3)
+		verifyChain(t, g.m, id, 3)
 	}
-	g.published(ids)
+	g.waitForFinishEvents(ids)
 }
 
 func TestUnownedPartitionRejectsCommands(t *testing.T) {
 	m := memory.New()
-	n := newGroup(t, m).join("a")
+	n := newEngineGroup(t, m).addEngine("a")
 	vp := events.Partition(record.Run, "r1")
-	n.take(t, (vp+1)%events.Partitions)
+	n.mustTake(t, (vp+1)%events.Partitions)
 	in := record.Input{ID: "s", Kind: record.InStart, By: "admin", Admin: true, Start: &record.Start{Run: "r1", Workflow: "job"}}
 	if a := n.Do(t.Context(), record.Run, "r1", in); a.Status != events.StatusBusy || a.Code != events.CodeNotOwner || a.RetryAfter == 0 {
 		t.Errorf("a command: %+v", a)
@@ -326,33 +326,33 @@ func TestUnownedPartitionRejectsCommands(t *testing.T) {
 }
 
 func TestPausedOwnerDetectsLostPartitions(t *testing.T) {
-	g := newGroup(t, memory.New())
-	a, b := g.join("a"), g.join("b")
-	a.take(t, 1, 2, 3)
-	b.take(t, 2)
-	a.Reassure()
+	g := newEngineGroup(t, memory.New())
+	a, b := g.addEngine("a"), g.addEngine("b")
+	a.mustTake(t, 1, 2, 3)
+	b.mustTake(t, 2)
+	a.VerifyOwnership()
 	if a.Owns(2) || !a.Owns(1) || !a.Owns(3) || a.lost[2] != 1 || len(a.lost) != 1 {
-		t.Errorf("it holds %v and reports %v", holdings(a), a.lost)
+		t.Errorf("it holds %v and reports %v", ownedPartitions(a), a.lost)
 	}
-	b.Reassure()
+	b.VerifyOwnership()
 	if !b.Owns(2) || len(b.lost) != 0 {
-		t.Errorf("the other one holds %v and reports %v", holdings(b), b.lost)
+		t.Errorf("the other one holds %v and reports %v", ownedPartitions(b), b.lost)
 	}
 }
 
-func TestAPartitionIsTakenByOneCallAtATime(t *testing.T) {
+func TestTake_RejectsConcurrentTakeOfSamePartition(t *testing.T) {
 	m := memory.New()
 	w := &hookedJournal{Journal: m.Open()}
 	begun, goOn := make(chan struct{}), make(chan struct{})
 	var once atomic.Bool
-	w.own = func([]int) {
+	w.onOwn = func([]int) {
 		if once.CompareAndSwap(false, true) {
 			close(begun)
 			<-goOn
 		}
 	}
-	f := &fixture{out: &recordingPublisher{seen: make(chan struct{}, 1)}}
-	f.Owner = partition.New(partition.Options{Journal: w, Catalogs: catalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signing, Instance: "e"})
+	f := &fixture{out: &recordingPublisher{publishedSignal: make(chan struct{}, 1)}}
+	f.Owner = partition.New(partition.Options{Journal: w, Catalogs: staticCatalogs{compile(t, definitions)}, Tasks: f.out, Out: f.out, Key: signingKey, Instance: "e"})
 	defer f.Close(context.Background())
 	first := make(chan error)
 	go func() { first <- f.Take(t.Context(), []int{1, 2}) }()
@@ -380,7 +380,7 @@ func TestAPartitionIsTakenByOneCallAtATime(t *testing.T) {
 
 func TestFailedTakeHoldsNoPartitions(t *testing.T) {
 	m := memory.New()
-	n := newGroup(t, m).join("a")
+	n := newEngineGroup(t, m).addEngine("a")
 	m.Inject(func(string, []byte) memory.Fault { return memory.Unavailable })
 	if err := n.Take(t.Context(), []int{1, 2}); !errors.Is(err, journal.ErrUnavailable) {
 		t.Fatalf("%v", err)
@@ -389,7 +389,7 @@ func TestFailedTakeHoldsNoPartitions(t *testing.T) {
 		t.Error("it holds a partition all the same")
 	}
 	m.Inject(nil)
-	n.take(t, 1, 2)
+	n.mustTake(t, 1, 2)
 	if !n.Owns(1) || !n.Owns(2) {
 		t.Error("it does not hold them")
 	}

@@ -18,7 +18,7 @@ import (
 func TestUnusedArtifactsAreRemoved(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	w := newWorld(t, 40<<20) // a quarter is for artifacts
+	w := newBrokerFixture(t, 40<<20) // a quarter is for artifacts
 	store, err := bus.NewArtifacts(w.b.Work)
 	if err != nil {
 		t.Fatal(err)

@@ -13,16 +13,18 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-type world struct {
+type brokerFixture struct {
 	testing.TB
-	b         *broker.Broker
-	work, ext jetstream.JetStream
-	mark      uint64
+	b           *broker.Broker
+	work, ext   jetstream.JetStream
+	recordedSeq uint64
 }
 
-func newWorld(t *testing.T, maxStore int64) *world { return newWorldOf(t, maxStore) }
+func newBrokerFixture(t *testing.T, maxStore int64) *brokerFixture {
+	return newBrokerFixtureTB(t, maxStore)
+}
 
-func newWorldOf(t testing.TB, maxStore int64) *world {
+func newBrokerFixtureTB(t testing.TB, maxStore int64) *brokerFixture {
 	t.Helper()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot, Sync: broker.SyncLazy, MaxStore: maxStore})
 	if err != nil {
@@ -38,7 +40,7 @@ func newWorldOf(t testing.TB, maxStore int64) *world {
 	if err := b.EnsureStreams(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w := &world{TB: t, b: b}
+	w := &brokerFixture{TB: t, b: b}
 	if w.work, err = jetstream.New(b.Work); err != nil {
 		t.Fatal(err)
 	}
@@ -48,21 +50,21 @@ func newWorldOf(t testing.TB, maxStore int64) *world {
 	return w
 }
 
-func (w *world) sweep() {
+func (w *brokerFixture) sweep() {
 	w.Helper()
-	o := janitor.Options{Work: w.work, Ext: w.ext, Mark: func(context.Context) (uint64, error) { return w.mark, nil }}
+	o := janitor.Options{Work: w.work, Ext: w.ext, Mark: func(context.Context) (uint64, error) { return w.recordedSeq, nil }}
 	if err := janitor.Sweep(w.Context(), o); err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w *world) publish(js jetstream.JetStream, subject string, body []byte) error {
+func (w *brokerFixture) publish(js jetstream.JetStream, subject string, body []byte) error {
 	_, err := js.Publish(w.Context(), subject, body)
 	return err
 }
 
 // publishTasks stores n tasks of a kind.
-func (w *world) task(pool, kind string, n int) {
+func (w *brokerFixture) publishTasks(pool, kind string, n int) {
 	w.Helper()
 	if err := w.b.EnsureTaskConsumer(w.Context(), pool, kind); err != nil {
 		w.Fatal(err)
@@ -75,7 +77,7 @@ func (w *world) task(pool, kind string, n int) {
 }
 
 // fetchTasks fetches the next n tasks of a kind.
-func (w *world) take(pool, kind string, n int) (got []jetstream.Msg) {
+func (w *brokerFixture) fetchTasks(pool, kind string, n int) (got []jetstream.Msg) {
 	w.Helper()
 	c, err := w.work.Consumer(w.Context(), events.StreamTasks, events.TaskConsumer(pool, kind))
 	if err != nil {
@@ -94,7 +96,7 @@ func (w *world) take(pool, kind string, n int) (got []jetstream.Msg) {
 	return got
 }
 
-func (w *world) ack(list ...jetstream.Msg) {
+func (w *brokerFixture) ack(list ...jetstream.Msg) {
 	w.Helper()
 	for _, m := range list {
 		if err := m.DoubleAck(w.Context()); err != nil {
@@ -103,7 +105,7 @@ func (w *world) ack(list ...jetstream.Msg) {
 	}
 }
 
-func (w *world) state(js jetstream.JetStream, stream string) jetstream.StreamState {
+func (w *brokerFixture) streamState(js jetstream.JetStream, stream string) jetstream.StreamState {
 	w.Helper()
 	s, err := js.Stream(w.Context(), stream)
 	if err != nil {
@@ -113,52 +115,52 @@ func (w *world) state(js jetstream.JetStream, stream string) jetstream.StreamSta
 }
 
 func TestOnlyAcknowledgedTasksAreRemoved(t *testing.T) {
-	w := newWorld(t, 0)
-	w.task("default", "build", 3) // 1–3
-	w.task("default", "test", 3)  // 4–6
-	w.task("default", "build", 3) // 7–9
+	w := newBrokerFixture(t, 0)
+	w.publishTasks("default", "build", 3) // 1–3
+	w.publishTasks("default", "test", 3)  // 4–6
+	w.publishTasks("default", "build", 3) // 7–9
 	w.sweep()
-	if st := w.state(w.work, events.StreamTasks); st.Msgs != 9 {
+	if st := w.streamState(w.work, events.StreamTasks); st.Msgs != 9 {
 		t.Fatalf("%d of 9 tasks are left, and nobody took one", st.Msgs)
 	}
-	first := w.take("default", "build", 3)
+	first := w.fetchTasks("default", "build", 3)
 	w.ack(first[1:]...)
 	w.sweep()
-	if st := w.state(w.work, events.StreamTasks); st.FirstSeq != 1 {
+	if st := w.streamState(w.work, events.StreamTasks); st.FirstSeq != 1 {
 		t.Fatalf("the first task was taken and not acknowledged, and the stream begins at %d", st.FirstSeq)
 	}
 	w.ack(first[0])
 	w.sweep()
-	if st := w.state(w.work, events.StreamTasks); st.FirstSeq != 4 || st.Msgs != 6 {
+	if st := w.streamState(w.work, events.StreamTasks); st.FirstSeq != 4 || st.Msgs != 6 {
 		t.Fatalf("the stream begins at %d with %d tasks", st.FirstSeq, st.Msgs)
 	}
-	w.ack(w.take("default", "build", 3)...)
-	w.ack(w.take("default", "test", 3)...)
+	w.ack(w.fetchTasks("default", "build", 3)...)
+	w.ack(w.fetchTasks("default", "test", 3)...)
 	w.sweep()
-	if st := w.state(w.work, events.StreamTasks); st.Msgs != 0 || st.LastSeq != 9 {
+	if st := w.streamState(w.work, events.StreamTasks); st.Msgs != 0 || st.LastSeq != 9 {
 		t.Errorf("%d tasks are left, the last was %d", st.Msgs, st.LastSeq)
 	}
-	w.task("default", "build", 1)
-	w.ack(w.take("default", "build", 1)...)
+	w.publishTasks("default", "build", 1)
+	w.ack(w.fetchTasks("default", "build", 1)...)
 }
 
 func TestTasksWithoutAConsumerAreKept(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newBrokerFixture(t, 0)
 	if err := w.publish(w.work, events.TaskSubject("later", "build", 1), []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
-	w.task("default", "build", 2)
-	w.ack(w.take("default", "build", 2)...)
+	w.publishTasks("default", "build", 2)
+	w.ack(w.fetchTasks("default", "build", 2)...)
 	w.sweep()
-	if st := w.state(w.work, events.StreamTasks); st.FirstSeq != 1 {
+	if st := w.streamState(w.work, events.StreamTasks); st.FirstSeq != 1 {
 		t.Errorf("a task that waits for its consumer was removed: the stream begins at %d", st.FirstSeq)
 	}
 }
 
 func TestFullTaskStreamAcceptsMoreAfterSweep(t *testing.T) {
-	w := newWorld(t, 40<<20) // a tenth is for tasks
-	w.task("away", "build", 1)
-	w.task("default", "test", 0)
+	w := newBrokerFixture(t, 40<<20) // a tenth is for tasks
+	w.publishTasks("away", "build", 1)
+	w.publishTasks("default", "test", 0)
 	body := make([]byte, 100<<10)
 	n := 0
 	for err := error(nil); err == nil; n++ {
@@ -167,27 +169,27 @@ func TestFullTaskStreamAcceptsMoreAfterSweep(t *testing.T) {
 		}
 		err = w.publish(w.work, events.TaskSubject("default", "test", n%events.Partitions), body)
 	}
-	w.ack(w.take("default", "test", n-1)...)
+	w.ack(w.fetchTasks("default", "test", n-1)...)
 	w.sweep()
 	if err := w.publish(w.work, events.TaskSubject("default", "test", 1), body); err != nil {
 		t.Errorf("after %d tasks were taken: %v", n-1, err)
 	}
-	if st := w.state(w.work, events.StreamTasks); st.FirstSeq != 1 || st.Msgs != 2 {
+	if st := w.streamState(w.work, events.StreamTasks); st.FirstSeq != 1 || st.Msgs != 2 {
 		t.Errorf("%d tasks from %d: the one of the pool that is away must be there", st.Msgs, st.FirstSeq)
 	}
 }
 
 func TestOnlyRecordedEventsAreRemoved(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newBrokerFixture(t, 0)
 	for i := range 5 {
 		if err := w.publish(w.ext, events.IngressSubject("default", "ci", "", fmt.Sprint(i)), []byte("{}")); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, c := range []struct{ mark, first, left uint64 }{{0, 1, 5}, {3, 4, 2}, {9, 4, 2}, {5, 6, 0}} {
-		w.mark = c.mark
+		w.recordedSeq = c.mark
 		w.sweep()
-		if st := w.state(w.ext, events.StreamIngress); st.FirstSeq != c.first || st.Msgs != c.left {
+		if st := w.streamState(w.ext, events.StreamIngress); st.FirstSeq != c.first || st.Msgs != c.left {
 			t.Errorf("mark %d: %d events from %d, want %d from %d", c.mark, st.Msgs, st.FirstSeq, c.left, c.first)
 		}
 	}

@@ -23,20 +23,20 @@ import (
 )
 
 // recordsFixture is a fixture with LOG, the audit log and a Records janitor.
-type archive struct {
-	*world
-	js    jetstream.JetStream
-	log   *journal.Log
-	store *flakyAuditStore
-	r     *janitor.Records
-	later time.Duration // offset of the janitor's clock
-	hash  map[string]string
-	state string // stored state of runs, for tests that need it
+type recordsFixture struct {
+	*brokerFixture
+	js          jetstream.JetStream
+	log         *journal.Log
+	store       *flakyAuditStore
+	r           *janitor.Records
+	clockOffset time.Duration // offset of the janitor's clock
+	lastHashes  map[string]string
+	runState    string // stored state of runs, for tests that need it
 }
 
-func newArchive(t testing.TB) *archive {
-	w := newWorldOf(t, 0)
-	a := &archive{world: w, hash: map[string]string{}}
+func newRecordsFixture(t testing.TB) *recordsFixture {
+	w := newBrokerFixtureTB(t, 0)
+	a := &recordsFixture{brokerFixture: w, lastHashes: map[string]string{}}
 	var err error
 	if a.js, err = jetstream.New(w.b.Engine); err != nil {
 		t.Fatal(err)
@@ -53,12 +53,12 @@ func newArchive(t testing.TB) *archive {
 	}
 	a.store = &flakyAuditStore{Store: audit.Open(a.js)}
 	a.r = &janitor.Records{Audit: a.store, Log: a.js, Marks: kv, Passed: func(context.Context) (map[int]uint64, error) { return passed, nil }, Keep: time.Hour,
-		Now: func() time.Time { return time.Now().Add(a.later) }}
+		Now: func() time.Time { return time.Now().Add(a.clockOffset) }}
 	return a
 }
 
 // open opens LOG, creating it if necessary.
-func (a *archive) open() {
+func (a *recordsFixture) open() {
 	a.Helper()
 	err := journal.EnsureStreams(a.Context(), a.js, journal.Streams(1)...)
 	if err != nil {
@@ -78,12 +78,12 @@ func (a *archive) open() {
 
 // storeRun stores the given number of records for id. If done is set, the last one
 // is final.
-func (a *archive) run(id string, records int, done bool) {
+func (a *recordsFixture) storeRun(id string, records int, done bool) {
 	a.Helper()
 	var work sync.WaitGroup
 	for v := 1; v <= records; v++ {
-		r := &record.Record{Aggregate: record.Run, ID: id, V: int64(v), Prev: a.hash[id], T: time.Now().UnixMilli(),
-			Summary: &record.Summary{Status: "running"}, State: []byte(cmp.Or(a.state, `{"x":"`+strings.Repeat("y", 500)+`"}`))}
+		r := &record.Record{Aggregate: record.Run, ID: id, V: int64(v), Prev: a.lastHashes[id], T: time.Now().UnixMilli(),
+			Summary: &record.Summary{Status: "running"}, State: []byte(cmp.Or(a.runState, `{"x":"`+strings.Repeat("y", 500)+`"}`))}
 		if done && v == records {
 			r.Summary.Status = "done"
 		}
@@ -91,7 +91,7 @@ func (a *archive) run(id string, records int, done bool) {
 		if err != nil {
 			a.Fatal(err)
 		}
-		a.hash[id] = record.Hash(data)
+		a.lastHashes[id] = record.Hash(data)
 		work.Add(1)
 		a.log.Append(events.Partition(record.Run, id), events.LogSubject(record.Run, id), data, func(_ uint64, err error) {
 			if err != nil {
@@ -105,7 +105,7 @@ func (a *archive) run(id string, records int, done bool) {
 
 // copyToAuditLog copies LOG to the audit log, except for the given number of
 // trailing probes.
-func (a *archive) write(probes ...uint64) {
+func (a *recordsFixture) copyToAuditLog(probes ...uint64) {
 	a.Helper()
 	last, err := a.log.Last(a.Context(), ">")
 	if err != nil {
@@ -124,7 +124,7 @@ func (a *archive) write(probes ...uint64) {
 	work.Wait()
 }
 
-func (a *archive) records(id string) int {
+func (a *recordsFixture) countRecords(id string) int {
 	a.Helper()
 	list, err := a.log.History(a.Context(), events.LogSubject(record.Run, id))
 	if err != nil {
@@ -133,7 +133,7 @@ func (a *archive) records(id string) int {
 	return len(list)
 }
 
-func (a *archive) tidy() {
+func (a *recordsFixture) sweepUntilDone() {
 	a.Helper()
 	for more := true; more; {
 		var err error
@@ -146,14 +146,14 @@ func (a *archive) tidy() {
 // flakyAuditStore is an audit log whose writes fail randomly or always.
 type flakyAuditStore struct {
 	audit.Store
-	mu    sync.Mutex
-	rng   *rand.Rand
-	never bool
+	mu         sync.Mutex
+	rng        *rand.Rand
+	alwaysFail bool
 }
 
 func (s *flakyAuditStore) Append(ctx context.Context, after uint64, msgs []audit.Out) error {
 	s.mu.Lock()
-	lost, unheard := s.never, false
+	lost, unheard := s.alwaysFail, false
 	if s.rng != nil {
 		lost, unheard = lost || s.rng.IntN(3) == 0, s.rng.IntN(3) == 0
 	}
@@ -169,25 +169,25 @@ func (s *flakyAuditStore) Append(ctx context.Context, after uint64, msgs []audit
 
 func TestEndedRunRecordsAreRemovedAfterRetention(t *testing.T) {
 	t.Parallel()
-	a := newArchive(t)
-	a.run("done", 20, true)
-	a.run("waits", 20, false)
-	a.tidy()
-	a.later = 2 * time.Hour
-	a.tidy()
-	if n := a.records("done"); n != 20 {
+	a := newRecordsFixture(t)
+	a.storeRun("done", 20, true)
+	a.storeRun("waits", 20, false)
+	a.sweepUntilDone()
+	a.clockOffset = 2 * time.Hour
+	a.sweepUntilDone()
+	if n := a.countRecords("done"); n != 20 {
 		t.Fatalf("%d records are left, and the audit log has none of them", n)
 	}
-	a.write()
-	a.later = 0
-	a.tidy()
-	if n := a.records("done"); n != 20 {
+	a.copyToAuditLog()
+	a.clockOffset = 0
+	a.sweepUntilDone()
+	if n := a.countRecords("done"); n != 20 {
 		t.Fatalf("%d records are left of a run that has just ended", n)
 	}
-	a.later = 2 * time.Hour
+	a.clockOffset = 2 * time.Hour
 	a.r.Passed = func(context.Context) (map[int]uint64, error) { return nil, nil }
-	a.tidy()
-	if n := a.records("done"); n != 20 {
+	a.sweepUntilDone()
+	if n := a.countRecords("done"); n != 20 {
 		t.Fatalf("%d records are left, and the relay has not carried them out", n)
 	}
 }
@@ -210,34 +210,34 @@ func idInSamePartition(id string, n int) string {
 // record, which its checkpoint names.
 func TestLastRunRecordIsKeptUntilLogIsOverLimit(t *testing.T) {
 	t.Parallel()
-	a := newArchive(t)
-	a.run("done", 20, true)
-	a.run("waits", 20, false)
-	a.write()
+	a := newRecordsFixture(t)
+	a.storeRun("done", 20, true)
+	a.storeRun("waits", 20, false)
+	a.copyToAuditLog()
 	step := func(what string, done int) {
 		t.Helper()
-		a.tidy()
-		if d, w := a.records("done"), a.records("waits"); d != done || w != 20 {
+		a.sweepUntilDone()
+		if d, w := a.countRecords("done"), a.countRecords("waits"); d != done || w != 20 {
 			t.Errorf("%s: %d records of the run that has ended, %d of the one that waits; want %d and 20", what, d, w, done)
 		}
 		list, err := audit.History(t.Context(), a.log, a.store, record.Run, "done", time.Now())
-		if err != nil || len(list) != 20 || record.Hash(list[19].Data) != a.hash["done"] {
+		if err != nil || len(list) != 20 || record.Hash(list[19].Data) != a.lastHashes["done"] {
 			t.Errorf("%s: its history has %d records, %v", what, len(list), err)
 		}
 	}
-	a.later = 400 * 24 * time.Hour
+	a.clockOffset = 400 * 24 * time.Hour
 	step("there is room", 1)
 	a.r.Runs = 1
 	step("LOG is crowded, and it is the newest of its partition", 1)
 	second, glass := idInSamePartition("done", 0), idInSamePartition("done", 1)
-	a.run(second, 3, true)
-	a.state = `{"broken":[{"env":"shop","by":"jonas","t":1,"review":{"by":"li","t":2}}]}`
-	a.run(glass, 3, true)
-	a.state = ""
-	a.run(idInSamePartition("done", 2), 1, false)
-	a.write()
+	a.storeRun(second, 3, true)
+	a.runState = `{"broken":[{"env":"shop","by":"jonas","t":1,"review":{"by":"li","t":2}}]}`
+	a.storeRun(glass, 3, true)
+	a.runState = ""
+	a.storeRun(idInSamePartition("done", 2), 1, false)
+	a.copyToAuditLog()
 	step("another one is newer", 1) // it was skipped
-	if n, kept := a.records(second), a.records(glass); n != 0 || kept != 1 {
+	if n, kept := a.countRecords(second), a.countRecords(glass); n != 0 || kept != 1 {
 		t.Errorf("%d records are left of an old run in a crowded LOG, want 0; %d of one with broken glass, want 1", n, kept)
 	}
 }
@@ -245,10 +245,10 @@ func TestLastRunRecordIsKeptUntilLogIsOverLimit(t *testing.T) {
 // The audit log distinguishes an expired newest record from a lost one.
 func TestAuditLogIdentifiesEndedAggregates(t *testing.T) {
 	t.Parallel()
-	a := newArchive(t)
-	a.run("done", 3, true)
-	a.run("waits", 3, false)
-	a.write()
+	a := newRecordsFixture(t)
+	a.storeRun("done", 3, true)
+	a.storeRun("waits", 3, false)
+	a.copyToAuditLog()
 	at := map[int]uint64{}
 	for _, id := range []string{"done", "waits"} {
 		e, err := a.log.Last(t.Context(), events.LogSubject(record.Run, id))
@@ -261,7 +261,7 @@ func TestAuditLogIdentifiesEndedAggregates(t *testing.T) {
 		t.Errorf("of what has ended just now nothing was removed, and a lost record is not told from one that was: %v, %v", got, err)
 	}
 	got, err := audit.Ended(t.Context(), a.store, at, time.Now().Add(time.Second))
-	want := map[int]string{events.Partition(record.Run, "done"): a.hash["done"]}
+	want := map[int]string{events.Partition(record.Run, "done"): a.lastHashes["done"]}
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("ended with %v, %v; want %v", got, err, want)
 	}
@@ -271,17 +271,17 @@ func TestAuditLogIdentifiesEndedAggregates(t *testing.T) {
 // back other partitions. They are removed after dispatch.
 func TestUndispatchedRecordsAreRemovedLater(t *testing.T) {
 	t.Parallel()
-	a := newArchive(t)
-	a.run("stays", 4, true)
+	a := newRecordsFixture(t)
+	a.storeRun("stays", 4, true)
 	slow := events.Partition(record.Run, "stays")
 	a.r.Runs = 1
 	second := idInSamePartition("stays", 0)
-	a.run("goes", 4, true)
-	a.run(second, 4, true)
-	a.run(idInSamePartition("goes", 0), 1, false)
-	a.run(idInSamePartition("stays", 1), 1, false)
-	a.write()
-	a.later = 32 * 24 * time.Hour
+	a.storeRun("goes", 4, true)
+	a.storeRun(second, 4, true)
+	a.storeRun(idInSamePartition("goes", 0), 1, false)
+	a.storeRun(idInSamePartition("stays", 1), 1, false)
+	a.copyToAuditLog()
+	a.clockOffset = 32 * 24 * time.Hour
 	passed, err := a.r.Passed(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -293,33 +293,33 @@ func TestUndispatchedRecordsAreRemovedLater(t *testing.T) {
 	a.r.Passed = func(context.Context) (map[int]uint64, error) { return passed, nil }
 	left := func(want ...int) {
 		t.Helper()
-		a.tidy()
-		a.tidy()
-		if got := []int{a.records("stays"), a.records("goes"), a.records(second)}; !slices.Equal(got, want) {
+		a.sweepUntilDone()
+		a.sweepUntilDone()
+		if got := []int{a.countRecords("stays"), a.countRecords("goes"), a.countRecords(second)}; !slices.Equal(got, want) {
 			t.Errorf("%v records are left of the runs, want %v", got, want)
 		}
 	}
 	upTo(events.Partitions + 1)
 	left(4, 0, 4)
-	a.run("newest", 4, true)
-	a.write()
+	a.storeRun("newest", 4, true)
+	a.copyToAuditLog()
 	left(4, 0, 4)
 	upTo(events.Partitions + 4)
 	left(0, 0, 4)
 	upTo(1 << 60)
 	left(0, 0, 0)
 	third := idInSamePartition("stays", 2)
-	a.run(third, 4, true)
-	a.run(idInSamePartition("stays", 3), 1, false)
-	a.write()
-	a.tidy()
-	if n := a.records(third); n != 0 {
+	a.storeRun(third, 4, true)
+	a.storeRun(idInSamePartition("stays", 3), 1, false)
+	a.copyToAuditLog()
+	a.sweepUntilDone()
+	if n := a.countRecords(third); n != 0 {
 		t.Errorf("%d records are left of runs that have ended after the partition had caught up", n)
 	}
 }
 
 // recreateLog replaces LOG with an empty stream, to simulate a lost tail.
-func (a *archive) lose() {
+func (a *recordsFixture) recreateLog() {
 	a.Helper()
 	if err := a.log.Close(a.Context()); err != nil {
 		a.Fatal(err)
@@ -327,7 +327,7 @@ func (a *archive) lose() {
 	if err := a.js.DeleteStream(a.Context(), events.StreamLog); err != nil {
 		a.Fatal(err)
 	}
-	clear(a.hash)
+	clear(a.lastHashes)
 	a.open()
 }
 
@@ -335,21 +335,21 @@ func (a *archive) lose() {
 // older records must then be kept, whatever has replaced the lost one.
 func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 	t.Parallel()
-	for name, again := range map[string]func(*archive){
-		"lost":              func(a *archive) { a.run("done", 19, false) },
-		"another's instead": func(a *archive) { a.run("done", 19, false); a.run("other", 1, false) },
-		"another instead":   func(a *archive) { a.run("done", 20, false) },
+	for name, again := range map[string]func(*recordsFixture){
+		"lost":              func(a *recordsFixture) { a.storeRun("done", 19, false) },
+		"another's instead": func(a *recordsFixture) { a.storeRun("done", 19, false); a.storeRun("other", 1, false) },
+		"another instead":   func(a *recordsFixture) { a.storeRun("done", 20, false) },
 	} {
-		a := newArchive(t)
-		a.run("done", 20, true)
-		a.run("newest", 1, false)
-		a.write()
-		a.lose()
+		a := newRecordsFixture(t)
+		a.storeRun("done", 20, true)
+		a.storeRun("newest", 1, false)
+		a.copyToAuditLog()
+		a.recreateLog()
 		again(a)
-		before := a.records("done")
-		a.later = 32 * 24 * time.Hour
-		a.tidy()
-		if n := a.records("done"); n != before {
+		before := a.countRecords("done")
+		a.clockOffset = 32 * 24 * time.Hour
+		a.sweepUntilDone()
+		if n := a.countRecords("done"); n != before {
 			t.Errorf("%s: %d records are left of %d", name, n, before)
 		}
 	}
@@ -357,11 +357,11 @@ func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 
 // I16: no record is removed from LOG unless it is in the audit log, regardless of
 // audit write failures and sweep timing.
-func TestNothingIsRemovedThatIsNotInTheAuditLog(t *testing.T) {
+func TestUnauditedRecordsAreNeverRemoved(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {
-		a := newArchive(t)
-		a.later = 2 * time.Hour
+		a := newRecordsFixture(t)
+		a.clockOffset = 2 * time.Hour
 		a.store.rng = rand.New(rand.NewPCG(seed, 16))
 		w := audit.NewWriter(audit.Options{Source: a.log, Store: a.store})
 		ctx, stop := context.WithCancel(t.Context())
@@ -369,9 +369,9 @@ func TestNothingIsRemovedThatIsNotInTheAuditLog(t *testing.T) {
 		work.Go(func() { w.Run(ctx) })
 		const runs = 25
 		for i := range runs {
-			a.run(fmt.Sprint("r", i), 2+i%7, true)
+			a.storeRun(fmt.Sprint("r", i), 2+i%7, true)
 			if i%5 == 0 {
-				a.tidy()
+				a.sweepUntilDone()
 				for j := range i + 1 {
 					list, err := audit.History(ctx, a.log, a.store, record.Run, fmt.Sprint("r", j), time.Time{})
 					if err != nil || len(list) != 2+j%7 {
@@ -387,9 +387,9 @@ func TestNothingIsRemovedThatIsNotInTheAuditLog(t *testing.T) {
 		for w.Confirmed() < last.Seq {
 			time.Sleep(5 * time.Millisecond)
 		}
-		a.tidy()
+		a.sweepUntilDone()
 		for i := range runs {
-			if n := a.records(fmt.Sprint("r", i)); n != 1 {
+			if n := a.countRecords(fmt.Sprint("r", i)); n != 1 {
 				t.Errorf("seed %d: run %d has %d records left, want 1", seed, i, n)
 			}
 		}
@@ -398,7 +398,7 @@ func TestNothingIsRemovedThatIsNotInTheAuditLog(t *testing.T) {
 	}
 }
 
-func (a *archive) probe(n int) {
+func (a *recordsFixture) writeProbes(n int) {
 	a.Helper()
 	for range n {
 		if err := journal.Probe(a.Context(), a.js, events.StreamLog); err != nil {
@@ -410,7 +410,7 @@ func (a *archive) probe(n int) {
 // An idle LOG is probed. Probes do not count as lost records and do not accumulate.
 func TestProbesLeaveNoGapAndAreRemovedOnceAudited(t *testing.T) {
 	t.Parallel()
-	a := newArchive(t)
+	a := newRecordsFixture(t)
 	size := func() uint64 {
 		t.Helper()
 		s, err := a.js.Stream(t.Context(), events.StreamLog)
@@ -419,24 +419,24 @@ func TestProbesLeaveNoGapAndAreRemovedOnceAudited(t *testing.T) {
 		}
 		return s.CachedInfo().State.Msgs
 	}
-	a.run("one", 2, false)
-	a.probe(3)
-	a.run("two", 2, false)
-	a.probe(2)
+	a.storeRun("one", 2, false)
+	a.writeProbes(3)
+	a.storeRun("two", 2, false)
+	a.writeProbes(2)
 	records := size() - 5
-	a.write(2)
-	a.tidy()
+	a.copyToAuditLog(2)
+	a.sweepUntilDone()
 	if left := size() - records; left < 1 || left > 2 {
 		t.Errorf("%d probes are left; want those behind the last record, or the last one", left)
 	}
-	a.probe(1000)
-	a.write(719)
-	a.tidy()
+	a.writeProbes(1000)
+	a.copyToAuditLog(719)
+	a.sweepUntilDone()
 	if left := size() - records; left < 1 || left > 719 {
 		t.Errorf("%d probes are left of 1000 with no record among them; want those of an hour at most", left)
 	}
-	a.run("three", 2, false)
-	a.write(0)
+	a.storeRun("three", 2, false)
+	a.copyToAuditLog(0)
 	report, err := audit.VerifyLog(t.Context(), a.store)
 	if err != nil || len(report.Problems) > 0 {
 		t.Errorf("the audit log does not verify: %v %v", report.Problems, err)
@@ -446,13 +446,13 @@ func TestProbesLeaveNoGapAndAreRemovedOnceAudited(t *testing.T) {
 // BenchmarkCompaction measures removing the records of an ended 20-record run that are
 // interleaved with others.
 func BenchmarkCompaction(b *testing.B) {
-	a := newArchive(b)
+	a := newRecordsFixture(b)
 	for i := range b.N {
-		a.run(fmt.Sprint("r", i), 20, true)
+		a.storeRun(fmt.Sprint("r", i), 20, true)
 	}
-	a.write()
-	a.later = 2 * time.Hour
+	a.copyToAuditLog()
+	a.clockOffset = 2 * time.Hour
 	b.ResetTimer()
-	a.r.Share(1)
-	a.tidy()
+	a.r.SetDutyCycle(1)
+	a.sweepUntilDone()
 }

@@ -54,10 +54,10 @@ func (m *Mirror) Shows(e *events.Event) bool {
 }
 
 // notification is a message about a run that is due to be sent to a channel.
-type moment struct {
+type notification struct {
 	channel string
 	key     string // identifies the occasion, for deduplication
-	tell    record.Tell
+	message record.Tell
 }
 
 // Update implements connect.Mirror. It stores the keys of the notifications that it
@@ -67,57 +67,57 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (shown connect.Sh
 	if err != nil || st == nil || st.Workflow == m.Skip {
 		return connect.Shown{Memory: c.Before}, err
 	}
-	var told []string
+	var sentKeys []string
 	if c.Before != nil {
-		if err := json.Unmarshal(c.Before, &told); err != nil {
+		if err := json.Unmarshal(c.Before, &sentKeys); err != nil {
 			return shown, &connect.Refused{Err: err}
 		}
 	}
 	cat := m.Catalog()
-	moments, again := m.moments(cat, st, c.News)
-	for _, t := range moments {
+	due, nextCheck := m.dueNotifications(cat, st, c.News)
+	for _, t := range due {
 		key := t.channel + " " + t.key
-		if slices.Contains(told, key) {
+		if slices.Contains(sentKeys, key) {
 			continue
 		}
-		if cat.Channels[t.channel].Spec.Digest != nil && !t.tell.Urgent {
-			err = m.collect(ctx, t.channel, c.Run)
+		if cat.Channels[t.channel].Spec.Digest != nil && !t.message.Urgent {
+			err = m.addToDigest(ctx, t.channel, c.Run)
 		} else {
-			err = m.Tell(ctx, c.Run.ID, key, t.tell)
+			err = m.Tell(ctx, c.Run.ID, key, t.message)
 		}
 		if err != nil {
 			return shown, err
 		}
-		told = append(told, key)
+		sentKeys = append(sentKeys, key)
 	}
 	for _, e := range c.News {
 		if h, err := events.DecodeHappening(&e); err == nil && e.Type == events.NotificationCollected {
-			if err := m.collect(ctx, h.Channel, c.Run); err != nil {
+			if err := m.addToDigest(ctx, h.Channel, c.Run); err != nil {
 				return shown, err
 			}
 		}
 	}
-	shown.Again = again
-	if len(told) > 0 {
-		shown.Memory, err = json.Marshal(told)
+	shown.Again = nextCheck
+	if len(sentKeys) > 0 {
+		shown.Memory, err = json.Marshal(sentKeys)
 	}
 	return shown, err
 }
 
 // dueNotifications returns the notifications that are due for a run now, and the
 // time at which the next one is due, if any.
-func (m *Mirror) moments(cat *workflows.Catalog, st *run.State, news []events.Event) (found []moment, again time.Time) {
+func (m *Mirror) dueNotifications(cat *workflows.Catalog, st *run.State, news []events.Event) (found []notification, nextCheck time.Time) {
 	ended := st.Done() && slices.ContainsFunc(news, func(e events.Event) bool { return e.Type == events.RunFinished })
 	add := func(channel, key string, tell record.Tell) {
 		tell.Channel = channel
-		i := slices.IndexFunc(found, func(o moment) bool { return o.channel == channel && o.key == key })
+		i := slices.IndexFunc(found, func(o notification) bool { return o.channel == channel && o.key == key })
 		if i < 0 {
-			found = append(found, moment{channel, key, tell})
+			found = append(found, notification{channel, key, tell})
 			return
 		}
-		found[i].tell.Urgent = found[i].tell.Urgent || tell.Urgent
+		found[i].message.Urgent = found[i].message.Urgent || tell.Urgent
 	}
-	labels, concerns := about(cat, st)
+	labels, concerns := runLabelsAndEnvironments(cat, st)
 	for _, name := range slices.Sorted(maps.Keys(cat.Channels)) {
 		for _, i := range cat.Channels[name].Spec.About {
 			if !i.Chooses(st.Workflow, labels, concerns) {
@@ -131,8 +131,8 @@ func (m *Mirror) moments(cat *workflows.Catalog, st *run.State, news []events.Ev
 				continue
 			}
 			if due := time.UnixMilli(a.AskedAt).Add(i.Waiting.D()); due.After(m.Now()) {
-				if again.IsZero() || due.Before(again) {
-					again = due
+				if nextCheck.IsZero() || due.Before(nextCheck) {
+					nextCheck = due
 				}
 				continue
 			}
@@ -143,12 +143,12 @@ func (m *Mirror) moments(cat *workflows.Catalog, st *run.State, news []events.Ev
 			add(name, fmt.Sprintf("asked %s %d %s", a.State, a.AskedAt, i.Waiting), tell)
 		}
 	}
-	return found, again
+	return found, nextCheck
 }
 
 // runLabelsAndEnvironments returns the labels of a run's workflow and the
 // environments that the run involves.
-func about(cat *workflows.Catalog, st *run.State) (labels map[string]string, concerns []*workflows.Environment) {
+func runLabelsAndEnvironments(cat *workflows.Catalog, st *run.State) (labels map[string]string, concerns []*workflows.Environment) {
 	labels = st.Labels
 	if w := cat.Workflows[st.Workflow]; w != nil {
 		labels = w.Metadata.Labels

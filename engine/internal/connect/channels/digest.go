@@ -20,7 +20,7 @@ import (
 )
 
 // digestItem is a run to report in a channel's next digest.
-type item struct {
+type digestItem struct {
 	Run     string    `json:"run"`
 	Title   string    `json:"title"`
 	Outcome string    `json:"outcome,omitempty"` // empty if the run had not finished
@@ -33,25 +33,25 @@ type item struct {
 // digestState records the due time of a channel's latest summary. Runs is set only
 // while that summary is being sent, and maps each run to the revision of its
 // digestItem.
-type digest struct {
+type digestState struct {
 	At    time.Time         `json:"at"`
 	Since time.Time         `json:"since,omitzero"`
 	Runs  map[string]uint64 `json:"runs,omitempty"`
 }
 
 const (
-	newsPrefix   = "digest.news."
-	sentPrefix   = "digest.sent."
-	lookEvery    = 15 * time.Second
-	mostLines    = 20
-	digestLayout = "Mon 2 Jan 15:04 MST"
+	itemKeyPrefix      = "digest.news."
+	stateKeyPrefix     = "digest.sent."
+	digestPollInterval = 15 * time.Second
+	maxDigestLines     = 20
+	digestTimeLayout   = "Mon 2 Jan 15:04 MST"
 )
 
 // addToDigest stores a run for the next digest of a channel.
-func (m *Mirror) collect(ctx context.Context, channel string, r *events.RunView) error {
-	p, err := json.Marshal(item{Run: r.ID, Title: r.Title, Outcome: r.Outcome, Short: r.Short, At: m.Now()})
+func (m *Mirror) addToDigest(ctx context.Context, channel string, r *events.RunView) error {
+	p, err := json.Marshal(digestItem{Run: r.ID, Title: r.Title, Outcome: r.Outcome, Short: r.Short, At: m.Now()})
 	if err == nil {
-		_, err = m.News.Put(ctx, newsPrefix+events.Token(channel)+"."+r.ID, p)
+		_, err = m.News.Put(ctx, itemKeyPrefix+events.Token(channel)+"."+r.ID, p)
 	}
 	return err
 }
@@ -59,11 +59,11 @@ func (m *Mirror) collect(ctx context.Context, channel string, r *events.RunView)
 // Digests sends digests when they are due, until ctx is canceled. A digest that
 // became due while no engine was running is sent immediately.
 func (m *Mirror) Digests(ctx context.Context) {
-	if err := m.forget(ctx); err != nil && ctx.Err() == nil {
+	if err := m.deleteOrphanedDigests(ctx); err != nil && ctx.Err() == nil {
 		m.Log.Warn("cannot delete digest data of channels that no longer have a digest", "error", err)
 	}
 	sent := map[string]time.Time{}
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(digestPollInterval)
 	defer tick.Stop()
 	for {
 		for name, ch := range m.Catalog().Channels {
@@ -74,7 +74,7 @@ func (m *Mirror) Digests(ctx context.Context) {
 			if due.IsZero() || sent[name].Equal(due) {
 				continue
 			}
-			if err := m.digest(ctx, ch, due); err != nil {
+			if err := m.sendDigestIfDue(ctx, ch, due); err != nil {
 				if !errors.Is(err, context.Canceled) { // cancellation means that the engine is shutting down
 					m.Log.Warn("cannot send channel digest; retrying", "channel", name, "error", err)
 				}
@@ -92,13 +92,13 @@ func (m *Mirror) Digests(ctx context.Context) {
 
 // sendDigestIfDue sends the channel's summary for the given due time, unless it has
 // already been sent.
-func (m *Mirror) digest(ctx context.Context, ch *workflows.Channel, due time.Time) error {
+func (m *Mirror) sendDigestIfDue(ctx context.Context, ch *workflows.Channel, due time.Time) error {
 	name := ch.Metadata.Name
-	var d digest
-	e, err := m.News.Get(ctx, sentPrefix+events.Token(name))
+	var d digestState
+	e, err := m.News.Get(ctx, stateKeyPrefix+events.Token(name))
 	switch {
 	case errors.Is(err, jetstream.ErrKeyNotFound): // a new digest starts from now
-		return m.note(ctx, name, digest{At: due})
+		return m.saveDigestState(ctx, name, digestState{At: due})
 	case err != nil:
 		return err
 	}
@@ -108,37 +108,37 @@ func (m *Mirror) digest(ctx context.Context, ch *workflows.Channel, due time.Tim
 	if len(d.Runs) == 0 && !d.At.Before(due) {
 		return nil
 	}
-	news, err := m.news(ctx, name)
+	news, err := m.loadDigestItems(ctx, name)
 	if err != nil {
 		return err
 	}
 	if len(d.Runs) == 0 {
-		d = digest{At: due, Since: d.At, Runs: map[string]uint64{}}
+		d = digestState{At: due, Since: d.At, Runs: map[string]uint64{}}
 		for _, i := range news {
 			d.Runs[i.Run] = i.revision
 		}
-		if err := m.note(ctx, name, d); err != nil {
+		if err := m.saveDigestState(ctx, name, d); err != nil {
 			return err
 		}
 	}
-	if err := m.send(ctx, ch, d, news); err != nil {
+	if err := m.postDigest(ctx, ch, d, news); err != nil {
 		return err
 	}
-	return m.note(ctx, name, digest{At: d.At})
+	return m.saveDigestState(ctx, name, digestState{At: d.At})
 }
 
-func (m *Mirror) note(ctx context.Context, channel string, d digest) error {
+func (m *Mirror) saveDigestState(ctx context.Context, channel string, d digestState) error {
 	p, err := json.Marshal(d)
 	if err == nil {
-		_, err = m.News.Put(ctx, sentPrefix+events.Token(channel), p)
+		_, err = m.News.Put(ctx, stateKeyPrefix+events.Token(channel), p)
 	}
 	return err
 }
 
 // loadDigestItems returns the pending items of a channel.
-func (m *Mirror) news(ctx context.Context, channel string) (all []*item, err error) {
-	err = connect.Entries(ctx, m.News, newsPrefix+events.Token(channel)+".*", func(e jetstream.KeyValueEntry) error {
-		i := &item{revision: e.Revision()}
+func (m *Mirror) loadDigestItems(ctx context.Context, channel string) (all []*digestItem, err error) {
+	err = connect.Entries(ctx, m.News, itemKeyPrefix+events.Token(channel)+".*", func(e jetstream.KeyValueEntry) error {
+		i := &digestItem{revision: e.Revision()}
 		all = append(all, i)
 		return json.Unmarshal(e.Value(), i)
 	})
@@ -147,23 +147,23 @@ func (m *Mirror) news(ctx context.Context, channel string) (all []*item, err err
 
 // postDigest posts a digest and deletes the items that it reported. Items that were
 // added or updated in the meantime are kept.
-func (m *Mirror) send(ctx context.Context, ch *workflows.Channel, d digest, news []*item) error {
-	news = slices.DeleteFunc(news, func(i *item) bool { return d.Runs[i.Run] == 0 })
-	if len(news) == 0 {
+func (m *Mirror) postDigest(ctx context.Context, ch *workflows.Channel, d digestState, items []*digestItem) error {
+	items = slices.DeleteFunc(items, func(i *digestItem) bool { return d.Runs[i.Run] == 0 })
+	if len(items) == 0 {
 		return nil
 	}
-	for _, i := range news {
-		if err := m.refresh(ctx, i); err != nil {
+	for _, i := range items {
+		if err := m.refreshItem(ctx, i); err != nil {
 			return err
 		}
 	}
 	name := ch.Metadata.Name
-	tell := record.Tell{Channel: name, Text: m.written(ch.Spec.Digest, d.Since, news)}
+	tell := record.Tell{Channel: name, Text: m.formatDigest(ch.Spec.Digest, d.Since, items)}
 	if err := m.Post(ctx, fmt.Sprintf("digest %d", d.At.Unix()), "Digest for "+name, tell); err != nil {
 		return err
 	}
-	for _, i := range news {
-		err := m.News.Delete(ctx, newsPrefix+events.Token(name)+"."+i.Run, jetstream.LastRevision(d.Runs[i.Run]))
+	for _, i := range items {
+		err := m.News.Delete(ctx, itemKeyPrefix+events.Token(name)+"."+i.Run, jetstream.LastRevision(d.Runs[i.Run]))
 		if err != nil && !errors.Is(err, jetstream.ErrKeyRevisionMismatch) {
 			return err
 		}
@@ -173,7 +173,7 @@ func (m *Mirror) send(ctx context.Context, ch *workflows.Channel, d digest, news
 
 // refreshItem updates the status of a run that had not finished when it was
 // collected.
-func (m *Mirror) refresh(ctx context.Context, i *item) error {
+func (m *Mirror) refreshItem(ctx context.Context, i *digestItem) error {
 	if i.Outcome != "" {
 		return nil
 	}
@@ -190,16 +190,16 @@ func (m *Mirror) refresh(ctx context.Context, i *item) error {
 
 // formatDigest returns the text of a digest: the number of runs per outcome,
 // followed by the runs, with unfinished and unsuccessful ones first.
-func (m *Mirror) written(d *workflows.Digest, since time.Time, news []*item) string {
+func (m *Mirror) formatDigest(d *workflows.Digest, since time.Time, items []*digestItem) string {
 	order := append([]string{""}, workflows.RunOutcomes()[1:]...)
 	order = append(order, workflows.RunOutcomes()[0])
-	slices.SortStableFunc(news, func(a, b *item) int {
+	slices.SortStableFunc(items, func(a, b *digestItem) int {
 		return cmp.Or(cmp.Compare(slices.Index(order, a.Outcome), slices.Index(order, b.Outcome)), a.At.Compare(b.At))
 	})
 	var counts, lines []string
 	for _, outcome := range order {
 		n := 0
-		for _, i := range news {
+		for _, i := range items {
 			if i.Outcome == outcome {
 				n++
 			}
@@ -208,31 +208,31 @@ func (m *Mirror) written(d *workflows.Digest, since time.Time, news []*item) str
 			counts = append(counts, fmt.Sprintf("%d %s", n, cmp.Or(outcome, "in progress")))
 		}
 	}
-	for _, i := range news[:min(len(news), mostLines)] {
+	for _, i := range items[:min(len(items), maxDigestLines)] {
 		lines = append(lines, strings.Join(strings.Fields(i.Title+": "+cmp.Or(i.Short, i.Outcome, "in progress")), " ")+" "+cmp.Or(m.Link(i.Run), "("+i.Run+")"))
 	}
-	if more := len(news) - mostLines; more > 0 {
+	if more := len(items) - maxDigestLines; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
 	if loc, err := workflows.Zone(d.Timezone); err == nil {
 		since = since.In(loc)
 	}
-	return fmt.Sprintf("Runs since %s: %s\n%s", since.Format(digestLayout), strings.Join(counts, ", "), strings.Join(lines, "\n"))
+	return fmt.Sprintf("Runs since %s: %s\n%s", since.Format(digestTimeLayout), strings.Join(counts, ", "), strings.Join(lines, "\n"))
 }
 
 // deleteOrphanedDigests deletes the stored data of channels that no longer have a
 // digest.
-func (m *Mirror) forget(ctx context.Context) error {
+func (m *Mirror) deleteOrphanedDigests(ctx context.Context) error {
 	keep := map[string]bool{}
 	for name, ch := range m.Catalog().Channels {
 		keep[events.Token(name)] = ch.Spec.Digest != nil
 	}
-	keys, err := m.News.ListKeysFiltered(ctx, newsPrefix+">", sentPrefix+">")
+	keys, err := m.News.ListKeysFiltered(ctx, itemKeyPrefix+">", stateKeyPrefix+">")
 	if err != nil {
 		return err
 	}
 	for key := range keys.Keys() {
-		channel, _, _ := strings.Cut(key[len(newsPrefix):], ".")
+		channel, _, _ := strings.Cut(key[len(itemKeyPrefix):], ".")
 		if !keep[channel] {
 			err = errors.Join(err, m.News.Delete(ctx, key))
 		}

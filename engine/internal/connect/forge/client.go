@@ -26,7 +26,7 @@ func New(c connect.Connection) (*Client, error) {
 }
 
 // doInRepo calls Do with a path relative to the commit's repository.
-func (c *Client) send(ctx context.Context, at commit, method string, in, out any, format string, args ...any) error {
+func (c *Client) doInRepo(ctx context.Context, at commitRef, method string, in, out any, format string, args ...any) error {
 	path, err := c.Repository(ctx, at.Path)
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func (c *Client) send(ctx context.Context, at commit, method string, in, out any
 
 // listInRepo calls fn for every item of a paginated list in the commit's repository,
 // until fn returns false.
-func (c *Client) each(ctx context.Context, at commit, more func(forgeapi.Payload) bool, format string, args ...any) error {
+func (c *Client) listInRepo(ctx context.Context, at commitRef, fn func(forgeapi.Payload) bool, format string, args ...any) error {
 	path, err := c.Repository(ctx, at.Path)
 	if err != nil {
 		return err
@@ -44,22 +44,22 @@ func (c *Client) each(ctx context.Context, at commit, more func(forgeapi.Payload
 	return c.Pages(ctx, path+"/"+fmt.Sprintf(format, args...), func(item json.RawMessage) (bool, error) {
 		var p forgeapi.Payload
 		err := json.Unmarshal(item, &p)
-		return err == nil && more(p), err
+		return err == nil && fn(p), err
 	})
 }
 
 // firstItemInt returns an integer field of the item at the head of a list, or 0
 // if the list is empty.
-func (c *Client) first(ctx context.Context, at commit, number, format string, args ...any) (n int64, err error) {
-	err = c.each(ctx, at, func(p forgeapi.Payload) bool { n = p.Int(number); return false }, format, args...)
+func (c *Client) firstItemInt(ctx context.Context, at commitRef, field, format string, args ...any) (n int64, err error) {
+	err = c.listInRepo(ctx, at, func(p forgeapi.Payload) bool { n = p.Int(field); return false }, format, args...)
 	return n, err
 }
 
-type object map[string]any
+type jsonObject map[string]any
 
 // omitEmpty deletes the empty strings from o, because providers reject them as
 // invalid URLs. It returns o.
-func (o object) filled() object {
+func (o jsonObject) omitEmpty() jsonObject {
 	maps.DeleteFunc(o, func(_ string, v any) bool { return v == "" })
 	return o
 }

@@ -10,36 +10,36 @@ import (
 )
 
 // deploymentList holds a run's deployments, sorted by environment name.
-type places []*place
+type deploymentList []*deploymentState
 
 // getOrAdd returns the deployment to the named environment, adding it if necessary.
-func (ps *places) of(name string) *place {
-	i, found := slices.BinarySearchFunc(*ps, name, func(p *place, name string) int { return cmp.Compare(p.Name, name) })
+func (ps *deploymentList) getOrAdd(name string) *deploymentState {
+	i, found := slices.BinarySearchFunc(*ps, name, func(p *deploymentState, name string) int { return cmp.Compare(p.Name, name) })
 	if !found {
-		*ps = slices.Insert(*ps, i, &place{Name: name, Phase: waiting})
+		*ps = slices.Insert(*ps, i, &deploymentState{Name: name, Phase: phaseWaiting})
 	}
 	return (*ps)[i]
 }
 
 // findByState returns the deployment that the state with the given path performs, or
 // nil.
-func (ps places) at(path string) *place {
-	if i := slices.IndexFunc(ps, func(p *place) bool { return p.Path == path }); i >= 0 {
+func (ps deploymentList) findByState(path string) *deploymentState {
+	if i := slices.IndexFunc(ps, func(p *deploymentState) bool { return p.Path == path }); i >= 0 {
 		return ps[i]
 	}
 	return nil
 }
 
 // statusEventTypes are the event types that can change a run's published status.
-var shows = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunPaused, events.RunResumed, events.RunRetried,
+var statusEventTypes = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.KeyQueued, events.KeyGranted, events.StateEntered, events.TaskQueued, events.TaskFinished,
 	events.ApprovalRequested, events.ApprovalDecided, events.ApprovalStale, events.ApprovalClosed,
 	events.EnvironmentQueued, events.EnvironmentGranted, events.EnvironmentDeployed, events.EnvironmentClosed, events.EnvironmentOpened, events.EffectUndone}
 
 // applyEvents updates the deployments from a run's events. It is safe to apply the
 // same events again.
-func (ps *places) follow(r *events.RunView, news []events.Event) {
-	deploys := deploying(r, news)
+func (ps *deploymentList) applyEvents(r *events.RunView, news []events.Event) {
+	deploys := deployStates(r, news)
 	for i := range news {
 		h, err := events.DecodeHappening(&news[i])
 		if err != nil {
@@ -50,7 +50,7 @@ func (ps *places) follow(r *events.RunView, news []events.Event) {
 			if deploys[h.State] || leadsToDeployment(r) {
 				for _, name := range h.Environments {
 					if _, _, flag := workflows.CutFlagPlace(name); !flag {
-						ps.of(name)
+						ps.getOrAdd(name)
 					}
 				}
 			}
@@ -58,44 +58,44 @@ func (ps *places) follow(r *events.RunView, news []events.Event) {
 			if !deploys[h.State] {
 				break
 			}
-			p := ps.of(h.Environment)
-			if p.Path, p.Phase = h.State, waiting; news[i].Type == events.EnvironmentGranted {
-				p.Phase = working
+			p := ps.getOrAdd(h.Environment)
+			if p.Path, p.Phase = h.State, phaseWaiting; news[i].Type == events.EnvironmentGranted {
+				p.Phase = phaseRunning
 			}
 		case events.TaskFinished:
-			if p := ps.at(h.State); p != nil && h.Kind == "deploy" && p.Phase == working && h.Outcome != events.Succeeded {
-				p.Phase = ended(h.Outcome)
+			if p := ps.findByState(h.State); p != nil && h.Kind == "deploy" && p.Phase == phaseRunning && h.Outcome != events.Succeeded {
+				p.Phase = outcomePhase(h.Outcome)
 			}
 		case events.EnvironmentDeployed:
-			p := ps.of(h.Environment)
-			p.Path, p.Phase, p.URL, p.At = h.State, succeeded, webAddress(h.URL), news[i].Time
+			p := ps.getOrAdd(h.Environment)
+			p.Path, p.Phase, p.URL, p.At = h.State, phaseSucceeded, safeLinkURL(h.URL), news[i].Time
 		case events.EffectUndone:
-			if p := ps.at(h.State); p != nil && p.Name == h.Environment {
-				p.Phase, p.URL = undone, ""
+			if p := ps.findByState(h.State); p != nil && p.Name == h.Environment {
+				p.Phase, p.URL = phaseRolledBack, ""
 			}
 		case events.RunFinished:
-			ps.end(h.Outcome)
+			ps.closeUnfinished(h.Outcome)
 		}
 	}
 }
 
 // closeUnfinished gives unfinished deployments the phase of the run's outcome. If
 // the run succeeded without them, they are canceled.
-func (ps places) end(outcome string) {
+func (ps deploymentList) closeUnfinished(outcome string) {
 	for _, p := range ps {
 		switch {
-		case p.Phase.final():
+		case p.Phase.isFinal():
 		case outcome == events.Succeeded:
-			p.Phase = cancelled
+			p.Phase = phaseCanceled
 		default:
-			p.Phase = ended(outcome)
+			p.Phase = outcomePhase(outcome)
 		}
 	}
 }
 
 // deployStates returns the set of states that deploy. Holding an environment's lock
 // is not enough, because other tasks take it too.
-func deploying(r *events.RunView, news []events.Event) map[string]bool {
+func deployStates(r *events.RunView, news []events.Event) map[string]bool {
 	found := map[string]bool{}
 	for _, t := range r.Tasks {
 		found[t.State] = t.Kind == "deploy"
@@ -120,7 +120,7 @@ func leadsToDeployment(r *events.RunView) bool {
 
 // safeLinkURL returns text if it is an HTTP URL that is safe in a Markdown link, and
 // "" otherwise.
-func webAddress(text string) string {
+func safeLinkURL(text string) string {
 	if !strings.HasPrefix(text, "https://") && !strings.HasPrefix(text, "http://") || strings.ContainsAny(text, " \t\r\n<>\"'`()[]|\\") {
 		return ""
 	}

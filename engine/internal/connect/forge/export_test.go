@@ -6,16 +6,16 @@ import (
 )
 
 // SetCloudAPIRoot points a Bitbucket Cloud mirror at a different API root.
-func At(m connect.Mirror, root string) {
+func SetCloudAPIRoot(m connect.Mirror, root string) {
 	api, err := forgeapi.New(forgeapi.Options{Kind: forgeapi.Bitbucket, API: root, Token: func() (string, error) { return "", nil }})
 	if err != nil {
 		panic(err)
 	}
-	m.(*Mirror).forge.(cloud).Client.Client = api
+	m.(*Mirror).provider.(bitbucketCloud).Client.Client = api
 }
 
 var (
-	Plain  = plain
-	Cut    = cut
-	Chosen = chosen
+	EscapeMarkdown   = escapeMarkdown
+	TruncateLine     = truncateLine
+	SelectConnection = selectConnection
 )

@@ -10,93 +10,93 @@ import (
 
 // newFakeGitHub returns a fake GitHub Enterprise Server whose repository was renamed
 // from acme/old.
-func newGitHub(t *testing.T) *fake {
-	return newFake(t, "/api/v3", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
-		handle("GET /repos/acme/old/{rest...}", func(r *http.Request, _ fields) (int, any) { return http.StatusMovedPermanently, renamed(r) })
-		handle("POST /repos/acme/old/{rest...}", func(r *http.Request, _ fields) (int, any) { return http.StatusTemporaryRedirect, renamed(r) })
-		gitHubLike(f, handle)
-		handle("GET /repos/acme/checkout/commits/{sha}/pulls", func(r *http.Request, _ fields) (int, any) {
+func newFakeGitHub(t *testing.T) *fakeForge {
+	return newFakeForge(t, "/api/v3", func(f *fakeForge, handle func(string, func(*http.Request, jsonMap) (int, any))) {
+		handle("GET /repos/acme/old/{rest...}", func(r *http.Request, _ jsonMap) (int, any) { return http.StatusMovedPermanently, redirectToNewName(r) })
+		handle("POST /repos/acme/old/{rest...}", func(r *http.Request, _ jsonMap) (int, any) { return http.StatusTemporaryRedirect, redirectToNewName(r) })
+		registerGitHubRoutes(f, handle)
+		handle("GET /repos/acme/checkout/commits/{sha}/pulls", func(r *http.Request, _ jsonMap) (int, any) {
 			switch {
-			case r.PathValue("sha") != sha:
-				return 422, fields{"message": "No commit found for SHA: " + r.PathValue("sha")}
+			case r.PathValue("sha") != commitSHA:
+				return 422, jsonMap{"message": "No commit found for SHA: " + r.PathValue("sha")}
 			case !f.merged:
-				return 200, linked{}
+				return 200, paginatedList{}
 			}
-			return 200, linked{fields{"number": 5, "merge_commit_sha": "other", "head": fields{"sha": "other"}}, fields{"number": 7, "merge_commit_sha": sha, "head": fields{"sha": "x"}}}
+			return 200, paginatedList{jsonMap{"number": 5, "merge_commit_sha": "other", "head": jsonMap{"sha": "other"}}, jsonMap{"number": 7, "merge_commit_sha": commitSHA, "head": jsonMap{"sha": "x"}}}
 		})
-		handle("GET /repos/acme/checkout/deployments", func(r *http.Request, _ fields) (int, any) {
-			all := linked{fields{"id": 1, "payload": "text of somebody else"}}
-			for _, p := range f.places {
-				if p.environment == r.FormValue("environment") && r.FormValue("sha") == sha {
-					all = append(all, fields{"id": p.id, "payload": p.of})
+		handle("GET /repos/acme/checkout/deployments", func(r *http.Request, _ jsonMap) (int, any) {
+			all := paginatedList{jsonMap{"id": 1, "payload": "text of somebody else"}}
+			for _, p := range f.deployments {
+				if p.environment == r.FormValue("environment") && r.FormValue("sha") == commitSHA {
+					all = append(all, jsonMap{"id": p.id, "payload": p.identity})
 				}
 			}
 			return 200, all
 		})
-		handle("POST /repos/acme/checkout/deployments", func(_ *http.Request, in fields) (int, any) {
+		handle("POST /repos/acme/checkout/deployments", func(_ *http.Request, in jsonMap) (int, any) {
 			if contexts, ok := in["required_contexts"].([]any); in["auto_merge"] != false || !ok || len(contexts) > 0 {
-				return 409, fields{"message": "Conflict: Commit status checks failed for " + text(in, "ref") + "."}
+				return 409, jsonMap{"message": "Conflict: Commit status checks failed for " + stringField(in, "ref") + "."}
 			}
-			if text(in, "ref") != sha {
-				return 422, fields{"message": "No ref found for: " + text(in, "ref")}
+			if stringField(in, "ref") != commitSHA {
+				return 422, jsonMap{"message": "No ref found for: " + stringField(in, "ref")}
 			}
-			p := &fakePlace{id: 10 + len(f.places), environment: text(in, "environment"), of: in["payload"]}
-			f.places = append(f.places, p)
-			return 201, fields{"id": p.id, "payload": p.of, "environment": p.environment}
+			p := &fakeDeployment{id: 10 + len(f.deployments), environment: stringField(in, "environment"), identity: in["payload"]}
+			f.deployments = append(f.deployments, p)
+			return 201, jsonMap{"id": p.id, "payload": p.identity, "environment": p.environment}
 		})
-		handle("POST /repos/acme/checkout/deployments/{id}/statuses", func(r *http.Request, in fields) (int, any) {
-			p := f.place(r.PathValue("id"))
+		handle("POST /repos/acme/checkout/deployments/{id}/statuses", func(r *http.Request, in jsonMap) (int, any) {
+			p := f.findDeployment(r.PathValue("id"))
 			if p == nil {
-				return 404, fields{"message": "Not Found"}
+				return 404, jsonMap{"message": "Not Found"}
 			}
-			if !slices.Contains([]string{"error", "failure", "inactive", "in_progress", "queued", "pending", "success"}, text(in, "state")) || tooLong(in, "description", 140) {
-				return 422, fields{"message": "Validation Failed"}
+			if !slices.Contains([]string{"error", "failure", "inactive", "in_progress", "queued", "pending", "success"}, stringField(in, "state")) || tooLong(in, "description", 140) {
+				return 422, jsonMap{"message": "Validation Failed"}
 			}
-			p.state = text(in, "state")
-			f.show("deployment %d to %s %s %s", p.id, p.environment, p.state, text(in, "environment_url"))
-			return 201, fields{}
+			p.state = stringField(in, "state")
+			f.recordPublished("deployment %d to %s %s %s", p.id, p.environment, p.state, stringField(in, "environment_url"))
+			return 201, jsonMap{}
 		})
 	})
 }
 
-func renamed(r *http.Request) moved {
-	return moved("/api/v3/repos/acme/checkout/" + r.PathValue("rest") + "?" + r.URL.RawQuery)
+func redirectToNewName(r *http.Request) redirectResponse {
+	return redirectResponse("/api/v3/repos/acme/checkout/" + r.PathValue("rest") + "?" + r.URL.RawQuery)
 }
 
 // registerGitHubRoutes registers the routes that GitHub and Gitea have in common.
-func gitHubLike(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
-	handle("POST /repos/acme/checkout/statuses/{sha}", func(r *http.Request, in fields) (int, any) {
+func registerGitHubRoutes(f *fakeForge, handle func(string, func(*http.Request, jsonMap) (int, any))) {
+	handle("POST /repos/acme/checkout/statuses/{sha}", func(r *http.Request, in jsonMap) (int, any) {
 		wrong := func(field, message string) (int, any) {
-			return 422, fields{"message": "Validation Failed", "errors": []fields{{"resource": "Status", "code": "custom", "field": field, "message": message}}}
+			return 422, jsonMap{"message": "Validation Failed", "errors": []jsonMap{{"resource": "Status", "code": "custom", "field": field, "message": message}}}
 		}
-		switch f.statuses++; {
-		case r.PathValue("sha") != sha:
-			return 422, fields{"message": "No commit found for SHA: " + r.PathValue("sha")}
-		case !slices.Contains([]string{"error", "failure", "pending", "success"}, text(in, "state")):
+		switch f.statusCount++; {
+		case r.PathValue("sha") != commitSHA:
+			return 422, jsonMap{"message": "No commit found for SHA: " + r.PathValue("sha")}
+		case !slices.Contains([]string{"error", "failure", "pending", "success"}, stringField(in, "state")):
 			return wrong("state", "state is not included in the list")
 		case tooLong(in, "description", 140):
 			return wrong("description", "description is too long (maximum is 140 characters)")
 		case in["target_url"] == "":
 			return wrong("target_url", "target_url must use http(s) scheme")
-		case f.statuses > 1000:
+		case f.statusCount > 1000:
 			return wrong("", "This SHA and context has reached the maximum number of statuses.")
 		}
-		if f.state = text(in, "state"); text(in, "context") == "penstock/release" {
-			f.link = text(in, "target_url")
+		if f.lastStatusState = stringField(in, "state"); stringField(in, "context") == "penstock/release" {
+			f.releaseStatusURL = stringField(in, "target_url")
 		}
-		f.show("%s %s: %s", text(in, "context"), f.state, text(in, "description"))
-		return 201, fields{}
+		f.recordPublished("%s %s: %s", stringField(in, "context"), f.lastStatusState, stringField(in, "description"))
+		return 201, jsonMap{}
 	})
-	handle("GET /repos/acme/checkout/issues/7/comments", func(*http.Request, fields) (int, any) { return 200, listOf(f.remarks) })
-	handle("POST /repos/acme/checkout/issues/7/comments", func(_ *http.Request, in fields) (int, any) { return 201, f.say(nil, text(in, "body")) })
+	handle("GET /repos/acme/checkout/issues/7/comments", func(*http.Request, jsonMap) (int, any) { return 200, toPaginatedList(f.comments) })
+	handle("POST /repos/acme/checkout/issues/7/comments", func(_ *http.Request, in jsonMap) (int, any) { return 201, f.saveComment(nil, stringField(in, "body")) })
 	for method, status := range map[string]int{"GET": 200, "PATCH": 200} {
-		handle(method+" /repos/acme/checkout/issues/comments/{id}", func(r *http.Request, in fields) (int, any) {
-			c := f.remark(r.PathValue("id"))
+		handle(method+" /repos/acme/checkout/issues/comments/{id}", func(r *http.Request, in jsonMap) (int, any) {
+			c := f.findComment(r.PathValue("id"))
 			if c == nil {
-				return 404, fields{"message": "Not Found"}
+				return 404, jsonMap{"message": "Not Found"}
 			}
 			if method == "PATCH" {
-				f.say(c, text(in, "body"))
+				f.saveComment(c, stringField(in, "body"))
 			}
 			return status, c
 		})
@@ -105,33 +105,33 @@ func gitHubLike(f *fake, handle func(string, func(*http.Request, fields) (int, a
 
 // newFakeGitea returns a fake Gitea or Forgejo, which finds only merged pull
 // requests by commit.
-func newGitea(t *testing.T) *fake {
-	return newFake(t, "/api/v1", func(f *fake, handle func(string, func(*http.Request, fields) (int, any))) {
-		gitHubLike(f, handle)
-		handle("GET /repos/acme/checkout/commits/{sha}/pull", func(r *http.Request, _ fields) (int, any) {
-			if r.PathValue("sha") != sha || !f.merged {
-				return 404, fields{"message": "pull request does not exist", "url": f.URL + "/api/swagger", "errors": nil}
+func newFakeGitea(t *testing.T) *fakeForge {
+	return newFakeForge(t, "/api/v1", func(f *fakeForge, handle func(string, func(*http.Request, jsonMap) (int, any))) {
+		registerGitHubRoutes(f, handle)
+		handle("GET /repos/acme/checkout/commits/{sha}/pull", func(r *http.Request, _ jsonMap) (int, any) {
+			if r.PathValue("sha") != commitSHA || !f.merged {
+				return 404, jsonMap{"message": "pull request does not exist", "url": f.URL + "/api/swagger", "errors": nil}
 			}
-			return 200, fields{"number": 7, "merge_commit_sha": sha}
+			return 200, jsonMap{"number": 7, "merge_commit_sha": commitSHA}
 		})
 	})
 }
 
 // deleteComments deletes all comments, as a user might.
-func (f *fake) gone() {
+func (f *fakeForge) deleteComments() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.remarks = nil
+	f.comments = nil
 }
 
 // onlyCommentBody returns the text of the comment, and fails the test unless there
 // is exactly one.
-func (f *fake) body(t *testing.T) string {
+func (f *fakeForge) onlyCommentBody(t *testing.T) string {
 	t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.remarks) != 1 {
-		t.Fatalf("there are %d comments: %s", len(f.remarks), strings.Join(f.shown, "\n"))
+	if len(f.comments) != 1 {
+		t.Fatalf("there are %d comments: %s", len(f.comments), strings.Join(f.published, "\n"))
 	}
-	return fmt.Sprint(f.remarks[0].Body)
+	return fmt.Sprint(f.comments[0].Body)
 }

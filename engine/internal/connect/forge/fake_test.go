@@ -13,59 +13,59 @@ import (
 	"unicode/utf8"
 )
 
-const sha = "1f2e3d4c5b6a79880123456789abcdef01234567"
+const commitSHA = "1f2e3d4c5b6a79880123456789abcdef01234567"
 
 // fakeForge is a Git provider with the repository acme/checkout, which contains
 // commitSHA. It responds as the real provider's documentation specifies, and records
 // what is published.
-type fake struct {
+type fakeForge struct {
 	*httptest.Server
-	mu       sync.Mutex
-	shown    []string // "status penstock/release pending: …"
-	requests int
-	fail     func(w http.ResponseWriter, r *http.Request) bool // returns true if it handled the request
-	lose     func(r *http.Request) bool                        // reports whether to process a request but fail its response
+	mu           sync.Mutex
+	published    []string // "status penstock/release pending: …"
+	requestCount int
+	intercept    func(w http.ResponseWriter, r *http.Request) bool // returns true if it handled the request
+	dropResponse func(r *http.Request) bool                        // reports whether to process a request but fail its response
 
-	statuses int
-	state    string // of the latest commit status
-	link     string // target URL of the release workflow's status
-	places   []*fakePlace
-	remarks  []*fakeRemark
-	merged   bool // merge request 7 introduced the commit
+	statusCount      int
+	lastStatusState  string // of the latest commit status
+	releaseStatusURL string // target URL of the release workflow's status
+	deployments      []*fakeDeployment
+	comments         []*fakeComment
+	merged           bool // merge request 7 introduced the commit
 }
 
-type fakePlace struct {
+type fakeDeployment struct {
 	id                 int
 	environment, state string
-	of                 any // what the client uses to recognize it: a payload or a creation time
+	identity           any // what the client uses to recognize it: a payload or a creation time
 }
 
-type fakeRemark struct {
+type fakeComment struct {
 	ID      int    `json:"id"`
 	Body    string `json:"body"`
 	Version int    `json:"version"`
 }
 
-type fields = map[string]any
+type jsonMap = map[string]any
 
 // newFakeForge serves routes under root, which must not end with a slash.
-func newFake(t *testing.T, root string, routes func(f *fake, handle func(pattern string, answer func(r *http.Request, in fields) (int, any)))) *fake {
-	f, mux := &fake{merged: true}, http.NewServeMux()
-	routes(f, func(pattern string, answer func(*http.Request, fields) (int, any)) {
+func newFakeForge(t *testing.T, root string, routes func(f *fakeForge, handle func(pattern string, answer func(r *http.Request, in jsonMap) (int, any)))) *fakeForge {
+	f, mux := &fakeForge{merged: true}, http.NewServeMux()
+	routes(f, func(pattern string, answer func(*http.Request, jsonMap) (int, any)) {
 		method, path, _ := strings.Cut(pattern, " ")
 		mux.HandleFunc(method+" "+root+path, func(w http.ResponseWriter, r *http.Request) {
-			in := fields{}
+			in := jsonMap{}
 			if r.Method != http.MethodGet {
 				if err := json.NewDecoder(r.Body).Decode(&in); err != nil {
 					t.Errorf("%s %s: %v", r.Method, r.URL, err)
 				}
 			}
 			status, out := answer(r, in)
-			if to, moves := out.(moved); moves {
+			if to, moves := out.(redirectResponse); moves {
 				w.Header().Set("Location", string(to))
 			}
-			if list, isList := out.(linked); isList {
-				out = list.page(w, r)
+			if list, isList := out.(paginatedList); isList {
+				out = list.selectPage(w, r)
 			}
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(status)
@@ -77,14 +77,14 @@ func newFake(t *testing.T, root string, routes func(f *fake, handle func(pattern
 	f.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.requests++
-		if f.fail != nil && f.fail(w, r) {
+		f.requestCount++
+		if f.intercept != nil && f.intercept(w, r) {
 			return
 		}
 		if _, pattern := mux.Handler(r); pattern == "" {
 			t.Errorf("the forge has no %s %s", r.Method, r.URL)
 		}
-		if f.lose != nil && f.lose(r) {
+		if f.dropResponse != nil && f.dropResponse(r) {
 			mux.ServeHTTP(httptest.NewRecorder(), r)
 			w.WriteHeader(http.StatusBadGateway)
 			return
@@ -96,12 +96,12 @@ func newFake(t *testing.T, root string, routes func(f *fake, handle func(pattern
 }
 
 // redirectResponse is the new location of a renamed repository.
-type moved string
+type redirectResponse string
 
 // paginatedList is a list response that is paginated with the Link header.
-type linked []any
+type paginatedList []any
 
-func (l linked) page(w http.ResponseWriter, r *http.Request) any {
+func (l paginatedList) selectPage(w http.ResponseWriter, r *http.Request) any {
 	q := r.URL.Query()
 	size, _ := strconv.Atoi(q.Get("per_page"))
 	n, _ := strconv.Atoi(q.Get("page"))
@@ -115,7 +115,7 @@ func (l linked) page(w http.ResponseWriter, r *http.Request) any {
 	return append([]any{}, rest...) // never null
 }
 
-func listOf[T any](items []T) (l linked) {
+func toPaginatedList[T any](items []T) (l paginatedList) {
 	for _, item := range items {
 		l = append(l, item)
 	}
@@ -123,20 +123,20 @@ func listOf[T any](items []T) (l linked) {
 }
 
 // recordPublished records a line that users of the provider would see.
-func (f *fake) show(format string, args ...any) {
-	f.shown = append(f.shown, strings.TrimSpace(fmt.Sprintf(format, args...)))
+func (f *fakeForge) recordPublished(format string, args ...any) {
+	f.published = append(f.published, strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
 
 // takePublished returns and clears the recorded lines.
-func (f *fake) since() []string {
+func (f *fakeForge) takePublished() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	defer func() { f.shown = nil }()
-	return f.shown
+	defer func() { f.published = nil }()
+	return f.published
 }
 
-func (f *fake) place(id string) *fakePlace {
-	for _, p := range f.places {
+func (f *fakeForge) findDeployment(id string) *fakeDeployment {
+	for _, p := range f.deployments {
 		if fmt.Sprint(p.id) == id {
 			return p
 		}
@@ -144,8 +144,8 @@ func (f *fake) place(id string) *fakePlace {
 	return nil
 }
 
-func (f *fake) remark(id string) *fakeRemark {
-	for _, r := range f.remarks {
+func (f *fakeForge) findComment(id string) *fakeComment {
+	for _, r := range f.comments {
 		if fmt.Sprint(r.ID) == id {
 			return r
 		}
@@ -155,22 +155,24 @@ func (f *fake) remark(id string) *fakeRemark {
 
 // saveComment updates r, or creates a comment if r is nil. It records the text
 // without the marker lines.
-func (f *fake) say(r *fakeRemark, text string) *fakeRemark {
+func (f *fakeForge) saveComment(r *fakeComment, text string) *fakeComment {
 	verb := "changes"
 	if r == nil {
-		r, verb = &fakeRemark{ID: 100 + len(f.remarks)}, "says"
-		f.remarks = append(f.remarks, r)
+		r, verb = &fakeComment{ID: 100 + len(f.comments)}, "says"
+		f.comments = append(f.comments, r)
 	}
 	r.Body, r.Version = text, r.Version+1
 	lines := slices.DeleteFunc(strings.Split(text, "\n"), func(s string) bool { return s == "" || strings.HasPrefix(s, "[//]: # (") })
-	f.show("%s %s", verb, strings.Join(lines, " / "))
+	f.recordPublished("%s %s", verb, strings.Join(lines, " / "))
 	return r
 }
 
-func text(in fields, name string) string {
+func stringField(in jsonMap, name string) string {
 	s, _ := in[name].(string)
 	return s
 }
 
 // tooLong reports whether a string field has more than n characters.
-func tooLong(in fields, name string, n int) bool { return utf8.RuneCountInString(text(in, name)) > n }
+func tooLong(in jsonMap, name string, n int) bool {
+	return utf8.RuneCountInString(stringField(in, name)) > n
+}

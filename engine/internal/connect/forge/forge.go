@@ -6,20 +6,20 @@ import (
 )
 
 // provider publishes run status through the API of one kind of Git host.
-type forge interface {
+type provider interface {
 	// setCommitStatus reports the state of a run on its commit.
-	status(ctx context.Context, at commit, r *report) error
+	setCommitStatus(ctx context.Context, at commitRef, r *runReport) error
 	// updateDeployment reports the progress of a run in an environment. It is
 	// idempotent.
-	deployment(ctx context.Context, at commit, r *report, p *place) error
+	updateDeployment(ctx context.Context, at commitRef, r *runReport, p *deploymentState) error
 	// findMergeRequest returns the number of the MR that introduced a commit, or 0.
-	request(ctx context.Context, at commit) (int64, error)
+	findMergeRequest(ctx context.Context, at commitRef) (int64, error)
 	// commentAPI describes the endpoints for merge request comments.
-	thread() thread
+	commentAPI() commentEndpoints
 }
 
 // commitRef identifies a revision in a repository on the Git provider.
-type commit struct {
+type commitRef struct {
 	Path   string `json:"path"` // repository path
 	SHA    string `json:"sha"`
 	Branch string `json:"branch,omitempty"`
@@ -27,20 +27,20 @@ type commit struct {
 }
 
 // runReport is the information about a run to publish.
-type report struct {
-	run     string
-	started time.Time
-	name    string // context of the commit status
-	title   string
-	phase   phase
-	reason  string // one line
-	link    string // the run's URL; empty if the server's URL is unknown
-	earlier int64  // GitLab only: the pipeline of the previous status
-	note    int64  // GitLab only: set by setCommitStatus for the next call
+type runReport struct {
+	runID              string
+	started            time.Time
+	statusName         string // context of the commit status
+	title              string
+	phase              phase
+	reason             string // one line
+	link               string // the run's URL; empty if the server's URL is unknown
+	previousPipelineID int64  // GitLab only: the pipeline of the previous status
+	pipelineID         int64  // GitLab only: set by setCommitStatus for the next call
 }
 
 // deploymentState tracks a run's deployment to one environment.
-type place struct {
+type deploymentState struct {
 	Name  string    `json:"name"`
 	Path  string    `json:"path,omitempty"` // path of the workflow state that deploys
 	Phase phase     `json:"phase"`
@@ -51,7 +51,7 @@ type place struct {
 }
 
 // requestComment is a note on a merge request.
-type comment struct {
+type requestComment struct {
 	id      int64
 	text    string
 	version int // Bitbucket Data Center requires it for updates

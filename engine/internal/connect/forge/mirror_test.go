@@ -18,33 +18,33 @@ import (
 )
 
 // providerCases lists every supported Git provider with its fake.
-var kinds = []struct {
+var providerCases = []struct {
 	name, kind string
-	fake       func(*testing.T) *fake
+	fake       func(*testing.T) *fakeForge
 }{
-	{"GitHub", connect.GitHub, newGitHub},
-	{"Gitea", connect.Gitea, newGitea},
-	{"GitLab", connect.GitLab, newGitLab},
-	{"Bitbucket Cloud", connect.Bitbucket, newCloud},
-	{"Bitbucket Data Center", connect.Bitbucket, newDataCenter},
+	{"GitHub", connect.GitHub, newFakeGitHub},
+	{"Gitea", connect.Gitea, newFakeGitea},
+	{"GitLab", connect.GitLab, newFakeGitLab},
+	{"Bitbucket Cloud", connect.Bitbucket, newFakeBitbucketCloud},
+	{"Bitbucket Data Center", connect.Bitbucket, newFakeDataCenter},
 }
 
 // mirroredRun is a fake run whose changes a test passes to a mirror.
-type life struct {
+type mirroredRun struct {
 	*testing.T
-	mirror connect.Mirror
-	run    events.RunView
-	memory []byte
-	again  time.Time
+	mirror     connect.Mirror
+	run        events.RunView
+	memory     []byte
+	nextUpdate time.Time
 }
 
-func newLife(t *testing.T, kind string, f *fake, change ...func(*connect.Connection)) *life {
+func newMirroredRun(t *testing.T, kind string, f *fakeForge, change ...func(*connect.Connection)) *mirroredRun {
 	t.Helper()
 	c := connect.Connection{Name: "forge", Kind: kind, URL: f.URL, Secrets: map[string]string{connect.SecretToken: "ghp_secret", connect.SecretWebhook: "s"}}
 	for _, f := range change {
 		f(&c)
 	}
-	source := &events.RunSource{Repository: f.URL + "/acme/checkout.git", Commit: sha, Branch: "main"}
+	source := &events.RunSource{Repository: f.URL + "/acme/checkout.git", Commit: commitSHA, Branch: "main"}
 	ask := func(_ context.Context, _ string, request, result any) error {
 		if request.(events.GetRun).Run == "r1" {
 			result.(*events.RunView).Source = source
@@ -53,24 +53,24 @@ func newLife(t *testing.T, kind string, f *fake, change ...func(*connect.Connect
 	}
 	m := forge.Mirrors(forge.Options{Ask: ask, Connections: []connect.Connection{c}, Log: slog.New(slog.DiscardHandler),
 		Link: func(run string) string { return "https://penstock.example/runs/" + run }})["forge"]
-	l := &life{T: t, mirror: m, run: events.RunView{ID: "r1", Workflow: "release", Title: "release 1f2e", Status: "running", StartedAt: time.Now().Add(-time.Minute),
+	l := &mirroredRun{T: t, mirror: m, run: events.RunView{ID: "r1", Workflow: "release", Title: "release 1f2e", Status: "running", StartedAt: time.Now().Add(-time.Minute),
 		Source: new(*source)}}
 	if c.URL == "" {
-		forge.At(m, f.URL+"/2.0/")
+		forge.SetCloudAPIRoot(m, f.URL+"/2.0/")
 		l.run.Source.Repository = "https://bitbucket.org/acme/checkout"
 	}
 	return l
 }
 
-var at = time.Date(2026, 12, 24, 10, 4, 0, 0, time.UTC)
+var eventTime = time.Date(2026, 12, 24, 10, 4, 0, 0, time.UTC)
 
-func event(typ string, h events.Happening) events.Event {
+func newEvent(typ string, h events.Happening) events.Event {
 	data, _ := json.Marshal(h)
-	return events.Event{Type: typ, Time: at, Data: data}
+	return events.Event{Type: typ, Time: eventTime, Data: data}
 }
 
 // update passes the run's new status and events to the mirror.
-func (l *life) tell(status, short string, news ...events.Event) error {
+func (l *mirroredRun) update(status, short string, news ...events.Event) error {
 	l.Helper()
 	l.run.Status, l.run.Short = status, short
 	for i := range news {
@@ -80,42 +80,42 @@ func (l *life) tell(status, short string, news ...events.Event) error {
 	}
 	shown, err := l.mirror.Update(l.Context(), connect.Change{Run: &l.run, News: news, Before: l.memory})
 	if shown.Memory != nil || err == nil {
-		l.memory, l.again = shown.Memory, shown.Again
+		l.memory, l.nextUpdate = shown.Memory, shown.Again
 	}
 	return err
 }
 
-func (l *life) told(status, short string, news ...events.Event) {
+func (l *mirroredRun) mustUpdate(status, short string, news ...events.Event) {
 	l.Helper()
-	if err := l.tell(status, short, news...); err != nil {
+	if err := l.update(status, short, news...); err != nil {
 		l.Error(err)
 	}
 }
 
 // finish completes the run with the given outcome.
-func (l *life) ends(outcome, short string, news ...events.Event) {
+func (l *mirroredRun) finish(outcome, short string, news ...events.Event) {
 	l.Helper()
-	l.run.Outcome, l.run.EndedAt, l.run.Waiting, l.run.Ahead = outcome, &at, nil, nil
-	l.told("done", short, append(news, event(events.RunFinished, events.Happening{Outcome: outcome}))...)
+	l.run.Outcome, l.run.EndedAt, l.run.Waiting, l.run.Ahead = outcome, &eventTime, nil, nil
+	l.mustUpdate("done", short, append(news, newEvent(events.RunFinished, events.Happening{Outcome: outcome}))...)
 }
 
 // requestApproval makes the run wait for approval to deploy to production.
-func (l *life) asks() {
+func (l *mirroredRun) requestApproval() {
 	l.run.Ahead = []events.StateAhead{{State: "production", Kind: "deploy"}, {State: "done", Kind: "final"}}
 	l.run.Waiting = []events.WaitReason{{What: "approval", Can: []string{"marta", "li"}}}
-	l.told("waiting", "approve waits for approval of production: 1 of release-manager", event(events.ApprovalRequested, events.Happening{State: "approve", Environments: []string{"production"}}))
+	l.mustUpdate("waiting", "approve waits for approval of production: 1 of release-manager", newEvent(events.ApprovalRequested, events.Happening{State: "approve", Environments: []string{"production"}}))
 }
 
 // startDeployment makes the run start deploying to production.
-func (l *life) deploys() {
+func (l *mirroredRun) startDeployment() {
 	l.run.Ahead, l.run.Waiting, l.run.Path = nil, nil, []events.Step{{State: "production", Kind: "deploy"}}
-	l.told("running", "production the deploy task runs on w1", event(events.EnvironmentQueued, events.Happening{State: "production", Environment: "production"}),
-		event(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}))
+	l.mustUpdate("running", "production the deploy task runs on w1", newEvent(events.EnvironmentQueued, events.Happening{State: "production", Environment: "production"}),
+		newEvent(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}))
 }
 
-var deployed = event(events.EnvironmentDeployed, events.Happening{State: "production", Environment: "production", URL: "https://shop.example"})
+var deployedEvent = newEvent(events.EnvironmentDeployed, events.Happening{State: "production", Environment: "production", URL: "https://shop.example"})
 
-func TestEachForgeShowsTheLifeOfARun(t *testing.T) {
+func TestMirror_PublishesRunLifecycle(t *testing.T) {
 	const asked = "says [**release 1f2e**](https://penstock.example/runs/r1): approve waits for approval of production: 1 of release-manager. Approvers: marta, li"
 	const going = "changes [**release 1f2e**](https://penstock.example/runs/r1): in progress / - Deploying to **production**"
 	const there = "changes [**release 1f2e**](https://penstock.example/runs/r1): succeeded in state done / - Live in [**production**](https://shop.example) since 2026-12-24 10:04 UTC"
@@ -145,52 +145,52 @@ func TestEachForgeShowsTheLifeOfARun(t *testing.T) {
 			"penstock/release INPROGRESS: production the deploy task runs on w1", "deployment to production IN_PROGRESS", going,
 			"penstock/release SUCCESSFUL: succeeded in state done", "deployment to production SUCCESSFUL https://shop.example", there},
 	}
-	for _, k := range kinds {
+	for _, k := range providerCases {
 		t.Run(k.name, func(t *testing.T) {
 			f := k.fake(t)
-			l := newLife(t, k.kind, f, func(c *connect.Connection) {
+			l := newMirroredRun(t, k.kind, f, func(c *connect.Connection) {
 				if k.name == "Bitbucket Cloud" {
 					c.URL = ""
 				}
 			})
-			l.told("running", "build the build task runs on w1", event(events.RunStarted, events.Happening{}))
-			l.asks()
-			l.deploys()
-			l.ends(events.Succeeded, "succeeded in state done", deployed)
-			if got := f.since(); !slices.Equal(got, want[k.name]) {
+			l.mustUpdate("running", "build the build task runs on w1", newEvent(events.RunStarted, events.Happening{}))
+			l.requestApproval()
+			l.startDeployment()
+			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			if got := f.takePublished(); !slices.Equal(got, want[k.name]) {
 				t.Errorf("it has shown\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want[k.name], "\n"))
 			}
-			asked := f.requests
-			l.ends(events.Succeeded, "succeeded in state done", deployed)
-			if f.requests != asked {
-				t.Errorf("a state that is shown has cost %d requests", f.requests-asked)
+			asked := f.requestCount
+			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			if f.requestCount != asked {
+				t.Errorf("a state that is shown has cost %d requests", f.requestCount-asked)
 			}
 			l.memory = nil // simulates a crash before the state was stored
-			l.ends(events.Succeeded, "succeeded in state done", deployed)
-			if body := f.body(t); strings.Count(body, "release 1f2e") != 1 || len(f.places) > 1 {
-				t.Errorf("a repetition has made %d deployments and the comment %s", len(f.places), body)
+			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			if body := f.onlyCommentBody(t); strings.Count(body, "release 1f2e") != 1 || len(f.deployments) > 1 {
+				t.Errorf("a repetition has made %d deployments and the comment %s", len(f.deployments), body)
 			}
 		})
 	}
 }
 
-func TestEveryOutcomeHasItsWord(t *testing.T) {
+func TestMirror_MapsEveryOutcome(t *testing.T) {
 	for outcome, want := range map[string][]string{
 		events.Failed: {"failure", "failure", "failed", "FAILED"}, events.Rejected: {"failure", "failure", "failed", "FAILED"}, events.Expired: {"failure", "failure", "failed", "FAILED"},
 		events.Cancelled: {"error", "error", "canceled", "CANCELLED"}, events.Superseded: {"error", "error", "canceled", "CANCELLED"},
 	} {
-		for i, k := range slices.DeleteFunc(slices.Clone(kinds), func(k struct {
+		for i, k := range slices.DeleteFunc(slices.Clone(providerCases), func(k struct {
 			name, kind string
-			fake       func(*testing.T) *fake
+			fake       func(*testing.T) *fakeForge
 		}) bool {
 			return k.name == "Bitbucket Cloud"
 		}) {
 			f := k.fake(t)
-			l := newLife(t, k.kind, f, func(c *connect.Connection) { c.NoComments = true })
-			l.deploys()
-			f.since()
-			l.ends(outcome, outcome+" in state stopped")
-			got := f.since()
+			l := newMirroredRun(t, k.kind, f, func(c *connect.Connection) { c.NoComments = true })
+			l.startDeployment()
+			f.takePublished()
+			l.finish(outcome, outcome+" in state stopped")
+			got := f.takePublished()
 			if len(got) == 0 || got[0] != "penstock/release "+want[i]+": "+outcome+" in state stopped" {
 				t.Errorf("%s shows %s as %q", k.name, outcome, got)
 			}
@@ -201,44 +201,44 @@ func TestEveryOutcomeHasItsWord(t *testing.T) {
 	}
 }
 
-func TestWhatIsTakenBackIsNotThereAnyMore(t *testing.T) {
-	f := newGitHub(t)
-	l := newLife(t, connect.GitHub, f)
+func TestMirror_RollbackDeactivatesDeployment(t *testing.T) {
+	f := newFakeGitHub(t)
+	l := newMirroredRun(t, connect.GitHub, f)
 	l.run.Path = []events.Step{{State: "production", Kind: "deploy"}}
-	l.told("waiting", "production waits for approval", event(events.ApprovalRequested, events.Happening{State: "production", Environments: []string{"production"}}))
-	if got := f.since(); !slices.Contains(got, "deployment 10 to production queued") {
+	l.mustUpdate("waiting", "production waits for approval", newEvent(events.ApprovalRequested, events.Happening{State: "production", Environments: []string{"production"}}))
+	if got := f.takePublished(); !slices.Contains(got, "deployment 10 to production queued") {
 		t.Errorf("while the environment asks for people, it has shown %q", got)
 	}
-	l.deploys()
-	l.told("running", "verify the test task runs on w1", deployed)
-	l.ends(events.Failed, "failed in state stopped: gate: 2 tests failed", event(events.EffectUndone, events.Happening{State: "production", Environment: "production"}))
-	got := f.since()
+	l.startDeployment()
+	l.mustUpdate("running", "verify the test task runs on w1", deployedEvent)
+	l.finish(events.Failed, "failed in state stopped: gate: 2 tests failed", newEvent(events.EffectUndone, events.Happening{State: "production", Environment: "production"}))
+	got := f.takePublished()
 	if want := "deployment 10 to production inactive"; !slices.Contains(got, want) || !strings.Contains(got[len(got)-1], "failed in state stopped: gate: 2 tests failed / - Rolled back in **production**") {
 		t.Errorf("it has shown %q", got)
 	}
 }
 
-func TestAnOutageIsWaitedForAndMakesNothingTwice(t *testing.T) {
-	f := newGitHub(t)
-	l := newLife(t, connect.GitHub, f)
+func TestMirror_RetriesOutageWithoutDuplicates(t *testing.T) {
+	f := newFakeGitHub(t)
+	l := newMirroredRun(t, connect.GitHub, f)
 	before, after := map[string]bool{}, map[string]bool{}
 	first := func(seen map[string]bool, r *http.Request) bool {
 		key := r.Method + r.URL.Path
 		defer func() { seen[key] = true }()
 		return !seen[key]
 	}
-	f.fail = func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept = func(w http.ResponseWriter, r *http.Request) bool {
 		if !first(before, r) {
 			return false
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return true
 	}
-	f.lose = func(r *http.Request) bool { return first(after, r) }
+	f.dropResponse = func(r *http.Request) bool { return first(after, r) }
 	l.run.Path = []events.Step{{State: "production", Kind: "deploy"}}
-	news := []events.Event{event(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}), deployed}
+	news := []events.Event{newEvent(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}), deployedEvent}
 	for range 40 {
-		err := l.tell("running", "verify the test task runs on w1", news...)
+		err := l.update("running", "verify the test task runs on w1", news...)
 		if err == nil {
 			break
 		}
@@ -246,24 +246,24 @@ func TestAnOutageIsWaitedForAndMakesNothingTwice(t *testing.T) {
 			t.Fatalf("an outage is %v", err)
 		}
 	}
-	if len(f.places) != 1 || f.places[0].state != "success" || !strings.Contains(f.body(t), "Live in") {
-		t.Errorf("after the outage there are %d deployments: %q", len(f.places), f.since())
+	if len(f.deployments) != 1 || f.deployments[0].state != "success" || !strings.Contains(f.onlyCommentBody(t), "Live in") {
+		t.Errorf("after the outage there are %d deployments: %q", len(f.deployments), f.takePublished())
 	}
 }
 
-func TestARenamedRepositoryGoesOnShowingRuns(t *testing.T) {
-	f := newGitHub(t)
-	l := newLife(t, connect.GitHub, f)
+func TestMirror_FollowsRenamedRepository(t *testing.T) {
+	f := newFakeGitHub(t)
+	l := newMirroredRun(t, connect.GitHub, f)
 	l.run.Source.Repository = strings.Replace(f.URL, "http://", "ssh://git@", 1) + "/acme/old.git"
-	l.ends(events.Succeeded, "succeeded in state done", deployed)
-	if got := f.since(); len(got) != 3 {
+	l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	if got := f.takePublished(); len(got) != 3 {
 		t.Errorf("it has shown %q", got)
 	}
 }
 
-func TestAMissingRightKeepsTheRestFromNothing(t *testing.T) {
-	f := newGitHub(t)
-	f.fail = func(w http.ResponseWriter, r *http.Request) bool {
+func TestMirror_MissingPermissionDisablesOneFeature(t *testing.T) {
+	f := newFakeGitHub(t)
+	f.intercept = func(w http.ResponseWriter, r *http.Request) bool {
 		if !strings.Contains(r.URL.Path, "deployments") {
 			return false
 		}
@@ -271,32 +271,32 @@ func TestAMissingRightKeepsTheRestFromNothing(t *testing.T) {
 		fmt.Fprint(w, `{"message":"Resource not accessible by personal access token"}`)
 		return true
 	}
-	l := newLife(t, connect.GitHub, f)
-	err := l.tell("running", "verify", deployed)
+	l := newMirroredRun(t, connect.GitHub, f)
+	err := l.update("running", "verify", deployedEvent)
 	if _, refused := errors.AsType[*connect.Refused](err); !refused || !strings.Contains(err.Error(), "deployments of acme/checkout") {
 		t.Errorf("it says %v", err)
 	}
-	asked := f.requests
-	l.ends(events.Succeeded, "succeeded in state done") // deployments are now skipped, without an error
-	if got := f.since(); len(got) != 4 || f.requests-asked != 3 {
-		t.Errorf("with %d requests it has shown %q", f.requests-asked, got)
+	asked := f.requestCount
+	l.finish(events.Succeeded, "succeeded in state done") // deployments are now skipped, without an error
+	if got := f.takePublished(); len(got) != 4 || f.requestCount-asked != 3 {
+		t.Errorf("with %d requests it has shown %q", f.requestCount-asked, got)
 	}
 }
 
-func TestRunsOfOneCommitShareAComment(t *testing.T) {
-	f := newGitHub(t)
+func TestMirror_RunsOfOneCommitShareComment(t *testing.T) {
+	f := newFakeGitHub(t)
 	for i := range 250 { // the comment is on the third page
-		f.remarks = append(f.remarks, &fakeRemark{ID: 1000 + i, Body: "a word"})
+		f.comments = append(f.comments, &fakeComment{ID: 1000 + i, Body: "a word"})
 	}
-	first, second := newLife(t, connect.GitHub, f), newLife(t, connect.GitHub, f)
+	first, second := newMirroredRun(t, connect.GitHub, f), newMirroredRun(t, connect.GitHub, f)
 	second.run.ID, second.run.Workflow, second.run.Title = "r2", "docs", "docs 1f2e"
-	first.asks()
-	second.asks()
-	again := newLife(t, connect.GitHub, f) // a newer run of the same workflow
+	first.requestApproval()
+	second.requestApproval()
+	again := newMirroredRun(t, connect.GitHub, f) // a newer run of the same workflow
 	again.run.ID, again.run.StartedAt = "r3", time.Now()
-	again.ends(events.Failed, "failed in state stopped: no luck")
-	first.ends(events.Cancelled, "cancelled in state stopped")
-	ours := slices.DeleteFunc(slices.Clone(f.remarks), func(r *fakeRemark) bool { return r.Body == "a word" })
+	again.finish(events.Failed, "failed in state stopped: no luck")
+	first.finish(events.Cancelled, "cancelled in state stopped")
+	ours := slices.DeleteFunc(slices.Clone(f.comments), func(r *fakeComment) bool { return r.Body == "a word" })
 	if len(ours) != 1 {
 		t.Fatalf("there are %d comments", len(ours))
 	}
@@ -304,82 +304,82 @@ func TestRunsOfOneCommitShareAComment(t *testing.T) {
 	if !strings.Contains(body, "docs 1f2e") || !strings.Contains(body, "no luck") || strings.Contains(body, "cancelled") || strings.Count(body, "release 1f2e") != 1 {
 		t.Errorf("the comment is %s", body)
 	}
-	f.gone()
-	second.ends(events.Succeeded, "succeeded in state done")
-	if len(f.remarks) != 0 {
+	f.deleteComments()
+	second.finish(events.Succeeded, "succeeded in state done")
+	if len(f.comments) != 0 {
 		t.Error("a comment that somebody has deleted was made again")
 	}
 }
 
-func TestAChildRunShowsWhatItDeploysAndIsNoStatus(t *testing.T) {
-	f := newGitHub(t)
-	child := func(id, title string) *life {
-		l := newLife(t, connect.GitHub, f)
+func TestMirror_ChildRunPublishesDeploymentButNoStatus(t *testing.T) {
+	f := newFakeGitHub(t)
+	child := func(id, title string) *mirroredRun {
+		l := newMirroredRun(t, connect.GitHub, f)
 		l.run.ID, l.run.Workflow, l.run.Title, l.run.Parent = id, "region", title, "r1"
 		return l
 	}
-	child("c1", "eu").ends(events.Failed, "failed in state stopped")
-	child("c2", "us").ends(events.Succeeded, "succeeded in state done", deployed)
-	if got := f.since(); strings.Contains(strings.Join(got, ""), "penstock/region") || len(f.places) != 1 || !strings.Contains(f.body(t), "**eu**") || !strings.Contains(f.body(t), "**us**") {
+	child("c1", "eu").finish(events.Failed, "failed in state stopped")
+	child("c2", "us").finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	if got := f.takePublished(); strings.Contains(strings.Join(got, ""), "penstock/region") || len(f.deployments) != 1 || !strings.Contains(f.onlyCommentBody(t), "**eu**") || !strings.Contains(f.onlyCommentBody(t), "**us**") {
 		t.Errorf("it has shown %q", got)
 	}
 	alone := child("c3", "other")
 	alone.run.Parent = "of another commit"
-	alone.ends(events.Succeeded, "succeeded in state done")
-	if got := f.since(); len(got) != 1 || !strings.HasPrefix(got[0], "penstock/region success") {
+	alone.finish(events.Succeeded, "succeeded in state done")
+	if got := f.takePublished(); len(got) != 1 || !strings.HasPrefix(got[0], "penstock/region success") {
 		t.Errorf("it has shown %q", got)
 	}
 }
 
-func TestOrdinaryRunsWriteNoComment(t *testing.T) {
-	f := newGitHub(t)
-	l := newLife(t, connect.GitHub, f)
-	l.told("running", "build")
-	l.ends(events.Succeeded, "succeeded in state done")
-	quiet := newLife(t, connect.GitHub, f, func(c *connect.Connection) { c.NoComments = true })
-	quiet.asks()
+func TestMirror_SkipsUnneededComments(t *testing.T) {
+	f := newFakeGitHub(t)
+	l := newMirroredRun(t, connect.GitHub, f)
+	l.mustUpdate("running", "build")
+	l.finish(events.Succeeded, "succeeded in state done")
+	quiet := newMirroredRun(t, connect.GitHub, f, func(c *connect.Connection) { c.NoComments = true })
+	quiet.requestApproval()
 	f.merged = false
-	pushed := newLife(t, connect.GitHub, f)
-	pushed.asks()
-	pushed.deploys()
-	pushed.ends(events.Succeeded, "succeeded in state done", deployed)
-	if len(f.remarks) != 0 {
-		t.Errorf("there is the comment %s", f.remarks[0].Body)
+	pushed := newMirroredRun(t, connect.GitHub, f)
+	pushed.requestApproval()
+	pushed.startDeployment()
+	pushed.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	if len(f.comments) != 0 {
+		t.Errorf("there is the comment %s", f.comments[0].Body)
 	}
 }
 
-func TestALongRunStaysBelowTheLimitOfStatuses(t *testing.T) {
-	f := newGitHub(t)
-	l := newLife(t, connect.GitHub, f, func(c *connect.Connection) { c.NoComments = true })
+func TestMirror_StaysBelowStatusLimit(t *testing.T) {
+	f := newFakeGitHub(t)
+	l := newMirroredRun(t, connect.GitHub, f, func(c *connect.Connection) { c.NoComments = true })
 	for i := range 600 {
-		l.told("running", fmt.Sprint("round ", i))
+		l.mustUpdate("running", fmt.Sprint("round ", i))
 		if i == 0 {
-			l.told("running", "another reason")
-			if wait := time.Until(l.again); wait < 20*time.Second || wait > 30*time.Second || f.statuses != 1 {
-				t.Errorf("another reason alone is told after %s, with %d statuses so far", wait, f.statuses)
+			l.mustUpdate("running", "another reason")
+			if wait := time.Until(l.nextUpdate); wait < 20*time.Second || wait > 30*time.Second || f.statusCount != 1 {
+				t.Errorf("another reason alone is told after %s, with %d statuses so far", wait, f.statusCount)
 			}
 		}
-		l.told("waiting", "for people")
+		l.mustUpdate("waiting", "for people")
 	}
-	l.ends(events.Succeeded, "succeeded in state done")
-	if f.statuses > 500 || f.state != "success" {
-		t.Errorf("after %d statuses the run is shown as %s", f.statuses, f.state)
+	l.finish(events.Succeeded, "succeeded in state done")
+	if f.statusCount > 500 || f.lastStatusState != "success" {
+		t.Errorf("after %d statuses the run is shown as %s", f.statusCount, f.lastStatusState)
 	}
 }
 
-func TestRunsOfOtherRepositoriesShowNowhere(t *testing.T) {
-	f := newGitHub(t)
-	for _, source := range []*events.RunSource{nil, {Commit: sha}, {Commit: sha, Repository: "https://elsewhere.example/acme/checkout"}, {Commit: sha, Repository: "/srv/git/checkout"}} {
-		l := newLife(t, connect.GitHub, f)
+func TestMirror_IgnoresOtherRepositories(t *testing.T) {
+	f := newFakeGitHub(t)
+	for _, source := range []*events.RunSource{nil, {Commit: commitSHA}, {Commit: commitSHA, Repository: "https://elsewhere.example/acme/checkout"}, {Commit: commitSHA, Repository: "/srv/git/checkout"}} {
+		l := newMirroredRun(t, connect.GitHub, f)
 		l.run.Source = source
-		l.ends(events.Failed, "failed", deployed)
+		l.finish(events.Failed, "failed", deployedEvent)
 	}
-	if f.requests != 0 {
-		t.Errorf("they cost %d requests", f.requests)
+	if f.requestCount != 0 {
+		t.Errorf("they cost %d requests", f.requestCount)
 	}
 }
 
-func TestTheConnectionIsTheOneWhoseHostFits(t *testing.T) {
+func TestSelectConnection_MatchesHost(t *testing.T) {
 	all := []connect.Connection{
 		{Name: "github", Kind: connect.GitHub}, {Name: "shop", Kind: connect.GitHub, Repositories: []string{"acme/shop"}},
 		{Name: "gitlab", Kind: connect.GitLab, URL: "https://acme.example:8443/gitlab/"}, {Name: "stash", Kind: connect.Bitbucket, URL: "https://stash.example"},
@@ -392,28 +392,28 @@ func TestTheConnectionIsTheOneWhoseHostFits(t *testing.T) {
 		"https://stash.example/scm/shop/checkout.git": "stash shop/checkout", "ssh://git@stash.example:7999/shop/checkout.git": "stash shop/checkout",
 		"https://git.example/a/b/": "gitea a/b", "https://git.example": " ", "acme/checkout": " ", "": " ", "file:///srv/git/a/b": " ", "https://evil.example/github.com/a": " ",
 	} {
-		name, path := forge.Chosen(all, address)
+		name, path := forge.SelectConnection(all, address)
 		if got := name + " " + path; got != want && !(name == "" && want == " ") {
 			t.Errorf("%s is %q", address, got)
 		}
 	}
 }
 
-func TestTextOfUsersIsPlainAndCallsNobody(t *testing.T) {
+func TestEscapeMarkdownAndTruncateLine(t *testing.T) {
 	for in, want := range map[string]string{
 		"release 1.2 (final)":                 "release 1.2 (final)",
 		"@acme/team fixes #12 and !7":         "&#64;\u200bacme/team fixes &#35;\u200b12 and &#33;\u200b7",
 		"a\n/close\n[//]: # (run":             "a /close &#91;//&#93;: &#35;\u200b (run",
 		"<img src=x> **b** `c` [d](http://e)": "&#60;img src=x&#62; &#42;&#42;b&#42;&#42; &#96;c&#96; &#91;d&#93;(http:\u200b//e)",
 	} {
-		if got := forge.Plain(in); got != want {
+		if got := forge.EscapeMarkdown(in); got != want {
 			t.Errorf("%q is written %q", in, got)
 		}
 	}
-	if got := forge.Cut("approve waits for approval: "+strings.Repeat("ä", 140), 140); got != "approve waits for approval: "+strings.Repeat("ä", 111)+"…" {
+	if got := forge.TruncateLine("approve waits for approval: "+strings.Repeat("ä", 140), 140); got != "approve waits for approval: "+strings.Repeat("ä", 111)+"…" {
 		t.Errorf("cut to %q", got)
 	}
-	if got := forge.Cut("one two three", 10); got != "one two…" {
+	if got := forge.TruncateLine("one two three", 10); got != "one two…" {
 		t.Errorf("cut to %q", got)
 	}
 }

@@ -14,58 +14,58 @@ import (
 type phase string
 
 const (
-	waiting   phase = "waiting" // for approval, or to enter an environment
-	working   phase = "working"
-	succeeded phase = "succeeded"
-	failed    phase = "failed"
-	cancelled phase = "cancelled"
-	undone    phase = "undone" // deployments only
+	phaseWaiting    phase = "waiting" // for approval, or to enter an environment
+	phaseRunning    phase = "working"
+	phaseSucceeded  phase = "succeeded"
+	phaseFailed     phase = "failed"
+	phaseCanceled   phase = "cancelled"
+	phaseRolledBack phase = "undone" // deployments only
 )
 
-func (p phase) final() bool { return p != waiting && p != working }
+func (p phase) isFinal() bool { return p != phaseWaiting && p != phaseRunning }
 
-func phaseOf(r *events.RunView) phase {
+func runPhase(r *events.RunView) phase {
 	switch {
 	case r.EndedAt == nil && r.Status == "waiting":
-		return waiting
+		return phaseWaiting
 	case r.EndedAt == nil:
-		return working
+		return phaseRunning
 	}
-	return ended(r.Outcome)
+	return outcomePhase(r.Outcome)
 }
 
 // outcomePhase returns the phase that corresponds to an outcome.
-func ended(outcome string) phase {
+func outcomePhase(outcome string) phase {
 	switch outcome {
 	case events.Succeeded:
-		return succeeded
+		return phaseSucceeded
 	case events.Cancelled, events.Superseded:
-		return cancelled
+		return phaseCanceled
 	}
-	return failed
+	return phaseFailed
 }
 
 // stateNames maps phases to a provider's state values.
-type words map[phase]string
+type stateNames map[phase]string
 
 // Commit status states, by provider.
 var (
-	gitHubStatus     = words{waiting: "pending", working: "pending", succeeded: "success", failed: "failure", cancelled: "error"}
-	gitLabStatus     = words{waiting: "pending", working: "running", succeeded: "success", failed: "failed", cancelled: "canceled"}
-	cloudStatus      = words{waiting: "INPROGRESS", working: "INPROGRESS", succeeded: "SUCCESSFUL", failed: "FAILED", cancelled: "STOPPED"}
-	dataCenterStatus = words{waiting: "INPROGRESS", working: "INPROGRESS", succeeded: "SUCCESSFUL", failed: "FAILED", cancelled: "CANCELLED"}
+	gitHubStatusStates     = stateNames{phaseWaiting: "pending", phaseRunning: "pending", phaseSucceeded: "success", phaseFailed: "failure", phaseCanceled: "error"}
+	gitLabStatusStates     = stateNames{phaseWaiting: "pending", phaseRunning: "running", phaseSucceeded: "success", phaseFailed: "failed", phaseCanceled: "canceled"}
+	cloudStatusStates      = stateNames{phaseWaiting: "INPROGRESS", phaseRunning: "INPROGRESS", phaseSucceeded: "SUCCESSFUL", phaseFailed: "FAILED", phaseCanceled: "STOPPED"}
+	dataCenterStatusStates = stateNames{phaseWaiting: "INPROGRESS", phaseRunning: "INPROGRESS", phaseSucceeded: "SUCCESSFUL", phaseFailed: "FAILED", phaseCanceled: "CANCELLED"}
 )
 
 // Deployment states, by provider. GitLab has no state for a waiting deployment.
 var (
-	gitHubDeployment     = words{waiting: "queued", working: "in_progress", succeeded: "success", failed: "failure", cancelled: "error", undone: "inactive"}
-	gitLabDeployment     = words{working: "running", succeeded: "success", failed: "failed", cancelled: "canceled", undone: "canceled"}
-	dataCenterDeployment = words{waiting: "PENDING", working: "IN_PROGRESS", succeeded: "SUCCESSFUL", failed: "FAILED", cancelled: "CANCELLED", undone: "ROLLED_BACK"}
+	gitHubDeploymentStates     = stateNames{phaseWaiting: "queued", phaseRunning: "in_progress", phaseSucceeded: "success", phaseFailed: "failure", phaseCanceled: "error", phaseRolledBack: "inactive"}
+	gitLabDeploymentStates     = stateNames{phaseRunning: "running", phaseSucceeded: "success", phaseFailed: "failed", phaseCanceled: "canceled", phaseRolledBack: "canceled"}
+	dataCenterDeploymentStates = stateNames{phaseWaiting: "PENDING", phaseRunning: "IN_PROGRESS", phaseSucceeded: "SUCCESSFUL", phaseFailed: "FAILED", phaseCanceled: "CANCELLED", phaseRolledBack: "ROLLED_BACK"}
 )
 
 // truncateLine returns text as one line of at most n characters, breaking at a word
 // boundary if one is close.
-func cut(text string, n int) string {
+func truncateLine(text string, n int) string {
 	text = forgeapi.Line(text, 10*n)
 	if utf8.RuneCountInString(text) <= n {
 		return text
@@ -78,7 +78,7 @@ func cut(text string, n int) string {
 }
 
 // newProvider returns the provider implementation for a client.
-func forgeOf(c *Client) forge {
+func newProvider(c *Client) provider {
 	switch {
 	case c.Kind() == connect.GitHub:
 		return gitHub{c}
@@ -87,7 +87,7 @@ func forgeOf(c *Client) forge {
 	case c.Kind() == connect.Gitea:
 		return gitea{gitHub{c}}
 	case c.Cloud():
-		return cloud{c}
+		return bitbucketCloud{c}
 	}
-	return dataCenter{c}
+	return bitbucketDataCenter{c}
 }

@@ -10,7 +10,7 @@ import (
 // selectConnection returns the connection that publishes a repository's runs, and
 // the repository's path on that provider. If several match, it prefers the one that
 // created the repository's webhook, and then the first.
-func chosen(all []connect.Connection, repository string) (name, path string) {
+func selectConnection(all []connect.Connection, repository string) (name, path string) {
 	for i := range all {
 		p, fits := forgeapi.Path(all[i].Kind, all[i].URL, repository)
 		switch {

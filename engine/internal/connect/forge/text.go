@@ -12,40 +12,40 @@ import (
 
 // commentSection is one workflow's section of a comment. It describes the workflow's
 // latest run for the commit.
-type part struct {
+type commentSection struct {
 	name    string
-	run     string
+	runID   string
 	started int64 // Unix seconds
 	text    string
 }
 
 // sectionMarker begins the invisible first line of each section.
-const partMark = "[//]: # (run "
+const sectionMarker = "[//]: # (run "
 
-func (p part) String() string {
-	return fmt.Sprintf("%s%s %d %s)\n\n%s\n", partMark, p.name, p.started, p.run, p.text)
+func (p commentSection) String() string {
+	return fmt.Sprintf("%s%s %d %s)\n\n%s\n", sectionMarker, p.name, p.started, p.runID, p.text)
 }
 
 // mergeSection adds or replaces a section in the comment old and returns the new
 // text, which begins with mark. It returns "" if the comment already has a section
 // from a newer run of the workflow.
-func merge(old, mark string, p part) string {
-	var parts []part
-	for i, text := range strings.Split(strings.ReplaceAll(old, "\r\n", "\n"), partMark) {
+func mergeSection(old, mark string, p commentSection) string {
+	var parts []commentSection
+	for i, text := range strings.Split(strings.ReplaceAll(old, "\r\n", "\n"), sectionMarker) {
 		head, rest, _ := strings.Cut(text, ")\n")
-		var o part
-		if n, _ := fmt.Sscan(head, &o.name, &o.started, &o.run); i == 0 || n != 3 {
+		var o commentSection
+		if n, _ := fmt.Sscan(head, &o.name, &o.started, &o.runID); i == 0 || n != 3 {
 			continue
 		}
 		if o.name != p.name {
 			o.text = strings.TrimSpace(rest)
 			parts = append(parts, o)
-		} else if o.run != p.run && o.started > p.started {
+		} else if o.runID != p.runID && o.started > p.started {
 			return ""
 		}
 	}
 	parts = append(parts, p)
-	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.name, b.name) })
+	slices.SortFunc(parts, func(a, b commentSection) int { return cmp.Compare(a.name, b.name) })
 	text := mark + "\n\n"
 	for _, p := range parts {
 		text += p.String() + "\n"
@@ -54,29 +54,29 @@ func merge(old, mark string, p part) string {
 }
 
 // formatSection returns a run's section of the comment, in Markdown.
-func (m *Mirror) about(s *memory, r *report, view *events.RunView) string {
-	title := "**" + plain(r.title) + "**"
+func (m *Mirror) formatSection(s *publishedState, r *runReport, view *events.RunView) string {
+	title := "**" + escapeMarkdown(r.title) + "**"
 	if r.link != "" {
 		title = "[" + title + "](" + r.link + ")"
 	}
-	text := title + ": " + now(r, view)
+	text := title + ": " + describeRunStatus(r, view)
 	for _, p := range s.Places {
-		if told := p.text(); told != "" {
-			text += "\n- " + told
+		if line := p.describe(); line != "" {
+			text += "\n- " + line
 		}
 	}
 	return text
 }
 
 // describeRunStatus returns the status of a run, in Markdown.
-func now(r *report, view *events.RunView) string {
-	if r.phase == working { // the details change too often for a comment
+func describeRunStatus(r *runReport, view *events.RunView) string {
+	if r.phase == phaseRunning { // the details change too often for a comment
 		return "in progress"
 	}
-	text := plain(r.reason)
+	text := escapeMarkdown(r.reason)
 	for _, w := range view.Waiting {
 		if w.What == "approval" && len(w.Can) > 0 {
-			text += ". Approvers: " + plain(listed(w.Can))
+			text += ". Approvers: " + escapeMarkdown(joinNames(w.Can))
 		}
 	}
 	return text
@@ -85,7 +85,7 @@ func now(r *report, view *events.RunView) string {
 // maxNames is the maximum number of approvers that a comment lists.
 const maxNames = 5
 
-func listed(names []string) string {
+func joinNames(names []string) string {
 	if more := len(names) - maxNames; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), more)
 	}
@@ -94,19 +94,19 @@ func listed(names []string) string {
 
 // describe returns a line of Markdown about the deployment, or "" if there is
 // nothing to report.
-func (p *place) text() string {
-	name := "**" + plain(p.Name) + "**"
-	if p.URL != "" && p.Phase == succeeded {
+func (p *deploymentState) describe() string {
+	name := "**" + escapeMarkdown(p.Name) + "**"
+	if p.URL != "" && p.Phase == phaseSucceeded {
 		name = "[" + name + "](" + p.URL + ")"
 	}
 	switch p.Phase {
-	case working:
+	case phaseRunning:
 		return "Deploying to " + name
-	case succeeded:
+	case phaseSucceeded:
 		return "Live in " + name + " since " + p.At.UTC().Format("2006-01-02 15:04 MST")
-	case failed:
+	case phaseFailed:
 		return "Deployment to " + name + " failed"
-	case undone:
+	case phaseRolledBack:
 		return "Rolled back in " + name
 	}
 	return ""
@@ -114,7 +114,7 @@ func (p *place) text() string {
 
 // escapeMarkdown escapes user text so that a provider interprets none of it as
 // markup, a mention, an issue reference or a command.
-func plain(text string) string {
+func escapeMarkdown(text string) string {
 	var b strings.Builder
 	for _, r := range strings.ReplaceAll(forgeapi.Line(text, 600), "://", ":\u200b//") {
 		switch {

@@ -23,84 +23,84 @@ import (
 
 // fakeEngine has one run, which needs two approvals. Ana is the author of the
 // change.
-type desk struct {
-	mu        sync.Mutex
-	run       events.RunView
-	content   string
-	made      []events.Decide
-	by        map[string]string // decision ID → user
-	plan      events.RollbackPlan
-	rollbacks []events.RollbackEnvironment
-	log       []events.Event
-	more      chan struct{}
+type fakeEngine struct {
+	mu         sync.Mutex
+	run        events.RunView
+	content    string
+	decisions  []events.Decide
+	decidedBy  map[string]string // decision ID → user
+	plan       events.RollbackPlan
+	rollbacks  []events.RollbackEnvironment
+	eventLog   []events.Event
+	eventAdded chan struct{}
 }
 
-func newDesk() *desk {
-	d := &desk{content: "sha256:one", by: map[string]string{}, more: make(chan struct{}), plan: productionPlan()}
+func newFakeEngine() *fakeEngine {
+	d := &fakeEngine{content: "sha256:one", decidedBy: map[string]string{}, eventAdded: make(chan struct{}), plan: productionPlan()}
 	d.run = events.RunView{ID: "k3f9", Workflow: "release", Title: "release v1 <!channel>", Status: "waiting", State: "approve", Doing: events.DoingPeople, RequestedBy: "ana"}
-	d.wait()
+	d.updateWaitReason()
 	return d
 }
 
 // updateWaitReason lists the approvals that the run still needs.
-func (d *desk) wait() {
+func (d *fakeEngine) updateWaitReason() {
 	until := time.Unix(1764003600, 0)
-	lacks := fmt.Sprintf("%d more lead", 2-len(d.made))
+	lacks := fmt.Sprintf("%d more lead", 2-len(d.decisions))
 	d.run.SeatsFor = []string{"production"}
 	d.run.Waiting = []events.WaitReason{{State: "approve", What: "approval", Content: d.content, Missing: []string{lacks}, Can: []string{"li", "marta"}, Until: &until,
 		Bound:  map[string]string{"inputs.note": "<https://evil.example|see here>", "what goes to production": "sha256:ab12"},
 		People: []events.PersonView{{User: "li", Roles: []string{"lead"}, Can: true}, {User: "jonas", Roles: []string{"head"}}}, Next: []string{"penstock approve k3f9"}}}
 }
 
-func (d *desk) happen(typ string, h events.Happening) {
+func (d *fakeEngine) emitEvent(typ string, h events.Happening) {
 	h.Run, h.Title = "k3f9", "release v1"
 	data, _ := json.Marshal(h)
-	d.log = append(d.log, events.Event{ID: fmt.Sprint(len(d.log) + 1), Type: typ, Subject: "k3f9", Time: time.Now(), Data: data})
-	close(d.more)
-	d.more = make(chan struct{})
+	d.eventLog = append(d.eventLog, events.Event{ID: fmt.Sprint(len(d.eventLog) + 1), Type: typ, Subject: "k3f9", Time: time.Now(), Data: data})
+	close(d.eventAdded)
+	d.eventAdded = make(chan struct{})
 }
 
 // notify emits a notification about the pending approval.
-func (d *desk) notify(reason string) {
+func (d *fakeEngine) notify(reason string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.happen(events.Notification, events.Happening{Channel: "releases", Reason: reason, Content: d.content, Text: "release v1 k3f9: waits"})
+	d.emitEvent(events.Notification, events.Happening{Channel: "releases", Reason: reason, Content: d.content, Text: "release v1 k3f9: waits"})
 }
 
 // changeContent replaces the content to approve without emitting an event.
-func (d *desk) change(content string) {
+func (d *fakeEngine) changeContent(content string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.content = content
-	d.wait()
+	d.updateWaitReason()
 }
 
-func refusal(code, reason string) error {
+func newRefusal(code, reason string) error {
 	return &bus.Refusal{Status: events.StatusRefused, Code: code, Reason: reason}
 }
 
-func (d *desk) decide(who string, r events.Decide) error {
+func (d *fakeEngine) decide(who string, r events.Decide) error {
 	switch {
-	case d.by[r.ID] == who:
+	case d.decidedBy[r.ID] == who:
 		return nil
 	case who == "ana":
-		return refusal(events.CodeDenied, "ana wrote this change, and its authors may not approve it")
+		return newRefusal(events.CodeDenied, "ana wrote this change, and its authors may not approve it")
 	case r.Content != d.content:
-		d.happen(events.ApprovalRefused, events.Happening{})
-		return refusal(events.CodeConflict, "the content has changed since you looked")
+		d.emitEvent(events.ApprovalRefused, events.Happening{})
+		return newRefusal(events.CodeConflict, "the content has changed since you looked")
 	case slices.Contains(slices.Collect(func(yield func(string) bool) {
-		for _, by := range d.by {
+		for _, by := range d.decidedBy {
 			if !yield(by) {
 				return
 			}
 		}
 	}), who):
-		return refusal(events.CodeConflict, who+" has approved this already; a person counts once")
+		return newRefusal(events.CodeConflict, who+" has approved this already; a person counts once")
 	}
-	d.by[r.ID] = who
-	d.made = append(d.made, r)
-	d.wait()
-	if len(d.made) == 2 || r.Decision == events.Reject {
+	d.decidedBy[r.ID] = who
+	d.decisions = append(d.decisions, r)
+	d.updateWaitReason()
+	if len(d.decisions) == 2 || r.Decision == events.Reject {
 		now := time.Now()
 		d.run.Waiting, d.run.Doing, d.run.Status, d.run.Outcome, d.run.EndedAt = nil, "", "done", events.Succeeded, &now
 		d.run.Short = "succeeded in state done"
@@ -108,16 +108,16 @@ func (d *desk) decide(who string, r events.Decide) error {
 			d.run.Outcome, d.run.Short = events.Rejected, "rejected in state stopped"
 		}
 	}
-	d.happen(events.ApprovalDecided, events.Happening{By: who, Decision: r.Decision, Comment: r.Comment})
+	d.emitEvent(events.ApprovalDecided, events.Happening{By: who, Decision: r.Decision, Comment: r.Comment})
 	return nil
 }
 
 // clientFor returns a function that handles requests from a user as the engine
 // would.
-func (d *desk) ask(who string) connect.Ask {
+func (d *fakeEngine) clientFor(who string) connect.Ask {
 	return func(ctx context.Context, verb string, request, result any) error {
 		d.mu.Lock()
-		more := d.more
+		more := d.eventAdded
 		defer d.mu.Unlock()
 		switch r := request.(type) {
 		case events.Decide:
@@ -129,16 +129,16 @@ func (d *desk) ask(who string) connect.Ask {
 			*result.(*events.Redeployment) = events.Redeployment{Run: events.RunView{ID: "r9"}, Plan: d.plan}
 		case events.GetRun:
 			if !strings.HasPrefix("k3f9", r.Run) {
-				return refusal(events.CodeNotFound, "there is no run "+r.Run)
+				return newRefusal(events.CodeNotFound, "there is no run "+r.Run)
 			}
 			*result.(*events.RunView) = d.run
 		case events.ListRuns:
 			result.(*events.RunList).Runs = []events.RunView{d.run}
 		case events.ReadEvents:
 			page := result.(*events.EventPage)
-			page.Next = uint64(len(d.log))
+			page.Next = uint64(len(d.eventLog))
 			for i := r.After; i < page.Next && !r.End; i++ {
-				page.Events, page.Cursors = append(page.Events, d.log[i]), append(page.Cursors, i+1)
+				page.Events, page.Cursors = append(page.Events, d.eventLog[i]), append(page.Cursors, i+1)
 			}
 			if len(page.Events) == 0 && !r.End {
 				d.mu.Unlock()
@@ -155,12 +155,12 @@ func (d *desk) ask(who string) connect.Ask {
 }
 
 // usersBySlackID maps Slack identities to the users in Roles.
-var people = map[string]string{"slack:T1/UANA": "ana", "slack:T1/ULI": "li", "slack:T1/UMARTA": "marta", "slack:T1/UJONAS": "jonas"}
+var usersBySlackID = map[string]string{"slack:T1/UANA": "ana", "slack:T1/ULI": "li", "slack:T1/UMARTA": "marta", "slack:T1/UJONAS": "jonas"}
 
-func catalog() *workflows.Catalog {
+func newTestCatalog() *workflows.Catalog {
 	roles := &workflows.Roles{}
 	roles.Spec.Users = map[string]*workflows.User{}
-	for id, name := range people {
+	for id, name := range usersBySlackID {
 		roles.Spec.Users[name] = &workflows.User{Identities: []string{id}}
 	}
 	chat := &workflows.Chat{To: "C1"}
@@ -168,9 +168,9 @@ func catalog() *workflows.Catalog {
 }
 
 // fixture connects an App to a fake Slack workspace and a fakeEngine.
-type office struct {
+type fixture struct {
 	*slacktest.Server
-	*desk
+	*fakeEngine
 	app     *slack.App
 	options slack.Options
 	memory  connect.Memory
@@ -180,17 +180,17 @@ type office struct {
 
 // newFixture returns a fixture with the given number of Socket Mode connections.
 // With none, Slack delivers interactions over HTTP.
-func open(t *testing.T, sockets int) *office {
+func newFixture(t *testing.T, sockets int) *fixture {
 	t.Helper()
-	o := &office{Server: slacktest.New(t), desk: newDesk(), memory: connect.NewMemory(natstest.Bucket(t), "slack"), catalog: catalog(), t: t}
+	o := &fixture{Server: slacktest.New(t), fakeEngine: newFakeEngine(), memory: connect.NewMemory(natstest.Bucket(t), "slack"), catalog: newTestCatalog(), t: t}
 	c := connect.Connection{Name: "slack", Kind: connect.Slack, URL: o.URL, Secrets: map[string]string{connect.SecretToken: slacktest.BotToken}}
 	if sockets > 0 {
 		c.Secrets[connect.SecretApp] = slacktest.AppToken
 	} else {
 		c.Secrets[connect.SecretWebhook] = slacktest.Secret
 	}
-	o.options = slack.Options{Connection: c, Ask: o.ask("engine"), As: o.ask, Link: func(run string) string { return "https://penstock.example/runs/" + run }, Every: time.Millisecond, Carrier: "carrier", Heard: func(error) {}, Log: slog.New(slog.DiscardHandler),
-		Catalog: func() *workflows.Catalog { return o.catalog }, User: func(id string) (string, error) { return people[id], nil }}
+	o.options = slack.Options{Connection: c, Ask: o.clientFor("engine"), As: o.clientFor, Link: func(run string) string { return "https://penstock.example/runs/" + run }, Every: time.Millisecond, Carrier: "carrier", Heard: func(error) {}, Log: slog.New(slog.DiscardHandler),
+		Catalog: func() *workflows.Catalog { return o.catalog }, User: func(id string) (string, error) { return usersBySlackID[id], nil }}
 	o.app = slack.New(o.options)
 	o.Deliver = func(header http.Header, body []byte) int {
 		if err := o.app.Webhook(t.Context(), header, body); err != nil {
@@ -199,48 +199,48 @@ func open(t *testing.T, sockets int) *office {
 		}
 		return http.StatusOK
 	}
-	o.happen(events.RunStarted, events.Happening{})
+	o.emitEvent(events.RunStarted, events.Happening{})
 	if err := o.memory.Save(t.Context(), 1); err != nil { // start the mirror after that event, not at the end of the log
 		t.Fatal(err)
 	}
 	for range sockets {
-		o.runs(func(ctx context.Context) { o.app.Listen(ctx) })
+		o.startBackground(func(ctx context.Context) { o.app.Listen(ctx) })
 	}
 	o.Until("sockets", func() bool { return o.Sockets() == sockets })
 	return o
 }
 
 // startBackground calls fn in a goroutine until the test ends or stop is called.
-func (o *office) runs(what func(context.Context)) (stop func()) {
+func (o *fixture) startBackground(fn func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
-	go func() { defer close(ended); what(ctx) }()
+	go func() { defer close(ended); fn(ctx) }()
 	stop = func() { cancel(); <-ended }
 	o.t.Cleanup(stop)
 	return stop
 }
 
 // startMirror publishes runs to Slack until stop is called.
-func (o *office) mirror() (stop func()) {
-	return o.runs(func(ctx context.Context) {
-		connect.Run(ctx, connect.Options{Mirror: o.app, Memory: o.memory, Ask: o.ask("engine"), Log: slog.New(slog.DiscardHandler), Settle: 5 * time.Millisecond, Pause: 5 * time.Millisecond})
+func (o *fixture) startMirror() (stop func()) {
+	return o.startBackground(func(ctx context.Context) {
+		connect.Run(ctx, connect.Options{Mirror: o.app, Memory: o.memory, Ask: o.clientFor("engine"), Log: slog.New(slog.DiscardHandler), Settle: 5 * time.Millisecond, Pause: 5 * time.Millisecond})
 	})
 }
 
 // postApprovalRequest starts the mirror, notifies the channel and returns the posted
 // message.
-func (o *office) asks() slacktest.Message {
+func (o *fixture) postApprovalRequest() slacktest.Message {
 	o.t.Helper()
-	o.mirror()
+	o.startMirror()
 	o.notify("")
-	return o.one("waiting for approval")
+	return o.waitForMessage("waiting for approval")
 }
 
 // waitForMessage waits until the channel's only message contains text, and returns
 // it.
-func (o *office) one(shows string) (m slacktest.Message) {
+func (o *fixture) waitForMessage(text string) (m slacktest.Message) {
 	o.t.Helper()
-	o.Until("a message with "+shows, func() bool {
+	o.Until("a message with "+text, func() bool {
 		all := o.Messages("C1")
 		if len(all) > 1 {
 			o.t.Fatalf("there are %d messages: %+v", len(all), all)
@@ -248,7 +248,7 @@ func (o *office) one(shows string) (m slacktest.Message) {
 		if len(all) == 1 {
 			m = all[0]
 		}
-		return strings.Contains(m.Shown(), shows)
+		return strings.Contains(m.Shown(), text)
 	})
 	return m
 }

@@ -15,14 +15,14 @@ import (
 )
 
 // messageContent is the text and blocks to post to Slack.
-type message struct {
+type messageContent struct {
 	text   string // fallback for clients that do not show blocks, such as push notifications
 	blocks []slack.Block
 }
 
 // approvalTarget is the value of an Approve or Reject button. The decision applies
 // only to the run, state and content that it names.
-type about struct {
+type approvalTarget struct {
 	Run     string `json:"run"`
 	State   string `json:"state"`
 	Content string `json:"content"`
@@ -31,56 +31,56 @@ type about struct {
 
 // Action IDs of buttons.
 const (
-	doApprove         = "approve"
-	doReject          = "reject"
-	doRollback        = "rollback"
-	doRollbackAndHold = "rollback-hold"
-	doOpen            = "open" // opens the console; Slack reports this click too
+	actionApprove         = "approve"
+	actionReject          = "reject"
+	actionRollback        = "rollback"
+	actionRollbackAndHold = "rollback-hold"
+	actionOpen            = "open" // opens the console; Slack reports this click too
 )
 
 // buildRunMessage renders a run, reading further details with the permissions of
 // ask. customText is optional markup from the workflow's author.
-func (a *App) message(ctx context.Context, ask connect.Ask, run *events.RunView, own string) message {
-	if run.Workflow == a.o.Carrier && own != "" {
-		return message{cut(own, maxText), sections(own)}
+func (a *App) buildRunMessage(ctx context.Context, ask connect.Ask, run *events.RunView, customText string) messageContent {
+	if run.Workflow == a.opts.Carrier && customText != "" {
+		return messageContent{truncate(customText, maxMessageLength), splitIntoSections(customText)}
 	}
-	m := message{text: fmt.Sprintf("%s: %s", plain(run.Title), state(run))}
-	m.blocks = append(m.blocks, section("*"+link(a.o.Link(run.ID), plain(run.Title))+"* "+plain(run.ID), state(run)))
-	m.blocks = append(m.blocks, sections(own)...)
-	open := approval(run)
+	m := messageContent{text: fmt.Sprintf("%s: %s", escapeLine(run.Title), statusLine(run))}
+	m.blocks = append(m.blocks, sectionBlock("*"+formatLink(a.opts.Link(run.ID), escapeLine(run.Title))+"* "+escapeLine(run.ID), statusLine(run)))
+	m.blocks = append(m.blocks, splitIntoSections(customText)...)
+	open := pendingApproval(run)
 	if open == nil {
 		return m
 	}
-	m.blocks = append(m.blocks, section(a.approved(ctx, ask, run, open)...), section(needed(run, open)...))
+	m.blocks = append(m.blocks, sectionBlock(a.describeChanges(ctx, ask, run, open)...), sectionBlock(describeRequirements(run, open)...))
 	if len(open.Can) > 0 {
-		m.blocks = append(m.blocks, a.buttons(run, open, ""))
+		m.blocks = append(m.blocks, a.approvalButtons(run, open, ""))
 	}
 	return m
 }
 
 // statusLine returns a one-line status of a run. For a running task it gives only
 // the step's name, because Slack limits how often a message can be updated.
-func state(run *events.RunView) string {
+func statusLine(run *events.RunView) string {
 	switch run.Doing {
 	case "":
-		return endings[run.Outcome] + " " + plain(run.Short)
+		return outcomeEmoji[run.Outcome] + " " + escapeLine(run.Short)
 	case events.DoingWorking:
-		return ":gear: running " + plain(run.State)
+		return ":gear: running " + escapeLine(run.State)
 	case events.DoingPeople:
 		if len(run.SeatsFor) > 0 {
-			return ":raised_hand: waiting for approval of " + several(run.SeatsFor)
+			return ":raised_hand: waiting for approval of " + joinNames(run.SeatsFor)
 		}
 		return ":raised_hand: waiting for approval"
 	}
-	return ":hourglass: " + plain(run.Short)
+	return ":hourglass: " + escapeLine(run.Short)
 }
 
-var endings = map[string]string{events.Succeeded: ":white_check_mark:", events.Failed: ":x:", events.Rejected: ":no_entry:",
+var outcomeEmoji = map[string]string{events.Succeeded: ":white_check_mark:", events.Failed: ":x:", events.Rejected: ":no_entry:",
 	events.Expired: ":alarm_clock:", events.Cancelled: ":heavy_minus_sign:", events.Superseded: ":heavy_minus_sign:"}
 
 // pendingApproval returns the request that a run is waiting for users to decide on,
 // or nil.
-func approval(run *events.RunView) *events.WaitReason {
+func pendingApproval(run *events.RunView) *events.WaitReason {
 	i := slices.IndexFunc(run.Waiting, func(w events.WaitReason) bool { return w.What == "approval" && len(w.Next) > 0 })
 	if i < 0 {
 		return nil
@@ -93,32 +93,32 @@ const maxCommits = 5
 
 // describeChanges lists the values that an approval is bound to and the commits that
 // it would deploy.
-func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView, open *events.WaitReason) []string {
+func (a *App) describeChanges(ctx context.Context, ask connect.Ask, run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*Changes*"}
 	if run.Reason != "" {
-		all = append(all, fmt.Sprintf("• %s requested a %s: %s", plain(run.RequestedBy), plain(run.Redeploy), plain(run.Reason)))
+		all = append(all, fmt.Sprintf("• %s requested a %s: %s", escapeLine(run.RequestedBy), escapeLine(run.Redeploy), escapeLine(run.Reason)))
 	}
 	for _, path := range slices.Sorted(maps.Keys(open.Bound)) {
-		all = append(all, fmt.Sprintf("• %s: %s", plain(path), plain(open.Bound[path])))
+		all = append(all, fmt.Sprintf("• %s: %s", escapeLine(path), escapeLine(open.Bound[path])))
 	}
-	var brought events.Changes
-	if err := ask(ctx, events.VerbChanges, events.AskChanges{Run: run.ID}, &brought); err != nil {
-		brought.Changes = nil // optional: the bound values already identify the content
+	var changes events.Changes
+	if err := ask(ctx, events.VerbChanges, events.AskChanges{Run: run.ID}, &changes); err != nil {
+		changes.Changes = nil // optional: the bound values already identify the content
 	}
-	for _, c := range brought.Changes {
+	for _, c := range changes.Changes {
 		if c.Commit == "" {
 			continue
 		}
-		line := fmt.Sprintf("• %s will get commit %s", plain(c.Environment), short(c.Commit))
+		line := fmt.Sprintf("• %s will get commit %s", escapeLine(c.Environment), shortCommit(c.Commit))
 		if c.Deployed != "" {
-			line += " instead of " + short(c.Deployed)
+			line += " instead of " + shortCommit(c.Deployed)
 		}
 		if c.Back {
 			line += " (a downgrade)"
 		}
 		all = append(all, line)
 		for _, one := range c.Commits[:min(len(c.Commits), maxCommits)] {
-			all = append(all, fmt.Sprintf("    %s %s (%s)", short(one.Commit), plain(one.Subject), plain(one.Author)))
+			all = append(all, fmt.Sprintf("    %s %s (%s)", shortCommit(one.Commit), escapeLine(one.Subject), escapeLine(one.Author)))
 		}
 		if more := max(c.Total, len(c.Commits)) - maxCommits; more > 0 {
 			all = append(all, fmt.Sprintf("    and %d more", more))
@@ -128,17 +128,17 @@ func (a *App) approved(ctx context.Context, ask connect.Ask, run *events.RunView
 		all = append(all, "• Continue the run")
 	}
 	for _, warning := range open.Warnings {
-		all = append(all, ":warning: "+plain(warning))
+		all = append(all, ":warning: "+escapeLine(warning))
 	}
 	return all
 }
 
-func short(commit string) string { return plain(commit[:min(len(commit), 7)]) }
+func shortCommit(commit string) string { return escapeLine(commit[:min(len(commit), 7)]) }
 
 // describeRequirements lists the approvals that are still required, the decisions so
 // far, the approvers and the expiration time. For a rule, it shows only the part
 // that depends on approvers.
-func needed(run *events.RunView, open *events.WaitReason) []string {
+func describeRequirements(run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*Still required*"}
 	for _, m := range open.Missing {
 		for _, r := range open.Rules {
@@ -146,33 +146,33 @@ func needed(run *events.RunView, open *events.WaitReason) []string {
 				m = strings.Replace(m, r.Source, r.Residual, 1)
 			}
 		}
-		all = append(all, "• "+plain(m))
+		all = append(all, "• "+escapeLine(m))
 	}
 	if len(open.Have) > 0 {
 		all = append(all, "*Decisions*")
 	}
 	for _, h := range open.Have {
-		all = append(all, "• "+plain(h))
+		all = append(all, "• "+escapeLine(h))
 	}
 	who := "none available"
 	if len(open.Can) > 0 {
-		who = several(open.Can)
+		who = joinNames(open.Can)
 	}
-	last := []string{"Approvers: " + who, "requested by " + plain(run.RequestedBy)}
+	last := []string{"Approvers: " + who, "requested by " + escapeLine(run.RequestedBy)}
 	if open.Until != nil {
-		last = append(last, "expires "+moment(*open.Until))
+		last = append(last, "expires "+formatLocalTime(*open.Until))
 	}
 	return append(all, strings.Join(last, " · "))
 }
 
 // joinNames escapes and joins names, truncating a long list.
-func several(people []string) string {
-	const most = 15
+func joinNames(items []string) string {
+	const maxNames = 15
 	var names []string
-	for _, name := range people[:min(len(people), most)] {
-		names = append(names, plain(name))
+	for _, name := range items[:min(len(items), maxNames)] {
+		names = append(names, escapeLine(name))
 	}
-	if more := len(people) - most; more > 0 {
+	if more := len(items) - maxNames; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(names, ", ")
@@ -180,23 +180,23 @@ func several(people []string) string {
 
 // approvalButtons returns the Approve, Reject and Open actions. Anyone who sees
 // them can click them; the engine checks permissions.
-func (a *App) buttons(run *events.RunView, open *events.WaitReason, comment string) slack.Block {
-	of := about{Run: run.ID, State: open.State, Content: open.Content}
-	reject := encode(of)
-	of.Comment = comment
-	sure := slack.NewConfirmationBlockObject(words("Approve?"), words(cut("Approve the changes shown in this message for "+run.Title+".", maxConfirm)), words("Approve"), words("Cancel"))
+func (a *App) approvalButtons(run *events.RunView, open *events.WaitReason, comment string) slack.Block {
+	target := approvalTarget{Run: run.ID, State: open.State, Content: open.Content}
+	reject := toJSON(target)
+	target.Comment = comment
+	confirm := slack.NewConfirmationBlockObject(plainText("Approve?"), plainText(truncate("Approve the changes shown in this message for "+run.Title+".", maxConfirmLength)), plainText("Approve"), plainText("Cancel"))
 	all := []slack.BlockElement{
-		slack.NewButtonBlockElement(doApprove, encode(of), words("Approve")).WithStyle(slack.StylePrimary).WithConfirm(sure),
-		slack.NewButtonBlockElement(doReject, reject, words("Reject…")).WithStyle(slack.StyleDanger),
+		slack.NewButtonBlockElement(actionApprove, toJSON(target), plainText("Approve")).WithStyle(slack.StylePrimary).WithConfirm(confirm),
+		slack.NewButtonBlockElement(actionReject, reject, plainText("Reject…")).WithStyle(slack.StyleDanger),
 	}
-	if to := a.o.Link(run.ID); to != "" {
-		all = append(all, slack.NewButtonBlockElement(doOpen, "", words("Open")).WithURL(to))
+	if to := a.opts.Link(run.ID); to != "" {
+		all = append(all, slack.NewButtonBlockElement(actionOpen, "", plainText("Open")).WithURL(to))
 	}
 	return slack.NewActionBlock("decide", all...)
 }
 
 // toJSON returns v as JSON. v must be a value that cannot fail to marshal.
-func encode(v any) string {
+func toJSON(v any) string {
 	p, _ := json.Marshal(v)
 	return string(p)
 }

@@ -19,38 +19,38 @@ type rollbackButton struct {
 }
 
 // showRollback shows the summary of a rollback, with the buttons that start it.
-func (p *person) showRollback(ctx context.Context, environment string) error {
+func (p *userSession) showRollback(ctx context.Context, environment string) error {
 	if environment == "" {
 		return p.listEnvironments(ctx)
 	}
 	var plan events.RollbackPlan
-	if err := p.ask(ctx, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: environment}, &plan); err != nil {
+	if err := p.callEngine(ctx, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: environment}, &plan); err != nil {
 		return err
 	}
-	title := "Roll back " + plain(plan.Environment) + "?"
-	m := message{text: title, blocks: []slack.Block{section("*" + title + "*")}}
+	title := "Roll back " + escapeLine(plan.Environment) + "?"
+	m := messageContent{text: title, blocks: []slack.Block{sectionBlock("*" + title + "*")}}
 	for _, row := range render.Rollback(&plan) {
 		m.blocks = append(m.blocks, p.summaryBlock(row))
 	}
 	if len(plan.Secrets) > 0 {
-		m.blocks = append(m.blocks, section("Secret inputs cannot be entered in Slack. Use the console, or run `penstock rollback "+plain(plan.Environment)+"`."))
+		m.blocks = append(m.blocks, sectionBlock("Secret inputs cannot be entered in Slack. Use the console, or run `penstock rollback "+escapeLine(plan.Environment)+"`."))
 	} else {
 		m.blocks = append(m.blocks, rollbackButtons(&plan))
 	}
-	p.show(ctx, m, false)
+	p.respond(ctx, m, false)
 	return nil
 }
 
-func (p *person) listEnvironments(ctx context.Context) error {
+func (p *userSession) listEnvironments(ctx context.Context) error {
 	var all events.Environments
-	if err := p.ask(ctx, events.VerbEnvironments, struct{}{}, &all); err != nil {
+	if err := p.callEngine(ctx, events.VerbEnvironments, struct{}{}, &all); err != nil {
 		return err
 	}
 	text := "Which environment? `/penstock rollback ENVIRONMENT`"
 	for _, e := range all.Environments {
-		text += "\n• " + plain(e.Name)
+		text += "\n• " + escapeLine(e.Name)
 	}
-	p.say(ctx, cut(text, maxText))
+	p.respondText(ctx, truncate(text, maxMessageLength))
 	return nil
 }
 
@@ -58,54 +58,54 @@ func (p *person) listEnvironments(ctx context.Context) error {
 const maxSummaryLine = 1000
 
 func (a *App) summaryBlock(row render.Row) slack.Block {
-	text := func(s string) string { return escape(strings.Join(strings.Fields(s), " "), maxSummaryLine) }
-	run := func(id string) string { return link(a.o.Link(id), plain(id)) }
+	text := func(s string) string { return escapeAndTruncate(strings.Join(strings.Fields(s), " "), maxSummaryLine) }
+	run := func(id string) string { return formatLink(a.opts.Link(id), escapeLine(id)) }
 	var all []string
 	for _, line := range row.Lines {
-		all = append(all, line.Join(text, run, moment))
+		all = append(all, line.Join(text, run, formatLocalTime))
 	}
 	all[0] = "*" + row.Label + ":* " + all[0]
 	if row.Caution {
 		all[0] = ":warning: " + all[0]
 	}
-	return section(all...)
+	return sectionBlock(all...)
 }
 
 func rollbackButtons(plan *events.RollbackPlan) slack.Block {
 	button := func(action, label, effect string) slack.BlockElement {
-		confirm := slack.NewConfirmationBlockObject(words(label+"?"), words(cut(effect, maxConfirm)), words(label), words("Cancel"))
-		return slack.NewButtonBlockElement(action, encode(rollbackButton{plan.Environment, plan.ID}), words(label)).WithStyle(slack.StyleDanger).WithConfirm(confirm)
+		confirm := slack.NewConfirmationBlockObject(plainText(label+"?"), plainText(truncate(effect, maxConfirmLength)), plainText(label), plainText("Cancel"))
+		return slack.NewButtonBlockElement(action, toJSON(rollbackButton{plan.Environment, plan.ID}), plainText(label)).WithStyle(slack.StyleDanger).WithConfirm(confirm)
 	}
 	effect := "This deploys an earlier version to " + plan.Environment + "."
-	buttons := []slack.BlockElement{button(doRollback, "Roll back", effect)}
+	buttons := []slack.BlockElement{button(actionRollback, "Roll back", effect)}
 	if plan.MayHold {
-		buttons = append(buttons, button(doRollbackAndHold, "Roll back and hold", effect+" Other deployments are blocked until the hold is lifted."))
+		buttons = append(buttons, button(actionRollbackAndHold, "Roll back and hold", effect+" Other deployments are blocked until the hold is lifted."))
 	}
 	return slack.NewActionBlock("back", buttons...)
 }
 
 // startRollback starts the rollback that a message showed, and replaces that
 // message with the new run. The engine rejects the request if the plan has changed.
-func (p *person) startRollback(ctx context.Context, id, value string, hold bool) {
+func (p *userSession) startRollback(ctx context.Context, id, value string, hold bool) {
 	var b rollbackButton
 	if err := json.Unmarshal([]byte(value), &b); err != nil || b.Plan == "" {
-		p.say(ctx, "This button is from another version of Penstock. Use /penstock rollback to get a new one.")
+		p.respondText(ctx, "This button is from another version of Penstock. Use /penstock rollback to get a new one.")
 		return
 	}
 	var started events.Redeployment
 	req := events.RollbackEnvironment{ID: id, Environment: b.Environment, Expect: b.Plan, Hold: hold, Reason: "rollback of " + b.Environment}
-	if err := p.ask(ctx, events.VerbEnvRollback, req, &started); err != nil {
-		p.refused(ctx, err)
+	if err := p.callEngine(ctx, events.VerbEnvRollback, req, &started); err != nil {
+		p.respondError(ctx, err)
 		return
 	}
-	run := plain(started.Run.ID)
-	all := []string{fmt.Sprintf("Run %s is rolling back %s to %s.", link(p.o.Link(started.Run.ID), run), plain(b.Environment), plain(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
+	run := escapeLine(started.Run.ID)
+	all := []string{fmt.Sprintf("Run %s is rolling back %s to %s.", formatLink(p.opts.Link(started.Run.ID), run), escapeLine(b.Environment), escapeLine(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
 	if hold {
-		all = append(all, fmt.Sprintf("The environment is held. To lift the hold, run `penstock environments unhold %s`.", plain(b.Environment)))
+		all = append(all, fmt.Sprintf("The environment is held. To lift the hold, run `penstock environments unhold %s`.", escapeLine(b.Environment)))
 	}
 	if len(started.Plan.Approvals) > 0 {
 		all = append(all, fmt.Sprintf("It needs approval. Approvers can use `/penstock approve %s`.", run))
 	}
 	all = append(all, fmt.Sprintf("`/penstock why %s` shows its progress.", run))
-	p.show(ctx, message{text: strings.Join(all, "\n")}, true)
+	p.respond(ctx, messageContent{text: strings.Join(all, "\n")}, true)
 }

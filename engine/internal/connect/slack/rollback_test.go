@@ -16,7 +16,7 @@ func productionPlan() events.RollbackPlan {
 
 func TestRollback_ShowsTheSummaryThenStartsIt(t *testing.T) {
 	for button, hold := range map[string]bool{"rollback": false, "rollback-hold": true} {
-		o := open(t, 0)
+		o := newFixture(t, 0)
 		m := o.Command("ULI", "rollback production")
 		for _, want := range []string{"sha256:bbbb", "commit 1f2e3d4c5b", "Commits removed", "ping &lt;!channel&gt;", "migrate", "1 more lead", "marta can approve"} {
 			if !strings.Contains(m.Shown(), want) {
@@ -33,7 +33,7 @@ func TestRollback_ShowsTheSummaryThenStartsIt(t *testing.T) {
 }
 
 func TestRollback_OffersOnlyButtonsThatWork(t *testing.T) {
-	o := open(t, 0)
+	o := newFixture(t, 0)
 	o.changePlan(func(p *events.RollbackPlan) { p.MayHold = false })
 	if m := o.Command("ULI", "rollback production"); !m.Has("rollback") || m.Has("rollback-hold") {
 		t.Errorf("without environment.hold: %+v", m)
@@ -44,7 +44,7 @@ func TestRollback_OffersOnlyButtonsThatWork(t *testing.T) {
 	}
 }
 
-func (d *desk) changePlan(change func(*events.RollbackPlan)) {
+func (d *fakeEngine) changePlan(change func(*events.RollbackPlan)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	change(&d.plan)

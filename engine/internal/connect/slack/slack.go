@@ -41,10 +41,10 @@ type Options struct {
 
 // App is the Penstock app in one Slack workspace. It implements connect.Mirror.
 type App struct {
-	o    Options
-	runs sync.Map // run ID → bool; missing if unknown
-	pace pace
-	team struct {
+	opts          Options
+	runHasMessage sync.Map // run ID → bool; missing if unknown
+	limiter       channelLimiter
+	team          struct {
 		sync.Mutex
 		id string
 	}
@@ -52,7 +52,7 @@ type App struct {
 
 // New returns an App. Its secrets are read when they are needed.
 func New(o Options) *App {
-	return &App{o: o, pace: pace{every: cmp.Or(o.Every, time.Second), next: map[string]time.Time{}}}
+	return &App{opts: o, limiter: channelLimiter{interval: cmp.Or(o.Every, time.Second), nextAllowed: map[string]time.Time{}}}
 }
 
 // httpClient sends all HTTP requests to Slack.
@@ -60,78 +60,78 @@ var httpClient = &http.Client{Timeout: 20 * time.Second}
 
 // newClient returns a Slack API client. It uses Slack's default URL unless the
 // connection sets one, such as the one for slack-gov.com.
-func (a *App) api() (*slack.Client, error) {
-	token, err := a.o.Connection.Secret(connect.SecretToken)
+func (a *App) newClient() (*slack.Client, error) {
+	token, err := a.opts.Connection.Secret(connect.SecretToken)
 	if err != nil {
 		return nil, err
 	}
-	app, err := a.o.Connection.Secret(connect.SecretApp)
+	app, err := a.opts.Connection.Secret(connect.SecretApp)
 	if err != nil {
 		return nil, err
 	}
-	with := []slack.Option{slack.OptionHTTPClient(httpClient), slack.OptionAppLevelToken(app)}
-	if at := a.o.Connection.URL; at != "" {
-		with = append(with, slack.OptionAPIURL(strings.TrimSuffix(at, "/")+"/"))
+	options := []slack.Option{slack.OptionHTTPClient(httpClient), slack.OptionAppLevelToken(app)}
+	if at := a.opts.Connection.URL; at != "" {
+		options = append(options, slack.OptionAPIURL(strings.TrimSuffix(at, "/")+"/"))
 	}
-	return slack.New(token, with...), nil
+	return slack.New(token, options...), nil
 }
 
 // Check validates a connection's tokens with Slack and returns the name of the
 // workspace.
 func Check(ctx context.Context, c connect.Connection) (workspace string, err error) {
 	a := New(Options{Connection: c})
-	api, err := a.api()
+	api, err := a.newClient()
 	if err != nil {
 		return "", err
 	}
 	if token, _ := c.Secret(connect.SecretToken); strings.HasPrefix(token, "xapp-") {
 		return "", errors.New("the bot token must start with xoxb-, but starts with xapp-; the bot and app-level tokens may be swapped")
 	}
-	is, err := api.AuthTestContext(ctx)
+	auth, err := api.AuthTestContext(ctx)
 	if err != nil {
-		return "", fmt.Errorf("cannot verify the bot token (xoxb-…): %w", a.judge(err, ""))
+		return "", fmt.Errorf("cannot verify the bot token (xoxb-…): %w", a.classifyError(err, ""))
 	}
 	if app, _ := c.Secret(connect.SecretApp); app != "" {
 		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // the only way to check this token's permissions
-			return "", fmt.Errorf("cannot verify the app-level token (xapp-…): %w", a.judge(err, ""))
+			return "", fmt.Errorf("cannot verify the app-level token (xapp-…): %w", a.classifyError(err, ""))
 		}
 	}
-	return is.Team, nil
+	return auth.Team, nil
 }
 
 // teamID returns the ID of the Slack team that the app is installed in. It caches
 // the result.
-func (a *App) workspace(ctx context.Context, api *slack.Client) (string, error) {
+func (a *App) teamID(ctx context.Context, api *slack.Client) (string, error) {
 	a.team.Lock()
 	defer a.team.Unlock()
 	if a.team.id == "" {
-		is, err := api.AuthTestContext(ctx)
+		auth, err := api.AuthTestContext(ctx)
 		if err != nil {
 			return "", err
 		}
-		a.team.id = is.TeamID
+		a.team.id = auth.TeamID
 	}
 	return a.team.id, nil
 }
 
 // Slack error codes that affect a single channel or message.
 const (
-	noMessage = "message_not_found"
-	noChannel = "channel_not_found"
-	noMember  = "not_in_channel"
-	archived  = "is_archived"
+	codeMessageNotFound = "message_not_found"
+	codeChannelNotFound = "channel_not_found"
+	codeNotInChannel    = "not_in_channel"
+	codeChannelArchived = "is_archived"
 )
 
 // Slack error codes that affect every request from the app.
 var (
-	badToken = []string{"not_authed", "invalid_auth", "account_inactive", "token_revoked", "token_expired", "no_permission", "org_login_required", "not_allowed_token_type"}
-	overload = []string{"ratelimited", "rate_limited", "internal_error", "fatal_error", "service_unavailable", "request_timeout", "team_added_to_org"}
+	authErrorCodes   = []string{"not_authed", "invalid_auth", "account_inactive", "token_revoked", "token_expired", "no_permission", "org_login_required", "not_allowed_token_type"}
+	outageErrorCodes = []string{"ratelimited", "rate_limited", "internal_error", "fatal_error", "service_unavailable", "request_timeout", "team_added_to_org"}
 )
 
 // classifyError converts a Slack error to a connect.Busy if all requests must wait,
 // or to a connect.Refused if only one message was rejected. The error text suggests
 // a fix.
-func (a *App) judge(err error, channel string) error {
+func (a *App) classifyError(err error, channel string) error {
 	if limit, ok := errors.AsType[*slack.RateLimitedError](err); ok {
 		return &connect.Busy{After: limit.RetryAfter, Err: fmt.Errorf("rate limited by Slack for %v", limit.RetryAfter)}
 	}
@@ -145,15 +145,15 @@ func (a *App) judge(err error, channel string) error {
 	switch code := refusal.Err; {
 	case code == "missing_scope":
 		return &connect.Busy{Err: fmt.Errorf("the app is missing the scope %s; add it in the app's Slack settings and reinstall the app", refusal.Needed)}
-	case slices.Contains(badToken, code):
+	case slices.Contains(authErrorCodes, code):
 		return &connect.Busy{Err: fmt.Errorf("the token was rejected by Slack (%w); get a new one from the app's Slack settings and save it with penstock connect slack", err)}
-	case slices.Contains(overload, code):
+	case slices.Contains(outageErrorCodes, code):
 		return &connect.Busy{Err: fmt.Errorf("temporary Slack error: %w", err)}
-	case code == noMember, code == noChannel:
+	case code == codeNotInChannel, code == codeChannelNotFound:
 		return refused("channel %s does not exist or the app is not a member; run /invite @Penstock in the channel", channel)
-	case code == archived:
+	case code == codeChannelArchived:
 		return refused("channel %s is archived; choose another one in the Channel definition", channel)
-	case code == noMessage:
+	case code == codeMessageNotFound:
 		return refused("the run's message in channel %s was deleted; the next notification posts a new one", channel)
 	}
 	return refused("Slack rejected a message to channel %s %v", channel, refusal.ResponseMetadata.Messages)
@@ -161,20 +161,20 @@ func (a *App) judge(err error, channel string) error {
 
 // channelLimiter spaces out the messages to each channel, because Slack allows about
 // one per second.
-type pace struct {
-	every time.Duration
-	mu    sync.Mutex
-	next  map[string]time.Time
+type channelLimiter struct {
+	interval    time.Duration
+	mu          sync.Mutex
+	nextAllowed map[string]time.Time
 }
 
-func (p *pace) wait(ctx context.Context, channel string) error {
+func (p *channelLimiter) wait(ctx context.Context, channel string) error {
 	p.mu.Lock()
 	now := time.Now()
-	at := p.next[channel]
+	at := p.nextAllowed[channel]
 	if at.Before(now) {
 		at = now
 	}
-	p.next[channel] = at.Add(p.every)
+	p.nextAllowed[channel] = at.Add(p.interval)
 	p.mu.Unlock()
 	repeat.Pause(ctx, time.Until(at))
 	return ctx.Err()

@@ -16,11 +16,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestPeopleApproveByButtons(t *testing.T) {
+func TestApproveButton(t *testing.T) {
 	for name, sockets := range map[string]int{"socket": 1, "http": 0} {
 		t.Run(name, func(t *testing.T) {
-			o := open(t, sockets)
-			m := o.asks()
+			o := newFixture(t, sockets)
+			m := o.postApprovalRequest()
 			for _, text := range []string{"<https://penstock.example/runs/k3f9|release v1 &lt;!channel&gt;>", "what goes to production: sha256:ab12", "2 more lead", "li, marta", "<!date^1764003600^",
 				"&lt;https://evil.example|see here&gt;"} {
 				if !strings.Contains(m.Shown(), text) {
@@ -28,26 +28,26 @@ func TestPeopleApproveByButtons(t *testing.T) {
 				}
 			}
 			again := o.Click("ULI", m, "approve")
-			m = o.one("1 more lead")
+			m = o.waitForMessage("1 more lead")
 			again() // Slack delivers the same click again
 			o.Until("two answers", func() bool { return len(o.Private("ULI")) == 2 })
 			if answers := o.Private("ULI"); !strings.Contains(answers[1].Text, "You approved") || answers[1].Text != answers[0].Text {
 				t.Errorf("the answers are %+v", answers)
 			}
 			o.Click("UMARTA", m, "approve")
-			if m = o.one("succeeded"); m.Has("approve") {
+			if m = o.waitForMessage("succeeded"); m.Has("approve") {
 				t.Errorf("there still are buttons in %+v", m)
 			}
-			if len(o.made) != 2 || o.made[0].Content != "sha256:one" || o.made[0].State != "approve" {
-				t.Errorf("decided was %+v", o.made)
+			if len(o.decisions) != 2 || o.decisions[0].Content != "sha256:one" || o.decisions[0].State != "approve" {
+				t.Errorf("decided was %+v", o.decisions)
 			}
 		})
 	}
 }
 
-func TestWhatDoesNotCountIsRefusedInPrivate(t *testing.T) {
-	o := open(t, 1)
-	m := o.asks()
+func TestApproveButton_ErrorsAreEphemeral(t *testing.T) {
+	o := newFixture(t, 1)
+	m := o.postApprovalRequest()
 	refused := func(user, action, reason string) {
 		t.Helper()
 		n := len(o.Private(user))
@@ -58,32 +58,32 @@ func TestWhatDoesNotCountIsRefusedInPrivate(t *testing.T) {
 	}
 	refused("USTRANGER", "approve", "YOUR-NAME: {identities: ['slack:T1/USTRANGER']}")
 	refused("UANA", "approve", "its authors may not approve it")
-	o.change("sha256:two")
+	o.changeContent("sha256:two")
 	refused("ULI", "approve", "the content has changed since you looked")
 	o.Until("the message shows what waits now", func() bool { return o.Messages("C1")[0].Edits == 1 })
-	m = o.one("waiting")
+	m = o.waitForMessage("waiting")
 	refused("ULI", "approve", "You approved")
 	refused("ULI", "approve", "a person counts once")
-	if len(o.made) != 1 {
-		t.Errorf("decided was %+v", o.made)
+	if len(o.decisions) != 1 {
+		t.Errorf("decided was %+v", o.decisions)
 	}
 }
 
-func TestAReasonIsAskedForAndStandsInTheThread(t *testing.T) {
-	o := open(t, 1)
-	m := o.asks()
+func TestRejectButton_PostsReasonInThread(t *testing.T) {
+	o := newFixture(t, 1)
+	m := o.postApprovalRequest()
 	o.Click("ULI", m, "reject")
 	o.Submit("ULI", "why", "comment", "the migration\nis missing <!here>")
-	o.one("rejected in state stopped")
+	o.waitForMessage("rejected in state stopped")
 	o.Until("a reply", func() bool { return len(o.Replies(m.TS)) == 1 })
 	if r := o.Replies(m.TS)[0]; r.Text != "li (rejected):\n>the migration\n>is missing &lt;!here&gt;" || r.Broadcast {
 		t.Errorf("the thread has %+v", r)
 	}
 }
 
-func TestRemindersCallThoseWhoCanDecide(t *testing.T) {
-	o := open(t, 1)
-	m := o.asks()
+func TestReminder_MentionsApprovers(t *testing.T) {
+	o := newFixture(t, 1)
+	m := o.postApprovalRequest()
 	for i, c := range []struct{ reason, calls string }{{events.Reminder, "<@ULI>"}, {"escalated to head", "<@UJONAS>"}, {"escalated to nobody", ""}} {
 		o.notify(c.reason)
 		o.Until("a reply", func() bool { return len(o.Replies(m.TS)) == i+1 })
@@ -92,40 +92,40 @@ func TestRemindersCallThoseWhoCanDecide(t *testing.T) {
 			t.Errorf("%s: %+v", c.reason, r)
 		}
 	}
-	if m = o.one("waiting"); m.Edits != 0 {
+	if m = o.waitForMessage("waiting"); m.Edits != 0 {
 		t.Errorf("the message was changed %d times", m.Edits)
 	}
 }
 
 // Markup in a template is preserved, but interpolated values are escaped.
-func TestATemplateMayCallPeopleAndAValueMayNot(t *testing.T) {
-	o := open(t, 0)
+func TestTemplate_KeepsMentionsAndEscapesValues(t *testing.T) {
+	o := newFixture(t, 0)
 	template := &workflows.Data{Value: "<!here> broken by "}
 	o.catalog.Channels["releases"].Spec.Templates = map[string]*workflows.Data{"broken": template}
-	o.happen(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by <!channel>"})
-	shown, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log})
-	if m := o.one("waiting"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
+	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by <!channel>"})
+	shown, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog})
+	if m := o.waitForMessage("waiting"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
 		t.Errorf("%v; it shows %s", err, m.Shown())
 	}
-	o.happen(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by ana"})
-	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log[len(o.log)-1:], Before: shown.Memory}); err != nil {
+	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by ana"})
+	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog[len(o.eventLog)-1:], Before: shown.Memory}); err != nil {
 		t.Fatal(err)
 	}
-	if r := o.Replies(o.one("waiting").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
+	if r := o.Replies(o.waitForMessage("waiting").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
 		t.Errorf("the thread has %+v", r)
 	}
 }
 
 // A digest covers many runs, so the run that delivers it is not shown.
-func TestAMessageAboutNoRunIsItsText(t *testing.T) {
-	o := open(t, 0)
+func TestCarrierRun_ShowsOnlyItsText(t *testing.T) {
+	o := newFixture(t, 0)
 	o.run.Workflow = "carrier"
 	text := "Runs since Monday: 2 failed\n" + strings.Repeat("checkout: failed <!here> https://penstock.example/runs/1?a=1&b=2\n", 100)
-	o.happen(events.Notification, events.Happening{Channel: "releases", Text: text})
-	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log}); err != nil {
+	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: text})
+	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog}); err != nil {
 		t.Fatal(err)
 	}
-	m := o.one("2 failed\ncheckout: failed &lt;!here&gt; <https://penstock.example/runs/1?a=1&amp;b=2>\n")
+	m := o.waitForMessage("2 failed\ncheckout: failed &lt;!here&gt; <https://penstock.example/runs/1?a=1&amp;b=2>\n")
 	if strings.Contains(m.Shown(), "waiting") || len(m.Blocks) < 3 {
 		t.Errorf("%d blocks show %s", len(m.Blocks), m.Shown())
 	}
@@ -133,24 +133,24 @@ func TestAMessageAboutNoRunIsItsText(t *testing.T) {
 
 // Updates for a running task are throttled, so that approval requests stay within
 // Slack's rate limit.
-func TestWorkDoesNotUseUpWhatSlackTakes(t *testing.T) {
-	o := open(t, 0)
+func TestUpdate_ThrottlesRunningTasks(t *testing.T) {
+	o := newFixture(t, 0)
 	o.options.Every = time.Minute
 	app := slack.New(o.options)
 	o.notify("")
-	shown, err := app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log})
+	shown, err := app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog})
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.run.Doing, o.run.State, o.run.Waiting = events.DoingWorking, "build", nil
-	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.one("waiting").Edits != 0 {
+	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.waitForMessage("waiting").Edits != 0 {
 		t.Errorf("%v; it is shown again at %v", err, shown.Again)
 	}
 }
 
 // The fake server enforces Slack's length limits.
-func TestLongValuesFitIntoAMessage(t *testing.T) {
-	o := open(t, 0)
+func TestUpdate_TruncatesLongValues(t *testing.T) {
+	o := newFixture(t, 0)
 	o.run.Title = strings.Repeat("<long> ", 100)
 	w := &o.run.Waiting[0]
 	for i := range 60 {
@@ -159,10 +159,10 @@ func TestLongValuesFitIntoAMessage(t *testing.T) {
 		w.Can = append(w.Can, fmt.Sprint("user", i))
 	}
 	o.notify("")
-	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.log}); err != nil {
+	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog}); err != nil {
 		t.Fatal(err)
 	}
-	m := o.one("more lines")
+	m := o.waitForMessage("more lines")
 	for _, block := range m.Blocks {
 		if text := fmt.Sprint(block["text"]); strings.Contains(text, "&…") || strings.Contains(text, "<long>") {
 			t.Errorf("a block has %s", text)
@@ -174,11 +174,11 @@ func TestLongValuesFitIntoAMessage(t *testing.T) {
 }
 
 // Slack is down while a run requests approval, receives one and sends a reminder.
-func TestAnOutageLosesAndDoublesNothing(t *testing.T) {
-	o := open(t, 0)
+func TestOutage_NoLostOrDuplicateMessages(t *testing.T) {
+	o := newFixture(t, 0)
 	away := slacktest.Failure{Status: 503}
 	o.Fail("chat.postMessage", append([]slacktest.Failure{{Status: 429, After: "0"}}, slices.Repeat([]slacktest.Failure{away}, 1000)...)...)
-	stop := o.mirror()
+	stop := o.startMirror()
 	o.notify("")
 	o.Until("four tries", func() bool { return o.Calls("chat.postMessage") >= 4 })
 	stop()
@@ -186,25 +186,25 @@ func TestAnOutageLosesAndDoublesNothing(t *testing.T) {
 		t.Errorf("the status is %+v, %v", s, err)
 	}
 	o.notify(events.Reminder)
-	if err := o.ask("li")(t.Context(), events.VerbDecide, events.Decide{ID: "1", Content: "sha256:one", Decision: events.Approve, Comment: "good"}, nil); err != nil {
+	if err := o.clientFor("li")(t.Context(), events.VerbDecide, events.Decide{ID: "1", Content: "sha256:one", Decision: events.Approve, Comment: "good"}, nil); err != nil {
 		t.Fatal(err)
 	}
 	o.Fail("chat.postMessage", slacktest.Failure{}, away) // the message succeeds, but the first attempt at the comment fails
-	o.mirror()
-	m := o.one("1 more lead")
+	o.startMirror()
+	m := o.waitForMessage("1 more lead")
 	o.Until("the comment", func() bool { return len(o.Replies(m.TS)) == 1 })
 	o.notify(events.Reminder)
 	o.Until("the reminder", func() bool { return len(o.Replies(m.TS)) == 2 })
 	if r := o.Replies(m.TS); !strings.Contains(r[0].Text, "good") || !strings.HasPrefix(r[1].Text, "reminder") {
 		t.Errorf("the thread has %+v", r)
 	}
-	o.one("1 more lead")
+	o.waitForMessage("1 more lead")
 }
 
-func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
-	o := open(t, 0)
+func TestUpdate_SlackErrorsSuggestFix(t *testing.T) {
+	o := newFixture(t, 0)
 	o.notify("")
-	c := connect.Change{Run: &o.run, News: o.log}
+	c := connect.Change{Run: &o.run, News: o.eventLog}
 	update := func(want string) (again bool) {
 		t.Helper()
 		shown, err := o.app.Update(t.Context(), c)
@@ -224,38 +224,38 @@ func TestWhatSlackRefusesSaysWhatToDo(t *testing.T) {
 	if update("") {
 		t.Error("there is more to show")
 	}
-	o.Delete(o.one("waiting").TS)
-	o.change("sha256:two")
+	o.Delete(o.waitForMessage("waiting").TS)
+	o.changeContent("sha256:two")
 	if update("was deleted") {
 		t.Error("a message that somebody has deleted is made again")
 	}
 	update("")
 	o.notify(events.Reminder)
-	c.News = o.log[len(o.log)-1:]
+	c.News = o.eventLog[len(o.eventLog)-1:]
 	update("")
-	o.one("waiting")
+	o.waitForMessage("waiting")
 }
 
-func TestTheNextSocketIsOpenBeforeSlackEndsTheLast(t *testing.T) {
-	o := open(t, 1)
-	m := o.asks()
+func TestListen_ReconnectsBeforeDisconnect(t *testing.T) {
+	o := newFixture(t, 1)
+	m := o.postApprovalRequest()
 	o.Disconnect("refresh_requested")
 	o.Until("another socket", func() bool { return o.Sockets() == 2 })
 	again := o.Click("ULI", m, "approve")
 	o.Disconnect("") // the acknowledgment may have been lost
 	o.Until("a new socket", func() bool { return o.Sockets() == 1 })
 	again()
-	o.one("1 more lead")
+	o.waitForMessage("1 more lead")
 	o.Until("both answers", func() bool { return len(o.Private("ULI")) == 2 })
-	if len(o.made) != 1 {
-		t.Errorf("decided was %+v", o.made)
+	if len(o.decisions) != 1 {
+		t.Errorf("decided was %+v", o.decisions)
 	}
 }
 
-func TestCommandsAnswerInPrivate(t *testing.T) {
+func TestCommands_RespondEphemerally(t *testing.T) {
 	for name, sockets := range map[string]int{"socket": 1, "http": 0} {
 		t.Run(name, func(t *testing.T) {
-			o := open(t, sockets)
+			o := newFixture(t, sockets)
 			for command, want := range map[string]string{"": "/penstock approve", "help": "/penstock approve", "dance <!here>": "Unknown command “dance”", "why k3f9": "2 more lead",
 				"why nothing": "there is no run nothing", "runs": "release v1", "rollback": "Which environment?"} {
 				if m := o.Command("ULI", command); !strings.Contains(m.Shown(), want) || m.Has("approve") {
@@ -263,13 +263,13 @@ func TestCommandsAnswerInPrivate(t *testing.T) {
 				}
 			}
 			m := o.Command("ULI", "approve k3f9 looks good")
-			if len(o.made) != 0 {
-				t.Fatalf("decided was %+v", o.made)
+			if len(o.decisions) != 0 {
+				t.Fatalf("decided was %+v", o.decisions)
 			}
 			n := len(o.Private("ULI"))
 			o.Click("ULI", m, "approve")
-			if a := o.Answer("ULI", n); !strings.Contains(a.Text, "You approved") || o.made[0].Comment != "looks good" {
-				t.Errorf("it is answered %+v; decided was %+v", a, o.made)
+			if a := o.Answer("ULI", n); !strings.Contains(a.Text, "You approved") || o.decisions[0].Comment != "looks good" {
+				t.Errorf("it is answered %+v; decided was %+v", a, o.decisions)
 			}
 			if m := o.Command("USTRANGER", "runs"); !strings.Contains(m.Text, "slack:T1/USTRANGER") || strings.Contains(m.Text, "release") {
 				t.Errorf("a stranger is told %+v", m)
@@ -278,8 +278,8 @@ func TestCommandsAnswerInPrivate(t *testing.T) {
 	}
 }
 
-func TestOnlySlackIsBelieved(t *testing.T) {
-	o := open(t, 0)
+func TestWebhook_RejectsInvalidSignatures(t *testing.T) {
+	o := newFixture(t, 0)
 	form := url.Values{"command": {"/penstock"}, "text": {"runs"}}
 	for what, request := range map[string]struct {
 		secret string
@@ -295,7 +295,7 @@ func TestOnlySlackIsBelieved(t *testing.T) {
 	}
 }
 
-func TestCheckNamesTheWorkspace(t *testing.T) {
+func TestCheck_ReturnsWorkspaceName(t *testing.T) {
 	s := slacktest.New(t)
 	c := connect.Connection{Name: "slack", URL: s.URL, Secrets: map[string]string{connect.SecretToken: slacktest.BotToken, connect.SecretApp: slacktest.AppToken}}
 	if name, err := slack.Check(t.Context(), c); err != nil || name != "Acme" {

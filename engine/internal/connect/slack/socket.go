@@ -16,10 +16,10 @@ import (
 
 // Socket Mode timing.
 const (
-	silence  = time.Minute      // Slack sends a ping every few seconds
-	farewell = 15 * time.Second // from Slack's disconnect warning to the close
-	steady   = time.Minute      // a connection that lasts this long resets the backoff
-	longest  = 5 * time.Minute
+	socketReadTimeout     = time.Minute      // Slack sends a ping every few seconds
+	disconnectGracePeriod = 15 * time.Second // from Slack's disconnect warning to the close
+	stableConnectionAge   = time.Minute      // a connection that lasts this long resets the backoff
+	maxReconnectDelay     = 5 * time.Minute
 )
 
 // Listen receives clicks and commands over an outbound Socket Mode connection until
@@ -31,37 +31,37 @@ func (a *App) Listen(ctx context.Context) {
 	defer open.Wait()
 	for pause := time.Duration(0); ctx.Err() == nil; {
 		began := time.Now()
-		s, err := a.open(ctx)
+		s, err := a.dialSocket(ctx)
 		if err == nil {
-			open.Go(func() { s.read(ctx) })
+			open.Go(func() { s.readLoop(ctx) })
 			select {
-			case <-s.leaving:
+			case <-s.closing:
 			case <-ctx.Done():
 			}
 		} else if ctx.Err() == nil {
-			a.o.Heard(err)
-			a.o.Log.Warn("cannot connect to Slack in Socket Mode, so buttons and commands may not work; retrying", "error", err)
+			a.opts.Heard(err)
+			a.opts.Log.Warn("cannot connect to Slack in Socket Mode, so buttons and commands may not work; retrying", "error", err)
 		}
-		if err == nil && time.Since(began) >= steady {
+		if err == nil && time.Since(began) >= stableConnectionAge {
 			pause = 0
 			continue
 		}
 		repeat.Pause(ctx, pause)
-		pause = min(2*pause+a.pace.every, longest)
+		pause = min(2*pause+a.limiter.interval, maxReconnectDelay)
 	}
 }
 
 // socket is one Socket Mode connection to Slack.
 type socket struct {
 	*App
-	conn    *websocket.Conn
-	leave   sync.Once
-	leaving chan struct{} // closed when a replacement connection is needed
-	work    sync.WaitGroup
+	conn        *websocket.Conn
+	closingOnce sync.Once
+	closing     chan struct{} // closed when a replacement connection is needed
+	handlers    sync.WaitGroup
 }
 
-func (a *App) open(ctx context.Context) (*socket, error) {
-	api, err := a.api()
+func (a *App) dialSocket(ctx context.Context) (*socket, error) {
+	api, err := a.newClient()
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (a *App) open(ctx context.Context) (*socket, error) {
 	defer cancel()
 	_, address, err := api.StartSocketModeContext(ctx)
 	if err != nil {
-		return nil, a.judge(err, "")
+		return nil, a.classifyError(err, "")
 	}
 	conn, answer, err := websocket.DefaultDialer.DialContext(ctx, address, nil)
 	if answer != nil {
@@ -79,7 +79,7 @@ func (a *App) open(ctx context.Context) (*socket, error) {
 		return nil, fmt.Errorf("cannot open the WebSocket to Slack: %w", err)
 	}
 	conn.SetReadLimit(1 << 20)
-	return &socket{App: a, conn: conn, leaving: make(chan struct{})}, nil
+	return &socket{App: a, conn: conn, closing: make(chan struct{})}, nil
 }
 
 // envelope is a Socket Mode message from Slack.
@@ -91,62 +91,62 @@ type envelope struct {
 }
 
 // readLoop handles messages until the connection closes.
-func (s *socket) read(ctx context.Context) {
-	defer s.work.Wait()
+func (s *socket) readLoop(ctx context.Context) {
+	defer s.handlers.Wait()
 	defer s.conn.Close()
-	defer s.gone()
+	defer s.markClosing()
 	end := context.AfterFunc(ctx, func() { s.conn.Close() })
 	defer end()
-	last := time.Time{} // set after Slack's disconnect warning
-	alive := func() {
-		until := time.Now().Add(silence)
-		if !last.IsZero() {
-			until = last
+	closeBy := time.Time{} // set after Slack's disconnect warning
+	extendDeadline := func() {
+		until := time.Now().Add(socketReadTimeout)
+		if !closeBy.IsZero() {
+			until = closeBy
 		}
 		_ = s.conn.SetReadDeadline(until) // fails only on a closed socket, which the next read reports
 	}
 	pong := s.conn.PingHandler()
 	s.conn.SetPingHandler(func(data string) error {
-		alive()
+		extendDeadline()
 		return pong(data)
 	})
 	for {
-		alive()
+		extendDeadline()
 		var e envelope
 		if err := s.conn.ReadJSON(&e); err != nil {
 			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-				s.o.Log.Warn("cannot decode Slack message", "error", wrong)
+				s.opts.Log.Warn("cannot decode Slack message", "error", wrong)
 				continue
 			}
 			return
 		}
-		s.o.Heard(nil)
+		s.opts.Heard(nil)
 		switch {
 		case e.Type == "disconnect":
-			last = time.Now().Add(farewell)
-			s.gone()
+			closeBy = time.Now().Add(disconnectGracePeriod)
+			s.markClosing()
 		case e.ID != "":
-			s.take(ctx, e)
+			s.handleEnvelope(ctx, e)
 		}
 	}
 }
 
-func (s *socket) gone() { s.leave.Do(func() { close(s.leaving) }) }
+func (s *socket) markClosing() { s.closingOnce.Do(func() { close(s.closing) }) }
 
 // handleEnvelope acknowledges a message and processes it in the background. Slack
 // waits 3 seconds for the acknowledgment, and may resend the message if none
 // arrives.
-func (s *socket) take(ctx context.Context, e envelope) {
+func (s *socket) handleEnvelope(ctx context.Context, e envelope) {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(3 * time.Second))
 	if err := s.conn.WriteJSON(map[string]string{"envelope_id": e.ID}); err != nil {
-		s.o.Log.Warn("cannot acknowledge Slack message; Slack may report a failure although the action is processed", "error", err)
+		s.opts.Log.Warn("cannot acknowledge Slack message; Slack may report a failure although the action is processed", "error", err)
 	}
-	s.work.Go(func() {
+	s.handlers.Go(func() {
 		switch e.Type {
 		case "interactive":
-			s.interacted(ctx, e.Payload)
+			s.handleInteraction(ctx, e.Payload)
 		case "slash_commands":
-			s.commanded(ctx, e.Payload)
+			s.handleCommand(ctx, e.Payload)
 		}
 	})
 }

@@ -21,17 +21,17 @@ var ErrUnproved = errors.New("cannot verify the request's Slack signature")
 // returns immediately and processes the request in the background, because Slack
 // waits only 3 seconds.
 func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) error {
-	secret, err := a.o.Connection.Secret(connect.SecretWebhook)
+	secret, err := a.opts.Connection.Secret(connect.SecretWebhook)
 	if err != nil {
 		return err
 	}
 	if secret == "" {
-		return fmt.Errorf("%w: connection %s has no signing secret", ErrUnproved, a.o.Connection.Name)
+		return fmt.Errorf("%w: connection %s has no signing secret", ErrUnproved, a.opts.Connection.Name)
 	}
-	proof, err := slack.NewSecretsVerifier(header, secret) // rejects requests older than 5 minutes
+	verifier, err := slack.NewSecretsVerifier(header, secret) // rejects requests older than 5 minutes
 	if err == nil {
-		_, _ = proof.Write(body) // hash.Write never fails
-		err = proof.Ensure()
+		_, _ = verifier.Write(body) // hash.Write never fails
+		err = verifier.Ensure()
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnproved, err)
@@ -43,7 +43,7 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 	ctx = context.WithoutCancel(ctx)
 	switch {
 	case form.Has("payload"):
-		go a.interacted(ctx, []byte(form.Get("payload")))
+		go a.handleInteraction(ctx, []byte(form.Get("payload")))
 	case form.Has("command"):
 		fields := map[string]string{}
 		for name := range form {
@@ -54,7 +54,7 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 		if err != nil {
 			return err
 		}
-		go a.commanded(ctx, p)
+		go a.handleCommand(ctx, p)
 	}
 	return nil
 }

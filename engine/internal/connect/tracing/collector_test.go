@@ -22,7 +22,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func tracer(env map[string]string) (*Tracer, error) {
+func newTestTracer(env map[string]string) (*Tracer, error) {
 	return New(func(name string) string { return env[name] }, "v1", slog.New(slog.DiscardHandler))
 }
 
@@ -47,7 +47,7 @@ func TestNew_StandardEnvironmentVariables(t *testing.T) {
 		{env{to: "http://c", "OTEL_EXPORTER_OTLP_TIMEOUT": "10s"}, "use a number of milliseconds"},
 		{env{to: "http://c", "OTEL_EXPORTER_OTLP_CERTIFICATE": "/nowhere.pem"}, "no such file"},
 	} {
-		got, err := tracer(c.env)
+		got, err := newTestTracer(c.env)
 		switch {
 		case err != nil:
 			if !strings.Contains(err.Error(), c.want) || c.want == "" || strings.Contains(err.Error(), "secret") {
@@ -60,7 +60,7 @@ func TestNew_StandardEnvironmentVariables(t *testing.T) {
 }
 
 func TestSamplingSelectsWholeRuns(t *testing.T) {
-	tr, err := tracer(map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c", "OTEL_TRACES_SAMPLER": "parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG": "0.25"})
+	tr, err := newTestTracer(map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c", "OTEL_TRACES_SAMPLER": "parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG": "0.25"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestSamplingSelectsWholeRuns(t *testing.T) {
 	}
 }
 
-var began = time.Now()
+var testStartTime = time.Now()
 
 // fakeRun serves the events of a run as the engine would.
 type fakeRun struct {
@@ -85,10 +85,10 @@ type fakeRun struct {
 func (r *fakeRun) add(typ string, at time.Duration, h events.Happening) {
 	h.Record = int64(len(r.list) + 1)
 	data, _ := json.Marshal(h)
-	r.list = append(r.list, events.Event{ID: fmt.Sprint(len(r.list)), Type: typ, Time: began.Add(at), Data: data})
+	r.list = append(r.list, events.Event{ID: fmt.Sprint(len(r.list)), Type: typ, Time: testStartTime.Add(at), Data: data})
 }
 
-func (r *fakeRun) ask(_ context.Context, _ string, request, result any) error {
+func (r *fakeRun) serveRequest(_ context.Context, _ string, request, result any) error {
 	page := result.(*events.EventPage)
 	after := int(request.(events.ReadEvents).After)
 	page.Events = r.list[after:min(after+2, len(r.list))]
@@ -118,18 +118,18 @@ func TestMirror_RetriesUnavailableCollector(t *testing.T) {
 		}
 		for _, s := range req.ResourceSpans[0].ScopeSpans[0].Spans {
 			got = append(got, s.Name)
-			if s.Kind == trace.Span_SPAN_KIND_SERVER && (len(s.Links) != 1 || string(s.Links[0].TraceId) != string(at(rootOf("parent", 0, "").trace))) {
+			if s.Kind == trace.Span_SPAN_KIND_SERVER && (len(s.Links) != 1 || string(s.Links[0].TraceId) != string(idBytes(rootOf("parent", 0, "").trace))) {
 				t.Errorf("%s does not lead to the run that has started it: %v", s.Name, s.Links)
 			}
 		}
 	}))
 	defer srv.Close()
-	tr, err := tracer(map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": srv.URL, "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip"})
+	tr, err := newTestTracer(map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": srv.URL, "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := &fakeRun{}
-	m := &Mirror{Tracer: tr, Ask: r.ask}
+	m := &Mirror{Tracer: tr, Ask: r.serveRequest}
 	change := connect.Change{Run: &events.RunView{ID: "r", Workflow: "w", Parent: "parent"}}
 	update := func() error {
 		shown, err := m.Update(t.Context(), change)
@@ -171,4 +171,4 @@ func TestMirror_RetriesUnavailableCollector(t *testing.T) {
 	}
 }
 
-func at(id [16]byte) []byte { return id[:] }
+func idBytes(id [16]byte) []byte { return id[:] }

@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const shop = `apiVersion: penstock/v1
+const shopDefinitions = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: make}
 spec: {runs: repeatable}
@@ -54,7 +54,7 @@ spec:
 
 // runDriver drives a run's state machine in virtual time. Each record supplies both
 // the tasks that the relay publishes and the events that the mirror reads.
-type play struct {
+type runDriver struct {
 	t         *testing.T
 	d         run.Definitions
 	s         *run.State
@@ -64,21 +64,21 @@ type play struct {
 	content   string   // content digest of the open approval
 }
 
-func begin(t *testing.T) *play {
-	set, problems := parse.Files([]parse.File{{Name: "w.yaml", Content: []byte(shop)}})
+func newRunDriver(t *testing.T) *runDriver {
+	set, problems := parse.Files([]parse.File{{Name: "w.yaml", Content: []byte(shopDefinitions)}})
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
 	c := set.Catalog()
-	p := &play{t: t, d: run.Definitions{Workflow: c.Workflows["shop"], Kinds: c.Kinds, Now: c}, now: time.Date(2026, 11, 27, 17, 0, 0, 0, time.UTC).UnixMilli(),
+	p := &runDriver{t: t, d: run.Definitions{Workflow: c.Workflows["shop"], Kinds: c.Kinds, Now: c}, now: time.Date(2026, 11, 27, 17, 0, 0, 0, time.UTC).UnixMilli(),
 		trail: &trail{run: "r1", workflow: "shop"}}
-	p.do(0, record.Input{Kind: record.InStart, By: "li", Start: &record.Start{Run: "r1", Workflow: "shop", Core: run.CoreVersion}})
+	p.applyInput(0, record.Input{Kind: record.InStart, By: "li", Start: &record.Start{Run: "r1", Workflow: "shop", Core: run.CoreVersion}})
 	return p
 }
 
-func (p *play) do(later time.Duration, in record.Input) {
+func (p *runDriver) applyInput(delay time.Duration, in record.Input) {
 	p.t.Helper()
-	p.now += later.Milliseconds()
+	p.now += delay.Milliseconds()
 	in.ID = fmt.Sprint("i", p.v)
 	out := run.Step(p.d, p.s, p.v+1, in, p.now)
 	if !out.Record || out.Answer.Status != events.StatusApplied {
@@ -109,25 +109,25 @@ func (p *play) do(later time.Duration, in record.Input) {
 }
 
 // runTask simulates a worker that takes the waiting task and finishes it.
-func (p *play) work(waits, takes time.Duration, r events.Result) {
+func (p *runDriver) runTask(waits, takes time.Duration, r events.Result) {
 	p.t.Helper()
 	for _, t := range p.s.Tasks {
 		if t.Status == "queued" {
-			p.do(waits, record.Input{Kind: record.InAttemptStart, Attempt: &record.Attempt{Task: t.ID, Worker: "w1"}})
-			p.do(takes, record.Input{Kind: record.InAttemptFinish, Attempt: &record.Attempt{Task: t.ID, Worker: "w1", Result: &r}})
+			p.applyInput(waits, record.Input{Kind: record.InAttemptStart, Attempt: &record.Attempt{Task: t.ID, Worker: "w1"}})
+			p.applyInput(takes, record.Input{Kind: record.InAttemptFinish, Attempt: &record.Attempt{Task: t.ID, Worker: "w1", Result: &r}})
 			return
 		}
 	}
 	p.t.Fatalf("no task waits in %s", p.s.At)
 }
 
-func (p *play) approve(later time.Duration) {
+func (p *runDriver) approve(later time.Duration) {
 	p.t.Helper()
-	p.do(later, record.Input{Kind: record.InDecide, By: "marta", Decide: &events.Decide{Run: "r1", Decision: "approved", Content: p.content, NotAfter: time.UnixMilli(p.now).Add(1000 * time.Hour)}})
+	p.applyInput(later, record.Input{Kind: record.InDecide, By: "marta", Decide: &events.Decide{Run: "r1", Decision: "approved", Content: p.content, NotAfter: time.UnixMilli(p.now).Add(1000 * time.Hour)}})
 }
 
 // formatTraces renders the spans of each trace.
-func (p *play) formatTraces() string {
+func (p *runDriver) formatTraces() string {
 	names, below := map[string]string{}, map[string][]*trace.Span{}
 	for _, s := range p.trail.spans {
 		id := hex.EncodeToString(s.TraceId) + hex.EncodeToString(s.SpanId)
@@ -168,7 +168,7 @@ func (p *play) formatTraces() string {
 }
 
 // checkWorkerIDs checks that workers received the IDs of the exported spans.
-func (p *play) checkWorkerIDs() {
+func (p *runDriver) checkWorkerIDs() {
 	p.t.Helper()
 	for _, text := range p.published {
 		if !slices.ContainsFunc(p.trail.spans, func(s *trace.Span) bool {
@@ -179,18 +179,18 @@ func (p *play) checkWorkerIDs() {
 	}
 }
 
-var good = events.Result{Outcome: events.Succeeded}
+var succeededResult = events.Result{Outcome: events.Succeeded}
 
 func TestShortRunIsOneTrace(t *testing.T) {
-	p := begin(t)
-	p.work(5*time.Second, time.Minute, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "clone_failed", Message: "away\nsecret output", Retryable: true}})
-	p.do(time.Minute, record.Input{Kind: record.InTimer})
-	p.work(0, time.Minute, good)
+	p := newRunDriver(t)
+	p.runTask(5*time.Second, time.Minute, events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "clone_failed", Message: "away\nsecret output", Retryable: true}})
+	p.applyInput(time.Minute, record.Input{Kind: record.InTimer})
+	p.runTask(0, time.Minute, succeededResult)
 	p.approve(10 * time.Minute)
-	p.do(2*time.Second, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: 1}})
-	p.work(0, time.Minute, good)
-	p.work(0, time.Minute, good)
-	p.work(0, 2*time.Second, good)
+	p.applyInput(2*time.Second, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: 1}})
+	p.runTask(0, time.Minute, succeededResult)
+	p.runTask(0, time.Minute, succeededResult)
+	p.runTask(0, 2*time.Second, succeededResult)
 	p.checkWorkerIDs()
 	want := `RUN shop 15m9s
   build 3m5s
@@ -215,8 +215,8 @@ func TestShortRunIsOneTrace(t *testing.T) {
 }
 
 func TestLongWaitStartsNewTrace(t *testing.T) {
-	p := begin(t)
-	p.work(0, time.Minute, good)
+	p := newRunDriver(t)
+	p.runTask(0, time.Minute, succeededResult)
 	if again := p.trail.endLegIfIdle(p.now); again != p.now+maxInlineWait+1 {
 		t.Errorf("the end of the first trace is looked for at %d", again)
 	}
@@ -225,10 +225,10 @@ func TestLongWaitStartsNewTrace(t *testing.T) {
 		t.Errorf("the first trace is not complete while the run waits: %v", p.trail.spans)
 	}
 	p.approve(60 * time.Hour)
-	p.do(14*time.Hour, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: 1}})
-	p.work(0, time.Minute, good)
-	p.work(0, time.Minute, good)
-	p.work(0, time.Second, good)
+	p.applyInput(14*time.Hour, record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: 1}})
+	p.runTask(0, time.Minute, succeededResult)
+	p.runTask(0, time.Minute, succeededResult)
+	p.runTask(0, time.Second, succeededResult)
 	p.checkWorkerIDs()
 	want := `RUN shop 1m0s
   build 1m0s
@@ -269,13 +269,13 @@ func TestEachDeploymentStepHasSpan(t *testing.T) {
 }
 
 func TestRetriedRunStartsNewTrace(t *testing.T) {
-	p := begin(t)
+	p := newRunDriver(t)
 	failed := events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "exit_1", Message: "no"}}
-	p.work(0, time.Minute, failed)
-	p.work(0, time.Second, good)
-	p.do(10*time.Minute, record.Input{Kind: record.InRetry, By: "marta", Retry: &events.RetryRun{Run: "r1", From: "build"}})
-	p.work(0, time.Hour, failed)
-	p.work(0, time.Second, good)
+	p.runTask(0, time.Minute, failed)
+	p.runTask(0, time.Second, succeededResult)
+	p.applyInput(10*time.Minute, record.Input{Kind: record.InRetry, By: "marta", Retry: &events.RetryRun{Run: "r1", From: "build"}})
+	p.runTask(0, time.Hour, failed)
+	p.runTask(0, time.Second, succeededResult)
 	p.checkWorkerIDs()
 	want := `RUN shop 1m1s failed
   build 1m0s failed

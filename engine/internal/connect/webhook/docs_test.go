@@ -18,7 +18,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func manual(t *testing.T) string {
+func readForgesDoc(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile("../../../../docs/forges.md")
 	if err != nil {
@@ -30,7 +30,7 @@ func manual(t *testing.T) string {
 // TestThePageNamesEveryTypeAndField checks that the manual covers everything that
 // triggers can read.
 func TestThePageNamesEveryTypeAndField(t *testing.T) {
-	text := manual(t)
+	text := readForgesDoc(t)
 	for _, typ := range []string{BranchPushed, BranchCreated, BranchDeleted, TagCreated, TagDeleted, ReleaseCreated, CommentCreated, ChangeCreated, ChangeUpdated,
 		ChangeReviewed, ChangeMerged, ChangeAbandoned, RunQueued, RunStarted, RunFinished} {
 		name := regexp.MustCompile(`(.*)(\.[a-z]+)\.\d+\.\d+\.\d+$`).FindStringSubmatch(typ)
@@ -47,7 +47,7 @@ func TestThePageNamesEveryTypeAndField(t *testing.T) {
 }
 
 // recordedEvents returns the events of all recorded requests.
-func sent(t *testing.T) (all []*events.Event) {
+func recordedEvents(t *testing.T) (all []*events.Event) {
 	t.Helper()
 	for _, forge := range []string{connect.GitHub, connect.GitLab, connect.Gitea, connect.Bitbucket} {
 		ar, err := txtar.ParseFile("testdata/" + forge + ".txtar")
@@ -55,7 +55,7 @@ func sent(t *testing.T) (all []*events.Event) {
 			t.Fatal(err)
 		}
 		for _, f := range ar.Files {
-			header, body := request(t, f.Data)
+			header, body := parseRecordedRequest(t, f.Data)
 			d, err := Read(forge, header, body)
 			if err != nil {
 				t.Fatal(err)
@@ -73,8 +73,8 @@ func sent(t *testing.T) (all []*events.Event) {
 // TestTheTriggersOfThePageStartRuns evaluates the manual's triggers against
 // recorded events, as if those came from the example's repository.
 func TestTheTriggersOfThePageStartRuns(t *testing.T) {
-	all, tried := sent(t), 0
-	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(manual(t), -1) {
+	all, tried := recordedEvents(t), 0
+	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(readForgesDoc(t), -1) {
 		set, problems := parse.Files([]parse.File{{Name: "forges.md", Content: []byte(strings.ReplaceAll(block[1], "acme/checkout", "acme/shop"))}})
 		if parse.Failed(problems) {
 			t.Fatal(parse.Text(problems))
@@ -82,7 +82,7 @@ func TestTheTriggersOfThePageStartRuns(t *testing.T) {
 		for name, w := range set.Catalog().Workflows {
 			for i, trig := range w.Spec.Triggers {
 				tried++
-				if !slices.ContainsFunc(all, func(e *events.Event) bool { return workflows.Match(trig.Event, e.Type) && starts(t, trig, e) }) {
+				if !slices.ContainsFunc(all, func(e *events.Event) bool { return workflows.Match(trig.Event, e.Type) && triggerStartsRun(t, trig, e) }) {
 					t.Errorf("trigger %d of %s takes no event of a forge", i+1, name)
 				}
 			}
@@ -93,7 +93,7 @@ func TestTheTriggersOfThePageStartRuns(t *testing.T) {
 	}
 }
 
-func starts(t *testing.T, trig *workflows.Trigger, e *events.Event) bool {
+func triggerStartsRun(t *testing.T, trig *workflows.Trigger, e *events.Event) bool {
 	t.Helper()
 	scope := env.Scope(e, now.UnixMilli())
 	ok, err := trig.When.Bool(t.Context(), scope)

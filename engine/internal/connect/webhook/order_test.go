@@ -14,27 +14,27 @@ import (
 func TestMissed_RedeliversOldestFirst(t *testing.T) {
 	for _, tc := range []struct {
 		kind, list, resend, entry string
-		perLook                   int
+		perCheck                  int
 	}{
 		{connect.GitHub, "repos/acme/shop/hooks/6/deliveries", "attempts", `{"id":%d,"guid":"g%d","delivered_at":"2026-11-23T16:00:00Z","status_code":502}`, 40},
 		{connect.GitLab, "projects/acme%2Fshop/hooks/6/events", "resend", `{"id":%d,"request_headers":{"Idempotency-Key":"g%d"},"response_status":"502"}`, 4},
 	} {
-		s, a := site(tc.kind, "", map[string]string{})
+		s, a := newFakeSite(tc.kind, "", map[string]string{})
 		var entries, want []string
 		for id := 1; id <= 40; id++ {
 			entries = slices.Insert(entries, 0, fmt.Sprintf(tc.entry, id, id))
 			want = append(want, fmt.Sprintf("POST %s/%d/%s", tc.list, id, tc.resend))
-			a.answers[want[id-1]] = ""
+			a.responses[want[id-1]] = ""
 		}
 		if tc.kind == connect.GitHub { // the oldest event has failed again, with a newer ID
 			entries = slices.Insert(entries, 0, fmt.Sprintf(tc.entry, 41, 1))
 			want[0] = "POST " + tc.list + "/41/attempts"
-			a.answers[want[0]] = ""
+			a.responses[want[0]] = ""
 		}
-		a.answers["GET "+tc.list] = "[" + strings.Join(entries, ",") + "]"
+		a.responses["GET "+tc.list] = "[" + strings.Join(entries, ",") + "]"
 		sent, _, err := s.NewMissed("acme/shop", Hook{ID: "6"}).Look(t.Context(), now)
-		if err != nil || sent != tc.perLook || !slices.Equal(a.asked[1:], want[:tc.perLook]) {
-			t.Errorf("%s: sent %d (%v): %q", tc.kind, sent, err, a.asked)
+		if err != nil || sent != tc.perCheck || !slices.Equal(a.requests[1:], want[:tc.perCheck]) {
+			t.Errorf("%s: sent %d (%v): %q", tc.kind, sent, err, a.requests)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // parseRecordedRequest parses headers, an empty line and the body.
-func request(t *testing.T, recorded []byte) (http.Header, []byte) {
+func parseRecordedRequest(t *testing.T, recorded []byte) (http.Header, []byte) {
 	t.Helper()
 	r := bufio.NewReader(bytes.NewReader(recorded))
 	header, err := textproto.NewReader(r).ReadMIMEHeader()
@@ -66,7 +66,7 @@ func TestRead_NormalizesProviderRequests(t *testing.T) {
 		}
 		for _, f := range ar.Files {
 			fmt.Fprintf(&got, "## %s: %s\n", forge, f.Name)
-			header, body := request(t, f.Data)
+			header, body := parseRecordedRequest(t, f.Data)
 			d, err := Read(forge, header, body)
 			if err != nil {
 				t.Errorf("%s: %s: %v", forge, f.Name, err)

@@ -16,15 +16,15 @@ import (
 )
 
 // fakeAPI is a fake provider with canned responses by method and path.
-type api struct {
-	answers map[string]string // lists are JSON arrays
-	asked   []string
+type fakeAPI struct {
+	responses map[string]string // lists are JSON arrays
+	requests  []string
 }
 
-func (a *api) Do(_ context.Context, method, path string, in, out any) error {
+func (a *fakeAPI) Do(_ context.Context, method, path string, in, out any) error {
 	sent, _ := json.Marshal(in)
-	a.asked = append(a.asked, strings.TrimSuffix(method+" "+path+" "+string(sent), " null"))
-	answer, ok := a.answers[method+" "+path]
+	a.requests = append(a.requests, strings.TrimSuffix(method+" "+path+" "+string(sent), " null"))
+	answer, ok := a.responses[method+" "+path]
 	if !ok {
 		return &connect.Refused{Err: &forge.Error{Request: path, Status: http.StatusNotFound}}
 	}
@@ -34,7 +34,7 @@ func (a *api) Do(_ context.Context, method, path string, in, out any) error {
 	return json.Unmarshal([]byte(answer), out)
 }
 
-func (a *api) Pages(ctx context.Context, path string, each func(json.RawMessage) (bool, error)) error {
+func (a *fakeAPI) Pages(ctx context.Context, path string, each func(json.RawMessage) (bool, error)) error {
 	var all []json.RawMessage
 	if err := a.Do(ctx, http.MethodGet, path, nil, &all); err != nil {
 		return err
@@ -47,8 +47,8 @@ func (a *api) Pages(ctx context.Context, path string, each func(json.RawMessage)
 	return nil
 }
 
-func site(kind, url string, answers map[string]string) (*Site, *api) {
-	a := &api{answers: answers}
+func newFakeSite(kind, url string, answers map[string]string) (*Site, *fakeAPI) {
+	a := &fakeAPI{responses: answers}
 	return NewSite(connect.Connection{Kind: kind, URL: url}, a), a
 }
 
@@ -92,7 +92,7 @@ func TestComplete_FetchesMissingFields(t *testing.T) {
 			"GET projects/acme/repos/shop/changes?since=a&until=b": `[{"path":{"toString":"a.go"}}]`}, "a.go, 709d"},
 		"a forge that is away": {connect.GitHub, "", between, nil, "unknown, 709d"},
 	} {
-		s, _ := site(c.kind, c.url, c.answers)
+		s, _ := newFakeSite(c.kind, c.url, c.answers)
 		d := Delivery{Events: []Event{event(c.missing)}}
 		if !d.Incomplete() {
 			t.Errorf("%s: nothing is missing", name)
@@ -111,26 +111,26 @@ func TestComplete_FetchesMissingFields(t *testing.T) {
 
 func TestInstall_CreatesOnceThenUpdates(t *testing.T) {
 	const address = "https://penstock.acme.example/v1/webhooks/github"
-	s, a := site(connect.GitHub, "", map[string]string{
+	s, a := newFakeSite(connect.GitHub, "", map[string]string{
 		"GET repos/acme/shop/hooks":  `[{"id":5,"config":{"url":"https://other.example"}}]`,
 		"POST repos/acme/shop/hooks": `{"id":6,"config":{"url":"` + address + `"}}`})
 	h, err := s.Install(t.Context(), "acme/shop", address, "secret")
-	if err != nil || h.ID != "6" || !strings.Contains(a.asked[1], `"secret":"secret"`) {
-		t.Errorf("%+v, %v; asked %q", h, err, a.asked)
+	if err != nil || h.ID != "6" || !strings.Contains(a.requests[1], `"secret":"secret"`) {
+		t.Errorf("%+v, %v; asked %q", h, err, a.requests)
 	}
-	s, a = site(connect.GitHub, "", map[string]string{
+	s, a = newFakeSite(connect.GitHub, "", map[string]string{
 		"GET repos/acme/shop/hooks":              `[{"id":6,"config":{"url":"` + address + `/"}},{"id":123456789,"config":{"url":"` + address + `"}}]`,
 		"DELETE repos/acme/shop/hooks/123456789": "",
 		"PATCH repos/acme/shop/hooks/6":          `{"id":6,"config":{"url":"` + address + `"}}`})
-	if h, err := s.Install(t.Context(), "acme/shop", address, "secret"); err != nil || h.ID != "6" || len(a.asked) != 3 {
-		t.Errorf("%+v, %v; asked %q", h, err, a.asked)
+	if h, err := s.Install(t.Context(), "acme/shop", address, "secret"); err != nil || h.ID != "6" || len(a.requests) != 3 {
+		t.Errorf("%+v, %v; asked %q", h, err, a.requests)
 	}
 }
 
 func TestInstall_RecreatesDisabledGitLabHook(t *testing.T) {
 	const address = "https://penstock.acme.example/v1/webhooks/gitlab"
 	at := "projects/acme%2Fshop/hooks"
-	s, a := site(connect.GitLab, "", map[string]string{
+	s, a := newFakeSite(connect.GitLab, "", map[string]string{
 		"GET " + at:           `[{"id":6,"url":"` + address + `","alert_status":"disabled"},{"id":7,"url":"` + address + `?check","alert_status":"executable"}]`,
 		"DELETE " + at + "/6": "", "DELETE " + at + "/7": "",
 		"POST " + at: `{"id":8,"url":"` + address + `","alert_status":"executable"}`})
@@ -138,12 +138,12 @@ func TestInstall_RecreatesDisabledGitLabHook(t *testing.T) {
 		t.Errorf("it is not told: %v", err)
 	}
 	if h, err := s.Install(t.Context(), "acme/shop", address, "secret"); err != nil || h.ID != "8" {
-		t.Errorf("%+v, %v; asked %q", h, err, a.asked)
+		t.Errorf("%+v, %v; asked %q", h, err, a.requests)
 	}
 }
 
 func TestRights_NamesRequiredPermissions(t *testing.T) {
-	s, _ := site(connect.GitHub, "", nil)
+	s, _ := newFakeSite(connect.GitHub, "", nil)
 	_, err := s.Install(t.Context(), "acme/shop", "https://penstock.acme.example", "secret")
 	if text := Rights(connect.GitHub, err); !strings.Contains(text, "admin:repo_hook") || Rights(connect.GitHub, errors.New("away")) != "" {
 		t.Errorf("%v: %q", err, text)
@@ -153,25 +153,25 @@ func TestRights_NamesRequiredPermissions(t *testing.T) {
 func TestCheck_TestsReachability(t *testing.T) {
 	pollInterval = time.Millisecond
 	hook := "repos/acme/shop/hooks/6"
-	s, a := site(connect.GitHub, "", map[string]string{"POST " + hook + "/pings": "", "GET " + hook + "/deliveries?per_page=30": `[{"id":1,"event":"ping","status_code":200}]`})
+	s, a := newFakeSite(connect.GitHub, "", map[string]string{"POST " + hook + "/pings": "", "GET " + hook + "/deliveries?per_page=30": `[{"id":1,"event":"ping","status_code":200}]`})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if err := s.Check(ctx, "acme/shop", Hook{ID: "6"}, "secret", nil); !errors.Is(err, ErrUnchecked) {
 		t.Errorf("without a new ping: %v", err)
 	}
-	a.answers["GET "+hook+"/deliveries?per_page=30"] = `[]`
-	pinged := &pinging{api: a, hook: hook, after: `[{"id":2,"event":"ping","status":"failed to connect to host","status_code":502}]`}
+	a.responses["GET "+hook+"/deliveries?per_page=30"] = `[]`
+	pinged := &pingAPI{fakeAPI: a, hook: hook, deliveriesAfterPing: `[{"id":2,"event":"ping","status":"failed to connect to host","status_code":502}]`}
 	s.api = pinged
 	if err := s.Check(t.Context(), "acme/shop", Hook{ID: "6"}, "secret", nil); err == nil || !strings.Contains(err.Error(), "failed to connect") {
 		t.Errorf("a ping that failed: %v", err)
 	}
 
 	at := "projects/acme%2Fshop/hooks"
-	s, a = site(connect.GitLab, "", map[string]string{"POST " + at: `{"id":9}`, "POST " + at + "/9/test/push_events": "", "DELETE " + at + "/9": ""})
-	if err := s.Check(t.Context(), "acme/shop", Hook{ID: "6", Address: "https://p.example"}, "secret", nil); err != nil || len(a.asked) != 3 || !strings.Contains(a.asked[0], "https://p.example?check") {
-		t.Errorf("GitLab: %v; asked %q", err, a.asked)
+	s, a = newFakeSite(connect.GitLab, "", map[string]string{"POST " + at: `{"id":9}`, "POST " + at + "/9/test/push_events": "", "DELETE " + at + "/9": ""})
+	if err := s.Check(t.Context(), "acme/shop", Hook{ID: "6", Address: "https://p.example"}, "secret", nil); err != nil || len(a.requests) != 3 || !strings.Contains(a.requests[0], "https://p.example?check") {
+		t.Errorf("GitLab: %v; asked %q", err, a.requests)
 	}
-	s, _ = site(connect.Gitea, "https://git.acme.example", map[string]string{"POST " + hook + "/tests": ""})
+	s, _ = newFakeSite(connect.Gitea, "https://git.acme.example", map[string]string{"POST " + hook + "/tests": ""})
 	for _, received := range []bool{true, false} {
 		if err := s.Check(t.Context(), "acme/shop", Hook{ID: "6"}, "secret", func(context.Context) bool { return received }); (err == nil) != received {
 			t.Errorf("Gitea: %v", err)
@@ -180,29 +180,29 @@ func TestCheck_TestsReachability(t *testing.T) {
 }
 
 // pingAPI returns a different delivery list after a ping.
-type pinging struct {
-	*api
-	hook, after string
+type pingAPI struct {
+	*fakeAPI
+	hook, deliveriesAfterPing string
 }
 
-func (p *pinging) Do(ctx context.Context, method, path string, in, out any) error {
+func (p *pingAPI) Do(ctx context.Context, method, path string, in, out any) error {
 	if strings.HasSuffix(path, "/pings") {
-		p.answers["GET "+p.hook+"/deliveries?per_page=30"] = p.after
+		p.responses["GET "+p.hook+"/deliveries?per_page=30"] = p.deliveriesAfterPing
 	}
-	return p.api.Do(ctx, method, path, in, out)
+	return p.fakeAPI.Do(ctx, method, path, in, out)
 }
 
 func TestMissed_RetriesThenGivesUp(t *testing.T) {
 	hook := "repos/acme/shop/hooks/6"
-	s, a := site(connect.GitHub, "", map[string]string{"POST " + hook + "/deliveries/3/attempts": "", "POST " + hook + "/deliveries/9/attempts": ""})
+	s, a := newFakeSite(connect.GitHub, "", map[string]string{"POST " + hook + "/deliveries/3/attempts": "", "POST " + hook + "/deliveries/9/attempts": ""})
 	begin := time.Date(2026, 12, 24, 8, 0, 0, 0, time.UTC)
 	var deliveries []string // newest first
 	send := func(id int, guid string, at time.Duration, status int) {
 		deliveries = slices.Insert(deliveries, 0, fmt.Sprintf(`{"id":%d,"guid":%q,"delivered_at":%q,"event":"push","status_code":%d}`, id, guid, begin.Add(at).Format(time.RFC3339), status))
-		a.answers["GET "+hook+"/deliveries"] = "[" + strings.Join(deliveries, ",") + "]"
+		a.responses["GET "+hook+"/deliveries"] = "[" + strings.Join(deliveries, ",") + "]"
 	}
 	again := func(m *Missed, at time.Duration) string {
-		a.asked = nil
+		a.requests = nil
 		sent, lost, err := m.Look(t.Context(), begin.Add(at))
 		if err != nil {
 			t.Fatal(err)
@@ -215,8 +215,8 @@ func TestMissed_RetriesThenGivesUp(t *testing.T) {
 	send(4, "mended", time.Minute, 503)
 	send(5, "mended", 2*time.Minute, 200)
 	m := s.NewMissed("acme/shop", Hook{ID: "6"})
-	if got := again(m, 3*time.Minute); got != "sent 1, lost 0" || !slices.Contains(a.asked, "POST "+hook+"/deliveries/3/attempts") {
-		t.Errorf("at first: %s; asked %q", got, a.asked)
+	if got := again(m, 3*time.Minute); got != "sent 1, lost 0" || !slices.Contains(a.requests, "POST "+hook+"/deliveries/3/attempts") {
+		t.Errorf("at first: %s; asked %q", got, a.requests)
 	}
 	send(9, "bad", 3*time.Minute, 0)
 	if got := again(m, 8*time.Minute); got != "sent 0, lost 0" {
@@ -224,8 +224,8 @@ func TestMissed_RetriesThenGivesUp(t *testing.T) {
 	}
 	restarted := s.NewMissed("acme/shop", Hook{ID: "6"})
 	for name, m := range map[string]*Missed{"it goes on": m, "after a restart": restarted} {
-		if got := again(m, 14*time.Minute); got != "sent 1, lost 0" || !slices.Contains(a.asked, "POST "+hook+"/deliveries/9/attempts") {
-			t.Errorf("%s: %s; asked %q", name, got, a.asked)
+		if got := again(m, 14*time.Minute); got != "sent 1, lost 0" || !slices.Contains(a.requests, "POST "+hook+"/deliveries/9/attempts") {
+			t.Errorf("%s: %s; asked %q", name, got, a.requests)
 		}
 	}
 	for i := range 3 {
@@ -241,10 +241,10 @@ func TestMissed_RetriesThenGivesUp(t *testing.T) {
 
 func TestMissed_GitLab(t *testing.T) {
 	hook := "projects/acme%2Fshop/hooks/6"
-	s, a := site(connect.GitLab, "", map[string]string{"POST " + hook + "/events/3/resend": `{"response_status":200}`,
+	s, a := newFakeSite(connect.GitLab, "", map[string]string{"POST " + hook + "/events/3/resend": `{"response_status":200}`,
 		"GET " + hook + "/events": `[{"id":3,"response_status":"internal error","request_headers":{"Idempotency-Key":"x"}},{"id":2,"response_status":"200","request_headers":{"Idempotency-Key":"y"}}]`})
 	m := s.NewMissed("acme/shop", Hook{ID: "6"})
 	if sent, lost, err := m.Look(t.Context(), time.Now()); sent != 1 || lost != 0 || err != nil {
-		t.Errorf("sent %d, lost %d, %v; asked %q", sent, lost, err, a.asked)
+		t.Errorf("sent %d, lost %d, %v; asked %q", sent, lost, err, a.requests)
 	}
 }

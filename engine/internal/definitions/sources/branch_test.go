@@ -54,7 +54,7 @@ func (r *repo) commit(name, text string) string {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(r.dir, name)), 0o700); err != nil {
 			r.Fatal(err)
 		}
-		write(r.T, r.dir, name, text)
+		writeFile(r.T, r.dir, name, text)
 	}
 	r.git("add", "--all")
 	r.git("commit", "--quiet", "-m", "a commit")
@@ -78,13 +78,13 @@ func TestBranch_AppliedWithCommitAndAuthor(t *testing.T) {
 	one := r.commit("defs/one.yaml", workflow("one", ""))
 	r.commit("defs/two.yaml", workflow("two", ""))
 	source := "git+file://" + r.dir + "#main:defs"
-	s := start(t, engine.Options{Workflows: []string{source}, WorkflowsPoll: time.Second})
+	s := startEngine(t, engine.Options{Workflows: []string{source}, WorkflowsPoll: time.Second})
 	s.waitForEvent(events.DefinitionApplied)
 	if d := s.definition("one"); d.Source != source || d.Commit != one || d.Author != "ana@acme.example" || d.File != "defs/one.yaml" {
 		t.Errorf("it came from %+v", d)
 	}
-	run := ask[events.RunView](s, events.VerbStart, events.StartRun{ID: "r1", Workflow: "one"})
-	for i, o := range []*events.Origin{run.Origin, ask[events.WhyView](s, events.VerbWhy, events.GetRun{Run: run.ID}).Run.Origin} {
+	run := adminRequest[events.RunView](s, events.VerbStart, events.StartRun{ID: "r1", Workflow: "one"})
+	for i, o := range []*events.Origin{run.Origin, adminRequest[events.WhyView](s, events.VerbWhy, events.GetRun{Run: run.ID}).Run.Origin} {
 		if o == nil || o.Commit != one || o.Author != "ana@acme.example" || o.Source != source || o.File != "defs/one.yaml" {
 			t.Errorf("%d: its run says %+v", i, o)
 		}
@@ -106,7 +106,7 @@ func TestBranch_AppliedWithCommitAndAuthor(t *testing.T) {
 	if h := s.waitForEvent(events.DefinitionRecovered); h.Commit != good || h.By != source {
 		t.Errorf("a good commit is told as %+v", h)
 	}
-	s.want("what changed", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
+	s.assertEqual("what changed", eventDefinitions(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
 	if d := s.definition("one"); d.Commit != good {
 		t.Errorf("after a good commit: %+v", d)
 	}
@@ -116,18 +116,18 @@ func TestBranch_AppliedWithCommitAndAuthor(t *testing.T) {
 
 	last := r.commit("defs/two.yaml", "")
 	h = s.waitForEvent(events.DefinitionRemoved)
-	if shown(h) != "Workflow/two" || h.Commit != last {
+	if eventDefinitions(h) != "Workflow/two" || h.Commit != last {
 		t.Errorf("a file that is gone is told as %+v", h)
 	}
 	r.git("reset", "-q", "--hard", good)
-	s.want("after a force push", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
+	s.assertEqual("after a force push", eventDefinitions(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
 
 	r.git("checkout", "-q", "-b", "other")
 	r.git("branch", "-D", "main")
 	if h := s.waitForEvent(events.DefinitionUnreachable); !strings.Contains(h.Reason, "has no branch main") || h.Commit != good {
 		t.Errorf("a branch that is gone is told as %+v", h)
 	}
-	s.want("without the branch", s.names(), "one two")
+	s.assertEqual("without the branch", s.definitionNames(), "one two")
 	if src := s.sources()[0]; src.Error == "" || src.Commit != good {
 		t.Errorf("the source is %+v", src)
 	}
@@ -142,14 +142,14 @@ func TestBranch_UnreachableKeepsActiveDefinitions(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
-	s := start(t, engine.Options{Workflows: []string{"git+file://" + r.dir}, WorkflowsPoll: time.Second})
+	s := startEngine(t, engine.Options{Workflows: []string{"git+file://" + r.dir}, WorkflowsPoll: time.Second})
 	s.stop()
 	away := r.dir + ".away"
 	if err := os.Rename(r.dir, away); err != nil {
 		t.Fatal(err)
 	}
 	s.restart()
-	s.want("in force", s.names(), "one")
+	s.assertEqual("in force", s.definitionNames(), "one")
 	s.waitForEvent(events.DefinitionUnreachable)
 	if err := os.Rename(away, r.dir); err != nil {
 		t.Fatal(err)
@@ -160,7 +160,7 @@ func TestBranch_UnreachableKeepsActiveDefinitions(t *testing.T) {
 func TestBranch_RepositoryAppearsAfterStart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "later")
-	s := start(t, engine.Options{Workflows: []string{"git+file://" + dir + "#main"}, WorkflowsPoll: time.Second})
+	s := startEngine(t, engine.Options{Workflows: []string{"git+file://" + dir + "#main"}, WorkflowsPoll: time.Second})
 	s.waitForEvent(events.DefinitionUnreachable)
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
@@ -168,7 +168,7 @@ func TestBranch_RepositoryAppearsAfterStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.waitForEvent(events.DefinitionRecovered)
-	s.want("in force", s.names(), "one")
+	s.assertEqual("in force", s.definitionNames(), "one")
 }
 
 func TestBranch_WebhookTriggersImmediateCheck(t *testing.T) {
@@ -176,7 +176,7 @@ func TestBranch_WebhookTriggersImmediateCheck(t *testing.T) {
 	r := newRepo(t)
 	r.commit("one.yaml", workflow("one", ""))
 	const secret = "0123456789abcdef"
-	s := start(t, engine.Options{Workflows: []string{"git+file://" + r.dir}, WorkflowsPoll: time.Hour, WebhookSecret: secret, HTTP: "127.0.0.1:0"})
+	s := startEngine(t, engine.Options{Workflows: []string{"git+file://" + r.dir}, WorkflowsPoll: time.Hour, WebhookSecret: secret, HTTP: "127.0.0.1:0"})
 	s.waitForEvent(events.DefinitionApplied)
 	r.commit("two.yaml", workflow("two", ""))
 	push := func(secret string) int {
@@ -198,29 +198,29 @@ func TestBranch_WebhookTriggersImmediateCheck(t *testing.T) {
 	if status := push("another secret !"); status != http.StatusUnauthorized {
 		t.Errorf("a bad signature: %d", status)
 	}
-	s.want("after a bad signature", s.names(), "one")
+	s.assertEqual("after a bad signature", s.definitionNames(), "one")
 	if status := push(secret); status != http.StatusAccepted {
 		t.Errorf("a good signature: %d", status)
 	}
-	s.want("after a good one", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
+	s.assertEqual("after a good one", eventDefinitions(s.waitForEvent(events.DefinitionApplied)), "Workflow/two")
 }
 
 func TestFirstSourceWinsUntilItRemovesDocument(t *testing.T) {
 	t.Parallel()
 	r, dir := newRepo(t), t.TempDir()
-	write(t, dir, "one.yaml", workflow("one", "of the folder"))
-	write(t, dir, "other.yaml", workflow("other", ""))
+	writeFile(t, dir, "one.yaml", workflow("one", "of the folder"))
+	writeFile(t, dir, "other.yaml", workflow("other", ""))
 	r.commit("one.yaml", workflow("one", "of the repository"))
 	r.commit("two.yaml", workflow("two", ""))
-	s := start(t, engine.Options{Workflows: []string{dir, "git+file://" + r.dir}, WorkflowsPoll: time.Second})
+	s := startEngine(t, engine.Options{Workflows: []string{dir, "git+file://" + r.dir}, WorkflowsPoll: time.Second})
 	if h := s.waitForEvent(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, "\n"), "Workflow one is already defined at "+filepath.ToSlash(dir)+"/one.yaml:1:1 of folder:"+dir) {
 		t.Errorf("the second is told %v", h.Reasons)
 	}
-	s.want("the first has it", s.definition("one").Source, "folder:"+dir)
-	s.want("all", s.names(), "one other two")
+	s.assertEqual("the first has it", s.definition("one").Source, "folder:"+dir)
+	s.assertEqual("all", s.definitionNames(), "one other two")
 	if err := os.Remove(filepath.Join(dir, "one.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	s.waitForEvent(events.DefinitionRecovered)
-	s.want("then the second has it", s.definition("one").Source, "git+file://"+r.dir)
+	s.assertEqual("then the second has it", s.definition("one").Source, "git+file://"+r.dir)
 }

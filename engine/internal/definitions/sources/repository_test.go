@@ -19,9 +19,9 @@ import (
 // repo is a repository with a work tree on branch main.
 type repo struct {
 	*testing.T
-	dir    string
-	author string
-	clock  int
+	dir         string
+	author      string
+	commitCount int
 }
 
 func newRepo(t *testing.T, initArgs ...string) *repo {
@@ -38,7 +38,7 @@ func (r *repo) git(args ...string) string {
 	r.Helper()
 	cmd := exec.Command("git", args...)
 	cmd.Dir = r.dir
-	date := fmt.Sprintf("2026-11-23T12:00:%02dZ", r.clock%60)
+	date := fmt.Sprintf("2026-11-23T12:00:%02dZ", r.commitCount%60)
 	cmd.Env = append(os.Environ(), "GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_NOSYSTEM=1", "GIT_AUTHOR_DATE="+date, "GIT_COMMITTER_DATE="+date,
 		"GIT_COMMITTER_NAME=Merge Bot", "GIT_COMMITTER_EMAIL=bot@acme.example", "GIT_AUTHOR_NAME=Merge Bot", "GIT_AUTHOR_EMAIL=bot@acme.example")
 	out, err := cmd.CombinedOutput()
@@ -51,7 +51,7 @@ func (r *repo) git(args ...string) string {
 // commit writes files (path to content, "-" removes) and commits them.
 func (r *repo) commit(files map[string]string) string {
 	r.Helper()
-	r.clock++
+	r.commitCount++
 	for name, content := range files {
 		at := filepath.Join(r.dir, name)
 		if content == "-" {
@@ -72,7 +72,7 @@ func (r *repo) commit(files map[string]string) string {
 	return r.git("rev-parse", "HEAD")
 }
 
-func open(t *testing.T, address string) *Repository {
+func openTestRepository(t *testing.T, address string) *Repository {
 	t.Helper()
 	a, err := ParseAddress(address)
 	if err != nil {
@@ -81,7 +81,7 @@ func open(t *testing.T, address string) *Repository {
 	return openRepository(a, filepath.Join(t.TempDir(), "cache"), 0)
 }
 
-func look(t *testing.T, r *Repository) *snapshot {
+func mustCheck(t *testing.T, r *Repository) *snapshot {
 	t.Helper()
 	snap, err := r.check(t.Context(), false)
 	if err != nil {
@@ -91,7 +91,7 @@ func look(t *testing.T, r *Repository) *snapshot {
 }
 
 // formatSnapshot formats a snapshot with one line per file.
-func shown(s *snapshot) string {
+func formatSnapshot(s *snapshot) string {
 	var lines []string
 	for _, f := range s.Files {
 		lines = append(lines, fmt.Sprintf("%s %q %s %s", f.Name, f.Content, f.Commit, f.Author))
@@ -112,13 +112,13 @@ func TestRepository_FileHasLastModifyingCommit(t *testing.T) {
 	head := r.commit(map[string]string{"README": "x"})
 	for _, allow := range []string{"false", "true"} { // with and without partial clone support
 		r.git("config", "uploadpack.allowFilter", allow)
-		repository := open(t, "git+file://"+r.dir+"#main:defs")
-		snap := look(t, repository)
+		repository := openTestRepository(t, "git+file://"+r.dir+"#main:defs")
+		snap := mustCheck(t, repository)
 		want := "defs/a.yaml \"2\" " + two + " li@acme.example\n" + "defs/b.yml \"1\" " + one + " ana@acme.example\n" + "defs/sub/c.yaml \"2\" " + three + " li@acme.example"
-		if snap.Commit != head || snap.Author != "li@acme.example" || shown(snap) != want {
-			t.Errorf("allowFilter=%s: at %s by %s:\n%s\nwant at %s:\n%s", allow, snap.Commit, snap.Author, shown(snap), head, want)
+		if snap.Commit != head || snap.Author != "li@acme.example" || formatSnapshot(snap) != want {
+			t.Errorf("allowFilter=%s: at %s by %s:\n%s\nwant at %s:\n%s", allow, snap.Commit, snap.Author, formatSnapshot(snap), head, want)
 		}
-		if again := look(t, repository); again != nil {
+		if again := mustCheck(t, repository); again != nil {
 			t.Errorf("the same commit again: %+v", again)
 		}
 	}
@@ -130,7 +130,7 @@ func TestRepository_SingleFileWholeTreeAndDefaultBranch(t *testing.T) {
 	r.commit(map[string]string{"defs/a.yaml": "1", "b.yaml": "2"})
 	for address, want := range map[string]string{"": "b.yaml defs/a.yaml", "#main:defs/a.yaml": "defs/a.yaml", "#:defs/": "defs/a.yaml", "#refs/heads/main": "b.yaml defs/a.yaml"} {
 		var names []string
-		for _, f := range look(t, open(t, "git+file://"+r.dir+address)).Files {
+		for _, f := range mustCheck(t, openTestRepository(t, "git+file://"+r.dir+address)).Files {
 			names = append(names, f.Name)
 		}
 		if got := strings.Join(names, " "); got != want {
@@ -144,13 +144,13 @@ func TestRepository_FollowsForcePushAndReportsDeletion(t *testing.T) {
 	r := newRepo(t)
 	first := r.commit(map[string]string{"defs/a.yaml": "1"})
 	r.commit(map[string]string{"defs/a.yaml": "2"})
-	repository := open(t, "git+file://"+r.dir+"#main:defs")
-	look(t, repository)
+	repository := openTestRepository(t, "git+file://"+r.dir+"#main:defs")
+	mustCheck(t, repository)
 	r.git("reset", "-q", "--hard", first)
 	r.author = "Li <li@acme.example>"
 	other := r.commit(map[string]string{"defs/a.yaml": "3"})
-	snap := look(t, repository)
-	if want := `defs/a.yaml "3" ` + other + " li@acme.example"; snap == nil || shown(snap) != want {
+	snap := mustCheck(t, repository)
+	if want := `defs/a.yaml "3" ` + other + " li@acme.example"; snap == nil || formatSnapshot(snap) != want {
 		t.Errorf("after a force push: %+v, want %s", snap, want)
 	}
 	r.commit(map[string]string{"defs/a.yaml": "-"})
@@ -184,7 +184,7 @@ func TestRepository_ReportsSymlinksAndLargeFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.commit(map[string]string{"a.yaml": "1", "large.yaml": strings.Repeat("x", parse.MaxFile+1)})
-	snap := look(t, open(t, "git+file://"+r.dir))
+	snap := mustCheck(t, openTestRepository(t, "git+file://"+r.dir))
 	var told []string
 	for _, p := range snap.Problems {
 		told = append(told, p.Error())
@@ -193,7 +193,7 @@ func TestRepository_ReportsSymlinksAndLargeFiles(t *testing.T) {
 		t.Errorf("%d files, told:\n%s", len(snap.Files), got)
 	}
 	for _, path := range []string{"folder", "link.yaml"} {
-		if _, err := open(t, "git+file://"+r.dir+"#main:"+path).check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "is a symbolic link") {
+		if _, err := openTestRepository(t, "git+file://"+r.dir+"#main:"+path).check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "is a symbolic link") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
@@ -219,7 +219,7 @@ func TestRepository_HistoryDeeperThanFetch(t *testing.T) {
 	}
 	head := r.git("rev-parse", "main")
 	want := `defs/a.yaml "1" ` + one + " ana@acme.example\n" + `defs/b.yaml "0399" ` + head + " li@acme.example"
-	if got := shown(look(t, open(t, "git+file://"+r.dir+"#main:defs"))); got != want {
+	if got := formatSnapshot(mustCheck(t, openTestRepository(t, "git+file://"+r.dir+"#main:defs"))); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	// without partial clone support, the history is not deepened
@@ -228,8 +228,8 @@ func TestRepository_HistoryDeeperThanFetch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := look(t, openRepository(a, t.TempDir(), 0)); len(got.Files) != 2 {
-		t.Errorf("%s", shown(got))
+	if got := mustCheck(t, openRepository(a, t.TempDir(), 0)); len(got.Files) != 2 {
+		t.Errorf("%s", formatSnapshot(got))
 	}
 }
 
@@ -253,8 +253,8 @@ func TestRepository_SmartAndDumbHTTP(t *testing.T) {
 		srv := httptest.NewServer(handler)
 		defer srv.Close()
 		address := "git+http://git:hunter2@" + strings.TrimPrefix(srv.URL, "http://") + "/.git#main:defs"
-		repository := open(t, address)
-		if got, want := shown(look(t, repository)), `defs/a.yaml "1" `+one+" ana@acme.example"; got != want {
+		repository := openTestRepository(t, address)
+		if got, want := formatSnapshot(mustCheck(t, repository)), `defs/a.yaml "1" `+one+" ana@acme.example"; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 		srv.Close()
@@ -267,7 +267,7 @@ func TestRepository_SmartAndDumbHTTP(t *testing.T) {
 func TestRepository_SHA256(t *testing.T) {
 	r := newRepo(t, "--object-format=sha256")
 	one := r.commit(map[string]string{"a.yaml": "1"})
-	if got, want := shown(look(t, open(t, "git+file://"+r.dir))), `a.yaml "1" `+one+" ana@acme.example"; got != want {
+	if got, want := formatSnapshot(mustCheck(t, openTestRepository(t, "git+file://"+r.dir))), `a.yaml "1" `+one+" ana@acme.example"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -281,7 +281,7 @@ func TestRepository_RecreatesCorruptClone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	look(t, openRepository(a, cache, 0))
+	mustCheck(t, openRepository(a, cache, 0))
 	packs, err := filepath.Glob(filepath.Join(cache, "*", "objects", "*", "*"))
 	if err != nil || len(packs) == 0 {
 		t.Fatal(packs, err)
@@ -297,7 +297,7 @@ func TestRepository_RecreatesCorruptClone(t *testing.T) {
 	repository := openRepository(a, cache, 0)
 	for range 3 {
 		if snap, err := repository.check(t.Context(), false); err == nil {
-			if shown(snap) == "" {
+			if formatSnapshot(snap) == "" {
 				t.Error("nothing was read")
 			}
 			return
@@ -349,7 +349,7 @@ func TestRepository_CheckStopsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { cancel(); <-r.Context().Done() }))
 	defer srv.Close()
-	if _, err := open(t, "git+"+srv.URL+"/x").check(ctx, false); err == nil {
+	if _, err := openTestRepository(t, "git+"+srv.URL+"/x").check(ctx, false); err == nil {
 		t.Error("it found something")
 	}
 }
@@ -360,7 +360,7 @@ func TestRepository_TooLargeIsRejectedAndNotRefetched(t *testing.T) {
 	noise := make([]byte, 3<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise) // does not compress
 	r.commit(map[string]string{"a.yaml": "1", "large": string(noise)})
-	repository := open(t, "git+file://"+r.dir)
+	repository := openTestRepository(t, "git+file://"+r.dir)
 	repository.maxSize = 2 << 20
 	for range 2 {
 		if _, err := repository.check(t.Context(), false); err == nil || !strings.Contains(err.Error(), "exceeds 2 MiB") {
@@ -373,7 +373,7 @@ func TestRepository_TooLargeIsRejectedAndNotRefetched(t *testing.T) {
 	r.git("branch", "-D", "main")
 	r.git("checkout", "-q", "-b", "main")
 	r.commit(map[string]string{"a.yaml": "3"})
-	if snap := look(t, repository); len(snap.Files) != 1 {
-		t.Errorf("%s", shown(snap))
+	if snap := mustCheck(t, repository); len(snap.Files) != 1 {
+		t.Errorf("%s", formatSnapshot(snap))
 	}
 }

@@ -21,17 +21,17 @@ import (
 // testEngine is a real engine that tests query as an administrator.
 type testEngine struct {
 	*testing.T
-	o     engine.Options
-	admin *nats.Conn
-	seen  map[string]uint64 // cursor of the last awaited event, by type
-	info  events.ServerInfo
-	stop  func()
+	o       engine.Options
+	admin   *nats.Conn
+	cursors map[string]uint64 // cursor of the last awaited event, by type
+	info    events.ServerInfo
+	stop    func()
 }
 
 // waitTimeout is generous enough for a busy machine.
 const waitTimeout = time.Minute
 
-func start(t *testing.T, o engine.Options) *testEngine {
+func startEngine(t *testing.T, o engine.Options) *testEngine {
 	t.Helper()
 	if o.Dir == "" {
 		o.Dir = t.TempDir()
@@ -40,7 +40,7 @@ func start(t *testing.T, o engine.Options) *testEngine {
 		o.HTTP = "none"
 	}
 	o.Listen, o.Sync, o.Owned = "127.0.0.1:0", "lazy", true
-	s := &testEngine{T: t, o: o, seen: map[string]uint64{}}
+	s := &testEngine{T: t, o: o, cursors: map[string]uint64{}}
 	t.Cleanup(func() { s.stop() })
 	s.run()
 	return s
@@ -93,7 +93,7 @@ func (s *testEngine) restart() {
 	s.run()
 }
 
-func ask[T any](s *testEngine, verb string, request any) (out T) {
+func adminRequest[T any](s *testEngine, verb string, request any) (out T) {
 	s.Helper()
 	p, err := json.Marshal(request)
 	if err != nil {
@@ -117,8 +117,8 @@ func ask[T any](s *testEngine, verb string, request any) (out T) {
 func (s *testEngine) waitForEvent(typ string) *events.Happening {
 	s.Helper()
 	for end := time.Now().Add(waitTimeout); time.Now().Before(end); {
-		page := ask[events.EventPage](s, events.VerbEvents, events.ReadEvents{After: s.seen[typ], Types: []string{typ}, Limit: 1, Wait: 5000})
-		s.seen[typ] = page.Next
+		page := adminRequest[events.EventPage](s, events.VerbEvents, events.ReadEvents{After: s.cursors[typ], Types: []string{typ}, Limit: 1, Wait: 5000})
+		s.cursors[typ] = page.Next
 		if len(page.Events) == 0 {
 			continue
 		}
@@ -137,7 +137,7 @@ func (s *testEngine) countEvents(typ string) int {
 	s.Helper()
 	n, after := 0, uint64(0)
 	for {
-		page := ask[events.EventPage](s, events.VerbEvents, events.ReadEvents{After: after, Types: []string{typ}, Limit: 500})
+		page := adminRequest[events.EventPage](s, events.VerbEvents, events.ReadEvents{After: after, Types: []string{typ}, Limit: 500})
 		n += len(page.Events)
 		if page.Next == after {
 			return n
@@ -148,10 +148,10 @@ func (s *testEngine) countEvents(typ string) int {
 
 func (s *testEngine) definitions() []events.Definition {
 	s.Helper()
-	return ask[events.Definitions](s, events.VerbDefinitions, nil).Definitions
+	return adminRequest[events.Definitions](s, events.VerbDefinitions, nil).Definitions
 }
 
-func (s *testEngine) names() string {
+func (s *testEngine) definitionNames() string {
 	s.Helper()
 	var names []string
 	for _, d := range s.definitions() {
@@ -161,7 +161,7 @@ func (s *testEngine) names() string {
 	return strings.Join(names, " ")
 }
 
-func (s *testEngine) want(what, got, want string) {
+func (s *testEngine) assertEqual(what, got, want string) {
 	s.Helper()
 	if got != want {
 		s.Errorf("%s: got %q, want %q", what, got, want)
@@ -173,7 +173,7 @@ func workflow(name, text string) string {
 	return fmt.Sprintf("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: %s, description: %q}\nspec:\n  initial: z\n  states:\n    z: {final: succeeded}\n", name, text)
 }
 
-func write(t *testing.T, dir, name, text string) {
+func writeFile(t *testing.T, dir, name, text string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -183,38 +183,38 @@ func write(t *testing.T, dir, name, text string) {
 func TestFolder_OwnsItsDefinitions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	write(t, dir, "one.yaml", workflow("one", ""))
-	write(t, dir, "two.yaml", workflow("two", ""))
-	s := start(t, engine.Options{Workflows: []string{dir}})
-	s.want("at the start", s.names(), "one two")
+	writeFile(t, dir, "one.yaml", workflow("one", ""))
+	writeFile(t, dir, "two.yaml", workflow("two", ""))
+	s := startEngine(t, engine.Options{Workflows: []string{dir}})
+	s.assertEqual("at the start", s.definitionNames(), "one two")
 	if d := s.definitions()[0]; d.Source != "folder:"+dir || d.File != filepath.ToSlash(dir)+"/one.yaml" {
 		t.Errorf("it came from %+v", d)
 	}
 	s.waitForEvent(events.DefinitionApplied)
-	ask[events.Applied](s, events.VerbApply, events.Apply{ID: "1", Source: "by hand", Files: []events.SourceFile{{Name: "x.yaml", Content: workflow("three", "")}}})
+	adminRequest[events.Applied](s, events.VerbApply, events.Apply{ID: "1", Source: "by hand", Files: []events.SourceFile{{Name: "x.yaml", Content: workflow("three", "")}}})
 	s.waitForEvent(events.DefinitionApplied)
 
-	write(t, dir, "one.yaml", workflow("one", "changed"))
-	s.want("what was changed", shown(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
+	writeFile(t, dir, "one.yaml", workflow("one", "changed"))
+	s.assertEqual("what was changed", eventDefinitions(s.waitForEvent(events.DefinitionApplied)), "Workflow/one")
 	if err := os.Remove(filepath.Join(dir, "two.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	s.want("what was removed", shown(s.waitForEvent(events.DefinitionRemoved)), "Workflow/two")
-	s.want("afterwards", s.names(), "one three")
+	s.assertEqual("what was removed", eventDefinitions(s.waitForEvent(events.DefinitionRemoved)), "Workflow/two")
+	s.assertEqual("afterwards", s.definitionNames(), "one three")
 
 	// Files deleted while the engine is down are detected at the next start.
 	s.stop()
-	write(t, dir, "four.yaml", workflow("four", ""))
+	writeFile(t, dir, "four.yaml", workflow("four", ""))
 	if err := os.Remove(filepath.Join(dir, "one.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	s.restart()
-	s.want("what was removed meanwhile", shown(s.waitForEvent(events.DefinitionRemoved)), "Workflow/one")
-	s.want("after a restart", s.names(), "four three")
+	s.assertEqual("what was removed meanwhile", eventDefinitions(s.waitForEvent(events.DefinitionRemoved)), "Workflow/one")
+	s.assertEqual("after a restart", s.definitionNames(), "four three")
 }
 
 // eventDefinitions lists the definitions in an event, without their digests.
-func shown(h *events.Happening) string {
+func eventDefinitions(h *events.Happening) string {
 	var names []string
 	for _, d := range h.Definitions {
 		name, _, _ := strings.Cut(d, " ")
@@ -227,19 +227,19 @@ func TestFolder_ReportsErrorAndRecoveryOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	good := workflow("one", "")
-	write(t, dir, "one.yaml", good)
-	write(t, dir, "two.yaml", workflow("two", ""))
-	s := start(t, engine.Options{Workflows: []string{dir}})
-	write(t, dir, "one.yaml", good[:len(good)-30])
+	writeFile(t, dir, "one.yaml", good)
+	writeFile(t, dir, "two.yaml", workflow("two", ""))
+	s := startEngine(t, engine.Options{Workflows: []string{dir}})
+	writeFile(t, dir, "one.yaml", good[:len(good)-30])
 	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+dir || len(h.Reasons) == 0 {
 		t.Errorf("told %+v", h)
 	}
-	s.want("while one is half written", s.names(), "one two")
+	s.assertEqual("while one is half written", s.definitionNames(), "one two")
 	s.restart()
 	if src := s.sources()[0]; src.Problems == 0 || src.Error != "" {
 		t.Errorf("the source is %+v", src)
 	}
-	write(t, dir, "one.yaml", good)
+	writeFile(t, dir, "one.yaml", good)
 	s.waitForEvent(events.DefinitionRecovered)
 	if n := s.countEvents(events.DefinitionRefused); n != 1 {
 		t.Errorf("it was told %d times", n)
@@ -255,10 +255,10 @@ func TestFolder_ReportsErrorAndRecoveryOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.waitForEvent(events.DefinitionRecovered)
-	s.want("in the end", s.names(), "one two")
+	s.assertEqual("in the end", s.definitionNames(), "one two")
 }
 
 func (s *testEngine) sources() []events.DefinitionSource {
 	s.Helper()
-	return ask[events.ServerInfo](s, events.VerbServer, nil).Sources
+	return adminRequest[events.ServerInfo](s, events.VerbServer, nil).Sources
 }

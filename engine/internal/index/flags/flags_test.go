@@ -51,45 +51,45 @@ spec:
 
 // installation holds definitions and flag states.
 type installation struct {
-	cat     *workflows.Catalog
-	places  map[string]env.Flag
-	changed uint64
+	cat         *workflows.Catalog
+	flagStates  map[string]env.Flag
+	changeCount uint64
 }
 
-func install(t testing.TB, text string) *installation {
+func newInstallation(t testing.TB, text string) *installation {
 	set, problems := parse.Files([]parse.File{{Name: "flags.yaml", Content: []byte(text)}})
 	for _, p := range problems {
 		if !p.Warning {
 			t.Fatal(p.Error())
 		}
 	}
-	return &installation{cat: set.Catalog(), places: map[string]env.Flag{}}
+	return &installation{cat: set.Catalog(), flagStates: map[string]env.Flag{}}
 }
 
 func (i *installation) flags() *flags.Flags {
-	return flags.New(flags.Source{Definitions: func() *workflows.Catalog { return i.cat }, Changed: func() uint64 { return i.changed },
+	return flags.New(flags.Source{Definitions: func() *workflows.Catalog { return i.cat }, Changed: func() uint64 { return i.changeCount },
 		Place: func(name string) *env.Environment {
-			if at, ok := i.places[name]; ok {
+			if at, ok := i.flagStates[name]; ok {
 				return &env.Environment{Name: name, Flag: &at}
 			}
 			return nil
 		}})
 }
 
-func (i *installation) set(place string, at env.Flag) {
-	i.places[place] = at
-	i.changed++
+func (i *installation) setFlag(place string, at env.Flag) {
+	i.flagStates[place] = at
+	i.changeCount++
 }
 
-func user(key string, about ...any) flags.User {
+func newUser(key string, attributes ...any) flags.User {
 	u := flags.User{Key: key, Context: map[string]any{}, Now: time.Now()}
-	for i := 0; i < len(about); i += 2 {
-		u.Context[about[i].(string)] = about[i+1]
+	for i := 0; i < len(attributes); i += 2 {
+		u.Context[attributes[i].(string)] = attributes[i+1]
 	}
 	return u
 }
 
-func got(a flags.Answer) string {
+func formatAnswer(a flags.Answer) string {
 	if a.Error != "" {
 		return a.Error
 	}
@@ -97,7 +97,7 @@ func got(a flags.Answer) string {
 }
 
 func TestEvaluate(t *testing.T) {
-	in := install(t, definitions)
+	in := newInstallation(t, definitions)
 	all := in.flags()
 	for _, c := range []struct {
 		place     string
@@ -106,23 +106,23 @@ func TestEvaluate(t *testing.T) {
 		user      flags.User
 		in, wants string
 	}{
-		{"", env.Flag{}, "new-checkout", user(""), "staging", "on true SPLIT"}, // from the definition
-		{"", env.Flag{}, "new-checkout", user(""), "live", flags.KeyMissing},
-		{"", env.Flag{}, "new-checkout", user("", "plan", "beta"), "live", "on true TARGETING_MATCH"},
-		{"", env.Flag{}, "new-checkout", user("", "age", int64(93)), "live", "on true TARGETING_MATCH"},
-		{"new-checkout@production", env.Flag{Run: "r", Share: 0}, "new-checkout", user("ana"), "live", "off false SPLIT"}, // a run overrides the definition
-		{"new-checkout@production", env.Flag{Run: "r", Share: 100}, "new-checkout", user(""), "production", "on true SPLIT"},
-		{"new-checkout@production", env.Flag{Run: "r", Share: 100, Off: &env.Off{By: "ana"}}, "new-checkout", user("", "plan", "beta"), "live", "off false STATIC"},
-		{"new-checkout@production", env.Flag{Off: &env.Off{By: "ana"}}, "new-checkout", user(""), "live", "off false STATIC"},
-		{"", env.Flag{}, "theme", user("ana"), "live", "old \"plain\" STATIC"},
-		{"theme@production", env.Flag{Run: "r", Share: 100}, "theme", user(""), "live", `new "blue" STATIC`},
-		{"", env.Flag{}, "rate", user(""), "live", "full 1.0 STATIC"}, // written with a fraction, like the other variant
-		{"", env.Flag{}, "nothing", user(""), "live", flags.NotFound},
+		{"", env.Flag{}, "new-checkout", newUser(""), "staging", "on true SPLIT"}, // from the definition
+		{"", env.Flag{}, "new-checkout", newUser(""), "live", flags.KeyMissing},
+		{"", env.Flag{}, "new-checkout", newUser("", "plan", "beta"), "live", "on true TARGETING_MATCH"},
+		{"", env.Flag{}, "new-checkout", newUser("", "age", int64(93)), "live", "on true TARGETING_MATCH"},
+		{"new-checkout@production", env.Flag{Run: "r", Share: 0}, "new-checkout", newUser("ana"), "live", "off false SPLIT"}, // a run overrides the definition
+		{"new-checkout@production", env.Flag{Run: "r", Share: 100}, "new-checkout", newUser(""), "production", "on true SPLIT"},
+		{"new-checkout@production", env.Flag{Run: "r", Share: 100, Off: &env.Off{By: "ana"}}, "new-checkout", newUser("", "plan", "beta"), "live", "off false STATIC"},
+		{"new-checkout@production", env.Flag{Off: &env.Off{By: "ana"}}, "new-checkout", newUser(""), "live", "off false STATIC"},
+		{"", env.Flag{}, "theme", newUser("ana"), "live", "old \"plain\" STATIC"},
+		{"theme@production", env.Flag{Run: "r", Share: 100}, "theme", newUser(""), "live", `new "blue" STATIC`},
+		{"", env.Flag{}, "rate", newUser(""), "live", "full 1.0 STATIC"}, // written with a fraction, like the other variant
+		{"", env.Flag{}, "nothing", newUser(""), "live", flags.NotFound},
 	} {
 		if c.place != "" {
-			in.set(c.place, c.at)
+			in.setFlag(c.place, c.at)
 		}
-		if got := got(all.In(c.in).Evaluate(t.Context(), c.flag, c.user)); got != c.wants {
+		if got := formatAnswer(all.In(c.in).Evaluate(t.Context(), c.flag, c.user)); got != c.wants {
 			t.Errorf("%s in %s with %+v: %s, want %s", c.flag, c.in, c.at, got, c.wants)
 		}
 	}
@@ -144,24 +144,24 @@ func TestBucket_IsStable(t *testing.T) {
 }
 
 func TestEvaluate_GrowingRolloutKeepsUsers(t *testing.T) {
-	in := install(t, definitions)
+	in := newInstallation(t, definitions)
 	all := in.flags()
 	const users = 5000
 	has, both := map[string]bool{}, 0
 	for _, share := range []int{1, 5, 25, 50, 99, 100} {
-		in.set("theme@production", env.Flag{Run: "r", Share: share})
-		in.set("rate@production", env.Flag{Run: "r", Share: share})
+		in.setFlag("theme@production", env.Flag{Run: "r", Share: share})
+		in.setFlag("rate@production", env.Flag{Run: "r", Share: share})
 		set, n := all.In("production"), 0
 		for i := range users {
 			id := "user-" + strconv.Itoa(i)
-			theme := set.Evaluate(t.Context(), "theme", user(id)).Variant.Name == "new"
+			theme := set.Evaluate(t.Context(), "theme", newUser(id)).Variant.Name == "new"
 			if has[id] && !theme {
 				t.Fatalf("%s has lost the flag at %d %%", id, share)
 			}
 			if has[id] = theme; theme {
 				n++
 			}
-			if share == 50 && theme && set.Evaluate(t.Context(), "rate", user(id)).Variant.Name == "half" {
+			if share == 50 && theme && set.Evaluate(t.Context(), "rate", newUser(id)).Variant.Name == "half" {
 				both++
 			}
 		}
@@ -175,13 +175,13 @@ func TestEvaluate_GrowingRolloutKeepsUsers(t *testing.T) {
 }
 
 func BenchmarkEvaluate(b *testing.B) {
-	in := install(b, definitions)
-	in.set("theme@production", env.Flag{Run: "r", Share: 50})
-	in.set("new-checkout@production", env.Flag{Run: "r", Share: 50})
+	in := newInstallation(b, definitions)
+	in.setFlag("theme@production", env.Flag{Run: "r", Share: 50})
+	in.setFlag("new-checkout@production", env.Flag{Run: "r", Share: 50})
 	all := in.flags()
 	for _, flag := range []string{"theme", "new-checkout"} { // the latter has rules
 		b.Run(flag, func(b *testing.B) {
-			u := user("ana", "plan", "free", "age", int64(40))
+			u := newUser("ana", "plan", "free", "age", int64(40))
 			for b.Loop() {
 				all.In("production").Evaluate(context.Background(), flag, u)
 			}

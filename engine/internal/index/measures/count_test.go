@@ -13,18 +13,18 @@ import (
 )
 
 // baseTime is a Monday.
-var start = time.Date(2026, 11, 2, 0, 0, 0, 0, time.UTC)
+var baseTime = time.Date(2026, 11, 2, 0, 0, 0, 0, time.UTC)
 
-func ms(after time.Duration) int64 { return start.Add(after).UnixMilli() }
+func millisAt(after time.Duration) int64 { return baseTime.Add(after).UnixMilli() }
 
 const hour = time.Hour
 
 // deployRun returns a run that builds an artifact and has it live in production an
 // hour after starting. The commit is 30 minutes older than the run.
 func deployRun(artifact string, at time.Duration, change ...func(*Run)) Run {
-	r := Run{ID: fmt.Sprintf("%s@%v", artifact, at), Workflow: "release", Started: ms(at - hour),
-		Builds:      []Build{{Repository: "shop.git", Commit: "of " + artifact, Artifact: artifact, At: ms(at - 90*time.Minute)}},
-		Deployments: []Deployment{{Environment: "production", Artifact: artifact, Began: ms(at - time.Minute), Served: ms(at), Live: ms(at)}}}
+	r := Run{ID: fmt.Sprintf("%s@%v", artifact, at), Workflow: "release", Started: millisAt(at - hour),
+		Builds:      []Build{{Repository: "shop.git", Commit: "of " + artifact, Artifact: artifact, At: millisAt(at - 90*time.Minute)}},
+		Deployments: []Deployment{{Environment: "production", Artifact: artifact, Began: millisAt(at - time.Minute), Served: millisAt(at), Live: millisAt(at)}}}
 	for _, c := range change {
 		c(&r)
 	}
@@ -36,8 +36,8 @@ func redeployRun(artifact string, at time.Duration, change ...func(*Run)) Run {
 	return deployRun(artifact, at, append([]func(*Run){func(r *Run) { r.Builds = nil }}, change...)...)
 }
 
-func hotfix(r *Run) { r.Hotfix = true }
-func glass(r *Run)  { r.Deployments[0].Glass = true }
+func asHotfix(r *Run)       { r.Hotfix = true }
+func withBreakGlass(r *Run) { r.Deployments[0].Glass = true }
 
 // rolledBack makes the deployment a canary that its run rolled back after a delay.
 func rolledBack(after time.Duration) func(*Run) {
@@ -48,31 +48,31 @@ func rolledBack(after time.Duration) func(*Run) {
 }
 
 // withUnknownResult marks the deployment's result as not known.
-func unknown(r *Run) {
+func withUnknownResult(r *Run) {
 	d := &r.Deployments[0]
 	d.Live, d.Failed = 0, true
 }
 
 func noTraffic(r *Run) { r.Deployments[0].Served, r.Deployments[0].Live = 0, 0 }
 
-func in(environment string) func(*Run) {
+func inEnvironment(environment string) func(*Run) {
 	return func(r *Run) { r.Deployments[0].Environment = environment }
 }
 
 // testQuery covers two weeks and two environments.
-func query() Query {
-	return Query{From: start, To: start.AddDate(0, 0, 14), Zone: time.UTC, Reads: func(w string) bool { return w != "secret" }, Places: map[string]Place{
+func testQuery() Query {
+	return Query{From: baseTime, To: baseTime.AddDate(0, 0, 14), Zone: time.UTC, Reads: func(w string) bool { return w != "secret" }, Places: map[string]Place{
 		"staging": PlaceOf("staging", nil), "production": PlaceOf("production", map[string]string{"service": "shop"})}}
 }
 
 // metricsSummary is a summary of the metrics.
-type counted struct {
+type metricsSummary struct {
 	Deployments, Failed, Rework int
 	Recovery                    []time.Duration // number and median
 }
 
-func short(m events.Measure) counted {
-	c := counted{Deployments: m.Deployments, Failed: m.Failed, Rework: m.Rework}
+func summarizeMeasure(m events.Measure) metricsSummary {
+	c := metricsSummary{Deployments: m.Deployments, Failed: m.Failed, Rework: m.Rework}
 	if m.Recovery.Of > 0 {
 		c.Recovery = []time.Duration{time.Duration(m.Recovery.Of), time.Duration(m.Recovery.Median) * time.Second}
 	}
@@ -83,55 +83,55 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		runs []Run
-		want counted
+		want metricsSummary
 	}{
-		"nothing was deployed": {nil, counted{}},
-		"two that went well":   {[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour)}, counted{Deployments: 2}},
+		"nothing was deployed": {nil, metricsSummary{}},
+		"two that went well":   {[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour)}, metricsSummary{Deployments: 2}},
 		"a new run of the live artifact is a deployment, and no failure": {
-			[]Run{deployRun("v1", 2*hour), redeployRun("v1", 4*hour)}, counted{Deployments: 2}},
+			[]Run{deployRun("v1", 2*hour), redeployRun("v1", 4*hour)}, metricsSummary{Deployments: 2}},
 		"an attempt that changed nothing is none": {
-			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, noTraffic)}, counted{Deployments: 1}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, noTraffic)}, metricsSummary{Deployments: 1}},
 		"a canary that was taken back has failed": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(10*time.Minute))},
-			counted{Deployments: 2, Failed: 1, Recovery: []time.Duration{1, 10 * time.Minute}}},
+			metricsSummary{Deployments: 2, Failed: 1, Recovery: []time.Duration{1, 10 * time.Minute}}},
 		"what comes after one that was taken back was planned": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 8*hour)},
-			counted{Deployments: 3, Failed: 1, Recovery: []time.Duration{1, hour}}},
+			metricsSummary{Deployments: 3, Failed: 1, Recovery: []time.Duration{1, hour}}},
 		"a rollback shows that the one before has failed": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour)},
-			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
+			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"a late rollback is rework, and no failed deployment": {
-			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 29*hour)}, counted{Deployments: 3, Rework: 1}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 29*hour)}, metricsSummary{Deployments: 3, Rework: 1}},
 		"forward again is no rollback": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour), redeployRun("v2", 6*hour)},
-			counted{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
+			metricsSummary{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"back over two of a burst is one failure": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 3*hour), deployRun("v3", 4*hour), redeployRun("v1", 5*hour)},
-			counted{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
+			metricsSummary{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"two steps back are two failures": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 3*hour), deployRun("v3", 4*hour), redeployRun("v2", 5*hour), redeployRun("v1", 7*hour)},
-			counted{Deployments: 5, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 90 * time.Minute}}},
-		"a hotfix": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, hotfix)},
-			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
-		"break-glass access": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, glass)},
-			counted{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
-		"a first deployment repairs nothing": {[]Run{deployRun("v1", 2*hour, hotfix, glass)}, counted{Deployments: 1}},
+			metricsSummary{Deployments: 5, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 90 * time.Minute}}},
+		"a hotfix": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, asHotfix)},
+			metricsSummary{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
+		"break-glass access": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, withBreakGlass)},
+			metricsSummary{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
+		"a first deployment repairs nothing": {[]Run{deployRun("v1", 2*hour, asHotfix, withBreakGlass)}, metricsSummary{Deployments: 1}},
 		"a hotfix after one that was taken back leaves the good one alone": {
-			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 6*hour, hotfix)},
-			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 6*hour, asHotfix)},
+			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"nobody knew what was there until the next one": {
-			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, unknown), deployRun("v3", 60*hour)},
-			counted{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 56 * hour}}},
+			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, withUnknownResult), deployRun("v3", 60*hour)},
+			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 56 * hour}}},
 		"a canary that is taken back repairs nothing": {
-			[]Run{deployRun("v2", 4*hour, unknown), deployRun("v3", 5*hour, rolledBack(30*time.Minute)), deployRun("v4", 6*hour)},
-			counted{Deployments: 3, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 75 * time.Minute}}},
-		"still broken": {[]Run{deployRun("v1", 2*hour, unknown)}, counted{Deployments: 1, Failed: 1}},
+			[]Run{deployRun("v2", 4*hour, withUnknownResult), deployRun("v3", 5*hour, rolledBack(30*time.Minute)), deployRun("v4", 6*hour)},
+			metricsSummary{Deployments: 3, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 75 * time.Minute}}},
+		"still broken": {[]Run{deployRun("v1", 2*hour, withUnknownResult)}, metricsSummary{Deployments: 1, Failed: 1}},
 		"another repository in the same environment is another line": {
 			[]Run{deployRun("v1", 2*hour), deployRun("other", 3*hour, func(r *Run) { r.Builds[0].Repository = "mail.git" }), redeployRun("v1", 4*hour)},
-			counted{Deployments: 3}},
+			metricsSummary{Deployments: 3}},
 	} {
 		slices.Reverse(c.runs) // their order does not matter
-		if diff := cmp.Diff(c.want, short(Count(c.runs, query()).Total)); diff != "" {
+		if diff := cmp.Diff(c.want, summarizeMeasure(Count(c.runs, testQuery()).Total)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
@@ -139,29 +139,29 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 
 func TestLeadTime_StartsAtCommit(t *testing.T) {
 	t.Parallel()
-	unsaid := func(r *Run) { r.Builds[0].At = 0 }
-	promoted := redeployRun("v1", 10*hour, in("production"))
+	withoutCommitTime := func(r *Run) { r.Builds[0].At = 0 }
+	promoted := redeployRun("v1", 10*hour, inEnvironment("production"))
 	for name, c := range map[string]struct {
 		runs  []Run
 		want  events.Span
 		start int
 	}{
 		"known":                   {[]Run{deployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 5400, Slow: 5400, Few: true}, 0},
-		"not known, of the build": {[]Run{deployRun("v1", 5*hour, unsaid)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
+		"not known, of the build": {[]Run{deployRun("v1", 5*hour, withoutCommitTime)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
 		"not known, of an artifact that nobody built here": {
 			[]Run{redeployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
 		"promoted by another run": {
-			[]Run{deployRun("v1", 5*hour, in("staging")), promoted}, events.Span{Of: 1, Median: 6.5 * 3600, Slow: 6.5 * 3600, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour, inEnvironment("staging")), promoted}, events.Span{Of: 1, Median: 6.5 * 3600, Slow: 6.5 * 3600, Few: true}, 0},
 		"promoted, and built at a time that nobody knows": {
-			[]Run{deployRun("v1", 5*hour, unsaid, in("staging")), promoted}, events.Span{Of: 1, Median: 6 * 3600, Slow: 6 * 3600, Few: true}, 1},
+			[]Run{deployRun("v1", 5*hour, withoutCommitTime, inEnvironment("staging")), promoted}, events.Span{Of: 1, Median: 6 * 3600, Slow: 6 * 3600, Few: true}, 1},
 		"a rollback brings nothing new": {
 			[]Run{deployRun("v1", 5*hour), deployRun("v2", 6*hour), redeployRun("v1", 7*hour)}, events.Span{Of: 2, Median: 5400, Slow: 5400, Few: true}, 0},
 		"a commit of tomorrow": {
-			[]Run{deployRun("v1", 5*hour, func(r *Run) { r.Builds[0].At = ms(30 * hour) })}, events.Span{Of: 1, Few: true}, 0},
+			[]Run{deployRun("v1", 5*hour, func(r *Run) { r.Builds[0].At = millisAt(30 * hour) })}, events.Span{Of: 1, Few: true}, 0},
 		"taken back, and live at the second try": {
 			[]Run{deployRun("v1", 5*hour, rolledBack(hour)), redeployRun("v1", 8*hour)}, events.Span{Of: 1, Median: 4.5 * 3600, Slow: 4.5 * 3600, Few: true}, 0},
 	} {
-		if got := Count(c.runs, query()).Total; got.LeadTime != c.want || got.FromStart != c.start {
+		if got := Count(c.runs, testQuery()).Total; got.LeadTime != c.want || got.FromStart != c.start {
 			t.Errorf("%s: %+v, of these %d from the start of a run; want %+v, %d", name, got.LeadTime, got.FromStart, c.want, c.start)
 		}
 	}
@@ -169,14 +169,14 @@ func TestLeadTime_StartsAtCommit(t *testing.T) {
 
 func TestCount_MultiRegionRunIsOneServiceDeployment(t *testing.T) {
 	t.Parallel()
-	q := query()
+	q := testQuery()
 	q.Places = map[string]Place{}
 	for _, name := range []string{"edge-1", "edge-2"} {
 		q.Places[name] = PlaceOf(name, map[string]string{"tier": "prod", "service": "edge"})
 	}
-	r := deployRun("v1", 2*hour, in("edge-1"))
+	r := deployRun("v1", 2*hour, inEnvironment("edge-1"))
 	second := r.Deployments[0]
-	second.Environment, second.Served, second.Live = "edge-2", ms(4*hour), ms(4*hour)
+	second.Environment, second.Served, second.Live = "edge-2", millisAt(4*hour), millisAt(4*hour)
 	r.Deployments = append(r.Deployments, second)
 	out := Count([]Run{r}, q)
 	if len(out.Environments) != 2 || out.Environments[1].Deployments != 1 || out.Environments[1].Environment != "edge-2" {
@@ -205,9 +205,9 @@ func TestPlaceOf_FallsBackToName(t *testing.T) {
 			t.Errorf("%s %v is production", name, labels)
 		}
 	}
-	q := query()
+	q := testQuery()
 	q.Places = map[string]Place{"here": PlaceOf("here", nil), "there": PlaceOf("there", nil)}
-	out := Count([]Run{deployRun("v1", 2*hour, in("here")), deployRun("v2", 2*hour, in("there"))}, q)
+	out := Count([]Run{deployRun("v1", 2*hour, inEnvironment("here")), deployRun("v2", 2*hour, inEnvironment("there"))}, q)
 	if out.Total.Deployments != 2 || len(out.Services) != 2 {
 		t.Errorf("where nothing is production: %+v", out)
 	}
@@ -216,27 +216,27 @@ func TestPlaceOf_FallsBackToName(t *testing.T) {
 func TestFiltersAndPermissions(t *testing.T) {
 	t.Parallel()
 	hidden := func(r *Run) { r.Workflow = "secret" }
-	runs := []Run{deployRun("v1", 2*hour, in("staging")), deployRun("v1", 3*hour), deployRun("v2", 4*hour, hidden, hotfix)}
+	runs := []Run{deployRun("v1", 2*hour, inEnvironment("staging")), deployRun("v1", 3*hour), deployRun("v2", 4*hour, hidden, asHotfix)}
 	for _, c := range []struct {
 		environment, service         string
 		environments, total, unshown int
 	}{{"", "", 2, 1, 1}, {"staging", "", 1, 1, 0}, {"production", "", 1, 1, 1}, {"", "shop", 1, 1, 1}, {"", "staging", 1, 1, 0}, {"", "none", 0, 0, 0}} {
-		q := query()
+		q := testQuery()
 		q.Environment, q.Service = c.environment, c.service
 		out := Count(runs, q)
 		if len(out.Environments) != c.environments || out.Total.Deployments != c.total || out.Hidden != c.unshown {
 			t.Errorf("%+v: %+v", c, out)
 		}
 	}
-	if out := Count(runs, query()); out.Total.Failed != 1 { // the environment's history shows this to all users
+	if out := Count(runs, testQuery()); out.Total.Failed != 1 { // the environment's history shows this to all users
 		t.Errorf("what somebody may not read has repaired v1: %+v", out.Total)
 	}
 }
 
 func TestCount_WeeksStartOnMondayInRequestedZone(t *testing.T) {
 	t.Parallel()
-	q := query()
-	q.ByWeek, q.From = true, start.Add(50*hour)
+	q := testQuery()
+	q.ByWeek, q.From = true, baseTime.Add(50*hour)
 	sunday := deployRun("v1", 7*24*hour-30*time.Minute) // 23:30 in UTC
 	runs := []Run{redeployRun("old", -40*24*hour), sunday}
 	weeks := func(zone string) (list []string) {
@@ -269,10 +269,10 @@ func TestCount_WeeksStartOnMondayInRequestedZone(t *testing.T) {
 
 func TestCount_PeriodStartsAtFirstRun(t *testing.T) {
 	t.Parallel()
-	q := query()
-	q.From = start.AddDate(0, 0, -80)
+	q := testQuery()
+	q.From = baseTime.AddDate(0, 0, -80)
 	runs := []Run{deployRun("v1", 1*hour), deployRun("v2", 30*hour), deployRun("v3", 100*hour), deployRun("v4", 200*hour)}
-	if out := Count(runs, q); !out.From.Equal(start) || out.Total.PerWeek != 2 {
+	if out := Count(runs, q); !out.From.Equal(baseTime) || out.Total.PerWeek != 2 {
 		t.Errorf("from %v, %v a week", out.From, out.Total.PerWeek)
 	}
 	if out := Count(nil, q); !out.From.Equal(q.From) || out.Total.Deployments != 0 {
@@ -309,10 +309,10 @@ func TestCount_TimeBreakdown(t *testing.T) {
 			r.Spent = append(r.Spent, Spent{"ship", "production", "task", 5000})
 		}
 	}
-	train := Run{ID: "train", Workflow: "train", Started: ms(0), Spent: []Spent{{"ready", "", "approval", 8000}}}
+	train := Run{ID: "train", Workflow: "train", Started: millisAt(0), Spent: []Spent{{"ready", "", "approval", 8000}}}
 	runs := []Run{deployRun("v1", 2*hour, spends(hour, 0)), deployRun("v2", 4*hour, spends(3*hour, hour), func(r *Run) { r.Parent = "train" }), train,
-		deployRun("v3", 5*hour, spends(50*hour, 0), noTraffic), deployRun("v4", 6*hour, spends(50*hour, 0), in("staging"))}
-	out := Count(runs, query())
+		deployRun("v3", 5*hour, spends(50*hour, 0), noTraffic), deployRun("v4", 6*hour, spends(50*hour, 0), inEnvironment("staging"))}
+	out := Count(runs, testQuery())
 	one := func(s int64) events.Span { return events.Span{Of: 1, Median: s, Slow: s, Few: true} }
 	two := func(median, slow int64) events.Span { return events.Span{Of: 2, Median: median, Slow: slow, Few: true} }
 	want := []events.TimeSpent{
@@ -338,7 +338,7 @@ func TestCount_TimeBreakdown(t *testing.T) {
 	}
 }
 
-func BenchmarkAYear(b *testing.B) {
+func BenchmarkCountOneYear(b *testing.B) {
 	var runs []Run
 	for i := range 10_000 {
 		runs = append(runs, deployRun(fmt.Sprint("v", i), time.Duration(i)*52*time.Minute, func(r *Run) {
@@ -347,8 +347,8 @@ func BenchmarkAYear(b *testing.B) {
 			}
 		}))
 	}
-	q := query()
-	q.To, q.ByWeek = start.AddDate(1, 0, 0), true
+	q := testQuery()
+	q.To, q.ByWeek = baseTime.AddDate(1, 0, 0), true
 	for b.Loop() {
 		Count(runs, q)
 	}

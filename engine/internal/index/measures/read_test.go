@@ -37,33 +37,33 @@ spec: {target: {local: {}}}
 `
 
 // runDriver drives a run's state machine, with one minute between inputs.
-type core struct {
+type runDriver struct {
 	*testing.T
-	d      run.Definitions
-	state  *run.State
-	stored [][]byte
-	at     time.Duration
-	tasks  map[string]string // the newest id by path
+	d       run.Definitions
+	state   *run.State
+	stored  [][]byte
+	elapsed time.Duration
+	tasks   map[string]string // the newest id by path
 	// versions comes with each grant. Without it, as in earlier releases, the run sends no reports.
 	versions *record.Versions
 }
 
-func newCore(t *testing.T) *core {
+func newRunDriver(t *testing.T) *runDriver {
 	set, problems := parse.Over(nil, []parse.File{{Name: "w.yaml", Content: []byte(definitions)}})
 	if parse.Failed(problems) {
 		t.Fatal(parse.Text(problems))
 	}
 	cat := set.Catalog()
-	c := &core{T: t, d: run.Definitions{Workflow: cat.Workflows["w"], Kinds: cat.Kinds, Now: cat}, tasks: map[string]string{}}
-	c.do(record.Input{Kind: record.InStart, By: "ops", Admin: true, Start: &record.Start{Core: run.CoreVersion, Run: "r", Workflow: "w"}})
+	c := &runDriver{T: t, d: run.Definitions{Workflow: cat.Workflows["w"], Kinds: cat.Kinds, Now: cat}, tasks: map[string]string{}}
+	c.applyInput(record.Input{Kind: record.InStart, By: "ops", Admin: true, Start: &record.Start{Core: run.CoreVersion, Run: "r", Workflow: "w"}})
 	return c
 }
 
-func (c *core) do(in record.Input) {
+func (c *runDriver) applyInput(in record.Input) {
 	c.Helper()
 	v := int64(len(c.stored) + 1)
 	in.ID = fmt.Sprint(v)
-	tr := run.Step(c.d, c.state, v, in, ms(c.at))
+	tr := run.Step(c.d, c.state, v, in, millisAt(c.elapsed))
 	if !tr.Record || tr.Answer.Status != events.StatusApplied {
 		c.Fatalf("%s: %+v", in.Kind, tr.Answer)
 	}
@@ -71,45 +71,45 @@ func (c *core) do(in record.Input) {
 	if err != nil {
 		c.Fatal(err)
 	}
-	r := record.Record{Aggregate: record.Run, ID: "r", V: v, T: ms(c.at), In: in, Answer: tr.Answer, Events: tr.Events, Tasks: tr.Tasks, State: state}
+	r := record.Record{Aggregate: record.Run, ID: "r", V: v, T: millisAt(c.elapsed), In: in, Answer: tr.Answer, Events: tr.Events, Tasks: tr.Tasks, State: state}
 	p, err := r.Encode()
 	if err != nil {
 		c.Fatal(err)
 	}
 	c.state, c.stored = tr.State, append(c.stored, p)
-	c.at += time.Minute
+	c.elapsed += time.Minute
 	for _, task := range tr.Tasks {
 		c.tasks[task.State] = task.ID
 	}
 }
 
-func (c *core) grant(n int64, there *record.Deployment) {
+func (c *runDriver) grantEnvironment(n int64, deployment *record.Deployment) {
 	c.Helper()
-	c.do(record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: n, Deployed: there, Versions: c.versions}})
+	c.applyInput(record.Input{Kind: record.InGranted, Granted: &record.Granted{Environment: "production", Grant: n, Deployed: deployment, Versions: c.versions}})
 }
 
-func (c *core) begin(path string) {
+func (c *runDriver) startTask(path string) {
 	c.Helper()
-	c.do(record.Input{Kind: record.InAttemptStart, Attempt: &record.Attempt{Task: c.tasks[path], Worker: "w1"}})
+	c.applyInput(record.Input{Kind: record.InAttemptStart, Attempt: &record.Attempt{Task: c.tasks[path], Worker: "w1"}})
 }
 
-func (c *core) finish(path string, r events.Result) {
+func (c *runDriver) finishTask(path string, r events.Result) {
 	c.Helper()
-	c.begin(path)
-	c.do(record.Input{Kind: record.InAttemptFinish, Attempt: &record.Attempt{Task: c.tasks[path], Worker: "w1", Result: &r}})
+	c.startTask(path)
+	c.applyInput(record.Input{Kind: record.InAttemptFinish, Attempt: &record.Attempt{Task: c.tasks[path], Worker: "w1", Result: &r}})
 }
 
-func (c *core) build() {
+func (c *runDriver) finishBuild() {
 	c.Helper()
-	c.finish("build", events.Result{Outcome: events.Succeeded, Facts: map[string]any{"commit": "c1", "committedAt": "2026-11-01T23:00:00+01:00"},
+	c.finishTask("build", events.Result{Outcome: events.Succeeded, Facts: map[string]any{"commit": "c1", "committedAt": "2026-11-01T23:00:00+01:00"},
 		Outputs: map[string]any{"digest": "sha256:1", "commit": "c1", "name": "shop", "size": 1, "sbom": "sha256:2", "sbomComponents": 1, "durationMs": 1}})
 }
 
-func deployed(artifact string) events.Result {
+func deployResult(artifact string) events.Result {
 	return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": artifact, "previous": "", "url": "http://p", "instances": 1, "durationMs": 1}}
 }
 
-func (c *core) read() Run {
+func (c *runDriver) readRun() Run {
 	c.Helper()
 	r, err := Read(c.stored)
 	if err != nil {
@@ -124,25 +124,25 @@ func (c *core) read() Run {
 	return r
 }
 
-func minute(n int) int64 { return ms(time.Duration(n) * time.Minute) }
+func minute(n int) int64 { return millisAt(time.Duration(n) * time.Minute) }
 
 // shopDeployment returns the deployment that every test starts.
-func shop(d Deployment) []Deployment {
+func shopDeployment(d Deployment) []Deployment {
 	d.Environment, d.Artifact, d.Repository, d.Commit, d.Began = "production", "sha256:1", "shop.git", "c1", minute(4)
 	return []Deployment{d}
 }
 
 func TestRead_DeploymentsAndTimeSpent(t *testing.T) {
 	t.Parallel()
-	c := newCore(t) // minute 0
-	c.build()       // 1 and 2
-	c.grant(1, nil) // 3
-	c.finish("production", deployed("sha256:1"))
-	c.finish("production", deployed("sha256:1")) // up to 7
-	got := c.read()
+	c := newRunDriver(t)       // minute 0
+	c.finishBuild()            // 1 and 2
+	c.grantEnvironment(1, nil) // 3
+	c.finishTask("production", deployResult("sha256:1"))
+	c.finishTask("production", deployResult("sha256:1")) // up to 7
+	got := c.readRun()
 	want := Run{ID: "r", V: 8, Workflow: "w", Started: minute(0), Hotfix: true,
-		Builds:      []Build{{Repository: "shop.git", Commit: "c1", Artifact: "sha256:1", At: start.Add(-2 * time.Hour).UnixMilli()}},
-		Deployments: shop(Deployment{Served: minute(5), Live: minute(7)}),
+		Builds:      []Build{{Repository: "shop.git", Commit: "c1", Artifact: "sha256:1", At: baseTime.Add(-2 * time.Hour).UnixMilli()}},
+		Deployments: shopDeployment(Deployment{Served: minute(5), Live: minute(7)}),
 		Spent: []Spent{{"build", "", "worker", 60_000}, {"build", "", "task", 60_000}, {"production", "production", "lock", 60_000},
 			{"production", "production", "worker", 120_000}, {"production", "production", "task", 120_000}}}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -155,37 +155,37 @@ func TestRead_DeploymentOutcomes(t *testing.T) {
 	failed := events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "unhealthy", Message: "it broke"}, Facts: map[string]any{"undone": true}}
 	lost := events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "lost", Message: "nobody knows"}}
 	for name, tc := range map[string]struct {
-		play func(c *core)
+		play func(c *runDriver)
 		want Deployment
 	}{
-		"it failed before it got traffic": {func(c *core) { c.finish("production", failed) }, Deployment{}},
-		"it failed with a part of the traffic, and was taken back": {func(c *core) {
-			c.finish("production", deployed("sha256:1")) // 4 and 5
-			c.finish("production", failed)
-			c.finish("undo.production", deployed("")) // 8 and 9
+		"it failed before it got traffic": {func(c *runDriver) { c.finishTask("production", failed) }, Deployment{}},
+		"it failed with a part of the traffic, and was taken back": {func(c *runDriver) {
+			c.finishTask("production", deployResult("sha256:1")) // 4 and 5
+			c.finishTask("production", failed)
+			c.finishTask("undo.production", deployResult("")) // 8 and 9
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(9)}},
-		"it was live, and a later state took it back": {func(c *core) {
-			c.finish("production", deployed("sha256:1"))
-			c.finish("production", deployed("sha256:1")) // up to 7
-			c.do(record.Input{Kind: record.InSignal, Signal: &record.Signal{Cause: events.Cause{ID: "1", Type: "com.acme.alert"},
+		"it was live, and a later state took it back": {func(c *runDriver) {
+			c.finishTask("production", deployResult("sha256:1"))
+			c.finishTask("production", deployResult("sha256:1")) // up to 7
+			c.applyInput(record.Input{Kind: record.InSignal, Signal: &record.Signal{Cause: events.Cause{ID: "1", Type: "com.acme.alert"},
 				Event: json.RawMessage(`{"specversion":"1.0","id":"1","source":"s","type":"com.acme.alert"}`)}})
-			c.grant(2, &record.Deployment{Run: "r", Artifact: "sha256:1", Grant: 1})
-			c.finish("undo.production", deployed("")) // 10 and 11
+			c.grantEnvironment(2, &record.Deployment{Run: "r", Artifact: "sha256:1", Grant: 1})
+			c.finishTask("undo.production", deployResult("")) // 10 and 11
 		}, Deployment{Served: minute(5), Live: minute(7), Failed: true, Restored: minute(11)}},
-		"nobody knows what it left": {func(c *core) { c.finish("production", lost) }, Deployment{Served: minute(5), Failed: true}},
-		"nobody knew, until a person freed the environment": {func(c *core) {
-			c.finish("production", lost)
-			c.do(record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: "production", Grant: 1}})
+		"nobody knows what it left": {func(c *runDriver) { c.finishTask("production", lost) }, Deployment{Served: minute(5), Failed: true}},
+		"nobody knew, until a person freed the environment": {func(c *runDriver) {
+			c.finishTask("production", lost)
+			c.applyInput(record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: "production", Grant: 1}})
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(6)}},
 	} {
 		for source, versions := range map[string]*record.Versions{"imported": nil, "reported": {}} {
 			t.Run(name+"/"+source, func(t *testing.T) {
-				c := newCore(t)
+				c := newRunDriver(t)
 				c.versions = versions
-				c.build()
-				c.grant(1, nil)
+				c.finishBuild()
+				c.grantEnvironment(1, nil)
 				tc.play(c)
-				if diff := cmp.Diff(shop(tc.want), c.read().Deployments); diff != "" {
+				if diff := cmp.Diff(shopDeployment(tc.want), c.readRun().Deployments); diff != "" {
 					t.Errorf("(-want +got):\n%s", diff)
 				}
 			})
@@ -195,20 +195,20 @@ func TestRead_DeploymentOutcomes(t *testing.T) {
 
 func TestRead_FailedAfterServingTraffic(t *testing.T) {
 	t.Parallel()
-	c := newCore(t)
+	c := newRunDriver(t)
 	c.versions = &record.Versions{}
-	c.build()
-	c.grant(1, nil)
-	c.finish("production", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "crashed", Message: "it crashed"},
+	c.finishBuild()
+	c.grantEnvironment(1, nil)
+	c.finishTask("production", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "crashed", Message: "it crashed"},
 		Facts: map[string]any{"undone": true, events.FactServed: true}}) // minutes 4 and 5
-	if diff := cmp.Diff(shop(Deployment{Served: minute(4), Failed: true, Restored: minute(5)}), c.read().Deployments); diff != "" {
+	if diff := cmp.Diff(shopDeployment(Deployment{Served: minute(4), Failed: true, Restored: minute(5)}), c.readRun().Deployments); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
 func TestRead_InvalidRecord(t *testing.T) {
 	t.Parallel()
-	c := newCore(t)
+	c := newRunDriver(t)
 	for _, p := range []string{"", "{}", `{"f":99}`, string(c.stored[0][:200])} {
 		if _, err := Read([][]byte{c.stored[0], []byte(p)}); err == nil {
 			t.Errorf("%q is a record", p)

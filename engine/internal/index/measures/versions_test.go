@@ -15,14 +15,14 @@ import (
 func withID(id string) func(*Run) { return func(r *Run) { r.Deployments[0].ID = id } }
 
 // rollbackRun returns a run that reverts the deployment with the given ID.
-func rollback(artifact string, at time.Duration, reverts string, change ...func(*Run)) Run {
+func rollbackRun(artifact string, at time.Duration, reverts string, change ...func(*Run)) Run {
 	r := redeployRun(artifact, at, change...)
 	d := &r.Deployments[0]
 	d.ID, d.Rollback, d.Reverts = "back to "+artifact, true, reverts
 	return r
 }
 
-func named(name string, others ...Artifact) func(*Run) {
+func withArtifactName(name string, others ...Artifact) func(*Run) {
 	return func(r *Run) { r.Deployments[0].Name, r.Deployments[0].Others = name, others }
 }
 
@@ -34,29 +34,29 @@ func TestCount_RollbacksAndRestarts(t *testing.T) {
 	oneHour := []time.Duration{1, hour}
 	for name, c := range map[string]struct {
 		runs  []Run
-		want  counted
+		want  metricsSummary
 		leads int
 	}{
-		"rollback":                       {[]Run{v1, v2, rollback("v1", 5*hour, "2")}, counted{3, 1, 1, oneHour}, 2},
-		"after more than a day":          {[]Run{v1, v2, rollback("v1", 54*hour, "2")}, counted{3, 1, 1, []time.Duration{1, 50 * hour}}, 2},
-		"of a restart or imported entry": {[]Run{v1, v2, rollback("v1", 5*hour, "other")}, counted{3, 1, 1, oneHour}, 2},
-		"to a version before the period": {[]Run{v2, rollback("v1", 5*hour, "2")}, counted{2, 1, 1, oneHour}, 1},
-		"of the settings only":           {[]Run{v1, redeployRun("v1", 4*hour, withID("2")), rollback("v1", 5*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
-		"that changed nothing":           {[]Run{v1, v2, rollback("v1", 5*hour, "2", noTraffic)}, counted{Deployments: 2}, 2},
+		"rollback":                       {[]Run{v1, v2, rollbackRun("v1", 5*hour, "2")}, metricsSummary{3, 1, 1, oneHour}, 2},
+		"after more than a day":          {[]Run{v1, v2, rollbackRun("v1", 54*hour, "2")}, metricsSummary{3, 1, 1, []time.Duration{1, 50 * hour}}, 2},
+		"of a restart or imported entry": {[]Run{v1, v2, rollbackRun("v1", 5*hour, "other")}, metricsSummary{3, 1, 1, oneHour}, 2},
+		"to a version before the period": {[]Run{v2, rollbackRun("v1", 5*hour, "2")}, metricsSummary{2, 1, 1, oneHour}, 1},
+		"of the settings only":           {[]Run{v1, redeployRun("v1", 4*hour, withID("2")), rollbackRun("v1", 5*hour, "2")}, metricsSummary{3, 1, 1, oneHour}, 1},
+		"that changed nothing":           {[]Run{v1, v2, rollbackRun("v1", 5*hour, "2", noTraffic)}, metricsSummary{Deployments: 2}, 2},
 		"and forward again": {
-			[]Run{v1, v2, rollback("v1", 5*hour, "2"), rollback("v2", 6*hour, "back to v1")}, counted{4, 1, 2, oneHour}, 2},
+			[]Run{v1, v2, rollbackRun("v1", 5*hour, "2"), rollbackRun("v2", 6*hour, "back to v1")}, metricsSummary{4, 1, 2, oneHour}, 2},
 		"of a canary without traffic": {
-			[]Run{v1, deployRun("v2", 4*hour, withID("2"), noTraffic), rollback("v1", 5*hour, "2", glass, hotfix)}, counted{2, 0, 1, nil}, 1},
+			[]Run{v1, deployRun("v2", 4*hour, withID("2"), noTraffic), rollbackRun("v1", 5*hour, "2", withBreakGlass, asHotfix)}, metricsSummary{2, 0, 1, nil}, 1},
 		"of a canary with traffic": {
-			[]Run{v1, deployRun("v2", 4*hour, withID("2"), rolledBack(hour)), rollback("v1", 6*hour, "2")}, counted{3, 1, 1, oneHour}, 1},
-		"of one name": {[]Run{deployRun("v1", 2*hour, named("web")), deployRun("v2", 4*hour, named("web")), deployRun("w1", 270*time.Minute, named("worker")),
-			rollback("v1", 5*hour, "other", named("web"))}, counted{4, 1, 1, oneHour}, 3},
+			[]Run{v1, deployRun("v2", 4*hour, withID("2"), rolledBack(hour)), rollbackRun("v1", 6*hour, "2")}, metricsSummary{3, 1, 1, oneHour}, 1},
+		"of one name": {[]Run{deployRun("v1", 2*hour, withArtifactName("web")), deployRun("v2", 4*hour, withArtifactName("web")), deployRun("w1", 270*time.Minute, withArtifactName("worker")),
+			rollbackRun("v1", 5*hour, "other", withArtifactName("web"))}, metricsSummary{4, 1, 1, oneHour}, 3},
 		"several artifacts count once": {
-			[]Run{deployRun("v1", 2*hour, named("web", Artifact{"worker", "w1", "shop.git", "of v1"}))}, counted{Deployments: 1}, 1},
-		"restarts by an earlier release": {[]Run{retried}, counted{Deployments: 1}, 1},
+			[]Run{deployRun("v1", 2*hour, withArtifactName("web", Artifact{"worker", "w1", "shop.git", "of v1"}))}, metricsSummary{Deployments: 1}, 1},
+		"restarts by an earlier release": {[]Run{retried}, metricsSummary{Deployments: 1}, 1},
 	} {
-		got := Count(c.runs, query()).Total
-		if diff := cmp.Diff(c.want, short(got)); diff != "" || got.LeadTime.Of != c.leads {
+		got := Count(c.runs, testQuery()).Total
+		if diff := cmp.Diff(c.want, summarizeMeasure(got)); diff != "" || got.LeadTime.Of != c.leads {
 			t.Errorf("%s: %d lead times, want %d (-want +got):\n%s", name, got.LeadTime.Of, c.leads, diff)
 		}
 	}
@@ -72,12 +72,12 @@ func builtAt(n, reported int) func(*Run) {
 			ancestry.Ancestors += id(k)
 		}
 		if n-k < reported {
-			times.Times, times.Parents = append(times.Times, ms(time.Duration(k)*hour)/1000), append(times.Parents, []int{n - k + 1})
+			times.Times, times.Parents = append(times.Times, millisAt(time.Duration(k)*hour)/1000), append(times.Parents, []int{n - k + 1})
 		}
 	}
 	return func(r *Run) {
 		b := &r.Builds[0]
-		b.Commit, b.At = id(n)+"ffff", ms(time.Duration(n)*hour)
+		b.Commit, b.At = id(n)+"ffff", millisAt(time.Duration(n)*hour)
 		b.Depth, b.Graph = encodeGraph(b.Commit, map[string]any{events.FactAncestry: ancestry, events.FactCommitTimes: times})
 		r.Deployments[0].Commit = b.Commit
 	}
@@ -94,15 +94,15 @@ func TestLeadTime_OnceForEachAddedCommit(t *testing.T) {
 		"batch":                  {[]Run{first, deployRun("v6", 10*hour, builtAt(6, 3))}, []int64{1, 4, 5, 6}, 0},
 		"overlapping reports":    {[]Run{first, deployRun("v6", 10*hour, builtAt(6, 6))}, []int64{1, 4, 5, 6}, 0},
 		"larger than the report": {[]Run{first, deployRun("v9", 10*hour, builtAt(9, 2))}, []int64{1, 1, 2}, 4},
-		"promotion of several builds": {[]Run{first, deployRun("v5", 6*hour, builtAt(5, 2), in("staging")), deployRun("v6", 7*hour, builtAt(6, 1), in("staging")),
+		"promotion of several builds": {[]Run{first, deployRun("v5", 6*hour, builtAt(5, 2), inEnvironment("staging")), deployRun("v6", 7*hour, builtAt(6, 1), inEnvironment("staging")),
 			redeployRun("v6", 10*hour)}, []int64{1, 4, 5, 6}, 0},
 		"after a failed canary": {
 			[]Run{first, deployRun("v4", 5*hour, builtAt(4, 1), rolledBack(hour)), deployRun("v5", 10*hour, builtAt(5, 2))}, []int64{1, 5, 6}, 0},
 		"after a rollback": {
-			[]Run{first, deployRun("v4", 6*hour, builtAt(4, 1)), rollback("v3", 7*hour, ""), deployRun("v5", 10*hour, builtAt(5, 2))}, []int64{1, 2, 5}, 0},
+			[]Run{first, deployRun("v4", 6*hour, builtAt(4, 1)), rollbackRun("v3", 7*hour, ""), deployRun("v5", 10*hour, builtAt(5, 2))}, []int64{1, 2, 5}, 0},
 		"two commits with one digest": {[]Run{first, deployRun("v3", 6*hour, builtAt(4, 1))}, []int64{1, 2}, 0},
 		"one digest, promoted between its builds": {
-			[]Run{deployRun("v3", 4*hour, builtAt(3, 3), in("staging")), redeployRun("v3", 5*hour), deployRun("v3", 9*hour, builtAt(4, 1), in("staging"))}, []int64{2}, 0},
+			[]Run{deployRun("v3", 4*hour, builtAt(3, 3), inEnvironment("staging")), redeployRun("v3", 5*hour), deployRun("v3", 9*hour, builtAt(4, 1), inEnvironment("staging"))}, []int64{2}, 0},
 	} {
 		for range 2 {
 			slices.Reverse(c.runs)
@@ -115,7 +115,7 @@ func TestLeadTime_OnceForEachAddedCommit(t *testing.T) {
 				}
 			}
 			slices.Sort(hours)
-			if total := Count(c.runs, query()).Total; !slices.Equal(hours, c.hours) || total.LeadTime.Of != len(hours) || total.UntimedCommits != c.untimed {
+			if total := Count(c.runs, testQuery()).Total; !slices.Equal(hours, c.hours) || total.LeadTime.Of != len(hours) || total.UntimedCommits != c.untimed {
 				t.Errorf("%s: lead times %v and %d untimed commits, want %v and %d", name, hours, total.UntimedCommits, c.hours, c.untimed)
 			}
 		}
@@ -145,12 +145,12 @@ func TestEncodeGraph_MergesAndMalformedFacts(t *testing.T) {
 func TestCount_RunCachedByAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	cached := fmt.Sprintf(`{"id":"r","v":9,"wf":"release","t0":%d,"b":[{"r":"shop.git","c":"c1","a":"sha256:1","t":%d}],
-		"d":[{"e":"production","a":"sha256:1","r":"shop.git","c":"c1","b":%[3]d,"s":%[3]d,"l":%[3]d}]}`, ms(hour), ms(0), ms(2*hour))
+		"d":[{"e":"production","a":"sha256:1","r":"shop.git","c":"c1","b":%[3]d,"s":%[3]d,"l":%[3]d}]}`, millisAt(hour), millisAt(0), millisAt(2*hour))
 	var r Run
 	if err := json.Unmarshal([]byte(cached), &r); err != nil {
 		t.Fatal(err)
 	}
-	if got := Count([]Run{r}, query()).Total; got.Deployments != 1 || got.LeadTime.Median != 7200 || got.UntimedCommits != 0 {
+	if got := Count([]Run{r}, testQuery()).Total; got.Deployments != 1 || got.LeadTime.Median != 7200 || got.UntimedCommits != 0 {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // startReplicatedLog starts a 3-node cluster with the stream LOG replicated on each
 // node.
-func three(t *testing.T, sync bool) ([]*server.Server, *nats.Conn, jetstream.Stream) {
+func startReplicatedLog(t *testing.T, sync bool) ([]*server.Server, *nats.Conn, jetstream.Stream) {
 	t.Helper()
 	servers := newCluster(t, 3, func(o *server.Options) { o.SyncAlways = sync })
 	var urls string
@@ -22,24 +22,24 @@ func three(t *testing.T, sync bool) ([]*server.Server, *nats.Conn, jetstream.Str
 		urls += s.ClientURL() + ","
 	}
 	nc, err := nats.Connect(urls[:len(urls)-1], nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
-	check(t, err)
+	requireNoError(t, err)
 	t.Cleanup(nc.Close)
 	cfg := logStream
 	cfg.Replicas = 3
-	return servers, nc, stream(t, jetStream(t, nc), cfg)
+	return servers, nc, createStream(t, newJetStream(t, nc), cfg)
 }
 
 // Probe 6. In a cluster, a batch costs about as much as a single message, and a new
 // stream leader takes over quickly when the old one stops.
-func TestClusterGoesOnWithoutTheStreamsLeader(t *testing.T) {
+func TestCluster_SurvivesStreamLeaderLoss(t *testing.T) {
 	t.Parallel()
 	for _, sync := range []bool{false, true} {
 		t.Run(fmt.Sprintf("sync always %t", sync), func(t *testing.T) {
-			servers, nc, s := three(t, sync)
+			servers, nc, s := startReplicatedLog(t, sync)
 			one := time.Now()
 			var last uint64
 			for range 50 {
-				a := inTurn(func() pubAck { return ask(t, nc, expects("log.a", last)) })
+				a := retryWhileInFlight(func() pubAck { return requestAck(t, nc, conditionalMessage("log.a", last)) })
 				if a.code() != 0 {
 					t.Fatalf("a single message: %+v", a.Error)
 				}
@@ -47,32 +47,32 @@ func TestClusterGoesOnWithoutTheStreamsLeader(t *testing.T) {
 			}
 			batches := time.Now()
 			for i := range 50 {
-				a := batch(t, nc, fmt.Sprint("b", i), expects("log.b"+fmt.Sprint(i), 0), message("log.c", ""), message("log.c", ""))
+				a := publishBatch(t, nc, fmt.Sprint("b", i), conditionalMessage("log.b"+fmt.Sprint(i), 0), newMessage("log.c", ""), newMessage("log.c", ""))
 				if a.code() != 0 || a.Count != 3 {
 					t.Fatalf("a batch: %+v", a)
 				}
 			}
 			t.Logf("a single message takes %v, a batch of three %v", batches.Sub(one)/50, time.Since(batches)/50)
 			info, err := s.Info(t.Context())
-			check(t, err)
+			requireNoError(t, err)
 			for _, srv := range servers {
 				if srv.Name() == info.Cluster.Leader {
-					stop(srv)
+					stopServer(srv)
 				}
 			}
 			left := time.Now()
 			eventually(t, "a message is stored without the leader", func() error {
-				reply, err := nc.RequestMsg(message("log.after", "x"), time.Second)
+				reply, err := nc.RequestMsg(newMessage("log.after", "x"), time.Second)
 				if err != nil {
 					return err
 				}
-				if a := parse(t, reply.Data); a.code() != 0 {
+				if a := parsePubAck(t, reply.Data); a.code() != 0 {
 					return errors.New(a.Error.Description)
 				}
 				return nil
 			})
 			t.Logf("the next message was stored %v after the leader had left", time.Since(left))
-			holds(t, s, 150, "log.a", "log.c")
+			waitForMessageCount(t, s, 150, "log.a", "log.c")
 		})
 	}
 }
@@ -80,9 +80,9 @@ func TestClusterGoesOnWithoutTheStreamsLeader(t *testing.T) {
 // retryWhileInFlight resends a message that was rejected because the previous one is
 // still in flight. The server acknowledges a message just before it clears that
 // state.
-func inTurn(send func() pubAck) pubAck {
+func retryWhileInFlight(send func() pubAck) pubAck {
 	a := send()
-	for from := time.Now(); a.code() == stillInFlight && time.Since(from) < patience; {
+	for from := time.Now(); a.code() == codeStillInFlight && time.Since(from) < testTimeout; {
 		a = send()
 	}
 	return a
@@ -91,56 +91,56 @@ func inTurn(send func() pubAck) pubAck {
 // A cluster rejects a message with 10164 while another one under the same fence is
 // in flight, which says nothing about partition ownership. One commit at a time, as
 // the journal sends them, is accepted.
-func TestClusterTakesOneCommitUnderAFenceAtATime(t *testing.T) {
+func TestCluster_AcceptsOneCommitPerFenceAtATime(t *testing.T) {
 	t.Parallel()
-	_, nc, s := three(t, false)
-	fence := ask(t, nc, message("own.7", "me")).Seq
+	_, nc, s := startReplicatedLog(t, false)
+	fence := requestAck(t, nc, newMessage("own.7", "me")).Seq
 	inbox := nc.NewRespInbox()
 	sub, err := nc.SubscribeSync(inbox)
-	check(t, err)
+	requireNoError(t, err)
 	const n = 200
 	for i := range n {
-		m := fenced("log.7.run."+strconv.Itoa(i), 7, fence)
+		m := fencedMessage("log.7.run."+strconv.Itoa(i), 7, fence)
 		m.Reply = inbox
-		check(t, nc.PublishMsg(m))
+		requireNoError(t, nc.PublishMsg(m))
 	}
 	codes := map[int]int{}
 	for range n {
-		m, err := sub.NextMsg(patience)
-		check(t, err)
-		codes[parse(t, m.Data).code()]++
+		m, err := sub.NextMsg(testTimeout)
+		requireNoError(t, err)
+		codes[parsePubAck(t, m.Data).code()]++
 	}
-	if codes[0] == 0 || codes[stillInFlight] == 0 || codes[0]+codes[stillInFlight] != n {
-		t.Errorf("pipelined under one fence: %v, want some stored and the others refused with %d", codes, stillInFlight)
+	if codes[0] == 0 || codes[codeStillInFlight] == 0 || codes[0]+codes[codeStillInFlight] != n {
+		t.Errorf("pipelined under one fence: %v, want some stored and the others refused with %d", codes, codeStillInFlight)
 	}
-	holds(t, s, codes[0], "log.7.>") // exactly the acknowledged messages
+	waitForMessageCount(t, s, codes[0], "log.7.>") // exactly the acknowledged messages
 	for i := range 20 {
-		a := inTurn(func() pubAck {
-			return batch(t, nc, fmt.Sprint("one-", i), fenced("log.7.batch.1", 7, fence), fenced("log.7.batch.2", 7, fence))
+		a := retryWhileInFlight(func() pubAck {
+			return publishBatch(t, nc, fmt.Sprint("one-", i), fencedMessage("log.7.batch.1", 7, fence), fencedMessage("log.7.batch.2", 7, fence))
 		})
 		if a.code() != 0 {
 			t.Errorf("batch %d, alone on its way: %+v", i, a.Error)
 		}
 	}
-	ask(t, nc, message("own.7", "another"))
-	late := inTurn(func() pubAck {
-		return batch(t, nc, "late", fenced("log.7.batch.1", 7, fence), fenced("log.7.batch.2", 7, fence))
+	requestAck(t, nc, newMessage("own.7", "another"))
+	late := retryWhileInFlight(func() pubAck {
+		return publishBatch(t, nc, "late", fencedMessage("log.7.batch.1", 7, fence), fencedMessage("log.7.batch.2", 7, fence))
 	})
-	if late.code() != wrongLastSequence {
+	if late.code() != codeWrongLastSequence {
 		t.Errorf("a former owner's batch: %+v", late)
 	}
-	if a := ask(t, nc, fenced("log.7.run.late", 7, fence)); a.code() != wrongLastSequence {
+	if a := requestAck(t, nc, fencedMessage("log.7.run.late", 7, fence)); a.code() != codeWrongLastSequence {
 		t.Errorf("a former owner's message: %+v", a)
 	}
 }
 
 // Reads go to the leader, which has every acknowledged message, rather than to a
 // follower that may lag.
-func TestLeaderGivesEveryAcknowledgedMessage(t *testing.T) {
+func TestLeader_ReturnsEveryAckedMessage(t *testing.T) {
 	t.Parallel()
-	_, nc, _ := three(t, false)
+	_, nc, _ := startReplicatedLog(t, false)
 	for i := range 200 {
-		want := ask(t, nc, message("log.a", strconv.Itoa(i))).Seq
+		want := requestAck(t, nc, newMessage("log.a", strconv.Itoa(i))).Seq
 		var got struct {
 			Message struct{ Seq uint64 }
 		}

@@ -18,22 +18,22 @@ import (
 )
 
 func init() {
-	roles["acknowledges"] = acknowledges
-	roles["publishes always"] = func(dir string) error { return publishes(dir, true) }
-	roles["publishes lazily"] = func(dir string) error { return publishes(dir, false) }
+	childRoles["acknowledges"] = ackThenCrash
+	childRoles["publishes always"] = func(dir string) error { return publishAndPrintAcks(dir, true) }
+	childRoles["publishes lazily"] = func(dir string) error { return publishAndPrintAcks(dir, false) }
 }
 
 // startChildServer starts a server in a child process, where no testing.T is
 // available.
-func bare(dir string, sync bool) (*nats.Conn, jetstream.JetStream, error) {
-	o := options(dir)
+func startChildServer(dir string, sync bool) (*nats.Conn, jetstream.JetStream, error) {
+	o := serverOptions(dir)
 	o.DontListen, o.SyncAlways = true, sync
 	s, err := server.NewServer(o)
 	if err != nil {
 		return nil, nil, err
 	}
 	go s.Start()
-	if !s.ReadyForConnections(patience) {
+	if !s.ReadyForConnections(testTimeout) {
 		return nil, nil, errors.New("the server does not get ready")
 	}
 	nc, err := nats.Connect("", nats.InProcessServer(s))
@@ -46,12 +46,12 @@ func bare(dir string, sync bool) (*nats.Conn, jetstream.JetStream, error) {
 
 // ackThenCrash publishes five tasks, acks them with confirmation, publishes an
 // atomic batch of three, and kills its process.
-func acknowledges(dir string) error {
-	nc, js, err := bare(dir, false)
+func ackThenCrash(dir string) error {
+	nc, js, err := startChildServer(dir, false)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := contextFor()
+	ctx, cancel := childContext()
 	defer cancel()
 	s, err := js.CreateStream(ctx, logStream)
 	if err != nil {
@@ -76,7 +76,7 @@ func acknowledges(dir string) error {
 		}
 	}
 	for i := 1; i <= 3; i++ {
-		m := message("log.a", "batch", "Nats-Batch-Id", "b", "Nats-Batch-Sequence", fmt.Sprint(i))
+		m := newMessage("log.a", "batch", "Nats-Batch-Id", "b", "Nats-Batch-Sequence", fmt.Sprint(i))
 		if i < 3 {
 			if err := nc.PublishMsg(m); err != nil {
 				return err
@@ -93,10 +93,10 @@ func acknowledges(dir string) error {
 }
 
 // crashedStoreDir returns the store directory that ackThenCrash leaves behind.
-func killed(t *testing.T) (dir string) {
+func crashedStoreDir(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	lines, wait := child(t, "acknowledges", dir)
+	lines, wait := startChild(t, "acknowledges", dir)
 	if !lines.Scan() || lines.Text() != "done" {
 		t.Fatalf("the process said %q", lines.Text())
 	}
@@ -105,25 +105,25 @@ func killed(t *testing.T) (dir string) {
 }
 
 // reopenStore starts a server on dir and returns its LOG stream.
-func opened(t *testing.T, dir string) (jetstream.JetStream, jetstream.Stream) {
+func reopenStore(t *testing.T, dir string) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
-	js := jetStream(t, connect(t, start(t, options(dir))))
+	js := newJetStream(t, connect(t, startServer(t, serverOptions(dir))))
 	s, err := js.Stream(t.Context(), "LOG")
-	check(t, err)
+	requireNoError(t, err)
 	return js, s
 }
 
 // Probe 4. A killed server keeps every message that it acknowledged, but may lose
 // consumer acknowledgments, even confirmed ones.
-func TestKilledServerKeepsMessagesAndForgetsConfirmedAcknowledgements(t *testing.T) {
+func TestKilledServer_KeepsMessagesButLosesConsumerAcks(t *testing.T) {
 	t.Parallel()
 	for range 20 { // acks are flushed ten times a second, so the kill usually comes first
-		_, s := opened(t, killed(t))
-		if n := stored(t, s, "log.a"); n != 8 {
+		_, s := reopenStore(t, crashedStoreDir(t))
+		if n := countMessages(t, s, "log.a"); n != 8 {
 			t.Fatalf("%d messages are stored, want 8", n)
 		}
 		c, err := s.Consumer(t.Context(), "c")
-		check(t, err)
+		requireNoError(t, err)
 		if c.CachedInfo().AckFloor.Stream < 5 {
 			return
 		}
@@ -133,26 +133,26 @@ func TestKilledServerKeepsMessagesAndForgetsConfirmedAcknowledgements(t *testing
 
 // Probe 4, power cut. If the server responds before it syncs, a power cut can leave
 // part of an acknowledged batch, and the lost sequences are reused.
-func TestLostTailTearsABatchAndReusesItsSequences(t *testing.T) {
+func TestLostTail_TearsBatchAndReusesSequences(t *testing.T) {
 	t.Parallel()
-	dir := killed(t)
+	dir := crashedStoreDir(t)
 	blocks, err := filepath.Glob(filepath.Join(dir, "jetstream", "*", "streams", "LOG", "msgs", "*.blk"))
-	check(t, err)
+	requireNoError(t, err)
 	if len(blocks) != 1 {
 		t.Fatalf("the blocks are %v", blocks)
 	}
 	p, err := os.ReadFile(blocks[0])
-	check(t, err)
+	requireNoError(t, err)
 	end := 0
 	for range 7 {
 		end += recordLength(p[end:])
 	}
-	check(t, os.Truncate(blocks[0], int64(end)))
-	js, s := opened(t, dir)
-	if n := stored(t, s, "log.a"); n != 7 {
+	requireNoError(t, os.Truncate(blocks[0], int64(end)))
+	js, s := reopenStore(t, dir)
+	if n := countMessages(t, s, "log.a"); n != 7 {
 		t.Errorf("%d messages are left, want 7: a batch of three is torn", n)
 	}
-	if seq := publish(t, js, "log.a", "after").Sequence; seq != 8 {
+	if seq := mustPublish(t, js, "log.a", "after").Sequence; seq != 8 {
 		t.Errorf("the next message is %d, want 8 once more", seq)
 	}
 }
@@ -161,27 +161,27 @@ func TestLostTailTearsABatchAndReusesItsSequences(t *testing.T) {
 // compressed nor encrypted.
 func recordLength(p []byte) int { return int(binary.LittleEndian.Uint32(p) &^ (1 << 31)) }
 
-const acknowledgements = 20
+const publishCount = 20
 
 // publishAndPrintAcks sends single messages and batches, and prints a line for each
 // acknowledgment.
-func publishes(dir string, sync bool) error {
-	nc, js, err := bare(dir, sync)
+func publishAndPrintAcks(dir string, sync bool) error {
+	nc, js, err := startChildServer(dir, sync)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := contextFor()
+	ctx, cancel := childContext()
 	defer cancel()
 	if _, err := js.CreateStream(ctx, logStream); err != nil {
 		return err
 	}
-	for i := range acknowledgements {
+	for i := range publishCount {
 		if i%2 == 1 { // in a batch of two
-			if err := nc.PublishMsg(message("log.a", fmt.Sprintf("<first-%d>", i), "Nats-Batch-Id", fmt.Sprint(i), "Nats-Batch-Sequence", "1")); err != nil {
+			if err := nc.PublishMsg(newMessage("log.a", fmt.Sprintf("<first-%d>", i), "Nats-Batch-Id", fmt.Sprint(i), "Nats-Batch-Sequence", "1")); err != nil {
 				return err
 			}
 		}
-		m := message("log.a", fmt.Sprintf("<message-%d>", i))
+		m := newMessage("log.a", fmt.Sprintf("<message-%d>", i))
 		if i%2 == 1 {
 			m.Header.Set("Nats-Batch-Id", fmt.Sprint(i))
 			m.Header.Set("Nats-Batch-Sequence", "2")
@@ -196,61 +196,61 @@ func publishes(dir string, sync bool) error {
 }
 
 var (
-	written  = regexp.MustCompile(`(?:write|pwrite64|writev|pwritev)\(\d+<[^>]*/LOG/msgs/[^>]*\.blk>.*<message-(\d+)>`)
-	synced   = regexp.MustCompile(`(?:fsync|fdatasync)\(\d+<[^>]*/LOG/msgs/[^>]*\.blk>`)
-	answered = regexp.MustCompile(`write\(1<[^>]*>, "acknowledged <message-(\d+)>`)
+	blockWritePattern = regexp.MustCompile(`(?:write|pwrite64|writev|pwritev)\(\d+<[^>]*/LOG/msgs/[^>]*\.blk>.*<message-(\d+)>`)
+	blockSyncPattern  = regexp.MustCompile(`(?:fsync|fdatasync)\(\d+<[^>]*/LOG/msgs/[^>]*\.blk>`)
+	ackPrintPattern   = regexp.MustCompile(`write\(1<[^>]*>, "acknowledged <message-(\d+)>`)
 )
 
 // With SyncAlways, the server syncs a message or batch before it acknowledges it.
 // Without SyncAlways, it does not.
-func TestSyncAlwaysSyncsBeforeItAnswers(t *testing.T) {
+func TestSyncAlways_SyncsBeforeAck(t *testing.T) {
 	t.Parallel()
-	for role, want := range map[string]int{"publishes always": acknowledgements, "publishes lazily": 0} {
-		if n := syncedBeforeAnswer(t, role); n != want {
-			t.Errorf("a server that %s: %d of %d messages were on disk when they were acknowledged, want %d", role, n, acknowledgements, want)
+	for role, want := range map[string]int{"publishes always": publishCount, "publishes lazily": 0} {
+		if n := countSyncedBeforeAck(t, role); n != want {
+			t.Errorf("a server that %s: %d of %d messages were on disk when they were acknowledged, want %d", role, n, publishCount, want)
 		}
 	}
 }
 
 // countSyncedBeforeAck traces the server's system calls and counts the messages that
 // were synced before they were acknowledged.
-func syncedBeforeAnswer(t *testing.T, role string) (n int) {
+func countSyncedBeforeAck(t *testing.T, role string) (n int) {
 	t.Helper()
 	if out, err := exec.Command("strace", "-f", "-o", os.DevNull, "true").CombinedOutput(); err != nil {
-		required(t, "strace", fmt.Sprintf("%v %s", err, out))
+		skipMissingDependency(t, "strace", fmt.Sprintf("%v %s", err, out))
 	}
 	trace := filepath.Join(t.TempDir(), "trace")
-	lines, wait := child(t, role, t.TempDir(), "strace", "-f", "-y", "-s", "4096", "-o", trace,
+	lines, wait := startChild(t, role, t.TempDir(), "strace", "-f", "-y", "-s", "4096", "-o", trace,
 		"-e", "trace=write,pwrite64,writev,pwritev,fsync,fdatasync", "-e", "signal=none")
 	for lines.Scan() {
 	}
 	wait()
 	p, err := os.ReadFile(trace)
-	check(t, err)
+	requireNoError(t, err)
 	dirty, durable, answers := map[string]bool{}, map[string]bool{}, 0
 	syncing := map[string]bool{} // threads that are currently syncing the block
 	for line := range strings.Lines(string(p)) {
 		thread, call, _ := strings.Cut(line, " ")
 		switch {
-		case synced.MatchString(call) && strings.Contains(call, "<unfinished"):
+		case blockSyncPattern.MatchString(call) && strings.Contains(call, "<unfinished"):
 			syncing[thread] = true
-		case synced.MatchString(call), syncing[thread] && strings.Contains(call, "sync resumed>"):
+		case blockSyncPattern.MatchString(call), syncing[thread] && strings.Contains(call, "sync resumed>"):
 			delete(syncing, thread)
 			for m := range dirty {
 				durable[m] = true
 			}
 			clear(dirty)
-		case written.MatchString(call):
-			dirty[written.FindStringSubmatch(call)[1]] = true
-		case answered.MatchString(call):
+		case blockWritePattern.MatchString(call):
+			dirty[blockWritePattern.FindStringSubmatch(call)[1]] = true
+		case ackPrintPattern.MatchString(call):
 			answers++
-			if durable[answered.FindStringSubmatch(call)[1]] {
+			if durable[ackPrintPattern.FindStringSubmatch(call)[1]] {
 				n++
 			}
 		}
 	}
-	if answers != acknowledgements {
-		t.Fatalf("the trace has %d answers, want %d", answers, acknowledgements)
+	if answers != publishCount {
+		t.Fatalf("the trace has %d answers, want %d", answers, publishCount)
 	}
 	return n
 }

@@ -10,17 +10,17 @@ import (
 )
 
 var (
-	declared = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
-	named    = regexp.MustCompile(`\b(?:(broker)\.)?(Test\w+)`)
+	testFuncPattern = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
+	testRefPattern  = regexp.MustCompile(`\b(?:(broker)\.)?(Test\w+)`)
 )
 
 // The package comment must list every test, and only tests that exist.
 func TestPackageCommentListsTheContract(t *testing.T) {
-	mine, brokers := testsIn(t, "."), testsIn(t, "../../broker")
+	mine, brokers := listTestNames(t, "."), listTestNames(t, "../../broker")
 	p, err := os.ReadFile("doc.go")
-	check(t, err)
+	requireNoError(t, err)
 	listed := []string{"TestMain", "TestPackageCommentListsTheContract"}
-	for _, m := range named.FindAllStringSubmatch(string(p), -1) {
+	for _, m := range testRefPattern.FindAllStringSubmatch(string(p), -1) {
 		there := mine
 		if m[1] == "broker" {
 			there = brokers
@@ -38,14 +38,14 @@ func TestPackageCommentListsTheContract(t *testing.T) {
 	}
 }
 
-func testsIn(t *testing.T, dir string) (names []string) {
+func listTestNames(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-	check(t, err)
+	requireNoError(t, err)
 	for _, file := range files {
 		p, err := os.ReadFile(file)
-		check(t, err)
-		for _, m := range declared.FindAllStringSubmatch(string(p), -1) {
+		requireNoError(t, err)
+		for _, m := range testFuncPattern.FindAllStringSubmatch(string(p), -1) {
 			names = append(names, strings.TrimSpace(m[1]))
 		}
 	}

@@ -26,17 +26,17 @@ import (
 
 // testTimeout is how long a test waits for anything on a busy machine. It is not a
 // performance expectation.
-const patience = 100 * time.Second
+const testTimeout = 100 * time.Second
 
 // childRoles holds the functions that this test binary can run as a killable child
 // process.
-var roles = map[string]func(dir string) error{}
+var childRoles = map[string]func(dir string) error{}
 
-const roleVariable, dirVariable = "PENSTOCK_CONTRACT_ROLE", "PENSTOCK_CONTRACT_DIR"
+const roleEnvVar, dirEnvVar = "PENSTOCK_CONTRACT_ROLE", "PENSTOCK_CONTRACT_DIR"
 
 func TestMain(m *testing.M) {
-	if name := os.Getenv(roleVariable); name != "" {
-		if err := roles[name](os.Getenv(dirVariable)); err != nil {
+	if name := os.Getenv(roleEnvVar); name != "" {
+		if err := childRoles[name](os.Getenv(dirEnvVar)); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -51,81 +51,81 @@ func TestMain(m *testing.M) {
 
 // startChild runs this test binary with the given role and returns a scanner for its
 // output.
-func child(t *testing.T, role, dir string, in ...string) (lines *bufio.Scanner, wait func()) {
+func startChild(t *testing.T, role, dir string, wrapper ...string) (lines *bufio.Scanner, wait func()) {
 	t.Helper()
 	self, err := os.Executable()
-	check(t, err)
-	args := append(slices.Clone(in), self)
+	requireNoError(t, err)
+	args := append(slices.Clone(wrapper), self)
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Env = append(os.Environ(), roleVariable+"="+role, dirVariable+"="+dir)
+	cmd.Env = append(os.Environ(), roleEnvVar+"="+role, dirEnvVar+"="+dir)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
-	check(t, err)
-	check(t, cmd.Start())
+	requireNoError(t, err)
+	requireNoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it may have exited already
 	return bufio.NewScanner(out), func() { _ = cmd.Wait() }
 }
 
 // serverOptions configures an in-process server on a random port.
-func options(dir string) *server.Options {
+func serverOptions(dir string) *server.Options {
 	return &server.Options{Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: dir, NoSigs: true, NoLog: true}
 }
 
-func start(t testing.TB, o *server.Options) *server.Server {
+func startServer(t testing.TB, o *server.Options) *server.Server {
 	t.Helper()
 	s, err := server.NewServer(o)
-	check(t, err)
+	requireNoError(t, err)
 	go s.Start()
-	t.Cleanup(func() { stop(s) })
-	if !s.ReadyForConnections(patience) {
+	t.Cleanup(func() { stopServer(s) })
+	if !s.ReadyForConnections(testTimeout) {
 		t.Fatal("the server does not get ready")
 	}
 	return s
 }
 
-func stop(s *server.Server) {
+func stopServer(s *server.Server) {
 	s.Shutdown()
 	s.WaitForShutdown()
 }
 
 // restartServer stops a server and starts a new one on the same store.
-func restart(t testing.TB, s *server.Server, o *server.Options) *server.Server {
+func restartServer(t testing.TB, s *server.Server, o *server.Options) *server.Server {
 	t.Helper()
-	stop(s)
-	return start(t, o)
+	stopServer(s)
+	return startServer(t, o)
 }
 
 func connect(t testing.TB, s *server.Server, opts ...nats.Option) *nats.Conn {
 	t.Helper()
 	nc, err := nats.Connect("", append(opts, nats.InProcessServer(s), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))...)
-	check(t, err)
+	requireNoError(t, err)
 	t.Cleanup(nc.Close)
 	return nc
 }
 
 // connectAs logs in with a test user's name. All test users have the same password.
-func as(t testing.TB, s *server.Server, user string) *nats.Conn {
+func connectAs(t testing.TB, s *server.Server, user string) *nats.Conn {
 	t.Helper()
 	return connect(t, s, nats.UserInfo(user, "p"))
 }
 
 // optionsFromConfig returns server options with the accounts and users in conf.
-func configured(t testing.TB, conf string) *server.Options {
+func optionsFromConfig(t testing.TB, conf string) *server.Options {
 	t.Helper()
-	o := options(t.TempDir())
-	check(t, o.ProcessConfigString(conf))
+	o := serverOptions(t.TempDir())
+	requireNoError(t, o.ProcessConfigString(conf))
 	return o
 }
 
-func jetStream(t testing.TB, nc *nats.Conn) jetstream.JetStream {
+func newJetStream(t testing.TB, nc *nats.Conn) jetstream.JetStream {
 	t.Helper()
 	js, err := jetstream.New(nc)
-	check(t, err)
+	requireNoError(t, err)
 	return js
 }
 
-func stream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) jetstream.Stream {
+func createStream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) jetstream.Stream {
 	t.Helper()
 	var s jetstream.Stream
 	eventually(t, "stream "+cfg.Name+" is made", func() (err error) {
@@ -135,15 +135,15 @@ func stream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) je
 	return s
 }
 
-func publish(t testing.TB, js jetstream.JetStream, subject, body string, opts ...jetstream.PublishOpt) *jetstream.PubAck {
+func mustPublish(t testing.TB, js jetstream.JetStream, subject, body string, opts ...jetstream.PublishOpt) *jetstream.PubAck {
 	t.Helper()
 	ack, err := js.Publish(t.Context(), subject, []byte(body), opts...)
-	check(t, err)
+	requireNoError(t, err)
 	return ack
 }
 
 // newMessage builds a nats.Msg. headers alternates names and values.
-func message(subject, body string, headers ...string) *nats.Msg {
+func newMessage(subject, body string, headers ...string) *nats.Msg {
 	m := nats.NewMsg(subject)
 	m.Data = []byte(body)
 	for i := 0; i < len(headers); i += 2 {
@@ -173,19 +173,19 @@ func (a pubAck) code() int {
 	return a.Error.ErrCode
 }
 
-func ask(t testing.TB, nc *nats.Conn, m *nats.Msg) pubAck {
+func requestAck(t testing.TB, nc *nats.Conn, m *nats.Msg) pubAck {
 	t.Helper()
-	reply, err := nc.RequestMsg(m, patience)
+	reply, err := nc.RequestMsg(m, testTimeout)
 	// In a cluster, subscription interest takes a moment to reach every server.
-	for from := time.Now(); errors.Is(err, nats.ErrNoResponders) && time.Since(from) < patience; {
+	for from := time.Now(); errors.Is(err, nats.ErrNoResponders) && time.Since(from) < testTimeout; {
 		time.Sleep(10 * time.Millisecond)
-		reply, err = nc.RequestMsg(m, patience)
+		reply, err = nc.RequestMsg(m, testTimeout)
 	}
-	check(t, err)
-	return parse(t, reply.Data)
+	requireNoError(t, err)
+	return parsePubAck(t, reply.Data)
 }
 
-func parse(t testing.TB, p []byte) pubAck {
+func parsePubAck(t testing.TB, p []byte) pubAck {
 	t.Helper()
 	var a pubAck
 	if err := json.Unmarshal(p, &a); err != nil {
@@ -195,33 +195,33 @@ func parse(t testing.TB, p []byte) pubAck {
 }
 
 // publishBatch sends msgs atomically and returns the response.
-func batch(t testing.TB, nc *nats.Conn, id string, msgs ...*nats.Msg) pubAck {
+func publishBatch(t testing.TB, nc *nats.Conn, id string, msgs ...*nats.Msg) pubAck {
 	t.Helper()
 	for i, m := range msgs {
 		m.Header.Set("Nats-Batch-Id", id)
 		m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
 		if i < len(msgs)-1 {
-			check(t, nc.PublishMsg(m))
+			requireNoError(t, nc.PublishMsg(m))
 		}
 	}
 	last := msgs[len(msgs)-1]
 	last.Header.Set("Nats-Batch-Commit", "1")
-	return ask(t, nc, last)
+	return requestAck(t, nc, last)
 }
 
 // getLast requests a subject's last message from the stream leader.
 func getLast(t testing.TB, nc *nats.Conn, stream, subject string, answer any) {
 	t.Helper()
-	reply, err := nc.Request("$JS.API.STREAM.MSG.GET."+stream, fmt.Appendf(nil, `{"last_by_subj":%q}`, subject), patience)
-	check(t, err)
-	check(t, json.Unmarshal(reply.Data, answer))
+	reply, err := nc.Request("$JS.API.STREAM.MSG.GET."+stream, fmt.Appendf(nil, `{"last_by_subj":%q}`, subject), testTimeout)
+	requireNoError(t, err)
+	requireNoError(t, json.Unmarshal(reply.Data, answer))
 }
 
 // countMessages returns the number of messages in a stream that match a filter.
-func stored(t testing.TB, s jetstream.Stream, filter string) int {
+func countMessages(t testing.TB, s jetstream.Stream, filter string) int {
 	t.Helper()
 	info, err := s.Info(t.Context(), jetstream.WithSubjectFilter(filter))
-	check(t, err)
+	requireNoError(t, err)
 	n := 0
 	for _, count := range info.State.Subjects {
 		n += int(count)
@@ -231,12 +231,12 @@ func stored(t testing.TB, s jetstream.Stream, filter string) int {
 
 // waitForMessageCount waits until a replicated stream has want matching messages. A
 // follower or former leader may respond first with stale data.
-func holds(t testing.TB, s jetstream.Stream, want int, filters ...string) {
+func waitForMessageCount(t testing.TB, s jetstream.Stream, want int, filters ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d messages are stored on %v", want, filters), func() error {
 		n := 0
 		for _, filter := range filters {
-			n += stored(t, s, filter)
+			n += countMessages(t, s, filter)
 		}
 		if n != want {
 			return fmt.Errorf("there are %d", n)
@@ -245,7 +245,7 @@ func holds(t testing.TB, s jetstream.Stream, want int, filters ...string) {
 	})
 }
 
-func apiCode(err error) int {
+func apiErrorCode(err error) int {
 	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return int(e.ErrorCode)
 	}
@@ -253,11 +253,11 @@ func apiCode(err error) int {
 }
 
 // eventually calls try until it returns nil.
-func eventually(t testing.TB, what string, is func() error) {
+func eventually(t testing.TB, what string, try func() error) {
 	t.Helper()
 	var err error
-	for end := time.Now().Add(patience); time.Now().Before(end); {
-		if err = is(); err == nil {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
+		if err = try(); err == nil {
 			return
 		}
 		select {
@@ -266,10 +266,10 @@ func eventually(t testing.TB, what string, is func() error) {
 			t.Fatalf("%s: %v", what, t.Context().Err())
 		}
 	}
-	t.Fatalf("%s: not within %v: %v", what, patience, err)
+	t.Fatalf("%s: not within %v: %v", what, testTimeout, err)
 }
 
-func check(t testing.TB, err error) {
+func requireNoError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -288,19 +288,19 @@ func newCluster(t *testing.T, n int, change func(*server.Options)) []*server.Ser
 	}
 	var servers []*server.Server
 	for i, port := range ports {
-		o := options(t.TempDir())
+		o := serverOptions(t.TempDir())
 		o.ServerName = fmt.Sprint("s", i)
 		o.Cluster = server.ClusterOpts{Name: "contract", Host: "127.0.0.1", Port: port}
 		o.Routes = routes
 		change(o)
-		servers = append(servers, start(t, o))
+		servers = append(servers, startServer(t, o))
 	}
 	return servers
 }
 
 // skipMissingDependency skips a test because the machine lacks a dependency. The
 // test fails instead if $PENSTOCK_REQUIRE names the dependency.
-func required(t *testing.T, what, why string) {
+func skipMissingDependency(t *testing.T, what, why string) {
 	t.Helper()
 	if slices.Contains(strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ","), what) {
 		t.Fatalf("%s is required by PENSTOCK_REQUIRE: %s", what, why)
@@ -309,6 +309,6 @@ func required(t *testing.T, what, why string) {
 }
 
 // childContext returns a context for child processes, which have no testing.T.
-func contextFor() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), patience)
+func childContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), testTimeout)
 }

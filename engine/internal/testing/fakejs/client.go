@@ -19,29 +19,29 @@ import (
 type Client struct {
 	jetstream.JetStream // nil, so calling an unimplemented method panics
 
-	s    *Server
-	name string
-	gone chan struct{} // closed by Close
+	server   *Server
+	name     string
+	closedCh chan struct{} // closed by Close
 
-	mu        sync.Mutex
-	closed    bool
-	down      bool
-	life      int // incremented on disconnect; responses to earlier generations are dropped
-	inboxes   int
-	listeners map[string]*listener
-	lost      map[chan nats.Status]bool
-	open      map[string]*batchOnItsWay
+	mu              sync.Mutex
+	closed          bool
+	disconnected    bool
+	connGeneration  int // incremented on disconnect; responses to earlier generations are dropped
+	inboxCount      int
+	listeners       map[string]*listener
+	statusListeners map[chan nats.Status]bool
+	pendingBatches  map[string]*pendingBatch
 }
 
-type batchOnItsWay struct {
-	msgs []*message
-	sent []time.Time
+type pendingBatch struct {
+	msgs   []*message
+	sentAt []time.Time
 }
 
 // Client returns a new connection. The name appears in all of its events.
 func (s *Server) Client(name string) *Client {
-	c := &Client{s: s, name: name, gone: make(chan struct{}), listeners: map[string]*listener{}, lost: map[chan nats.Status]bool{},
-		open: map[string]*batchOnItsWay{}}
+	c := &Client{server: s, name: name, closedCh: make(chan struct{}), listeners: map[string]*listener{}, statusListeners: map[chan nats.Status]bool{},
+		pendingBatches: map[string]*pendingBatch{}}
 	s.mu.Lock()
 	s.clients = append(s.clients, c)
 	s.mu.Unlock()
@@ -57,11 +57,11 @@ func (c *Client) Close() {
 		return
 	}
 	c.closed = true
-	close(c.gone)
+	close(c.closedCh)
 	for _, l := range c.listeners {
 		l.close()
 	}
-	c.tellLost(nats.CLOSED)
+	c.notifyStatus(nats.CLOSED)
 }
 
 // Disconnect interrupts the connection until Reconnect. Responses in flight are
@@ -69,24 +69,24 @@ func (c *Client) Close() {
 func (c *Client) Disconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || c.down {
+	if c.closed || c.disconnected {
 		return
 	}
-	c.down = true
-	c.life++
-	c.open = map[string]*batchOnItsWay{}
-	c.tellLost(nats.RECONNECTING)
+	c.disconnected = true
+	c.connGeneration++
+	c.pendingBatches = map[string]*pendingBatch{}
+	c.notifyStatus(nats.RECONNECTING)
 }
 
 // Reconnect restores an interrupted connection.
 func (c *Client) Reconnect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.down = false
+	c.disconnected = false
 }
 
-func (c *Client) tellLost(s nats.Status) {
-	for ch := range c.lost {
+func (c *Client) notifyStatus(s nats.Status) {
+	for ch := range c.statusListeners {
 		select {
 		case ch <- s:
 		default:
@@ -95,13 +95,13 @@ func (c *Client) tellLost(s nats.Status) {
 }
 
 // connectionError returns the reason that the client cannot send, or nil.
-func (c *Client) refusing() error {
+func (c *Client) connectionError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.closed:
 		return nats.ErrConnectionClosed
-	case c.down:
+	case c.disconnected:
 		return nats.ErrDisconnected
 	}
 	return nil
@@ -110,30 +110,30 @@ func (c *Client) refusing() error {
 func (c *Client) generation() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.life
+	return c.connGeneration
 }
 
 // Connected implements journal.Transport.
-func (c *Client) Connected() bool { return c.refusing() == nil }
+func (c *Client) Connected() bool { return c.connectionError() == nil }
 
 // MaxPayload implements journal.Transport.
 func (c *Client) MaxPayload() int64 { return 1 << 20 }
 
 // listener queues messages and passes them to a handler one at a time.
 type listener struct {
-	mu    sync.Mutex
-	more  *sync.Cond
-	queue []*nats.Msg
-	over  bool
+	mu     sync.Mutex
+	cond   *sync.Cond
+	queue  []*nats.Msg
+	closed bool
 }
 
 func (l *listener) run(fn nats.MsgHandler) {
 	for {
 		l.mu.Lock()
-		for len(l.queue) == 0 && !l.over {
-			l.more.Wait()
+		for len(l.queue) == 0 && !l.closed {
+			l.cond.Wait()
 		}
-		if l.over {
+		if l.closed {
 			l.mu.Unlock()
 			return
 		}
@@ -144,18 +144,18 @@ func (l *listener) run(fn nats.MsgHandler) {
 	}
 }
 
-func (l *listener) put(m *nats.Msg) {
+func (l *listener) enqueue(m *nats.Msg) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.queue = append(l.queue, m)
-	l.more.Signal()
+	l.cond.Signal()
 }
 
 func (l *listener) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.over = true
-	l.more.Signal()
+	l.closed = true
+	l.cond.Signal()
 }
 
 // Listen implements journal.Transport.
@@ -165,10 +165,10 @@ func (c *Client) Listen(fn nats.MsgHandler) (string, func(), error) {
 	if c.closed {
 		return "", nil, nats.ErrConnectionClosed
 	}
-	c.inboxes++
-	inbox := fmt.Sprintf("_INBOX.%s.%d.", c.name, c.inboxes)
+	c.inboxCount++
+	inbox := fmt.Sprintf("_INBOX.%s.%d.", c.name, c.inboxCount)
 	l := &listener{}
-	l.more = sync.NewCond(&l.mu)
+	l.cond = sync.NewCond(&l.mu)
 	c.listeners[inbox] = l
 	go l.run(fn)
 	return inbox, func() {
@@ -180,12 +180,12 @@ func (c *Client) Listen(fn nats.MsgHandler) (string, func(), error) {
 }
 
 // dispatchReply passes a response to the listener for its inbox.
-func (c *Client) reply(m *nats.Msg) {
+func (c *Client) dispatchReply(m *nats.Msg) {
 	c.mu.Lock()
 	l := c.listeners[m.Subject[:strings.LastIndexByte(m.Subject, '.')+1]]
 	c.mu.Unlock()
 	if l != nil {
-		l.put(m)
+		l.enqueue(m)
 	}
 }
 
@@ -194,45 +194,45 @@ func (c *Client) Interrupted() (<-chan nats.Status, func()) {
 	ch := make(chan nats.Status, 10)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lost[ch] = true
+	c.statusListeners[ch] = true
 	return ch, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.lost, ch)
+		delete(c.statusListeners, ch)
 	}
 }
 
 // Send implements journal.Transport. A batch's messages are held back and sent
 // together with the commit message.
 func (c *Client) Send(m *nats.Msg) error {
-	if err := c.refusing(); err != nil {
+	if err := c.connectionError(); err != nil {
 		return err
 	}
-	one := &message{subject: m.Subject, header: clone(m.Header), data: append([]byte(nil), m.Data...)}
+	one := &message{subject: m.Subject, header: cloneHeader(m.Header), data: append([]byte(nil), m.Data...)}
 	id := m.Header.Get("Nats-Batch-Id")
 	if id == "" {
 		c.submit("publish", m.Reply, []*message{one}, nil)
 		return nil
 	}
 	c.mu.Lock()
-	b := c.open[id]
+	b := c.pendingBatches[id]
 	if b == nil {
-		b = &batchOnItsWay{}
-		c.open[id] = b
+		b = &pendingBatch{}
+		c.pendingBatches[id] = b
 	}
-	b.msgs, b.sent = append(b.msgs, one), append(b.sent, time.Now())
+	b.msgs, b.sentAt = append(b.msgs, one), append(b.sentAt, time.Now())
 	commit := m.Header.Get("Nats-Batch-Commit") != ""
 	if commit {
-		delete(c.open, id)
+		delete(c.pendingBatches, id)
 	}
 	c.mu.Unlock()
 	if commit {
-		c.submit("batch", m.Reply, b.msgs, b.sent)
+		c.submit("batch", m.Reply, b.msgs, b.sentAt)
 	}
 	return nil
 }
 
-func clone(h nats.Header) nats.Header {
+func cloneHeader(h nats.Header) nats.Header {
 	if len(h) == 0 {
 		return nil
 	}
@@ -244,7 +244,7 @@ func clone(h nats.Header) nats.Header {
 }
 
 // fingerprint returns a deterministic description of msgs.
-func describe(msgs []*message) string {
+func fingerprint(msgs []*message) string {
 	h := fnv.New64a()
 	for _, m := range msgs {
 		fmt.Fprint(h, m.subject, m.header.Get(jetstream.ExpectedLastSubjSeqHeader), m.header.Get(jetstream.ExpectedLastSeqHeader))
@@ -255,33 +255,33 @@ func describe(msgs []*message) string {
 
 // submit hands a publish request to the Net.
 func (c *Client) submit(verb, reply string, msgs []*message, sent []time.Time) {
-	s := c.s
+	s := c.server
 	s.mu.Lock()
 	stream := ""
-	if st := s.streamOf(msgs[0].subject); st != nil {
+	if st := s.streamForSubject(msgs[0].subject); st != nil {
 		stream = st.cfg.Name
 	}
 	s.mu.Unlock()
 	life := c.generation()
-	what := describe(msgs)
+	what := fingerprint(msgs)
 	var writes []Stored
 	for _, m := range msgs {
 		writes = append(writes, Stored{Subject: m.subject, Header: m.header, Data: m.data})
 	}
-	s.o.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Writes: writes, Arrive: func(f Fate) {
-		m := s.arrive(verb, msgs, sent, f)
+	s.opts.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Writes: writes, Arrive: func(f Fate) {
+		m := s.handlePublish(verb, msgs, sent, f)
 		if f.Refuse != nil && f.Yet {
-			s.o.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Writes: writes, Again: true, Arrive: func(f Fate) {
-				s.arrive(verb, msgs, sent, f)
+			s.opts.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Writes: writes, Again: true, Arrive: func(f Fate) {
+				s.handlePublish(verb, msgs, sent, f)
 			}})
 		}
 		if m == nil || f.Mute || reply == "" {
 			return
 		}
 		m.Subject = reply
-		s.o.Net.Submit(&Event{Client: c.name, Kind: Answer, Stream: stream, Verb: verb, What: what, Arrive: func(Fate) {
+		s.opts.Net.Submit(&Event{Client: c.name, Kind: Answer, Stream: stream, Verb: verb, What: what, Arrive: func(Fate) {
 			if c.generation() == life {
-				c.reply(m)
+				c.dispatchReply(m)
 			}
 		}})
 	}})
@@ -289,28 +289,28 @@ func (c *Client) submit(verb, reply string, msgs []*message, sent []time.Time) {
 
 // handlePublish executes a publish and returns the response, or nil if there is
 // none.
-func (s *Server) arrive(verb string, msgs []*message, sent []time.Time, f Fate) *nats.Msg {
+func (s *Server) handlePublish(verb string, msgs []*message, sent []time.Time, f Fate) *nats.Msg {
 	s.mu.Lock()
-	defer s.unlock()
-	st := s.streamOf(msgs[0].subject)
+	defer s.unlockAndFlush()
+	st := s.streamForSubject(msgs[0].subject)
 	switch {
 	case st == nil, f.Nobody:
 		return &nats.Msg{Header: nats.Header{"Status": {"503"}}}
 	case st.frozen:
 		return nil
 	}
-	a := ack{Stream: st.cfg.Name, Error: f.Refuse}
+	a := pubAck{Stream: st.cfg.Name, Error: f.Refuse}
 	switch {
 	case f.Refuse != nil:
 	case verb == "batch":
 		if f.Gap && len(msgs) > 1 {
 			msgs, sent = append(msgs[:1:1], msgs[2:]...), append(sent[:1:1], sent[2:]...)
 		}
-		a = s.commit(st, msgs, sent)
+		a = s.commitBatch(st, msgs, sent)
 	default:
 		a = s.publish(st, msgs[0])
 	}
-	if a.taken {
+	if a.uncommitted {
 		return nil
 	}
 	data, _ := json.Marshal(a) // it always encodes
@@ -318,16 +318,16 @@ func (s *Server) arrive(verb string, msgs []*message, sent []time.Time, f Fate) 
 }
 
 // defaultRequestTimeout applies to requests whose context has no deadline.
-const defaultWait = 5 * time.Second
+const defaultRequestTimeout = 5 * time.Second
 
 // errNoResponse means that the server does not respond to a request.
-var errUnanswered = errors.New("no answer")
+var errNoResponse = errors.New("no answer")
 
 // roundTrip sends a request that runs do on the server, and waits for the response.
-func call[T any](ctx context.Context, c *Client, stream, verb, what string, do func(*Server, *stream, Fate) (T, error)) (T, error) {
+func roundTrip[T any](ctx context.Context, c *Client, stream, verb, what string, do func(*Server, *stream, Fate) (T, error)) (T, error) {
 	if _, limited := ctx.Deadline(); !limited {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, defaultWait)
+		ctx, cancel = context.WithTimeout(ctx, defaultRequestTimeout)
 		defer cancel()
 	}
 	type result struct {
@@ -335,13 +335,13 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 		err error
 	}
 	var none T
-	if err := c.refusing(); err != nil {
+	if err := c.connectionError(); err != nil {
 		return none, err
 	}
-	s, life := c.s, c.generation()
+	s, life := c.server, c.generation()
 	came := make(chan result, 1)
 	answer := func(r result) {
-		s.o.Net.Submit(&Event{Client: c.name, Kind: Answer, Stream: stream, Verb: verb, What: what, Arrive: func(Fate) {
+		s.opts.Net.Submit(&Event{Client: c.name, Kind: Answer, Stream: stream, Verb: verb, What: what, Arrive: func(Fate) {
 			if c.generation() == life {
 				came <- r
 			}
@@ -349,27 +349,27 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 	}
 	arrive := func(f Fate) (r result) {
 		s.mu.Lock()
-		defer s.unlock()
+		defer s.unlockAndFlush()
 		st := s.streams[stream]
 		switch {
 		case st == nil && stream != "":
 			r.err = jetstream.ErrStreamNotFound
 		case st != nil && st.frozen:
-			r.err = errUnanswered
+			r.err = errNoResponse
 		default:
 			r.v, r.err = do(s, st, f)
 		}
 		return r
 	}
-	s.o.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Arrive: func(f Fate) {
+	s.opts.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Arrive: func(f Fate) {
 		r := result{}
 		switch {
 		case f.Nobody:
 			r.err = nats.ErrNoResponders
 		case f.Refuse != nil:
-			r.err = f.Refuse.api()
+			r.err = f.Refuse.toAPIError()
 			if f.Yet {
-				s.o.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Arrive: func(f Fate) {
+				s.opts.Net.Submit(&Event{Client: c.name, Kind: Request, Stream: stream, Verb: verb, What: what, Arrive: func(f Fate) {
 					if f.Refuse == nil && !f.Nobody {
 						arrive(f)
 					}
@@ -378,7 +378,7 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 		default:
 			r = arrive(f)
 		}
-		if !f.Mute && r.err != errUnanswered {
+		if !f.Mute && r.err != errNoResponse {
 			answer(r)
 		}
 	}})
@@ -386,9 +386,9 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 	case r := <-came:
 		return r.v, r.err
 	case <-ctx.Done():
-		time.Sleep(moment(c.name, verb, what))
+		time.Sleep(timeoutJitter(c.name, verb, what))
 		return none, ctx.Err()
-	case <-c.gone:
+	case <-c.closedCh:
 		return none, nats.ErrConnectionClosed
 	}
 }
@@ -396,9 +396,9 @@ func call[T any](ctx context.Context, c *Client, stream, verb, what string, do f
 // timeoutJitter returns a small, deterministic delay derived from keys. It keeps two
 // timeouts from firing at the same instant, so that their order does not depend on
 // the scheduler.
-func moment(about ...string) time.Duration {
+func timeoutJitter(keys ...string) time.Duration {
 	h := fnv.New64a()
-	for _, a := range about {
+	for _, a := range keys {
 		h.Write([]byte(a))
 	}
 	return time.Duration(1 + h.Sum64()%99_999)
@@ -421,21 +421,21 @@ func (c *Client) API(ctx context.Context, name string, body []byte) ([]byte, err
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	answer, err := call(ctx, c, in, "last", q.Last, func(_ *Server, st *stream, _ Fate) (any, error) {
-		m := st.get(q.Seq)
+	answer, err := roundTrip(ctx, c, in, "last", q.Last, func(_ *Server, st *stream, _ Fate) (any, error) {
+		m := st.messageAt(q.Seq)
 		switch {
 		case q.Next != "":
-			m = st.nextOf(q.Next, q.Seq)
+			m = st.nextMatching(q.Next, q.Seq)
 		case q.Seq == 0:
-			m = st.lastOf(q.Last)
+			m = st.lastMatching(q.Last)
 		}
 		if m == nil {
 			return map[string]any{"error": Refusal{404, 10037, "no message found"}}, nil
 		}
-		return map[string]any{"message": map[string]any{"subject": m.subject, "seq": m.seq, "time": m.at,
+		return map[string]any{"message": map[string]any{"subject": m.subject, "seq": m.seq, "time": m.storedAt,
 			"data": base64.StdEncoding.EncodeToString(m.data)}}, nil
 	})
-	return encode(answer, err)
+	return encodeResponse(answer, err)
 }
 
 // streamInfo handles STREAM.INFO, including its subject filter.
@@ -447,18 +447,18 @@ func (c *Client) streamInfo(ctx context.Context, name string, body []byte) ([]by
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	answer, err := call(ctx, c, name, "stream.info", q.Filter, func(s *Server, st *stream, _ Fate) (any, error) {
-		info := s.state(st, q.Filter)
+	answer, err := roundTrip(ctx, c, name, "stream.info", q.Filter, func(s *Server, st *stream, _ Fate) (any, error) {
+		info := s.streamInfo(st, q.Filter)
 		if q.Offset > 0 { // the first page contains all subjects
 			info.State.Subjects = nil
 		}
 		return info, nil
 	})
-	return encode(answer, err)
+	return encodeResponse(answer, err)
 }
 
 // encodeResponse returns a result or API error in the server's wire format.
-func encode(answer any, err error) ([]byte, error) {
+func encodeResponse(answer any, err error) ([]byte, error) {
 	if refused := new(jetstream.APIError); errors.As(err, &refused) {
 		answer, err = map[string]any{"error": Refusal{refused.Code, int(refused.ErrorCode), refused.Description}}, nil
 	}
@@ -470,7 +470,7 @@ func encode(answer any, err error) ([]byte, error) {
 
 // nextMatching returns the first message at or after seq whose subject matches
 // filter.
-func (st *stream) nextOf(filter string, seq uint64) *message {
+func (st *stream) nextMatching(filter string, seq uint64) *message {
 	for _, m := range st.msgs {
 		if m.seq >= seq && Matches(filter, m.subject) {
 			return m
@@ -486,15 +486,15 @@ func (c *Client) Publish(ctx context.Context, subject string, data []byte, opts 
 
 // PublishMsg implements jetstream.JetStream.
 func (c *Client) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
-	h := clone(m.Header)
+	h := cloneHeader(m.Header)
 	if h == nil {
 		h = nats.Header{}
 	}
-	if err := publishOptions(h, opts); err != nil {
+	if err := setPublishHeaders(h, opts); err != nil {
 		return nil, err
 	}
 	one := &message{subject: m.Subject, header: h, data: append([]byte(nil), m.Data...)}
-	a, err := c.request(ctx, "publish", []*message{one}, nil)
+	a, err := c.publishAndWait(ctx, "publish", []*message{one}, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -506,7 +506,7 @@ func (c *Client) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.
 func (c *Client) PublishBatch(ctx context.Context, msgs ...*nats.Msg) (uint64, error) {
 	list, sent := make([]*message, len(msgs)), make([]time.Time, len(msgs))
 	for i, m := range msgs {
-		h := clone(m.Header)
+		h := cloneHeader(m.Header)
 		if len(msgs) > 1 {
 			if h == nil {
 				h = nats.Header{}
@@ -520,7 +520,7 @@ func (c *Client) PublishBatch(ctx context.Context, msgs ...*nats.Msg) (uint64, e
 	if len(msgs) > 1 {
 		verb = "batch"
 	}
-	a, err := c.request(ctx, verb, list, sent)
+	a, err := c.publishAndWait(ctx, verb, list, sent)
 	if err != nil {
 		return 0, err
 	}
@@ -528,28 +528,28 @@ func (c *Client) PublishBatch(ctx context.Context, msgs ...*nats.Msg) (uint64, e
 }
 
 // publishAndWait publishes msgs and waits for the acknowledgment.
-func (c *Client) request(ctx context.Context, verb string, msgs []*message, sent []time.Time) (ack, error) {
+func (c *Client) publishAndWait(ctx context.Context, verb string, msgs []*message, sent []time.Time) (pubAck, error) {
 	name := ""
-	c.s.mu.Lock()
-	if st := c.s.streamOf(msgs[0].subject); st != nil {
+	c.server.mu.Lock()
+	if st := c.server.streamForSubject(msgs[0].subject); st != nil {
 		name = st.cfg.Name
 	}
-	c.s.mu.Unlock()
-	return call(ctx, c, name, verb, describe(msgs), func(s *Server, st *stream, f Fate) (ack, error) {
+	c.server.mu.Unlock()
+	return roundTrip(ctx, c, name, verb, fingerprint(msgs), func(s *Server, st *stream, f Fate) (pubAck, error) {
 		if st == nil {
-			return ack{}, jetstream.ErrNoStreamResponse
+			return pubAck{}, jetstream.ErrNoStreamResponse
 		}
-		var a ack
+		var a pubAck
 		if verb == "batch" {
-			a = s.commit(st, msgs, sent)
+			a = s.commitBatch(st, msgs, sent)
 		} else {
 			a = s.publish(st, msgs[0])
 		}
 		switch {
-		case a.taken:
-			return a, errUnanswered
+		case a.uncommitted:
+			return a, errNoResponse
 		case a.Error != nil:
-			return a, a.Error.api()
+			return a, a.Error.toAPIError()
 		}
 		return a, nil
 	})

@@ -81,7 +81,7 @@ type Refusal struct {
 	Description string `json:"description"`
 }
 
-func (r *Refusal) api() *jetstream.APIError {
+func (r *Refusal) toAPIError() *jetstream.APIError {
 	return &jetstream.APIError{Code: r.Status, ErrorCode: jetstream.ErrorCode(r.Code), Description: r.Description}
 }
 
@@ -98,9 +98,9 @@ var (
 // Net decides when events arrive.
 type Net interface{ Submit(*Event) }
 
-type direct struct{}
+type directNet struct{}
 
-func (direct) Submit(e *Event) { e.Arrive(Fate{}) }
+func (directNet) Submit(e *Event) { e.Arrive(Fate{}) }
 
 // Options configures a Server.
 type Options struct {
@@ -121,50 +121,50 @@ type Broken struct {
 
 // Server is a fake JetStream server. It is safe for concurrent use.
 type Server struct {
-	o Options
+	opts Options
 
-	mu      sync.Mutex
-	streams map[string]*stream
-	clients []*Client
-	ids     int
-	later   []*Event // submitted when the lock is released
+	mu             sync.Mutex
+	streams        map[string]*stream
+	clients        []*Client
+	ephemeralCount int
+	deferredEvents []*Event // submitted when the lock is released
 }
 
 // New returns a server with no streams.
 func New(o Options) *Server {
 	if o.Net == nil {
-		o.Net = direct{}
+		o.Net = directNet{}
 	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}
 	o.BatchTimeout = cmp.Or(o.BatchTimeout, 10*time.Second)
-	return &Server{o: o, streams: map[string]*stream{}}
+	return &Server{opts: o, streams: map[string]*stream{}}
 }
 
 // unlockAndFlush releases the lock and submits the events queued while it was held.
-func (s *Server) unlock() {
-	later := s.later
-	s.later = nil
+func (s *Server) unlockAndFlush() {
+	later := s.deferredEvents
+	s.deferredEvents = nil
 	s.mu.Unlock()
 	for _, e := range later {
-		s.o.Net.Submit(e)
+		s.opts.Net.Submit(e)
 	}
 }
 
 // message is a stored message.
 type message struct {
-	seq     uint64
-	subject string
-	header  nats.Header
-	data    []byte
-	at      time.Time
+	seq      uint64
+	subject  string
+	header   nats.Header
+	data     []byte
+	storedAt time.Time
 }
 
-func (m *message) size() int64 { return int64(len(m.subject) + size(m.header, m.data)) }
+func (m *message) size() int64 { return int64(len(m.subject) + payloadSize(m.header, m.data)) }
 
 // payloadSize returns the number of bytes that count toward MaxMsgSize.
-func size(h nats.Header, data []byte) int {
+func payloadSize(h nats.Header, data []byte) int {
 	n := len(data)
 	if len(h) > 0 {
 		n += len("NATS/1.0\r\n\r\n")
@@ -179,53 +179,53 @@ func size(h nats.Header, data []byte) int {
 
 // stream is the server-side state of a stream. Its messages are sorted by sequence.
 type stream struct {
-	cfg       jetstream.StreamConfig
-	created   time.Time
-	msgs      []*message
-	bySubject map[string][]*message
-	before    map[string]*message // each subject's second-to-last message, for stale reads
-	last      uint64
-	bytes     int64
-	seen      map[string]dedupe
-	gone      []removal // oldest first; LoseTail can restore these messages
-	consumers map[string]*consumer
-	watchers  []*watcher
-	frozen    bool
-	alone     *alone // not nil while the leader is cut off from its peers
+	cfg        jetstream.StreamConfig
+	created    time.Time
+	msgs       []*message
+	bySubject  map[string][]*message
+	previous   map[string]*message // each subject's second-to-last message, for stale reads
+	lastSeq    uint64
+	bytes      int64
+	seenIDs    map[string]dedupeEntry
+	tombstones []tombstone // oldest first; LoseTail can restore these messages
+	consumers  map[string]*consumer
+	watchers   []*watcher
+	frozen     bool
+	isolation  *isolatedLeader // not nil while the leader is cut off from its peers
 }
 
 // tombstone records a removed message. It is stored just before the message with
 // sequence logPosition, and is lost if that message is lost.
-type removal struct {
-	m      *message
-	behind uint64
+type tombstone struct {
+	msg         *message
+	logPosition uint64
 }
 
-type dedupe struct {
-	seq uint64
-	at  time.Time
+type dedupeEntry struct {
+	seq      uint64
+	storedAt time.Time
 }
 
 func newStream(cfg jetstream.StreamConfig, now time.Time) *stream {
-	return &stream{cfg: cfg, created: now, bySubject: map[string][]*message{}, before: map[string]*message{},
-		seen: map[string]dedupe{}, consumers: map[string]*consumer{}}
+	return &stream{cfg: cfg, created: now, bySubject: map[string][]*message{}, previous: map[string]*message{},
+		seenIDs: map[string]dedupeEntry{}, consumers: map[string]*consumer{}}
 }
 
 // searchSeq returns the index of the first message at or after seq.
-func (st *stream) find(seq uint64) int {
+func (st *stream) searchSeq(seq uint64) int {
 	i, _ := slices.BinarySearchFunc(st.msgs, seq, func(m *message, seq uint64) int { return cmp.Compare(m.seq, seq) })
 	return i
 }
 
-func (st *stream) get(seq uint64) *message {
-	if i := st.find(seq); i < len(st.msgs) && st.msgs[i].seq == seq {
+func (st *stream) messageAt(seq uint64) *message {
+	if i := st.searchSeq(seq); i < len(st.msgs) && st.msgs[i].seq == seq {
 		return st.msgs[i]
 	}
 	return nil
 }
 
 // lastMatching returns the last message whose subject matches filter.
-func (st *stream) lastOf(filter string) (last *message) {
+func (st *stream) lastMatching(filter string) (last *message) {
 	if !strings.ContainsAny(filter, "*>") {
 		if list := st.bySubject[filter]; len(list) > 0 {
 			return list[len(list)-1]
@@ -240,40 +240,40 @@ func (st *stream) lastOf(filter string) (last *message) {
 	return last
 }
 
-func (st *stream) lastSeqOf(filter string) uint64 {
-	if m := st.lastOf(filter); m != nil {
+func (st *stream) lastSeqMatching(filter string) uint64 {
+	if m := st.lastMatching(filter); m != nil {
 		return m.seq
 	}
 	return 0
 }
 
 // appendMessage adds a message and enforces MaxMsgsPerSubject.
-func (st *stream) store(m *message) {
-	st.last++
-	m.seq = st.last
+func (st *stream) appendMessage(m *message) {
+	st.lastSeq++
+	m.seq = st.lastSeq
 	st.msgs = append(st.msgs, m)
 	list := st.bySubject[m.subject]
 	if len(list) > 0 {
-		st.before[m.subject] = list[len(list)-1]
+		st.previous[m.subject] = list[len(list)-1]
 	}
 	st.bySubject[m.subject] = append(list, m)
 	st.bytes += m.size()
-	if most := st.cfg.MaxMsgsPerSubject; most > 0 {
-		for int64(len(st.bySubject[m.subject])) > most {
-			st.remove(st.bySubject[m.subject][0], st.last)
+	if limit := st.cfg.MaxMsgsPerSubject; limit > 0 {
+		for int64(len(st.bySubject[m.subject])) > limit {
+			st.removeWithTombstone(st.bySubject[m.subject][0], st.lastSeq)
 		}
 	}
 }
 
 // removeWithTombstone deletes a message and records the deletion at logPosition.
-func (st *stream) remove(m *message, behind uint64) {
-	st.gone = append(st.gone, removal{m, behind})
-	st.drop(m)
+func (st *stream) removeWithTombstone(m *message, logPosition uint64) {
+	st.tombstones = append(st.tombstones, tombstone{m, logPosition})
+	st.deleteMessage(m)
 }
 
 // deleteMessage removes a message without a tombstone.
-func (st *stream) drop(m *message) {
-	if i := st.find(m.seq); i < len(st.msgs) && st.msgs[i] == m {
+func (st *stream) deleteMessage(m *message) {
+	if i := st.searchSeq(m.seq); i < len(st.msgs) && st.msgs[i] == m {
 		st.msgs = slices.Delete(st.msgs, i, i+1)
 	}
 	list := st.bySubject[m.subject]
@@ -290,17 +290,17 @@ func (st *stream) firstSeq() uint64 {
 	switch {
 	case len(st.msgs) > 0:
 		return st.msgs[0].seq
-	case st.last == 0:
+	case st.lastSeq == 0:
 		return 0
 	}
-	return st.last + 1
+	return st.lastSeq + 1
 }
 
 // checkLimits returns an error if m exceeds the stream's limits. batchMsgs and
 // batchBytes count the messages that precede m in its batch.
-func (st *stream) room(m *message, restMsgs, restBytes int64) *Refusal {
+func (st *stream) checkLimits(m *message, batchMsgs, batchBytes int64) *Refusal {
 	full := func(what string) *Refusal { return &Refusal{503, 10077, "maximum " + what + " exceeded"} }
-	if st.cfg.MaxMsgSize > 0 && size(m.header, m.data) > int(st.cfg.MaxMsgSize) {
+	if st.cfg.MaxMsgSize > 0 && payloadSize(m.header, m.data) > int(st.cfg.MaxMsgSize) {
 		return &Refusal{400, 10054, "message size exceeds maximum allowed"}
 	}
 	if st.cfg.Discard != jetstream.DiscardNew {
@@ -310,16 +310,16 @@ func (st *stream) room(m *message, restMsgs, restBytes int64) *Refusal {
 	switch {
 	case replaces && st.cfg.DiscardNewPerSubject:
 		return full("messages per subject")
-	case st.cfg.MaxMsgs > 0 && int64(len(st.msgs))+restMsgs >= st.cfg.MaxMsgs && !replaces:
+	case st.cfg.MaxMsgs > 0 && int64(len(st.msgs))+batchMsgs >= st.cfg.MaxMsgs && !replaces:
 		return full("messages")
-	case st.cfg.MaxBytes > 0 && st.bytes+restBytes+m.size() > st.cfg.MaxBytes && !replaces:
+	case st.cfg.MaxBytes > 0 && st.bytes+batchBytes+m.size() > st.cfg.MaxBytes && !replaces:
 		return full("bytes")
 	}
 	return nil
 }
 
 // streamForSubject returns the stream that captures a subject, or nil.
-func (s *Server) streamOf(subject string) *stream {
+func (s *Server) streamForSubject(subject string) *stream {
 	for _, st := range s.streams {
 		for _, filter := range st.cfg.Subjects {
 			if Matches(filter, subject) {
@@ -331,75 +331,75 @@ func (s *Server) streamOf(subject string) *stream {
 }
 
 // pubAck is the server's response to a publish.
-type ack struct {
-	Error     *Refusal `json:"error,omitempty"`
-	Stream    string   `json:"stream"`
-	Seq       uint64   `json:"seq"`
-	Duplicate bool     `json:"duplicate,omitempty"`
-	Batch     string   `json:"batch,omitempty"`
-	Count     int      `json:"count,omitempty"`
-	taken     bool     // accepted by an isolated leader, so no response is sent
+type pubAck struct {
+	Error       *Refusal `json:"error,omitempty"`
+	Stream      string   `json:"stream"`
+	Seq         uint64   `json:"seq"`
+	Duplicate   bool     `json:"duplicate,omitempty"`
+	Batch       string   `json:"batch,omitempty"`
+	Count       int      `json:"count,omitempty"`
+	uncommitted bool     // accepted by an isolated leader, so no response is sent
 }
 
 // publish stores a message. The caller must hold the lock.
-func (s *Server) publish(st *stream, m *message) ack {
-	a := ack{Stream: st.cfg.Name}
+func (s *Server) publish(st *stream, m *message) pubAck {
+	a := pubAck{Stream: st.cfg.Name}
 	if want := m.header.Get(jetstream.ExpectedStreamHeader); want != "" && want != st.cfg.Name {
 		a.Error = &Refusal{400, 10060, "expected stream does not match"}
 		return a
 	}
-	if a.Error = s.expected(st, m, st.end(), nil); a.Error != nil {
+	if a.Error = s.checkExpectedSeqs(st, m, st.proposedLastSeq(), nil); a.Error != nil {
 		return a
 	}
-	if st.alone.knows(m) {
+	if st.isolation.hasInFlightID(m) {
 		a.Error = &Refusal{409, 10158, "duplicate message id is in process"}
 		return a
 	}
-	if d, known := s.duplicate(st, m); known {
+	if d, known := s.findDuplicate(st, m); known {
 		a.Seq, a.Duplicate = d.seq, true
 		return a
 	}
-	a.Error = st.room(m, 0, 0)
-	if a.Error == nil && st.alone != nil {
-		st.alone.take(m)
-		return ack{taken: true}
+	a.Error = st.checkLimits(m, 0, 0)
+	if a.Error == nil && st.isolation != nil {
+		st.isolation.accept(m)
+		return pubAck{uncommitted: true}
 	}
 	if a.Error == nil {
-		s.put(st, m)
+		s.storeMessage(st, m)
 		a.Seq = m.seq
-		s.stirred(st)
+		s.notifyConsumers(st)
 	}
 	return a
 }
 
 // storeMessage appends a message and records its ID for deduplication.
-func (s *Server) put(st *stream, m *message) {
-	m.at = s.o.Now()
+func (s *Server) storeMessage(st *stream, m *message) {
+	m.storedAt = s.opts.Now()
 	if m.header.Get("Nats-Rollup") == "sub" && st.cfg.AllowRollup {
 		for _, old := range slices.Clone(st.bySubject[m.subject]) {
-			st.remove(old, st.last+1)
+			st.removeWithTombstone(old, st.lastSeq+1)
 		}
 	}
-	st.store(m)
+	st.appendMessage(m)
 	if id := m.header.Get(jetstream.MsgIDHeader); id != "" {
-		st.seen[id] = dedupe{m.seq, m.at}
+		st.seenIDs[id] = dedupeEntry{m.seq, m.storedAt}
 	}
 }
 
 // findDuplicate reports whether a message's ID was seen within the deduplication
 // window.
-func (s *Server) duplicate(st *stream, m *message) (dedupe, bool) {
+func (s *Server) findDuplicate(st *stream, m *message) (dedupeEntry, bool) {
 	id := m.header.Get(jetstream.MsgIDHeader)
 	if id == "" {
-		return dedupe{}, false
+		return dedupeEntry{}, false
 	}
-	if s.o.Broken.Dedupe {
-		return dedupe{seq: st.last}, true
+	if s.opts.Broken.Dedupe {
+		return dedupeEntry{seq: st.lastSeq}, true
 	}
-	d, known := st.seen[id]
+	d, known := st.seenIDs[id]
 	window := cmp.Or(st.cfg.Duplicates, 2*time.Minute)
-	if known && s.o.Now().Sub(d.at) >= window {
-		delete(st.seen, id)
+	if known && s.opts.Now().Sub(d.storedAt) >= window {
+		delete(st.seenIDs, id)
 		known = false
 	}
 	return d, known
@@ -408,30 +408,30 @@ func (s *Server) duplicate(st *stream, m *message) (dedupe, bool) {
 // checkExpectedSeqs validates a message's sequence conditions. last is the stream's
 // last sequence, counting earlier messages in the batch, and written holds their
 // subjects.
-func (s *Server) expected(st *stream, m *message, last uint64, written map[string]bool) *Refusal {
-	if s.o.Broken.Expectations {
+func (s *Server) checkExpectedSeqs(st *stream, m *message, last uint64, written map[string]bool) *Refusal {
+	if s.opts.Broken.Expectations {
 		return nil
 	}
 	wrong := func(seq uint64) *Refusal { return &Refusal{400, 10071, fmt.Sprintf("wrong last sequence: %d", seq)} }
-	if want, ok := number(m.header, jetstream.ExpectedLastSubjSeqHeader); ok {
+	if want, ok := parseUintHeader(m.header, jetstream.ExpectedLastSubjSeqHeader); ok {
 		on := cmp.Or(m.header.Get("Nats-Expected-Last-Subject-Sequence-Subject"), m.subject)
 		if written[on] {
 			return &Refusal{400, 10071, "wrong last sequence: 0"}
 		}
-		if st.alone != nil && st.alone.inProcess[on] {
+		if st.isolation != nil && st.isolation.inFlightSubjects[on] {
 			return RefuseInFlight
 		}
-		if seq := st.lastSeqOf(on); seq != want {
+		if seq := st.lastSeqMatching(on); seq != want {
 			return wrong(seq)
 		}
 	}
-	if want, ok := number(m.header, jetstream.ExpectedLastSeqHeader); ok && last != want {
+	if want, ok := parseUintHeader(m.header, jetstream.ExpectedLastSeqHeader); ok && last != want {
 		return wrong(last)
 	}
 	return nil
 }
 
-func number(h nats.Header, name string) (uint64, bool) {
+func parseUintHeader(h nats.Header, name string) (uint64, bool) {
 	v := h.Get(name)
 	if v == "" {
 		return 0, false
@@ -445,34 +445,34 @@ const maxBatch = 1000
 
 // commitBatch stores all messages or none. sent holds the time at which each message
 // was sent.
-func (s *Server) commit(st *stream, batch []*message, sent []time.Time) ack {
+func (s *Server) commitBatch(st *stream, batch []*message, sent []time.Time) pubAck {
 	id := batch[0].header.Get("Nats-Batch-Id")
-	a := ack{Stream: st.cfg.Name}
-	if a.Error = s.whole(st, batch, sent); a.Error != nil {
+	a := pubAck{Stream: st.cfg.Name}
+	if a.Error = s.checkBatchComplete(st, batch, sent); a.Error != nil {
 		return a
 	}
-	if a.Error = s.acceptable(st, batch); a.Error != nil {
-		if !s.o.Broken.Atomic {
+	if a.Error = s.validateBatch(st, batch); a.Error != nil {
+		if !s.opts.Broken.Atomic {
 			return a
 		}
 		a.Error = nil
-		batch = slices.DeleteFunc(batch, func(m *message) bool { return s.expected(st, m, st.last, nil) != nil })
+		batch = slices.DeleteFunc(batch, func(m *message) bool { return s.checkExpectedSeqs(st, m, st.lastSeq, nil) != nil })
 	}
-	if st.alone != nil {
-		st.alone.take(batch...)
-		return ack{taken: true}
+	if st.isolation != nil {
+		st.isolation.accept(batch...)
+		return pubAck{uncommitted: true}
 	}
 	for _, m := range batch {
-		s.put(st, m)
+		s.storeMessage(st, m)
 	}
-	s.stirred(st)
-	a.Seq, a.Batch, a.Count = st.last, id, len(batch)
+	s.notifyConsumers(st)
+	a.Seq, a.Batch, a.Count = st.lastSeq, id, len(batch)
 	return a
 }
 
 // checkBatchComplete returns an error unless all of a batch's messages arrived in
 // order and in time.
-func (s *Server) whole(st *stream, batch []*message, sent []time.Time) *Refusal {
+func (s *Server) checkBatchComplete(st *stream, batch []*message, sent []time.Time) *Refusal {
 	incomplete := &Refusal{400, 10176, "atomic publish batch is incomplete"}
 	if !st.cfg.AllowAtomicPublish {
 		return &Refusal{400, 10174, "atomic publish is disabled"}
@@ -481,11 +481,11 @@ func (s *Server) whole(st *stream, batch []*message, sent []time.Time) *Refusal 
 		return &Refusal{400, 10199, fmt.Sprintf("atomic publish batch is too large: %d", maxBatch)}
 	}
 	for i, m := range batch {
-		n, ok := number(m.header, "Nats-Batch-Sequence")
+		n, ok := parseUintHeader(m.header, "Nats-Batch-Sequence")
 		if !ok {
 			return &Refusal{400, 10175, "atomic publish sequence is missing"}
 		}
-		if n != uint64(i+1) || i > 0 && sent[i].Sub(sent[i-1]) > s.o.BatchTimeout {
+		if n != uint64(i+1) || i > 0 && sent[i].Sub(sent[i-1]) > s.opts.BatchTimeout {
 			return incomplete
 		}
 	}
@@ -493,12 +493,12 @@ func (s *Server) whole(st *stream, batch []*message, sent []time.Time) *Refusal 
 }
 
 // validateBatch returns an error if any message in a batch cannot be stored.
-func (s *Server) acceptable(st *stream, batch []*message) *Refusal {
+func (s *Server) validateBatch(st *stream, batch []*message) *Refusal {
 	written, ids := map[string]bool{}, map[string]bool{}
 	var bytes int64
 	for i, m := range batch {
 		if id := m.header.Get(jetstream.MsgIDHeader); id != "" {
-			if _, known := s.duplicate(st, m); known || ids[id] || st.alone.knows(m) {
+			if _, known := s.findDuplicate(st, m); known || ids[id] || st.isolation.hasInFlightID(m) {
 				return &Refusal{400, 10201, "atomic publish batch contains duplicate message id"}
 			}
 			ids[id] = true
@@ -506,10 +506,10 @@ func (s *Server) acceptable(st *stream, batch []*message) *Refusal {
 		if m.header.Get("Nats-Expected-Last-Msg-Id") != "" {
 			return &Refusal{400, 10177, "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id"}
 		}
-		if r := s.expected(st, m, st.end()+uint64(i), written); r != nil {
+		if r := s.checkExpectedSeqs(st, m, st.proposedLastSeq()+uint64(i), written); r != nil {
 			return r
 		}
-		if r := st.room(m, int64(i), bytes); r != nil {
+		if r := st.checkLimits(m, int64(i), bytes); r != nil {
 			return r
 		}
 		bytes += m.size()

@@ -29,8 +29,8 @@ func (s *Server) Messages(name string, from uint64) []Stored {
 		return nil
 	}
 	var out []Stored
-	for _, m := range st.msgs[st.find(from):] {
-		out = append(out, Stored{m.seq, m.subject, m.header, m.data, m.at})
+	for _, m := range st.msgs[st.searchSeq(from):] {
+		out = append(out, Stored{m.seq, m.subject, m.header, m.data, m.storedAt})
 	}
 	return out
 }
@@ -40,7 +40,7 @@ func (s *Server) Last(name string) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st := s.streams[name]; st != nil {
-		return st.last
+		return st.lastSeq
 	}
 	return 0
 }
@@ -50,7 +50,7 @@ func (s *Server) Removed(name string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st := s.streams[name]; st != nil {
-		return len(st.gone)
+		return len(st.tombstones)
 	}
 	return 0
 }
@@ -58,7 +58,7 @@ func (s *Server) Removed(name string) int {
 // Limit sets a stream's MaxBytes. -1 means no limit.
 func (s *Server) Limit(name string, bytes int64) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	if st := s.streams[name]; st != nil {
 		st.cfg.MaxBytes = bytes
 	}
@@ -67,7 +67,7 @@ func (s *Server) Limit(name string, bytes int64) {
 // Fill makes a stream full by setting MaxBytes to its current size.
 func (s *Server) Fill(name string) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	if st := s.streams[name]; st != nil {
 		st.cfg.MaxBytes = max(st.bytes, 1)
 	}
@@ -77,7 +77,7 @@ func (s *Server) Fill(name string) {
 // Thaw.
 func (s *Server) Freeze(name string) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	if st := s.streams[name]; st != nil {
 		st.frozen = true
 	}
@@ -86,7 +86,7 @@ func (s *Server) Freeze(name string) {
 // ForgetWatches silently drops all watches on a bucket, as a server restart does.
 func (s *Server) ForgetWatches(bucket string) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	if st := s.streams["KV_"+bucket]; st != nil {
 		st.watchers = nil
 	}
@@ -95,35 +95,35 @@ func (s *Server) ForgetWatches(bucket string) {
 // isolatedLeader is the state of a stream leader that is cut off from its peers. It
 // accepts messages without responding, and rejects conditions on subjects that have
 // a message in flight.
-type alone struct {
-	taken     []*message
-	inProcess map[string]bool
-	ids       map[string]bool
+type isolatedLeader struct {
+	uncommitted      []*message
+	inFlightSubjects map[string]bool
+	inFlightIDs      map[string]bool
 }
 
 // hasInFlightID reports whether an uncommitted message has the same ID as m.
-func (a *alone) knows(m *message) bool {
-	return a != nil && a.ids[m.header.Get(jetstream.MsgIDHeader)]
+func (a *isolatedLeader) hasInFlightID(m *message) bool {
+	return a != nil && a.inFlightIDs[m.header.Get(jetstream.MsgIDHeader)]
 }
 
 // proposedLastSeq returns the stream's last sequence, including uncommitted
 // messages.
-func (st *stream) end() uint64 {
-	if st.alone == nil {
-		return st.last
+func (st *stream) proposedLastSeq() uint64 {
+	if st.isolation == nil {
+		return st.lastSeq
 	}
-	return st.last + uint64(len(st.alone.taken))
+	return st.lastSeq + uint64(len(st.isolation.uncommitted))
 }
 
-func (a *alone) take(msgs ...*message) {
-	a.taken = append(a.taken, msgs...)
+func (a *isolatedLeader) accept(msgs ...*message) {
+	a.uncommitted = append(a.uncommitted, msgs...)
 	for _, m := range msgs {
-		a.inProcess[m.subject] = true
+		a.inFlightSubjects[m.subject] = true
 		if id := m.header.Get(jetstream.MsgIDHeader); id != "" {
-			a.ids[id] = true
+			a.inFlightIDs[id] = true
 		}
 		if m.header.Get(jetstream.ExpectedLastSubjSeqHeader) != "" {
-			a.inProcess[cmp.Or(m.header.Get("Nats-Expected-Last-Subject-Sequence-Subject"), m.subject)] = true
+			a.inFlightSubjects[cmp.Or(m.header.Get("Nats-Expected-Last-Subject-Sequence-Subject"), m.subject)] = true
 		}
 	}
 }
@@ -131,9 +131,9 @@ func (a *alone) take(msgs ...*message) {
 // CutOff isolates a stream's leader from its peers until Rejoin.
 func (s *Server) CutOff(name string) {
 	s.mu.Lock()
-	defer s.unlock()
-	if st := s.streams[name]; st != nil && st.alone == nil {
-		st.alone = &alone{inProcess: map[string]bool{}, ids: map[string]bool{}}
+	defer s.unlockAndFlush()
+	if st := s.streams[name]; st != nil && st.isolation == nil {
+		st.isolation = &isolatedLeader{inFlightSubjects: map[string]bool{}, inFlightIDs: map[string]bool{}}
 	}
 }
 
@@ -141,18 +141,18 @@ func (s *Server) CutOff(name string) {
 // now, or discarded if lost is true, as when another server has become the leader.
 func (s *Server) Rejoin(name string, lost bool) int {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	st := s.streams[name]
-	if st == nil || st.alone == nil {
+	if st == nil || st.isolation == nil {
 		return 0
 	}
-	taken := st.alone.taken
-	st.alone = nil
+	taken := st.isolation.uncommitted
+	st.isolation = nil
 	if !lost {
 		for _, m := range taken {
-			s.put(st, m)
+			s.storeMessage(st, m)
 		}
-		s.stirred(st)
+		s.notifyConsumers(st)
 	}
 	return len(taken)
 }
@@ -161,17 +161,17 @@ func (s *Server) Rejoin(name string, lost bool) int {
 // messages that are no longer stored. Each durable consumer loses its last rollback
 // acknowledgments. All clients are disconnected until the caller calls Reconnect.
 func (s *Server) Restart(rollback int) {
-	for _, c := range s.connections() {
+	for _, c := range s.openClients() {
 		c.Disconnect()
 	}
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	for _, st := range s.streams {
 		st.frozen = false
-		st.seen = map[string]dedupe{}
+		st.seenIDs = map[string]dedupeEntry{}
 		for _, m := range st.msgs {
 			if id := m.header.Get(jetstream.MsgIDHeader); id != "" {
-				st.seen[id] = dedupe{m.seq, m.at}
+				st.seenIDs[id] = dedupeEntry{m.seq, m.storedAt}
 			}
 		}
 		for name, c := range st.consumers {
@@ -179,35 +179,35 @@ func (s *Server) Restart(rollback int) {
 				delete(st.consumers, name)
 				continue
 			}
-			s.forget(c, rollback)
+			s.rollBackAcks(c, rollback)
 		}
 	}
 }
 
 // rollBackAcks undoes a consumer's latest acknowledgments, so that those messages
 // are redelivered.
-func (s *Server) forget(c *consumer, rollback int) {
+func (s *Server) rollBackAcks(c *consumer, rollback int) {
 	c.pulls = nil
-	first := c.given.Stream
+	first := c.delivered.Stream
 	for seq := range c.pending {
 		first = min(first, seq-1)
 	}
-	floor := c.floor.Stream
-	for i := c.st.find(floor+1) - 1; i >= 0 && rollback > 0; i-- {
-		if c.wants(c.st.msgs[i].subject) {
-			floor = c.st.msgs[i].seq - 1
+	floor := c.ackFloor.Stream
+	for i := c.stream.searchSeq(floor+1) - 1; i >= 0 && rollback > 0; i-- {
+		if c.matchesFilter(c.stream.msgs[i].subject) {
+			floor = c.stream.msgs[i].seq - 1
 			rollback--
 		}
 	}
 	// Unacknowledged messages keep their deadline. Those whose acknowledgment was lost
 	// are redelivered immediately, before newer ones.
-	for i := c.st.find(floor + 1); i < len(c.st.msgs) && c.st.msgs[i].seq <= c.given.Stream; i++ {
-		if m := c.st.msgs[i]; c.wants(m.subject) && c.pending[m.seq] == nil {
-			c.pending[m.seq] = &pending{cseq: c.given.Consumer, until: s.now(), times: 1}
+	for i := c.stream.searchSeq(floor + 1); i < len(c.stream.msgs) && c.stream.msgs[i].seq <= c.delivered.Stream; i++ {
+		if m := c.stream.msgs[i]; c.matchesFilter(m.subject) && c.pending[m.seq] == nil {
+			c.pending[m.seq] = &unackedMsg{consumerSeq: c.delivered.Consumer, redeliverAt: s.now(), deliveries: 1}
 		}
 	}
-	c.advance()
-	s.watch(c)
+	c.updateAckFloor()
+	s.resetAckTimer(c)
 }
 
 // LoseTail drops a stream's last n messages, as a power cut does with lazy sync.
@@ -215,21 +215,21 @@ func (s *Server) forget(c *consumer, rollback int) {
 // Use it together with Restart.
 func (s *Server) LoseTail(name string, n int) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	st := s.streams[name]
 	if st == nil {
 		return
 	}
 	for ; n > 0 && len(st.msgs) > 0; n-- {
-		st.last = st.msgs[len(st.msgs)-1].seq - 1
-		st.drop(st.msgs[len(st.msgs)-1])
+		st.lastSeq = st.msgs[len(st.msgs)-1].seq - 1
+		st.deleteMessage(st.msgs[len(st.msgs)-1])
 	}
-	st.revive()
+	st.restoreRemoved()
 	for _, c := range st.consumers {
-		c.next = min(c.next, st.last+1)
-		c.given.Stream, c.floor.Stream = min(c.given.Stream, st.last), min(c.floor.Stream, st.last)
+		c.nextSeq = min(c.nextSeq, st.lastSeq+1)
+		c.delivered.Stream, c.ackFloor.Stream = min(c.delivered.Stream, st.lastSeq), min(c.ackFloor.Stream, st.lastSeq)
 		for seq := range c.pending {
-			if seq > st.last {
+			if seq > st.lastSeq {
 				delete(c.pending, seq)
 			}
 		}
@@ -237,13 +237,13 @@ func (s *Server) LoseTail(name string, n int) {
 }
 
 // restoreRemoved puts back the messages whose tombstones were lost.
-func (st *stream) revive() {
+func (st *stream) restoreRemoved() {
 	var back []*message
-	st.gone = slices.DeleteFunc(st.gone, func(r removal) bool {
-		if r.behind > st.last && r.m.seq <= st.last {
-			back = append(back, r.m)
+	st.tombstones = slices.DeleteFunc(st.tombstones, func(r tombstone) bool {
+		if r.logPosition > st.lastSeq && r.msg.seq <= st.lastSeq {
+			back = append(back, r.msg)
 		}
-		return r.behind > st.last
+		return r.logPosition > st.lastSeq
 	})
 	for _, m := range back {
 		st.msgs = append(st.msgs, m)
@@ -258,7 +258,7 @@ func (st *stream) revive() {
 }
 
 // openClients returns the clients that are not closed, in creation order.
-func (s *Server) connections() []*Client {
+func (s *Server) openClients() []*Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clients = slices.DeleteFunc(s.clients, func(c *Client) bool {
@@ -271,7 +271,7 @@ func (s *Server) connections() []*Client {
 
 // Reconnect restores all interrupted connections.
 func (s *Server) Reconnect() {
-	for _, c := range s.connections() {
+	for _, c := range s.openClients() {
 		c.Reconnect()
 	}
 }
@@ -290,9 +290,9 @@ func (s *Server) Consumers(name string) []string {
 // Thaw ends Freeze without a Restart.
 func (s *Server) Thaw() {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndFlush()
 	for _, st := range s.streams {
 		st.frozen = false
-		s.stirred(st)
+		s.notifyConsumers(st)
 	}
 }

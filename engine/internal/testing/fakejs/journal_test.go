@@ -19,21 +19,23 @@ import (
 )
 
 // responseDroppingNet drops all responses to one client.
-type muted struct{ client atomic.Value }
+type responseDroppingNet struct{ client atomic.Value }
 
-func (n *muted) Submit(e *fakejs.Event) { e.Arrive(fakejs.Fate{Mute: e.Client == n.client.Load()}) }
+func (n *responseDroppingNet) Submit(e *fakejs.Event) {
+	e.Arrive(fakejs.Fate{Mute: e.Client == n.client.Load()})
+}
 
 // The real journal must pass its conformance suite on the fake server.
-func TestTheJournalKeepsItsPromisesOnTheFakeServer(t *testing.T) {
+func TestJournal_Conformance(t *testing.T) {
 	for _, sync := range []string{journal.SyncAlways, journal.SyncLazy} {
 		t.Run(sync, func(t *testing.T) {
-			journaltest.Run(t, func(t *testing.T) journaltest.Harness { return harness(t, sync) })
+			journaltest.Run(t, func(t *testing.T) journaltest.Harness { return newHarness(t, sync) })
 		})
 	}
 }
 
-func harness(t *testing.T, sync string) journaltest.Harness {
-	net := &muted{}
+func newHarness(t *testing.T, sync string) journaltest.Harness {
+	net := &responseDroppingNet{}
 	s := fakejs.New(fakejs.Options{Net: net})
 	admin := s.Client("admin")
 	for _, cfg := range journal.Streams(1) {
@@ -73,16 +75,16 @@ func harness(t *testing.T, sync string) journaltest.Harness {
 }
 
 // deliveryDroppingNet drops one consumer delivery on demand.
-type gap struct{ next atomic.Bool }
+type deliveryDroppingNet struct{ dropNext atomic.Bool }
 
-func (g *gap) Submit(e *fakejs.Event) {
-	e.Arrive(fakejs.Fate{Gap: e.Kind == fakejs.Delivery && g.next.Swap(false)})
+func (g *deliveryDroppingNet) Submit(e *fakejs.Event) {
+	e.Arrive(fakejs.Fate{Gap: e.Kind == fakejs.Delivery && g.dropNext.Swap(false)})
 }
 
 // A reader recovers a record that was lost in transit, even if no later record
 // reveals the gap.
-func TestTheLastRecordIsGivenWhenItIsLostOnItsWay(t *testing.T) {
-	net := &gap{}
+func TestJournal_RecoversDroppedLastRecord(t *testing.T) {
+	net := &deliveryDroppingNet{}
 	s := fakejs.New(fakejs.Options{Net: net})
 	admin := s.Client("admin")
 	for _, cfg := range journal.Streams(1) {
@@ -98,7 +100,7 @@ func TestTheLastRecordIsGivenWhenItIsLostOnItsWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer j.Close(t.Context())
-	net.next.Store(true)
+	net.dropNext.Store(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	n := 0
@@ -110,7 +112,7 @@ func TestTheLastRecordIsGivenWhenItIsLostOnItsWay(t *testing.T) {
 
 // An isolated leader behaves like the real one in package contract. Its uncommitted
 // messages are stored or lost when it rejoins.
-func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
+func TestIsolatedLeader_AcceptsOneMessagePerFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, lost := range []bool{false, true} {
 			s := fakejs.New(fakejs.Options{})
@@ -161,11 +163,11 @@ func TestCutOffLeaderTakesAMessageAndRefusesTheNextUnderItsFence(t *testing.T) {
 
 // splitBrainNet simulates a stream with two leaders: the former one rejects a valid
 // write, and the current one stores it.
-type twoLeaders struct {
+type splitBrainNet struct {
 	refusal atomic.Pointer[fakejs.Refusal]
 }
 
-func (n *twoLeaders) Submit(e *fakejs.Event) {
+func (n *splitBrainNet) Submit(e *fakejs.Event) {
 	f := fakejs.Fate{}
 	if e.Kind == fakejs.Request && e.Stream == events.StreamLog && (e.Verb == "publish" || e.Verb == "batch") {
 		f = fakejs.Fate{Refuse: n.refusal.Swap(nil), Yet: true}
@@ -175,11 +177,11 @@ func (n *twoLeaders) Submit(e *fakejs.Event) {
 
 // The current leader may have stored a write that a former leader rejected. Its
 // outcome is unknown, so the journal must not resend it.
-func TestWhatOneServerRefusesAndAnotherStoresIsSentOnce(t *testing.T) {
+func TestJournal_DoesNotResendAfterSplitBrainRejection(t *testing.T) {
 	for what, refusal := range map[string]*fakejs.Refusal{"in process": fakejs.RefuseInFlight, "wrong sequence": fakejs.RefuseSequence} {
 		for _, many := range []int{1, 20} {
 			t.Run(fmt.Sprint(what, " ", many), func(t *testing.T) {
-				net := &twoLeaders{}
+				net := &splitBrainNet{}
 				s := fakejs.New(fakejs.Options{Net: net})
 				for _, cfg := range journal.Streams(3) {
 					if _, err := s.Client("admin").CreateStream(t.Context(), cfg); err != nil {
@@ -230,8 +232,8 @@ func TestWhatOneServerRefusesAndAnotherStoresIsSentOnce(t *testing.T) {
 
 // When the connection drops, unacknowledged messages fail in the order in which they
 // were sent, so that retries keep that order.
-func TestWhatIsOnItsWayFailsInItsOrder(t *testing.T) {
-	net := &muted{}
+func TestPublisher_FailsInFlightMessagesInOrder(t *testing.T) {
+	net := &responseDroppingNet{}
 	s := fakejs.New(fakejs.Options{Net: net})
 	admin := s.Client("admin")
 	for _, cfg := range journal.Streams(1) {
@@ -266,7 +268,7 @@ func TestWhatIsOnItsWayFailsInItsOrder(t *testing.T) {
 
 // After a power cut, a tailing reader learns that records it has read were lost,
 // even if the stream has grown back to the same length.
-func TestWhoReadsOnIsToldOfASequenceThatWasUsedAgain(t *testing.T) {
+func TestTail_DetectsReusedSequence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakejs.New(fakejs.Options{})
 		admin, c := s.Client("admin"), s.Client("engine")
@@ -314,8 +316,8 @@ func TestWhoReadsOnIsToldOfASequenceThatWasUsedAgain(t *testing.T) {
 
 // An owner can keep writing checkpoints after a server power cut loses its latest
 // one. An owner that has been replaced cannot.
-func TestCheckpointsGoOnAfterTheLastOneIsLost(t *testing.T) {
-	s := fakejs.New(fakejs.Options{Net: &muted{}})
+func TestCheckpoint_RecoversAfterLostTail(t *testing.T) {
+	s := fakejs.New(fakejs.Options{Net: &responseDroppingNet{}})
 	for _, cfg := range journal.Streams(1) {
 		if _, err := s.Client("admin").CreateStream(t.Context(), cfg); err != nil {
 			t.Fatal(err)

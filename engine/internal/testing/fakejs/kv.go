@@ -47,20 +47,20 @@ func (b *bucket) subject(key string) string { return "$KV." + b.name + "." + key
 // entry is a revision of a key.
 type entry struct {
 	bucket, key string
-	m           *message
+	msg         *message
 	op          jetstream.KeyValueOp
 }
 
 func (e *entry) Bucket() string                  { return e.bucket }
 func (e *entry) Key() string                     { return e.key }
-func (e *entry) Value() []byte                   { return slices.Clone(e.m.data) }
-func (e *entry) Revision() uint64                { return e.m.seq }
-func (e *entry) Created() time.Time              { return e.m.at }
+func (e *entry) Value() []byte                   { return slices.Clone(e.msg.data) }
+func (e *entry) Revision() uint64                { return e.msg.seq }
+func (e *entry) Created() time.Time              { return e.msg.storedAt }
 func (e *entry) Delta() uint64                   { return 0 }
 func (e *entry) Operation() jetstream.KeyValueOp { return e.op }
 
-func (b *bucket) entry(m *message) *entry {
-	e := &entry{bucket: b.name, key: strings.TrimPrefix(m.subject, b.subject("")), m: m, op: jetstream.KeyValuePut}
+func (b *bucket) newEntry(m *message) *entry {
+	e := &entry{bucket: b.name, key: strings.TrimPrefix(m.subject, b.subject("")), msg: m, op: jetstream.KeyValuePut}
 	switch m.header.Get("KV-Operation") {
 	case "DEL":
 		e.op = jetstream.KeyValueDelete
@@ -72,12 +72,12 @@ func (b *bucket) entry(m *message) *entry {
 
 // Get implements jetstream.KeyValue.
 func (b *bucket) Get(ctx context.Context, key string) (jetstream.KeyValueEntry, error) {
-	return call(ctx, b.client, "KV_"+b.name, "kv.get", key, func(_ *Server, st *stream, f Fate) (jetstream.KeyValueEntry, error) {
-		m := st.read(b.subject(key), f)
+	return roundTrip(ctx, b.client, "KV_"+b.name, "kv.get", key, func(_ *Server, st *stream, f Fate) (jetstream.KeyValueEntry, error) {
+		m := st.readFromReplica(b.subject(key), f)
 		if m == nil {
 			return nil, jetstream.ErrKeyNotFound
 		}
-		if e := b.entry(m); e.op == jetstream.KeyValuePut {
+		if e := b.newEntry(m); e.op == jetstream.KeyValuePut {
 			return e, nil
 		}
 		return nil, jetstream.ErrKeyNotFound
@@ -86,30 +86,30 @@ func (b *bucket) Get(ctx context.Context, key string) (jetstream.KeyValueEntry, 
 
 // Put implements jetstream.KeyValue.
 func (b *bucket) Put(ctx context.Context, key string, value []byte) (uint64, error) {
-	return b.write(ctx, "kv.put", key, value, nats.Header{})
+	return b.publishKey(ctx, "kv.put", key, value, nats.Header{})
 }
 
 // Update implements jetstream.KeyValue.
 func (b *bucket) Update(ctx context.Context, key string, value []byte, revision uint64) (uint64, error) {
-	seq, err := b.write(ctx, "kv.update", key, value, expecting(revision))
-	return seq, mismatch(err)
+	seq, err := b.publishKey(ctx, "kv.update", key, value, expectRevisionHeader(revision))
+	return seq, wrapRevisionMismatch(err)
 }
 
 // Create implements jetstream.KeyValue.
 func (b *bucket) Create(ctx context.Context, key string, value []byte, _ ...jetstream.KVCreateOpt) (uint64, error) {
-	seq, err := b.write(ctx, "kv.create", key, value, expecting(0))
-	if !wrongSequence(err) {
+	seq, err := b.publishKey(ctx, "kv.create", key, value, expectRevisionHeader(0))
+	if !isWrongSequence(err) {
 		return seq, err
 	}
-	last, looked := call(ctx, b.client, "KV_"+b.name, "kv.get", key, func(_ *Server, st *stream, f Fate) (jetstream.KeyValueEntry, error) {
-		m := st.read(b.subject(key), f)
+	last, looked := roundTrip(ctx, b.client, "KV_"+b.name, "kv.get", key, func(_ *Server, st *stream, f Fate) (jetstream.KeyValueEntry, error) {
+		m := st.readFromReplica(b.subject(key), f)
 		if m == nil {
 			return nil, jetstream.ErrKeyNotFound
 		}
-		return b.entry(m), nil
+		return b.newEntry(m), nil
 	})
 	if looked == nil && last.Operation() != jetstream.KeyValuePut {
-		return b.write(ctx, "kv.create", key, value, expecting(last.Revision()))
+		return b.publishKey(ctx, "kv.create", key, value, expectRevisionHeader(last.Revision()))
 	}
 	return 0, fmt.Errorf("%w: %w", err, jetstream.ErrKeyExists)
 }
@@ -120,33 +120,33 @@ func (b *bucket) Delete(ctx context.Context, key string, opts ...jetstream.KVDel
 	if revision := deleteRevision(opts); revision != 0 {
 		h.Set(jetstream.ExpectedLastSubjSeqHeader, fmt.Sprint(revision))
 	}
-	_, err := b.write(ctx, "kv.delete", key, nil, h)
-	return mismatch(err)
+	_, err := b.publishKey(ctx, "kv.delete", key, nil, h)
+	return wrapRevisionMismatch(err)
 }
 
 // Purge implements jetstream.KeyValue.
 func (b *bucket) Purge(ctx context.Context, key string, _ ...jetstream.KVDeleteOpt) error {
-	_, err := b.write(ctx, "kv.purge", key, nil, nats.Header{"KV-Operation": {"PURGE"}, "Nats-Rollup": {"sub"}})
+	_, err := b.publishKey(ctx, "kv.purge", key, nil, nats.Header{"KV-Operation": {"PURGE"}, "Nats-Rollup": {"sub"}})
 	return err
 }
 
-func (b *bucket) write(ctx context.Context, verb, key string, value []byte, h nats.Header) (uint64, error) {
+func (b *bucket) publishKey(ctx context.Context, verb, key string, value []byte, h nats.Header) (uint64, error) {
 	m := &message{subject: b.subject(key), header: h, data: slices.Clone(value)}
-	a, err := b.client.request(ctx, verb, []*message{m}, nil)
+	a, err := b.client.publishAndWait(ctx, verb, []*message{m}, nil)
 	return a.Seq, err
 }
 
-func expecting(revision uint64) nats.Header {
+func expectRevisionHeader(revision uint64) nats.Header {
 	return nats.Header{jetstream.ExpectedLastSubjSeqHeader: {fmt.Sprint(revision)}}
 }
 
-func wrongSequence(err error) bool {
+func isWrongSequence(err error) bool {
 	refused := new(jetstream.APIError)
 	return errors.As(err, &refused) && (refused.ErrorCode == 10071 || refused.ErrorCode == 10164)
 }
 
-func mismatch(err error) error {
-	if wrongSequence(err) {
+func wrapRevisionMismatch(err error) error {
+	if isWrongSequence(err) {
 		return fmt.Errorf("%w: %w", err, jetstream.ErrKeyRevisionMismatch)
 	}
 	return err
@@ -154,9 +154,9 @@ func mismatch(err error) error {
 
 // Keys implements jetstream.KeyValue.
 func (b *bucket) Keys(ctx context.Context, _ ...jetstream.WatchOpt) ([]string, error) {
-	keys, err := call(ctx, b.client, "KV_"+b.name, "kv.keys", "", func(_ *Server, st *stream, _ Fate) (keys []string, _ error) {
+	keys, err := roundTrip(ctx, b.client, "KV_"+b.name, "kv.keys", "", func(_ *Server, st *stream, _ Fate) (keys []string, _ error) {
 		for _, list := range st.bySubject {
-			if e := b.entry(list[len(list)-1]); e.op == jetstream.KeyValuePut {
+			if e := b.newEntry(list[len(list)-1]); e.op == jetstream.KeyValuePut {
 				keys = append(keys, e.key)
 			}
 		}
@@ -171,11 +171,11 @@ func (b *bucket) Keys(ctx context.Context, _ ...jetstream.WatchOpt) ([]string, e
 
 // watcher delivers a bucket's entries as they change.
 type watcher struct {
-	b       *bucket
-	cons    *consumer
-	updates chan jetstream.KeyValueEntry
-	initial uint64 // existing entries that have not been delivered yet
-	over    bool
+	bucket           *bucket
+	consumer         *consumer
+	updates          chan jetstream.KeyValueEntry
+	initialRemaining uint64 // existing entries that have not been delivered yet
+	stopped          bool
 }
 
 // WatchAll implements jetstream.KeyValue.
@@ -184,11 +184,11 @@ func (b *bucket) WatchAll(ctx context.Context, opts ...jetstream.WatchOpt) (jets
 }
 
 // watchBufferSize is the number of entries that can queue for a watcher.
-const most = 10000
+const watchBufferSize = 10000
 
 // Watch implements jetstream.KeyValue.
 func (b *bucket) Watch(ctx context.Context, keys string, opts ...jetstream.WatchOpt) (jetstream.KeyWatcher, error) {
-	o := watchOptions(opts)
+	o := parseWatchOptions(opts)
 	cfg := jetstream.ConsumerConfig{FilterSubject: b.subject(keys), AckPolicy: jetstream.AckNonePolicy, DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy}
 	switch {
 	case o.history:
@@ -196,15 +196,15 @@ func (b *bucket) Watch(ctx context.Context, keys string, opts ...jetstream.Watch
 	case o.updatesOnly:
 		cfg.DeliverPolicy = jetstream.DeliverNewPolicy
 	}
-	w := &watcher{b: b, updates: make(chan jetstream.KeyValueEntry, most)}
-	_, err := call(ctx, b.client, "KV_"+b.name, "kv.watch", keys, func(s *Server, st *stream, _ Fate) (struct{}, error) {
-		w.cons = s.newConsumer(st, cfg)
+	w := &watcher{bucket: b, updates: make(chan jetstream.KeyValueEntry, watchBufferSize)}
+	_, err := roundTrip(ctx, b.client, "KV_"+b.name, "kv.watch", keys, func(s *Server, st *stream, _ Fate) (struct{}, error) {
+		w.consumer = s.newConsumer(st, cfg)
 		st.watchers = append(st.watchers, w)
-		if w.initial = w.cons.waiting(); w.initial == 0 && !o.updatesOnly {
+		if w.initialRemaining = w.consumer.numPending(); w.initialRemaining == 0 && !o.updatesOnly {
 			w.updates <- nil
 		}
-		w.cons.pulls = []*pull{{client: b.client, left: 1 << 60, give: w.give, close: func(error) {}, over: func() bool { return w.over }}}
-		s.stir(w.cons)
+		w.consumer.pulls = []*pullRequest{{client: b.client, remaining: 1 << 60, deliver: w.sendUpdates, close: func(error) {}, isDone: func() bool { return w.stopped }}}
+		s.scheduleDelivery(w.consumer)
 		return struct{}{}, nil
 	})
 	if err != nil {
@@ -215,11 +215,11 @@ func (b *bucket) Watch(ctx context.Context, keys string, opts ...jetstream.Watch
 }
 
 // sendUpdates passes msgs to the watcher. The caller must hold the server's lock.
-func (w *watcher) give(msgs []jetstream.Msg) {
+func (w *watcher) sendUpdates(msgs []jetstream.Msg) {
 	for _, m := range msgs {
-		w.updates <- w.b.entry(m.(*jsMsg).m)
-		if w.initial > 0 {
-			if w.initial--; w.initial == 0 {
+		w.updates <- w.bucket.newEntry(m.(*jsMsg).stored)
+		if w.initialRemaining > 0 {
+			if w.initialRemaining--; w.initialRemaining == 0 {
 				w.updates <- nil
 			}
 		}
@@ -230,15 +230,15 @@ func (w *watcher) Updates() <-chan jetstream.KeyValueEntry { return w.updates }
 
 // Stop implements jetstream.KeyWatcher.
 func (w *watcher) Stop() error {
-	s := w.b.client.s
+	s := w.bucket.client.server
 	s.mu.Lock()
-	defer s.unlock()
-	if w.over {
+	defer s.unlockAndFlush()
+	if w.stopped {
 		return nil
 	}
-	w.over = true
+	w.stopped = true
 	close(w.updates)
-	if st := s.streams["KV_"+w.b.name]; st != nil {
+	if st := s.streams["KV_"+w.bucket.name]; st != nil {
 		st.watchers = slices.DeleteFunc(st.watchers, func(x *watcher) bool { return x == w })
 	}
 	return nil

@@ -18,7 +18,7 @@ import (
 // name. A field that no longer exists causes an immediate panic.
 
 // applyOptions calls opts on a new instance of their target struct and returns it.
-func filled(opts ...any) (reflect.Value, error) {
+func applyOptions(opts ...any) (reflect.Value, error) {
 	if len(opts) == 0 {
 		return reflect.Value{}, nil
 	}
@@ -31,7 +31,7 @@ func filled(opts ...any) (reflect.Value, error) {
 	return o.Elem(), nil
 }
 
-func list[T any](opts []T) []any {
+func toAnySlice[T any](opts []T) []any {
 	var out []any
 	for _, o := range opts {
 		out = append(out, o)
@@ -40,7 +40,7 @@ func list[T any](opts []T) []any {
 }
 
 // readField returns a struct member by name, even if it is unexported.
-func field[T any](o reflect.Value, name string) (v T) {
+func readField[T any](o reflect.Value, name string) (v T) {
 	if !o.IsValid() {
 		return v
 	}
@@ -51,8 +51,8 @@ func field[T any](o reflect.Value, name string) (v T) {
 
 // decodeJSONOptions applies options that set the JSON of a request, and unmarshals
 // the result.
-func optionsJSON[T any](opts []T, into any) error {
-	o, err := filled(list(opts)...)
+func decodeJSONOptions[T any](opts []T, into any) error {
+	o, err := applyOptions(toAnySlice(opts)...)
 	if err != nil || !o.IsValid() {
 		return err
 	}
@@ -63,15 +63,15 @@ func optionsJSON[T any](opts []T, into any) error {
 	return json.Unmarshal(p, into)
 }
 
-type fetchOption struct {
+type fetchConfig struct {
 	expires time.Duration
 	noWait  bool
 	ctx     context.Context
 }
 
-func fetchOptions(opts []jetstream.FetchOpt) (fetchOption, error) {
-	o, err := filled(list(opts)...)
-	f := fetchOption{expires: field[time.Duration](o, "Expires"), noWait: field[bool](o, "NoWait"), ctx: field[context.Context](o, "ctx")}
+func parseFetchOptions(opts []jetstream.FetchOpt) (fetchConfig, error) {
+	o, err := applyOptions(toAnySlice(opts)...)
+	f := fetchConfig{expires: readField[time.Duration](o, "Expires"), noWait: readField[bool](o, "NoWait"), ctx: readField[context.Context](o, "ctx")}
 	if f.expires == 0 {
 		f.expires = jetstream.DefaultExpires
 	}
@@ -79,12 +79,12 @@ func fetchOptions(opts []jetstream.FetchOpt) (fetchOption, error) {
 }
 
 // setPublishHeaders converts publish options to message headers.
-func publishOptions(h nats.Header, opts []jetstream.PublishOpt) error {
-	o, err := filled(list(opts)...)
+func setPublishHeaders(h nats.Header, opts []jetstream.PublishOpt) error {
+	o, err := applyOptions(toAnySlice(opts)...)
 	if err != nil || !o.IsValid() {
 		return err
 	}
-	if field[time.Duration](o, "ttl") != 0 || field[string](o, "schedule") != "" {
+	if readField[time.Duration](o, "ttl") != 0 || readField[string](o, "schedule") != "" {
 		return errors.New("the fake JetStream has neither expiry of single messages nor schedules")
 	}
 	set := func(name, v string) {
@@ -93,28 +93,28 @@ func publishOptions(h nats.Header, opts []jetstream.PublishOpt) error {
 		}
 	}
 	seq := func(name string) string {
-		if n := field[*uint64](o, name); n != nil {
+		if n := readField[*uint64](o, name); n != nil {
 			return strconv.FormatUint(*n, 10)
 		}
 		return ""
 	}
-	set(jetstream.MsgIDHeader, field[string](o, "id"))
-	set(jetstream.ExpectedStreamHeader, field[string](o, "stream"))
+	set(jetstream.MsgIDHeader, readField[string](o, "id"))
+	set(jetstream.ExpectedStreamHeader, readField[string](o, "stream"))
 	set(jetstream.ExpectedLastSeqHeader, seq("lastSeq"))
 	set(jetstream.ExpectedLastSubjSeqHeader, seq("lastSubjectSeq"))
-	set("Nats-Expected-Last-Subject-Sequence-Subject", field[string](o, "lastSubject"))
+	set("Nats-Expected-Last-Subject-Sequence-Subject", readField[string](o, "lastSubject"))
 	return nil
 }
 
-type watchOption struct{ updatesOnly, history bool }
+type watchConfig struct{ updatesOnly, history bool }
 
-func watchOptions(opts []jetstream.WatchOpt) watchOption {
-	o, _ := filled(list(opts)...) // they fail only on values that a bucket does not use
-	return watchOption{updatesOnly: field[bool](o, "updatesOnly"), history: field[bool](o, "includeHistory")}
+func parseWatchOptions(opts []jetstream.WatchOpt) watchConfig {
+	o, _ := applyOptions(toAnySlice(opts)...) // they fail only on values that a bucket does not use
+	return watchConfig{updatesOnly: readField[bool](o, "updatesOnly"), history: readField[bool](o, "includeHistory")}
 }
 
 // deleteRevision returns the revision that a delete expects, or 0.
 func deleteRevision(opts []jetstream.KVDeleteOpt) uint64 {
-	o, _ := filled(list(opts)...) // see parseWatchOptions
-	return field[uint64](o, "revision")
+	o, _ := applyOptions(toAnySlice(opts)...) // see parseWatchOptions
+	return readField[uint64](o, "revision")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestACheckFindsNothingWrongWithWhatIsMade(t *testing.T) {
+func TestWorkflow_IsValid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := generate.Workflow(t)
 		set, problems := parse.Files([]parse.File{{Name: "w.yaml", Content: []byte(text)}})

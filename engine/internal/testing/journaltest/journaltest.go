@@ -37,33 +37,33 @@ func Run(t *testing.T, harness func(t *testing.T) Harness) {
 		name string
 		run  func(*testing.T, Harness)
 	}{
-		{"AppendStoresRecord", storesWhatItAcknowledges},
-		{"AppendRequiresOwnership", refusesWhoDoesNotOwn},
-		{"OwnAllPartitions", ownsAllPartitionsAtOnce},
-		{"FormerOwnerIsFenced", refusesAFormerOwner},
-		{"FormerOwnerBatchIsFenced", refusesAFormerOwnersBatch},
-		{"FencedPartitionDoesNotAffectOthers", aFencedPartitionDoesNotHurtOthers},
-		{"OwnAgainFencesEarlierAppends", owningAgainFencesEarlierRecords},
-		{"DisownRejectsAppends", disownedPartitionsAreRefused},
-		{"RenewRequiresOwnership", renewsOnlyWhatIsItsOwn},
-		{"AppendPreservesSubjectOrder", keepsTheOrderOfEachSubject},
-		{"FailedAppendBlocksQueuedRecords", storesNothingBehindAFailedRecord},
-		{"ConcurrentAppends", thousandAppendsAtOnce},
-		{"OversizedRecordIsRejected", refusesTooLarge},
-		{"FullStoreRecovers", saysFull},
-		{"LostAckIsUnknownOutcome", lostAnswer},
-		{"RestartKeepsAckedRecords", restartKeeps},
-		{"FromReadsToEnd", fromGivesAll},
-		{"FromStopsOnCallbackError", fromStops},
-		{"SelectFiltersBySubject", selectGives},
-		{"ReadPastEndIsLostTail", readingBehindTheEnd},
-		{"AtReturnsRecord", atGives},
-		{"TailAcrossRestart", tailAcrossRestart},
-		{"LastPerSubject", lastPerSubject},
-		{"History", history},
-		{"CheckpointsAreReplaced", checkpoints},
-		{"FormerOwnerCheckpointIsFenced", formerOwnersCheckpoint},
-		{"CloseFlushesPendingRecords", closeStores},
+		{"AppendStoresRecord", testAppendStoresRecord},
+		{"AppendRequiresOwnership", testAppendRequiresOwnership},
+		{"OwnAllPartitions", testOwnAllPartitions},
+		{"FormerOwnerIsFenced", testFormerOwnerIsFenced},
+		{"FormerOwnerBatchIsFenced", testFormerOwnerBatchIsFenced},
+		{"FencedPartitionDoesNotAffectOthers", testFencedPartitionDoesNotAffectOthers},
+		{"OwnAgainFencesEarlierAppends", testOwnAgainFencesEarlierAppends},
+		{"DisownRejectsAppends", testDisownRejectsAppends},
+		{"RenewRequiresOwnership", testRenewRequiresOwnership},
+		{"AppendPreservesSubjectOrder", testAppendPreservesSubjectOrder},
+		{"FailedAppendBlocksQueuedRecords", testFailedAppendBlocksQueuedRecords},
+		{"ConcurrentAppends", testConcurrentAppends},
+		{"OversizedRecordIsRejected", testOversizedRecordIsRejected},
+		{"FullStoreRecovers", testFullStoreRecovers},
+		{"LostAckIsUnknownOutcome", testLostAckIsUnknownOutcome},
+		{"RestartKeepsAckedRecords", testRestartKeepsAckedRecords},
+		{"FromReadsToEnd", testFromReadsToEnd},
+		{"FromStopsOnCallbackError", testFromStopsOnCallbackError},
+		{"SelectFiltersBySubject", testSelectFiltersBySubject},
+		{"ReadPastEndIsLostTail", testReadPastEndIsLostTail},
+		{"AtReturnsRecord", testAtReturnsRecord},
+		{"TailAcrossRestart", testTailAcrossRestart},
+		{"LastPerSubject", testLastPerSubject},
+		{"History", testHistory},
+		{"CheckpointsAreReplaced", testCheckpointsAreReplaced},
+		{"FormerOwnerCheckpointIsFenced", testFormerOwnerCheckpointIsFenced},
+		{"CloseFlushesPendingRecords", testCloseFlushesPendingRecords},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -73,55 +73,57 @@ func Run(t *testing.T, harness func(t *testing.T) Harness) {
 }
 
 // appendResult holds the arguments of an Append callback.
-type outcome struct {
+type appendResult struct {
 	seq uint64
 	err error
 }
 
-const patience = 60 * time.Second
+const testTimeout = 60 * time.Second
 
 // appendAsync appends a record and returns a function that waits for the result.
-func put(j journal.Journal, vp int, subject, data string) func(*testing.T) outcome {
-	c := make(chan outcome, 2)
-	j.Append(vp, subject, []byte(data), func(seq uint64, err error) { c <- outcome{seq, err} })
-	return func(t *testing.T) outcome {
+func appendAsync(j journal.Journal, partitionID int, subject, data string) func(*testing.T) appendResult {
+	c := make(chan appendResult, 2)
+	j.Append(partitionID, subject, []byte(data), func(seq uint64, err error) { c <- appendResult{seq, err} })
+	return func(t *testing.T) appendResult {
 		t.Helper()
 		select {
 		case o := <-c:
 			return o
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatalf("no outcome for %s on %s", data, subject)
-			return outcome{}
+			return appendResult{}
 		}
 	}
 }
 
-func mustPut(t *testing.T, j journal.Journal, vp int, subject, data string) uint64 {
+func mustAppend(t *testing.T, j journal.Journal, partitionID int, subject, data string) uint64 {
 	t.Helper()
-	o := put(j, vp, subject, data)(t)
+	o := appendAsync(j, partitionID, subject, data)(t)
 	if o.err != nil {
 		t.Fatalf("append %s on %s: %v", data, subject, o.err)
 	}
 	return o.seq
 }
 
-func own(t *testing.T, j journal.Journal, vps ...int) {
+func mustOwn(t *testing.T, j journal.Journal, partitionIDs ...int) {
 	t.Helper()
-	if err := j.Own(t.Context(), vps, []byte("me")); err != nil {
-		t.Fatalf("own %v: %v", vps, err)
+	if err := j.Own(t.Context(), partitionIDs, []byte("me")); err != nil {
+		t.Fatalf("own %v: %v", partitionIDs, err)
 	}
 }
 
-func subject(vp int, id string) string { return fmt.Sprintf("penstock.log.%d.run.%s", vp, id) }
+func runSubject(partitionID int, id string) string {
+	return fmt.Sprintf("penstock.log.%d.run.%s", partitionID, id)
+}
 
-func wantErr(t *testing.T, got, want error) {
+func requireErrorIs(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("error is %v, want %v", got, want)
 	}
 }
 
-func lastIs(t *testing.T, j journal.Journal, subject, data string, seq uint64) {
+func requireLastRecord(t *testing.T, j journal.Journal, subject, data string, seq uint64) {
 	t.Helper()
 	e, err := j.Last(t.Context(), subject)
 	if err != nil {
@@ -132,122 +134,122 @@ func lastIs(t *testing.T, j journal.Journal, subject, data string, seq uint64) {
 	}
 }
 
-func storesWhatItAcknowledges(t *testing.T, h Harness) {
+func testAppendStoresRecord(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 3)
-	_, err := j.Last(t.Context(), subject(3, "a"))
-	wantErr(t, err, journal.ErrNotFound)
-	one := mustPut(t, j, 3, subject(3, "a"), "one")
-	lastIs(t, j, subject(3, "a"), "one", one)
-	two := mustPut(t, j, 3, subject(3, "a"), "two")
+	mustOwn(t, j, 3)
+	_, err := j.Last(t.Context(), runSubject(3, "a"))
+	requireErrorIs(t, err, journal.ErrNotFound)
+	one := mustAppend(t, j, 3, runSubject(3, "a"), "one")
+	requireLastRecord(t, j, runSubject(3, "a"), "one", one)
+	two := mustAppend(t, j, 3, runSubject(3, "a"), "two")
 	if two <= one {
 		t.Fatalf("sequences %d, then %d", one, two)
 	}
-	lastIs(t, h.Open(t), subject(3, "a"), "two", two)
+	requireLastRecord(t, h.Open(t), runSubject(3, "a"), "two", two)
 }
 
-func refusesWhoDoesNotOwn(t *testing.T, h Harness) {
+func testAppendRequiresOwnership(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	wantErr(t, put(j, 2, subject(2, "a"), "x")(t).err, journal.ErrFenced)
+	mustOwn(t, j, 1)
+	requireErrorIs(t, appendAsync(j, 2, runSubject(2, "a"), "x")(t).err, journal.ErrFenced)
 	if _, owned := j.Fence(2); owned {
 		t.Fatal("partition 2 counts as owned")
 	}
 	if err := j.Own(t.Context(), []int{events.Partitions}, nil); err == nil {
 		t.Fatal("a partition that does not exist could be owned")
 	}
-	wantErr(t, put(j, -1, subject(2, "a"), "x")(t).err, journal.ErrFenced)
+	requireErrorIs(t, appendAsync(j, -1, runSubject(2, "a"), "x")(t).err, journal.ErrFenced)
 }
 
-func ownsAllPartitionsAtOnce(t *testing.T, h Harness) {
+func testOwnAllPartitions(t *testing.T, h Harness) {
 	j := h.Open(t)
 	all := make([]int, events.Partitions)
 	for vp := range all {
 		all[vp] = vp
 	}
-	own(t, j, all...)
+	mustOwn(t, j, all...)
 	for _, vp := range all {
 		fence, owned := j.Fence(vp)
 		if !owned {
 			t.Fatalf("partition %d is not owned", vp)
 		}
-		lastIs(t, j, events.OwnSubject(vp), "me", fence)
+		requireLastRecord(t, j, events.OwnSubject(vp), "me", fence)
 	}
-	mustPut(t, j, 255, subject(255, "a"), "x")
+	mustAppend(t, j, 255, runSubject(255, "a"), "x")
 }
 
-func refusesAFormerOwner(t *testing.T, h Harness) {
+func testFormerOwnerIsFenced(t *testing.T, h Harness) {
 	zombie, next := h.Open(t), h.Open(t)
-	own(t, zombie, 7)
-	before := mustPut(t, zombie, 7, subject(7, "a"), "before")
-	own(t, next, 7)
-	wantErr(t, put(zombie, 7, subject(7, "a"), "late")(t).err, journal.ErrFenced)
-	wantErr(t, put(zombie, 7, subject(7, "new"), "late")(t).err, journal.ErrFenced)
-	lastIs(t, next, subject(7, "a"), "before", before)
-	mustPut(t, next, 7, subject(7, "a"), "after")
+	mustOwn(t, zombie, 7)
+	before := mustAppend(t, zombie, 7, runSubject(7, "a"), "before")
+	mustOwn(t, next, 7)
+	requireErrorIs(t, appendAsync(zombie, 7, runSubject(7, "a"), "late")(t).err, journal.ErrFenced)
+	requireErrorIs(t, appendAsync(zombie, 7, runSubject(7, "new"), "late")(t).err, journal.ErrFenced)
+	requireLastRecord(t, next, runSubject(7, "a"), "before", before)
+	mustAppend(t, next, 7, runSubject(7, "a"), "after")
 }
 
-func refusesAFormerOwnersBatch(t *testing.T, h Harness) {
+func testFormerOwnerBatchIsFenced(t *testing.T, h Harness) {
 	zombie, next := h.Open(t), h.Open(t)
-	own(t, zombie, 7, 8)
-	own(t, next, 7, 8)
-	var outcomes []func(*testing.T) outcome
+	mustOwn(t, zombie, 7, 8)
+	mustOwn(t, next, 7, 8)
+	var outcomes []func(*testing.T) appendResult
 	for i := range 300 {
 		vp := 7 + i%2
-		outcomes = append(outcomes, put(zombie, vp, subject(vp, fmt.Sprint(i)), "late"))
+		outcomes = append(outcomes, appendAsync(zombie, vp, runSubject(vp, fmt.Sprint(i)), "late"))
 	}
 	for _, o := range outcomes {
-		wantErr(t, o(t).err, journal.ErrFenced)
+		requireErrorIs(t, o(t).err, journal.ErrFenced)
 	}
 	for i := range 300 {
-		_, err := next.Last(t.Context(), subject(7+i%2, fmt.Sprint(i)))
-		wantErr(t, err, journal.ErrNotFound)
+		_, err := next.Last(t.Context(), runSubject(7+i%2, fmt.Sprint(i)))
+		requireErrorIs(t, err, journal.ErrNotFound)
 	}
 }
 
-func aFencedPartitionDoesNotHurtOthers(t *testing.T, h Harness) {
+func testFencedPartitionDoesNotAffectOthers(t *testing.T, h Harness) {
 	j, other := h.Open(t), h.Open(t)
-	own(t, j, 1, 2, 3)
-	own(t, other, 2)
+	mustOwn(t, j, 1, 2, 3)
+	mustOwn(t, other, 2)
 	type sent struct {
 		vp      int
 		subject string
-		outcome func(*testing.T) outcome
+		outcome func(*testing.T) appendResult
 	}
 	var all []sent
 	for i := range 600 {
 		vp := 1 + i%3
-		s := subject(vp, fmt.Sprint(i))
-		all = append(all, sent{vp, s, put(j, vp, s, "x")})
+		s := runSubject(vp, fmt.Sprint(i))
+		all = append(all, sent{vp, s, appendAsync(j, vp, s, "x")})
 	}
 	for _, s := range all {
 		o := s.outcome(t)
 		if s.vp == 2 {
-			wantErr(t, o.err, journal.ErrFenced)
+			requireErrorIs(t, o.err, journal.ErrFenced)
 			continue
 		}
 		if o.err != nil {
 			t.Fatalf("%s: %v", s.subject, o.err)
 		}
-		lastIs(t, j, s.subject, "x", o.seq)
+		requireLastRecord(t, j, s.subject, "x", o.seq)
 	}
 }
 
-func owningAgainFencesEarlierRecords(t *testing.T, h Harness) {
+func testOwnAgainFencesEarlierAppends(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 5)
+	mustOwn(t, j, 5)
 	first, _ := j.Fence(5)
-	own(t, j, 5)
+	mustOwn(t, j, 5)
 	second, _ := j.Fence(5)
 	if second <= first {
 		t.Fatalf("fence %d after %d", second, first)
 	}
 	var wg sync.WaitGroup
-	var outcomes []func(*testing.T) outcome
+	var outcomes []func(*testing.T) appendResult
 	for i := range 200 {
-		outcomes = append(outcomes, put(j, 5, subject(5, fmt.Sprint(i)), "old"))
+		outcomes = append(outcomes, appendAsync(j, 5, runSubject(5, fmt.Sprint(i)), "old"))
 	}
-	wg.Go(func() { own(t, j, 5) })
+	wg.Go(func() { mustOwn(t, j, 5) })
 	wg.Wait()
 	fence, _ := j.Fence(5)
 	for i, o := range outcomes {
@@ -255,15 +257,15 @@ func owningAgainFencesEarlierRecords(t *testing.T, h Harness) {
 		case got.err == nil && got.seq > fence:
 			t.Fatalf("record %d of the earlier fence was stored at %d, behind the fence at %d", i, got.seq, fence)
 		case got.err != nil:
-			wantErr(t, got.err, journal.ErrFenced)
+			requireErrorIs(t, got.err, journal.ErrFenced)
 		}
 	}
-	mustPut(t, j, 5, subject(5, "a"), "new")
+	mustAppend(t, j, 5, runSubject(5, "a"), "new")
 }
 
-func renewsOnlyWhatIsItsOwn(t *testing.T, h Harness) {
+func testRenewRequiresOwnership(t *testing.T, h Harness) {
 	a, b := h.Open(t), h.Open(t)
-	own(t, a, 1)
+	mustOwn(t, a, 1)
 	first, _ := a.Fence(1)
 	if err := a.Renew(t.Context(), 1, first, []byte("a")); err != nil {
 		t.Fatal(err)
@@ -272,26 +274,26 @@ func renewsOnlyWhatIsItsOwn(t *testing.T, h Harness) {
 	if !owned || second <= first {
 		t.Fatalf("fence %d after %d, owned %v", second, first, owned)
 	}
-	mustPut(t, a, 1, subject(1, "x"), "1")
-	own(t, b, 1)
-	wantErr(t, a.Renew(t.Context(), 1, second, []byte("a")), journal.ErrFenced)
+	mustAppend(t, a, 1, runSubject(1, "x"), "1")
+	mustOwn(t, b, 1)
+	requireErrorIs(t, a.Renew(t.Context(), 1, second, []byte("a")), journal.ErrFenced)
 	if _, owned := a.Fence(1); owned {
 		t.Error("it owns what is another's")
 	}
-	mustPut(t, b, 1, subject(1, "x"), "2")
+	mustAppend(t, b, 1, runSubject(1, "x"), "2")
 }
 
-func disownedPartitionsAreRefused(t *testing.T, h Harness) {
+func testDisownRejectsAppends(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 5, 6)
+	mustOwn(t, j, 5, 6)
 	j.Disown([]int{5})
-	wantErr(t, put(j, 5, subject(5, "a"), "x")(t).err, journal.ErrFenced)
-	mustPut(t, j, 6, subject(6, "a"), "x")
+	requireErrorIs(t, appendAsync(j, 5, runSubject(5, "a"), "x")(t).err, journal.ErrFenced)
+	mustAppend(t, j, 6, runSubject(6, "a"), "x")
 }
 
-func keepsTheOrderOfEachSubject(t *testing.T, h Harness) {
+func testAppendPreservesSubjectOrder(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 0, 1, 2, 3)
+	mustOwn(t, j, 0, 1, 2, 3)
 	const subjects, each = 40, 50
 	var mu sync.Mutex
 	seqs := map[string][]uint64{}
@@ -300,7 +302,7 @@ func keepsTheOrderOfEachSubject(t *testing.T, h Harness) {
 		for s := range subjects {
 			vp := s % 4
 			wg.Add(1)
-			subj := subject(vp, fmt.Sprint(s))
+			subj := runSubject(vp, fmt.Sprint(s))
 			j.Append(vp, subj, fmt.Append(nil, n), func(seq uint64, err error) {
 				defer wg.Done()
 				if err != nil {
@@ -314,7 +316,7 @@ func keepsTheOrderOfEachSubject(t *testing.T, h Harness) {
 	}
 	wg.Wait()
 	for s := range subjects {
-		subj := subject(s%4, fmt.Sprint(s))
+		subj := runSubject(s%4, fmt.Sprint(s))
 		all, err := j.History(t.Context(), subj)
 		if err != nil {
 			t.Fatal(err)
@@ -330,24 +332,24 @@ func keepsTheOrderOfEachSubject(t *testing.T, h Harness) {
 	}
 }
 
-func storesNothingBehindAFailedRecord(t *testing.T, h Harness) {
+func testFailedAppendBlocksQueuedRecords(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	s := subject(1, "a")
+	mustOwn(t, j, 1)
+	s := runSubject(1, "a")
 	big := string(bytes.Repeat([]byte("x"), journal.MaxRecord+1))
-	again := make(chan outcome, 1)
-	var outcomes []func(*testing.T) outcome
-	var others []func(*testing.T) outcome
+	again := make(chan appendResult, 1)
+	var outcomes []func(*testing.T) appendResult
+	var others []func(*testing.T) appendResult
 	hold := make(chan struct{})
 	// Block the committer in this callback until all records are queued.
-	j.Append(1, subject(1, "gate"), []byte("x"), func(uint64, error) { <-hold })
+	j.Append(1, runSubject(1, "gate"), []byte("x"), func(uint64, error) { <-hold })
 	j.Append(1, s, []byte(big), func(_ uint64, err error) {
 		// This record is appended after the failure.
-		j.Append(1, s, []byte("again"), func(seq uint64, err error) { again <- outcome{seq, err} })
+		j.Append(1, s, []byte("again"), func(seq uint64, err error) { again <- appendResult{seq, err} })
 	})
 	for i := range 40 {
-		outcomes = append(outcomes, put(j, 1, s, fmt.Sprint(i)))
-		others = append(others, put(j, 1, subject(1, "b"), fmt.Sprint(i)))
+		outcomes = append(outcomes, appendAsync(j, 1, s, fmt.Sprint(i)))
+		others = append(others, appendAsync(j, 1, runSubject(1, "b"), fmt.Sprint(i)))
 	}
 	close(hold)
 	for _, o := range others {
@@ -368,20 +370,20 @@ func storesNothingBehindAFailedRecord(t *testing.T, h Harness) {
 		if o.err != nil {
 			t.Fatal(o.err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("no outcome for the record after the failure")
 	}
 }
 
-func thousandAppendsAtOnce(t *testing.T, h Harness) {
+func testConcurrentAppends(t *testing.T, h Harness) {
 	j := h.Open(t)
 	vps := []int{0, 1, 2, 3, 4, 5, 6, 7}
-	own(t, j, vps...)
+	mustOwn(t, j, vps...)
 	seqs := make([]uint64, 1000)
 	var wg sync.WaitGroup
 	for i := range seqs {
 		wg.Add(1)
-		go j.Append(i%8, subject(i%8, fmt.Sprint(i)), fmt.Append(nil, i), func(seq uint64, err error) {
+		go j.Append(i%8, runSubject(i%8, fmt.Sprint(i)), fmt.Append(nil, i), func(seq uint64, err error) {
 			defer wg.Done()
 			if err != nil {
 				t.Errorf("record %d: %v", i, err)
@@ -407,41 +409,41 @@ func thousandAppendsAtOnce(t *testing.T, h Harness) {
 	}
 }
 
-func refusesTooLarge(t *testing.T, h Harness) {
+func testOversizedRecordIsRejected(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	o := put(j, 1, subject(1, "a"), string(make([]byte, journal.MaxRecord+1)))(t)
-	wantErr(t, o.err, journal.ErrTooLarge)
-	mustPut(t, j, 1, subject(1, "a"), string(make([]byte, journal.MaxRecord)))
+	mustOwn(t, j, 1)
+	o := appendAsync(j, 1, runSubject(1, "a"), string(make([]byte, journal.MaxRecord+1)))(t)
+	requireErrorIs(t, o.err, journal.ErrTooLarge)
+	mustAppend(t, j, 1, runSubject(1, "a"), string(make([]byte, journal.MaxRecord)))
 }
 
-func saysFull(t *testing.T, h Harness) {
+func testFullStoreRecovers(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	before := mustPut(t, j, 1, subject(1, "a"), "before")
+	mustOwn(t, j, 1)
+	before := mustAppend(t, j, 1, runSubject(1, "a"), "before")
 	undo := h.Fill(t)
-	wantErr(t, put(j, 1, subject(1, "a"), "single")(t).err, journal.ErrFull)
-	var outcomes []func(*testing.T) outcome
+	requireErrorIs(t, appendAsync(j, 1, runSubject(1, "a"), "single")(t).err, journal.ErrFull)
+	var outcomes []func(*testing.T) appendResult
 	for i := range 100 {
-		outcomes = append(outcomes, put(j, 1, subject(1, fmt.Sprint(i)), "batch"))
+		outcomes = append(outcomes, appendAsync(j, 1, runSubject(1, fmt.Sprint(i)), "batch"))
 	}
 	for _, o := range outcomes {
-		wantErr(t, o(t).err, journal.ErrFull)
+		requireErrorIs(t, o(t).err, journal.ErrFull)
 	}
-	lastIs(t, j, subject(1, "a"), "before", before)
+	requireLastRecord(t, j, runSubject(1, "a"), "before", before)
 	undo()
-	mustPut(t, j, 1, subject(1, "a"), "after")
+	mustAppend(t, j, 1, runSubject(1, "a"), "after")
 }
 
-func lostAnswer(t *testing.T, h Harness) {
+func testLostAckIsUnknownOutcome(t *testing.T, h Harness) {
 	j, mute, heal := h.OpenShaky(t)
 	witness := h.Open(t)
-	own(t, j, 1)
-	mustPut(t, j, 1, subject(1, "a"), "before")
+	mustOwn(t, j, 1)
+	mustAppend(t, j, 1, runSubject(1, "a"), "before")
 	mute()
-	var outcomes []func(*testing.T) outcome
+	var outcomes []func(*testing.T) appendResult
 	for i := range 40 {
-		outcomes = append(outcomes, put(j, 1, subject(1, fmt.Sprint(i)), "x"))
+		outcomes = append(outcomes, appendAsync(j, 1, runSubject(1, fmt.Sprint(i)), "x"))
 	}
 	unknown := 0
 	for _, o := range outcomes {
@@ -455,18 +457,18 @@ func lostAnswer(t *testing.T, h Harness) {
 	if unknown == 0 {
 		t.Fatal("no outcome was unknown")
 	}
-	if _, err := witness.Last(t.Context(), subject(1, "0")); err != nil {
+	if _, err := witness.Last(t.Context(), runSubject(1, "0")); err != nil {
 		t.Fatalf("the record was sent, but: %v", err)
 	}
 	heal()
-	within(t, "owning again", func() error { return j.Own(t.Context(), []int{1}, []byte("again")) })
-	mustPut(t, j, 1, subject(1, "a"), "after")
+	retryUntilSuccess(t, "owning again", func() error { return j.Own(t.Context(), []int{1}, []byte("again")) })
+	mustAppend(t, j, 1, runSubject(1, "a"), "after")
 }
 
 // retryUntilSuccess calls f until it returns nil.
-func within(t *testing.T, what string, f func() error) {
+func retryUntilSuccess(t *testing.T, what string, f func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		err := f()
@@ -481,15 +483,15 @@ func within(t *testing.T, what string, f func() error) {
 	}
 }
 
-func restartKeeps(t *testing.T, h Harness) {
+func testRestartKeepsAckedRecords(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1, 2)
+	mustOwn(t, j, 1, 2)
 	want := map[string]uint64{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for i := range 500 {
 		vp := 1 + i%2
-		s := subject(vp, fmt.Sprint(i))
+		s := runSubject(vp, fmt.Sprint(i))
 		wg.Add(1)
 		j.Append(vp, s, []byte(s), func(seq uint64, err error) {
 			defer wg.Done()
@@ -502,28 +504,28 @@ func restartKeeps(t *testing.T, h Harness) {
 	}
 	h.Restart(t)
 	wg.Wait()
-	within(t, "owning after the restart", func() error { return j.Own(t.Context(), []int{1, 2}, nil) })
+	retryUntilSuccess(t, "owning after the restart", func() error { return j.Own(t.Context(), []int{1, 2}, nil) })
 	for s, seq := range want {
-		lastIs(t, j, s, s, seq)
+		requireLastRecord(t, j, s, s, seq)
 	}
-	mustPut(t, j, 1, subject(1, "a"), "after")
+	mustAppend(t, j, 1, runSubject(1, "a"), "after")
 }
 
-func fill(t *testing.T, j journal.Journal, from, n int) {
+func appendRecords(t *testing.T, j journal.Journal, from, n int) {
 	t.Helper()
 	for i := from; i < from+n; i++ {
-		mustPut(t, j, 1, subject(1, fmt.Sprint(i%7)), fmt.Sprint(i))
+		mustAppend(t, j, 1, runSubject(1, fmt.Sprint(i%7)), fmt.Sprint(i))
 	}
 }
 
-func fromGivesAll(t *testing.T, h Harness) {
+func testFromReadsToEnd(t *testing.T, h Harness) {
 	j := h.Open(t)
 	none := 0
 	if err := j.From(t.Context(), 0, func(journal.Entry) error { none++; return nil }); err != nil || none != 0 {
 		t.Fatalf("%d records of an empty journal, %v", none, err)
 	}
-	own(t, j, 1)
-	fill(t, j, 0, 30)
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 30)
 	for _, start := range []uint64{0, 1, 2, 17, 31, 32} {
 		var seqs, want []uint64
 		for s := max(start, 1); s <= 31; s++ {
@@ -539,11 +541,11 @@ func fromGivesAll(t *testing.T, h Harness) {
 	}
 }
 
-func selectGives(t *testing.T, h Harness) {
+func testSelectFiltersBySubject(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1, 2)
+	mustOwn(t, j, 1, 2)
 	for i := range 30 {
-		mustPut(t, j, 1+i%2, subject(1+i%2, fmt.Sprint("r", i)), fmt.Sprint(i))
+		mustAppend(t, j, 1+i%2, runSubject(1+i%2, fmt.Sprint("r", i)), fmt.Sprint(i))
 	}
 	var got []string
 	var last uint64
@@ -573,10 +575,10 @@ func selectGives(t *testing.T, h Harness) {
 	}
 }
 
-func fromStops(t *testing.T, h Harness) {
+func testFromStopsOnCallbackError(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	fill(t, j, 0, 5)
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 5)
 	stop, n := errors.New("stop"), 0
 	err := j.From(t.Context(), 0, func(journal.Entry) error {
 		if n++; n == 3 {
@@ -589,19 +591,19 @@ func fromStops(t *testing.T, h Harness) {
 	}
 }
 
-func readingBehindTheEnd(t *testing.T, h Harness) {
+func testReadPastEndIsLostTail(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	fill(t, j, 0, 3)
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 3)
 	nothing := func(journal.Entry) error { return errors.New("there is nothing to give") }
-	wantErr(t, j.From(t.Context(), 6, nothing), journal.ErrLost)
-	wantErr(t, j.Tail(t.Context(), 6, nothing), journal.ErrLost)
+	requireErrorIs(t, j.From(t.Context(), 6, nothing), journal.ErrLost)
+	requireErrorIs(t, j.Tail(t.Context(), 6, nothing), journal.ErrLost)
 }
 
-func atGives(t *testing.T, h Harness) {
+func testAtReturnsRecord(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	fill(t, j, 0, 3)
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 3)
 	all, err := j.History(t.Context(), "penstock.own.1")
 	if err != nil || len(all) != 1 {
 		t.Fatalf("%d owner records: %v", len(all), err)
@@ -613,13 +615,13 @@ func atGives(t *testing.T, h Harness) {
 		}
 	}
 	_, err = j.At(t.Context(), 5)
-	wantErr(t, err, journal.ErrLost)
+	requireErrorIs(t, err, journal.ErrLost)
 }
 
-func tailAcrossRestart(t *testing.T, h Harness) {
+func testTailAcrossRestart(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	fill(t, j, 0, 20)
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 20)
 	enough := errors.New("enough")
 	seen := make(chan uint64, 1000)
 	ended := make(chan error, 1)
@@ -637,32 +639,32 @@ func tailAcrossRestart(t *testing.T, h Harness) {
 			return nil
 		})
 	}()
-	wait(t, seen, ended, 21)
-	fill(t, j, 20, 5)
-	wait(t, seen, ended, 26)
+	waitForSeq(t, seen, ended, 21)
+	appendRecords(t, j, 20, 5)
+	waitForSeq(t, seen, ended, 26)
 	h.Restart(t)
 	// The journal may notice the lost connection late, and appends in flight at that
 	// time have an unknown outcome.
-	within(t, "records after the restart", func() error {
+	retryUntilSuccess(t, "records after the restart", func() error {
 		if err := j.Own(t.Context(), []int{1}, nil); err != nil {
 			return err
 		}
 		for i := range 20 {
-			if o := put(j, 1, subject(1, fmt.Sprint(i%7)), fmt.Sprint(25+i))(t); o.err != nil {
+			if o := appendAsync(j, 1, runSubject(1, fmt.Sprint(i%7)), fmt.Sprint(25+i))(t); o.err != nil {
 				return o.err
 			}
 		}
-		return put(j, 1, subject(1, "a"), "end")(t).err
+		return appendAsync(j, 1, runSubject(1, "a"), "end")(t).err
 	})
 	select {
 	case err := <-ended:
-		wantErr(t, err, enough)
-	case <-time.After(patience):
+		requireErrorIs(t, err, enough)
+	case <-time.After(testTimeout):
 		t.Fatal("the tail has not come to the last record")
 	}
 }
 
-func wait(t *testing.T, seen chan uint64, ended chan error, seq uint64) {
+func waitForSeq(t *testing.T, seen chan uint64, ended chan error, seq uint64) {
 	t.Helper()
 	for {
 		select {
@@ -672,20 +674,20 @@ func wait(t *testing.T, seen chan uint64, ended chan error, seq uint64) {
 			}
 		case err := <-ended:
 			t.Fatalf("the tail ended: %v", err)
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatalf("the tail has not come to %d", seq)
 		}
 	}
 }
 
-func lastPerSubject(t *testing.T, h Harness) {
+func testLastPerSubject(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1, 2)
+	mustOwn(t, j, 1, 2)
 	want := map[string]string{}
 	for i := range 60 {
 		vp := 1 + i%2
-		s := subject(vp, fmt.Sprint(i%8))
-		mustPut(t, j, vp, s, fmt.Sprint(i))
+		s := runSubject(vp, fmt.Sprint(i%8))
+		mustAppend(t, j, vp, s, fmt.Sprint(i))
 		if vp == 2 {
 			want[s] = fmt.Sprint(i)
 		}
@@ -721,11 +723,11 @@ func lastPerSubject(t *testing.T, h Harness) {
 	}
 }
 
-func history(t *testing.T, h Harness) {
+func testHistory(t *testing.T, h Harness) {
 	j := h.Open(t)
-	own(t, j, 1)
-	fill(t, j, 0, 21)
-	all, err := j.History(t.Context(), subject(1, "2"))
+	mustOwn(t, j, 1)
+	appendRecords(t, j, 0, 21)
+	all, err := j.History(t.Context(), runSubject(1, "2"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -736,12 +738,12 @@ func history(t *testing.T, h Harness) {
 	if diff := cmp.Diff([]string{"2", "9", "16"}, got); diff != "" {
 		t.Fatalf("history (-want +got):\n%s", diff)
 	}
-	if all, err := j.History(t.Context(), subject(1, "nobody")); err != nil || len(all) != 0 {
+	if all, err := j.History(t.Context(), runSubject(1, "nobody")); err != nil || len(all) != 0 {
 		t.Fatalf("history of nobody: %v, %v", all, err)
 	}
 }
 
-func wantCheckpoints(t *testing.T, j journal.Journal, want map[int]string) {
+func requireCheckpoints(t *testing.T, j journal.Journal, want map[int]string) {
 	t.Helper()
 	all, err := j.LoadCheckpoints(t.Context())
 	if err != nil {
@@ -756,9 +758,9 @@ func wantCheckpoints(t *testing.T, j journal.Journal, want map[int]string) {
 	}
 }
 
-func checkpoints(t *testing.T, h Harness) {
+func testCheckpointsAreReplaced(t *testing.T, h Harness) {
 	j := h.Open(t)
-	wantCheckpoints(t, j, map[int]string{})
+	requireCheckpoints(t, j, map[int]string{})
 	all, want := map[int][]byte{}, map[int]string{}
 	for vp := range events.Partitions {
 		all[vp], want[vp] = fmt.Append(nil, "c", vp), fmt.Sprint("c", vp)
@@ -769,39 +771,39 @@ func checkpoints(t *testing.T, h Harness) {
 		}
 	}
 	want[4], want[5], want[6] = "new", "z", "y"
-	wantCheckpoints(t, h.Open(t), want)
+	requireCheckpoints(t, h.Open(t), want)
 	h.Restart(t)
-	within(t, "reading after the restart", func() error { _, err := j.LoadCheckpoints(t.Context()); return err })
-	wantCheckpoints(t, j, want)
+	retryUntilSuccess(t, "reading after the restart", func() error { _, err := j.LoadCheckpoints(t.Context()); return err })
+	requireCheckpoints(t, j, want)
 }
 
-func formerOwnersCheckpoint(t *testing.T, h Harness) {
+func testFormerOwnerCheckpointIsFenced(t *testing.T, h Harness) {
 	zombie, next := h.Open(t), h.Open(t)
-	own(t, zombie, 1, 2)
+	mustOwn(t, zombie, 1, 2)
 	if err := zombie.Checkpoint(t.Context(), map[int][]byte{1: []byte("a"), 2: []byte("a")}); err != nil {
 		t.Fatal(err)
 	}
-	own(t, next, 1)
+	mustOwn(t, next, 1)
 	if err := next.Checkpoint(t.Context(), map[int][]byte{1: []byte("b")}); err != nil {
 		t.Fatal(err)
 	}
-	wantErr(t, zombie.Checkpoint(t.Context(), map[int][]byte{1: []byte("late"), 2: []byte("c")}), journal.ErrFenced)
-	wantCheckpoints(t, next, map[int]string{1: "b", 2: "c"})
-	own(t, zombie, 1)
+	requireErrorIs(t, zombie.Checkpoint(t.Context(), map[int][]byte{1: []byte("late"), 2: []byte("c")}), journal.ErrFenced)
+	requireCheckpoints(t, next, map[int]string{1: "b", 2: "c"})
+	mustOwn(t, zombie, 1)
 	if err := zombie.Checkpoint(t.Context(), map[int][]byte{1: []byte("d")}); err != nil {
 		t.Fatalf("the owner's checkpoint: %v", err)
 	}
-	wantCheckpoints(t, next, map[int]string{1: "d", 2: "c"})
+	requireCheckpoints(t, next, map[int]string{1: "d", 2: "c"})
 }
 
-func closeStores(t *testing.T, h Harness) {
+func testCloseFlushesPendingRecords(t *testing.T, h Harness) {
 	j, witness := h.Open(t), h.Open(t)
-	own(t, j, 1)
-	var outcomes []func(*testing.T) outcome
+	mustOwn(t, j, 1)
+	var outcomes []func(*testing.T) appendResult
 	for i := range 300 {
-		outcomes = append(outcomes, put(j, 1, subject(1, fmt.Sprint(i)), fmt.Sprint(i)))
+		outcomes = append(outcomes, appendAsync(j, 1, runSubject(1, fmt.Sprint(i)), fmt.Sprint(i)))
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if err := j.Close(ctx); err != nil {
 		t.Fatal(err)
@@ -811,7 +813,7 @@ func closeStores(t *testing.T, h Harness) {
 		if got.err != nil {
 			t.Fatal(got.err)
 		}
-		lastIs(t, witness, subject(1, fmt.Sprint(i)), fmt.Sprint(i), got.seq)
+		requireLastRecord(t, witness, runSubject(1, fmt.Sprint(i)), fmt.Sprint(i), got.seq)
 	}
-	wantErr(t, put(j, 1, subject(1, "late"), "x")(t).err, journal.ErrClosed)
+	requireErrorIs(t, appendAsync(j, 1, runSubject(1, "late"), "x")(t).err, journal.ErrClosed)
 }

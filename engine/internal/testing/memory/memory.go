@@ -28,7 +28,7 @@ const (
 	FencedStored        // stored, but a former leader rejects it with journal.ErrFenced
 )
 
-var refusals = map[Fault]*fakejs.Refusal{
+var errorByFault = map[Fault]*fakejs.Refusal{
 	UnknownStored: {Status: 503, Code: 10077, Description: "error writing"},
 	UnknownLost:   {Status: 503, Code: 10077, Description: "error writing"},
 	UnknownLate:   {Status: 503, Code: 10077, Description: "error writing"},
@@ -42,29 +42,29 @@ var refusals = map[Fault]*fakejs.Refusal{
 type Store struct {
 	server *fakejs.Server
 
-	mu    sync.Mutex
-	fault func(subject string, data []byte) Fault
-	keep  map[string]bool // Event.What of the writes to hold for DeliverLate
-	late  []*fakejs.Event
-	open  map[*opened]bool
+	mu            sync.Mutex
+	chooseFault   func(subject string, data []byte) Fault
+	delayedKeys   map[string]bool // Event.What of the writes to hold for DeliverLate
+	delayedEvents []*fakejs.Event
+	openJournals  map[*trackedJournal]bool
 }
 
 // trackedJournal is a journal that unregisters from its Store when it is closed.
-type opened struct {
+type trackedJournal struct {
 	journal.Journal
-	m *Store
+	store *Store
 }
 
-func (o *opened) Close(ctx context.Context) error {
-	o.m.mu.Lock()
-	delete(o.m.open, o)
-	o.m.mu.Unlock()
+func (o *trackedJournal) Close(ctx context.Context) error {
+	o.store.mu.Lock()
+	delete(o.store.openJournals, o)
+	o.store.mu.Unlock()
 	return o.Journal.Close(ctx)
 }
 
 // New returns an empty store.
 func New() *Store {
-	m := &Store{keep: map[string]bool{}, open: map[*opened]bool{}}
+	m := &Store{delayedKeys: map[string]bool{}, openJournals: map[*trackedJournal]bool{}}
 	m.server = fakejs.New(fakejs.Options{Net: m})
 	c := m.server.Client("test")
 	for _, cfg := range append(journal.Streams(1),
@@ -82,7 +82,7 @@ func New() *Store {
 func (m *Store) Inject(f func(subject string, data []byte) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.fault = f
+	m.chooseFault = f
 }
 
 // Submit implements fakejs.Net. In a batch, the first fault applies to all writes.
@@ -90,28 +90,28 @@ func (m *Store) Submit(e *fakejs.Event) {
 	m.mu.Lock()
 	fault := None
 	for _, w := range e.Writes {
-		if m.fault != nil && fault == None && !e.Again {
-			fault = m.fault(w.Subject, w.Data)
+		if m.chooseFault != nil && fault == None && !e.Again {
+			fault = m.chooseFault(w.Subject, w.Data)
 		}
 	}
-	late := e.Again && m.keep[e.What]
+	late := e.Again && m.delayedKeys[e.What]
 	if late {
-		delete(m.keep, e.What)
-		m.late = append(m.late, e)
+		delete(m.delayedKeys, e.What)
+		m.delayedEvents = append(m.delayedEvents, e)
 	} else if fault == UnknownLate {
-		m.keep[e.What] = true
+		m.delayedKeys[e.What] = true
 	}
 	m.mu.Unlock()
 	if !late {
-		e.Arrive(fakejs.Fate{Refuse: refusals[fault], Yet: fault == UnknownStored || fault == UnknownLate || fault == FencedStored})
+		e.Arrive(fakejs.Fate{Refuse: errorByFault[fault], Yet: fault == UnknownStored || fault == UnknownLate || fault == FencedStored})
 	}
 }
 
 // DeliverLate delivers the writes that UnknownLate held back.
 func (m *Store) DeliverLate() {
 	m.mu.Lock()
-	late := m.late
-	m.late = nil
+	late := m.delayedEvents
+	m.delayedEvents = nil
 	m.mu.Unlock()
 	for _, e := range late {
 		e.Arrive(fakejs.Fate{})
@@ -122,9 +122,9 @@ func (m *Store) DeliverLate() {
 // sequences are reused. It interrupts all connections and waits until every journal
 // has noticed.
 func (m *Store) LoseTail(n int) {
-	before := map[*opened]uint64{}
+	before := map[*trackedJournal]uint64{}
 	m.mu.Lock()
-	for o := range m.open {
+	for o := range m.openJournals {
 		before[o] = o.Interruptions()
 	}
 	m.mu.Unlock()
@@ -140,24 +140,24 @@ func (m *Store) LoseTail(n int) {
 
 // unbatchedOptions sends each record separately, so that a fault affects only that
 // record.
-var options = journal.Options{Sync: journal.SyncLazy}
+var unbatchedOptions = journal.Options{Sync: journal.SyncLazy}
 
 // Open returns a new journal on the store.
 func (m *Store) Open() journal.Journal {
-	j, err := journal.OpenOn(context.Background(), m.server.Client("engine"), options)
+	j, err := journal.OpenOn(context.Background(), m.server.Client("engine"), unbatchedOptions)
 	if err != nil {
 		panic(err)
 	}
-	o := &opened{j, m}
+	o := &trackedJournal{j, m}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.open[o] = true
+	m.openJournals[o] = true
 	return o
 }
 
 // Publisher returns a publisher for the task or event stream.
 func (m *Store) Publisher(stream string) journal.Publisher {
-	p, err := journal.NewPublisherOn(context.Background(), m.server.Client("engine"), stream, options)
+	p, err := journal.NewPublisherOn(context.Background(), m.server.Client("engine"), stream, unbatchedOptions)
 	if err != nil {
 		panic(err)
 	}

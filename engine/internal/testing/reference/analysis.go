@@ -8,24 +8,24 @@ import (
 
 // analysis evaluates a deployment's metrics, during one step or across all steps.
 type analysis struct {
-	began, until int64 // endsAt is 0 if it lasts for the whole deployment
-	metrics      []*metric
+	startedAt, endsAt int64 // endsAt is 0 if it lasts for the whole deployment
+	metrics           []*metricState
 }
 
-type metric struct {
+type metricState struct {
 	*workflows.Metric
-	failed, neither int
-	last            string // "pass", "fail" or "neither"
-	valued          bool   // a sample has returned a value
-	next            int64  // 0 while a sample is running, or if none remains
+	failCount, inconclusiveCount int
+	lastVerdict                  string // "pass", "fail" or "neither"
+	hasValue                     bool   // a sample has returned a value
+	nextSampleAt                 int64  // 0 while a sample is running, or if none remains
 }
 
-func (w *work) analyze(watched bool, until int64) *analysis {
-	a := &analysis{began: w.t.now, until: until}
-	for _, m := range w.st.Rollout().Analysis {
+func (w *stateVisit) newAnalysis(watched bool, until int64) *analysis {
+	a := &analysis{startedAt: w.interp.now, endsAt: until}
+	for _, m := range w.state.Rollout().Analysis {
 		if m.Watch == watched {
-			a.metrics = append(a.metrics, &metric{Metric: m})
-			a.plan(a.metrics[len(a.metrics)-1], w.t.now)
+			a.metrics = append(a.metrics, &metricState{Metric: m})
+			a.scheduleSample(a.metrics[len(a.metrics)-1], w.interp.now)
 		}
 	}
 	return a
@@ -33,195 +33,199 @@ func (w *work) analyze(watched bool, until int64) *analysis {
 
 // scheduleSample sets a metric's next sample to a whole number of intervals after
 // the start.
-func (a *analysis) plan(m *metric, now int64) {
+func (a *analysis) scheduleSample(m *metricState, now int64) {
 	every := m.Every.D().Milliseconds()
-	m.next = a.began + ((now-a.began)/every+1)*every
-	if a.until > 0 && m.next > a.until {
-		m.next = 0
+	m.nextSampleAt = a.startedAt + ((now-a.startedAt)/every+1)*every
+	if a.endsAt > 0 && m.nextSampleAt > a.endsAt {
+		m.nextSampleAt = 0
 	}
 }
 
 // nextSampleTime returns the time of the next scheduled sample, or 0.
-func (a *analysis) due() (next int64) {
+func (a *analysis) nextSampleTime() (next int64) {
 	for _, m := range a.metrics {
-		if m.next > 0 && (next == 0 || m.next < next) {
-			next = m.next
+		if m.nextSampleAt > 0 && (next == 0 || m.nextSampleAt < next) {
+			next = m.nextSampleAt
 		}
 	}
 	return next
 }
 
 // skipMissedSamples reschedules the samples that are overdue.
-func (a *analysis) skip(now int64) {
+func (a *analysis) skipMissedSamples(now int64) {
 	for _, m := range a.metrics {
-		if m.next > 0 && m.next <= now {
-			a.plan(m, now)
+		if m.nextSampleAt > 0 && m.nextSampleAt <= now {
+			a.scheduleSample(m, now)
 		}
 	}
 }
 
 // postpone delays an analysis by d, the time for which it was suspended.
-func (a *analysis) shift(d int64) {
-	a.began, a.until = a.began+d, a.until+d
+func (a *analysis) postpone(d int64) {
+	a.startedAt, a.endsAt = a.startedAt+d, a.endsAt+d
 	for _, m := range a.metrics {
-		if m.next > 0 {
-			m.next += d
+		if m.nextSampleAt > 0 {
+			m.nextSampleAt += d
 		}
 	}
 }
 
 // isWatchingMetrics reports whether a deployment's background analysis is active.
-func (j *job) watches() bool {
-	return j.watch != nil && j.verdict == "" && j.status != done && j.status != stopping
+func (j *job) isWatchingMetrics() bool {
+	return j.watchAnalysis != nil && j.outcomeAfterUndo == "" && j.status != statusDone && j.status != statusStopping
 }
 
 // nextWatchSampleTime returns when a watched metric's next sample is due, or 0.
-func (w *work) watchDue(j *job) int64 {
-	if !j.watches() || w.still(j) {
+func (w *stateVisit) nextWatchSampleTime(j *job) int64 {
+	if !j.isWatchingMetrics() || w.isSuspended(j) {
 		return 0
 	}
-	return j.watch.due()
+	return j.watchAnalysis.nextSampleTime()
 }
 
 // startDueSamples publishes a task for each sample that is due.
-func (w *work) measure(j *job, a *analysis) {
+func (w *stateVisit) startDueSamples(j *job, a *analysis) {
 	for _, m := range a.metrics {
-		if m.next == 0 || m.next > w.t.now {
+		if m.nextSampleAt == 0 || m.nextSampleAt > w.interp.now {
 			continue
 		}
-		m.next = 0
+		m.nextSampleAt = 0
 		minute := workflows.Duration(60e9)
-		s := &job{path: j.path + "." + m.Name, a: &workflows.Activity{Task: "sample", StartTimeout: minute, Timeout: minute}, attempt: 1, of: j, sample: m}
+		s := &job{path: j.path + "." + m.Name, activity: &workflows.Activity{Task: "sample", StartTimeout: minute, Timeout: minute}, attempt: 1, parent: j, sample: m}
 		w.jobs = append(w.jobs, s)
 		w.publish(s)
 	}
 }
 
 // hasRunningSample reports whether any of an analysis's samples is in progress.
-func (w *work) measuring(a *analysis) bool {
-	return slices.ContainsFunc(w.jobs, func(s *job) bool { return s.status != done && slices.Contains(a.metrics, s.sample) })
+func (w *stateVisit) hasRunningSample(a *analysis) bool {
+	return slices.ContainsFunc(w.jobs, func(s *job) bool { return s.status != statusDone && slices.Contains(a.metrics, s.sample) })
 }
 
 // handleSampleResult evaluates a finished sample.
-func (w *work) measured(s *job) {
-	j, m := s.of, s.sample
-	if w.t.stops || m.Watch && !j.watches() || !m.Watch && j.status != analyzing {
+func (w *stateVisit) handleSampleResult(s *job) {
+	j, m := s.parent, s.sample
+	if w.interp.canceling || m.Watch && !j.isWatchingMetrics() || !m.Watch && j.status != statusAnalysisStep {
 		return
 	}
-	m.last = "neither"
+	m.lastVerdict = "neither"
 	if s.outcome == "succeeded" {
-		m.valued = true
+		m.hasValue = true
 		scope := map[string]any{"value": s.value}
-		pass, err := w.t.holds(m.Pass, scope)
+		pass, err := w.interp.evalCondition(m.Pass, scope)
 		fail := !pass
 		if m.Fail != nil && err == nil {
-			fail, err = w.t.holds(m.Fail, scope)
+			fail, err = w.interp.evalCondition(m.Fail, scope)
 		}
 		switch {
 		case err != nil:
 		case fail:
-			m.last = "fail"
-			m.failed++
+			m.lastVerdict = "fail"
+			m.failCount++
 		case pass:
-			m.last = "pass"
+			m.lastVerdict = "pass"
 		}
 	}
-	if m.last == "neither" {
-		m.neither++
+	if m.lastVerdict == "neither" {
+		m.inconclusiveCount++
 	}
 	if !m.Watch {
-		now := w.t.now
-		if j.stopped > 0 {
-			now = j.stopped
+		now := w.interp.now
+		if j.suspendedAt > 0 {
+			now = j.suspendedAt
 		}
-		j.judged.plan(m, now)
-		w.judge(j)
+		j.stepAnalysis.scheduleSample(m, now)
+		w.evaluateAnalysis(j)
 		return
 	}
-	j.watch.plan(m, w.t.now)
-	if m.failed > m.Failures {
-		w.condemn(j)
-	} else if j.status == pausing || j.status == between || j.status == analyzing || j.status == asking {
-		w.gives(j)
+	j.watchAnalysis.scheduleSample(m, w.interp.now)
+	if m.failCount > m.Failures {
+		w.rollBackForMetrics(j)
+	} else if j.status == statusPauseStep || j.status == statusBetweenSteps || j.status == statusAnalysisStep || j.status == statusApprovalStep {
+		w.endIfInconclusive(j)
 	}
-	if j.status == between {
-		w.step(j)
+	if j.status == statusBetweenSteps {
+		w.startStep(j)
 	}
 }
 
 // metricCounts reports whether a metric's verdict matters. In a first deployment,
 // which has no users yet, a metric without a value is ignored.
-func (w *work) weighs(j *job, m *metric) bool { return m.valued || !w.t.effectOf(w, j).first }
+func (w *stateVisit) metricCounts(j *job, m *metricState) bool {
+	return m.hasValue || !w.interp.findEffect(w, j).firstDeployment
+}
 
 // evaluateAnalysis ends a step once its metrics have decided the result.
-func (w *work) judge(j *job) {
-	a, open := j.judged, false
+func (w *stateVisit) evaluateAnalysis(j *job) {
+	a, open := j.stepAnalysis, false
 	for _, m := range a.metrics {
-		if m.failed > m.Failures {
-			w.condemn(j)
+		if m.failCount > m.Failures {
+			w.rollBackForMetrics(j)
 			return
 		}
-		open = open || w.weighs(j, m) && (m.last != "pass" && m.last != "fail" || m.neither > m.MayBeInconclusive())
+		open = open || w.metricCounts(j, m) && (m.lastVerdict != "pass" && m.lastVerdict != "fail" || m.inconclusiveCount > m.MayBeInconclusive())
 	}
 	switch {
-	case w.still(j):
-		j.due = 0
-	case w.t.now < a.until:
-		if j.due = a.due(); j.due == 0 {
-			j.due = a.until
+	case w.isSuspended(j):
+		j.deadline = 0
+	case w.interp.now < a.endsAt:
+		if j.deadline = a.nextSampleTime(); j.deadline == 0 {
+			j.deadline = a.endsAt
 		}
-	case w.measuring(a):
-		j.due = 0 // the running sample decides
+	case w.hasRunningSample(a):
+		j.deadline = 0 // the running sample decides
 	case open:
 		w.stopSamples(j)
-		w.end(j, "inconclusive", "analysis_inconclusive")
+		w.endJob(j, "inconclusive", "analysis_inconclusive")
 	default:
-		j.at++
-		w.step(j)
+		j.stepIndex++
+		w.startStep(j)
 	}
 }
 
 // rollBackForMetrics undoes a deployment whose analysis failed. If a worker is
 // running it, the worker is stopped first.
-func (w *work) condemn(j *job) {
+func (w *stateVisit) rollBackForMetrics(j *job) {
 	at := j.status
 	w.stopSamples(j)
-	j.verdict, j.code = "failed", "analysis_failed"
-	if at == running {
+	j.outcomeAfterUndo, j.code = "failed", "analysis_failed"
+	if at == statusRunning {
 		w.stopJob(j)
 		return
 	}
-	if at == asking {
-		w.asks, w.due = false, 0
+	if at == statusApprovalStep {
+		w.awaitingApproval, w.deadline = false, 0
 	}
-	j.status, j.due = undoing, 0
-	w.undo(w.t.effectOf(w, j))
+	j.status, j.deadline = statusUndoing, 0
+	w.startUndo(w.interp.findEffect(w, j))
 }
 
 // endIfInconclusive ends a deployment without a rollback if a watched metric has had
 // too many inconclusive samples, and reports whether it did.
-func (w *work) gives(j *job) bool {
-	if !j.watches() || !slices.ContainsFunc(j.watch.metrics, func(m *metric) bool { return w.weighs(j, m) && m.neither > m.MayBeInconclusive() }) {
+func (w *stateVisit) endIfInconclusive(j *job) bool {
+	if !j.isWatchingMetrics() || !slices.ContainsFunc(j.watchAnalysis.metrics, func(m *metricState) bool { return w.metricCounts(j, m) && m.inconclusiveCount > m.MayBeInconclusive() }) {
 		return false
 	}
-	if j.status == asking {
-		w.asks, w.due = false, 0
+	if j.status == statusApprovalStep {
+		w.awaitingApproval, w.deadline = false, 0
 	}
 	w.stopSamples(j)
-	w.end(j, "inconclusive", "analysis_inconclusive")
+	w.endJob(j, "inconclusive", "analysis_inconclusive")
 	return true
 }
 
 // waitsForSample reports whether a deployment cannot shift more traffic or finish,
 // because a watched metric's latest sample is inconclusive.
-func (w *work) waitsForSample(j *job) bool {
-	return j.watches() && (j.at >= len(j.steps) || j.steps[j.at].Shifts()) &&
-		slices.ContainsFunc(j.watch.metrics, func(m *metric) bool { return w.weighs(j, m) && m.last != "pass" && m.last != "fail" })
+func (w *stateVisit) waitsForSample(j *job) bool {
+	return j.isWatchingMetrics() && (j.stepIndex >= len(j.steps) || j.steps[j.stepIndex].Shifts()) &&
+		slices.ContainsFunc(j.watchAnalysis.metrics, func(m *metricState) bool {
+			return w.metricCounts(j, m) && m.lastVerdict != "pass" && m.lastVerdict != "fail"
+		})
 }
 
-func (w *work) stopSamples(j *job) {
+func (w *stateVisit) stopSamples(j *job) {
 	for _, s := range w.jobs {
-		if s.of == j {
+		if s.parent == j {
 			w.stopJob(s)
 		}
 	}

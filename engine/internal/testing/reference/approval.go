@@ -9,38 +9,38 @@ import (
 )
 
 // openApproval starts collecting votes.
-func (w *work) askPeople(a *workflows.Approval) {
-	w.asks, w.ask, w.said, w.due = true, a, nil, 0
+func (w *stateVisit) openApproval(a *workflows.Approval) {
+	w.awaitingApproval, w.approvalSpec, w.votes, w.deadline = true, a, nil, 0
 	if d := a.Expires.D().Milliseconds(); d > 0 {
-		w.due = w.t.now + d
+		w.deadline = w.interp.now + d
 	}
 }
 
 // recordVote stores a user's decision if it is valid.
-func (w *work) hear(in Input) {
-	if !w.asks || w.due > 0 && w.due <= w.t.now || !w.counts(in.By, in.Kind) {
+func (w *stateVisit) recordVote(in Input) {
+	if !w.awaitingApproval || w.deadline > 0 && w.deadline <= w.interp.now || !w.canVote(in.By, in.Kind) {
 		return
 	}
 	yes := in.Kind == "approve"
-	for i, s := range w.said {
+	for i, s := range w.votes {
 		if s.user == in.By {
-			if s.yes == yes {
+			if s.approved == yes {
 				return // each user counts once
 			}
-			w.said = slices.Delete(w.said, i, i+1)
+			w.votes = slices.Delete(w.votes, i, i+1)
 			break
 		}
 	}
-	w.said = append(w.said, word{in.By, yes, w.t.now})
+	w.votes = append(w.votes, vote{in.By, yes, w.interp.now})
 }
 
 // canVote reports whether a user's decision is valid. With a rule, users outside the
 // quorum's roles can approve, but rejecting always requires one of those roles.
-func (w *work) counts(user, decision string) bool {
-	a := w.ask
-	roles := w.t.c.RolesOf(user)
+func (w *stateVisit) canVote(user, decision string) bool {
+	a := w.approvalSpec
+	roles := w.interp.catalog.RolesOf(user)
 	switch {
-	case !w.t.may(user, workflows.ActRunApprove), slices.Contains(a.Exclude, user), slices.Contains(a.Exclude, "starter") && user == w.t.by:
+	case !w.interp.isAllowed(user, workflows.ActRunApprove), slices.Contains(a.Exclude, user), slices.Contains(a.Exclude, "starter") && user == w.interp.startedBy:
 		return false
 	case len(a.Quorum) == 0 || a.Rule != nil && decision == "approve":
 		return true
@@ -50,17 +50,17 @@ func (w *work) counts(user, decision string) bool {
 
 // approvalOutcome returns the outcome and error code, and whether the vote is
 // decided.
-func (w *work) approval() (string, string, bool) {
-	a := w.ask
-	if w.due > 0 && w.due <= w.t.now {
+func (w *stateVisit) approvalOutcome() (string, string, bool) {
+	a := w.approvalSpec
+	if w.deadline > 0 && w.deadline <= w.interp.now {
 		return "expired", "expired", true
 	}
-	scope := map[string]any{"approvals": w.words(true), "rejections": w.words(false)}
-	if len(w.words(false)) > 0 {
+	scope := map[string]any{"approvals": w.votesForExpr(true), "rejections": w.votesForExpr(false)}
+	if len(w.votesForExpr(false)) > 0 {
 		if a.Reject == nil {
 			return "rejected", "rejected", true
 		}
-		switch over, err := w.t.holds(a.Reject, scope); {
+		switch over, err := w.interp.evalCondition(a.Reject, scope); {
 		case err != nil:
 			return "", "", false
 		case over:
@@ -68,12 +68,12 @@ func (w *work) approval() (string, string, bool) {
 		}
 	}
 	if a.Auto != nil {
-		if auto, err := w.t.holds(a.Auto, scope); err == nil && auto {
+		if auto, err := w.interp.evalCondition(a.Auto, scope); err == nil && auto {
 			return "succeeded", "", true
 		}
 	}
 	if a.Rule != nil {
-		if ok, err := w.t.holds(a.Rule, scope); err != nil || !ok {
+		if ok, err := w.interp.evalCondition(a.Rule, scope); err != nil || !ok {
 			return "", "", false
 		}
 	}
@@ -84,25 +84,25 @@ func (w *work) approval() (string, string, bool) {
 		}
 	}
 	people := map[string][]string{}
-	for _, s := range w.said {
-		if s.yes {
-			people[s.user] = w.t.c.RolesOf(s.user)
+	for _, s := range w.votes {
+		if s.approved {
+			people[s.user] = w.interp.catalog.RolesOf(s.user)
 		}
 	}
-	return "succeeded", "", seated(seats, people)
+	return "succeeded", "", canFillSeats(seats, people)
 }
 
 // votesForExpr returns the approvals or the rejections in the form that expressions
 // use.
-func (w *work) words(yes bool) []any {
+func (w *stateVisit) votesForExpr(approved bool) []any {
 	list := []any{}
-	for _, s := range w.said {
-		if s.yes == yes {
+	for _, s := range w.votes {
+		if s.approved == approved {
 			roles := []any{}
-			for _, r := range w.t.c.RolesOf(s.user) {
+			for _, r := range w.interp.catalog.RolesOf(s.user) {
 				roles = append(roles, r)
 			}
-			list = append(list, map[string]any{"user": s.user, "roles": roles, "comment": "", "at": at(s.at), "via": ""})
+			list = append(list, map[string]any{"user": s.user, "roles": roles, "comment": "", "at": fromUnixMillis(s.at), "via": ""})
 		}
 	}
 	return list
@@ -110,7 +110,7 @@ func (w *work) words(yes bool) []any {
 
 // canFillSeats reports whether each seat can go to a different user, by exhaustive
 // search.
-func seated(seats []string, people map[string][]string) bool {
+func canFillSeats(seats []string, people map[string][]string) bool {
 	if len(seats) == 0 {
 		return true
 	}
@@ -118,7 +118,7 @@ func seated(seats []string, people map[string][]string) bool {
 		if slices.Contains(roles, seats[0]) {
 			rest := maps.Clone(people)
 			delete(rest, who)
-			if seated(seats[1:], rest) {
+			if canFillSeats(seats[1:], rest) {
 				return true
 			}
 		}
@@ -127,7 +127,7 @@ func seated(seats []string, people map[string][]string) bool {
 }
 
 // toUnixMillis converts a time.Time to milliseconds, and anything else to 0.
-func millis(v any) int64 {
+func toUnixMillis(v any) int64 {
 	if t, ok := v.(time.Time); ok {
 		return t.UnixMilli()
 	}

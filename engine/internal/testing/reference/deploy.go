@@ -8,141 +8,141 @@ import (
 )
 
 // startDeployment begins a state's deployment or flag release.
-func (w *work) deploy() {
-	a := w.st.Activity
+func (w *stateVisit) startDeployment() {
+	a := w.state.Activity
 	a.Task = "deploy"
-	j := &job{path: w.st.Name, a: &a, attempt: 1, once: true, deploys: true, gives: w.st.Release != nil, env: w.st.Rollout().Environment, steps: w.st.Rollout().Expanded()}
+	j := &job{path: w.state.Name, activity: &a, attempt: 1, runsOnce: true, isDeployment: true, isFlagRelease: w.state.Release != nil, env: w.state.Rollout().Environment, steps: w.state.Rollout().Expanded()}
 	w.jobs = append(w.jobs, j)
 	if len(j.steps) == 0 {
 		w.publish(j)
 		return
 	}
-	w.step(j)
+	w.startStep(j)
 }
 
 // startStep begins a deployment's current stage, or completes the deployment after
 // the last one.
-func (w *work) step(j *job) {
-	if e := w.t.effectOf(w, j); j.watch == nil && e != nil && e.there {
-		if a := w.analyze(true, 0); len(a.metrics) > 0 {
-			j.watch = a
+func (w *stateVisit) startStep(j *job) {
+	if e := w.interp.findEffect(w, j); j.watchAnalysis == nil && e != nil && e.applied {
+		if a := w.newAnalysis(true, 0); len(a.metrics) > 0 {
+			j.watchAnalysis = a
 		}
 	}
 	switch {
-	case w.gives(j):
-	case j.at >= len(j.steps) && !w.waitsForSample(j) && !w.rests(j):
-		w.complete(w.t.effectOf(w, j))
+	case w.endIfInconclusive(j):
+	case j.stepIndex >= len(j.steps) && !w.waitsForSample(j) && !w.waitsForFlag(j):
+		w.markComplete(w.interp.findEffect(w, j))
 		w.stopSamples(j)
-		w.end(j, "succeeded", "")
-	case w.still(j) || w.waitsForSample(j):
-		j.status, j.due = between, 0
-	case j.steps[j.at].Pause > 0:
-		j.status, j.due = pausing, w.t.now+j.steps[j.at].Pause.D().Milliseconds()
-	case j.steps[j.at].Analyze > 0:
-		j.status, j.judged = analyzing, w.analyze(false, w.t.now+j.steps[j.at].Analyze.D().Milliseconds())
-		w.judge(j)
-	case j.steps[j.at].Approval != nil:
-		j.status, j.due = asking, 0
-		w.askPeople(j.steps[j.at].Approval)
+		w.endJob(j, "succeeded", "")
+	case w.isSuspended(j) || w.waitsForSample(j):
+		j.status, j.deadline = statusBetweenSteps, 0
+	case j.steps[j.stepIndex].Pause > 0:
+		j.status, j.deadline = statusPauseStep, w.interp.now+j.steps[j.stepIndex].Pause.D().Milliseconds()
+	case j.steps[j.stepIndex].Analyze > 0:
+		j.status, j.stepAnalysis = statusAnalysisStep, w.newAnalysis(false, w.interp.now+j.steps[j.stepIndex].Analyze.D().Milliseconds())
+		w.evaluateAnalysis(j)
+	case j.steps[j.stepIndex].Approval != nil:
+		j.status, j.deadline = statusApprovalStep, 0
+		w.openApproval(j.steps[j.stepIndex].Approval)
 	default:
-		j.attempt, j.asked, j.stops, j.others = 1, 0, 0, nil
+		j.attempt, j.statusChecks, j.workerStops, j.retryOnCounts = 1, 0, 0, nil
 		w.publish(j)
 	}
 }
 
 // applyStepApproval continues or rolls back a deployment once its approval step has
 // an outcome.
-func (w *work) decided() {
-	for j := w.jobs[0]; j.status == asking; {
-		outcome, code, over := w.approval()
+func (w *stateVisit) applyStepApproval() {
+	for j := w.jobs[0]; j.status == statusApprovalStep; {
+		outcome, code, over := w.approvalOutcome()
 		if !over {
 			return
 		}
-		w.asks, w.due = false, 0
+		w.awaitingApproval, w.deadline = false, 0
 		if outcome == "succeeded" {
-			j.at++
-			w.step(j)
+			j.stepIndex++
+			w.startStep(j)
 			continue
 		}
-		if e := w.t.effectOf(w, j); e != nil {
+		if e := w.interp.findEffect(w, j); e != nil {
 			w.stopSamples(j)
-			j.status, j.verdict, j.code = undoing, outcome, code
-			w.undo(e)
+			j.status, j.outcomeAfterUndo, j.code = statusUndoing, outcome, code
+			w.startUndo(e)
 		} else {
-			w.end(j, outcome, code)
+			w.endJob(j, outcome, code)
 		}
 	}
 }
 
 // waitsForFlag reports whether a started release is waiting for its flag to be
 // turned back on.
-func (w *work) rests(j *job) bool {
-	e := w.t.effectOf(w, j)
-	return w.t.off && j.gives && j.undoes == nil && e != nil && e.there
+func (w *stateVisit) waitsForFlag(j *job) bool {
+	e := w.interp.findEffect(w, j)
+	return w.interp.flagOff && j.isFlagRelease && j.undoes == nil && e != nil && e.applied
 }
 
 // isSuspended reports whether a deployment is held by a paused run or a disabled
 // flag.
-func (w *work) still(j *job) bool { return w.t.paused || w.rests(j) }
+func (w *stateVisit) isSuspended(j *job) bool { return w.interp.paused || w.waitsForFlag(j) }
 
 // updateSuspension stops or restarts the clocks of pause and analysis steps to match
 // the current state.
-func (w *work) rest() {
+func (w *stateVisit) updateSuspension() {
 	for _, j := range w.jobs {
-		still := j.status == analyzing && w.still(j) || j.status == pausing && w.rests(j)
+		still := j.status == statusAnalysisStep && w.isSuspended(j) || j.status == statusPauseStep && w.waitsForFlag(j)
 		switch {
-		case still && j.stopped == 0:
-			j.stopped, j.left, j.due = w.t.now, j.due-w.t.now, 0
-		case still || j.stopped == 0:
-		case j.status == analyzing:
-			j.judged.shift(w.t.now - j.stopped)
-			j.stopped = 0
-			w.judge(j)
-		case j.status == pausing:
-			j.due, j.stopped = w.t.now+j.left, 0
+		case still && j.suspendedAt == 0:
+			j.suspendedAt, j.pauseRemaining, j.deadline = w.interp.now, j.deadline-w.interp.now, 0
+		case still || j.suspendedAt == 0:
+		case j.status == statusAnalysisStep:
+			j.stepAnalysis.postpone(w.interp.now - j.suspendedAt)
+			j.suspendedAt = 0
+			w.evaluateAnalysis(j)
+		case j.status == statusPauseStep:
+			j.deadline, j.suspendedAt = w.interp.now+j.pauseRemaining, 0
 		}
 	}
 }
 
 // resume continues the work that was waiting for the run to be resumed or the flag
 // to be turned on.
-func (w *work) goOn() {
+func (w *stateVisit) resume() {
 	for _, j := range w.jobs {
-		if j.watches() {
-			j.watch.skip(w.t.now)
+		if j.isWatchingMetrics() {
+			j.watchAnalysis.skipMissedSamples(w.interp.now)
 		}
 	}
 	for _, j := range w.jobs {
-		if j.status == parked && !w.t.paused {
+		if j.status == statusParked && !w.interp.paused {
 			w.publish(j)
 		}
 	}
 	for _, j := range w.jobs {
-		if j.status == between {
-			w.step(j)
+		if j.status == statusBetweenSteps {
+			w.startStep(j)
 		}
 	}
-	w.rest()
+	w.updateSuspension()
 }
 
 // handleStepResult handles the end of a weight step. It returns false if the caller
 // should end the deployment with the step's outcome.
-func (w *work) stepEnded(j *job, in Input, told bool) bool {
-	e := w.t.effectOf(w, j)
+func (w *stateVisit) handleStepResult(j *job, in Input, stopRequested bool) bool {
+	e := w.interp.findEffect(w, j)
 	switch {
-	case j.verdict != "": // the analysis has already failed
-		j.status, j.due = undoing, 0
-		w.undo(e)
-	case in.Outcome == "succeeded" && told && j.at+1 < len(j.steps):
-		w.end(j, "cancelled", "cancelled")
+	case j.outcomeAfterUndo != "": // the analysis has already failed
+		j.status, j.deadline = statusUndoing, 0
+		w.startUndo(e)
+	case in.Outcome == "succeeded" && stopRequested && j.stepIndex+1 < len(j.steps):
+		w.endJob(j, "cancelled", "cancelled")
 	case in.Outcome == "succeeded":
-		j.at++
-		j.asked = 0
-		w.step(j)
-	case !told && e != nil && e.there && (in.Outcome == "failed" || in.Outcome == "timedOut"):
+		j.stepIndex++
+		j.statusChecks = 0
+		w.startStep(j)
+	case !stopRequested && e != nil && e.applied && (in.Outcome == "failed" || in.Outcome == "timedOut"):
 		w.stopSamples(j)
-		j.status, j.due, j.verdict, j.code = undoing, 0, in.Outcome, in.Code
-		w.undo(e)
+		j.status, j.deadline, j.outcomeAfterUndo, j.code = statusUndoing, 0, in.Outcome, in.Code
+		w.startUndo(e)
 	default:
 		return false
 	}
@@ -150,76 +150,76 @@ func (w *work) stepEnded(j *job, in Input, told bool) bool {
 }
 
 // recordStepApplied records that a deployment step changed the environment.
-func (w *work) noteWeight(j *job, e *effect) {
+func (w *stateVisit) recordStepApplied(j *job, e *effect) {
 	if len(j.steps) == 0 {
-		w.complete(e)
+		w.markComplete(e)
 		return
 	}
-	e.there = true
+	e.applied = true
 }
 
 // markComplete records that a deployment finished, which also settles the run's
 // earlier effects in that environment.
-func (w *work) complete(e *effect) {
-	for _, o := range w.t.effects {
+func (w *stateVisit) markComplete(e *effect) {
+	for _, o := range w.interp.effects {
 		if e != nil && o.env == e.env && o.env != "" {
-			o.done, o.stuck = true, false
+			o.complete, o.undoFailed = true, false
 		}
 	}
 }
 
 // handleUndoResult updates the effect and its deployment when an undo task ends.
-func (w *work) undoEnded(u *job) {
+func (w *stateVisit) handleUndoResult(u *job) {
 	e := u.undoes
-	owner := slices.IndexFunc(w.jobs, func(j *job) bool { return j.status == undoing && w.t.effectOf(w, j) == e })
+	owner := slices.IndexFunc(w.jobs, func(j *job) bool { return j.status == statusUndoing && w.interp.findEffect(w, j) == e })
 	if u.outcome == "succeeded" {
-		w.t.forget(e)
+		w.interp.removeEffect(e)
 	} else {
-		e.stuck = true
+		e.undoFailed = true
 	}
 	if owner < 0 {
 		return
 	}
 	if j := w.jobs[owner]; u.outcome == "succeeded" {
-		w.end(j, j.verdict, j.code)
+		w.endJob(j, j.outcomeAfterUndo, j.code)
 	} else {
-		w.end(j, "inconclusive", "undo_failed")
+		w.endJob(j, "inconclusive", "undo_failed")
 	}
 }
 
 // undoUnfinished rolls back incomplete deployments after a cancellation.
-func (w *work) undoUnfinished() {
-	for _, e := range w.t.effects {
-		e.stuck = false
+func (w *stateVisit) undoUnfinished() {
+	for _, e := range w.interp.effects {
+		e.undoFailed = false
 	}
 	for {
 		var next *effect
-		for _, e := range w.t.effects {
-			if e.env != "" && !e.done && !e.stuck {
+		for _, e := range w.interp.effects {
+			if e.env != "" && !e.complete && !e.undoFailed {
 				next = e
 			}
 		}
 		if next == nil {
 			return
 		}
-		w.undo(next)
-		for !w.quiet() {
-			w.take(w.t.read())
+		w.startUndo(next)
+		for !w.allJobsDone() {
+			w.handleInput(w.interp.nextInput())
 		}
 	}
 }
 
 // hasActiveJob reports whether a job is applying or undoing an effect.
-func (w *work) worksOn(e *effect) bool {
+func (w *stateVisit) hasActiveJob(e *effect) bool {
 	return slices.ContainsFunc(w.jobs, func(j *job) bool {
-		return j.status != done && (j.undoes == e || j.undoes == nil && w.t.effectOf(w, j) == e)
+		return j.status != statusDone && (j.undoes == e || j.undoes == nil && w.interp.findEffect(w, j) == e)
 	})
 }
 
 // startUndo publishes the task that reverts an effect.
-func (w *work) undo(e *effect) {
-	hourLong := workflows.Duration(hour * 1e6)
-	a := &workflows.Activity{Task: "deploy", Timeout: e.limit, StartTimeout: e.start}
+func (w *stateVisit) startUndo(e *effect) {
+	hourLong := workflows.Duration(defaultUndoTimeout * 1e6)
+	a := &workflows.Activity{Task: "deploy", Timeout: e.timeout, StartTimeout: e.startTimeout}
 	if e.undo != nil {
 		a.Task, a.Timeout = e.undo.Task, e.undo.Timeout
 	}
@@ -229,7 +229,7 @@ func (w *work) undo(e *effect) {
 	if a.StartTimeout == 0 {
 		a.StartTimeout = hourLong
 	}
-	j := &job{path: "undo." + e.path, a: a, attempt: 1, once: w.t.c.Kinds[a.Task].Spec.Runs == "once", deploys: e.env != "", undoes: e, gives: strings.Contains(e.env, "@")}
+	j := &job{path: "undo." + e.path, activity: a, attempt: 1, runsOnce: w.interp.catalog.Kinds[a.Task].Spec.Runs == "once", isDeployment: e.env != "", undoes: e, isFlagRelease: strings.Contains(e.env, "@")}
 	w.jobs = append(w.jobs, j)
 	w.publish(j)
 }

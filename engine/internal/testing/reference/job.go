@@ -9,322 +9,322 @@ import (
 
 // Durations from the specification, in milliseconds.
 const (
-	beatLimit = 20_000    // time for a worker to report that its task timed out
-	patience  = 60_000    // time for a task to stop before it is abandoned
-	hour      = 3_600_000 // applies both to starting and to running an undo
+	timeoutGrace       = 20_000    // time for a worker to report that its task timed out
+	stopTimeout        = 60_000    // time for a task to stop before it is abandoned
+	defaultUndoTimeout = 3_600_000 // applies both to starting and to running an undo
 )
 
 // Job statuses.
 const (
-	queued    = "queued"
-	running   = "running"
-	backoff   = "backoff"
-	parked    = "parked"    // to be published when the run is resumed
-	pausing   = "pausing"   // a deployment in a pause step
-	between   = "between"   // a deployment whose next step is on hold
-	asking    = "asking"    // a deployment waiting for approval
-	analyzing = "analyzing" // a deployment evaluating metrics
-	undoing   = "undoing"   // a deployment being rolled back
-	stopping  = "stopping"
-	done      = "done"
+	statusQueued       = "queued"
+	statusRunning      = "running"
+	statusBackoff      = "backoff"
+	statusParked       = "parked"    // to be published when the run is resumed
+	statusPauseStep    = "pausing"   // a deployment in a pause step
+	statusBetweenSteps = "between"   // a deployment whose next step is on hold
+	statusApprovalStep = "asking"    // a deployment waiting for approval
+	statusAnalysisStep = "analyzing" // a deployment evaluating metrics
+	statusUndoing      = "undoing"   // a deployment being rolled back
+	statusStopping     = "stopping"
+	statusDone         = "done"
 )
 
 // job is a task, across all of its attempts.
 type job struct {
-	path    string
-	a       *workflows.Activity
-	once    bool
-	attempt int
-	index   int // position of the current attempt in Story.Tasks
-	status  string
-	worker  string
-	due     int64
-	outcome string
-	code    string
-	ended   int64
-	undoes  *effect
-	stops   int                        // attempts that ended only because the worker shut down
-	others  map[*workflows.RetryOn]int // failures matched by each retryOn rule
+	path          string
+	activity      *workflows.Activity
+	runsOnce      bool
+	attempt       int
+	taskIndex     int // position of the current attempt in Story.Tasks
+	status        string
+	worker        string
+	deadline      int64
+	outcome       string
+	code          string
+	endedAt       int64
+	undoes        *effect
+	workerStops   int                        // attempts that ended only because the worker shut down
+	retryOnCounts map[*workflows.RetryOn]int // failures matched by each retryOn rule
 
 	// Fields for deployments, including rollbacks.
-	deploys bool
-	gives   bool // needs no worker
-	env     string
-	asked   int // status tasks issued for a lost attempt
-	steps   []*workflows.Step
-	at      int
-	verdict string
-	judged  *analysis // for the current step
-	stopped int64     // when the step's clock stopped; 0 while it runs
-	left    int64     // time left in a pause step while suspended
-	watch   *analysis // runs from the first weight step
+	isDeployment     bool
+	isFlagRelease    bool // needs no worker
+	env              string
+	statusChecks     int // status tasks issued for a lost attempt
+	steps            []*workflows.Step
+	stepIndex        int
+	outcomeAfterUndo string
+	stepAnalysis     *analysis // for the current step
+	suspendedAt      int64     // when the step's clock stopped; 0 while it runs
+	pauseRemaining   int64     // time left in a pause step while suspended
+	watchAnalysis    *analysis // runs from the first weight step
 
 	// Fields for samples: the deployment, the metric, and the measured value.
-	of     *job
-	sample *metric
+	parent *job
+	sample *metricState
 	value  float64
 }
 
-func finally(i int) string { return fmt.Sprintf("finally.%d", i+1) }
+func finallyPath(i int) string { return fmt.Sprintf("finally.%d", i+1) }
 
 // startJob creates and publishes a task.
-func (w *work) begin(path string, a *workflows.Activity) *job {
-	j := &job{path: path, a: a, attempt: 1, once: w.t.c.Kinds[a.Task].Spec.Runs == "once"}
+func (w *stateVisit) startJob(path string, a *workflows.Activity) *job {
+	j := &job{path: path, activity: a, attempt: 1, runsOnce: w.interp.catalog.Kinds[a.Task].Spec.Runs == "once"}
 	w.jobs = append(w.jobs, j)
 	w.publish(j)
 	return j
 }
 
-func (w *work) publish(j *job) {
-	if w.t.paused && j.asked == 0 {
-		j.status, j.due = parked, 0
+func (w *stateVisit) publish(j *job) {
+	if w.interp.paused && j.statusChecks == 0 {
+		j.status, j.deadline = statusParked, 0
 		return
 	}
-	if j.gives {
-		j.index, j.status, j.due = -1, queued, 0
-		w.noteBegun(j)
-		w.conclude(j, Input{Outcome: "succeeded"})
+	if j.isFlagRelease {
+		j.taskIndex, j.status, j.deadline = -1, statusQueued, 0
+		w.recordEffectStarted(j)
+		w.finishAttempt(j, Input{Outcome: "succeeded"})
 		return
 	}
-	j.index = len(w.t.story.Tasks)
-	w.t.story.Tasks = append(w.t.story.Tasks, j.path)
-	j.status, j.worker, j.due = queued, "", 0
-	if d := j.a.StartTimeout.D().Milliseconds(); d > 0 {
-		j.due = w.t.now + d
+	j.taskIndex = len(w.interp.story.Tasks)
+	w.interp.story.Tasks = append(w.interp.story.Tasks, j.path)
+	j.status, j.worker, j.deadline = statusQueued, "", 0
+	if d := j.activity.StartTimeout.D().Milliseconds(); d > 0 {
+		j.deadline = w.interp.now + d
 	}
 }
 
 // handleAttemptInput applies a worker's start or result for an attempt, or the loss
 // of the worker.
-func (w *work) report(j *job, in Input) {
+func (w *stateVisit) handleAttemptInput(j *job, in Input) {
 	switch {
-	case in.Kind == "take" && j.status == queued:
-		j.status, j.worker, j.due = running, in.By, 0
-		if d := j.a.Timeout.D().Milliseconds(); d > 0 {
-			j.due = w.t.now + d + beatLimit
+	case in.Kind == "take" && j.status == statusQueued:
+		j.status, j.worker, j.deadline = statusRunning, in.By, 0
+		if d := j.activity.Timeout.D().Milliseconds(); d > 0 {
+			j.deadline = w.interp.now + d + timeoutGrace
 		}
-		w.noteBegun(j)
-	case in.Kind == "finish" && (j.status == running || j.status == stopping) && j.worker == in.By && j.once && in.stopped() && !in.Undone:
-		w.lose(j) // interrupted midway, and it must not run twice
-	case in.Kind == "finish" && j.status == queued && j.atOnce(), in.Kind == "finish" && (j.status == running || j.status == stopping) && j.worker == in.By:
-		w.conclude(j, in)
-	case in.Kind == "lost" && (j.status == running || j.status == stopping):
-		w.lose(j)
+		w.recordEffectStarted(j)
+	case in.Kind == "finish" && (j.status == statusRunning || j.status == statusStopping) && j.worker == in.By && j.runsOnce && in.workerInterrupted() && !in.Undone:
+		w.handleLostAttempt(j) // interrupted midway, and it must not run twice
+	case in.Kind == "finish" && j.status == statusQueued && j.startsWithoutGrant(), in.Kind == "finish" && (j.status == statusRunning || j.status == statusStopping) && j.worker == in.By:
+		w.finishAttempt(j, in)
+	case in.Kind == "lost" && (j.status == statusRunning || j.status == statusStopping):
+		w.handleLostAttempt(j)
 	}
 }
 
 // workerInterrupted reports whether the worker shut down or panicked during the
 // task.
-func (in Input) stopped() bool {
+func (in Input) workerInterrupted() bool {
 	return in.Outcome == "failed" && (in.Code == "worker_stopped" || in.Code == "worker_panic")
 }
 
 // startsWithoutGrant reports whether a worker may run the attempt without first
 // requesting it.
-func (j *job) atOnce() bool {
-	return !j.once && !j.deploys && j.asked == 0 && j.undoes == nil && j.a.Undo == nil && j.a.Environment == "" && j.a.StartTimeout == 0
+func (j *job) startsWithoutGrant() bool {
+	return !j.runsOnce && !j.isDeployment && j.statusChecks == 0 && j.undoes == nil && j.activity.Undo == nil && j.activity.Environment == "" && j.activity.StartTimeout == 0
 }
 
 // handleLostAttempt abandons an attempt whose outcome is unknown.
-func (w *work) lose(j *job) {
+func (w *stateVisit) handleLostAttempt(j *job) {
 	in := Input{Outcome: "failed", Code: "worker_lost"}
 	switch {
-	case j.deploys && j.status == running && j.asked < 5: // another worker may be able to check its status
-		j.asked++
+	case j.isDeployment && j.status == statusRunning && j.statusChecks < 5: // another worker may be able to check its status
+		j.statusChecks++
 		w.publish(j)
 		return
-	case j.once:
+	case j.runsOnce:
 		in.Outcome = "inconclusive"
-	case j.status == stopping:
+	case j.status == statusStopping:
 		in.Outcome = "cancelled"
 	}
-	w.conclude(j, in)
+	w.finishAttempt(j, in)
 }
 
 // finishAttempt either schedules a retry or ends the job.
-func (w *work) conclude(j *job, in Input) {
-	told := j.status == stopping
-	if in.Outcome == "cancelled" && (j.asked > 0 || j.deploys && !told && !in.Undone) {
+func (w *stateVisit) finishAttempt(j *job, in Input) {
+	stopRequested := j.status == statusStopping
+	if in.Outcome == "cancelled" && (j.statusChecks > 0 || j.isDeployment && !stopRequested && !in.Undone) {
 		in.Outcome = "inconclusive" // a deployment was interrupted midway
 	}
-	w.noteEnd(j, in)
-	if !told {
+	w.recordEffectResult(j, in)
+	if !stopRequested {
 		if in.Outcome == "cancelled" { // a cancellation that the run did not request is a failure
 			in.Outcome = "failed"
 		}
-		if (in.Outcome == "failed" || in.Outcome == "timedOut") && w.again(j, in) {
+		if (in.Outcome == "failed" || in.Outcome == "timedOut") && w.shouldRetry(j, in) {
 			j.attempt++
-			j.asked = 0
-			j.status, j.due = backoff, w.t.backoff(j.index)
+			j.statusChecks = 0
+			j.status, j.deadline = statusBackoff, w.interp.backoff(j.taskIndex)
 			return
 		}
 	}
-	if len(j.steps) > 0 && w.stepEnded(j, in, told) {
+	if len(j.steps) > 0 && w.handleStepResult(j, in, stopRequested) {
 		return
 	}
 	if n, ok := in.Outputs["n"].(int64); ok {
 		j.value = float64(n)
 	}
-	w.end(j, in.Outcome, in.Code)
-	if in.Outcome == "succeeded" && !j.deploys && j.of == nil {
-		w.keep(j, in.Outputs)
+	w.endJob(j, in.Outcome, in.Code)
+	if in.Outcome == "succeeded" && !j.isDeployment && j.parent == nil {
+		w.storeOutputs(j, in.Outputs)
 	}
 }
 
 // shouldRetry reports whether a failed attempt gets another try.
-func (w *work) again(j *job, in Input) bool {
+func (w *stateVisit) shouldRetry(j *job, in Input) bool {
 	attempts, lost := 1, in.Code == "worker_lost"
-	if j.a.Retry != nil {
-		attempts = j.a.Retry.Attempts
+	if j.activity.Retry != nil {
+		attempts = j.activity.Retry.Attempts
 	}
-	if lost && !j.once {
+	if lost && !j.runsOnce {
 		attempts = max(attempts, 3)
 	}
-	if in.Code == "worker_stopped" && j.stops < 10 { // does not count toward the attempt limit
-		j.stops++
+	if in.Code == "worker_stopped" && j.workerStops < 10 { // does not count toward the attempt limit
+		j.workerStops++
 		lost = true
-	} else if line := w.lineFor(j, in); line != nil {
-		if j.others == nil {
-			j.others = map[*workflows.RetryOn]int{}
+	} else if line := w.matchRetryRule(j, in); line != nil {
+		if j.retryOnCounts == nil {
+			j.retryOnCounts = map[*workflows.RetryOn]int{}
 		}
-		j.others[line]++
-		return j.others[line] < line.Attempts
+		j.retryOnCounts[line]++
+		return j.retryOnCounts[line] < line.Attempts
 	}
-	for _, n := range j.others {
+	for _, n := range j.retryOnCounts {
 		attempts += n
 	}
 	switch {
-	case j.attempt >= attempts+j.stops:
+	case j.attempt >= attempts+j.workerStops:
 		return false
 	case lost:
 		return true
-	case j.a.Retry.When == nil:
+	case j.activity.Retry.When == nil:
 		return in.Retryable
 	}
-	return w.wants(j, j.a.Retry.When, in)
+	return w.evalRetryCondition(j, j.activity.Retry.When, in)
 }
 
 // matchRetryRule returns the first retryOn entry that matches an attempt's error.
-func (w *work) lineFor(j *job, in Input) *workflows.RetryOn {
-	for _, line := range j.a.RetryOn {
-		if (line.Codes == nil || slices.Contains(line.Codes, in.Code)) && (line.When == nil || w.wants(j, line.When, in)) {
+func (w *stateVisit) matchRetryRule(j *job, in Input) *workflows.RetryOn {
+	for _, line := range j.activity.RetryOn {
+		if (line.Codes == nil || slices.Contains(line.Codes, in.Code)) && (line.When == nil || w.evalRetryCondition(j, line.When, in)) {
 			return line
 		}
 	}
 	return nil
 }
 
-func (w *work) wants(j *job, when *workflows.Expr, in Input) bool {
-	ok, err := w.t.holds(when, map[string]any{"attempt": int64(j.attempt),
+func (w *stateVisit) evalRetryCondition(j *job, when *workflows.Expr, in Input) bool {
+	ok, err := w.interp.evalCondition(when, map[string]any{"attempt": int64(j.attempt),
 		"error": map[string]any{"code": in.Code, "message": "", "retryable": in.Retryable}})
 	return err == nil && ok
 }
 
-func (w *work) end(j *job, outcome, code string) {
-	j.status, j.due, j.outcome, j.code, j.ended = done, 0, outcome, code, w.t.now
+func (w *stateVisit) endJob(j *job, outcome, code string) {
+	j.status, j.deadline, j.outcome, j.code, j.endedAt = statusDone, 0, outcome, code, w.interp.now
 	if outcome == "succeeded" {
 		j.code = ""
 	}
 	if j.undoes != nil {
-		w.undoEnded(j)
+		w.handleUndoResult(j)
 	}
-	if j.of != nil {
-		w.measured(j)
+	if j.parent != nil {
+		w.handleSampleResult(j)
 	}
 }
 
 // handleDeadline acts on a job whose deadline has passed.
-func (w *work) dueNow(j *job) {
+func (w *stateVisit) handleDeadline(j *job) {
 	switch j.status {
-	case queued:
-		w.drop(j, "timedOut", "not_taken")
-	case pausing:
-		j.at++
-		w.step(j)
-	case analyzing:
-		w.measure(j, j.judged)
-		w.judge(j)
-	case backoff:
-		if j.status, j.due = parked, 0; !w.t.paused {
+	case statusQueued:
+		w.endUnclaimedJob(j, "timedOut", "not_taken")
+	case statusPauseStep:
+		j.stepIndex++
+		w.startStep(j)
+	case statusAnalysisStep:
+		w.startDueSamples(j, j.stepAnalysis)
+		w.evaluateAnalysis(j)
+	case statusBackoff:
+		if j.status, j.deadline = statusParked, 0; !w.interp.paused {
 			w.publish(j)
 		}
-	case running:
-		if j.once {
-			w.lose(j)
+	case statusRunning:
+		if j.runsOnce {
+			w.handleLostAttempt(j)
 			return
 		}
-		w.conclude(j, Input{Outcome: "timedOut", Code: "timeout"})
-	case stopping:
-		w.lose(j)
+		w.finishAttempt(j, Input{Outcome: "timedOut", Code: "timeout"})
+	case statusStopping:
+		w.handleLostAttempt(j)
 	}
 }
 
 // stopJob asks a running task to stop, or cancels one that no worker holds. An undo
 // always runs to completion.
-func (w *work) stopJob(j *job) {
+func (w *stateVisit) stopJob(j *job) {
 	switch j.status {
-	case running:
+	case statusRunning:
 		if j.undoes == nil {
-			j.status, j.due = stopping, w.t.now+patience
+			j.status, j.deadline = statusStopping, w.interp.now+stopTimeout
 		}
-	case queued, backoff, parked, pausing, between, asking, analyzing:
+	case statusQueued, statusBackoff, statusParked, statusPauseStep, statusBetweenSteps, statusApprovalStep, statusAnalysisStep:
 		switch {
 		case j.undoes == nil:
-			w.drop(j, "cancelled", "cancelled")
-		case j.status == parked:
+			w.endUnclaimedJob(j, "cancelled", "cancelled")
+		case j.status == statusParked:
 			w.publish(j)
 		}
 	}
 }
 
 // endUnclaimedJob ends a job whose current attempt no worker holds.
-func (w *work) drop(j *job, outcome, code string) {
+func (w *stateVisit) endUnclaimedJob(j *job, outcome, code string) {
 	switch {
-	case j.asked > 0: // the lost attempt's outcome stays unknown
-		w.conclude(j, Input{Outcome: "inconclusive", Code: "worker_lost"})
-	case len(j.steps) > 0 && outcome != "cancelled" && w.stepEnded(j, Input{Outcome: outcome, Code: code}, false):
+	case j.statusChecks > 0: // the lost attempt's outcome stays unknown
+		w.finishAttempt(j, Input{Outcome: "inconclusive", Code: "worker_lost"})
+	case len(j.steps) > 0 && outcome != "cancelled" && w.handleStepResult(j, Input{Outcome: outcome, Code: code}, false):
 	default:
-		w.end(j, outcome, code)
+		w.endJob(j, outcome, code)
 	}
 }
 
 // recordEffectStarted records the start of work that may need to be undone.
-func (w *work) noteBegun(j *job) {
-	if (j.a.Undo != nil || j.deploys) && j.undoes == nil && j.asked == 0 && w.t.effectOf(w, j) == nil {
-		w.t.effects = append(w.t.effects, &effect{path: j.path, state: w.st.Name, visit: w.t.visits[w.st.Name], undo: j.a.Undo, env: j.env,
-			start: j.a.StartTimeout, limit: j.a.Timeout})
+func (w *stateVisit) recordEffectStarted(j *job) {
+	if (j.activity.Undo != nil || j.isDeployment) && j.undoes == nil && j.statusChecks == 0 && w.interp.findEffect(w, j) == nil {
+		w.interp.effects = append(w.interp.effects, &effect{path: j.path, state: w.state.Name, visit: w.interp.visits[w.state.Name], undo: j.activity.Undo, env: j.env,
+			startTimeout: j.activity.StartTimeout, timeout: j.activity.Timeout})
 	}
 }
 
 // recordEffectResult updates an effect when an attempt ends, and removes it if the
 // attempt changed nothing.
-func (w *work) noteEnd(j *job, in Input) {
-	e := w.t.effectOf(w, j)
-	nothing := in.Undone || j.deploys && in.Outcome == "failed"
+func (w *stateVisit) recordEffectResult(j *job, in Input) {
+	e := w.interp.findEffect(w, j)
+	nothing := in.Undone || j.isDeployment && in.Outcome == "failed"
 	switch {
-	case j.undoes != nil && j.deploys && in.Outcome != "succeeded" && !nothing:
-		j.undoes.done = false // the environment's state is now unknown
+	case j.undoes != nil && j.isDeployment && in.Outcome != "succeeded" && !nothing:
+		j.undoes.complete = false // the environment's state is now unknown
 	case e == nil || j.undoes != nil:
-	case in.Outcome == "succeeded" && j.deploys:
-		if !e.there {
-			e.first, _ = in.Outputs["first"].(bool)
+	case in.Outcome == "succeeded" && j.isDeployment:
+		if !e.applied {
+			e.firstDeployment, _ = in.Outputs["first"].(bool)
 		}
-		w.noteWeight(j, e)
-	case in.Outcome != "succeeded" && nothing && !e.there:
-		w.t.forget(e)
+		w.recordStepApplied(j, e)
+	case in.Outcome != "succeeded" && nothing && !e.applied:
+		w.interp.removeEffect(e)
 	}
 }
 
-func (t *teller) effectOf(w *work, j *job) *effect {
+func (t *interpreter) findEffect(w *stateVisit, j *job) *effect {
 	for _, e := range t.effects {
-		if w.st != nil && e.path == j.path && e.visit == t.visits[w.st.Name] {
+		if w.state != nil && e.path == j.path && e.visit == t.visits[w.state.Name] {
 			return e
 		}
 	}
 	return nil
 }
 
-func (t *teller) forget(e *effect) {
+func (t *interpreter) removeEffect(e *effect) {
 	var rest []*effect
 	for _, o := range t.effects {
 		if o != e {

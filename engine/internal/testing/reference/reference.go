@@ -54,111 +54,111 @@ type Story struct {
 // returns the result. backoff returns the retry time of a failed attempt, which the
 // specification leaves random. Attempts are numbered as in Input.Task.
 func Tell(w *workflows.Workflow, c *workflows.Catalog, by string, start int64, inputs []Input, backoff func(attempt int) int64) (s *Story) {
-	t := &teller{w: w, c: c, by: by, start: start, now: start, inputs: inputs, backoff: backoff, visits: map[string]int{}, values: map[string]any{}, story: &Story{}}
+	t := &interpreter{workflow: w, catalog: c, startedBy: by, startedAt: start, now: start, inputs: inputs, backoff: backoff, visits: map[string]int{}, stateOutputs: map[string]any{}, story: &Story{}}
 	defer func() {
-		if r := recover(); r != nil && r != theEnd {
+		if r := recover(); r != nil && r != endOfInputs {
 			panic(r)
 		}
-		t.waits()
+		t.recordWaitReasons()
 		s = t.story
 	}()
-	t.walk()
+	t.runStates()
 	return t.story
 }
 
 // endOfInputs is the panic value that stops the replay when no input remains.
-var theEnd = new(int)
+var endOfInputs = new(int)
 
 // interpreter holds the state of one call to Tell.
-type teller struct {
-	w       *workflows.Workflow
-	c       *workflows.Catalog
-	by      string
-	start   int64
-	now     int64
-	inputs  []Input
-	backoff func(int) int64
-	story   *Story
-	visits  map[string]int
-	values  map[string]any
-	failed  map[string]any // error of the latest state that did not succeed
-	effects []*effect
-	here    *work // the current state's work, or the finally tasks
-	cancels int
-	stops   bool
-	paused  bool
-	off     bool // the flag has been turned off
+type interpreter struct {
+	workflow     *workflows.Workflow
+	catalog      *workflows.Catalog
+	startedBy    string
+	startedAt    int64
+	now          int64
+	inputs       []Input
+	backoff      func(int) int64
+	story        *Story
+	visits       map[string]int
+	stateOutputs map[string]any
+	lastError    map[string]any // error of the latest state that did not succeed
+	effects      []*effect
+	current      *stateVisit // the current state's work, or the finally tasks
+	cancelCount  int
+	canceling    bool
+	paused       bool
+	flagOff      bool // the flag has been turned off
 }
 
 // effect is a change that may need to be undone.
 type effect struct {
-	path  string
-	state string
-	visit int
-	undo  *workflows.Undo
-	start workflows.Duration
-	limit workflows.Duration
+	path         string
+	state        string
+	visit        int
+	undo         *workflows.Undo
+	startTimeout workflows.Duration
+	timeout      workflows.Duration
 	// Fields for deployments: the environment, and whether a step has succeeded, the
 	// deployment is complete, or its undo has failed.
-	env   string
-	there bool
-	first bool // there is no previous version
-	done  bool
-	stuck bool
+	env             string
+	applied         bool
+	firstDeployment bool // there is no previous version
+	complete        bool
+	undoFailed      bool
 }
 
 // nextInput consumes one input. If none remains, it ends the replay by panicking.
-func (t *teller) read() Input {
+func (t *interpreter) nextInput() Input {
 	if len(t.inputs) == 0 {
-		panic(theEnd)
+		panic(endOfInputs)
 	}
 	in := t.inputs[0]
 	t.inputs = t.inputs[1:]
 	t.now = in.At
-	switch may := t.may(in.By, workflows.ActRunPause); {
-	case in.Kind == "pause" && may && !t.stops && t.story.Outcome == "":
+	switch may := t.isAllowed(in.By, workflows.ActRunPause); {
+	case in.Kind == "pause" && may && !t.canceling && t.story.Outcome == "":
 		t.paused = true
-		t.here.rest()
+		t.current.updateSuspension()
 	case in.Kind == "resume" && may && t.paused:
 		t.paused = false
-		t.here.goOn()
+		t.current.resume()
 	case in.Kind == "off":
-		t.off = true
-		t.here.rest()
+		t.flagOff = true
+		t.current.updateSuspension()
 	case in.Kind == "on":
-		t.off = false
-		t.here.goOn()
+		t.flagOff = false
+		t.current.resume()
 	}
 	return in
 }
 
 // runStates follows transitions until the run ends.
-func (t *teller) walk() {
-	at := t.w.Spec.Initial
+func (t *interpreter) runStates() {
+	at := t.workflow.Spec.Initial
 	for {
-		st := t.w.Spec.States[at]
+		st := t.workflow.Spec.States[at]
 		t.visits[at]++
-		delete(t.values, at)
+		delete(t.stateOutputs, at)
 		t.story.Path = append(t.story.Path, Step{State: at, Visit: t.visits[at]})
 		if st.Final != "" {
-			t.close(st.Final)
+			t.finishRun(st.Final)
 			return
 		}
-		outcome, to := t.stay(st)
-		t.left(outcome)
+		outcome, to := t.runState(st)
+		t.setVisitOutcome(outcome)
 		switch outcome {
 		case "succeeded":
 		case "cancelled":
-			t.failed = map[string]any{"state": at, "code": outcome, "message": ""}
+			t.lastError = map[string]any{"state": at, "code": outcome, "message": ""}
 		default:
-			t.failed = map[string]any{"state": at, "code": t.here.code, "message": ""}
+			t.lastError = map[string]any{"state": at, "code": t.current.errorCode, "message": ""}
 		}
 		if to == "" {
 			switch outcome {
 			case "timedOut", "inconclusive":
 				outcome = "failed"
 			}
-			t.close(outcome)
+			t.finishRun(outcome)
 			return
 		}
 		at = to
@@ -166,69 +166,71 @@ func (t *teller) walk() {
 }
 
 // setVisitOutcome records how the current visit ended.
-func (t *teller) left(outcome string) { t.story.Path[len(t.story.Path)-1].Outcome = outcome }
+func (t *interpreter) setVisitOutcome(outcome string) {
+	t.story.Path[len(t.story.Path)-1].Outcome = outcome
+}
 
 // finishRun sets the outcome and runs the finally tasks. A canceled run always ends
 // as canceled.
-func (t *teller) close(outcome string) {
-	if t.cancels > 0 {
+func (t *interpreter) finishRun(outcome string) {
+	if t.cancelCount > 0 {
 		outcome = "cancelled"
 	}
 	t.story.Outcome = outcome
 	t.paused = false
-	t.here = &work{t: t}
-	for i, f := range t.w.Spec.Finally {
+	t.current = &stateVisit{interp: t}
+	for i, f := range t.workflow.Spec.Finally {
 		if f.When != nil {
-			if holds, err := t.holds(f.When, nil); err == nil && !holds {
+			if holds, err := t.evalCondition(f.When, nil); err == nil && !holds {
 				continue
 			}
 		}
-		t.here.begin(finally(i), &f.Activity)
+		t.current.startJob(finallyPath(i), &f.Activity)
 	}
-	for !t.here.quiet() {
-		in := t.read()
-		if in.Kind == "cancel" && t.may(in.By, workflows.ActRunCancel) {
-			t.here.stop()
+	for !t.current.allJobsDone() {
+		in := t.nextInput()
+		if in.Kind == "cancel" && t.isAllowed(in.By, workflows.ActRunCancel) {
+			t.current.stop()
 		}
-		t.here.take(in)
+		t.current.handleInput(in)
 	}
-	t.here = nil
+	t.current = nil
 	t.story.Done = true
 }
 
 // runState executes a state and returns its outcome and the next state.
-func (t *teller) stay(st *workflows.State) (outcome, to string) {
-	w := &work{t: t, st: st}
-	t.here = w
+func (t *interpreter) runState(st *workflows.State) (outcome, to string) {
+	w := &stateVisit{interp: t, state: st}
+	t.current = w
 	w.start()
 	for {
-		if outcome == "" && (w.asks || !w.doubt && !t.paused) { // an approval can be decided even while the run is paused or held
-			if o, code, over := w.over(); over {
-				outcome, w.code = o, code
-				if w.asks && o == "succeeded" {
-					t.values[st.Name] = map[string]any{"approvals": w.words(true)}
+		if outcome == "" && (w.awaitingApproval || !w.eventError && !t.paused) { // an approval can be decided even while the run is paused or held
+			if o, code, over := w.checkFinished(); over {
+				outcome, w.errorCode = o, code
+				if w.awaitingApproval && o == "succeeded" {
+					t.stateOutputs[st.Name] = map[string]any{"approvals": w.votesForExpr(true)}
 				}
-				w.asks, w.due = false, 0
+				w.awaitingApproval, w.deadline = false, 0
 			}
 		}
-		w.held = w.doubt || w.noWay
-		if outcome != "" && !w.doubt && !t.paused {
-			w.held, w.noWay = false, false
-			to, ok := t.arm(st, outcome, w.code)
+		w.held = w.eventError || w.transitionError
+		if outcome != "" && !w.eventError && !t.paused {
+			w.held, w.transitionError = false, false
+			to, ok := t.selectTransition(st, outcome, w.errorCode)
 			if ok {
 				return outcome, to
 			}
-			w.held, w.noWay = true, true // held until an event or a cancellation arrives
-			t.left(outcome)
+			w.held, w.transitionError = true, true // held until an event or a cancellation arrives
+			t.setVisitOutcome(outcome)
 		}
-		in := t.read()
-		switch arm := t.eventArm(w, in, outcome != ""); {
-		case in.Kind == "cancel" && t.may(in.By, workflows.ActRunCancel):
-			return "cancelled", t.cancel(w)
+		in := t.nextInput()
+		switch arm := t.handleEvent(w, in, outcome != ""); {
+		case in.Kind == "cancel" && t.isAllowed(in.By, workflows.ActRunCancel):
+			return "cancelled", t.handleCancel(w)
 		case arm != "":
-			t.left(outcome) // keep an outcome that the state had already reached
-			if t.leave(w) {
-				return "cancelled", t.cancel(w)
+			t.setVisitOutcome(outcome) // keep an outcome that the state had already reached
+			if t.interruptState(w) {
+				return "cancelled", t.handleCancel(w)
 			}
 			if outcome == "" {
 				outcome = "cancelled"
@@ -236,48 +238,48 @@ func (t *teller) stay(st *workflows.State) (outcome, to string) {
 			return outcome, arm
 		}
 		if outcome == "" {
-			w.take(in)
+			w.handleInput(in)
 		}
 	}
 }
 
 // interruptState stops a state's work and waits for it to end. It reports whether
 // the run was canceled in the meantime.
-func (t *teller) leave(w *work) (cancelled bool) {
+func (t *interpreter) interruptState(w *stateVisit) (cancelled bool) {
 	w.stop()
-	for !w.quiet() || t.paused {
-		in := t.read()
-		if in.Kind == "cancel" && t.may(in.By, workflows.ActRunCancel) {
+	for !w.allJobsDone() || t.paused {
+		in := t.nextInput()
+		if in.Kind == "cancel" && t.isAllowed(in.By, workflows.ActRunCancel) {
 			return true
 		}
-		w.take(in)
+		w.handleInput(in)
 	}
 	return false
 }
 
 // handleCancel stops a state's work and returns the next state: the onCancel state,
 // if there is one and this is the first cancellation.
-func (t *teller) cancel(w *work) string {
-	t.cancels++
-	t.stops, t.paused = true, false
+func (t *interpreter) handleCancel(w *stateVisit) string {
+	t.cancelCount++
+	t.canceling, t.paused = true, false
 	w.stop()
-	for !w.quiet() {
-		w.take(t.read()) // a second cancellation is rejected here
+	for !w.allJobsDone() {
+		w.handleInput(t.nextInput()) // a second cancellation is rejected here
 	}
-	to := t.w.Spec.OnCancel
-	if t.cancels > 1 {
+	to := t.workflow.Spec.OnCancel
+	if t.cancelCount > 1 {
 		to = ""
 	}
 	if to == "" {
 		w.undoUnfinished()
 	}
-	t.stops = false
+	t.canceling = false
 	return to
 }
 
 // selectTransition returns the target of the first matching transition, or "" if
 // none matches. ok is false if a condition fails to evaluate first.
-func (t *teller) arm(st *workflows.State, outcome, code string) (to string, ok bool) {
+func (t *interpreter) selectTransition(st *workflows.State, outcome, code string) (to string, ok bool) {
 	for _, a := range st.Arms() {
 		if !a.Takes(outcome) {
 			continue
@@ -285,7 +287,7 @@ func (t *teller) arm(st *workflows.State, outcome, code string) (to string, ok b
 		if a.When == nil {
 			return a.To, true
 		}
-		holds, err := t.holds(a.When, map[string]any{"outcome": outcome, "error": map[string]any{"code": code, "message": "", "retryable": false}})
+		holds, err := t.evalCondition(a.When, map[string]any{"outcome": outcome, "error": map[string]any{"code": code, "message": "", "retryable": false}})
 		if err != nil {
 			return "", false
 		}
@@ -299,60 +301,60 @@ func (t *teller) arm(st *workflows.State, outcome, code string) (to string, ok b
 // handleEvent returns the target of the transition that an event triggers, or lets
 // the event end a wait. A condition that fails to evaluate holds the run until
 // another event is evaluated.
-func (t *teller) eventArm(w *work, in Input, over bool) string {
-	if in.Kind != "event" || !w.hears(in.Type) {
+func (t *interpreter) handleEvent(w *stateVisit, in Input, over bool) string {
+	if in.Kind != "event" || !w.acceptsEventType(in.Type) {
 		return ""
 	}
-	doubt := w.doubt
-	w.doubt = false
-	for _, a := range w.st.Events {
+	doubt := w.eventError
+	w.eventError = false
+	for _, a := range w.state.Events {
 		if !workflows.Match(a.Event, in.Type) {
 			continue
 		}
 		if a.When == nil {
 			return a.To
 		}
-		holds, err := t.holds(a.When, map[string]any{"event": event(in)})
+		holds, err := t.evalCondition(a.When, map[string]any{"event": eventForExpr(in)})
 		if err != nil {
-			w.doubt = doubt || !w.noWay
+			w.eventError = doubt || !w.transitionError
 			return ""
 		}
 		if holds {
 			return a.To
 		}
 	}
-	if w.listens && !w.heard && !over && workflows.Match(w.st.Wait.Event, in.Type) {
-		w.hearEvent(in)
+	if w.awaitingEvent && !w.eventReceived && !over && workflows.Match(w.state.Wait.Event, in.Type) {
+		w.handleAwaitedEvent(in)
 	}
 	return ""
 }
 
-func event(in Input) map[string]any {
+func eventForExpr(in Input) map[string]any {
 	return map[string]any{"type": in.Type, "data": workflows.Normal(in.Data)}
 }
 
 // isAllowed reports whether a user has permission for an action.
-func (t *teller) may(user, action string) bool {
-	return t.c.Allows(t.c.RolesOf(user), action, t.w.Metadata.Name)
+func (t *interpreter) isAllowed(user, action string) bool {
+	return t.catalog.Allows(t.catalog.RolesOf(user), action, t.workflow.Metadata.Name)
 }
 
 // evalCondition evaluates e with the standard variables plus extra.
-func (t *teller) holds(e *workflows.Expr, extra map[string]any) (bool, error) {
-	return e.Bool(context.Background(), t.scope(extra))
+func (t *interpreter) evalCondition(e *workflows.Expr, extra map[string]any) (bool, error) {
+	return e.Bool(context.Background(), t.exprScope(extra))
 }
 
-func (t *teller) scope(extra map[string]any) map[string]any {
+func (t *interpreter) exprScope(extra map[string]any) map[string]any {
 	last := t.story.Path[len(t.story.Path)-1]
-	run := map[string]any{"startedAt": at(t.start), "requestedBy": t.by, "outcome": t.story.Outcome, "visit": int64(last.Visit), "labels": map[string]any{}}
-	if t.failed != nil {
-		run["error"] = t.failed
+	run := map[string]any{"startedAt": fromUnixMillis(t.startedAt), "requestedBy": t.startedBy, "outcome": t.story.Outcome, "visit": int64(last.Visit), "labels": map[string]any{}}
+	if t.lastError != nil {
+		run["error"] = t.lastError
 	}
-	scope := map[string]any{"inputs": map[string]any{}, "now": at(t.now), "run": run}
+	scope := map[string]any{"inputs": map[string]any{}, "now": fromUnixMillis(t.now), "run": run}
 	visits := map[string]any{}
-	for name := range t.w.Spec.States {
+	for name := range t.workflow.Spec.States {
 		visits[name] = int64(t.visits[name])
 		scope[name] = map[string]any{}
-		if v, ok := t.values[name]; ok {
+		if v, ok := t.stateOutputs[name]; ok {
 			scope[name] = v
 		}
 	}
@@ -363,11 +365,11 @@ func (t *teller) scope(extra map[string]any) map[string]any {
 	return scope
 }
 
-func at(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
+func fromUnixMillis(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
 // recordWaitReasons fills in what the run is waiting for when the inputs end.
-func (t *teller) waits() {
-	if t.here == nil {
+func (t *interpreter) recordWaitReasons() {
+	if t.current == nil {
 		return
 	}
 	add := func(what, where string, due int64) {
@@ -376,52 +378,52 @@ func (t *teller) waits() {
 			t.story.Next = due
 		}
 	}
-	w := t.here
+	w := t.current
 	if t.paused {
-		add("paused", w.st.Name, 0)
+		add("paused", w.state.Name, 0)
 	}
 	for _, j := range w.jobs {
-		if w.rests(j) && (j.status == pausing || j.status == analyzing || j.status == between) {
+		if w.waitsForFlag(j) && (j.status == statusPauseStep || j.status == statusAnalysisStep || j.status == statusBetweenSteps) {
 			add("held", j.path, 0)
 			continue
 		}
 		switch j.status {
-		case queued:
-			add("worker", j.path, j.due)
-		case running, stopping:
-			add("task", j.path, j.due)
-		case backoff, pausing:
-			add("timer", j.path, j.due)
-		case analyzing:
-			add("analysis", j.path, j.due)
-		case between:
+		case statusQueued:
+			add("worker", j.path, j.deadline)
+		case statusRunning, statusStopping:
+			add("task", j.path, j.deadline)
+		case statusBackoff, statusPauseStep:
+			add("timer", j.path, j.deadline)
+		case statusAnalysisStep:
+			add("analysis", j.path, j.deadline)
+		case statusBetweenSteps:
 			what := "held"
 			if !t.paused && w.waitsForSample(j) {
 				what = "analysis"
 			}
 			add(what, j.path, 0)
-		case undoing:
+		case statusUndoing:
 			add("undo", j.path, 0)
 		}
-		if d := w.watchDue(j); d > 0 && (t.story.Next == 0 || d < t.story.Next) {
+		if d := w.nextWatchSampleTime(j); d > 0 && (t.story.Next == 0 || d < t.story.Next) {
 			t.story.Next = d
 		}
 	}
 	if w.held {
-		add("held", w.st.Name, 0)
+		add("held", w.state.Name, 0)
 	}
 	switch {
-	case w.held && !w.doubt, w.stopped:
-	case w.asks:
-		add("approval", w.st.Name, w.due)
-	case w.listens && !w.heard:
-		add("event", w.st.Name, w.due)
-	case w.due > 0:
-		add("timer", w.st.Name, w.due)
+	case w.held && !w.eventError, w.stopped:
+	case w.awaitingApproval:
+		add("approval", w.state.Name, w.deadline)
+	case w.awaitingEvent && !w.eventReceived:
+		add("event", w.state.Name, w.deadline)
+	case w.deadline > 0:
+		add("timer", w.state.Name, w.deadline)
 	}
 	if len(t.story.Waits) > 0 {
 		for _, e := range t.effects {
-			if e.env != "" && !e.done && !w.worksOn(e) {
+			if e.env != "" && !e.complete && !w.hasActiveJob(e) {
 				add("claim", e.path, 0)
 			}
 		}

@@ -10,182 +10,182 @@ import (
 )
 
 // stateVisit tracks one execution of a state.
-type work struct {
-	t       *teller
-	st      *workflows.State
-	jobs    []*job
-	code    string
-	held    bool // the run cannot leave the state
-	noWay   bool // held because a transition's condition failed to evaluate
-	doubt   bool // held because an event's condition failed to evaluate
-	stopped bool // no new work may start
+type stateVisit struct {
+	interp          *interpreter
+	state           *workflows.State
+	jobs            []*job
+	errorCode       string
+	held            bool // the run cannot leave the state
+	transitionError bool // held because a transition's condition failed to evaluate
+	eventError      bool // held because an event's condition failed to evaluate
+	stopped         bool // no new work may start
 
-	due     int64 // end of a sleep, a wait, or an approval
-	asks    bool
-	ask     *workflows.Approval
-	listens bool
-	heard   bool
-	late    bool
-	said    []word
+	deadline         int64 // end of a sleep, a wait, or an approval
+	awaitingApproval bool
+	approvalSpec     *workflows.Approval
+	awaitingEvent    bool
+	eventReceived    bool
+	deadlinePassed   bool
+	votes            []vote
 
-	winner  *job
-	first   *job
-	members []string
-	next    int // index into members
-	wave    int
-	waveEnd int
-	sleeps  bool
+	winner       *job
+	firstFailed  *job
+	members      []string
+	nextMember   int // index into members
+	wave         int
+	waveEnd      int
+	betweenWaves bool
 }
 
 // vote is a user's latest decision.
-type word struct {
-	user string
-	yes  bool
-	at   int64
+type vote struct {
+	user     string
+	approved bool
+	at       int64
 }
 
 // start begins the state's work.
-func (w *work) start() {
-	switch st := w.st; st.Kind() {
+func (w *stateVisit) start() {
+	switch st := w.state; st.Kind() {
 	case "task":
-		w.begin(st.Name, &st.Activity)
+		w.startJob(st.Name, &st.Activity)
 	case "parallel":
 		for _, b := range st.Branches() {
-			w.begin(st.Name+"."+b.Name, &b.Activity)
+			w.startJob(st.Name+"."+b.Name, &b.Activity)
 		}
 	case "forEach":
-		v, _ := st.ForEach.In.Program.Eval(context.Background(), w.t.scope(nil))
+		v, _ := st.ForEach.In.Program.Eval(context.Background(), w.interp.exprScope(nil))
 		list, _ := v.([]any)
 		for _, m := range list {
 			w.members = append(w.members, m.(string))
 		}
 		w.waveEnd = w.waveSize(0)
 	case "approval":
-		w.askPeople(st.Approval)
+		w.openApproval(st.Approval)
 	case "wait":
 		w.startWait(st.Wait)
 	case "compensate":
-		for _, e := range w.t.effects {
-			e.stuck = false
+		for _, e := range w.interp.effects {
+			e.undoFailed = false
 		}
 	case "deploy", "release":
-		w.deploy()
+		w.startDeployment()
 	}
 }
 
-func (w *work) startWait(wait *workflows.Wait) {
+func (w *stateVisit) startWait(wait *workflows.Wait) {
 	switch {
 	case wait.Event != "":
-		w.listens = true
+		w.awaitingEvent = true
 		if d := wait.Timeout.D().Milliseconds(); d > 0 {
-			w.due = w.t.now + d
+			w.deadline = w.interp.now + d
 		}
 	case wait.Until != nil:
-		v, _ := wait.Until.Program.Eval(context.Background(), w.t.scope(nil))
-		w.due = millis(v)
+		v, _ := wait.Until.Program.Eval(context.Background(), w.interp.exprScope(nil))
+		w.deadline = toUnixMillis(v)
 	default:
-		w.due = w.t.now + wait.For.D().Milliseconds()
+		w.deadline = w.interp.now + wait.For.D().Milliseconds()
 	}
-	w.late = !w.listens && w.due <= w.t.now
-	if w.late {
-		w.due = 0
+	w.deadlinePassed = !w.awaitingEvent && w.deadline <= w.interp.now
+	if w.deadlinePassed {
+		w.deadline = 0
 	}
 }
 
 // handleInput applies a worker report, timer, or vote to the state.
-func (w *work) take(in Input) {
+func (w *stateVisit) handleInput(in Input) {
 	switch in.Kind {
 	case "take", "finish", "lost":
 		for _, j := range w.jobs {
-			if j.index == in.Task && j.status != done && j.status != backoff {
-				w.report(j, in)
+			if j.taskIndex == in.Task && j.status != statusDone && j.status != statusBackoff {
+				w.handleAttemptInput(j, in)
 				return
 			}
 		}
 	case "timer":
 		for _, j := range w.jobs {
-			if j.due > 0 && j.due <= w.t.now {
-				w.dueNow(j)
+			if j.deadline > 0 && j.deadline <= w.interp.now {
+				w.handleDeadline(j)
 			}
-			if d := w.watchDue(j); d > 0 && d <= w.t.now {
-				w.measure(j, j.watch)
+			if d := w.nextWatchSampleTime(j); d > 0 && d <= w.interp.now {
+				w.startDueSamples(j, j.watchAnalysis)
 			}
 		}
-		if w.due > 0 && w.due <= w.t.now && !w.asks {
-			w.late, w.due, w.sleeps = true, 0, false
+		if w.deadline > 0 && w.deadline <= w.interp.now && !w.awaitingApproval {
+			w.deadlinePassed, w.deadline, w.betweenWaves = true, 0, false
 		}
 	case "approve", "reject":
-		w.hear(in)
+		w.recordVote(in)
 	}
 }
 
 // acceptsEventType reports whether the state waits for, or has a transition on, an
 // event type.
-func (w *work) hears(typ string) bool {
-	return w.listens && !w.heard && workflows.Match(w.st.Wait.Event, typ) ||
-		slices.ContainsFunc(w.st.Events, func(a *workflows.EventArm) bool { return workflows.Match(a.Event, typ) })
+func (w *stateVisit) acceptsEventType(typ string) bool {
+	return w.awaitingEvent && !w.eventReceived && workflows.Match(w.state.Wait.Event, typ) ||
+		slices.ContainsFunc(w.state.Events, func(a *workflows.EventArm) bool { return workflows.Match(a.Event, typ) })
 }
 
 // handleAwaitedEvent ends the wait if the event satisfies its condition.
-func (w *work) hearEvent(in Input) {
-	if when := w.st.Wait.When; when != nil {
-		ok, err := w.t.holds(when, map[string]any{"event": event(in)})
-		w.doubt = err != nil
+func (w *stateVisit) handleAwaitedEvent(in Input) {
+	if when := w.state.Wait.When; when != nil {
+		ok, err := w.interp.evalCondition(when, map[string]any{"event": eventForExpr(in)})
+		w.eventError = err != nil
 		if !ok {
 			return
 		}
 	}
-	w.heard, w.due = true, 0
-	w.t.values[w.st.Name] = map[string]any{"event": event(in)}
+	w.eventReceived, w.deadline = true, 0
+	w.interp.stateOutputs[w.state.Name] = map[string]any{"event": eventForExpr(in)}
 }
 
 // stop cancels all of the state's jobs and waits.
-func (w *work) stop() {
+func (w *stateVisit) stop() {
 	w.stopped = true
-	w.held, w.asks, w.listens, w.due = false, false, false, 0
+	w.held, w.awaitingApproval, w.awaitingEvent, w.deadline = false, false, false, 0
 	for _, j := range w.jobs {
 		w.stopJob(j)
 	}
 }
 
 // allJobsDone reports whether every job has ended.
-func (w *work) quiet() bool {
-	return !slices.ContainsFunc(w.jobs, func(j *job) bool { return j.status != done })
+func (w *stateVisit) allJobsDone() bool {
+	return !slices.ContainsFunc(w.jobs, func(j *job) bool { return j.status != statusDone })
 }
 
 // checkFinished advances the state and returns its outcome if it has ended.
-func (w *work) over() (outcome, code string, over bool) {
-	switch w.st.Kind() {
+func (w *stateVisit) checkFinished() (outcome, code string, over bool) {
+	switch w.state.Kind() {
 	case "task", "deploy", "release":
-		w.decided()
+		w.applyStepApproval()
 		j := w.jobs[0]
-		return j.outcome, j.code, j.status == done && !w.doubt && !w.t.paused // votes count while paused, but the run continues only later
+		return j.outcome, j.code, j.status == statusDone && !w.eventError && !w.interp.paused // votes count while paused, but the run continues only later
 	case "parallel":
-		return w.joined()
+		return w.joinBranches()
 	case "forEach":
-		return w.each()
+		return w.advanceForEach()
 	case "approval":
-		return w.approval()
+		return w.approvalOutcome()
 	case "emit":
 		return "succeeded", "", true
 	case "wait":
 		switch {
-		case w.heard, w.late && !w.listens:
+		case w.eventReceived, w.deadlinePassed && !w.awaitingEvent:
 			return "succeeded", "", true
-		case w.late:
+		case w.deadlinePassed:
 			return "timedOut", "timeout", true
 		}
 		return "", "", false
 	}
-	return w.compensated()
+	return w.advanceCompensation()
 }
 
 // joinBranches returns the combined outcome of a parallel state.
-func (w *work) joined() (string, string, bool) {
-	join := w.st.Join
-	if w.winner == nil && (join == "any" || join == "race" || w.st.FailFast) {
+func (w *stateVisit) joinBranches() (string, string, bool) {
+	join := w.state.Join
+	if w.winner == nil && (join == "any" || join == "race" || w.state.FailFast) {
 		for _, j := range w.jobs {
-			if j.status == done && (join == "race" || (j.outcome == "succeeded") == (join == "any")) && (w.winner == nil || j.ended < w.winner.ended) {
+			if j.status == statusDone && (join == "race" || (j.outcome == "succeeded") == (join == "any")) && (w.winner == nil || j.endedAt < w.winner.endedAt) {
 				w.winner = j
 			}
 		}
@@ -193,11 +193,11 @@ func (w *work) joined() (string, string, bool) {
 			w.stop()
 		}
 	}
-	if !w.quiet() {
+	if !w.allJobsDone() {
 		return "", "", false
 	}
 	if w.winner != nil {
-		return plain(w.winner.outcome), w.winner.code, true
+		return parentOutcome(w.winner.outcome), w.winner.code, true
 	}
 	for _, j := range w.jobs {
 		switch {
@@ -205,19 +205,19 @@ func (w *work) joined() (string, string, bool) {
 		case join == "any":
 			return "failed", "no_branch", true
 		default:
-			return plain(j.outcome), j.code, true
+			return parentOutcome(j.outcome), j.code, true
 		}
 	}
-	return w.gate()
+	return w.evaluateGate()
 }
 
 // evaluateGate checks the conditions of a parallel state whose branches have all
 // succeeded.
-func (w *work) gate() (string, string, bool) {
-	branches, _ := w.t.values[w.st.Name].(map[string]any)
+func (w *stateVisit) evaluateGate() (string, string, bool) {
+	branches, _ := w.interp.stateOutputs[w.state.Name].(map[string]any)
 	outcome, code := "succeeded", ""
-	for _, r := range w.st.Gate {
-		ok, err := w.t.holds(r.Require, branches)
+	for _, r := range w.state.Gate {
+		ok, err := w.interp.evalCondition(r.Require, branches)
 		switch {
 		case err != nil:
 			outcome, code = "failed", "rule_error"
@@ -229,7 +229,7 @@ func (w *work) gate() (string, string, bool) {
 }
 
 // parentOutcome maps a branch's or member's outcome to that of its state.
-func plain(outcome string) string {
+func parentOutcome(outcome string) string {
 	if outcome == "inconclusive" {
 		return "failed"
 	}
@@ -238,18 +238,18 @@ func plain(outcome string) string {
 
 // advanceForEach starts the next members and returns the outcome once the loop has
 // ended.
-func (w *work) each() (string, string, bool) {
-	f := w.st.ForEach
+func (w *stateVisit) advanceForEach() (string, string, bool) {
+	f := w.state.ForEach
 	for {
 		active, failed := 0, 0
 		for _, j := range w.jobs {
 			switch {
-			case j.status != done:
+			case j.status != statusDone:
 				active++
 			case j.outcome != "succeeded":
 				failed++
-				if w.first == nil {
-					w.first = j
+				if w.firstFailed == nil {
+					w.firstFailed = j
 				}
 			}
 		}
@@ -259,34 +259,34 @@ func (w *work) each() (string, string, bool) {
 				w.stop()
 				continue
 			}
-			return plain(w.first.outcome), w.first.code, active == 0
-		case w.next < w.waveEnd && (f.MaxParallel == 0 || active < f.MaxParallel):
-			m := w.members[w.next]
-			w.next++
-			w.begin(w.st.Name+"."+m, &f.Do.Activity)
+			return parentOutcome(w.firstFailed.outcome), w.firstFailed.code, active == 0
+		case w.nextMember < w.waveEnd && (f.MaxParallel == 0 || active < f.MaxParallel):
+			m := w.members[w.nextMember]
+			w.nextMember++
+			w.startJob(w.state.Name+"."+m, &f.Do.Activity)
 			continue
-		case active > 0 || w.next < w.waveEnd:
+		case active > 0 || w.nextMember < w.waveEnd:
 			return "", "", false
-		case w.next == len(w.members) && w.first != nil:
-			return plain(w.first.outcome), w.first.code, true
-		case w.next == len(w.members):
+		case w.nextMember == len(w.members) && w.firstFailed != nil:
+			return parentOutcome(w.firstFailed.outcome), w.firstFailed.code, true
+		case w.nextMember == len(w.members):
 			return "succeeded", "", true
-		case f.Between != nil && !w.sleeps && !w.late:
-			w.sleeps, w.due = true, w.t.now+f.Between.Wait.D().Milliseconds()
+		case f.Between != nil && !w.betweenWaves && !w.deadlinePassed:
+			w.betweenWaves, w.deadline = true, w.interp.now+f.Between.Wait.D().Milliseconds()
 			return "", "", false
-		case w.sleeps:
+		case w.betweenWaves:
 			return "", "", false
 		}
-		w.late = false
+		w.deadlinePassed = false
 		w.wave++
 		w.waveEnd += w.waveSize(w.wave)
 	}
 }
 
 // waveSize returns the number of members in a wave.
-func (w *work) waveSize(wave int) int {
-	left := len(w.members) - w.next
-	if waves := w.st.ForEach.Waves; wave < len(waves) {
+func (w *stateVisit) waveSize(wave int) int {
+	left := len(w.members) - w.nextMember
+	if waves := w.state.ForEach.Waves; wave < len(waves) {
 		switch n := workflows.Normal(waves[wave]).(type) {
 		case int64:
 			return min(int(n), left)
@@ -296,9 +296,9 @@ func (w *work) waveSize(wave int) int {
 }
 
 // storeOutputs makes a task's outputs available to expressions.
-func (w *work) keep(j *job, outputs map[string]any) {
+func (w *stateVisit) storeOutputs(j *job, outputs map[string]any) {
 	state, part, inner := strings.Cut(j.path, ".")
-	if w.st == nil || j.undoes != nil {
+	if w.state == nil || j.undoes != nil {
 		return
 	}
 	kept := map[string]any{}
@@ -306,35 +306,35 @@ func (w *work) keep(j *job, outputs map[string]any) {
 		kept[k] = workflows.Normal(v)
 	}
 	if !inner {
-		w.t.values[state] = kept
+		w.interp.stateOutputs[state] = kept
 		return
 	}
-	all, _ := w.t.values[state].(map[string]any)
+	all, _ := w.interp.stateOutputs[state].(map[string]any)
 	all = maps.Clone(all)
 	if all == nil {
 		all = map[string]any{}
 	}
 	all[part] = kept
-	w.t.values[state] = all
+	w.interp.stateOutputs[state] = all
 }
 
 // advanceCompensation undoes the next effect and returns the outcome once none
 // remains.
-func (w *work) compensated() (string, string, bool) {
-	for w.quiet() {
+func (w *stateVisit) advanceCompensation() (string, string, bool) {
+	for w.allJobsDone() {
 		if n := len(w.jobs); n > 0 && w.jobs[n-1].outcome != "succeeded" {
 			return "failed", "undo_failed", true
 		}
 		var next *effect
-		for _, e := range w.t.effects {
-			if slices.Contains(w.st.Compensate, e.state) && !e.stuck {
+		for _, e := range w.interp.effects {
+			if slices.Contains(w.state.Compensate, e.state) && !e.undoFailed {
 				next = e
 			}
 		}
 		if next == nil {
 			return "succeeded", "", true
 		}
-		w.undo(next)
+		w.startUndo(next)
 	}
 	return "", "", false
 }

@@ -22,33 +22,33 @@ import (
 )
 
 // logEntry is a decoded message from the LOG stream.
-type entry struct {
-	seq   uint64
-	vp    int
-	owner string // for an owner record, the engine that wrote it
-	rec   *record.Record
-	hash  string
-	data  []byte
-	state any
-	at    time.Time // it was stored no later than this
+type logEntry struct {
+	seq         uint64
+	partitionID int
+	owner       string // for an owner record, the engine that wrote it
+	rec         *record.Record
+	hash        string
+	data        []byte
+	state       any
+	observedAt  time.Time // it was stored no later than this
 }
 
-func (e *entry) String() string {
+func (e *logEntry) String() string {
 	if e.rec == nil {
-		return fmt.Sprintf("sequence %d: owner record of %s for partition %d", e.seq, e.owner, e.vp)
+		return fmt.Sprintf("sequence %d: owner record of %s for partition %d", e.seq, e.owner, e.partitionID)
 	}
 	return fmt.Sprintf("sequence %d: %s %s, version %d, %s %s by %s, written by %s", e.seq, e.rec.Aggregate, e.rec.ID, e.rec.V, e.rec.In.Kind,
 		e.rec.In.ID, e.rec.In.By, e.rec.Engine)
 }
 
 // decodeLogEntry parses a message from the LOG stream.
-func read(m fakejs.Stored) (*entry, error) {
-	e := &entry{seq: m.Seq, data: m.Data, hash: record.Hash(m.Data)}
-	if _, err := fmt.Sscanf(m.Subject, "penstock.own.%d", &e.vp); err == nil {
+func decodeLogEntry(m fakejs.Stored) (*logEntry, error) {
+	e := &logEntry{seq: m.Seq, data: m.Data, hash: record.Hash(m.Data)}
+	if _, err := fmt.Sscanf(m.Subject, "penstock.own.%d", &e.partitionID); err == nil {
 		e.owner, _, _ = strings.Cut(string(m.Data), " ")
 		return e, nil
 	}
-	if _, err := fmt.Sscanf(m.Subject, "penstock.log.%d.", &e.vp); err != nil {
+	if _, err := fmt.Sscanf(m.Subject, "penstock.log.%d.", &e.partitionID); err != nil {
 		return nil, fmt.Errorf("sequence %d: subject %s is nobody's", m.Seq, m.Subject)
 	}
 	r, err := record.Decode(m.Data)
@@ -69,7 +69,7 @@ func read(m fakejs.Stored) (*entry, error) {
 }
 
 // commandResponse is a command and the response that it received.
-type acknowledged struct {
+type commandResponse struct {
 	agg, id string
 	in      record.Input
 	answer  events.Answer
@@ -77,59 +77,59 @@ type acknowledged struct {
 
 // observedState holds what the checker knows about LOG so far, and the responses
 // that clients received.
-type tale struct {
-	owners  map[int]*entry             // last owner record by partition
-	lives   map[[2]string][]*entry     // records by aggregate
-	inputs  map[string]int             // number of times each input was applied
-	held    map[string]map[string]bool // by task, according to the records
-	fired   map[string]int
-	grants  map[string]map[int64]string // run by environment and grant
-	tasks   map[string]*events.Task     // by ID
-	acks    []acknowledged
-	asked   map[string]bool            // true once the start is acknowledged
-	events  map[string]bool            // by the ID of the event's record
-	claims  map[string]map[string]bool // by task: workers that were told that they hold it
-	target  *target
-	cats    *catalogs
-	hurt    map[int]bool      // partitions that lost acknowledged data
-	lost    []*entry          // records lost in a power cut
-	owed    map[int]string    // partitions whose loss is known elsewhere, with the reason
-	adrift  map[string]bool   // they wait until a user ends them
-	stopped map[int]error     // at the end: partitions that are stopped, or that verification would stop
-	now     time.Time         // time of the last check
-	lies    map[uint64]*entry // the entries now in LOG, by sequence
-	audited map[uint64]string // hashes of the records in the audit log, by sequence
-	audit   *auditedAs        // result of the final audit log verification
+type observedState struct {
+	owners             map[int]*logEntry          // last owner record by partition
+	histories          map[[2]string][]*logEntry  // records by aggregate
+	applyCounts        map[string]int             // number of times each input was applied
+	grantedWorkers     map[string]map[string]bool // by task, according to the records
+	timerFireCounts    map[string]int
+	grants             map[string]map[int64]string // run by environment and grant
+	issuedTasks        map[string]*events.Task     // by ID
+	uncheckedResponses []commandResponse
+	requestedRuns      map[string]bool            // true once the start is acknowledged
+	ackedEvents        map[string]bool            // by the ID of the event's record
+	notifiedWorkers    map[string]map[string]bool // by task: workers that were told that they hold it
+	target             *target
+	cats               *catalogs
+	damagedPartitions  map[int]bool         // partitions that lost acknowledged data
+	lostRecords        []*logEntry          // records lost in a power cut
+	mustStop           map[int]string       // partitions whose loss is known elsewhere, with the reason
+	runsWithLostTask   map[string]bool      // they wait until a user ends them
+	stopped            map[int]error        // at the end: partitions that are stopped, or that verification would stop
+	now                time.Time            // time of the last check
+	currentLog         map[uint64]*logEntry // the entries now in LOG, by sequence
+	auditedHashes      map[uint64]string    // hashes of the records in the audit log, by sequence
+	audit              *auditResult         // result of the final audit log verification
 }
 
 // auditResult is the outcome of verifying the audit log.
-type auditedAs struct {
+type auditResult struct {
 	problems []string
 	err      error
 }
 
-func newTale(g *target, c *catalogs) *tale {
-	return &tale{owners: map[int]*entry{}, lives: map[[2]string][]*entry{}, inputs: map[string]int{}, held: map[string]map[string]bool{},
-		fired: map[string]int{}, grants: map[string]map[int64]string{}, tasks: map[string]*events.Task{}, asked: map[string]bool{},
-		events: map[string]bool{}, claims: map[string]map[string]bool{}, hurt: map[int]bool{}, owed: map[int]string{}, adrift: map[string]bool{}, lies: map[uint64]*entry{}, audited: map[uint64]string{}, target: g, cats: c}
+func newObservedState(g *target, c *catalogs) *observedState {
+	return &observedState{owners: map[int]*logEntry{}, histories: map[[2]string][]*logEntry{}, applyCounts: map[string]int{}, grantedWorkers: map[string]map[string]bool{},
+		timerFireCounts: map[string]int{}, grants: map[string]map[int64]string{}, issuedTasks: map[string]*events.Task{}, requestedRuns: map[string]bool{},
+		ackedEvents: map[string]bool{}, notifiedWorkers: map[string]map[string]bool{}, damagedPartitions: map[int]bool{}, mustStop: map[int]string{}, runsWithLostTask: map[string]bool{}, currentLog: map[uint64]*logEntry{}, auditedHashes: map[uint64]string{}, target: g, cats: c}
 }
 
-func (t *tale) life(agg, id string) []*entry { return t.lives[[2]string{agg, id}] }
+func (t *observedState) recordsOf(agg, id string) []*logEntry { return t.histories[[2]string{agg, id}] }
 
 // previousRecord returns the latest entry of e's aggregate. e must not have been
 // added yet.
-func (t *tale) before(e *entry) *entry {
-	life := t.life(e.rec.Aggregate, e.rec.ID)
+func (t *observedState) previousRecord(e *logEntry) *logEntry {
+	life := t.recordsOf(e.rec.Aggregate, e.rec.ID)
 	if len(life) == 0 {
 		return nil
 	}
 	return life[len(life)-1]
 }
 
-func (t *tale) runs() []string {
+func (t *observedState) runIDs() []string {
 	var ids []string
-	for k := range t.lives {
-		if k[0] == record.Run && !t.hurt[events.Partition(k[0], k[1])] {
+	for k := range t.histories {
+		if k[0] == record.Run && !t.damagedPartitions[events.Partition(k[0], k[1])] {
 			ids = append(ids, k[1])
 		}
 	}
@@ -137,8 +137,8 @@ func (t *tale) runs() []string {
 	return ids
 }
 
-func (t *tale) run(id string) *run.State {
-	life := t.life(record.Run, id)
+func (t *observedState) runState(id string) *run.State {
+	life := t.recordsOf(record.Run, id)
 	if len(life) == 0 {
 		return nil
 	}
@@ -147,199 +147,201 @@ func (t *tale) run(id string) *run.State {
 }
 
 // checkAndAdd runs all invariants on the next LOG entry and records it.
-func (t *tale) add(e *entry) error {
-	if t.hurt[e.vp] {
-		t.keep(e)
+func (t *observedState) checkAndAdd(e *logEntry) error {
+	if t.damagedPartitions[e.partitionID] {
+		t.addEntry(e)
 		return nil
 	}
-	for _, c := range checks {
-		if c.see == nil {
+	for _, c := range invariants {
+		if c.onEntry == nil {
 			continue
 		}
-		if err := c.see(t, e); err != nil {
-			return fmt.Errorf("%s, %s: %w (%v)", c.id, c.what, err, e)
+		if err := c.onEntry(t, e); err != nil {
+			return fmt.Errorf("%s, %s: %w (%v)", c.id, c.description, err, e)
 		}
 	}
-	t.keep(e)
+	t.addEntry(e)
 	return nil
 }
 
 // addEntry records an entry without checking it.
-func (t *tale) keep(e *entry) {
-	t.lies[e.seq] = e
+func (t *observedState) addEntry(e *logEntry) {
+	t.currentLog[e.seq] = e
 	if e.rec == nil {
-		t.owners[e.vp] = e
+		t.owners[e.partitionID] = e
 		return
 	}
 	k := [2]string{e.rec.Aggregate, e.rec.ID}
-	t.lives[k] = append(t.lives[k], e)
+	t.histories[k] = append(t.histories[k], e)
 	for _, task := range e.rec.Tasks {
-		t.tasks[task.ID] = task
+		t.issuedTasks[task.ID] = task
 	}
 }
 
 // checkRemoval runs all invariants on an entry that was deleted from LOG.
-func (t *tale) remove(e *entry) error {
-	delete(t.lies, e.seq)
-	if t.hurt[e.vp] {
+func (t *observedState) checkRemoval(e *logEntry) error {
+	delete(t.currentLog, e.seq)
+	if t.damagedPartitions[e.partitionID] {
 		return nil
 	}
-	for _, c := range checks {
-		if c.gone == nil {
+	for _, c := range invariants {
+		if c.onRemoval == nil {
 			continue
 		}
-		if err := c.gone(t, e); err != nil {
-			return fmt.Errorf("%s, %s: %w (%v)", c.id, c.what, err, e)
+		if err := c.onRemoval(t, e); err != nil {
+			return fmt.Errorf("%s, %s: %w (%v)", c.id, c.description, err, e)
 		}
 	}
 	return nil
 }
 
 // checkResponses runs all invariants on the responses received since the last call.
-func (t *tale) told() error {
-	for _, a := range t.acks {
-		if t.hurt[events.Partition(a.agg, a.id)] {
+func (t *observedState) checkResponses() error {
+	for _, a := range t.uncheckedResponses {
+		if t.damagedPartitions[events.Partition(a.agg, a.id)] {
 			continue
 		}
-		for _, c := range checks {
-			if c.told == nil {
+		for _, c := range invariants {
+			if c.onResponse == nil {
 				continue
 			}
-			if err := c.told(t, a); err != nil {
-				return fmt.Errorf("%s, %s: %w", c.id, c.what, err)
+			if err := c.onResponse(t, a); err != nil {
+				return fmt.Errorf("%s, %s: %w", c.id, c.description, err)
 			}
 		}
 	}
-	t.acks = t.acks[:0]
+	t.uncheckedResponses = t.uncheckedResponses[:0]
 	return nil
 }
 
 // checkFinal runs the invariants that apply once the simulation is idle.
-func (t *tale) end() error {
-	for _, c := range checks {
-		if c.end == nil {
+func (t *observedState) checkFinal() error {
+	for _, c := range invariants {
+		if c.atEnd == nil {
 			continue
 		}
-		if err := c.end(t); err != nil {
-			return fmt.Errorf("%s, %s: %w", c.id, c.what, err)
+		if err := c.atEnd(t); err != nil {
+			return fmt.Errorf("%s, %s: %w", c.id, c.description, err)
 		}
 	}
 	return nil
 }
 
 // checker observes a simulation and verifies its invariants.
-type book struct {
-	w         *world
-	next      uint64
-	nextAudit uint64
-	removed   int             // messages removed from LOG so far
-	all       []fakejs.Stored // every message that was ever in LOG
+type checker struct {
+	sim          *simulation
+	nextLogSeq   uint64
+	nextAuditSeq uint64
+	removedCount int             // messages removed from LOG so far
+	allMessages  []fakejs.Stored // every message that was ever in LOG
 
-	mu    sync.Mutex
-	tale  *tale
-	wrong error
-	now   []acknowledged
-	seen  int
+	mu           sync.Mutex
+	observed     *observedState
+	firstErr     error
+	newResponses []commandResponse
+	recordCount  int
 }
 
-func newBook(w *world) *book {
-	return &book{w: w, next: 1, nextAudit: 1, tale: newTale(w.target, w.cats)}
+func newChecker(w *simulation) *checker {
+	return &checker{sim: w, nextLogSeq: 1, nextAuditSeq: 1, observed: newObservedState(w.target, w.cats)}
 }
 
-func (b *book) fail(format string, args ...any) {
+func (b *checker) fail(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.wrong = cmp.Or(b.wrong, fmt.Errorf(format, args...))
+	b.firstErr = cmp.Or(b.firstErr, fmt.Errorf(format, args...))
 }
 
 // recordResponse is called for every response that an engine sends.
-func (b *book) answered(agg, id string, in record.Input, a events.Answer) {
-	if in.Kind == heartbeat {
+func (b *checker) recordResponse(agg, id string, in record.Input, a events.Answer) {
+	if in.Kind == kindHeartbeat {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.now = append(b.now, acknowledged{agg, id, in, a})
+	b.newResponses = append(b.newResponses, commandResponse{agg, id, in, a})
 }
 
 // recordUserResponse is called for every response that a user receives.
-func (b *book) told(agg, id string, in record.Input, a events.Answer) { b.answered(agg, id, in, a) }
+func (b *checker) recordUserResponse(agg, id string, in record.Input, a events.Answer) {
+	b.recordResponse(agg, id, in, a)
+}
 
 // recordGrant is called with the response to a worker's start request.
-func (b *book) granted(task *events.Task, worker string, a events.Answer) {
+func (b *checker) recordGrant(task *events.Task, worker string, a events.Answer) {
 	if a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.tale.claims[task.ID] == nil {
-		b.tale.claims[task.ID] = map[string]bool{}
+	if b.observed.notifiedWorkers[task.ID] == nil {
+		b.observed.notifiedWorkers[task.ID] = map[string]bool{}
 	}
-	b.tale.claims[task.ID][worker] = true
+	b.observed.notifiedWorkers[task.ID][worker] = true
 }
 
-func (b *book) expects(run string) {
+func (b *checker) recordRunRequested(run string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.tale.asked[run] = false
+	b.observed.requestedRuns[run] = false
 }
 
-func (b *book) publishes(string) {}
+func (b *checker) recordPublishStarted(string) {}
 
 // recordEventAcked is called when an event is acknowledged to its publisher.
-func (b *book) published(id string) {
+func (b *checker) recordEventAcked(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.tale.events[record.Derive("event", "acme", "acme", id)] = true
+	b.observed.ackedEvents[record.Derive("event", "acme", "acme", id)] = true
 }
 
 // checkNewEntries reads and verifies the latest changes to LOG.
-func (b *book) look() error {
-	news := b.w.server.Messages(events.StreamLog, b.next)
+func (b *checker) checkNewEntries() error {
+	news := b.sim.server.Messages(events.StreamLog, b.nextLogSeq)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.tale.now = time.Now()
+	b.observed.now = time.Now()
 	for _, m := range news {
-		e, err := read(m)
+		e, err := decodeLogEntry(m)
 		if err == nil {
-			e.at = time.Now()
-			b.remark(e)
-			err = b.tale.add(e)
-			b.all = append(b.all, m)
+			e.observedAt = time.Now()
+			b.countRareEvents(e)
+			err = b.observed.checkAndAdd(e)
+			b.allMessages = append(b.allMessages, m)
 		}
 		if err != nil {
 			return err
 		}
-		b.next = m.Seq + 1
-		b.seen++
+		b.nextLogSeq = m.Seq + 1
+		b.recordCount++
 	}
-	if err := b.tidied(); err != nil {
+	if err := b.checkRemovals(); err != nil {
 		return err
 	}
-	b.tale.acks = append(b.tale.acks, b.now...)
-	b.now = nil
-	return cmp.Or(b.wrong, b.tale.told())
+	b.observed.uncheckedResponses = append(b.observed.uncheckedResponses, b.newResponses...)
+	b.newResponses = nil
+	return cmp.Or(b.firstErr, b.observed.checkResponses())
 }
 
 // checkRemovals verifies the entries that were deleted from LOG since the last call.
-func (b *book) tidied() error {
-	removed := b.w.server.Removed(events.StreamLog)
-	if removed == b.removed {
+func (b *checker) checkRemovals() error {
+	removed := b.sim.server.Removed(events.StreamLog)
+	if removed == b.removedCount {
 		return nil
 	}
-	b.removed = removed
+	b.removedCount = removed
 	if err := b.readAudit(); err != nil {
 		return err
 	}
 	lies := map[uint64]bool{}
-	for _, m := range b.w.server.Messages(events.StreamLog, 0) {
+	for _, m := range b.sim.server.Messages(events.StreamLog, 0) {
 		lies[m.Seq] = true
 	}
-	for _, seq := range sortedKeys(b.tale.lies) {
+	for _, seq := range sortedKeys(b.observed.currentLog) {
 		if lies[seq] {
 			continue
 		}
-		if err := b.tale.remove(b.tale.lies[seq]); err != nil {
+		if err := b.observed.checkRemoval(b.observed.currentLog[seq]); err != nil {
 			return err
 		}
 	}
@@ -347,31 +349,31 @@ func (b *book) tidied() error {
 }
 
 // readAudit reads the new messages in the audit log.
-func (b *book) readAudit() error {
-	for _, m := range b.w.server.Messages(events.StreamAudit, b.nextAudit) {
+func (b *checker) readAudit() error {
+	for _, m := range b.sim.server.Messages(events.StreamAudit, b.nextAuditSeq) {
 		line, body, _ := bytes.Cut(m.Data, []byte("\n"))
 		var h audit.Header
 		if err := json.Unmarshal(line, &h); err != nil {
 			return err
 		}
 		if h.Loss != nil {
-			maps.DeleteFunc(b.tale.audited, func(seq uint64, _ string) bool { return seq >= h.Loss.From })
+			maps.DeleteFunc(b.observed.auditedHashes, func(seq uint64, _ string) bool { return seq >= h.Loss.From })
 		}
 		for _, r := range h.Records {
-			b.tale.audited[r.Seq] = record.Hash(body[:r.Size])
+			b.observed.auditedHashes[r.Seq] = record.Hash(body[:r.Size])
 			body = body[r.Size+1:]
 		}
-		b.nextAudit = m.Seq + 1
+		b.nextAuditSeq = m.Seq + 1
 	}
 	return nil
 }
 
 // recordPowerCut notes which messages are gone, given the streams' contents before
 // the cut. Whatever depends on them is exempt from later checks.
-func (b *book) lost(before map[string][]fakejs.Stored) {
+func (b *checker) recordPowerCut(before map[string][]fakejs.Stored) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t, s := b.tale, b.w.server
+	t, s := b.observed, b.sim.server
 	gone := func(name string) []fakejs.Stored {
 		last := s.Last(name)
 		return slices.DeleteFunc(before[name], func(m fakejs.Stored) bool { return m.Seq <= last })
@@ -379,86 +381,86 @@ func (b *book) lost(before map[string][]fakejs.Stored) {
 	for _, m := range gone(events.StreamIngress) {
 		var e events.Event
 		if err := json.Unmarshal(m.Data, &e); err == nil {
-			delete(t.events, record.Derive("event", "acme", e.Source, e.ID))
+			delete(t.ackedEvents, record.Derive("event", "acme", e.Source, e.ID))
 		}
 	}
 	for _, m := range gone(events.StreamTasks) {
 		var task events.Task
 		if err := json.Unmarshal(m.Data, &task); err == nil {
-			t.adrift[task.Run] = true
+			t.runsWithLostTask[task.Run] = true
 		}
 	}
-	b.nextAudit = 1
-	clear(t.audited)
-	b.wrong = cmp.Or(b.wrong, b.readAudit())
+	b.nextAuditSeq = 1
+	clear(t.auditedHashes)
+	b.firstErr = cmp.Or(b.firstErr, b.readAudit())
 	for _, m := range gone(events.StreamLog) {
-		e := t.lies[m.Seq]
-		if delete(t.lies, m.Seq); e == nil {
+		e := t.currentLog[m.Seq]
+		if delete(t.currentLog, m.Seq); e == nil {
 			continue // not checked yet, so no client was told about it
 		}
-		if t.hurt[e.vp] = true; e.rec != nil {
-			t.lost = append(t.lost, e)
+		if t.damagedPartitions[e.partitionID] = true; e.rec != nil {
+			t.lostRecords = append(t.lostRecords, e)
 			k := [2]string{e.rec.Aggregate, e.rec.ID}
-			t.lives[k] = slices.DeleteFunc(t.lives[k], func(x *entry) bool { return x == e })
+			t.histories[k] = slices.DeleteFunc(t.histories[k], func(x *logEntry) bool { return x == e })
 		}
-		b.w.saw("lost messages of LOG")
+		b.sim.countCoverage("lost messages of LOG")
 	}
 	for _, m := range s.Messages(events.StreamLog, 0) { // removed messages may have reappeared
-		if e, err := read(m); err == nil && t.lies[m.Seq] == nil && m.Seq < b.next {
-			e.at = m.At
-			t.lies[m.Seq] = e
+		if e, err := decodeLogEntry(m); err == nil && t.currentLog[m.Seq] == nil && m.Seq < b.nextLogSeq {
+			e.observedAt = m.At
+			t.currentLog[m.Seq] = e
 		}
 	}
-	b.owe()
-	b.next, b.removed = s.Last(events.StreamLog)+1, s.Removed(events.StreamLog)
+	b.updateMustStop()
+	b.nextLogSeq, b.removedCount = s.Last(events.StreamLog)+1, s.Removed(events.StreamLog)
 }
 
 // updateMustStop finds the partitions whose loss, in this power cut or an earlier
 // one, is evident from a checkpoint or the audit log.
-func (b *book) owe() {
-	t := b.tale
+func (b *checker) updateMustStop() {
+	t := b.observed
 	known := map[int]partition.Checkpoint{}
-	for _, m := range b.w.server.Messages(events.StreamCkpt, 0) {
+	for _, m := range b.sim.server.Messages(events.StreamCkpt, 0) {
 		var vp int
 		var c partition.Checkpoint
 		if _, err := fmt.Sscanf(m.Subject, "penstock.ckpt.%d", &vp); err == nil && json.Unmarshal(m.Data, &c) == nil {
 			known[vp] = c
 		}
 	}
-	clear(t.owed)
-	for _, e := range t.lost {
-		if there := t.lies[e.seq]; there != nil && there.hash == e.hash {
+	clear(t.mustStop)
+	for _, e := range t.lostRecords {
+		if there := t.currentLog[e.seq]; there != nil && there.hash == e.hash {
 			continue
 		}
 		switch {
-		case known[e.vp].Last == e.seq && known[e.vp].Hash == e.hash:
-			t.owed[e.vp] = fmt.Sprintf("its checkpoint knows what is lost: %v", e)
-		case t.audited[e.seq] == e.hash:
-			t.owed[e.vp] = fmt.Sprintf("the audit log has what is lost: %v", e)
+		case known[e.partitionID].Last == e.seq && known[e.partitionID].Hash == e.hash:
+			t.mustStop[e.partitionID] = fmt.Sprintf("its checkpoint knows what is lost: %v", e)
+		case t.auditedHashes[e.seq] == e.hash:
+			t.mustStop[e.partitionID] = fmt.Sprintf("the audit log has what is lost: %v", e)
 		}
 	}
 }
 
 // countRareEvents tallies occurrences that not every simulation covers.
-func (b *book) remark(e *entry) {
+func (b *checker) countRareEvents(e *logEntry) {
 	if e.rec == nil || e.rec.Answer.Status != events.StatusApplied {
 		return
 	}
 	switch {
 	case e.rec.Aggregate == record.Run && e.rec.In.Kind == record.InSignal:
-		b.w.saw("event heard by a waiting run")
+		b.sim.countCoverage("event heard by a waiting run")
 	case e.rec.Aggregate == record.Event && len(e.rec.In.Listening) > 0:
-		b.w.saw("event with listeners")
+		b.sim.countCoverage("event with listeners")
 	}
 }
 
 // pickActiveRun returns an unfinished run, or "" if there is none.
-func (b *book) pick(n int) string {
+func (b *checker) pickActiveRun(n int) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var ids []string
-	for _, id := range b.tale.runs() {
-		if !b.tale.run(id).Done() {
+	for _, id := range b.observed.runIDs() {
+		if !b.observed.runState(id).Done() {
 			ids = append(ids, id)
 		}
 	}
@@ -469,12 +471,12 @@ func (b *book) pick(n int) string {
 }
 
 // pickRunAwaitingApproval returns a run with a pending approval, if there is one.
-func (b *book) open(n int) (string, *run.State) {
+func (b *checker) pickRunAwaitingApproval(n int) (string, *run.State) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var ids []string
-	for _, id := range b.tale.runs() {
-		if b.tale.run(id).Open != nil {
+	for _, id := range b.observed.runIDs() {
+		if b.observed.runState(id).Open != nil {
 			ids = append(ids, id)
 		}
 	}
@@ -482,44 +484,44 @@ func (b *book) open(n int) (string, *run.State) {
 		return "", nil
 	}
 	id := ids[n%len(ids)]
-	return id, b.tale.run(id)
+	return id, b.observed.runState(id)
 }
 
 // checkSettled returns an error if any work is still outstanding.
-func (b *book) settled() error {
+func (b *checker) checkSettled() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.tale.alive()
+	return b.observed.checkLiveness()
 }
 
 // checkFinal runs the end-of-simulation checks.
-func (b *book) last() error {
-	found, stopped := b.w.audited(), b.w.stopped()
+func (b *checker) checkFinal() error {
+	found, stopped := b.sim.verifyAuditLog(), b.sim.stoppedPartitions()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.tale.audit, b.tale.stopped = found, stopped
-	return cmp.Or(b.wrong, b.readAudit(), b.tale.end())
+	b.observed.audit, b.observed.stopped = found, stopped
+	return cmp.Or(b.firstErr, b.readAudit(), b.observed.checkFinal())
 }
 
 // checkLiveness returns an error if a run has neither ended nor is waiting for a
 // user, or if an acknowledged event was not processed.
-func (t *tale) alive() error {
-	for _, id := range t.runs() {
-		s := t.run(id)
-		if s.Done() || t.adrift[id] {
+func (t *observedState) checkLiveness() error {
+	for _, id := range t.runIDs() {
+		s := t.runState(id)
+		if s.Done() || t.runsWithLostTask[id] {
 			continue
 		}
-		d, err := t.definitions(s.Catalog, t.cats.Current().Digest, s.Workflow)
+		d, err := t.loadDefinitions(s.Catalog, t.cats.Current().Digest, s.Workflow)
 		if err != nil {
 			return err
 		}
 		why := run.Why(d, s, s.Now)
-		if !slices.ContainsFunc(why, func(r events.WaitReason) bool { return forPeople(t, r) }) {
-			return fmt.Errorf("run %s neither ends nor waits for people: %s", id, reasons(why))
+		if !slices.ContainsFunc(why, func(r events.WaitReason) bool { return needsUserAction(t, r) }) {
+			return fmt.Errorf("run %s neither ends nor waits for people: %s", id, formatWaitReasons(why))
 		}
 	}
-	for id := range t.events {
-		if len(t.life(record.Event, id)) == 0 && !t.hurt[events.Partition(record.Event, id)] {
+	for id := range t.ackedEvents {
+		if len(t.recordsOf(record.Event, id)) == 0 && !t.damagedPartitions[events.Partition(record.Event, id)] {
 			return fmt.Errorf("an event that was acknowledged has no record: %s", id)
 		}
 	}
@@ -529,17 +531,17 @@ func (t *tale) alive() error {
 // checkOldRecordsRemoved returns an error if LOG still has older records of a run
 // that ended long ago. A run's last record stays so that users can find the run, and
 // damaged partitions are exempt.
-func (b *book) left() error {
+func (b *checker) checkOldRecordsRemoved() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, seq := range sortedKeys(b.tale.lies) {
-		e := b.tale.lies[seq]
-		if e.rec == nil || e.rec.Aggregate != record.Run || b.tale.hurt[e.vp] {
+	for _, seq := range sortedKeys(b.observed.currentLog) {
+		e := b.observed.currentLog[seq]
+		if e.rec == nil || e.rec.Aggregate != record.Run || b.observed.damagedPartitions[e.partitionID] {
 			continue
 		}
-		s := b.tale.run(e.rec.ID)
-		life := b.tale.life(record.Run, e.rec.ID)
-		if e != life[len(life)-1] && s.Done() && s.Idle() && time.Since(life[len(life)-1].at) > keepLast {
+		s := b.observed.runState(e.rec.ID)
+		life := b.observed.recordsOf(record.Run, e.rec.ID)
+		if e != life[len(life)-1] && s.Done() && s.Idle() && time.Since(life[len(life)-1].observedAt) > lastRecordRetention {
 			return fmt.Errorf("I16, what is over is removed: it is still there: %v", e)
 		}
 	}
@@ -548,7 +550,7 @@ func (b *book) left() error {
 
 // needsUserAction reports whether a wait depends on a user, directly or through
 // another run.
-func forPeople(t *tale, r events.WaitReason) bool {
+func needsUserAction(t *observedState, r events.WaitReason) bool {
 	switch r.What {
 	case "approval", "held", "paused", "lock", "key", "child":
 		return true
@@ -556,7 +558,7 @@ func forPeople(t *tale, r events.WaitReason) bool {
 	return false
 }
 
-func reasons(why []events.WaitReason) string {
+func formatWaitReasons(why []events.WaitReason) string {
 	var all []string
 	for _, r := range why {
 		all = append(all, r.What+": "+r.Summary)
@@ -564,12 +566,12 @@ func reasons(why []events.WaitReason) string {
 	return strings.Join(all, "; ")
 }
 
-func (t *tale) definitions(started, inForce, workflow string) (run.Definitions, error) {
+func (t *observedState) loadDefinitions(started, active, workflow string) (run.Definitions, error) {
 	pinned, err := t.cats.ByDigest(started)
 	if err != nil {
 		return run.Definitions{}, err
 	}
-	now, err := t.cats.ByDigest(inForce)
+	now, err := t.cats.ByDigest(active)
 	if err != nil {
 		return run.Definitions{}, err
 	}

@@ -13,7 +13,7 @@ import (
 // definitionsYAML is what the simulated installation runs. It covers repeatable and
 // run-once tasks, retries, approvals, a contended lock, concurrency keys, timers,
 // child runs, event triggers, and waits for events.
-const definitions = `
+const definitionsYAML = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: job}
@@ -116,24 +116,24 @@ spec:
 // catalogs holds the versions of the definitions that all engines share. One is
 // active.
 type catalogs struct {
-	all []*workflows.Catalog
-	at  atomic.Int64
+	all         []*workflows.Catalog
+	activeIndex atomic.Int64
 }
 
 // newCatalogs compiles the definitions and a modified version to switch to.
-func theCatalogs(t *testing.T) *catalogs {
+func newCatalogs(t *testing.T) *catalogs {
 	others := strings.NewReplacer("wait: {for: 3s}", "wait: {for: 5s}", "retry: {attempts: 3,", "retry: {attempts: 2,",
-		"next: done, onInconclusive: ask", "next: done, onInconclusive: stopped").Replace(definitions)
-	return &catalogs{all: []*workflows.Catalog{compile(t, definitions), compile(t, others)}}
+		"next: done, onInconclusive: ask", "next: done, onInconclusive: stopped").Replace(definitionsYAML)
+	return &catalogs{all: []*workflows.Catalog{compileCatalog(t, definitionsYAML), compileCatalog(t, others)}}
 }
 
 // freshCopy returns the same catalogs with the first one active.
-func (c *catalogs) anew() *catalogs { return &catalogs{all: c.all} }
+func (c *catalogs) freshCopy() *catalogs { return &catalogs{all: c.all} }
 
 // activateNext switches to the other version of the definitions.
-func (c *catalogs) change() { c.at.Add(1) }
+func (c *catalogs) activateNext() { c.activeIndex.Add(1) }
 
-func (c *catalogs) Current() *workflows.Catalog { return c.all[c.at.Load()%int64(len(c.all))] }
+func (c *catalogs) Current() *workflows.Catalog { return c.all[c.activeIndex.Load()%int64(len(c.all))] }
 
 func (c *catalogs) ByDigest(digest string) (*workflows.Catalog, error) {
 	for _, cat := range c.all {
@@ -144,7 +144,7 @@ func (c *catalogs) ByDigest(digest string) (*workflows.Catalog, error) {
 	return nil, fmt.Errorf("there are no definitions %s", digest)
 }
 
-func compile(t *testing.T, text string) *workflows.Catalog {
+func compileCatalog(t *testing.T, text string) *workflows.Catalog {
 	t.Helper()
 	set, problems := parse.Files([]parse.File{{Name: "defs.yaml", Content: []byte(text)}})
 	if parse.Failed(problems) {

@@ -31,29 +31,29 @@ import (
 // engine is one engine process: the real components, assembled as in package engine
 // and connected to the fake server.
 type engine struct {
-	w        *world
-	name     string // stays the same across restarts
-	instance string
-	conn     map[string]*fakejs.Client // by component
-	ctx      context.Context
-	cancel   context.CancelFunc
-	over     chan struct{} // closed when all of its goroutines have ended
-	work     sync.WaitGroup
-	dead     atomic.Bool
-	step     atomic.Int64 // offset of its wall clock, in nanoseconds
+	sim       *simulation
+	name      string // stays the same across restarts
+	instance  string
+	conns     map[string]*fakejs.Client // by component
+	ctx       context.Context
+	cancel    context.CancelFunc
+	exited    chan struct{} // closed when all of its goroutines have ended
+	wg        sync.WaitGroup
+	dead      atomic.Bool
+	clockSkew atomic.Int64 // offset of its wall clock, in nanoseconds
 
-	mu    sync.Mutex
-	owner *partition.Owner
-	log   *journal.Log
-	lease *cluster.Lease
-	only  *cluster.Work // jobs that only one engine runs
+	mu            sync.Mutex
+	owner         *partition.Owner
+	log           *journal.Log
+	lease         *cluster.Lease
+	singletonWork *cluster.Work // jobs that only one engine runs
 }
 
-func newEngine(w *world, name string, life int) *engine {
-	e := &engine{w: w, name: name, instance: fmt.Sprintf("%s-%d", name, life), over: make(chan struct{})}
-	e.conn = map[string]*fakejs.Client{}
-	for _, part := range parts {
-		e.conn[part] = w.server.Client(e.client(part))
+func newEngine(w *simulation, name string, life int) *engine {
+	e := &engine{sim: w, name: name, instance: fmt.Sprintf("%s-%d", name, life), exited: make(chan struct{})}
+	e.conns = map[string]*fakejs.Client{}
+	for _, part := range components {
+		e.conns[part] = w.server.Client(e.clientName(part))
 	}
 	e.ctx, e.cancel = context.WithCancel(w.ctx)
 	return e
@@ -61,33 +61,33 @@ func newEngine(w *world, name string, life int) *engine {
 
 // components lists an engine's subsystems. Each has its own connection, as in
 // production, so their events can be distinguished.
-var parts = []string{"audit", "bus", "janitor", "log", "lease", "out", "router", "tasks"}
+var components = []string{"audit", "bus", "janitor", "log", "lease", "out", "router", "tasks"}
 
 // clientName returns the name of a component's connection, as it appears in events.
-func (e *engine) client(part string) string { return e.instance + " " + part }
+func (e *engine) clientName(part string) string { return e.instance + " " + part }
 
 func (e *engine) disconnect() {
-	for _, part := range parts {
-		e.conn[part].Disconnect()
+	for _, part := range components {
+		e.conns[part].Disconnect()
 	}
 }
 
 func (e *engine) reconnect() {
-	for _, part := range parts {
-		e.conn[part].Reconnect()
+	for _, part := range components {
+		e.conns[part].Reconnect()
 	}
 }
 
-func (e *engine) hangUp() {
-	for _, part := range parts {
-		e.conn[part].Close()
+func (e *engine) closeConnections() {
+	for _, part := range components {
+		e.conns[part].Close()
 	}
 }
 
 // run runs the engine until it is killed or shuts down.
 func (e *engine) run() {
-	defer close(e.over)
-	defer e.w.ended(e)
+	defer close(e.exited)
+	defer e.sim.removeEngine(e)
 	for wait := time.Second; ; {
 		err := e.open()
 		if err == nil {
@@ -97,14 +97,14 @@ func (e *engine) run() {
 		e.close()
 		if left || e.ctx.Err() != nil {
 			e.cancel()
-			e.hangUp()
-			e.work.Wait()
+			e.closeConnections()
+			e.wg.Wait()
 			return
 		}
 		e.mu.Lock()
 		e.log, e.owner, e.lease = nil, nil, nil
 		e.mu.Unlock()
-		pause(e.ctx, wait)
+		sleepContext(e.ctx, wait)
 	}
 }
 
@@ -112,12 +112,12 @@ func (e *engine) run() {
 // sent may still arrive.
 func (e *engine) kill() {
 	e.dead.Store(true)
-	e.hangUp()
+	e.closeConnections()
 	e.cancel()
 }
 
 // shutdown stops the engine gracefully.
-func (e *engine) leave() {
+func (e *engine) shutdown() {
 	e.mu.Lock()
 	l := e.lease
 	e.mu.Unlock()
@@ -125,7 +125,7 @@ func (e *engine) leave() {
 		e.kill()
 		return
 	}
-	e.work.Go(func() {
+	e.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(e.ctx, 30*time.Second)
 		defer cancel()
 		l.Leave(ctx)
@@ -133,16 +133,16 @@ func (e *engine) leave() {
 }
 
 func (e *engine) open() error {
-	opts := journal.Options{Sync: e.w.plan.sync}
-	log, err := journal.OpenOn(e.ctx, e.conn["log"], opts)
+	opts := journal.Options{Sync: e.sim.plan.sync}
+	log, err := journal.OpenOn(e.ctx, e.conns["log"], opts)
 	if err != nil {
 		return err
 	}
-	tasks, err := journal.NewPublisherOn(e.ctx, e.conn["tasks"], events.StreamTasks, opts)
+	tasks, err := journal.NewPublisherOn(e.ctx, e.conns["tasks"], events.StreamTasks, opts)
 	if err == nil {
 		var out journal.Publisher
-		if out, err = journal.NewPublisherOn(e.ctx, e.conn["out"], events.StreamOut, opts); err == nil {
-			return e.assemble(log, e.w.plan.publisher(tasks), out)
+		if out, err = journal.NewPublisherOn(e.ctx, e.conns["out"], events.StreamOut, opts); err == nil {
+			return e.assemble(log, e.sim.plan.wrapPublisher(tasks), out)
 		}
 		closeNow(tasks)
 	}
@@ -157,7 +157,7 @@ func closeNow(c interface{ Close(context.Context) error }) {
 }
 
 func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error {
-	kv, err := e.conn["lease"].KeyValue(e.ctx, bucketLive)
+	kv, err := e.conns["lease"].KeyValue(e.ctx, bucketLive)
 	if err != nil {
 		for _, c := range []interface{ Close(context.Context) error }{tasks, out, log} {
 			closeNow(c)
@@ -170,66 +170,68 @@ func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error 
 	index := index.New()
 	e.log = log
 	var l *cluster.Lease // set before any partition is acquired
-	e.step.Store(0)      // an owner trusts the clock that it starts with
-	heard := journaltest.Listened{Publisher: out, Type: events.ClockStepped, Heard: func(journal.Message) { e.w.saw("timers held") }}
-	e.owner = partition.New(partition.Options{Journal: e.w.plan.journal(log), Tasks: tasks, Out: heard, Key: e.w.key, Catalogs: e.w.cats, Instance: e.instance,
-		Beat: beat, BeatOut: beatOut, Clock: partition.Clock{Wall: e.wall, Mono: mono, Asleep: func() time.Duration { return 0 }}, Log: quiet,
-		Index: around{e, index}, Workers: around{e, index}, Send: e.send, Lost: func(vp int, _ error) { l.Lost(vp) }})
-	e.only = &cluster.Work{In: e.ctx, Do: map[string]func(context.Context){}}
+	e.clockSkew.Store(0) // an owner trusts the clock that it starts with
+	heard := journaltest.Listened{Publisher: out, Type: events.ClockStepped, Heard: func(journal.Message) { e.sim.countCoverage("timers held") }}
+	e.owner = partition.New(partition.Options{Journal: e.sim.plan.wrapJournal(log), Tasks: tasks, Out: heard, Key: e.sim.key, Catalogs: e.sim.cats, Instance: e.instance,
+		Beat: heartbeatInterval, BeatOut: heartbeatTimeout, Clock: partition.Clock{Wall: e.wallClock, Mono: monotonicClock, Asleep: func() time.Duration { return 0 }}, Log: quiet,
+		Index: ownerDeps{e, index}, Workers: ownerDeps{e, index}, Send: e.forwardCommand, Lost: func(vp int, _ error) { l.Lost(vp) }})
+	e.singletonWork = &cluster.Work{In: e.ctx, Do: map[string]func(context.Context){}}
 	for _, name := range singletons {
-		e.only.Do[name] = func(ctx context.Context) { e.singleton(ctx, name) }
+		e.singletonWork.Do[name] = func(ctx context.Context) { e.runSingleton(ctx, name) }
 	}
-	l = cluster.New(cluster.Options{Registry: cluster.InBucket(kv), Callbacks: holdings{e.only, e.owner}, Log: quiet,
-		Beat: time.Second + time.Duration(1+e.w.luck(e.instance, 9999)), // jitter keeps it from coinciding with other timers
+	l = cluster.New(cluster.Options{Registry: cluster.InBucket(kv), Callbacks: leaseCallbacks{e.singletonWork, e.owner}, Log: quiet,
+		Beat: time.Second + time.Duration(1+e.sim.seededInt(e.instance, 9999)), // jitter keeps it from coinciding with other timers
 		Self: cluster.Member{Instance: e.instance, Version: "sim", Core: run.CoreVersion, Record: record.FormatVersion, Offers: singletons}})
 	e.lease = l
 	return nil
 }
 
 // ownerDeps provides the index and worker lookups that a partition owner needs.
-type around struct {
+type ownerDeps struct {
 	e *engine
 	*index.Index
 }
 
-func (around) Deployed(string) *record.Deployment { return nil }
-func (around) Sources(string) []record.Source     { return nil }
-func (around) Absent(string, string) bool         { return false }
-func (around) Serving(string, string) (int, bool) { return 0, false }
-func (a around) Prepare(ctx context.Context, pool, kind string) error {
-	return ensureConsumer(ctx, a.e.conn["tasks"], pool, kind)
+func (ownerDeps) Deployed(string) *record.Deployment { return nil }
+func (ownerDeps) Sources(string) []record.Source     { return nil }
+func (ownerDeps) Absent(string, string) bool         { return false }
+func (ownerDeps) Serving(string, string) (int, bool) { return 0, false }
+func (a ownerDeps) Prepare(ctx context.Context, pool, kind string) error {
+	return ensureConsumer(ctx, a.e.conns["tasks"], pool, kind)
 }
 
 // wallClock returns the machine's time of day, which can jump, unlike
 // monotonicClock.
-func (e *engine) wall() time.Time { return time.Now().Round(0).Add(time.Duration(e.step.Load())) }
+func (e *engine) wallClock() time.Time {
+	return time.Now().Round(0).Add(time.Duration(e.clockSkew.Load()))
+}
 
-func mono() time.Duration { return time.Since(epoch) }
+func monotonicClock() time.Duration { return time.Since(simStart) }
 
 // skewClock offsets the wall clock, either by so little that the engine trusts it,
 // or by so much that timers must be held.
-func (e *engine) misset(n int) {
-	by := time.Duration(n-500) * mostBelieved / 500
+func (e *engine) skewClock(n int) {
+	by := time.Duration(n-500) * maxToleratedSkew / 500
 	if n%2 == 0 {
 		by = time.Duration(n-500) * time.Second
 		if by.Abs() < time.Minute {
 			by = time.Minute
 		}
 	}
-	e.step.Store(int64(by))
+	e.clockSkew.Store(int64(by))
 }
 
 // maxToleratedSkew is the largest simulated clock error that engines still trust. A
 // jump from one extreme to the other is below the threshold at which owners hold
 // timers.
-const mostBelieved = 14 * time.Second
+const maxToleratedSkew = 14 * time.Second
 
 // forwardCommand delivers a command from one of the engine's aggregates to the owner
 // of another.
-func (e *engine) send(ctx context.Context, agg, id string, in record.Input) events.Answer {
+func (e *engine) forwardCommand(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	a, _ := e.w.once(ctx, e.client("bus"), agg, id, in)
+	a, _ := e.sim.sendOnce(ctx, e.clientName("bus"), agg, id, in)
 	return a
 }
 
@@ -237,15 +239,15 @@ func (e *engine) send(ctx context.Context, agg, id string, in record.Input) even
 func (e *engine) Do(ctx context.Context, agg, id string, in record.Input) events.Answer {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	a, _ := e.w.once(ctx, e.client("bus"), agg, id, in)
+	a, _ := e.sim.sendOnce(ctx, e.clientName("bus"), agg, id, in)
 	return a
 }
 
 // runSingleton runs the named cluster-wide job until ctx is canceled.
-func (e *engine) singleton(ctx context.Context, name string) {
-	conn := e.conn[name]
+func (e *engine) runSingleton(ctx context.Context, name string) {
+	conn := e.conns[name]
 	kv, err := conn.KeyValue(ctx, bucketMarks)
-	for err != nil && pause(ctx, time.Second) {
+	for err != nil && sleepContext(ctx, time.Second) {
 		kv, err = conn.KeyValue(ctx, bucketMarks)
 	}
 	if err != nil {
@@ -254,13 +256,13 @@ func (e *engine) singleton(ctx context.Context, name string) {
 	quiet := slog.New(slog.DiscardHandler)
 	switch name {
 	case "router":
-		_ = intake.Run(ctx, intake.Options{Ingress: conn, Marks: kv, Owner: e, Listening: e.listening, Log: quiet}) // returns only when ctx is canceled
+		_ = intake.Run(ctx, intake.Options{Ingress: conn, Marks: kv, Owner: e, Listening: e.findWaitingRuns, Log: quiet}) // returns only when ctx is canceled
 	case "audit":
 		e.mu.Lock()
 		log, o := e.log, e.owner
 		e.mu.Unlock()
 		audit.NewWriter(audit.Options{Source: log, Store: auditStore{audit.Open(conn), conn}, Instance: e.instance, Log: quiet, Stop: func(vp int, err error) {
-			if !e.w.plan.unwatched {
+			if !e.sim.plan.skipAuditComparison {
 				o.Stop(vp, err)
 			}
 		}}).Run(ctx)
@@ -268,7 +270,7 @@ func (e *engine) singleton(ctx context.Context, name string) {
 		e.mu.Lock()
 		log := e.log
 		e.mu.Unlock()
-		e.work.Go(func() { e.tidy(ctx, log, conn, kv) })
+		e.wg.Go(func() { e.sweepLoop(ctx, log, conn, kv) })
 		janitor.Run(ctx, janitor.Options{Work: conn, Ext: conn, Log: quiet,
 			Mark: func(ctx context.Context) (uint64, error) { return intake.Mark(ctx, kv, conn) }})
 	}
@@ -277,22 +279,22 @@ func (e *engine) singleton(ctx context.Context, name string) {
 // Records of finished runs are kept for recordRetention, and the last record of each
 // for lastRecordRetention.
 const (
-	keepRecords = 10 * time.Second
-	keepLast    = 10 * time.Minute
+	recordRetention     = 10 * time.Second
+	lastRecordRetention = 10 * time.Minute
 )
 
 // sweepLoop removes records that are in the audit log, more often than a real
 // janitor. Its clock is a month ahead, because the janitor keeps last records for a
 // month.
-func (e *engine) tidy(ctx context.Context, log *journal.Log, conn *fakejs.Client, kv jetstream.KeyValue) {
-	const ahead = janitor.KeepLast - keepLast
-	r := &janitor.Records{Audit: auditStore{audit.Open(conn), conn}, Log: conn, Marks: kv, Keep: ahead + keepRecords, Logger: slog.New(slog.DiscardHandler),
+func (e *engine) sweepLoop(ctx context.Context, log *journal.Log, conn *fakejs.Client, kv jetstream.KeyValue) {
+	const ahead = janitor.KeepLast - lastRecordRetention
+	r := &janitor.Records{Audit: auditStore{audit.Open(conn), conn}, Log: conn, Marks: kv, Keep: ahead + recordRetention, Logger: slog.New(slog.DiscardHandler),
 		Now:    func() time.Time { return time.Now().Add(ahead) },
-		Passed: func(ctx context.Context) (map[int]uint64, error) { return carriedOut(ctx, log) },
-		Note:   func(int) { e.w.saw("records removed") }}
-	for pause(ctx, 7*time.Second) {
-		if e.w.plan.hasty {
-			e.w.hasten(ctx, conn)
+		Passed: func(ctx context.Context) (map[int]uint64, error) { return checkpointedSeqs(ctx, log) },
+		Note:   func(int) { e.sim.countCoverage("records removed") }}
+	for sleepContext(ctx, 7*time.Second) {
+		if e.sim.plan.purgeEarly {
+			e.sim.purgeUnsafely(ctx, conn)
 			continue
 		}
 		_, _ = r.Sweep(ctx) // the next sweep retries
@@ -301,7 +303,7 @@ func (e *engine) tidy(ctx context.Context, log *journal.Log, conn *fakejs.Client
 
 // checkpointedSeqs returns the sequence up to which each partition is processed, as
 // package engine does.
-func carriedOut(ctx context.Context, log *journal.Log) (map[int]uint64, error) {
+func checkpointedSeqs(ctx context.Context, log *journal.Log) (map[int]uint64, error) {
 	stored, err := log.LoadCheckpoints(ctx)
 	passed := map[int]uint64{}
 	for vp, p := range stored {
@@ -316,7 +318,7 @@ func carriedOut(ctx context.Context, log *journal.Log) (map[int]uint64, error) {
 
 // findWaitingRuns returns the runs that are waiting for an event, based on the
 // records of all engines.
-func (e *engine) listening(ctx context.Context, event []byte) ([]string, error) {
+func (e *engine) findWaitingRuns(ctx context.Context, event []byte) ([]string, error) {
 	e.mu.Lock()
 	log := e.log
 	e.mu.Unlock()
@@ -332,7 +334,7 @@ func (e *engine) listening(ctx context.Context, event []byte) ([]string, error) 
 }
 
 // ownsPartition reports whether the engine currently serves a partition.
-func (e *engine) holds(vp int) bool {
+func (e *engine) ownsPartition(vp int) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return !e.dead.Load() && e.owner != nil && e.owner.Owns(vp)
@@ -340,7 +342,7 @@ func (e *engine) holds(vp int) bool {
 
 // handleCommand executes a command received over the bus. Like cluster.Peers, it
 // responds from memory only while its lease is valid.
-func (e *engine) do(agg, id string, in record.Input) (a events.Answer) {
+func (e *engine) handleCommand(agg, id string, in record.Input) (a events.Answer) {
 	e.mu.Lock()
 	o, l := e.owner, e.lease
 	e.mu.Unlock()
@@ -350,7 +352,7 @@ func (e *engine) do(agg, id string, in record.Input) (a events.Answer) {
 	}
 	ctx, cancel := context.WithTimeout(e.ctx, 10*time.Second)
 	defer cancel()
-	if in.Kind == heartbeat {
+	if in.Kind == kindHeartbeat {
 		a = o.Heartbeat(ctx, events.HeartbeatRequest{Run: id, Task: in.Attempt.Task, Worker: in.Attempt.Worker})
 	} else {
 		a = o.Do(ctx, agg, id, in)
@@ -362,7 +364,7 @@ func (e *engine) do(agg, id string, in record.Input) (a events.Answer) {
 }
 
 // kindHeartbeat marks an input as a worker's liveness signal rather than a command.
-const heartbeat = "heartbeat"
+const kindHeartbeat = "heartbeat"
 
 // close stops the components in the same order as package engine.
 func (e *engine) close() {
@@ -374,10 +376,10 @@ func (e *engine) close() {
 	if e.ctx.Err() != nil {
 		cancel() // killed, so do not wait
 	}
-	e.only.StopAll()
+	e.singletonWork.StopAll()
 	e.owner.Close(ctx)
 	if err := e.log.Close(ctx); err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
-		e.w.book.fail("the journal cannot be closed: %v", err)
+		e.sim.checker.fail("the journal cannot be closed: %v", err)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // historyHash returns a digest of all scheduling choices and stored messages.
-func (w *world) sum() string {
+func (w *simulation) historyHash() string {
 	h := sha256.New()
 	h.Write(w.net.hash.Sum(nil))
 	for _, name := range []string{events.StreamLog, events.StreamTasks} {
@@ -29,35 +29,35 @@ func (w *world) sum() string {
 
 // verifyAuditLog checks the audit log. It uses the admin connection, so the
 // simulation does not advance meanwhile.
-func (w *world) audited() *auditedAs {
+func (w *simulation) verifyAuditLog() *auditResult {
 	report, err := audit.VerifyLog(w.ctx, auditStore{audit.Open(w.admin), w.admin})
 	if err != nil {
-		return &auditedAs{err: err}
+		return &auditResult{err: err}
 	}
-	return &auditedAs{problems: report.Problems}
+	return &auditResult{problems: report.Problems}
 }
 
 // stoppedPartitions returns the partitions that their owner has halted, or would
 // halt at its next verification.
-func (w *world) stopped() map[int]error {
+func (w *simulation) stoppedPartitions() map[int]error {
 	found := map[int]error{}
-	for _, e := range w.living() {
+	for _, e := range w.runningEngines() {
 		e.mu.Lock()
 		if e.owner != nil {
 			maps.Copy(found, e.owner.Stopped())
 		}
 		e.mu.Unlock()
 	}
-	if w.plan.unwatched {
+	if w.plan.skipAuditComparison {
 		return found
 	}
 	log, err := journal.OpenOn(w.ctx, w.admin, journal.Options{})
 	w.must(err)
 	defer closeNow(log)
 	v := &audit.Verifier{Log: log, Store: auditStore{audit.Open(w.admin), w.admin}, Definitions: w.cats,
-		Now: func() time.Time { return time.Now().Add(janitor.KeepLast - keepLast) }}
+		Now: func() time.Time { return time.Now().Add(janitor.KeepLast - lastRecordRetention) }}
 	seen := map[int]bool{}
-	for _, m := range w.book.all {
+	for _, m := range w.checker.allMessages {
 		vp := events.LogPartition(m.Subject)
 		if vp < 0 || seen[vp] || found[vp] != nil {
 			continue
@@ -71,4 +71,4 @@ func (w *world) stopped() map[int]error {
 	return found
 }
 
-var _ fakejs.Net = (*world)(nil)
+var _ fakejs.Net = (*simulation)(nil)

@@ -17,40 +17,40 @@ import (
 // invariant is a property that must always hold. onEntry is called for each LOG
 // message before it is recorded, onResponse for each response to a client, and atEnd
 // after the faults have stopped and the simulation is idle.
-type check struct {
-	id, what string
-	see      func(*tale, *entry) error
-	told     func(*tale, acknowledged) error
-	gone     func(*tale, *entry) error // called for each message removed from LOG
-	end      func(*tale) error
+type invariant struct {
+	id, description string
+	onEntry         func(*observedState, *logEntry) error
+	onResponse      func(*observedState, commandResponse) error
+	onRemoval       func(*observedState, *logEntry) error // called for each message removed from LOG
+	atEnd           func(*observedState) error
 }
 
-var checks = []check{
-	{id: "I1", what: "what is acknowledged is recorded", told: recorded, end: startedAll},
-	{id: "I2", what: "a transition is applied once", see: appliedOnce},
-	{id: "I3", what: "a log is a function of its inputs", end: refolded},
-	{id: "I4", what: "what succeeded has had its effect", end: hadEffect},
-	{id: "I5", what: "one worker has an attempt, and one attempt is open at a time", see: oneWorker, end: toldOne},
-	{id: "I6", what: "an environment is used by one at a time", see: fenced, end: noOverlap},
-	{id: "I7", what: "no acknowledged decision is lost", told: decided},
-	{id: "I9", what: "a decision counts for what it named", see: namesItsRun},
-	{id: "I11", what: "a decision after the end of the question does not count", see: inTime},
-	{id: "I12", what: "a timer fires once, and not early", see: notEarly},
-	{id: "I13", what: "after a cancel only what cleans up begins", see: notAfterCancel},
-	{id: "I14", what: "only the owner writes", see: owned},
-	{id: "I15", what: "the audit log has every record once, in order", end: audited},
-	{id: "I16", what: "nothing is removed that is needed, or that the audit log does not have", gone: dispensable},
-	{id: "I18", what: "in the end every run has ended or waits for people", end: (*tale).alive},
-	{id: "I19", what: "what has lost something stops where that is known, and nothing else", end: hurtStops},
-	{id: "I21", what: "a run keeps the definitions that it was started with", see: pinned},
+var invariants = []invariant{
+	{id: "I1", description: "what is acknowledged is recorded", onResponse: checkAckedIsRecorded, atEnd: checkAckedRunsExist},
+	{id: "I2", description: "a transition is applied once", onEntry: checkAppliedOnce},
+	{id: "I3", description: "a log is a function of its inputs", atEnd: checkReplayMatches},
+	{id: "I4", description: "what succeeded has had its effect", atEnd: checkSuccessHadEffect},
+	{id: "I5", description: "one worker has an attempt, and one attempt is open at a time", onEntry: checkSingleWorker, atEnd: checkSingleWorkerNotified},
+	{id: "I6", description: "an environment is used by one at a time", onEntry: checkLockGrants, atEnd: checkNoOverlap},
+	{id: "I7", description: "no acknowledged decision is lost", onResponse: checkAckedVoteIsRecorded},
+	{id: "I9", description: "a decision counts for what it named", onEntry: checkVoteMatchesRequest},
+	{id: "I11", description: "a decision after the end of the question does not count", onEntry: checkVoteInTime},
+	{id: "I12", description: "a timer fires once, and not early", onEntry: checkTimerNotEarly},
+	{id: "I13", description: "after a cancel only what cleans up begins", onEntry: checkOnlyCleanupAfterCancel},
+	{id: "I14", description: "only the owner writes", onEntry: checkWrittenByOwner},
+	{id: "I15", description: "the audit log has every record once, in order", atEnd: checkAuditLogComplete},
+	{id: "I16", description: "nothing is removed that is needed, or that the audit log does not have", onRemoval: checkSafeToRemove},
+	{id: "I18", description: "in the end every run has ended or waits for people", atEnd: (*observedState).checkLiveness},
+	{id: "I19", description: "what has lost something stops where that is known, and nothing else", atEnd: checkOnlyDamagedPartitionsStop},
+	{id: "I21", description: "a run keeps the definitions that it was started with", onEntry: checkDefinitionsPinned},
 }
 
 // checkAckedIsRecorded verifies that the record named in a response exists.
-func recorded(t *tale, a acknowledged) error {
+func checkAckedIsRecorded(t *observedState, a commandResponse) error {
 	if a.answer.Record == 0 || a.answer.Status != events.StatusApplied && a.answer.Status != events.StatusAlready {
 		return nil
 	}
-	life := t.life(a.agg, a.id)
+	life := t.recordsOf(a.agg, a.id)
 	if int64(len(life)) < a.answer.Record {
 		return fmt.Errorf("%s %s of %s %s was answered %s with record %d, and there are %d", a.in.Kind, a.in.ID, a.agg, a.id, a.answer.Status, a.answer.Record, len(life))
 	}
@@ -59,14 +59,14 @@ func recorded(t *tale, a acknowledged) error {
 		return fmt.Errorf("%s %s of %s %s was answered with record %d, which is of %s", a.in.Kind, a.in.ID, a.agg, a.id, a.answer.Record, r.In.Kind)
 	}
 	if a.in.Kind == record.InStart && a.agg == record.Run {
-		t.asked[a.id] = true
+		t.requestedRuns[a.id] = true
 	}
 	return nil
 }
 
-func startedAll(t *tale) error {
-	for id, answered := range t.asked {
-		if answered && !t.hurt[events.Partition(record.Run, id)] && len(t.life(record.Run, id)) == 0 {
+func checkAckedRunsExist(t *observedState) error {
+	for id, answered := range t.requestedRuns {
+		if answered && !t.damagedPartitions[events.Partition(record.Run, id)] && len(t.recordsOf(record.Run, id)) == 0 {
 			return fmt.Errorf("run %s was acknowledged and is not there", id)
 		}
 	}
@@ -75,12 +75,12 @@ func startedAll(t *tale) error {
 
 // checkAppliedOnce verifies that versions are consecutive, that each record links to
 // the previous one, and that no external input is applied twice.
-func appliedOnce(t *tale, e *entry) error {
+func checkAppliedOnce(t *observedState, e *logEntry) error {
 	if e.rec == nil {
 		return nil
 	}
 	v, head := int64(0), ""
-	if before := t.before(e); before != nil {
+	if before := t.previousRecord(e); before != nil {
 		v, head = before.rec.V, before.hash
 	}
 	if e.rec.V != v+1 {
@@ -95,7 +95,7 @@ func appliedOnce(t *tale, e *entry) error {
 			return nil
 		}
 		key := strings.Join([]string{e.rec.Aggregate, e.rec.ID, e.rec.In.Kind, e.rec.In.By, e.rec.In.ID}, " ")
-		if t.inputs[key]++; t.inputs[key] > 1 {
+		if t.applyCounts[key]++; t.applyCounts[key] > 1 {
 			return errors.New("the input is applied for the second time")
 		}
 	}
@@ -104,13 +104,13 @@ func appliedOnce(t *tale, e *entry) error {
 
 // checkReplayMatches verifies that replaying each run's inputs produces the same
 // records.
-func refolded(t *tale) error {
-	for _, id := range t.runs() {
+func checkReplayMatches(t *observedState) error {
+	for _, id := range t.runIDs() {
 		var stored [][]byte
-		for _, e := range t.life(record.Run, id) {
+		for _, e := range t.recordsOf(record.Run, id) {
 			stored = append(stored, e.data)
 		}
-		if v := run.Verify(id, stored, t.definitions); !v.OK {
+		if v := run.Verify(id, stored, t.loadDefinitions); !v.OK {
 			return fmt.Errorf("run %s: %s", id, strings.Join(v.Problems, "; "))
 		}
 	}
@@ -119,13 +119,13 @@ func refolded(t *tale) error {
 
 // checkSuccessHadEffect verifies that a worker ran every task that is recorded as
 // succeeded.
-func hadEffect(t *tale) error {
-	for _, id := range t.runs() {
-		s := t.run(id)
+func checkSuccessHadEffect(t *observedState) error {
+	for _, id := range t.runIDs() {
+		s := t.runState(id)
 		wf := t.workflow(s)
 		for _, v := range s.Path {
 			st := wf.Spec.States[v.State]
-			if v.Outcome == events.Succeeded && st != nil && st.Task != "" && t.target.effects(id, v.State) == 0 {
+			if v.Outcome == events.Succeeded && st != nil && st.Task != "" && t.target.effectCount(id, v.State) == 0 {
 				return fmt.Errorf("run %s: %s has succeeded, and nobody has done it", id, v.State)
 			}
 		}
@@ -133,8 +133,8 @@ func hadEffect(t *tale) error {
 	return nil
 }
 
-func (t *tale) workflow(s *run.State) *workflows.Workflow {
-	d, err := t.definitions(s.Catalog, s.Catalog, s.Workflow)
+func (t *observedState) workflow(s *run.State) *workflows.Workflow {
+	d, err := t.loadDefinitions(s.Catalog, s.Catalog, s.Workflow)
 	if err != nil {
 		return &workflows.Workflow{}
 	}
@@ -143,16 +143,16 @@ func (t *tale) workflow(s *run.State) *workflows.Workflow {
 
 // checkSingleWorker verifies that an attempt is granted to only one worker, and that
 // a task has only one open attempt at a time.
-func oneWorker(t *tale, e *entry) error {
+func checkSingleWorker(t *observedState, e *logEntry) error {
 	if e.rec == nil || e.rec.Aggregate != record.Run {
 		return nil
 	}
 	in := e.rec.In
 	if in.Kind == record.InAttemptStart && e.rec.Answer.Status == events.StatusApplied {
-		if t.held[in.Attempt.Task] == nil {
-			t.held[in.Attempt.Task] = map[string]bool{}
+		if t.grantedWorkers[in.Attempt.Task] == nil {
+			t.grantedWorkers[in.Attempt.Task] = map[string]bool{}
 		}
-		if t.held[in.Attempt.Task][in.Attempt.Worker] = true; len(t.held[in.Attempt.Task]) > 1 {
+		if t.grantedWorkers[in.Attempt.Task][in.Attempt.Worker] = true; len(t.grantedWorkers[in.Attempt.Task]) > 1 {
 			return fmt.Errorf("attempt %s is granted to a second worker, %s", in.Attempt.Task, in.Attempt.Worker)
 		}
 	}
@@ -171,9 +171,9 @@ func oneWorker(t *tale, e *entry) error {
 
 // checkSingleWorkerNotified verifies that no two workers were told that they hold
 // the same attempt.
-func toldOne(t *tale) error {
-	for task, workers := range t.claims {
-		if of := t.tasks[task]; len(workers) > 1 && (of == nil || !t.hurt[events.Partition(record.Run, of.Run)]) {
+func checkSingleWorkerNotified(t *observedState) error {
+	for task, workers := range t.notifiedWorkers {
+		if of := t.issuedTasks[task]; len(workers) > 1 && (of == nil || !t.damagedPartitions[events.Partition(record.Run, of.Run)]) {
 			return fmt.Errorf("%d workers were told that they have attempt %s: %v", len(workers), task, sortedKeys(workers))
 		}
 	}
@@ -182,7 +182,7 @@ func toldOne(t *tale) error {
 
 // checkLockGrants verifies that each environment grant belongs to one run, that
 // grant numbers increase, and that tasks are issued under their run's grant.
-func fenced(t *tale, e *entry) error {
+func checkLockGrants(t *observedState, e *logEntry) error {
 	if e.rec == nil {
 		return nil
 	}
@@ -202,7 +202,7 @@ func fenced(t *tale, e *entry) error {
 		t.grants[name][s.Holder.Grant] = s.Holder.Run
 	}
 	for _, task := range e.rec.Tasks {
-		if task.Environment == nil || t.hurt[events.Partition(record.Environment, task.Environment.Name)] {
+		if task.Environment == nil || t.damagedPartitions[events.Partition(record.Environment, task.Environment.Name)] {
 			continue
 		}
 		if holder := t.grants[task.Environment.Name][task.Fence.Grant]; holder != task.Run {
@@ -212,11 +212,11 @@ func fenced(t *tale, e *entry) error {
 	return nil
 }
 
-func noOverlap(t *tale) error {
+func checkNoOverlap(t *observedState) error {
 	t.target.mu.Lock()
 	defer t.target.mu.Unlock()
-	for _, o := range t.target.overlap {
-		if !t.hurt[events.Partition(record.Environment, o.environment)] {
+	for _, o := range t.target.overlaps {
+		if !t.damagedPartitions[events.Partition(record.Environment, o.environment)] {
 			return errors.New(o.what)
 		}
 	}
@@ -225,11 +225,11 @@ func noOverlap(t *tale) error {
 
 // checkAckedVoteIsRecorded verifies that an acknowledged decision is in the run's
 // records.
-func decided(t *tale, a acknowledged) error {
+func checkAckedVoteIsRecorded(t *observedState, a commandResponse) error {
 	if a.in.Kind != record.InDecide || a.answer.Status != events.StatusApplied {
 		return nil
 	}
-	for _, e := range t.life(a.agg, a.id) {
+	for _, e := range t.recordsOf(a.agg, a.id) {
 		if e.rec.In.Kind == record.InDecide && e.rec.In.ID == a.in.ID && e.rec.In.By == a.in.By && e.rec.Answer.Status == events.StatusApplied {
 			return nil
 		}
@@ -239,7 +239,7 @@ func decided(t *tale, a acknowledged) error {
 
 // checkVoteMatchesRequest verifies that each counted decision was sent to this run,
 // by the user that it names, for the content that was requested.
-func namesItsRun(t *tale, e *entry) error {
+func checkVoteMatchesRequest(t *observedState, e *logEntry) error {
 	s, ok := e.state.(*run.State)
 	if !ok {
 		return nil
@@ -249,7 +249,7 @@ func namesItsRun(t *tale, e *entry) error {
 			continue
 		}
 		for _, d := range a.Said {
-			if !slices.ContainsFunc(append(t.life(record.Run, s.ID), e), func(x *entry) bool {
+			if !slices.ContainsFunc(append(t.recordsOf(record.Run, s.ID), e), func(x *logEntry) bool {
 				return x.rec.In.Kind == record.InDecide && x.rec.In.By == d.User && x.rec.In.Decide.Decision == d.Decision && x.rec.In.Decide.Run == s.ID &&
 					x.rec.Answer.Status == events.StatusApplied
 			}) {
@@ -258,7 +258,7 @@ func namesItsRun(t *tale, e *entry) error {
 		}
 	}
 	if d := e.rec.In.Decide; d != nil && e.rec.Answer.Status == events.StatusApplied {
-		before, _ := t.before(e).state.(*run.State)
+		before, _ := t.previousRecord(e).state.(*run.State)
 		if before.Open == nil || before.Open.State != d.State || before.Open.Content != d.Content {
 			return fmt.Errorf("a decision counts that is about %s in %s, which was not asked", d.Content, d.State)
 		}
@@ -267,11 +267,11 @@ func namesItsRun(t *tale, e *entry) error {
 }
 
 // checkVoteInTime verifies that a decision counts only while its approval is open.
-func inTime(t *tale, e *entry) error {
+func checkVoteInTime(t *observedState, e *logEntry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InDecide || e.rec.Answer.Status != events.StatusApplied {
 		return nil
 	}
-	before := t.before(e)
+	before := t.previousRecord(e)
 	if before == nil {
 		return errors.New("a decision is applied to a run that is not there")
 	}
@@ -291,18 +291,18 @@ func inTime(t *tale, e *entry) error {
 
 // checkTimerNotEarly verifies that a timer fires once, only when a deadline is due,
 // and by a clock that is within maxToleratedSkew.
-func notEarly(t *tale, e *entry) error {
+func checkTimerNotEarly(t *observedState, e *logEntry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InTimer {
 		return nil
 	}
-	if by := time.Duration(e.rec.T-e.at.UnixMilli()) * time.Millisecond; !e.at.IsZero() && by > mostBelieved {
+	if by := time.Duration(e.rec.T-e.observedAt.UnixMilli()) * time.Millisecond; !e.observedAt.IsZero() && by > maxToleratedSkew {
 		return fmt.Errorf("a timer fires by a clock that is %v ahead", by)
 	}
 	key := strings.Join([]string{e.rec.Aggregate, e.rec.ID, e.rec.In.ID}, " ")
-	if t.fired[key]++; t.fired[key] > 1 {
+	if t.timerFireCounts[key]++; t.timerFireCounts[key] > 1 {
 		return errors.New("a timer fires for the second time")
 	}
-	before := t.before(e)
+	before := t.previousRecord(e)
 	if before == nil {
 		return errors.New("a timer fires for what is not there")
 	}
@@ -318,11 +318,11 @@ func notEarly(t *tale, e *entry) error {
 
 // checkOnlyCleanupAfterCancel verifies that a canceled run grants only cleanup
 // tasks.
-func notAfterCancel(t *tale, e *entry) error {
+func checkOnlyCleanupAfterCancel(t *observedState, e *logEntry) error {
 	if e.rec == nil || e.rec.In.Kind != record.InAttemptStart || e.rec.Answer.Status != events.StatusApplied {
 		return nil
 	}
-	before := t.before(e)
+	before := t.previousRecord(e)
 	if before == nil {
 		return errors.New("an attempt is granted in a run that is not there")
 	}
@@ -340,11 +340,11 @@ func notAfterCancel(t *tale, e *entry) error {
 
 // checkWrittenByOwner verifies that each record comes from the engine named in the
 // partition's latest owner record.
-func owned(t *tale, e *entry) error {
+func checkWrittenByOwner(t *observedState, e *logEntry) error {
 	if e.rec == nil {
 		return nil
 	}
-	own := t.owners[e.vp]
+	own := t.owners[e.partitionID]
 	if own == nil {
 		return errors.New("nobody owns the partition")
 	}
@@ -356,7 +356,7 @@ func owned(t *tale, e *entry) error {
 
 // checkAuditLogComplete verifies that the audit log has no gaps and contains every
 // record once, unchanged.
-func audited(t *tale) error {
+func checkAuditLogComplete(t *observedState) error {
 	if t.audit == nil {
 		return nil
 	}
@@ -366,8 +366,8 @@ func audited(t *tale) error {
 	if len(t.audit.problems) > 0 {
 		return errors.New(strings.Join(t.audit.problems, "; "))
 	}
-	for _, seq := range sortedKeys(t.lies) {
-		if e := t.lies[seq]; t.audited[seq] != e.hash && !t.hurt[e.vp] {
+	for _, seq := range sortedKeys(t.currentLog) {
+		if e := t.currentLog[seq]; t.auditedHashes[seq] != e.hash && !t.damagedPartitions[e.partitionID] {
 			return fmt.Errorf("it is not in the audit log as it was stored: %v", e)
 		}
 	}
@@ -377,14 +377,14 @@ func audited(t *tale) error {
 // checkSafeToRemove verifies that a removed record is in the audit log, unchanged,
 // and that it is either an older record of a finished aggregate or a last record
 // past its retention.
-func dispensable(t *tale, e *entry) error {
+func checkSafeToRemove(t *observedState, e *logEntry) error {
 	switch {
 	case e.rec == nil:
 		return errors.New("an owner record is removed")
-	case t.audited[e.seq] != e.hash:
+	case t.auditedHashes[e.seq] != e.hash:
 		return errors.New("it is removed, and is not in the audit log as it was stored")
 	}
-	life := t.life(e.rec.Aggregate, e.rec.ID)
+	life := t.recordsOf(e.rec.Aggregate, e.rec.ID)
 	last := life[len(life)-1]
 	switch s := last.state.(type) {
 	case *run.State:
@@ -396,7 +396,7 @@ func dispensable(t *tale, e *entry) error {
 			return fmt.Errorf("it is removed, and the environment has %d records only", len(life))
 		}
 	}
-	if e == last && (!t.now.IsZero() && t.now.Sub(e.at) < keepLast) {
+	if e == last && (!t.now.IsZero() && t.now.Sub(e.observedAt) < lastRecordRetention) {
 		return errors.New("the last record is removed while somebody may ask for it")
 	}
 	return nil
@@ -404,11 +404,11 @@ func dispensable(t *tale, e *entry) error {
 
 // checkDefinitionsPinned verifies that a run keeps the definitions that it started
 // with.
-func pinned(t *tale, e *entry) error {
+func checkDefinitionsPinned(t *observedState, e *logEntry) error {
 	s, ok := e.state.(*run.State)
-	before := t.lives[[2]string{record.Run, ""}]
+	before := t.histories[[2]string{record.Run, ""}]
 	if ok {
-		before = t.life(record.Run, s.ID)
+		before = t.recordsOf(record.Run, s.ID)
 	}
 	if !ok || len(before) == 0 {
 		return nil
@@ -422,15 +422,15 @@ func pinned(t *tale, e *entry) error {
 
 // checkOnlyDamagedPartitionsStop verifies that partitions with a detectable loss are
 // stopped, and that undamaged ones are not.
-func hurtStops(t *tale) error {
+func checkOnlyDamagedPartitionsStop(t *observedState) error {
 	for _, vp := range sortedKeys(t.stopped) {
-		if !t.hurt[vp] {
+		if !t.damagedPartitions[vp] {
 			return fmt.Errorf("partition %d has lost nothing and is stopped: %w", vp, t.stopped[vp])
 		}
 	}
-	for _, vp := range sortedKeys(t.owed) {
+	for _, vp := range sortedKeys(t.mustStop) {
 		if t.stopped[vp] == nil {
-			return fmt.Errorf("partition %d goes on: %s", vp, t.owed[vp])
+			return fmt.Errorf("partition %d goes on: %s", vp, t.mustStop[vp])
 		}
 	}
 	return nil

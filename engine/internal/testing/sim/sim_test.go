@@ -14,35 +14,35 @@ import (
 )
 
 // simResult holds the error, log, and statistics of one simulation.
-type outcome struct {
-	err     error
-	hash    string
-	log     []string
-	steps   uint64
-	records int
-	faults  map[string]int
-	seen    map[string]int
+type simResult struct {
+	err      error
+	hash     string
+	log      []string
+	steps    uint64
+	records  int
+	faults   map[string]int
+	coverage map[string]int
 }
 
 // simulate runs one simulation in its own synctest bubble.
-func simulate(t *testing.T, p plan, cats *catalogs) (o outcome) {
-	return simulateAnd(t, p, cats, func(*world) {})
+func simulate(t *testing.T, p plan, cats *catalogs) (o simResult) {
+	return simulateAndInspect(t, p, cats, func(*simulation) {})
 }
 
 // simulateAndInspect is like simulate, but calls inspect before shutting down.
-func simulateAnd(t *testing.T, p plan, cats *catalogs, look func(*world)) (o outcome) {
+func simulateAndInspect(t *testing.T, p plan, cats *catalogs, inspect func(*simulation)) (o simResult) {
 	cryptotest.SetGlobalRandom(t, p.seed)
 	runtime.GC() // collect now, because GC is disabled during the simulation
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, p, cats)
+		w := newSimulation(t, p, cats)
 		o.err = w.run()
-		o.steps, o.records, o.faults, o.log = w.net.number, w.book.seen, w.net.count, w.net.log
+		o.steps, o.records, o.faults, o.log = w.net.eventCount, w.checker.recordCount, w.net.faultCounts, w.net.log
 		w.mu.Lock()
-		o.seen = maps.Clone(w.seen)
+		o.coverage = maps.Clone(w.coverage)
 		w.mu.Unlock()
-		o.hash = w.sum()
-		look(w)
+		o.hash = w.historyHash()
+		inspect(w)
 		w.close()
 	})
 	return o
@@ -56,19 +56,19 @@ func TestMain(m *testing.M) {
 
 // defaultSeeds is the number of simulations to run. Long tests run three times as
 // many, except with -short.
-const seeds = 3
+const defaultSeeds = 3
 
-func long() bool { return os.Getenv("PENSTOCK_LONG") != "" && !testing.Short() }
+func isLongRun() bool { return os.Getenv("PENSTOCK_LONG") != "" && !testing.Short() }
 
-func setting(name string, otherwise int) int {
+func envInt(name string, fallback int) int {
 	if v, err := strconv.Atoi(os.Getenv(name)); err == nil {
 		return v
 	}
-	return otherwise
+	return fallback
 }
 
 // skipUnlessLong skips a slow test unless $PENSTOCK_LONG is set.
-func takesLong(t *testing.T) {
+func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
@@ -78,27 +78,27 @@ func takesLong(t *testing.T) {
 // The installation must keep its invariants under all faults and become idle
 // afterward. PENSTOCK_SIM_SEEDS sets the number of seeds, and PENSTOCK_SIM_FROM the
 // first one.
-func TestWhateverBefallsItTheInstallationKeepsItsPromises(t *testing.T) {
-	cats := theCatalogs(t)
-	usual := seeds
-	if long() {
-		usual = 3 * seeds
+func TestSimulation_KeepsInvariantsUnderFaults(t *testing.T) {
+	cats := newCatalogs(t)
+	usual := defaultSeeds
+	if isLongRun() {
+		usual = 3 * defaultSeeds
 	}
-	n, first := setting("PENSTOCK_SIM_SEEDS", usual), setting("PENSTOCK_SIM_FROM", 1)
+	n, first := envInt("PENSTOCK_SIM_SEEDS", usual), envInt("PENSTOCK_SIM_FROM", 1)
 	var events, records uint64
 	struck, seen := map[string]int{}, map[string]int{}
 	for seed := first; seed < first+n; seed++ {
-		p := draw(uint64(seed))
+		p := generatePlan(uint64(seed))
 		o := simulate(t, p, cats)
 		if o.err != nil {
-			told, _ := report(t, p, cats, o)
+			told, _ := shrinkAndReport(t, p, cats, o)
 			t.Error(told)
 		}
 		events, records = events+o.steps, records+uint64(o.records)
 		for name, times := range o.faults {
 			struck[name] += times
 		}
-		for what, times := range o.seen {
+		for what, times := range o.coverage {
 			seen[what] += times
 		}
 	}
@@ -112,26 +112,26 @@ func TestWhateverBefallsItTheInstallationKeepsItsPromises(t *testing.T) {
 		fmt.Fprintf(&b, "  %6d %s\n", seen[what], what)
 	}
 	b.WriteString("checked:\n")
-	for _, c := range checks {
-		fmt.Fprintf(&b, "  %-4s %s\n", c.id, c.what)
+	for _, c := range invariants {
+		fmt.Fprintf(&b, "  %-4s %s\n", c.id, c.description)
 	}
 	t.Log(b.String())
 }
 
 // A seed must produce exactly the same messages every time. PENSTOCK_SIM_TWICE sets
 // the number of seeds.
-func TestASeedGivesTheSameRunAgain(t *testing.T) {
+func TestSimulation_IsDeterministic(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector has goroutines run in an order that no seed decides")
 	}
-	cats := theCatalogs(t)
+	cats := newCatalogs(t)
 	usual := 1
-	if long() {
+	if isLongRun() {
 		usual = 2
 	}
-	n, first := setting("PENSTOCK_SIM_TWICE", usual), setting("PENSTOCK_SIM_FROM", 1)
+	n, first := envInt("PENSTOCK_SIM_TWICE", usual), envInt("PENSTOCK_SIM_FROM", 1)
 	for seed := first; seed < first+n; seed++ {
-		a, b := simulate(t, draw(uint64(seed)), cats), simulate(t, draw(uint64(seed)), cats)
+		a, b := simulate(t, generatePlan(uint64(seed)), cats), simulate(t, generatePlan(uint64(seed)), cats)
 		if a.hash == b.hash {
 			continue
 		}

@@ -13,14 +13,14 @@ import (
 
 // socket is an open Socket Mode connection.
 type socket struct {
-	conn  *websocket.Conn
-	write chan any
+	conn   *websocket.Conn
+	outbox chan any
 }
 
 // handleSocket serves a Socket Mode connection. It sends a hello, pings, and
 // envelopes, and reads acknowledgments.
-func (s *Server) listen(w http.ResponseWriter, r *http.Request) {
-	unlock := s.lock()
+func (s *Server) handleSocket(w http.ResponseWriter, r *http.Request) {
+	unlock := s.lockForUpdate()
 	known := s.tickets[r.PathValue("ticket")]
 	delete(s.tickets, r.PathValue("ticket"))
 	unlock()
@@ -33,13 +33,13 @@ func (s *Server) listen(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	one := &socket{conn, make(chan any, 100)}
-	one.write <- map[string]any{"type": "hello", "num_connections": 1, "debug_info": map[string]any{"approximate_connection_time": 18060}}
+	one.outbox <- map[string]any{"type": "hello", "num_connections": 1, "debug_info": map[string]any{"approximate_connection_time": 18060}}
 	go func() {
 		ping := time.NewTicker(5 * time.Second)
 		defer ping.Stop()
 		for {
 			select {
-			case m, more := <-one.write:
+			case m, more := <-one.outbox:
 				if !more || conn.WriteJSON(m) != nil {
 					conn.Close()
 					return
@@ -49,7 +49,7 @@ func (s *Server) listen(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}()
-	unlock = s.lock()
+	unlock = s.lockForUpdate()
 	s.sockets = append(s.sockets, one)
 	unlock()
 	for {
@@ -57,21 +57,21 @@ func (s *Server) listen(w http.ResponseWriter, r *http.Request) {
 			ID string `json:"envelope_id"`
 		}
 		if err := conn.ReadJSON(&ack); err != nil {
-			s.drop(one)
+			s.removeSocket(one)
 			return
 		}
-		unlock := s.lock()
+		unlock := s.lockForUpdate()
 		s.acked[ack.ID] = true
 		unlock()
 	}
 }
 
-func (s *Server) drop(one *socket) {
-	defer s.lock()()
+func (s *Server) removeSocket(one *socket) {
+	defer s.lockForUpdate()()
 	for i, o := range s.sockets {
 		if o == one {
 			s.sockets = append(s.sockets[:i:i], s.sockets[i+1:]...)
-			close(one.write)
+			close(one.outbox)
 		}
 	}
 }
@@ -90,10 +90,10 @@ func (s *Server) Disconnect(reason string) {
 	defer s.mu.Unlock()
 	for _, one := range s.sockets {
 		if reason != "" {
-			one.write <- map[string]any{"type": "disconnect", "reason": reason}
+			one.outbox <- map[string]any{"type": "disconnect", "reason": reason}
 			return
 		}
-		close(one.write)
+		close(one.outbox)
 		one.conn.Close()
 	}
 	s.sockets = nil
@@ -101,14 +101,14 @@ func (s *Server) Disconnect(reason string) {
 
 // deliverPayload sends a payload over the newest socket, or over HTTP if none is
 // open, and waits for the acknowledgment.
-func (s *Server) send(kind string, payload map[string]any, form url.Values) {
+func (s *Server) deliverPayload(kind string, payload map[string]any, form url.Values) {
 	s.t.Helper()
-	unlock := s.lock()
-	s.n++
-	id := fmt.Sprintf("e%d", s.n)
+	unlock := s.lockForUpdate()
+	s.lastID++
+	id := fmt.Sprintf("e%d", s.lastID)
 	n := len(s.sockets)
 	if n > 0 {
-		s.sockets[n-1].write <- map[string]any{"type": kind, "envelope_id": id, "payload": payload, "accepts_response_payload": true}
+		s.sockets[n-1].outbox <- map[string]any{"type": kind, "envelope_id": id, "payload": payload, "accepts_response_payload": true}
 	}
 	unlock()
 	if n > 0 {
@@ -123,34 +123,34 @@ func (s *Server) send(kind string, payload map[string]any, form url.Values) {
 	}
 }
 
-func (s *Server) interact(payload map[string]any) {
+func (s *Server) sendInteraction(payload map[string]any) {
 	s.t.Helper()
 	text, _ := json.Marshal(payload)
-	s.send("interactive", payload, url.Values{"payload": {string(text)}})
+	s.deliverPayload("interactive", payload, url.Values{"payload": {string(text)}})
 }
 
-func (s *Server) replyTo(user string) string {
+func (s *Server) responseURL(user string) string {
 	return strings.TrimSuffix(s.URL, "/api") + "/respond/" + user
 }
 
 // Click presses a message's button as user. It returns a function that redelivers
 // the same click.
-func (s *Server) Click(user string, m Message, action string) (again func()) {
+func (s *Server) Click(user string, m Message, action string) (redeliver func()) {
 	s.t.Helper()
-	button := m.button(action)
+	button := m.findButton(action)
 	if button == nil {
 		s.t.Fatalf("there is no button %s in %s", action, m.Shown())
 	}
-	unlock := s.lock()
-	s.n++
-	stamp := fmt.Sprintf("1764000009.%06d", s.n)
+	unlock := s.lockForUpdate()
+	s.lastID++
+	stamp := fmt.Sprintf("1764000009.%06d", s.lastID)
 	unlock()
 	container := map[string]any{"type": "message", "message_ts": m.TS, "channel_id": m.Channel, "is_ephemeral": m.To != ""}
 	payload := map[string]any{"type": "block_actions", "team": map[string]any{"id": Team}, "user": map[string]any{"id": user, "team_id": Team},
-		"channel": map[string]any{"id": m.Channel}, "container": container, "trigger_id": "t." + stamp, "response_url": s.replyTo(user),
+		"channel": map[string]any{"id": m.Channel}, "container": container, "trigger_id": "t." + stamp, "response_url": s.responseURL(user),
 		"actions": []any{map[string]any{"type": "button", "action_id": action, "block_id": "b", "value": button["value"], "action_ts": stamp}}}
-	s.interact(payload)
-	return func() { s.interact(payload) }
+	s.sendInteraction(payload)
+	return func() { s.sendInteraction(payload) }
 }
 
 // Submit fills in and submits the most recent dialog.
@@ -162,21 +162,21 @@ func (s *Server) Submit(user, block, field, text string) {
 	s.mu.Unlock()
 	view := map[string]any{"id": dialog["id"], "type": "modal", "callback_id": dialog["callback_id"], "private_metadata": dialog["private_metadata"],
 		"state": map[string]any{"values": map[string]any{block: map[string]any{field: map[string]any{"type": "plain_text_input", "value": text}}}}}
-	s.interact(map[string]any{"type": "view_submission", "team": map[string]any{"id": Team}, "user": map[string]any{"id": user, "team_id": Team}, "view": view})
+	s.sendInteraction(map[string]any{"type": "view_submission", "team": map[string]any{"id": Team}, "user": map[string]any{"id": user, "team_id": Team}, "view": view})
 }
 
 // Command runs /penstock as user and returns the ephemeral response.
 func (s *Server) Command(user, text string) Message {
 	s.t.Helper()
 	before := len(s.Private(user))
-	fields := map[string]string{"command": "/penstock", "text": text, "team_id": Team, "user_id": user, "channel_id": "C1", "response_url": s.replyTo(user), "trigger_id": "t", "is_enterprise_install": "false"}
+	fields := map[string]string{"command": "/penstock", "text": text, "team_id": Team, "user_id": user, "channel_id": "C1", "response_url": s.responseURL(user), "trigger_id": "t", "is_enterprise_install": "false"}
 	form, payload := url.Values{}, map[string]any{}
 	for name, value := range fields {
 		form.Set(name, value)
 		payload[name] = value
 	}
 	payload["is_enterprise_install"] = false
-	s.send("slash_commands", payload, form)
+	s.deliverPayload("slash_commands", payload, form)
 	return s.Answer(user, before)
 }
 

@@ -49,17 +49,17 @@ type Server struct {
 	t  testing.TB
 	mu sync.Mutex
 	// changed is closed and replaced on every state change.
-	changed  chan struct{}
-	channels map[string]string // error by channel; "" if the app is a member
-	messages []*Message
-	private  []*Message
-	dialogs  []map[string]any
-	fails    map[string][]Failure
-	calls    map[string]int
-	n        int
-	sockets  []*socket
-	tickets  map[string]bool
-	acked    map[string]bool
+	changed        chan struct{}
+	channels       map[string]string // error by channel; "" if the app is a member
+	messages       []*Message
+	ephemeral      []*Message
+	dialogs        []map[string]any
+	queuedFailures map[string][]Failure
+	callCounts     map[string]int
+	lastID         int
+	sockets        []*socket
+	tickets        map[string]bool
+	acked          map[string]bool
 }
 
 // Failure is an error response to inject.
@@ -72,12 +72,12 @@ type Failure struct {
 
 // New starts a workspace with one channel, C1, of which the app is a member.
 func New(t testing.TB) *Server {
-	s := &Server{t: t, changed: make(chan struct{}), channels: map[string]string{"C1": ""}, fails: map[string][]Failure{}, calls: map[string]int{},
+	s := &Server{t: t, changed: make(chan struct{}), channels: map[string]string{"C1": ""}, queuedFailures: map[string][]Failure{}, callCounts: map[string]int{},
 		tickets: map[string]bool{}, acked: map[string]bool{}}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /api/{method}", s.call)
-	mux.HandleFunc("POST /respond/{user}", s.respond)
-	mux.HandleFunc("GET /socket/{ticket}", s.listen)
+	mux.HandleFunc("POST /api/{method}", s.handleAPI)
+	mux.HandleFunc("POST /respond/{user}", s.handleResponseURL)
+	mux.HandleFunc("GET /socket/{ticket}", s.handleSocket)
 	web := httptest.NewServer(mux)
 	s.URL = web.URL + "/api"
 	t.Cleanup(func() {
@@ -90,19 +90,19 @@ func New(t testing.TB) *Server {
 // Channel adds a channel. If refusal is not empty, messages to it fail with that
 // Slack error.
 func (s *Server) Channel(id, refusal string) {
-	defer s.lock()()
+	defer s.lockForUpdate()()
 	s.channels[id] = refusal
 }
 
 // Fail queues failures for the next calls of a method. A zero Failure is a success.
 func (s *Server) Fail(method string, with ...Failure) {
-	defer s.lock()()
-	s.fails[method] = with
+	defer s.lockForUpdate()()
+	s.queuedFailures[method] = with
 }
 
 // lockForUpdate locks the state. It returns a function that unlocks it and wakes all
 // waiters.
-func (s *Server) lock() func() {
+func (s *Server) lockForUpdate() func() {
 	s.mu.Lock()
 	return func() {
 		close(s.changed)
@@ -112,25 +112,25 @@ func (s *Server) lock() func() {
 }
 
 // Until waits for cond to be true, checking it after each state change.
-func (s *Server) Until(what string, holds func() bool) {
+func (s *Server) Until(what string, cond func() bool) {
 	s.t.Helper()
 	timeout := time.After(20 * time.Second)
 	for {
 		s.mu.Lock()
 		changed := s.changed
 		s.mu.Unlock()
-		if holds() {
+		if cond() {
 			return
 		}
 		select {
 		case <-changed:
 		case <-timeout:
-			s.t.Fatalf("not in time: %s; there are %s", what, s.text())
+			s.t.Fatalf("not in time: %s; there are %s", what, s.dumpMessages())
 		}
 	}
 }
 
-func (s *Server) text() string {
+func (s *Server) dumpMessages() string {
 	var b strings.Builder
 	for _, m := range append(s.Messages(""), s.Private("")...) {
 		fmt.Fprintf(&b, "\n%+v", m)
@@ -141,15 +141,15 @@ func (s *Server) text() string {
 // Messages returns the top-level messages in a channel, or in all channels if
 // channel is empty.
 func (s *Server) Messages(channel string) []Message {
-	return s.which(func(m *Message) bool { return m.Thread == "" && (channel == "" || m.Channel == channel) })
+	return s.filterMessages(func(m *Message) bool { return m.Thread == "" && (channel == "" || m.Channel == channel) })
 }
 
 // Replies returns the messages in a thread.
 func (s *Server) Replies(ts string) []Message {
-	return s.which(func(m *Message) bool { return m.Thread == ts })
+	return s.filterMessages(func(m *Message) bool { return m.Thread == ts })
 }
 
-func (s *Server) which(wanted func(*Message) bool) (found []Message) {
+func (s *Server) filterMessages(wanted func(*Message) bool) (found []Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range s.messages {
@@ -165,7 +165,7 @@ func (s *Server) which(wanted func(*Message) bool) (found []Message) {
 func (s *Server) Private(user string) (found []Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, m := range s.private {
+	for _, m := range s.ephemeral {
 		if user == "" || m.To == user {
 			found = append(found, *m)
 		}
@@ -175,7 +175,7 @@ func (s *Server) Private(user string) (found []Message) {
 
 // Delete deletes a message, as a user would.
 func (s *Server) Delete(ts string) {
-	defer s.lock()()
+	defer s.lockForUpdate()()
 	for i, m := range s.messages {
 		if m.TS == ts {
 			s.messages = append(s.messages[:i], s.messages[i+1:]...)
@@ -188,22 +188,22 @@ func (s *Server) Delete(ts string) {
 func (s *Server) Calls(method string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.calls[method]
+	return s.callCounts[method]
 }
 
 // handleAPI serves a Web API request.
-func (s *Server) call(w http.ResponseWriter, r *http.Request) {
+func (s *Server) handleAPI(w http.ResponseWriter, r *http.Request) {
 	method := r.PathValue("method")
-	args, token := arguments(r)
-	defer s.lock()()
-	s.calls[method]++
+	args, token := parseRequest(r)
+	defer s.lockForUpdate()()
+	s.callCounts[method]++
 	var failure Failure
-	if next := s.fails[method]; len(next) > 0 {
-		failure, s.fails[method] = next[0], next[1:]
+	if next := s.queuedFailures[method]; len(next) > 0 {
+		failure, s.queuedFailures[method] = next[0], next[1:]
 	}
 	answer := map[string]any{"ok": false, "error": failure.Error}
 	if failure == (Failure{}) || failure.Done {
-		answer = s.answer(method, token, args)
+		answer = s.executeMethod(method, token, args)
 	}
 	if failure.After != "" {
 		w.Header().Set("Retry-After", failure.After)
@@ -217,7 +217,7 @@ func (s *Server) call(w http.ResponseWriter, r *http.Request) {
 }
 
 // parseRequest returns a request's form or JSON parameters, and its token.
-func arguments(r *http.Request) (args map[string]any, token string) {
+func parseRequest(r *http.Request) (args map[string]any, token string) {
 	token = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 	args = map[string]any{}
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") {
@@ -234,7 +234,7 @@ func arguments(r *http.Request) (args map[string]any, token string) {
 	return args, token
 }
 
-func (s *Server) answer(method, token string, args map[string]any) map[string]any {
+func (s *Server) executeMethod(method, token string, args map[string]any) map[string]any {
 	wrong := func(code string) map[string]any { return map[string]any{"ok": false, "error": code} }
 	if want := map[bool]string{true: AppToken, false: BotToken}[method == "apps.connections.open"]; token != want {
 		return wrong("invalid_auth")
@@ -244,8 +244,8 @@ func (s *Server) answer(method, token string, args map[string]any) map[string]an
 	case "auth.test":
 		return map[string]any{"ok": true, "team": "Acme", "team_id": Team, "user_id": "UBOT"}
 	case "apps.connections.open":
-		s.n++
-		ticket := fmt.Sprint(s.n)
+		s.lastID++
+		ticket := fmt.Sprint(s.lastID)
 		s.tickets[ticket] = true
 		return map[string]any{"ok": true, "url": "ws" + strings.TrimSuffix(strings.TrimPrefix(s.URL, "http"), "/api") + "/socket/" + ticket}
 	case "views.open":
@@ -253,8 +253,8 @@ func (s *Server) answer(method, token string, args map[string]any) map[string]an
 		if arg("trigger_id") == "" || view == nil {
 			return wrong("invalid_arguments")
 		}
-		s.n++
-		view["id"] = fmt.Sprintf("V%d", s.n)
+		s.lastID++
+		view["id"] = fmt.Sprintf("V%d", s.lastID)
 		s.dialogs = append(s.dialogs, view)
 		return map[string]any{"ok": true, "view": view}
 	case "chat.postMessage", "chat.update":
@@ -266,19 +266,19 @@ func (s *Server) answer(method, token string, args map[string]any) map[string]an
 		if blocks := arg("blocks"); blocks != "" && json.Unmarshal([]byte(blocks), &m.Blocks) != nil {
 			refusal = "invalid_blocks_format"
 		}
-		if why := tooLarge(m); why != "" && refusal == "" {
+		if why := checkMessageLimits(m); why != "" && refusal == "" {
 			s.t.Errorf("%s: %s", method, why)
 			refusal = "invalid_blocks"
 		}
 		if refusal != "" {
 			return wrong(refusal)
 		}
-		return s.put(m, arg("ts"), method == "chat.update")
+		return s.storeMessage(m, arg("ts"), method == "chat.update")
 	}
 	return wrong("unknown_method")
 }
 
-func (s *Server) put(m *Message, ts string, update bool) map[string]any {
+func (s *Server) storeMessage(m *Message, ts string, update bool) map[string]any {
 	if update {
 		for _, old := range s.messages {
 			if old.Channel == m.Channel && old.TS == ts {
@@ -288,14 +288,14 @@ func (s *Server) put(m *Message, ts string, update bool) map[string]any {
 		}
 		return map[string]any{"ok": false, "error": "message_not_found"}
 	}
-	s.n++
-	m.TS = fmt.Sprintf("1764000000.%06d", s.n)
+	s.lastID++
+	m.TS = fmt.Sprintf("1764000000.%06d", s.lastID)
 	s.messages = append(s.messages, m)
 	return map[string]any{"ok": true, "channel": m.Channel, "ts": m.TS}
 }
 
 // handleResponseURL receives an ephemeral response.
-func (s *Server) respond(w http.ResponseWriter, r *http.Request) {
+func (s *Server) handleResponseURL(w http.ResponseWriter, r *http.Request) {
 	var m struct {
 		Text            string
 		Blocks          []Block
@@ -303,14 +303,14 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request) {
 		ReplaceOriginal bool   `json:"replace_original"`
 	}
 	json.NewDecoder(r.Body).Decode(&m)
-	defer s.lock()()
+	defer s.lockForUpdate()()
 	one := &Message{To: r.PathValue("user"), Text: m.Text, Blocks: m.Blocks}
-	if why := tooLarge(one); why != "" || m.ResponseType != "ephemeral" {
+	if why := checkMessageLimits(one); why != "" || m.ResponseType != "ephemeral" {
 		s.t.Errorf("a private answer: %s, response_type %q", why, m.ResponseType)
 	}
-	s.n++
-	one.TS = fmt.Sprintf("1764000000.%06d", s.n)
-	s.private = append(s.private, one)
+	s.lastID++
+	one.TS = fmt.Sprintf("1764000000.%06d", s.lastID)
+	s.ephemeral = append(s.ephemeral, one)
 	fmt.Fprint(w, "ok")
 }
 

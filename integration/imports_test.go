@@ -15,19 +15,19 @@ import (
 	"testing"
 )
 
-const module = "github.com/penstock-cd/penstock"
+const modulePath = "github.com/penstock-cd/penstock"
 
 // importRule lists the packages of this module that a package may import. In a
 // pattern, a trailing /... matches a directory and everything below it. The first
 // rule that matches a package applies.
-type arrow struct {
-	from string
-	to   []string
+type importRule struct {
+	importer string
+	allowed  []string
 }
 
 // importRules keeps dependencies one-way: events ← workflows ← the core ← the shell
 // ← cmd, and events ← workers ← cmd.
-var arrows = []arrow{
+var importRules = []importRule{
 	{"events", []string{"events/wire"}},
 	{"events/bus/funnel", nil}, // the standard library only
 	{"events/wire", nil},       // likewise
@@ -62,10 +62,10 @@ var arrows = []arrow{
 // libraryRules lists the packages that may import each third-party library. All
 // other code goes through those packages. Tests may run NATS servers and clients
 // anywhere.
-var kept = []struct {
-	library string // module path or path prefix
-	in      []string
-	tests   bool // tests may import it anywhere
+var libraryRules = []struct {
+	library        string // module path or path prefix
+	allowedIn      []string
+	allowedInTests bool // tests may import it anywhere
 }{
 	{"github.com/nats-io/nats-server", []string{"engine/internal/broker", "engine/internal/bench", "engine/internal/testing/natstest", "integration"}, true}, // bench runs a bare server as its baseline
 	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // engine embeds the server
@@ -89,32 +89,32 @@ var kept = []struct {
 
 // purePackages make the engine's decisions. They must not use the clock, I/O,
 // goroutines, or random numbers. They receive the time with each input.
-var pure = []string{"events/render", "engine/record", "engine/run", "engine/env", "engine/scenario"}
+var purePackages = []string{"events/render", "engine/record", "engine/run", "engine/env", "engine/scenario"}
 
-var impure = []string{"os", "os/...", "net", "net/...", "io/fs", "math/rand", "math/rand/...", "crypto/rand", "log", "log/...", "sync", "sync/...",
+var impureImports = []string{"os", "os/...", "net", "net/...", "io/fs", "math/rand", "math/rand/...", "crypto/rand", "log", "log/...", "sync", "sync/...",
 	"runtime", "runtime/...", "syscall", "unsafe"}
 
-var impureTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
+var impureTimeFuncs = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
 
 // packageInfo is a package as reported by go list.
-type listed struct {
+type packageInfo struct {
 	ImportPath, Dir, Name              string
 	Imports, TestImports, XTestImports []string
 	GoFiles                            []string
 }
 
-func packages(t *testing.T) map[string]listed {
+func listPackages(t *testing.T) map[string]packageInfo {
 	t.Helper()
-	all := map[string]listed{}
+	all := map[string]packageInfo{}
 	for _, platform := range []string{"linux", "darwin", "windows"} {
-		d := json.NewDecoder(strings.NewReader(output(t, repository(t), []string{"GOOS=" + platform, "CGO_ENABLED=0"},
+		d := json.NewDecoder(strings.NewReader(runCommand(t, repoRoot(t), []string{"GOOS=" + platform, "CGO_ENABLED=0"},
 			"go", "list", "-e", "-json=ImportPath,Dir,Name,Imports,TestImports,XTestImports,GoFiles", "./...")))
 		for d.More() {
-			var p listed
+			var p packageInfo
 			if err := d.Decode(&p); err != nil {
 				t.Fatal(err)
 			}
-			name := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
+			name := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, modulePath), "/")
 			if before, ok := all[name]; ok {
 				p.Imports = slices.Concat(before.Imports, p.Imports)
 				p.TestImports = slices.Concat(before.TestImports, p.TestImports)
@@ -130,23 +130,23 @@ func packages(t *testing.T) map[string]listed {
 	return all
 }
 
-func fits(pattern, name string) bool {
+func matchesPattern(pattern, name string) bool {
 	if folder, ok := strings.CutSuffix(pattern, "/..."); ok {
 		return name == folder || strings.HasPrefix(name, folder+"/")
 	}
 	return pattern == name
 }
 
-func anyFits(patterns []string, name string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return fits(p, name) })
+func matchesAnyPattern(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return matchesPattern(p, name) })
 }
 
 // moduleImports returns the imports that belong to this module, without the module
 // prefix.
-func ours(imports []string) []string {
+func moduleImports(imports []string) []string {
 	var out []string
 	for _, i := range imports {
-		if name, ok := strings.CutPrefix(i, module+"/"); ok && !slices.Contains(out, name) {
+		if name, ok := strings.CutPrefix(i, modulePath+"/"); ok && !slices.Contains(out, name) {
 			out = append(out, name)
 		}
 	}
@@ -154,19 +154,19 @@ func ours(imports []string) []string {
 }
 
 // findImportViolations reports the imports that importRules does not allow.
-func wrongArrows(all map[string]listed) []string {
+func findImportViolations(all map[string]packageInfo) []string {
 	var wrong []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		i := slices.IndexFunc(arrows, func(a arrow) bool { return fits(a.from, name) })
+		i := slices.IndexFunc(importRules, func(a importRule) bool { return matchesPattern(a.importer, name) })
 		if i < 0 {
 			wrong = append(wrong, fmt.Sprintf("%s has no import rule: add one to importRules", name))
 			continue
 		}
-		for _, to := range ours(all[name].Imports) {
-			if fits("engine/internal/testing/...", to) && !fits("engine/internal/testing/...", name) {
+		for _, to := range moduleImports(all[name].Imports) {
+			if matchesPattern("engine/internal/testing/...", to) && !matchesPattern("engine/internal/testing/...", name) {
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, which only tests may", name, to))
-			} else if !anyFits(arrows[i].to, to) {
-				wrong = append(wrong, fmt.Sprintf("%s imports %s; it may import %s", name, to, strings.Join(arrows[i].to, ", ")))
+			} else if !matchesAnyPattern(importRules[i].allowed, to) {
+				wrong = append(wrong, fmt.Sprintf("%s imports %s; it may import %s", name, to, strings.Join(importRules[i].allowed, ", ")))
 			}
 		}
 	}
@@ -175,11 +175,11 @@ func wrongArrows(all map[string]listed) []string {
 
 // findEngineWorkerImports reports imports between engine and worker packages,
 // including their tests.
-func mixedSides(all map[string]listed) []string {
+func findEngineWorkerImports(all map[string]packageInfo) []string {
 	var wrong []string
 	for name, p := range all {
-		for _, to := range ours(slices.Concat(p.Imports, p.TestImports, p.XTestImports)) {
-			if fits("engine/...", name) && fits("workers/...", to) || fits("workers/...", name) && fits("engine/...", to) {
+		for _, to := range moduleImports(slices.Concat(p.Imports, p.TestImports, p.XTestImports)) {
+			if matchesPattern("engine/...", name) && matchesPattern("workers/...", to) || matchesPattern("workers/...", name) && matchesPattern("engine/...", to) {
 				wrong = append(wrong, fmt.Sprintf("%s imports %s: engine and workers know each other by events only", name, to))
 			}
 		}
@@ -189,17 +189,17 @@ func mixedSides(all map[string]listed) []string {
 }
 
 // findLibraryViolations reports the imports that libraryRules does not allow.
-func strayLibraries(all map[string]listed) []string {
+func findLibraryViolations(all map[string]packageInfo) []string {
 	var wrong []string
 	for name, p := range all {
 		check := func(imports []string, test bool) {
 			for _, lib := range imports {
-				for _, k := range kept {
+				for _, k := range libraryRules {
 					if !strings.HasPrefix(lib, k.library) {
 						continue
 					}
-					if !anyFits(k.in, name) && !(test && k.tests) {
-						wrong = append(wrong, fmt.Sprintf("%s imports %s, which belongs in %s", name, lib, strings.Join(k.in, ", ")))
+					if !matchesAnyPattern(k.allowedIn, name) && !(test && k.allowedInTests) {
+						wrong = append(wrong, fmt.Sprintf("%s imports %s, which belongs in %s", name, lib, strings.Join(k.allowedIn, ", ")))
 					}
 					break // the first matching rule applies
 				}
@@ -212,9 +212,9 @@ func strayLibraries(all map[string]listed) []string {
 	return slices.Compact(wrong)
 }
 
-func TestImportsFollowTheArrows(t *testing.T) {
-	all := packages(t)
-	for _, w := range slices.Concat(wrongArrows(all), mixedSides(all), strayLibraries(all)) {
+func TestImports_FollowLayeringRules(t *testing.T) {
+	all := listPackages(t)
+	for _, w := range slices.Concat(findImportViolations(all), findEngineWorkerImports(all), findLibraryViolations(all)) {
 		t.Error(w)
 	}
 	for name, p := range all {
@@ -224,37 +224,37 @@ func TestImportsFollowTheArrows(t *testing.T) {
 	}
 }
 
-func TestArrowsThatPointTheWrongWayAreReported(t *testing.T) {
-	of := func(imports ...string) listed { return listed{Imports: imports} }
-	all := map[string]listed{
-		"events":        of(module + "/workflows"),
-		"engine/run":    of(module+"/engine/internal/journal", "fmt"),
-		"workers/build": of(module+"/engine", "github.com/nats-io/nats.go"),
+func TestImports_ViolationsAreReported(t *testing.T) {
+	of := func(imports ...string) packageInfo { return packageInfo{Imports: imports} }
+	all := map[string]packageInfo{
+		"events":        of(modulePath + "/workflows"),
+		"engine/run":    of(modulePath+"/engine/internal/journal", "fmt"),
+		"workers/build": of(modulePath+"/engine", "github.com/nats-io/nats.go"),
 		"workflows":     of("cel.dev/cel-go/cel"),
 		"new":           of("fmt"),
-		"engine/api":    {XTestImports: []string{module + "/workers", "github.com/nats-io/nats-server/v2/server"}},
+		"engine/api":    {XTestImports: []string{modulePath + "/workers", "github.com/nats-io/nats-server/v2/server"}},
 	}
-	if got := wrongArrows(all); len(got) != 4 {
+	if got := findImportViolations(all); len(got) != 4 {
 		t.Errorf("wrong arrows: %q", got)
 	}
-	if got := mixedSides(all); len(got) != 2 {
+	if got := findEngineWorkerImports(all); len(got) != 2 {
 		t.Errorf("engine and workers: %q", got)
 	}
-	if got := strayLibraries(all); len(got) != 2 {
+	if got := findLibraryViolations(all); len(got) != 2 {
 		t.Errorf("libraries: %q", got)
 	}
 }
 
-func TestWhatDecidesKnowsNoClockAndNoWorld(t *testing.T) {
-	all := packages(t)
-	for _, name := range pure {
+func TestCorePackages_ArePure(t *testing.T) {
+	all := listPackages(t)
+	for _, name := range purePackages {
 		p, ok := all[name]
 		if !ok {
 			t.Errorf("there is no package %s", name)
 			continue
 		}
 		for _, i := range p.Imports {
-			if anyFits(impure, i) {
+			if matchesAnyPattern(impureImports, i) {
 				t.Errorf("%s imports %s", name, i)
 			}
 		}
@@ -263,7 +263,7 @@ func TestWhatDecidesKnowsNoClockAndNoWorld(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, w := range impurities(t, name+"/"+file, src) {
+			for _, w := range findImpureCode(t, name+"/"+file, src) {
 				t.Error(w)
 			}
 		}
@@ -271,7 +271,7 @@ func TestWhatDecidesKnowsNoClockAndNoWorld(t *testing.T) {
 }
 
 // findImpureCode reports uses of goroutines, channels, and the clock.
-func impurities(t *testing.T, name string, src []byte) []string {
+func findImpureCode(t *testing.T, name string, src []byte) []string {
 	t.Helper()
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, name, src, 0)
@@ -289,7 +289,7 @@ func impurities(t *testing.T, name string, src []byte) []string {
 		case *ast.ChanType, *ast.SelectStmt:
 			report(n, "uses a channel")
 		case *ast.SelectorExpr:
-			if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && slices.Contains(impureTime, n.Sel.Name) {
+			if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && slices.Contains(impureTimeFuncs, n.Sel.Name) {
 				report(n, "reads the clock by time."+n.Sel.Name)
 			}
 		}
@@ -298,9 +298,9 @@ func impurities(t *testing.T, name string, src []byte) []string {
 	return wrong
 }
 
-func TestClocksAndGoroutinesAreReported(t *testing.T) {
+func TestFindImpureCode(t *testing.T) {
 	src := "package x\nimport \"time\"\nfunc f() { go f(); _ = time.Now(); _ = time.Second; var c chan int; select {}; _ = c }\n"
-	if got := impurities(t, "x.go", []byte(src)); len(got) != 4 {
+	if got := findImpureCode(t, "x.go", []byte(src)); len(got) != 4 {
 		t.Errorf("got %q", got)
 	}
 }
