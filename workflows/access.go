@@ -10,25 +10,25 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Question asks whether somebody may do something.
+// Question asks whether a user or a source may perform an action on a resource.
 type Question struct {
-	Who    string   // what they are called; where Source is set, a source of definitions
-	Roles  []string // that they hold
+	Who    string   // user name, or the source name if Source is set
+	Roles  []string // roles of the user
 	Source bool
 	Action string
 	On     Resource
 	Widely bool // the installation has no owner: see PermitsWidely
 }
 
-// Access is the answer to a question, and why it is that one.
+// Access is the answer to a Question, with an explanation.
 type Access struct {
 	Allowed bool
-	Line    *Permission // that allows it, or comes nearest; nil where none speaks of it
+	Line    *Permission // the permission that allows the action, or the closest match; nil if none mentions it
 	Why     string      // "people.yaml:16 gives ana environment.hold for shop-* only"
-	Others  string      // where it is not allowed, who may: "li may (people.yaml:11)"
+	Others  string      // if denied, the users who are allowed: "li may (people.yaml:11)"
 }
 
-// String is the answer as people read it.
+// String returns the explanation, followed by who else is allowed.
 func (a Access) String() string {
 	if a.Others == "" {
 		return a.Why
@@ -36,15 +36,16 @@ func (a Access) String() string {
 	return a.Why + "; " + a.Others
 }
 
-// way is an action that gives what was asked for.
-type way struct {
+// sufficientAction is an action on a resource that is enough to allow a Question.
+type sufficientAction struct {
 	action string
 	on     Resource
 }
 
-// Explain answers a question as Permits does, or for a source SourceBrings, and
-// names the lines that decide. Two questions are wider: whoever may do anything
-// with a run reads it, and who may decide on any approval of a workflow approves it.
+// Explain decides a question like Permits (or SourceBrings, for a source) and names
+// the deciding permissions. It is broader in two cases: any permission on a run
+// includes reading it, and run.approve is allowed if the user may decide any one
+// approval of the workflow.
 func (c *Catalog) Explain(q Question) Access {
 	switch {
 	case !q.Source && slices.Contains(q.Roles, AdministratorR):
@@ -54,68 +55,68 @@ func (c *Catalog) Explain(q Question) Access {
 	case q.Source && q.Widely:
 		return Access{Allowed: true, Why: "every source may bring every definition until this installation has an owner"}
 	}
-	ways := c.ways(q.Action, q.On)
-	var missed []miss
+	ways := c.sufficientActions(q.Action, q.On)
+	var missed []nearMiss
 	for _, w := range ways {
 		lines := c.Lines(q.Roles, w.action)
 		if q.Source {
 			lines = c.SourceLines(q.Who)
 		}
 		for _, p := range lines {
-			if c.allows(p, w.action, w.on, q.Widely) {
-				return Access{Allowed: true, Line: p, Why: c.gives(q, p, w)}
+			if c.allowsOnResource(p, w.action, w.on, q.Widely) {
+				return Access{Allowed: true, Line: p, Why: c.explainAllowed(q, p, w)}
 			}
-			missed = append(missed, miss{p, w.action, c.reach(p, w.on)})
+			missed = append(missed, nearMiss{p, w.action, c.findCoverageGap(p, w.on)})
 		}
 	}
-	if e := c.breakable(q); e != nil {
+	if e := c.emergencyAccessForRead(q); e != nil {
 		at, what := e.Origin.Place("spec.rollback"), "roll back"
 		if e.allowsBreakGlass(q.Roles) {
 			at, what = e.Origin.Place("spec.breakGlass"), "use break-glass access to"
 		}
 		return Access{Allowed: true, Why: fmt.Sprintf("%s:%d lets %s %s %s, which includes reading the run", at.File, at.Line, q.Who, what, e.Metadata.Name)}
 	}
-	out := Access{Why: c.misses(q, missed), Others: c.others(q, ways)}
+	out := Access{Why: c.explainNearMisses(q, missed), Others: c.describeAllowedUsers(q, ways)}
 	switch {
 	case len(missed) > 0:
-		out.Line = missed[0].line
+		out.Line = missed[0].permission
 	case q.Source:
 		out.Why = fmt.Sprintf("no permission names %s, so it may bring only Workflows, WorkflowTemplates and Scenarios", q.Who)
 		if out.Allowed = c.SourceBrings(q.Who, q.On); out.Allowed {
 			out.Others = ""
-		} else if c.takesUnclaimed(q.On) {
-			out.Why += ", and " + c.unclaimed(q.On)
-		} else if types := q.On.emits(); len(types) > 0 {
-			out.Why += ", and " + withheld(q.On, types)
+		} else if c.usesUnclaimedPool(q.On) {
+			out.Why += ", and " + c.describeUnclaimedPools(q.On)
+		} else if types := q.On.emittedEventTypes(); len(types) > 0 {
+			out.Why += ", and " + describeUnlistedEvents(q.On, types)
 		}
 	}
 	return out
 }
 
-// ways gives the actions of which each is enough.
-func (c *Catalog) ways(action string, r Resource) (ways []way) {
-	if r.workflow == nil || r.document != "" || r.task || r.environments != nil {
-		return []way{{action, r}}
+// sufficientActions returns the actions that each, on their own, allow action on r.
+func (c *Catalog) sufficientActions(action string, r Resource) (ways []sufficientAction) {
+	if r.workflow == nil || r.document != "" || r.isTask || r.environments != nil {
+		return []sufficientAction{{action, r}}
 	}
 	if action == ActRunRead {
 		for _, other := range []string{ActRunRead, ActRunStart, ActRunCancel, ActRunPause, ActRunRetry, ActRunAuthors} {
-			ways = append(ways, way{other, r})
+			ways = append(ways, sufficientAction{other, r})
 		}
 	}
 	if action == ActRunRead || action == ActRunApprove {
-		for _, approval := range c.approvals(r.workflow) {
-			ways = append(ways, way{ActRunApprove, approval})
+		for _, approval := range c.approvalResources(r.workflow) {
+			ways = append(ways, sufficientAction{ActRunApprove, approval})
 		}
 	}
 	if len(ways) == 0 {
-		ways = []way{{action, r}}
+		ways = []sufficientAction{{action, r}}
 	}
 	return ways
 }
 
-// approvals are those that runs of a workflow can ask for: of its states, and of
-// the environments that they can enter.
-func (c *Catalog) approvals(w *Workflow) (found []Resource) {
+// approvalResources returns the approvals that runs of w can request, both in their
+// states and for the environments that they can enter.
+func (c *Catalog) approvalResources(w *Workflow) (found []Resource) {
 	for _, s := range w.Ordered() {
 		if s.Approval != nil {
 			found = append(found, ApprovalOf(w, s.Approval.Environments))
@@ -131,11 +132,11 @@ func (c *Catalog) approvals(w *Workflow) (found []Resource) {
 	return found
 }
 
-// gives says that a line allows it.
-func (c *Catalog) gives(q Question, p *Permission, w way) string {
-	text := fmt.Sprintf("%s gives %s %s", c.place(p), q.Who, w.action)
-	switch scope := scope(p, w.on); {
-	case !c.allows(p, w.action, w.on, false):
+// explainAllowed describes how permission p allows the request.
+func (c *Catalog) explainAllowed(q Question, p *Permission, w sufficientAction) string {
+	text := fmt.Sprintf("%s gives %s %s", c.permissionLocation(p), q.Who, w.action)
+	switch scope := describeScope(p, w.on); {
+	case !c.allowsOnResource(p, w.action, w.on, false):
 		text += fmt.Sprintf(" everywhere, not only for %s, until this installation has an owner", strings.Join(p.Workflows, ", "))
 	case scope != "":
 		text += " for " + scope
@@ -146,40 +147,41 @@ func (c *Catalog) gives(q Question, p *Permission, w way) string {
 	return text
 }
 
-// miss is a line that allows the action, and not this.
-type miss struct {
-	line   *Permission
-	action string
-	reach
+// nearMiss is a permission that allows the action, but not on the requested
+// resource.
+type nearMiss struct {
+	permission *Permission
+	action     string
+	coverageGap
 }
 
-// reach says how far a line comes towards a resource.
-type reach struct {
-	near  int    // higher is nearer
-	scope string // what it covers of such things; empty for nothing
-	why   string // what keeps it from covering this one, where scope does not show it
+// coverageGap describes how close a permission comes to covering a resource.
+type coverageGap struct {
+	closeness int    // higher is closer
+	scope     string // the resources of this type that it covers; empty for none
+	why       string // why it does not cover this resource, if scope does not make that clear
 }
 
-func (c *Catalog) reach(p *Permission, r Resource) reach {
-	scope := scope(p, r)
+func (c *Catalog) findCoverageGap(p *Permission, r Resource) coverageGap {
+	scope := describeScope(p, r)
 	switch {
 	case scope == "":
-		return reach{}
-	case r.isA(KindRoles):
-		return reach{2, scope, "only those with all permissions may bring Roles"}
-	case r.document != "" && c.Covers(p, r) && c.takesUnclaimed(r):
-		return reach{2, scope, c.unclaimed(r)}
-	case r.document != "" && c.Covers(p, r) && len(p.withholds(r)) > 0:
-		return reach{2, scope, withheld(r, p.withholds(r))}
+		return coverageGap{}
+	case r.isKind(KindRoles):
+		return coverageGap{2, scope, "only those with all permissions may bring Roles"}
+	case r.document != "" && c.Covers(p, r) && c.usesUnclaimedPool(r):
+		return coverageGap{2, scope, c.describeUnclaimedPools(r)}
+	case r.document != "" && c.Covers(p, r) && len(p.unlistedEventTypes(r)) > 0:
+		return coverageGap{2, scope, describeUnlistedEvents(r, p.unlistedEventTypes(r))}
 	case r.document != "" && c.Covers(p, r):
-		return reach{2, scope, "permissions select environments by its labels, so its author could decide who may do what there"}
-	case len(p.Workflows) > 0 && r.of != "" && !matches(p.Workflows, r.of), p.Definitions != nil && r.document != "" && !matches(p.Definitions, r.document), r.workflow == nil:
-		return reach{1, scope, ""}
+		return coverageGap{2, scope, "permissions select environments by its labels, so its author could decide who may do what there"}
+	case len(p.Workflows) > 0 && r.workflowName != "" && !matchesAny(p.Workflows, r.workflowName), p.Definitions != nil && r.document != "" && !matchesAny(p.Definitions, r.document), r.workflow == nil:
+		return coverageGap{1, scope, ""}
 	}
-	names, open := c.places(r)
-	covered := func(name string) bool { return c.fits(p, name) }
+	names, open := c.resourceEnvironments(r)
+	covered := func(name string) bool { return c.coversEnvironment(p, name) }
 	names = slices.DeleteFunc(slices.Clone(names), covered)
-	read := slices.DeleteFunc(c.readEnvironments(r), covered)
+	read := slices.DeleteFunc(c.environmentsReadBy(r), covered)
 	why := "enters no environment"
 	switch {
 	case len(names) > 0:
@@ -189,35 +191,37 @@ func (c *Catalog) reach(p *Permission, r Resource) reach {
 	case open:
 		why = "enters environments that are known only at run time"
 	}
-	return reach{2, scope, r.of + " " + why}
+	return coverageGap{2, scope, r.workflowName + " " + why}
 }
 
-// unclaimed says why a workflow is not for everybody to bring who brings workflows.
-func (c *Catalog) unclaimed(r Resource) string {
-	return fmt.Sprintf("%s uses pool %s, and no permission says what that pool accepts", r.of, strings.Join(c.Unclaimed(r.workflow), ", "))
+// describeUnclaimedPools explains that a workflow uses pools that no permission
+// mentions, so a limited permission cannot apply it.
+func (c *Catalog) describeUnclaimedPools(r Resource) string {
+	return fmt.Sprintf("%s uses pool %s, and no permission says what that pool accepts", r.workflowName, strings.Join(c.Unclaimed(r.workflow), ", "))
 }
 
-// withheld says that a workflow sends events which a line does not name.
-func withheld(r Resource, types []string) string {
-	return fmt.Sprintf("%s sends events of type %s, which takes definitions: [%s/%s]", r.of, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
+// describeUnlistedEvents explains that a workflow emits event types that a
+// permission does not list.
+func describeUnlistedEvents(r Resource, types []string) string {
+	return fmt.Sprintf("%s sends events of type %s, which takes definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
 }
 
-// scope says in words what a line covers of such things as a resource is one;
-// empty where it has no limit, or names no such things.
-func scope(p *Permission, r Resource) string {
+// describeScope describes which resources of r's type p covers. It returns "" if p
+// has no limits or names no resources of that type.
+func describeScope(p *Permission, r Resource) string {
 	for _, only := range []struct {
 		applies  bool
 		patterns []string
 	}{
 		{r.workflow == nil && r.document == "" && len(r.environments) > 0 && p.Labels == nil, p.Environments},
-		{r.of != "" && p.Environments == nil && p.Labels == nil && (r.document == "" || p.Definitions == nil), p.Workflows},
+		{r.workflowName != "" && p.Environments == nil && p.Labels == nil && (r.document == "" || p.Definitions == nil), p.Workflows},
 		{r.document != "" && len(p.Workflows) == 0 && (r.workflow == nil || p.Environments == nil && p.Labels == nil), p.Definitions},
 	} {
 		if only.applies && len(only.patterns) > 0 {
 			return strings.Join(only.patterns, ", ")
 		}
 	}
-	named := len(p.Workflows) > 0 && r.of != "" || len(p.Definitions) > 0 && r.document != "" ||
+	named := len(p.Workflows) > 0 && r.workflowName != "" || len(p.Definitions) > 0 && r.document != "" ||
 		(len(p.Environments) > 0 || len(p.Labels) > 0) && r.document == "" && (r.workflow != nil || len(r.environments) > 0)
 	if !named {
 		return ""
@@ -225,22 +229,24 @@ func scope(p *Permission, r Resource) string {
 	return p.Limits()
 }
 
-// mostLines is how many lines an answer names.
-const mostLines = 2
+// maxCitedPermissions is the maximum number of permissions that an explanation
+// cites.
+const maxCitedPermissions = 2
 
-// misses says which lines come nearest, and brings them to the front.
-func (c *Catalog) misses(q Question, missed []miss) string {
+// explainNearMisses describes the closest permissions and sorts them to the front of
+// missed.
+func (c *Catalog) explainNearMisses(q Question, missed []nearMiss) string {
 	if len(missed) == 0 {
 		return fmt.Sprintf("no permission gives %s %s", q.Who, q.Action)
 	}
-	slices.SortStableFunc(missed, func(a, b miss) int { return cmp.Compare(b.near, a.near) })
-	far := func(m miss) bool { return m.near == 0 && missed[0].near > 0 }
-	missed = slices.DeleteFunc(slices.CompactFunc(missed, func(a, b miss) bool { return a.line == b.line }), far)
+	slices.SortStableFunc(missed, func(a, b nearMiss) int { return cmp.Compare(b.closeness, a.closeness) })
+	far := func(m nearMiss) bool { return m.closeness == 0 && missed[0].closeness > 0 }
+	missed = slices.DeleteFunc(slices.CompactFunc(missed, func(a, b nearMiss) bool { return a.permission == b.permission }), far)
 	var words []string
-	for _, m := range missed[:min(len(missed), mostLines)] {
-		text := fmt.Sprintf("%s gives %s %s for %s only", c.place(m.line), q.Who, m.action, m.scope)
+	for _, m := range missed[:min(len(missed), maxCitedPermissions)] {
+		text := fmt.Sprintf("%s gives %s %s for %s only", c.permissionLocation(m.permission), q.Who, m.action, m.scope)
 		if m.scope == "" {
-			text = fmt.Sprintf("%s, limited to %s, does not give %s %s", c.place(m.line), m.line.Limits(), q.Who, m.action)
+			text = fmt.Sprintf("%s, limited to %s, does not give %s %s", c.permissionLocation(m.permission), m.permission.Limits(), q.Who, m.action)
 		}
 		if m.why != "" {
 			text += ", and " + m.why
@@ -250,33 +256,35 @@ func (c *Catalog) misses(q Question, missed []miss) string {
 	return strings.Join(words, "; ")
 }
 
-// others says who may do it, by which lines.
-func (c *Catalog) others(q Question, ways []way) string {
+// describeAllowedUsers lists who may perform the action, and through which
+// permissions.
+func (c *Catalog) describeAllowedUsers(q Question, ways []sufficientAction) string {
 	var words []string
 	seen := map[*Permission]bool{}
 	for _, w := range ways {
 		for _, p := range c.Lines(c.roleNames(), w.action) {
-			if seen[p] || !c.allows(p, w.action, w.on, q.Widely) {
+			if seen[p] || !c.allowsOnResource(p, w.action, w.on, q.Widely) {
 				continue
 			}
 			seen[p] = true
-			if who := c.holders(p.Roles, q.Who); len(who) > 0 {
-				words = append(words, fmt.Sprintf("%s may (%s)", some(who), c.place(p)))
+			if who := c.holderNames(p.Roles, q.Who); len(who) > 0 {
+				words = append(words, fmt.Sprintf("%s may (%s)", summarizeNames(who), c.permissionLocation(p)))
 			}
 		}
 	}
 	switch n := len(words); {
 	case n == 0:
 		return "only administrators may"
-	case n > mostLines:
-		words = append(words[:mostLines], "and others")
+	case n > maxCitedPermissions:
+		words = append(words[:maxCitedPermissions], "and others")
 	}
 	return strings.Join(words, ", ")
 }
 
-// holders gives the people who hold one of some roles, and groups, without one of them.
-func (c *Catalog) holders(roles []string, without string) (who []string) {
-	for is := range c.held(roles) {
+// holderNames returns the users and groups that hold any of the roles, except the
+// user named without.
+func (c *Catalog) holderNames(roles []string, without string) (who []string) {
+	for is := range c.rolesByHolder(roles) {
 		switch {
 		case is.kind == events.GrantGroup:
 			who = append(who, "members of "+is.name)
@@ -288,8 +296,9 @@ func (c *Catalog) holders(roles []string, without string) (who []string) {
 	return who
 }
 
-// some names up to three of them: "ana, ben and 3 others".
-func some(who []string) string {
+// summarizeNames lists up to three names and abbreviates longer lists: "ana, ben and
+// 3 others".
+func summarizeNames(who []string) string {
 	switch n := len(who); {
 	case n == 1:
 		return who[0]
@@ -300,20 +309,20 @@ func some(who []string) string {
 	}
 }
 
-// place is "people.yaml:14".
-func (c *Catalog) place(p *Permission) string {
+// permissionLocation returns the file and line of p, such as "people.yaml:14".
+func (c *Catalog) permissionLocation(p *Permission) string {
 	at := c.LineAt(p)
 	return fmt.Sprintf("%s:%d", at.File, at.Line)
 }
 
-// Grants lists who may do what: each line of the Roles for each who has it, and
-// who has break-glass access to an environment or rolls it back without approvals.
+// Grants lists who may do what: one entry per permission and holder, plus the
+// holders of break-glass access and of rollback without approvals.
 func (c *Catalog) Grants() []events.Grant {
 	var all []events.Grant
 	add := func(origin *Origin, at string, g events.Grant, roles, sources, pools []string) {
 		pos := origin.Place(at)
 		g.File, g.Line, g.Source = pos.File, pos.Line, origin.Source
-		for who, held := range c.held(roles) {
+		for who, held := range c.rolesByHolder(roles) {
 			g.Who, g.Kind, g.Roles = who.name, who.kind, held
 			all = append(all, g)
 		}
@@ -329,7 +338,7 @@ func (c *Catalog) Grants() []events.Grant {
 	}
 	for _, doc := range c.Roles {
 		for i, p := range doc.Spec.Permissions {
-			add(&doc.Origin, index("spec.permissions", i), events.Grant{May: p.Allow, For: p.Limits()}, p.Roles, p.Sources, p.Pools)
+			add(&doc.Origin, indexPath("spec.permissions", i), events.Grant{May: p.Allow, For: p.Limits()}, p.Roles, p.Sources, p.Pools)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Environments)) {
@@ -351,28 +360,30 @@ func (c *Catalog) Grants() []events.Grant {
 	return all
 }
 
-// IsSource reports whether the name of somebody is that of a source of definitions.
+// IsSource reports whether who names a source of definitions rather than a user.
 func IsSource(who string) bool { return strings.Contains(who, ":") }
 
-// GrantsOf lists what somebody may do; everybody where who is empty.
+// GrantsOf returns the grants of who, or all grants if who is empty.
 func (c *Catalog) GrantsOf(who string) []events.Grant {
 	return slices.DeleteFunc(c.Grants(), func(g events.Grant) bool { return who != "" && g.Who != who })
 }
 
-// Knows reports whether Roles name a person, and says whom they might mean.
+// Knows reports whether any Roles document mentions the user, and returns a spelling
+// hint.
 func (c *Catalog) Knows(who string) (ok bool, hint string) {
 	var people []string
 	for _, doc := range c.Roles {
-		people = append(people, names(doc.Spec.Users)...)
+		people = append(people, sortedKeys(doc.Spec.Users)...)
 		for _, role := range doc.Spec.Roles {
 			people = append(people, role.Users...)
 		}
 	}
 	slices.Sort(people)
-	return slices.Contains(people, who), meant(who, slices.Compact(people))
+	return slices.Contains(people, who), suggestName(who, slices.Compact(people))
 }
 
-// Answer gives the answer to a question, with the grant by which it is allowed.
+// Answer returns the API response to a question, including the grant that allows the
+// action.
 func (c *Catalog) Answer(q Question) *events.Access {
 	a := c.Explain(q)
 	out := &events.Access{Definitions: c.Digest, Allowed: &a.Allowed, Why: a.String()}
@@ -383,24 +394,25 @@ func (c *Catalog) Answer(q Question) *events.Access {
 	return out
 }
 
-type holder struct{ kind, name string }
+type roleHolder struct{ kind, name string }
 
-// held gives the people and groups who hold some of these roles, and which.
-func (c *Catalog) held(roles []string) map[holder][]string {
-	found := map[holder][]string{}
+// rolesByHolder maps each user and group that holds any of the roles to the ones it
+// holds.
+func (c *Catalog) rolesByHolder(roles []string) map[roleHolder][]string {
+	found := map[roleHolder][]string{}
 	for _, role := range roles {
 		for _, user := range c.Holders(role) {
-			found[holder{events.GrantPerson, user}] = append(found[holder{events.GrantPerson, user}], role)
+			found[roleHolder{events.GrantPerson, user}] = append(found[roleHolder{events.GrantPerson, user}], role)
 		}
-		for _, group := range c.groups(role) {
-			found[holder{events.GrantGroup, group}] = append(found[holder{events.GrantGroup, group}], role)
+		for _, group := range c.groupsWithRole(role) {
+			found[roleHolder{events.GrantGroup, group}] = append(found[roleHolder{events.GrantGroup, group}], role)
 		}
 	}
 	return found
 }
 
-// groups gives the groups of a login that hold a role.
-func (c *Catalog) groups(role string) (groups []string) {
+// groupsWithRole returns the sorted identity provider groups that hold a role.
+func (c *Catalog) groupsWithRole(role string) (groups []string) {
 	for _, doc := range c.Roles {
 		if r := doc.Spec.Roles[role]; r != nil {
 			groups = append(groups, r.Groups...)
@@ -410,18 +422,18 @@ func (c *Catalog) groups(role string) (groups []string) {
 	return slices.Compact(groups)
 }
 
-// Thing finds what a question is about by its name: a workflow for what is done
-// with runs, an environment, or KIND/NAME of a definition, which need not be there
-// yet. A star is everything.
+// Thing resolves the resource that an action targets by name: a workflow for run
+// actions, an environment, or the KIND/NAME of a definition, which need not exist
+// yet. The name "*" means all resources.
 func (c *Catalog) Thing(action, name string) (Resource, error) {
 	if !slices.Contains(Actions(), action) || action == ActEverything {
-		return Resource{}, fmt.Errorf("there is no action %q; %s", action, meant(action, Actions()[:len(Actions())-1]))
+		return Resource{}, fmt.Errorf("there is no action %q; %s", action, suggestName(action, Actions()[:len(Actions())-1]))
 	}
 	missing := func(what string, known []string) (Resource, error) {
 		if name == "" {
 			return Resource{}, fmt.Errorf("%s needs the name of %s, or * for all", action, what)
 		}
-		return Resource{}, fmt.Errorf("there is no %s; %s", name, meant(name, known))
+		return Resource{}, fmt.Errorf("there is no %s; %s", name, suggestName(name, known))
 	}
 	switch kind, _, _ := strings.Cut(action, "."); {
 	case name == "*" || action == ActEventSend && name == "":
@@ -429,7 +441,7 @@ func (c *Catalog) Thing(action, name string) (Resource, error) {
 	case action == ActEventSend:
 		return Resource{}, fmt.Errorf("%s does not apply to a particular thing; leave out %s", action, name)
 	case action == ActApply:
-		if doc := c.document(name); doc != nil {
+		if doc := c.findOrStubDocument(name); doc != nil {
 			return DocumentOf(doc), nil
 		}
 		return missing("a definition, KIND/NAME", Kinds())
@@ -437,19 +449,19 @@ func (c *Catalog) Thing(action, name string) (Resource, error) {
 		if c.Environment(name) != nil {
 			return EnvironmentOf(name), nil
 		}
-		return missing("an environment", names(c.Environments))
+		return missing("an environment", sortedKeys(c.Environments))
 	}
 	if w := c.Workflows[name]; w != nil {
 		return RunOf(w), nil
 	}
-	return missing("a workflow", names(c.Workflows))
+	return missing("a workflow", sortedKeys(c.Workflows))
 }
 
-// document finds a definition by KIND/NAME, or gives one of that name without
-// anything in it; nil where there is no such kind.
-func (c *Catalog) document(id string) any {
+// findOrStubDocument returns the definition KIND/NAME, or an empty one with that
+// name if it does not exist. It returns nil for an unknown kind.
+func (c *Catalog) findOrStubDocument(id string) any {
 	kind, name, _ := strings.Cut(id, "/")
-	if doc := c.find(kind, name); doc != nil || name == "" {
+	if doc := c.findDocument(kind, name); doc != nil || name == "" {
 		return doc
 	}
 	doc := New(kind)

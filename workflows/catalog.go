@@ -6,26 +6,26 @@ import (
 	"strings"
 )
 
-// Catalog is the set of definitions in force at a moment, or the set that a
-// run was started with. Digest names it: it is the digest of the list of its
-// documents' digests.
+// Catalog is a set of definitions: the active ones, or those that a run was started
+// with. Digest identifies it and is the digest of the list of its documents'
+// digests.
 type Catalog struct {
 	Digest       string
 	Workflows    map[string]*Workflow
-	Environments map[string]*Environment // by the present name, and by each former one
-	Roles        []*Roles                // every Roles document counts
+	Environments map[string]*Environment // by current name and by each former name
+	Roles        []*Roles                // all Roles documents are merged
 	Channels     map[string]*Channel
 	Flags        map[string]*Flag
 	Policies     map[string]*Policy
-	Kinds        map[string]*TaskKind // the shipped ones and those of TaskKind documents
+	Kinds        map[string]*TaskKind // built-in kinds and those from TaskKind documents
 	Scenarios    []*Scenario
 	Templates    map[string]*WorkflowTemplate
 
-	people people
+	identities identityIndex
 }
 
-// Extended gives the templates that a workflow extends, the nearest first. whole
-// says that all are there, and none extends itself.
+// Extended returns the templates that a workflow extends, nearest first. whole is
+// false if a template is missing or the chain has a cycle.
 func (c *Catalog) Extended(w *Workflow) (templates []string, whole bool) {
 	for name := w.Spec.Extends; name != ""; name = c.Templates[name].Spec.Extends {
 		if c.Templates[name] == nil || slices.Contains(templates, name) {
@@ -36,9 +36,9 @@ func (c *Catalog) Extended(w *Workflow) (templates []string, whole bool) {
 	return templates, true
 }
 
-// Match reports whether name fits a pattern in which each * stands for any text.
+// Match reports whether name matches a pattern in which each * matches any string.
 func Match(pattern, name string) bool {
-	p, n, star, from := 0, 0, -1, 0 // the last star, and where in name what follows it was tried
+	p, n, star, from := 0, 0, -1, 0 // star is the index of the last *, from is where its match ends in name
 	for n < len(name) {
 		switch {
 		case p < len(pattern) && pattern[p] == '*':
@@ -56,8 +56,8 @@ func Match(pattern, name string) bool {
 	return strings.Trim(pattern[p:], "*") == ""
 }
 
-// empty makes the documents of each kind.
-var empty = map[string]func() any{
+// documentConstructors maps each kind to a function that returns an empty document.
+var documentConstructors = map[string]func() any{
 	KindWorkflow:    func() any { return new(Workflow) },
 	KindEnvironment: func() any { return new(Environment) },
 	KindRoles:       func() any { return new(Roles) },
@@ -70,25 +70,24 @@ var empty = map[string]func() any{
 	KindWorkflowTemplate: func() any { return new(WorkflowTemplate) },
 }
 
-// New gives an empty document, such as a *Workflow; nil where there is no such kind.
+// New returns an empty document, such as a *Workflow, or nil for an unknown kind.
 func New(kind string) any {
-	if make := empty[kind]; make != nil {
+	if make := documentConstructors[kind]; make != nil {
 		return make()
 	}
 	return nil
 }
 
-// Head gives what all documents have: their kind, metadata and origin, which may
-// be changed through it.
+// Head returns the kind of a document and pointers to its metadata and origin.
 func Head(doc any) (kind string, m *Metadata, o *Origin) {
 	v := reflect.ValueOf(doc).Elem()
 	return v.Type().Name(), v.FieldByName("Metadata").Addr().Interface().(*Metadata), v.FieldByName("Origin").Addr().Interface().(*Origin)
 }
 
-// documents gives all documents of a catalog, but for the shipped task kinds.
-func documents(c *Catalog) []any {
-	docs := byName(c.Workflows)
-	for _, name := range names(c.Environments) {
+// allDocuments returns the documents of a catalog, except the built-in task kinds.
+func allDocuments(c *Catalog) []any {
+	docs := documentsSortedByName(c.Workflows)
+	for _, name := range sortedKeys(c.Environments) {
 		if e := c.Environments[name]; e.Metadata.Name == name {
 			docs = append(docs, e)
 		}
@@ -96,43 +95,43 @@ func documents(c *Catalog) []any {
 	for _, doc := range c.Roles {
 		docs = append(docs, doc)
 	}
-	docs = slices.Concat(docs, byName(c.Channels), byName(c.Policies), byName(c.Flags))
-	for _, name := range names(c.Kinds) {
-		if doc := c.Kinds[name]; shipped[name] == nil || doc.Origin.Digest != "" {
+	docs = slices.Concat(docs, documentsSortedByName(c.Channels), documentsSortedByName(c.Policies), documentsSortedByName(c.Flags))
+	for _, name := range sortedKeys(c.Kinds) {
+		if doc := c.Kinds[name]; builtinKinds[name] == nil || doc.Origin.Digest != "" {
 			docs = append(docs, doc)
 		}
 	}
 	for _, doc := range c.Scenarios {
 		docs = append(docs, doc)
 	}
-	return append(docs, byName(c.Templates)...)
+	return append(docs, documentsSortedByName(c.Templates)...)
 }
 
-func byName[T any](m map[string]*T) (docs []any) {
-	for _, name := range names(m) {
+func documentsSortedByName[T any](m map[string]*T) (docs []any) {
+	for _, name := range sortedKeys(m) {
 		docs = append(docs, m[name])
 	}
 	return docs
 }
 
-// find gives a document by its kind and name; nil where there is none. Roles have
-// no names: every document counts.
-func (c *Catalog) find(kind, name string) any {
+// findDocument returns the document with the given kind and name, or nil. Roles
+// documents are merged, so they cannot be looked up by name.
+func (c *Catalog) findDocument(kind, name string) any {
 	switch kind {
 	case KindWorkflow:
-		return inMap(c.Workflows, name)
+		return documentOrNil(c.Workflows, name)
 	case KindEnvironment:
-		return inMap(c.Environments, name)
+		return documentOrNil(c.Environments, name)
 	case KindChannel:
-		return inMap(c.Channels, name)
+		return documentOrNil(c.Channels, name)
 	case KindPolicy:
-		return inMap(c.Policies, name)
+		return documentOrNil(c.Policies, name)
 	case KindFlag:
-		return inMap(c.Flags, name)
+		return documentOrNil(c.Flags, name)
 	case KindTaskKind:
-		return inMap(c.Kinds, name)
+		return documentOrNil(c.Kinds, name)
 	case KindWorkflowTemplate:
-		return inMap(c.Templates, name)
+		return documentOrNil(c.Templates, name)
 	case KindScenario:
 		if i := slices.IndexFunc(c.Scenarios, func(s *Scenario) bool { return s.Metadata.Name == name }); i >= 0 {
 			return c.Scenarios[i]
@@ -141,7 +140,7 @@ func (c *Catalog) find(kind, name string) any {
 	return nil
 }
 
-func inMap[T any](m map[string]*T, name string) any {
+func documentOrNil[T any](m map[string]*T, name string) any {
 	if doc := m[name]; doc != nil {
 		return doc
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Channel is where notifications go.
+// Channel is a destination for notifications.
 type Channel struct {
 	Metadata Metadata    `yaml:"metadata" json:"metadata" validate:"required"`
 	Spec     ChannelSpec `yaml:"spec" json:"spec"`
@@ -17,42 +17,42 @@ type Channel struct {
 
 // ChannelSpec is the body of a Channel.
 type ChannelSpec struct {
-	URL       string           `yaml:"url" json:"url"`             // shoutrrr URL, or env:NAME or file:PATH, resolved in the worker; empty: subscribers only
-	Chat      *Chat            `yaml:"chat" json:"chat,omitempty"` // in place of URL: a chat that has a connection
+	URL       string           `yaml:"url" json:"url"`             // shoutrrr URL, or env:NAME or file:PATH, resolved by the worker; if empty, only subscribers are notified
+	Chat      *Chat            `yaml:"chat" json:"chat,omitempty"` // instead of url: a channel in a connected chat service
 	Templates map[string]*Data `yaml:"templates" json:"templates,omitempty"`
-	About     []*Interest      `yaml:"about" json:"about,omitempty" validate:"dive"` // runs that it hears of, whatever their workflows notify
-	Quiet     []*Quiet         `yaml:"quiet" json:"quiet,omitempty" validate:"dive"` // when messages wait; one may stand without the list
-	Digest    *Digest          `yaml:"digest" json:"digest,omitempty"`               // one message for many
+	About     []*Interest      `yaml:"about" json:"about,omitempty" validate:"dive"` // runs to report on, regardless of their workflows' notify rules
+	Quiet     []*Quiet         `yaml:"quiet" json:"quiet,omitempty" validate:"dive"` // quiet hours, during which messages are held; a single entry needs no list
+	Digest    *Digest          `yaml:"digest" json:"digest,omitempty"`               // combine messages into one scheduled summary
 }
 
-// Chat is a place in a chat that Penstock is connected to.
+// Chat is a channel in a chat service that Penstock is connected to.
 type Chat struct {
-	Connection string `yaml:"connection" json:"connection,omitempty"` // its name; slack
-	To         string `yaml:"to" json:"to" validate:"required"`       // the id of the chat's channel: C0123ABC
+	Connection string `yaml:"connection" json:"connection,omitempty"` // name of the connection; default: slack
+	To         string `yaml:"to" json:"to" validate:"required"`       // ID of the chat channel, such as C0123ABC
 }
 
-// Through gives the name of the connection.
+// Through returns the name of the connection.
 func (c *Chat) Through() string { return cmp.Or(c.Connection, "slack") }
 
-// Interest chooses runs, and what a channel hears of them: their ends, and what
-// people are asked. One that is empty chooses everything.
+// Interest selects runs and which of their events a channel receives: completions
+// and approval requests. An empty Interest selects everything.
 type Interest struct {
-	Labels       map[string]string `yaml:"labels" json:"labels,omitempty"`             // each is one of the workflow, or of an environment of the run
+	Labels       map[string]string `yaml:"labels" json:"labels,omitempty"`             // each label must be set on the workflow or on one of the run's environments
 	Workflows    []string          `yaml:"workflows" json:"workflows,omitempty"`       // patterns with *
-	Environments []string          `yaml:"environments" json:"environments,omitempty"` // patterns with *: the run has been in one, or wants to enter it
-	Outcomes     []string          `yaml:"outcomes" json:"outcomes,omitempty"`         // only ends with one of these outcomes
-	Waiting      Duration          `yaml:"waiting" json:"waiting,omitempty"`           // only approvals that people have been asked for so long
-	Urgent       bool              `yaml:"urgent" json:"urgent,omitempty"`             // its messages wait for no quiet time and no digest
+	Environments []string          `yaml:"environments" json:"environments,omitempty"` // patterns with *; matches runs that have entered, or want to enter, such an environment
+	Outcomes     []string          `yaml:"outcomes" json:"outcomes,omitempty"`         // report only runs that end with one of these outcomes
+	Waiting      Duration          `yaml:"waiting" json:"waiting,omitempty"`           // report only approvals that have been pending this long
+	Urgent       bool              `yaml:"urgent" json:"urgent,omitempty"`             // send immediately, ignoring quiet hours and the digest
 }
 
-// Chooses reports whether a run is of interest: one of a workflow with labels,
-// which concerns environments.
+// Chooses reports whether i selects a run with the given workflow, workflow labels
+// and environments.
 func (i *Interest) Chooses(workflow string, labels map[string]string, concerns []*Environment) bool {
-	if len(i.Workflows) > 0 && !matches(i.Workflows, workflow) {
+	if len(i.Workflows) > 0 && !matchesAny(i.Workflows, workflow) {
 		return false
 	}
 	if len(i.Environments) > 0 {
-		concerns = slices.DeleteFunc(slices.Clone(concerns), func(e *Environment) bool { return !e.fits(i.Environments) })
+		concerns = slices.DeleteFunc(slices.Clone(concerns), func(e *Environment) bool { return !e.matchesAnyName(i.Environments) })
 		if len(concerns) == 0 {
 			return false
 		}
@@ -66,72 +66,73 @@ func (i *Interest) Chooses(workflow string, labels map[string]string, concerns [
 	return true
 }
 
-// Ends reports whether the end of a run is told.
+// Ends reports whether i subscribes to runs that end with the outcome.
 func (i *Interest) Ends(outcome string) bool {
 	return slices.Contains(i.Outcomes, outcome) || len(i.Outcomes) == 0 && i.Waiting == 0
 }
 
-// Asks reports whether it is told that people are asked.
+// Asks reports whether i subscribes to approval requests.
 func (i *Interest) Asks() bool { return i.Waiting > 0 || len(i.Outcomes) == 0 }
 
-// Quiet is a time of the week in which messages wait. One whose To is not after
-// its From ends on the next day.
+// Quiet is a weekly period during which messages are held. If To is not after From,
+// it ends on the next day.
 type Quiet struct {
-	From     string   `yaml:"from" json:"from,omitempty"`                                                   // "18:00"; the beginning of the day
-	To       string   `yaml:"to" json:"to,omitempty"`                                                       // "08:00"; the end of the day
-	Days     []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // on which it begins; every day where empty
-	Timezone string   `yaml:"timezone" json:"timezone,omitempty"`                                           // IANA name; UTC
+	From     string   `yaml:"from" json:"from,omitempty"`                                                   // start time, such as "18:00"; default: the start of the day
+	To       string   `yaml:"to" json:"to,omitempty"`                                                       // end time, such as "08:00"; default: the end of the day
+	Days     []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // days on which the period starts; default: every day
+	Timezone string   `yaml:"timezone" json:"timezone,omitempty"`                                           // IANA name; default: UTC
 }
 
-// Digest has a channel get one message for all that happened since the last one.
+// Digest sends a channel one scheduled summary of everything since the previous one.
 type Digest struct {
-	At       string   `yaml:"at" json:"at" validate:"required"`                                             // "09:00"
-	Days     []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // every day where empty
-	Timezone string   `yaml:"timezone" json:"timezone,omitempty"`                                           // IANA name; UTC
+	At       string   `yaml:"at" json:"at" validate:"required"`                                             // time of day, such as "09:00"
+	Days     []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // days on which it is sent; default: every day
+	Timezone string   `yaml:"timezone" json:"timezone,omitempty"`                                           // IANA name; default: UTC
 }
 
 var weekdays = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 
-func onDay(days []string, day time.Weekday) bool {
+func includesWeekday(days []string, day time.Weekday) bool {
 	return len(days) == 0 || slices.Contains(days, weekdays[day])
 }
 
-// covers reports whether it is quiet at a moment. What cannot be read is never quiet.
-func (q *Quiet) covers(at time.Time) bool {
+// contains reports whether at is within the quiet period. It is false if the time
+// zone is invalid.
+func (q *Quiet) contains(at time.Time) bool {
 	loc, err := Zone(q.Timezone)
 	if err != nil {
 		return false
 	}
 	at = at.In(loc)
 	clock, from, to := at.Format("15:04"), cmp.Or(q.From, "00:00"), cmp.Or(q.To, "24:00")
-	today, yesterday := onDay(q.Days, at.Weekday()), onDay(q.Days, (at.Weekday()+6)%7)
+	today, yesterday := includesWeekday(q.Days, at.Weekday()), includesWeekday(q.Days, (at.Weekday()+6)%7)
 	if to > from {
 		return today && from <= clock && clock < to
 	}
 	return today && from <= clock || yesterday && clock < to
 }
 
-// mostQuiet is how long it may be quiet without a break.
-const mostQuiet = 8 * 24 * time.Hour
+// maxQuietPeriod is the longest uninterrupted quiet period.
+const maxQuietPeriod = 8 * 24 * time.Hour
 
-// QuietUntil gives the end of the quiet time of the channel that a moment is in;
-// zero when it is in none. Clocks that change are why it goes by minutes.
+// QuietUntil returns the end of the quiet period that contains at, or the zero time
+// if there is none. It advances minute by minute to handle daylight saving changes.
 func (c *ChannelSpec) QuietUntil(at time.Time) time.Time {
 	quiet := func(at time.Time) bool {
-		return slices.ContainsFunc(c.Quiet, func(q *Quiet) bool { return q.covers(at) })
+		return slices.ContainsFunc(c.Quiet, func(q *Quiet) bool { return q.contains(at) })
 	}
 	if !quiet(at) {
 		return time.Time{}
 	}
 	end := at.Truncate(time.Minute)
-	for last := at.Add(mostQuiet); quiet(end) && end.Before(last); {
+	for last := at.Add(maxQuietPeriod); quiet(end) && end.Before(last); {
 		end = end.Add(time.Minute)
 	}
 	return end
 }
 
-// Latest is the latest time of the digest that is not after a moment; zero where
-// there is none.
+// Latest returns the last scheduled digest time that is not after at, or the zero
+// time if there is none.
 func (d *Digest) Latest(at time.Time) time.Time {
 	loc, err := Zone(d.Timezone)
 	clock, bad := time.Parse("15:04", d.At)
@@ -141,77 +142,77 @@ func (d *Digest) Latest(at time.Time) time.Time {
 	for back := range 8 {
 		y, m, day := at.In(loc).Date()
 		t := time.Date(y, m, day-back, clock.Hour(), clock.Minute(), 0, 0, loc)
-		if !t.After(at) && onDay(d.Days, t.Weekday()) {
+		if !t.After(at) && includesWeekday(d.Days, t.Weekday()) {
 			return t.UTC()
 		}
 	}
 	return time.Time{}
 }
 
-// AboutRuns reports whether somebody has to look for runs that channels are about,
-// or to make digests.
+// AboutRuns reports whether any channel subscribes to runs or has a digest.
 func (c *Catalog) AboutRuns() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(c.Channels)), func(ch *Channel) bool { return len(ch.Spec.About) > 0 || ch.Spec.Digest != nil })
 }
 
-// chatID is the form of ids in Slack.
-var chatID = regexp.MustCompile(`^[A-Z][A-Z0-9]+$`)
+// slackChannelIDPattern matches Slack channel IDs.
+var slackChannelIDPattern = regexp.MustCompile(`^[A-Z][A-Z0-9]+$`)
 
-func (k *check) channel(c *Channel) {
-	if secretURL(c.Spec.URL) || tellingURL(c.Spec.URL) {
-		k.doubt("spec.url", "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "the address holds a secret")
+func (k *docChecker) checkChannel(c *Channel) {
+	if urlHasCredentials(c.Spec.URL) || urlLikelyHasSecret(c.Spec.URL) {
+		k.warnAtValue("spec.url", "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "the address holds a secret")
 	}
 	if c.Spec.Chat != nil && c.Spec.URL != "" {
-		k.value("spec.url", "two-ways", "remove url or chat", "the channel has two places to send to")
+		k.errorAtValue("spec.url", "two-ways", "remove url or chat", "the channel has two places to send to")
 	}
-	if c.Spec.Chat != nil && c.Spec.Chat.To != "" && !chatID.MatchString(c.Spec.Chat.To) {
-		k.warn("spec.chat.to", "not-an-id", "Slack shows the id at the end of the channel's details: C0123ABC", "%s is not the id of a channel, so its messages would not be updated", c.Spec.Chat.To)
+	if c.Spec.Chat != nil && c.Spec.Chat.To != "" && !slackChannelIDPattern.MatchString(c.Spec.Chat.To) {
+		k.warnAtKey("spec.chat.to", "not-an-id", "Slack shows the id at the end of the channel's details: C0123ABC", "%s is not the id of a channel, so its messages would not be updated", c.Spec.Chat.To)
 	}
 	for i, about := range c.Spec.About {
-		k.interest(index("spec.about", i), about)
+		k.checkInterest(indexPath("spec.about", i), about)
 	}
-	k.quiet(&c.Spec)
+	k.checkQuietHours(&c.Spec)
 	if d := c.Spec.Digest; d != nil {
-		k.clock("spec.digest.at", d.At)
-		k.zone("spec.digest.timezone", d.Timezone)
+		k.checkTimeOfDay("spec.digest.at", d.At)
+		k.checkTimezone("spec.digest.timezone", d.Timezone)
 	}
 }
 
-func (k *check) interest(path string, i *Interest) {
+func (k *docChecker) checkInterest(path string, i *Interest) {
 	for n, outcome := range i.Outcomes {
-		k.known(index(path+".outcomes", n), "outcome", outcome, RunOutcomes())
+		k.requireKnownName(indexPath(path+".outcomes", n), "outcome", outcome, RunOutcomes())
 	}
-	k.patterns(path+".workflows", "workflow", i.Workflows, names(k.c.Workflows))
-	k.patterns(path+".environments", "environment", i.Environments, names(k.c.Environments))
-	for _, key := range names(i.Labels) {
+	k.warnUnmatchedPatterns(path+".workflows", "workflow", i.Workflows, sortedKeys(k.catalog.Workflows))
+	k.warnUnmatchedPatterns(path+".environments", "environment", i.Environments, sortedKeys(k.catalog.Environments))
+	for _, key := range sortedKeys(i.Labels) {
 		one := map[string]string{key: i.Labels[key]}
-		if len(k.c.Workflows) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(k.c.Workflows)), func(w *Workflow) bool { return HasLabels(w.Metadata.Labels, one) }) &&
-			len(k.c.Selected(&Selector{Labels: one})) == 0 {
-			k.warn(Join(path+".labels", key), "matches-nothing", "", "no workflow and no environment has the label %s: %s", key, i.Labels[key])
+		if len(k.catalog.Workflows) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(k.catalog.Workflows)), func(w *Workflow) bool { return HasLabels(w.Metadata.Labels, one) }) &&
+			len(k.catalog.Selected(&Selector{Labels: one})) == 0 {
+			k.warnAtKey(Join(path+".labels", key), "matches-nothing", "", "no workflow and no environment has the label %s: %s", key, i.Labels[key])
 		}
 	}
 }
 
-// patterns warns of those that nothing fits, where there is anything.
-func (k *check) patterns(path, what string, patterns, all []string) {
+// warnUnmatchedPatterns warns about patterns that match no name in all, unless all
+// is empty.
+func (k *docChecker) warnUnmatchedPatterns(path, what string, patterns, all []string) {
 	for i, pattern := range patterns {
 		if len(all) > 0 && !slices.ContainsFunc(all, func(name string) bool { return Match(pattern, name) }) {
-			k.warn(index(path, i), "matches-nothing", meant(pattern, all), "no %s is called %s", what, pattern)
+			k.warnAtKey(indexPath(path, i), "matches-nothing", suggestName(pattern, all), "no %s is called %s", what, pattern)
 		}
 	}
 }
 
-func (k *check) quiet(c *ChannelSpec) {
+func (k *docChecker) checkQuietHours(c *ChannelSpec) {
 	for i, q := range c.Quiet {
-		path := index("spec.quiet", i)
-		k.clock(path+".from", q.From)
-		k.clock(path+".to", q.To)
-		k.zone(path+".timezone", q.Timezone)
+		path := indexPath("spec.quiet", i)
+		k.checkTimeOfDay(path+".from", q.From)
+		k.checkTimeOfDay(path+".to", q.To)
+		k.checkTimezone(path+".timezone", q.Timezone)
 	}
-	if end := c.QuietUntil(someDay); end.Sub(someDay) >= mostQuiet-time.Minute {
-		k.fault("spec.quiet", "never-comes", "leave some time of the week in which messages are sent", "the quiet time never ends")
+	if end := c.QuietUntil(referenceDate); end.Sub(referenceDate) >= maxQuietPeriod-time.Minute {
+		k.errorAtKey("spec.quiet", "never-comes", "leave some time of the week in which messages are sent", "the quiet time never ends")
 	}
 	if len(c.Quiet) > 0 && c.Digest != nil {
-		k.warn("spec.quiet", "no-effect", "remove it", "the digest comes at its own time, and what is urgent comes at once")
+		k.warnAtKey("spec.quiet", "no-effect", "remove it", "the digest comes at its own time, and what is urgent comes at once")
 	}
 }

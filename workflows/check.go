@@ -13,93 +13,94 @@ import (
 	"github.com/go-playground/validator/v10"
 )
 
-// Check gives the problems of all documents of a catalog, as far as they show
-// in the definitions alone. A position is that of the document; package parse
-// gives the place of the key.
+// Check returns the problems in all documents of a catalog that can be found without
+// compiling expressions. Each problem has the position of its document; package
+// parse refines it to the key.
 func Check(c *Catalog) []Problem {
 	var problems []Problem
 	ck := NewChecker(c)
-	for _, doc := range documents(c) {
+	for _, doc := range allDocuments(c) {
 		problems = append(problems, ck.Document(doc)...)
 	}
 	return problems
 }
 
-// A Checker checks the documents of one catalog. What they share is worked
-// out once. It is safe for concurrent use; the catalog must not change.
+// A Checker checks the documents of one catalog and caches what they share. It is
+// safe for concurrent use as long as the catalog does not change.
 type Checker struct {
-	c *Catalog
+	catalog *Catalog
 
-	roles     func() []string            // the names of all roles, sorted
-	starts    func() map[string][]string // the workflows that each workflow starts
-	allClaims func() claims              // places that ask for an environment while another one is held
-	circles   func() map[string]int      // workflows that start each other in a circle, by its number
+	roleNames      func() []string            // the names of all roles, sorted
+	childWorkflows func() map[string][]string // the workflows that each workflow starts
+	allLockOrders  func() lockOrders          // states that request an environment while the run holds another
+	cycleIDs       func() map[string]int      // for workflows that start each other in a cycle, the ID of the cycle
 
-	everything func() string // stands for all documents
+	catalogDigest func() string // digest of all documents
 }
 
-// NewChecker makes a checker for the documents of a catalog.
+// NewChecker returns a Checker for the documents of a catalog.
 func NewChecker(c *Catalog) *Checker {
-	ck := &Checker{c: c}
-	ck.roles = sync.OnceValue(c.roleNames)
-	ck.starts = sync.OnceValue(ck.startsOf)
-	ck.allClaims = sync.OnceValue(ck.everyClaim)
-	ck.circles = sync.OnceValue(ck.circlesOf)
-	ck.everything = sync.OnceValue(ck.digestAll)
+	ck := &Checker{catalog: c}
+	ck.roleNames = sync.OnceValue(c.roleNames)
+	ck.childWorkflows = sync.OnceValue(ck.findChildWorkflows)
+	ck.allLockOrders = sync.OnceValue(ck.collectLockOrders)
+	ck.cycleIDs = sync.OnceValue(ck.findCycles)
+	ck.catalogDigest = sync.OnceValue(ck.computeCatalogDigest)
 	return ck
 }
 
-// Document gives the problems of one document of the catalog, a *Workflow,
-// *Environment, *Roles, *Channel, *TaskKind, *Policy, *Flag, *Scenario or *WorkflowTemplate, that show
-// in its keys and names alone. What it names is looked up in the catalog.
+// Document returns the problems in the keys and names of one document: a *Workflow,
+// *Environment, *Roles, *Channel, *TaskKind, *Policy, *Flag, *Scenario or
+// *WorkflowTemplate. References are resolved in the catalog.
 func (ck *Checker) Document(doc any) []Problem {
-	k := &check{Checker: ck}
+	k := &docChecker{Checker: ck}
 	if w, ok := doc.(*Workflow); ok {
-		if _, whole := ck.c.Extended(w); !whole { // what is missing may stand in the template
+		if _, whole := ck.catalog.Extended(w); !whole { // missing keys may be defined in the template
 			k.origin = w.Origin.Pos
-			knownIn(k, "spec.extends", "workflow template", w.Spec.Extends, ck.c.Templates)
-			return k.found()
+			requireKnownKey(k, "spec.extends", "workflow template", w.Spec.Extends, ck.catalog.Templates)
+			return k.collectProblems()
 		}
 	}
-	k.shape(doc)
+	k.checkValidateTags(doc)
 	kind, m, origin := Head(doc)
 	if k.origin = origin.Pos; kind != KindRoles && kind != KindScenario {
-		k.docName(m.Name)
+		k.checkDocumentName(m.Name)
 	}
 	switch d := doc.(type) {
 	case *Workflow:
-		k.workflow(d)
+		k.checkWorkflow(d)
 	case *Environment:
-		k.environment(d)
+		k.checkEnvironment(d)
 	case *Roles:
-		k.rolesDoc(d)
+		k.checkRoles(d)
 	case *Channel:
-		k.channel(d)
+		k.checkChannel(d)
 	case *Policy:
-		k.policy(d)
+		k.checkPolicy(d)
 	case *Flag:
-		k.flag(d)
+		k.checkFlag(d)
 	case *TaskKind:
-		k.taskKind(d)
+		k.checkTaskKind(d)
 	case *Scenario:
-		k.scenario(d)
+		k.checkScenario(d)
 	case *WorkflowTemplate:
-		k.template(d)
+		k.checkTemplate(d)
 	}
-	return k.found()
+	return k.collectProblems()
 }
 
-// check collects the problems of one document.
-type check struct {
+// docChecker collects the problems of one document.
+type docChecker struct {
 	*Checker
-	reading  *Reading
-	origin   Pos
-	problems []Problem
-	tried    int // recurring freezes that were tried out
+	reading        *Reading
+	origin         Pos
+	problems       []Problem
+	rrulesExpanded int // recurrence rules expanded so far
 }
 
-// found gives the problems, each at the document where it has no place of its own.
-func (k *check) found() []Problem {
+// collectProblems returns the problems. Those without a position get the document's
+// position.
+func (k *docChecker) collectProblems() []Problem {
 	for i := range k.problems {
 		if k.problems[i].Pos.Line == 0 {
 			k.problems[i].Pos = k.origin
@@ -108,80 +109,83 @@ func (k *check) found() []Problem {
 	return k.problems
 }
 
-func (k *check) fault(path, code, hint, format string, args ...any) *Problem {
-	return k.add(Problem{Path: path, Code: code, Hint: hint, Message: fmt.Sprintf(format, args...)})
+func (k *docChecker) errorAtKey(path, code, hint, format string, args ...any) *Problem {
+	return k.addProblem(Problem{Path: path, Code: code, Hint: hint, Message: fmt.Sprintf(format, args...)})
 }
 
-// maxTold is how many problems are told of one document.
-const maxTold = 200
+// maxProblems is the maximum number of problems reported for one document.
+const maxProblems = 200
 
-// add gives the problem as it is kept, or one that is not where there are too many.
-func (k *check) add(p Problem) *Problem {
-	if len(k.problems) == maxTold { // a fault, also where all are warnings: what is not looked at may be one
-		k.problems = append(k.problems, Problem{Code: "too-many-problems", Hint: "the rest is not looked at", Message: fmt.Sprintf("there are more than %d problems in this document", maxTold)})
+// addProblem records p and returns a pointer to the stored problem. Past
+// maxProblems, p is dropped and the pointer is to a copy.
+func (k *docChecker) addProblem(p Problem) *Problem {
+	if len(k.problems) == maxProblems { // an error even if the rest are warnings, because the unchecked part may have errors
+		k.problems = append(k.problems, Problem{Code: "too-many-problems", Hint: "the rest is not looked at", Message: fmt.Sprintf("there are more than %d problems in this document", maxProblems)})
 	}
-	if len(k.problems) > maxTold {
+	if len(k.problems) > maxProblems {
 		return &p
 	}
 	k.problems = append(k.problems, p)
 	return &k.problems[len(k.problems)-1]
 }
 
-// value is fault for a problem of the value at path rather than of its key.
-func (k *check) value(path, code, hint, format string, args ...any) *Problem {
-	p := k.fault(path, code, hint, format, args...)
+// errorAtValue reports an error at the value of path rather than at its key.
+func (k *docChecker) errorAtValue(path, code, hint, format string, args ...any) *Problem {
+	p := k.errorAtKey(path, code, hint, format, args...)
 	p.AtValue = true
 	return p
 }
 
-func (k *check) warn(path, code, hint, format string, args ...any) {
-	k.fault(path, code, hint, format, args...).Warning = true
+func (k *docChecker) warnAtKey(path, code, hint, format string, args ...any) {
+	k.errorAtKey(path, code, hint, format, args...).Warning = true
 }
 
-// doubt warns of the value at path.
-func (k *check) doubt(path, code, hint, format string, args ...any) {
-	k.value(path, code, hint, format, args...).Warning = true
+// warnAtValue reports a warning at the value of path.
+func (k *docChecker) warnAtValue(path, code, hint, format string, args ...any) {
+	k.errorAtValue(path, code, hint, format, args...).Warning = true
 }
 
-// known refuses a name that is not among names.
-func (k *check) known(path, what, name string, names []string) bool {
+// requireKnownName reports an error unless name is empty or in names, and returns
+// whether it is valid.
+func (k *docChecker) requireKnownName(path, what, name string, names []string) bool {
 	if name == "" || slices.Contains(names, name) {
 		return true
 	}
-	if len(k.problems) > maxTold {
+	if len(k.problems) > maxProblems {
 		return false
 	}
-	k.value(path, "unknown-"+strings.ReplaceAll(what, " ", "-"), meant(name, names), "there is no %s %s", what, name)
+	k.errorAtValue(path, "unknown-"+strings.ReplaceAll(what, " ", "-"), suggestName(name, names), "there is no %s %s", what, name)
 	return false
 }
 
-// knownIn refuses a name that is not among the keys of m.
-func knownIn[T any](k *check, path, what, name string, m map[string]T) bool {
+// requireKnownKey is requireKnownName for the keys of m.
+func requireKnownKey[T any](k *docChecker, path, what, name string, m map[string]T) bool {
 	if _, ok := m[name]; ok || name == "" {
 		return true
 	}
-	return k.known(path, what, name, names(m))
+	return k.requireKnownName(path, what, name, sortedKeys(m))
 }
 
-// undeclared refuses inputs or outputs (what) that their owner does not have.
-func undeclared[T, U any](k *check, path, what, owner string, given map[string]T, declared map[string]U) {
-	for _, name := range names(given) {
+// rejectUndeclared reports the given inputs or outputs (what) that owner does not
+// declare.
+func rejectUndeclared[T, U any](k *docChecker, path, what, owner string, given map[string]T, declared map[string]U) {
+	for _, name := range sortedKeys(given) {
 		if _, ok := declared[name]; !ok {
-			k.fault(Join(path, name), "unknown-"+what, meant(name, names(declared)), "%s has no %s %s", owner, what, name)
+			k.errorAtKey(Join(path, name), "unknown-"+what, suggestName(name, sortedKeys(declared)), "%s has no %s %s", owner, what, name)
 		}
 	}
 }
 
-// conforms refuses a value that is not of its declared type; name is what people
-// call it. A type that there is not is told where it stands.
-func (k *check) conforms(path, name string, declared Type, value any) {
+// checkValueType reports a value that does not have its declared type, with name as
+// the message prefix. An invalid type is reported at its declaration instead.
+func (k *docChecker) checkValueType(path, name string, declared Type, value any) {
 	if _, err := declared.Conform(value); err != nil && declared.Valid() {
-		k.value(path, "wrong-type", "", "%s%s", name, strings.ReplaceAll(err.Error(), ErrType.Error()+": ", ""))
+		k.errorAtValue(path, "wrong-type", "", "%s%s", name, strings.ReplaceAll(err.Error(), ErrType.Error()+": ", ""))
 	}
 }
 
-// meant is the hint for an unknown name.
-func meant(name string, names []string) string {
+// suggestName returns the hint for an unknown name.
+func suggestName(name string, names []string) string {
 	if near := Nearest(name, names); near != "" {
 		return "did you mean " + near + "?"
 	}
@@ -195,17 +199,17 @@ func meant(name string, names []string) string {
 	return "known: " + strings.Join(names, ", ")
 }
 
-func (k *check) docName(name string) {
-	if name != "" && !docPattern.MatchString(name) {
-		k.value("metadata.name", "bad-name", "small letters, digits and -, at most 63", "%q cannot be the name of a document", name)
+func (k *docChecker) checkDocumentName(name string) {
+	if name != "" && !documentNamePattern.MatchString(name) {
+		k.errorAtValue("metadata.name", "bad-name", "small letters, digits and -, at most 63", "%q cannot be the name of a document", name)
 	}
 }
 
-func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
+func indexPath(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
 
-func names[T any](m map[string]T) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedKeys[T any](m map[string]T) []string { return slices.Sorted(maps.Keys(m)) }
 
-func orWords(words []string) string {
+func joinWithOr(words []string) string {
 	if len(words) > 5 {
 		return "one of " + strings.Join(words[:5], ", ") + ", …"
 	}
@@ -215,26 +219,26 @@ func orWords(words []string) string {
 	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
 }
 
-// shapes applies the validate tags. It is built once and safe to share.
-var shapes = sync.OnceValue(func() *validator.Validate {
+// tagValidator returns the shared validator for the validate struct tags.
+var tagValidator = sync.OnceValue(func() *validator.Validate {
 	v := validator.New(validator.WithRequiredStructEnabled())
 	v.RegisterTagNameFunc(func(f reflect.StructField) string {
 		name, option, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 		if option == "inline" {
-			return inlined
+			return inlineMarker
 		}
 		return name
 	})
 	return v
 })
 
-// inlined stands in the validator's paths for structs whose keys stand in the parent.
-const inlined = "inline~"
+// inlineMarker is the name of an inlined struct in the validator's paths.
+const inlineMarker = "inline~"
 
-// shape checks what the validate tags say: what must be there, and which words
-// and sizes are allowed.
-func (k *check) shape(doc any) {
-	err := shapes().Struct(doc)
+// checkValidateTags enforces the validate struct tags: required keys, enums and
+// sizes.
+func (k *docChecker) checkValidateTags(doc any) {
+	err := tagValidator().Struct(doc)
 	found, ok := errors.AsType[validator.ValidationErrors](err)
 	if !ok {
 		return
@@ -244,11 +248,11 @@ func (k *check) shape(doc any) {
 		name := e.Field()
 		switch e.Tag() {
 		case "required":
-			if e.Kind() == reflect.Int || e.Kind() == reflect.Int64 { // 0 and missing look alike
-				k.value(path, "missing", "", "%s is missing or 0", name)
+			if e.Kind() == reflect.Int || e.Kind() == reflect.Int64 { // 0 is indistinguishable from unset
+				k.errorAtValue(path, "missing", "", "%s is missing or 0", name)
 				continue
 			}
-			k.fault(path, "missing", "", "%s is missing", name)
+			k.errorAtKey(path, "missing", "", "%s is missing", name)
 		case "oneof":
 			words := strings.Fields(e.Param())
 			value := e.Value().(string)
@@ -256,23 +260,23 @@ func (k *check) shape(doc any) {
 			if near := Nearest(value, words); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			k.value(path, "unknown-word", hint, "%s cannot be %s", name, value)
+			k.errorAtValue(path, "unknown-word", hint, "%s cannot be %s", name, value)
 		case "min":
 			if e.Kind() == reflect.Map || e.Kind() == reflect.Slice {
-				k.fault(path, "too-few", "", "%s is empty, it needs %s or more", name, e.Param())
+				k.errorAtKey(path, "too-few", "", "%s is empty, it needs %s or more", name, e.Param())
 				continue
 			}
-			k.value(path, "too-small", "", "%s is %v, it is %s at least", name, e.Value(), e.Param())
+			k.errorAtValue(path, "too-small", "", "%s is %v, it is %s at least", name, e.Value(), e.Param())
 		case "len":
-			k.value(path, "wrong-size", "", "%s has %d, it needs exactly %s", name, reflect.ValueOf(e.Value()).Len(), e.Param())
+			k.errorAtValue(path, "wrong-size", "", "%s has %d, it needs exactly %s", name, reflect.ValueOf(e.Value()).Len(), e.Param())
 		case "max":
 			if e.Kind() == reflect.String {
-				k.value(path, "too-long", "", "%s is longer than %s characters", name, e.Param())
+				k.errorAtValue(path, "too-long", "", "%s is longer than %s characters", name, e.Param())
 				continue
 			}
-			k.value(path, "too-large", "", "%s is %v, it is %s at most", name, e.Value(), e.Param())
+			k.errorAtValue(path, "too-large", "", "%s is %v, it is %s at most", name, e.Value(), e.Param())
 		default:
-			k.value(path, "wrong-value", "", "%s breaks the rule %s", name, e.Tag())
+			k.errorAtValue(path, "wrong-value", "", "%s breaks the rule %s", name, e.Tag())
 		}
 	}
 }
@@ -305,7 +309,7 @@ func keyPath(namespace string) string {
 		if end < 0 {
 			end = len(rest)
 		}
-		if key := rest[:end]; key != inlined {
+		if key := rest[:end]; key != inlineMarker {
 			path = Join(path, key)
 		}
 		rest = rest[end:]

@@ -6,57 +6,57 @@ import (
 	"strings"
 )
 
-func (k *check) environment(e *Environment) {
-	k.formerly(e)
+func (k *docChecker) checkEnvironment(e *Environment) {
+	k.checkFormerNames(e)
 	if len(e.Spec.Target) > 1 {
-		k.fault("spec.target", "many-targets", "keep one of "+strings.Join(names(e.Spec.Target), ", "), "an environment has one target, this one has %d", len(e.Spec.Target))
+		k.errorAtKey("spec.target", "many-targets", "keep one of "+strings.Join(sortedKeys(e.Spec.Target), ", "), "an environment has one target, this one has %d", len(e.Spec.Target))
 	}
-	for _, name := range names(e.Spec.Secrets) {
+	for _, name := range sortedKeys(e.Spec.Secrets) {
 		scheme, rest, ok := strings.Cut(e.Spec.Secrets[name], ":")
 		if !ok || rest == "" || !slices.Contains([]string{"env", "file", "systemd", "exec", "vault"}, scheme) {
-			k.value(Join("spec.secrets", name), "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "a secret must be a reference; this is its value or something unknown")
+			k.errorAtValue(Join("spec.secrets", name), "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "a secret must be a reference; this is its value or something unknown")
 		}
 	}
-	k.clear("spec.target", e.Spec.Target)
-	k.clear("spec.config", e.Spec.Config)
-	k.unique("spec.require", e.Spec.Require)
-	k.windows("spec.windows", e.Spec.Windows)
-	k.promotion(e)
+	k.rejectPlaintextSecrets("spec.target", e.Spec.Target)
+	k.rejectPlaintextSecrets("spec.config", e.Spec.Config)
+	k.checkUniqueRuleNames("spec.require", e.Spec.Require)
+	k.checkWindows("spec.windows", e.Spec.Windows)
+	k.checkPromotion(e)
 	if b := e.Spec.BreakGlass; b != nil {
 		for i, role := range b.Roles {
-			k.known(index("spec.breakGlass.roles", i), "role", role, k.roles())
+			k.requireKnownName(indexPath("spec.breakGlass.roles", i), "role", role, k.roleNames())
 		}
 	}
-	k.rollback(e.Spec.Rollback)
+	k.checkRollback(e.Spec.Rollback)
 }
 
-// rollback checks that the rollback settings name known roles and do not
+// checkRollback checks that the rollback settings name known roles and do not
 // contradict each other.
-func (k *check) rollback(r *Rollback) {
+func (k *docChecker) checkRollback(r *Rollback) {
 	if r == nil {
 		return
 	}
 	for i, role := range r.Roles {
-		at := index("spec.rollback.roles", i)
+		at := indexPath("spec.rollback.roles", i)
 		if role == "" {
-			k.value(at, "empty-value", "name a role, or remove the entry", "the role name is empty")
+			k.errorAtValue(at, "empty-value", "name a role, or remove the entry", "the role name is empty")
 		}
-		k.known(at, "role", role, k.roles())
+		k.requireKnownName(at, "role", role, k.roleNames())
 	}
 	if r.Disabled && len(r.Roles) > 0 {
-		k.fault("spec.rollback.roles", "misplaced-key", "remove roles or disabled", "rollback is disabled, so no role can roll back")
+		k.errorAtKey("spec.rollback.roles", "misplaced-key", "remove roles or disabled", "rollback is disabled, so no role can roll back")
 	}
 	if !r.Disabled && r.Reason != "" {
-		k.fault("spec.rollback.reason", "misplaced-key", "add disabled: true, or remove reason", "reason explains why rollback is disabled, but it is enabled")
+		k.errorAtKey("spec.rollback.reason", "misplaced-key", "add disabled: true, or remove reason", "reason explains why rollback is disabled, but it is enabled")
 	}
 	if len(r.Roles) == 0 && r.ReviewWithin != 0 {
-		k.fault("spec.rollback.reviewWithin", "misplaced-key", "add roles, or remove reviewWithin", "reviewWithin applies only to rollbacks by the listed roles, and there are none")
+		k.errorAtKey("spec.rollback.reviewWithin", "misplaced-key", "add roles, or remove reviewWithin", "reviewWithin applies only to rollbacks by the listed roles, and there are none")
 	}
 }
 
-// promotion checks the environments from which changes come, and that the way
-// from there begins somewhere.
-func (k *check) promotion(e *Environment) {
+// checkPromotion checks that the environments in promotesFrom exist and do not form
+// a cycle.
+func (k *docChecker) checkPromotion(e *Environment) {
 	p := e.Spec.Promotes()
 	if p == nil {
 		return
@@ -64,94 +64,95 @@ func (k *check) promotion(e *Environment) {
 	for i, from := range p.Environments {
 		path := "spec.promotesFrom"
 		if e.Spec.Promotion != nil {
-			path = index("spec.promotesFrom.environments", i)
+			path = indexPath("spec.promotesFrom.environments", i)
 		}
 		if slices.Contains(p.Environments[:i], from) {
-			k.value(path, "repeated-name", "remove one of them", "%s is named twice", from)
+			k.errorAtValue(path, "repeated-name", "remove one of them", "%s is named twice", from)
 		}
-		if !knownIn(k, path, "environment", from, k.c.Environments) {
+		if !requireKnownKey(k, path, "environment", from, k.catalog.Environments) {
 			return
 		}
 	}
 	way := []string{e.Metadata.Name}
-	for at := k.shut(e); at != "" && len(way) <= len(k.c.Environments); at = k.shut(k.c.Environments[at]) {
+	for at := k.findBlockedSource(e); at != "" && len(way) <= len(k.catalog.Environments); at = k.findBlockedSource(k.catalog.Environments[at]) {
 		way = append(way, at)
 		if at == e.Metadata.Name {
-			k.value("spec.promotesFrom", "promotes-in-a-circle", "remove promotesFrom from one of them",
+			k.errorAtValue("spec.promotesFrom", "promotes-in-a-circle", "remove promotesFrom from one of them",
 				"nothing can ever be promoted: %s", strings.Join(way, " promotes from "))
 			return
 		}
 	}
 }
 
-// shut names an environment in which an artifact must have succeeded before it
-// enters another one, and in which none ever can; "" where there is none.
-func (k *check) shut(e *Environment) string {
-	var way []*Environment // all that the environment depends on, itself included
+// findBlockedSource returns an environment that e promotes from but that no artifact
+// can ever enter, or "" if there is none.
+func (k *docChecker) findBlockedSource(e *Environment) string {
+	var way []*Environment // e and all environments that it depends on
 	for add := []*Environment{e}; len(add) > 0; add = add[1:] {
 		if add[0] != nil && !slices.Contains(way, add[0]) {
 			way = append(way, add[0])
-			for _, from := range k.sources(add[0]) {
-				add = append(add, k.c.Environments[from])
+			for _, from := range k.promotionSources(add[0]) {
+				add = append(add, k.catalog.Environments[from])
 			}
 		}
 	}
 	open := map[string]bool{}
-	shut := func(from string) bool { return k.c.Environments[from] != nil && !open[from] }
-	for range way { // in each turn at least one more, as long as there is any
+	shut := func(from string) bool { return k.catalog.Environments[from] != nil && !open[from] }
+	for range way { // each pass opens at least one more environment, until none is left
 		for _, at := range way {
-			from := k.sources(at)
+			from := k.promotionSources(at)
 			i := slices.IndexFunc(from, shut)
 			open[at.Metadata.Name] = i < 0 || at.Spec.Promotes().Any() && slices.ContainsFunc(from, func(f string) bool { return !shut(f) })
 		}
 	}
-	if from := k.sources(e); e != nil && !open[e.Metadata.Name] {
+	if from := k.promotionSources(e); e != nil && !open[e.Metadata.Name] {
 		return from[slices.IndexFunc(from, shut)]
 	}
 	return ""
 }
 
-// sources are the environments that another one promotes from.
-func (k *check) sources(e *Environment) (from []string) {
+// promotionSources returns the current names of the environments that e promotes
+// from.
+func (k *docChecker) promotionSources(e *Environment) (from []string) {
 	if e == nil || e.Spec.Promotes() == nil {
 		return nil
 	}
 	for _, name := range e.Spec.Promotes().Environments {
-		from = append(from, k.c.Called(name))
+		from = append(from, k.catalog.Called(name))
 	}
 	return from
 }
 
-func (k *check) unique(path string, rules []*Rule) {
+func (k *docChecker) checkUniqueRuleNames(path string, rules []*Rule) {
 	seen := map[string]bool{}
 	for i, r := range rules {
 		if r.Name != "" && seen[r.Name] {
-			k.value(index(path, i)+".name", "repeated-name", "choose a unique name", "there are two rules named %s", r.Name)
+			k.errorAtValue(indexPath(path, i)+".name", "repeated-name", "choose a unique name", "there are two rules named %s", r.Name)
 		}
 		seen[r.Name] = true
 	}
 }
 
-// policy checks that a policy is for something that there is. Where it is
-// checked without any environment, that is not judged.
-func (k *check) policy(p *Policy) {
-	k.unique("spec.require", p.Spec.Require)
-	if len(k.c.Environments) > 0 {
-		k.matches(p)
+// checkPolicy checks a policy's rule names and selectors. Environment selectors are
+// skipped if the catalog has no environments.
+func (k *docChecker) checkPolicy(p *Policy) {
+	k.checkUniqueRuleNames("spec.require", p.Spec.Require)
+	if len(k.catalog.Environments) > 0 {
+		k.warnUnmatchedPolicy(p)
 	}
-	k.patterns("spec.workflows", "workflow", p.Spec.Workflows, names(k.c.Workflows))
+	k.warnUnmatchedPatterns("spec.workflows", "workflow", p.Spec.Workflows, sortedKeys(k.catalog.Workflows))
 }
 
-func (k *check) matches(p *Policy) {
+func (k *docChecker) warnUnmatchedPolicy(p *Policy) {
 	matched := map[*Environment]bool{}
-	for _, e := range k.c.Environments {
+	for _, e := range k.catalog.Environments {
 		if (&Policy{Spec: PolicySpec{Environments: p.Spec.Environments, Labels: p.Spec.Labels}}).Matches(e, "") {
 			matched[e] = true
 		}
 	}
 	for i, pattern := range p.Spec.Environments {
-		if !slices.ContainsFunc(names(k.c.Environments), func(name string) bool { return Match(pattern, name) }) {
-			k.warn(index("spec.environments", i), "matches-nothing", meant(pattern, names(k.c.Environments)), "no environment is called %s", pattern)
+		if !slices.ContainsFunc(sortedKeys(k.catalog.Environments), func(name string) bool { return Match(pattern, name) }) {
+			k.warnAtKey(indexPath("spec.environments", i), "matches-nothing", suggestName(pattern, sortedKeys(k.catalog.Environments)), "no environment is called %s", pattern)
 			return
 		}
 	}
@@ -160,34 +161,34 @@ func (k *check) matches(p *Policy) {
 		if p.Spec.Labels != nil {
 			at = "spec.labels"
 		}
-		k.warn(at, "matches-nothing", "its rules hold nowhere", "the policy %s matches no environment", p.Metadata.Name)
+		k.warnAtKey(at, "matches-nothing", "its rules hold nowhere", "the policy %s matches no environment", p.Metadata.Name)
 	}
 }
 
-func (k *check) field(path, name string) {
+func (k *docChecker) checkFieldName(path, name string) {
 	if what := CheckField(name); what != "" {
-		k.fault(path, "bad-name", "", "%s", what)
+		k.errorAtKey(path, "bad-name", "", "%s", what)
 	}
 }
 
-func (k *check) typed(path string, t Type) {
+func (k *docChecker) checkTypeName(path string, t Type) {
 	if !t.Valid() {
-		k.value(path, "unknown-type", cmp.Or(typesElsewhere[strings.ToLower(string(t))], "string, int, double, bool, duration, timestamp, any, list(T) or map(T)"), "there is no type %s", t)
+		k.errorAtValue(path, "unknown-type", cmp.Or(typeNameHints[strings.ToLower(string(t))], "string, int, double, bool, duration, timestamp, any, list(T) or map(T)"), "there is no type %s", t)
 	}
 }
 
-// formerly checks the names that an environment had.
-func (k *check) formerly(e *Environment) {
+// checkFormerNames checks metadata.formerly of an environment.
+func (k *docChecker) checkFormerNames(e *Environment) {
 	for i, name := range e.Metadata.Formerly {
-		at := index("metadata.formerly", i)
-		switch other := k.c.Environments[name]; {
+		at := indexPath("metadata.formerly", i)
+		switch other := k.catalog.Environments[name]; {
 		case name == e.Metadata.Name && i == len(e.Metadata.Formerly)-1:
-			k.value(at, "own-name", "name what it was called before", "%s is its present name", name)
+			k.errorAtValue(at, "own-name", "name what it was called before", "%s is its present name", name)
 		case other == nil || other.Metadata.Name == e.Metadata.Name:
 		case other.Metadata.Name == name:
-			k.value(at, "taken-name", "an environment has one record; remove the other one, or take this name out", "there is another environment %s", name)
+			k.errorAtValue(at, "taken-name", "an environment has one record; remove the other one, or take this name out", "there is another environment %s", name)
 		default:
-			k.value(at, "taken-name", "one of them was called so; take it out of the other one", "the environment %s was called %s as well", other.Metadata.Name, name)
+			k.errorAtValue(at, "taken-name", "one of them was called so; take it out of the other one", "the environment %s was called %s as well", other.Metadata.Name, name)
 		}
 	}
 }

@@ -8,96 +8,96 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// Compiled gives the problems of a document that show only when its
-// expressions are understood: where paths lead, what has surely happened
-// before, what may never end. reading is of this document.
+// Compiled returns the problems that can be found only after a document's
+// expressions are compiled: reachability, missing outputs and endless loops. reading
+// must belong to doc.
 func (ck *Checker) Compiled(doc any, reading *Reading) []Problem {
 	_, _, origin := Head(doc)
-	k := &check{Checker: ck, reading: reading, origin: origin.Pos}
+	k := &docChecker{Checker: ck, reading: reading, origin: origin.Pos}
 	switch d := doc.(type) {
 	case *Workflow:
 		if !TooLarge(d) {
-			k.paths(d)
+			k.checkControlFlow(d)
 		}
 	case *Environment:
-		k.rulesFor(d.Spec.Require, []string{d.Metadata.Name})
+		k.checkRuleReads(d.Spec.Require, []string{d.Metadata.Name})
 	case *Policy:
-		k.policyRules(d)
+		k.checkPolicyReads(d)
 	case *Channel:
-		r := &reads{check: k, told: map[string]bool{}}
-		for _, name := range names(d.Spec.Templates) {
-			r.unsure(Join("spec.templates", name), d.Spec.Templates[name], "messages are also sent without a failure")
+		r := &readChecker{docChecker: k, reported: map[string]bool{}}
+		for _, name := range sortedKeys(d.Spec.Templates) {
+			r.rejectRunErrorReads(Join("spec.templates", name), d.Spec.Templates[name], "messages are also sent without a failure")
 		}
 	}
-	return k.found()
+	return k.collectProblems()
 }
 
-// paths checks what depends on where the states lead.
-func (k *check) paths(w *Workflow) {
-	f := newFlow(k.c, w, k.reading)
+// checkControlFlow runs the checks that depend on the transitions between states.
+func (k *docChecker) checkControlFlow(w *Workflow) {
+	f := newFlowGraph(k.catalog, w, k.reading)
 	for _, s := range f.states {
-		if len(bodies(s)) == 1 && s.Kind() != "final" {
-			k.arms(f, s)
+		if len(kindKeys(s)) == 1 && s.Kind() != "final" {
+			k.checkTransitions(f, s)
 		}
 	}
 	if w.Spec.States[w.Spec.Initial] == nil {
 		return
 	}
-	k.reached(f)
-	k.loops(f, k.endless(f))
-	k.assigned(f)
-	k.order(f)
-	k.members(f)
-	k.locks(f)
-	k.feasible(w)
-	k.questions(w)
+	k.checkReachability(f)
+	k.checkLoops(f, k.checkTermination(f))
+	k.checkOutputReads(f)
+	k.checkStateOrder(f)
+	k.checkConstantMembers(f)
+	k.checkLockOrder(f)
+	k.checkApprovalRules(w)
+	k.checkMetricQueries(w)
 	for i := range w.Spec.Invariants {
-		k.invariant(f, i)
+		k.checkInvariant(f, i)
 	}
 }
 
-// flow is where the states of a workflow lead, by outcome.
-type flow struct {
+// flowGraph is the transition graph of a workflow, with one edge per outcome.
+type flowGraph struct {
 	paths.Graph
-	c       *Catalog
-	w       *Workflow
-	reading *Reading
-	states  []*State // in the order of the file
-	number  map[string]int
-	reach   []bool // from the beginning
+	catalog    *Catalog
+	workflow   *Workflow
+	reading    *Reading
+	states     []*State // in file order
+	stateIndex map[string]int
+	reachable  []bool // from the initial state
 }
 
-func newFlow(c *Catalog, w *Workflow, reading *Reading) *flow {
-	f := &flow{c: c, w: w, reading: reading, states: w.Ordered(), number: map[string]int{}}
+func newFlowGraph(c *Catalog, w *Workflow, reading *Reading) *flowGraph {
+	f := &flowGraph{catalog: c, workflow: w, reading: reading, states: w.Ordered(), stateIndex: map[string]int{}}
 	for i, s := range f.states {
-		f.number[s.Name] = i
+		f.stateIndex[s.Name] = i
 		f.Names = append(f.Names, s.Name)
 	}
 	for i := range f.states {
-		f.From = append(f.From, f.out(i))
+		f.From = append(f.From, f.outgoingEdges(i))
 	}
-	f.reach = make([]bool, len(f.states))
+	f.reachable = make([]bool, len(f.states))
 	f.Initial = paths.End
-	if first, ok := f.number[w.Spec.Initial]; ok {
+	if first, ok := f.stateIndex[w.Spec.Initial]; ok {
 		f.Initial = first
 		for i, by := range f.Search(first, func(*paths.Edge) bool { return true }) {
-			f.reach[i] = i == first || by != nil
+			f.reachable[i] = i == first || by != nil
 		}
 	}
 	return f
 }
 
-// out gives the edges out of a state.
-func (f *flow) out(i int) []*paths.Edge {
+// outgoingEdges returns the edges that leave state i.
+func (f *flowGraph) outgoingEdges(i int) []*paths.Edge {
 	s := f.states[i]
 	if s.Kind() == "final" {
 		return nil
 	}
 	var out []*paths.Edge
 	add := func(e paths.Edge, name string) {
-		to, ok := f.number[name]
+		to, ok := f.stateIndex[name]
 		if !ok {
-			return // told where it is named
+			return // unknown states are reported by checkTransitionTargets
 		}
 		e.From, e.To = i, to
 		out = append(out, &e)
@@ -105,10 +105,10 @@ func (f *flow) out(i int) []*paths.Edge {
 	for _, arm := range s.Events {
 		add(paths.Edge{Event: arm.Event}, arm.To)
 	}
-	for _, outcome := range outcomes(f.c, s) {
+	for _, outcome := range possibleOutcomes(f.catalog, s) {
 		taken := false
 		for n, arm := range s.Arms() {
-			holds := f.takes(arm, outcome)
+			holds := f.matchesOutcome(arm, outcome)
 			if holds == no {
 				continue
 			}
@@ -121,110 +121,112 @@ func (f *flow) out(i int) []*paths.Edge {
 			out = append(out, &paths.Edge{From: i, To: paths.End, Outcome: outcome})
 		}
 	}
-	if f.w.Spec.OnCancel != "" {
-		add(paths.Edge{Cancelled: true}, f.w.Spec.OnCancel)
+	if f.workflow.Spec.OnCancel != "" {
+		add(paths.Edge{Cancelled: true}, f.workflow.Spec.OnCancel)
 	}
 	return out
 }
 
-// takes tells whether an arm is for an outcome, where none before it is taken.
-func (f *flow) takes(arm *Transition, outcome string) truth {
+// matchesOutcome reports whether a transition is taken for an outcome, assuming that
+// no earlier one is.
+func (f *flowGraph) matchesOutcome(arm *Transition, outcome string) tristate {
 	switch {
 	case !arm.Takes(outcome):
 		return no
 	case arm.When == nil:
 		return yes
 	}
-	return f.reading.cond(arm.When).decide(facts{outcome: outcome})
+	return f.reading.condOf(arm.When).evaluate(assumptions{outcome: outcome})
 }
 
-// quiet are outcomes that need no arm: the run ends with them.
-func quiet(outcome string) bool { return outcome == "cancelled" || outcome == "superseded" }
+// needsNoTransition reports whether an outcome may end the run without a transition.
+func needsNoTransition(outcome string) bool { return outcome == "cancelled" || outcome == "superseded" }
 
-// arms checks that each arm of a state can be taken and each outcome has one.
-func (k *check) arms(f *flow, s *State) {
+// checkTransitions checks that each transition of a state can be taken and that each
+// outcome has one.
+func (k *docChecker) checkTransitions(f *flowGraph, s *State) {
 	path := Join("spec.states", s.Name)
 	arms := s.Arms()
 	if len(arms) == 0 && len(s.Events) == 0 {
-		k.fault(path, "dead-end", "add next, or make it a final state", "the state %s leads nowhere", s.Name)
+		k.errorAtKey(path, "dead-end", "add next, or make it a final state", "the state %s leads nowhere", s.Name)
 		return
 	}
-	can := outcomes(f.c, s)
+	can := possibleOutcomes(f.catalog, s)
 	open := slices.Clone(can)
 	for i, arm := range arms {
 		at := path + "." + arm.Key
 		if arm.Key == "" {
-			at = index(path+".transitions", i)
+			at = indexPath(path+".transitions", i)
 		}
-		never := func(o string) bool { return f.takes(arm, o) == no }
+		never := func(o string) bool { return f.matchesOutcome(arm, o) == no }
 		if !slices.ContainsFunc(open, func(o string) bool { return !never(o) }) {
-			k.idle(s, arm, at, can, never)
+			k.reportDeadTransition(s, arm, at, can, never)
 		}
-		open = slices.DeleteFunc(open, func(o string) bool { return f.takes(arm, o) == yes })
+		open = slices.DeleteFunc(open, func(o string) bool { return f.matchesOutcome(arm, o) == yes })
 	}
-	if open = slices.DeleteFunc(open, quiet); len(open) > 0 {
-		k.warn(path, "uncovered-outcome", "onFail takes every outcome without a transition of its own",
+	if open = slices.DeleteFunc(open, needsNoTransition); len(open) > 0 {
+		k.warnAtKey(path, "uncovered-outcome", "onFail takes every outcome without a transition of its own",
 			"the state %s may have no transition for %s: the run would end there with that outcome", s.Name, strings.Join(open, ", "))
 	}
 }
 
-// idle tells of an arm that is never taken. A short form for everything else
-// may find nothing left.
-func (k *check) idle(s *State, arm *Transition, at string, can []string, never func(string) bool) {
+// reportDeadTransition reports a transition that is never taken. The catch-all
+// onFail is allowed to have no outcomes left.
+func (k *docChecker) reportDeadTransition(s *State, arm *Transition, at string, can []string, never func(string) bool) {
 	if slices.ContainsFunc(can, func(o string) bool { return !never(o) }) {
 		if arm.Key != "onFail" || slices.ContainsFunc(s.Transitions, func(t *Transition) bool { return t.When == nil }) {
-			k.fault(at, "never-taken", "the first match wins", "this transition is never taken, because the ones before it take every outcome")
+			k.errorAtKey(at, "never-taken", "the first match wins", "this transition is never taken, because the ones before it take every outcome")
 		}
 		return
 	}
 	switch arm.Key {
 	case "onFail":
 	case "":
-		k.fault(at, "never-taken", s.Name+" ends "+orWords(can), "this transition is never taken, because its condition never holds")
+		k.errorAtKey(at, "never-taken", s.Name+" ends "+joinWithOr(can), "this transition is never taken, because its condition never holds")
 	default:
 		hint := map[string]string{"onReject": "add a step with approval", "onExpire": "give the approval expires", "onTimeout": "give the wait an event and a timeout",
 			"onInconclusive": "a task that is repeatable is tried again"}[arm.Key]
-		k.fault(at, "never-taken", hint, "this transition is never taken, because %s ends %s", s.Name, orWords(can))
+		k.errorAtKey(at, "never-taken", hint, "this transition is never taken, because %s ends %s", s.Name, joinWithOr(can))
 	}
 }
 
-func (k *check) reached(f *flow) {
+func (k *docChecker) checkReachability(f *flowGraph) {
 	for i, s := range f.states {
-		if !f.reach[i] {
+		if !f.reachable[i] {
 			hint := "add a transition to it, or remove it"
-			if f.w.Spec.Extends != "" {
+			if f.workflow.Spec.Extends != "" {
 				hint += fmt.Sprintf("; %s: null removes a state of the template", s.Name)
 			}
-			k.fault(Join("spec.states", s.Name), "unreachable", hint, "no path leads to the state %s", s.Name)
+			k.errorAtKey(Join("spec.states", s.Name), "unreachable", hint, "no path leads to the state %s", s.Name)
 		}
 	}
 }
 
-// endless refuses states from which no path leads to an end. It gives those
-// from which one does.
-func (k *check) endless(f *flow) []bool {
+// checkTermination reports states from which the run can never end. It returns, for
+// each state, whether the run can end from there.
+func (k *docChecker) checkTermination(f *flowGraph) []bool {
 	ends := make([]bool, len(f.states))
 	leads := func(e *paths.Edge) bool {
-		return e.To == paths.End && !quiet(e.Outcome) || e.To != paths.End && ends[e.To]
+		return e.To == paths.End && !needsNoTransition(e.Outcome) || e.To != paths.End && ends[e.To]
 	}
 	for again := true; again; {
 		again = false
-		for i, out := range slices.Backward(f.From) { // most edges lead on
+		for i, out := range slices.Backward(f.From) { // backward, because most edges point forward
 			if !ends[i] && (len(out) == 0 || slices.ContainsFunc(out, leads)) {
 				ends[i], again = true, true
 			}
 		}
 	}
 	for i, s := range f.states {
-		if f.reach[i] && !ends[i] {
-			k.fault(Join("spec.states", s.Name), "endless", "add a transition to a final state", "from the state %s no path leads to an end", s.Name)
+		if f.reachable[i] && !ends[i] {
+			k.errorAtKey(Join("spec.states", s.Name), "endless", "add a transition to a final state", "from the state %s no path leads to an end", s.Name)
 		}
 	}
 	return ends
 }
 
-// hasOutputs is the fact that a state has the outputs of its last visit: it is
-// left by having succeeded, and was not entered again since.
+// hasOutputs returns the fact that a state's latest visit succeeded, so its outputs
+// are available.
 func hasOutputs(state int) paths.Fact {
 	return func(e *paths.Edge, was bool) bool {
 		if e.From != state {

@@ -6,23 +6,23 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// loops refuses circles of states that can go on for ever by themselves. A
-// circle is bounded where one of its arms can no longer be taken when a state
-// that every way round passes was visited often enough, or where it goes on
-// only when people decide or an event comes.
-func (k *check) loops(f *flow, ends []bool) {
+// checkLoops reports cycles that can repeat forever without outside input. A cycle
+// is bounded if one of its transitions is disabled by the visit count of a state
+// that every iteration passes, or if it needs a human decision or an event to
+// continue.
+func (k *docChecker) checkLoops(f *flowGraph, ends []bool) {
 	bound := map[*paths.Edge][]int{}
 	for i, out := range f.From {
 		for _, e := range out {
-			if f.reach[i] && e.To != paths.End && !f.outside(e) {
-				bound[e] = f.bounds(e)
+			if f.reachable[i] && e.To != paths.End && !f.needsExternalInput(e) {
+				bound[e] = f.boundingStates(e)
 			}
 		}
 	}
 	loops := f.Loops(bound)
 	for _, part := range loops.Parts() {
 		if !ends[part[0]] {
-			continue // told already
+			continue // already reported
 		}
 		first := f.states[part[0]]
 		for _, i := range part {
@@ -33,17 +33,17 @@ func (k *check) loops(f *flow, ends []bool) {
 		if slices.ContainsFunc(part, func(i int) bool {
 			return slices.ContainsFunc(f.states[i].Transitions, func(t *Transition) bool { return t.When != nil && t.When.Program == nil })
 		}) {
-			continue // a condition could not be understood: a problem says so
+			continue // a condition failed to compile, which is already reported
 		}
-		way := loops.Round(f.number[first.Name])
-		k.fault(Join("spec.states", first.Name), "unbounded-loop", `let a condition on the way ask visits("`+first.Name+`") < 3, say`,
-			"this loop has no limit: %s", f.Told(way, f.number[first.Name]))
+		way := loops.Round(f.stateIndex[first.Name])
+		k.errorAtKey(Join("spec.states", first.Name), "unbounded-loop", `let a condition on the way ask visits("`+first.Name+`") < 3, say`,
+			"this loop has no limit: %s", f.Told(way, f.stateIndex[first.Name]))
 	}
 }
 
-// outside reports whether an edge is taken only because people decide or
-// events come.
-func (f *flow) outside(e *paths.Edge) bool {
+// needsExternalInput reports whether an edge is taken only after a human decision or
+// an event.
+func (f *flowGraph) needsExternalInput(e *paths.Edge) bool {
 	s := f.states[e.From]
 	switch {
 	case e.Event != "" || e.Cancelled:
@@ -58,21 +58,21 @@ func (f *flow) outside(e *paths.Edge) bool {
 	return false
 }
 
-// bounds gives the states of which many visits close an edge: its condition
-// fails then, or an arm before it is taken instead.
-func (f *flow) bounds(e *paths.Edge) []int {
+// boundingStates returns the states whose visit counts eventually disable an edge,
+// because its condition fails or an earlier transition is taken instead.
+func (f *flowGraph) boundingStates(e *paths.Edge) []int {
 	var closing []int
 	for n, arm := range f.states[e.From].Arms() {
 		if !arm.Takes(e.Outcome) {
 			continue
 		}
-		cond := f.reading.cond(arm.When)
-		for _, name := range cond.counted() {
-			at, ok := f.number[name]
+		cond := f.reading.condOf(arm.When)
+		for _, name := range cond.countedStates() {
+			at, ok := f.stateIndex[name]
 			if !ok || slices.Contains(closing, at) {
 				continue
 			}
-			holds := cond.decide(facts{outcome: e.Outcome, grown: name})
+			holds := cond.evaluate(assumptions{outcome: e.Outcome, oftenVisited: name})
 			if n == e.Arm && holds == no || n != e.Arm && holds == yes {
 				closing = append(closing, at)
 			}

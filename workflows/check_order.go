@@ -9,35 +9,36 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// order checks that what is undone or gone on with can have begun.
-func (k *check) order(f *flow) {
+// checkStateOrder checks that each state that is compensated, resumed or bound can
+// have run earlier.
+func (k *docChecker) checkStateOrder(f *flowGraph) {
 	for i, s := range f.states {
-		if !f.reach[i] {
+		if !f.reachable[i] {
 			continue
 		}
 		path := Join("spec.states", s.Name)
 		for j, name := range s.Compensate {
-			if of, ok := f.number[name]; ok && undoable(f.states[of]) && !f.Leads(of, i) {
-				k.value(index(path+".compensate", j), "never-ran", "", "%s cannot have started before %s, so there is nothing to undo", name, s.Name)
+			if of, ok := f.stateIndex[name]; ok && isUndoable(f.states[of]) && !f.Leads(of, i) {
+				k.errorAtValue(indexPath(path+".compensate", j), "never-ran", "", "%s cannot have started before %s, so there is nothing to undo", name, s.Name)
 			}
 		}
 		if d := s.Rollout(); d != nil && d.Resume != "" {
-			k.resumes(f, path+"."+s.Kind()+".resume", i)
+			k.checkResumePaths(f, path+"."+s.Kind()+".resume", i)
 		}
 		for at, a := range s.Approvals() {
 			for j, bound := range a.Binds {
 				name, _, _ := strings.Cut(bound, ".")
-				of, ok := f.number[name]
+				of, ok := f.stateIndex[name]
 				if ok && of != i && !f.Leads(of, i) {
-					k.value(index(path+"."+at+".binds", j), "never-ran", "bind a value that exists when people decide", "%s has never run before %s, so there is nothing to bind", name, s.Name)
+					k.errorAtValue(indexPath(path+"."+at+".binds", j), "never-ran", "bind a value that exists when people decide", "%s has never run before %s, so there is nothing to bind", name, s.Name)
 				}
 			}
 		}
 	}
 }
 
-// unfinished is the fact that the deployment of a state stopped part of the way.
-func (f *flow) unfinished(deploy int) paths.Fact {
+// deploymentUnfinished returns the fact that a state's deployment stopped partway.
+func (f *flowGraph) deploymentUnfinished(deploy int) paths.Fact {
 	name := f.states[deploy].Name
 	return func(e *paths.Edge, was bool) bool {
 		s := f.states[e.From]
@@ -51,209 +52,212 @@ func (f *flow) unfinished(deploy int) paths.Fact {
 	}
 }
 
-// resumes checks that a deployment which is gone on with is unfinished on every path.
-func (k *check) resumes(f *flow, path string, at int) {
+// checkResumePaths checks that a resumed deployment is unfinished on every path.
+func (k *docChecker) checkResumePaths(f *flowGraph, path string, at int) {
 	name := f.states[at].Rollout().Resume
-	of, ok := f.number[name]
-	if !ok || !f.states[of].canary() {
+	of, ok := f.stateIndex[name]
+	if !ok || !f.states[of].startsCanary() {
 		return
 	}
-	sp := f.Follow(f.unfinished(of))
+	sp := f.Follow(f.deploymentUnfinished(of))
 	switch {
 	case !sp.May(at, false):
 	case !sp.May(at, true):
-		k.value(path, "nothing-unfinished", "enter it with onInconclusive, directly or after an approval", "%s never stops midway before %s", name, f.states[at].Name)
+		k.errorAtValue(path, "nothing-unfinished", "enter it with onInconclusive, directly or after an approval", "%s never stops midway before %s", name, f.states[at].Name)
 	default:
-		// It fails then, and says so.
-		k.doubt(path, "nothing-unfinished", "enter this state only when "+name+" ended inconclusive", "%s may not have stopped midway here: %s", name, f.Told(sp.Way(at, false), at))
+		// Only a warning, because the state fails with a clear error at run time.
+		k.warnAtValue(path, "nothing-unfinished", "enter this state only when "+name+" ended inconclusive", "%s may not have stopped midway here: %s", name, f.Told(sp.Way(at, false), at))
 	}
 }
 
-// maxSituations is how many situations are looked at to prove an invariant.
-const maxSituations = 100_000
+// maxProofNodes is the maximum number of search nodes explored to prove an
+// invariant.
+const maxProofNodes = 100_000
 
-// invariant explores every path of a workflow, as far as an invariant can tell
-// them apart, and refuses the workflow when one breaks it.
-func (k *check) invariant(f *flow, i int) {
-	inv := f.w.Spec.Invariants[i]
-	path := index("spec.invariants", i) + ".never"
+// checkInvariant explores all paths that invariant i can distinguish and reports one
+// that violates it.
+func (k *docChecker) checkInvariant(f *flowGraph, i int) {
+	inv := f.workflow.Spec.Invariants[i]
+	path := indexPath("spec.invariants", i) + ".never"
 	if inv.Never == nil || inv.Never.Program == nil || f.Initial == paths.End {
 		return
 	}
-	p := newProof(f, inv.Never)
-	broken, ok := p.explore()
+	p := newInvariantProof(f, inv.Never)
+	broken, ok := p.findViolation()
 	switch {
 	case p.err != nil:
-		k.value(path, "invariant-fails", "read what may be missing as labels.?tier.orValue(\"\")", "it cannot be evaluated: %s", p.err)
+		k.errorAtValue(path, "invariant-fails", "read what may be missing as labels.?tier.orValue(\"\")", "it cannot be evaluated: %s", p.err)
 	case !ok:
-		k.warn(path, "not-proved", "it is still watched while a run goes on; make it read fewer states to have it proved",
-			"there are more than %d situations to look at, so this is not proved", maxSituations)
+		k.warnAtKey(path, "not-proved", "it is still watched while a run goes on; make it read fewer states to have it proved",
+			"there are more than %d situations to look at, so this is not proved", maxProofNodes)
 	case broken != "":
 		what := cmp.Or(inv.Message, "this must never hold")
-		k.value(path, "invariant-broken", "change that path or the invariant", "the path %s breaks this: %s", broken, what)
+		k.errorAtValue(path, "invariant-broken", "change that path or the invariant", "the path %s breaks this: %s", broken, what)
 	}
 }
 
-// situation is where a run may be: a state, and what an invariant has seen so far.
-type situation struct {
+// proofNode is a node of the invariant search: a state, and the history that the
+// invariant can observe.
+type proofNode struct {
 	state     int
-	seen      uint64 // bits of proof.marks
+	seen      uint64 // one bit per entry of invariantProof.historyFlags
 	cancelled bool
 }
 
-// proof looks for a path that breaks an invariant.
-type proof struct {
-	f       *flow
-	never   *Expr
-	entered map[int]uint64 // by state, the bit that it sets when it is entered
-	granted map[int]uint64 // by approval state, the bit that it sets when it succeeds
-	marks   []mark
-	known   map[view]bool // values of the invariant
-	err     error
-	by      map[situation]step
+// invariantProof searches for a path that violates an invariant.
+type invariantProof struct {
+	graph        *flowGraph
+	never        *Expr
+	enteredBits  map[int]uint64 // by state: the bit set when it is entered
+	approvedBits map[int]uint64 // by approval state: the bit set when it succeeds
+	historyFlags []historyFlag
+	results      map[invariantInput]bool // cached values of the invariant
+	err          error
+	predecessors map[proofNode]proofStep
 }
 
-type mark struct {
-	of   string // entered__ or approved__
-	name string
+type historyFlag struct {
+	variable string // entered__ or approved__
+	name     string
 }
 
-// view is what an invariant sees of a situation.
-type view struct {
+// invariantInput is the part of a proofNode that an invariant can observe.
+type invariantInput struct {
 	seen    uint64
 	outcome string
 }
 
-// step is how a situation came about.
-type step struct {
-	e   *paths.Edge
-	was situation
+// proofStep records how the search reached a proofNode.
+type proofStep struct {
+	edge     *paths.Edge
+	previous proofNode
 }
 
-// Names that the functions of invariants read, as package parse knows them.
+// The hidden variables behind entered(), approved() and outcome(). They must match
+// package parse.
 const (
 	enteredName  = "entered__"
 	approvedName = "approved__"
 	outcomeName  = "outcome__"
 )
 
-func newProof(f *flow, never *Expr) *proof {
-	p := &proof{f: f, never: never, entered: map[int]uint64{}, granted: map[int]uint64{}, known: map[view]bool{}, by: map[situation]step{}}
+func newInvariantProof(f *flowGraph, never *Expr) *invariantProof {
+	p := &invariantProof{graph: f, never: never, enteredBits: map[int]uint64{}, approvedBits: map[int]uint64{}, results: map[invariantInput]bool{}, predecessors: map[proofNode]proofStep{}}
 	for _, ref := range never.Program.Refs() {
-		if len(ref) < 2 || ref[0] != enteredName && ref[0] != approvedName || len(p.marks) == 64 {
+		if len(ref) < 2 || ref[0] != enteredName && ref[0] != approvedName || len(p.historyFlags) == 64 {
 			continue
 		}
-		bit := uint64(1) << len(p.marks)
-		p.marks = append(p.marks, mark{ref[0], ref[1]})
-		if at, ok := f.number[ref[1]]; ok {
+		bit := uint64(1) << len(p.historyFlags)
+		p.historyFlags = append(p.historyFlags, historyFlag{ref[0], ref[1]})
+		if at, ok := f.stateIndex[ref[1]]; ok {
 			if ref[0] == enteredName {
-				p.entered[at] |= bit
+				p.enteredBits[at] |= bit
 			} else {
-				p.granted[at] |= bit
+				p.approvedBits[at] |= bit
 			}
 		}
 	}
 	return p
 }
 
-// explore gives the first path that breaks the invariant, "" when none does.
-// ok is false when there were too many situations.
-func (p *proof) explore() (broken string, ok bool) {
-	start := situation{state: p.f.Initial, seen: p.entered[p.f.Initial]}
-	p.by[start] = step{}
-	for queue := []situation{start}; len(queue) > 0 && p.err == nil; queue = queue[1:] {
+// findViolation returns the first path that violates the invariant, or "" if none
+// does. ok is false if the search exceeded maxProofNodes.
+func (p *invariantProof) findViolation() (broken string, ok bool) {
+	start := proofNode{state: p.graph.Initial, seen: p.enteredBits[p.graph.Initial]}
+	p.predecessors[start] = proofStep{}
+	for queue := []proofNode{start}; len(queue) > 0 && p.err == nil; queue = queue[1:] {
 		at := queue[0]
-		s := p.f.states[at.state]
+		s := p.graph.states[at.state]
 		for _, outcome := range p.outcomesAt(at, s) {
-			if p.breaks(at, outcome) {
-				return p.told(at, outcome), true
+			if p.isViolated(at, outcome) {
+				return p.describePath(at, outcome), true
 			}
 		}
-		for _, e := range p.f.From[at.state] {
+		for _, e := range p.graph.From[at.state] {
 			seen := at.seen
 			if e.Outcome == "succeeded" {
-				seen |= p.granted[at.state]
+				seen |= p.approvedBits[at.state]
 			}
 			if e.To == paths.End {
-				if outcome := endOutcome(e.Outcome); p.breaks(situation{seen: seen}, outcome) {
-					return p.told(at, "") + e.How() + " → end", true
+				if outcome := runOutcomeFor(e.Outcome); p.isViolated(proofNode{seen: seen}, outcome) {
+					return p.describePath(at, "") + e.How() + " → end", true
 				}
 				continue
 			}
-			next := situation{state: e.To, seen: seen | p.entered[e.To], cancelled: at.cancelled || e.Cancelled}
-			if _, known := p.by[next]; known {
+			next := proofNode{state: e.To, seen: seen | p.enteredBits[e.To], cancelled: at.cancelled || e.Cancelled}
+			if _, known := p.predecessors[next]; known {
 				continue
 			}
-			if len(p.by) >= maxSituations {
+			if len(p.predecessors) >= maxProofNodes {
 				return "", false
 			}
-			p.by[next] = step{e: e, was: at}
+			p.predecessors[next] = proofStep{edge: e, previous: at}
 			queue = append(queue, next)
 		}
 	}
 	return "", true
 }
 
-// outcomesAt lists what outcome() may give in a situation: a run goes on, has
-// ended in a final state, or is cancelled there.
-func (p *proof) outcomesAt(at situation, s *State) []string {
+// outcomesAt returns the values that outcome() can have at a node: the run is still
+// running, has ended in a final state, or is canceled there.
+func (p *invariantProof) outcomesAt(at proofNode, s *State) []string {
 	all := []string{""}
 	if s.Final != "" && !at.cancelled {
 		all = append(all, s.Final)
 	}
-	if at.cancelled || s.Final == "" && p.f.w.Spec.OnCancel == "" {
+	if at.cancelled || s.Final == "" && p.graph.workflow.Spec.OnCancel == "" {
 		all = append(all, "cancelled")
 	}
 	return all
 }
 
-func endOutcome(outcome string) string {
+func runOutcomeFor(outcome string) string {
 	if outcome == "timedOut" || outcome == "inconclusive" {
 		return "failed"
 	}
 	return outcome
 }
 
-// breaks evaluates the invariant, once for all situations that it cannot tell apart.
-func (p *proof) breaks(at situation, outcome string) bool {
-	key := view{at.seen, outcome}
-	if v, ok := p.known[key]; ok {
+// isViolated evaluates the invariant. Results are cached by invariantInput.
+func (p *invariantProof) isViolated(at proofNode, outcome string) bool {
+	key := invariantInput{at.seen, outcome}
+	if v, ok := p.results[key]; ok {
 		return v
 	}
 	entered, approved := map[string]any{}, map[string]any{}
-	for i, m := range p.marks {
+	for i, m := range p.historyFlags {
 		if at.seen&(1<<i) == 0 {
 			continue
 		}
-		if m.of == enteredName {
+		if m.variable == enteredName {
 			entered[m.name] = true
 		} else {
 			approved[m.name] = true
 		}
 	}
 	labels := map[string]any{}
-	for name, value := range p.f.w.Metadata.Labels {
+	for name, value := range p.graph.workflow.Metadata.Labels {
 		labels[name] = value
 	}
 	v, err := p.never.Program.Eval(context.Background(), map[string]any{enteredName: entered, approvedName: approved, outcomeName: outcome, "labels": labels})
 	if err != nil && p.err == nil {
 		p.err = err
 	}
-	p.known[key] = v == true
+	p.results[key] = v == true
 	return v == true
 }
 
-// told writes the path to a situation.
-func (p *proof) told(at situation, outcome string) string {
+// describePath formats the path that leads to a node.
+func (p *invariantProof) describePath(at proofNode, outcome string) string {
 	var way []*paths.Edge
 	last := at.state
-	for s := p.by[at]; s.e != nil; s = p.by[at] {
-		way = append(way, s.e)
-		at = s.was
+	for s := p.predecessors[at]; s.edge != nil; s = p.predecessors[at] {
+		way = append(way, s.edge)
+		at = s.previous
 	}
 	slices.Reverse(way)
-	text := p.f.Told(way, last)
-	if outcome == "cancelled" && p.f.states[last].Final == "" {
+	text := p.graph.Told(way, last)
+	if outcome == "cancelled" && p.graph.states[last].Final == "" {
 		text += " (the run is cancelled)"
 	}
 	return text

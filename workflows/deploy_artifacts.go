@@ -12,56 +12,56 @@ func (d *Deploy) artifactValues() []*Data {
 		return []*Data{d.Artifact}
 	}
 	values := make([]*Data, 0, len(d.Artifacts))
-	for _, name := range names(d.Artifacts) {
+	for _, name := range sortedKeys(d.Artifacts) {
 		values = append(values, d.Artifacts[name])
 	}
 	return values
 }
 
-// namedArtifacts checks the artifacts key of the deployment at path.
-func (k *check) namedArtifacts(path string, d *Deploy) {
+// checkNamedArtifacts checks the artifacts key of the deployment at path.
+func (k *docChecker) checkNamedArtifacts(path string, d *Deploy) {
 	at := path + ".artifacts"
 	switch {
 	case d.Artifacts == nil:
 		return
 	case d.Artifact != nil:
-		k.fault(at, "misplaced-key", "keep one of them; artifact: null removes the one from a template", "a deployment has either artifact or artifacts")
+		k.errorAtKey(at, "misplaced-key", "keep one of them; artifact: null removes the one from a template", "a deployment has either artifact or artifacts")
 		return
 	case len(d.Artifacts) == 0:
-		k.fault(at, "too-few", "name each one: {web: '${{ build.digest }}'}", "artifacts is empty")
+		k.errorAtKey(at, "too-few", "name each one: {web: '${{ build.digest }}'}", "artifacts is empty")
 		return
 	case len(d.Artifacts) > maxNamedArtifacts:
-		k.fault(at, "too-many", "deploy them in several states", "a deployment has at most %d artifacts, and this one has %d", maxNamedArtifacts, len(d.Artifacts))
+		k.errorAtKey(at, "too-many", "deploy them in several states", "a deployment has at most %d artifacts, and this one has %d", maxNamedArtifacts, len(d.Artifacts))
 		return
 	}
 	byVariable := map[string]string{} // targets pass each name in an uppercase environment variable
-	for _, name := range names(d.Artifacts) {
+	for _, name := range sortedKeys(d.Artifacts) {
 		entry, variable := Join(at, name), strings.ToUpper(name)
 		switch data := d.Artifacts[name]; {
 		case CheckField(name) != "":
-			k.field(entry, name)
+			k.checkFieldName(entry, name)
 		case byVariable[variable] != "":
-			k.fault(entry, "repeated-name", "rename one of them", "the artifact names %s and %s differ only in case, so they would share an environment variable", byVariable[variable], name)
+			k.errorAtKey(entry, "repeated-name", "rename one of them", "the artifact names %s and %s differ only in case, so they would share an environment variable", byVariable[variable], name)
 		case data == nil || data.Value == nil || data.Value == "":
-			k.fault(entry, "empty-value", "give it a digest, such as '${{ build.digest }}', or remove it", "artifact %s has no value", name)
+			k.errorAtKey(entry, "empty-value", "give it a digest, such as '${{ build.digest }}', or remove it", "artifact %s has no value", name)
 		}
 		byVariable[variable] = name
 	}
 }
 
-// parallelArtifacts rejects branches that deploy to the same environment if one has
-// named artifacts. Each would set the other's names back to their live version.
-func (k *check) parallelArtifacts(path string, branches []*Branch) {
+// checkParallelArtifacts rejects branches that deploy to the same environment if one
+// has named artifacts. Each would reset the other's artifacts to their live version.
+func (k *docChecker) checkParallelArtifacts(path string, branches []*Branch) {
 	first := map[string]*Branch{} // by environment
 	for _, b := range branches {
 		if b.Deploy == nil {
 			continue
 		}
-		environment := k.c.Known(b.Deploy.Environment)
+		environment := k.catalog.Known(b.Deploy.Environment)
 		if other := first[environment]; other == nil {
 			first[environment] = b
 		} else if len(b.Deploy.Artifacts)+len(other.Deploy.Artifacts) > 0 {
-			k.fault(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
+			k.errorAtKey(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
 				"the branches %s and %s deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, b.Deploy.Environment)
 		}
 	}

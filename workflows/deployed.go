@@ -21,10 +21,10 @@ func (c *Catalog) ReadsDeployed(w *Workflow) []string {
 	return slices.Compact(found)
 }
 
-// readEnvironments returns the environments that a Workflow document reads. Applying
-// it takes the same permission as applying a workflow that deploys there. Permissions
-// for its runs depend only on the environments that they enter.
-func (c *Catalog) readEnvironments(r Resource) []string {
+// environmentsReadBy returns the environments that a Workflow document reads.
+// Applying it requires the same permission as applying a workflow that deploys
+// there. Permissions for its runs depend only on the environments that they enter.
+func (c *Catalog) environmentsReadBy(r Resource) []string {
 	if r.workflow == nil || r.document == "" {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (w *Workflow) deployedReads() iter.Seq2[string, string] {
 		if len(deployedNames(w.Reads)) == 0 {
 			return
 		}
-		for path, value := range expressions("spec", &w.Spec) {
+		for path, value := range allExpressions("spec", &w.Spec) {
 			var refs [][]string
 			switch v := value.(type) {
 			case *Data:

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Environment is a place that changes are deployed to.
+// Environment is a deployment destination, such as staging or production.
 type Environment struct {
 	Metadata Metadata        `yaml:"metadata" json:"metadata" validate:"required"`
 	Spec     EnvironmentSpec `yaml:"spec" json:"spec"`
@@ -16,16 +16,16 @@ type Environment struct {
 
 // EnvironmentSpec is the body of an Environment.
 type EnvironmentSpec struct {
-	Target       map[string]any    `yaml:"target" json:"target,omitempty"`   // one key names the target's kind: {local: {…}}
-	Config       map[string]any    `yaml:"config" json:"config,omitempty"`   // env.config in CEL
-	Secrets      map[string]string `yaml:"secrets" json:"secrets,omitempty"` // references, resolved in the worker
+	Target       map[string]any    `yaml:"target" json:"target,omitempty"`   // a single key, which names the kind of target: {local: {…}}
+	Config       map[string]any    `yaml:"config" json:"config,omitempty"`   // settings that expressions read as env.config
+	Secrets      map[string]string `yaml:"secrets" json:"secrets,omitempty"` // references to secrets, resolved by the worker
 	Lock         *Lock             `yaml:"lock" json:"lock,omitempty"`
-	Windows      *Windows          `yaml:"windows" json:"windows,omitempty"` // when something may enter
+	Windows      *Windows          `yaml:"windows" json:"windows,omitempty"` // when runs may enter
 	Require      []*Rule           `yaml:"require" json:"require,omitempty" validate:"dive"`
-	PromotesFrom string            `yaml:"promotesFrom" json:"promotesFrom,omitempty"`    // only what succeeded in that environment, by digest; of several the first, and Promotion has all
-	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"` // promotesFrom where it is more than a name
+	PromotesFrom string            `yaml:"promotesFrom" json:"promotesFrom,omitempty"`    // accept only digests that succeeded in this environment; if there are several, this is the first and Promotion has all
+	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"` // the long form of promotesFrom
 	BreakGlass   *BreakGlass       `yaml:"breakGlass" json:"breakGlass,omitempty"`
-	Rollback     *Rollback         `yaml:"rollback" json:"rollback,omitempty"` // who may roll back without waiting, or that nobody may
+	Rollback     *Rollback         `yaml:"rollback" json:"rollback,omitempty"` // who may roll back without waiting, or whether rollback is disabled
 }
 
 // Rollback controls rollbacks and restarts of an environment.
@@ -62,7 +62,7 @@ func (r *Rollback) expeditedRoles() []string {
 	return r.Roles
 }
 
-// Promotes gives what an artifact must have done before it enters, nil for nothing.
+// Promotes returns the promotion requirement, or nil if there is none.
 func (e *EnvironmentSpec) Promotes() *Promotion {
 	switch {
 	case e.Promotion != nil:
@@ -73,18 +73,18 @@ func (e *EnvironmentSpec) Promotes() *Promotion {
 	return nil
 }
 
-// Promotion says in which environments an artifact must have succeeded, by
-// digest. In a file the list of Environments may stand for it.
+// Promotion lists the environments in which an artifact's digest must have
+// succeeded. In a file, a plain list is shorthand for Environments.
 type Promotion struct {
-	Environments []string `yaml:"environments" json:"environments" validate:"min=1"`             // in which it must have succeeded
-	Join         string   `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any"` // all: in each of them; any: one is enough; all
-	Soak         Duration `yaml:"soak" json:"soak,omitempty"`                                    // it must have run there for so long without a break
+	Environments []string `yaml:"environments" json:"environments" validate:"min=1"`             // environments in which the artifact must have succeeded
+	Join         string   `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any"` // all (default): in every environment; any: in at least one
+	Soak         Duration `yaml:"soak" json:"soak,omitempty"`                                    // how long the artifact must have run there without interruption
 }
 
 // Any reports whether one of several environments is enough.
 func (p *Promotion) Any() bool { return p.Join == "any" && len(p.Environments) > 1 }
 
-// Places names the environments: "staging and canary".
+// Places returns the environments as a phrase: "staging and canary".
 func (p *Promotion) Places() string {
 	if p.Any() {
 		return strings.Join(p.Environments, " or ")
@@ -92,7 +92,7 @@ func (p *Promotion) Places() string {
 	return strings.Join(p.Environments, " and ")
 }
 
-// Words says what an artifact must have done: "succeeded in staging".
+// Words describes the requirement as a phrase: "succeeded in staging".
 func (p *Promotion) Words() string {
 	if p.Soak > 0 {
 		return "ran in " + p.Places() + " for " + p.Soak.String()
@@ -100,80 +100,81 @@ func (p *Promotion) Words() string {
 	return "succeeded in " + p.Places()
 }
 
-// Lock says how runs share the environment: one at a time, in the order of asking.
+// Lock controls how runs share the environment: one at a time, in request order.
 type Lock struct {
 	Mode  string `yaml:"mode" json:"mode,omitempty" validate:"omitempty,oneof=exclusive"` // exclusive: one run at a time
-	Queue string `yaml:"queue" json:"queue,omitempty" validate:"omitempty,oneof=fifo"`    // fifo: in the order of asking
+	Queue string `yaml:"queue" json:"queue,omitempty" validate:"omitempty,oneof=fifo"`    // fifo: in request order
 }
 
-// Windows say when a run may enter an environment: within one of Allow where
-// there are any, and within no Freeze.
+// Windows controls when a run may enter an environment: during an Allow window, if
+// there are any, and never during a Freeze.
 type Windows struct {
-	Timezone string          `yaml:"timezone" json:"timezone,omitempty"` // IANA name; UTC
+	Timezone string          `yaml:"timezone" json:"timezone,omitempty"` // IANA name; default: UTC
 	Allow    []*AllowWindow  `yaml:"allow" json:"allow,omitempty" validate:"dive"`
 	Freeze   []*FreezeWindow `yaml:"freeze" json:"freeze,omitempty" validate:"dive"`
-	AtEnd    string          `yaml:"atEnd" json:"atEnd,omitempty" validate:"omitempty,oneof=finish hold undo"` // what an ending window does to work in progress; finish
+	AtEnd    string          `yaml:"atEnd" json:"atEnd,omitempty" validate:"omitempty,oneof=finish hold undo"` // what happens to work in progress when a window closes; default: finish
 }
 
-// AllowWindow is a time of the week. A window whose To is not after its From
-// ends on the next day.
+// AllowWindow is a weekly deployment window. If To is not after From, it ends on the
+// next day.
 type AllowWindow struct {
-	Days []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // every day where empty
-	From string   `yaml:"from" json:"from,omitempty"`                                                   // "09:00"; the beginning of the day
-	To   string   `yaml:"to" json:"to,omitempty"`                                                       // "16:00", which is outside; the end of the day
+	Days []string `yaml:"days" json:"days,omitempty" validate:"dive,oneof=mon tue wed thu fri sat sun"` // days on which the window opens; default: every day
+	From string   `yaml:"from" json:"from,omitempty"`                                                   // start time, such as "09:00"; default: the start of the day
+	To   string   `yaml:"to" json:"to,omitempty"`                                                       // end time (exclusive), such as "16:00"; default: the end of the day
 }
 
-// FreezeWindow is a time in which nothing enters: From and To (days, both
-// included), or RRule and For. Beside RRule, From is the first day, from which an
-// INTERVAL counts.
+// FreezeWindow is a period in which no run may enter. It is either a range of days
+// (From and To, inclusive) or recurring (RRule and For). With RRule, From is the
+// first day, from which INTERVAL counts.
 type FreezeWindow struct {
-	From   string   `yaml:"from" json:"from,omitempty"`     // "2026-12-18"
-	To     string   `yaml:"to" json:"to,omitempty"`         // "2027-01-04"
+	From   string   `yaml:"from" json:"from,omitempty"`     // first day, such as "2026-12-18"
+	To     string   `yaml:"to" json:"to,omitempty"`         // last day, such as "2027-01-04"
 	RRule  string   `yaml:"rrule" json:"rrule,omitempty"`   // RFC 5545, without DTSTART: "FREQ=MONTHLY;BYMONTHDAY=-1"
-	For    Duration `yaml:"for" json:"for,omitempty"`       // from each occurrence, which is at the beginning of its day
-	Except []string `yaml:"except" json:"except,omitempty"` // of rrule: days on which it does not begin
-	Reason string   `yaml:"reason" json:"reason,omitempty"` // what people read
+	For    Duration `yaml:"for" json:"for,omitempty"`       // length of each occurrence, from the start of its day
+	Except []string `yaml:"except" json:"except,omitempty"` // with rrule: days on which no occurrence starts
+	Reason string   `yaml:"reason" json:"reason,omitempty"` // explanation shown to users
 }
 
-// BreakGlass lets people pass the rules and windows of an environment at once.
+// BreakGlass lets users bypass the rules and windows of an environment in an
+// emergency.
 type BreakGlass struct {
-	Roles        []string `yaml:"roles" json:"roles" validate:"required,min=1"` // who may: holders of one of these roles
-	ReviewWithin Duration `yaml:"reviewWithin" json:"reviewWithin,omitempty"`   // until when somebody else must have looked at it
+	Roles        []string `yaml:"roles" json:"roles" validate:"required,min=1"` // roles that may use the override
+	ReviewWithin Duration `yaml:"reviewWithin" json:"reviewWithin,omitempty"`   // how soon another person must review the override
 }
 
-// Rule is a named condition with a text for people.
+// Rule is a named condition with a message for users.
 type Rule struct {
-	Name       string `yaml:"name" json:"name" validate:"required"` // what people call the rule
+	Name       string `yaml:"name" json:"name" validate:"required"` // name of the rule, shown to users
 	Expression *Expr  `yaml:"expression" json:"expression" validate:"required"`
 	Message    *Data  `yaml:"message" json:"message,omitempty"`
 }
 
-// Policy is a set of rules that hold in all environments that it matches,
-// beside their own.
+// Policy is a set of rules that apply to every environment that it matches, in
+// addition to the environment's own rules.
 type Policy struct {
 	Metadata Metadata   `yaml:"metadata" json:"metadata" validate:"required"`
 	Spec     PolicySpec `yaml:"spec" json:"spec"`
 	Origin   Origin     `yaml:"-" json:"origin"`
 }
 
-// PolicySpec is the body of a Policy. It matches where all of its selectors do;
-// one that is empty matches everything.
+// PolicySpec is the body of a Policy. All selectors must match; an empty selector
+// matches everything.
 type PolicySpec struct {
 	Environments []string          `yaml:"environments" json:"environments,omitempty"` // patterns with *
-	Labels       map[string]string `yaml:"labels" json:"labels,omitempty"`             // of the environment
+	Labels       map[string]string `yaml:"labels" json:"labels,omitempty"`             // labels that the environment must have
 	Workflows    []string          `yaml:"workflows" json:"workflows,omitempty"`       // patterns with *
 	Require      []*Rule           `yaml:"require" json:"require" validate:"required,min=1,dive"`
 }
 
-// Matches reports whether the policy is for a workflow that enters an environment.
+// Matches reports whether the policy applies when the workflow enters environment e.
 func (p *Policy) Matches(e *Environment, workflow string) bool {
 	some := func(patterns []string, name string) bool {
 		return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pat string) bool { return Match(pat, name) })
 	}
-	return (len(p.Spec.Environments) == 0 || e.fits(p.Spec.Environments)) && some(p.Spec.Workflows, workflow) && HasLabels(e.Metadata.Labels, p.Spec.Labels)
+	return (len(p.Spec.Environments) == 0 || e.matchesAnyName(p.Spec.Environments)) && some(p.Spec.Workflows, workflow) && HasLabels(e.Metadata.Labels, p.Spec.Labels)
 }
 
-// HasLabels reports whether labels holds all of want.
+// HasLabels reports whether labels contains all of want.
 func HasLabels(labels, want map[string]string) bool {
 	for k, v := range want {
 		if got, ok := labels[k]; !ok || got != v {
@@ -183,10 +184,11 @@ func HasLabels(labels, want map[string]string) bool {
 	return true
 }
 
-// An environment can get another name. Records, runs and workers go on to know
-// it by its first one, and people by the present one.
+// An environment can be renamed. Records, runs and workers keep using its original
+// name, while users see the current one.
 
-// Known is the name by which records, runs and workers know the environment.
+// Known returns the original name of the environment, which records, runs and
+// workers use.
 func (e *Environment) Known() string {
 	if len(e.Metadata.Formerly) > 0 {
 		return e.Metadata.Formerly[0]
@@ -194,21 +196,21 @@ func (e *Environment) Known() string {
 	return e.Metadata.Name
 }
 
-// fits reports whether a pattern fits any name of the environment: what is said
-// of it goes on when it gets another one.
-func (e *Environment) fits(patterns []string) bool {
-	return matches(patterns, e.Metadata.Name) || slices.ContainsFunc(e.Metadata.Formerly, func(name string) bool { return matches(patterns, name) })
+// matchesAnyName reports whether a pattern matches the current name or a former
+// name, so that settings survive a rename.
+func (e *Environment) matchesAnyName(patterns []string) bool {
+	return matchesAny(patterns, e.Metadata.Name) || slices.ContainsFunc(e.Metadata.Formerly, func(name string) bool { return matchesAny(patterns, name) })
 }
 
-// fitsFlag reports whether a pattern fits the place of a flag in the environment, by
-// any name of the environment.
-func (e *Environment) fitsFlag(patterns []string, place string) bool {
+// matchesFlagPlace reports whether a pattern matches FLAG@NAME for the flag in place
+// and any name of the environment.
+func (e *Environment) matchesFlagPlace(patterns []string, place string) bool {
 	flag, _, ok := CutFlagPlace(place)
-	return ok && slices.ContainsFunc(append([]string{e.Metadata.Name}, e.Metadata.Formerly...), func(name string) bool { return matches(patterns, FlagPlace(flag, name)) })
+	return ok && slices.ContainsFunc(append([]string{e.Metadata.Name}, e.Metadata.Formerly...), func(name string) bool { return matchesAny(patterns, FlagPlace(flag, name)) })
 }
 
-// Known gives the name by which records, runs and workers know an environment
-// that has, or had, a name. What is no environment stays as it is.
+// Known returns the original name of an environment, given any of its names. Unknown
+// names are returned unchanged.
 func (c *Catalog) Known(name string) string {
 	if flag, in, ok := CutFlagPlace(name); ok {
 		return FlagPlace(flag, c.Known(in))
@@ -219,7 +221,7 @@ func (c *Catalog) Known(name string) string {
 	return name
 }
 
-// Called gives the present name of an environment, by any of its names.
+// Called returns the current name of an environment, given any of its names.
 func (c *Catalog) Called(name string) string {
 	if flag, in, ok := CutFlagPlace(name); ok {
 		return FlagPlace(flag, c.Called(in))
@@ -230,17 +232,18 @@ func (c *Catalog) Called(name string) string {
 	return name
 }
 
-// Words says what holds where a workflow enters the environment, one line each.
+// Words describes the conditions under which a workflow enters the environment, one
+// per line.
 func (e *Environment) Words(c *Catalog, workflow string) []string {
 	name := e.Metadata.Name
 	var lines []string
 	for _, r := range e.Spec.Require {
-		lines = append(lines, fmt.Sprintf("%s requires %s: %s", name, r.Name, oneLine(r.Expression)))
+		lines = append(lines, fmt.Sprintf("%s requires %s: %s", name, r.Name, singleLineSource(r.Expression)))
 	}
-	for _, p := range names(c.Policies) {
+	for _, p := range sortedKeys(c.Policies) {
 		if policy := c.Policies[p]; policy.Matches(e, workflow) {
 			for _, r := range policy.Spec.Require {
-				lines = append(lines, fmt.Sprintf("%s requires %s by the policy %s: %s", name, r.Name, p, oneLine(r.Expression)))
+				lines = append(lines, fmt.Sprintf("%s requires %s by the policy %s: %s", name, r.Name, p, singleLineSource(r.Expression)))
 			}
 		}
 	}
@@ -248,7 +251,7 @@ func (e *Environment) Words(c *Catalog, workflow string) []string {
 		lines = append(lines, fmt.Sprintf("%s takes only what %s", name, p.Words()))
 	}
 	if w := e.Spec.Windows; w != nil {
-		lines = append(lines, w.words(name)...)
+		lines = append(lines, w.describe(name)...)
 	}
 	if b := e.Spec.BreakGlass; b != nil {
 		lines = append(lines, fmt.Sprintf("%s may use break-glass access to %s", strings.Join(b.Roles, " or "), name))
@@ -259,7 +262,7 @@ func (e *Environment) Words(c *Catalog, workflow string) []string {
 	return append(lines, name+" has one run at a time, in the order of asking")
 }
 
-func (w *Windows) words(name string) (lines []string) {
+func (w *Windows) describe(name string) (lines []string) {
 	var open []string
 	for _, a := range w.Allow {
 		open = append(open, cmp.Or(strings.Join(a.Days, ", "), "every day")+" "+cmp.Or(a.From, "00:00")+" to "+cmp.Or(a.To, "24:00"))

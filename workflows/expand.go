@@ -6,62 +6,61 @@ import (
 	"strings"
 )
 
-// Edit is what is added to a mapping of a document, so that it shows what
-// stands in no file: defaults, and short forms written out. With its edits a
-// document still means the same.
+// Edit is a change to one mapping of a document that makes defaults and shorthands
+// explicit. Edits do not change the document's meaning.
 type Edit struct {
-	Path  string   // of the mapping: "spec.states.build"
-	Set   []Pair   // keys that are added; one that is there is replaced
-	Drop  []string // keys whose meaning is in Set now
-	Above []string // what there is to know of it, in words, one line each
+	Path  string   // path of the mapping: "spec.states.build"
+	Set   []Pair   // keys to add or replace
+	Drop  []string // keys to remove because Set replaces them
+	Above []string // comment lines to insert above the mapping
 }
 
-// Pair is a key with its value: a text, a number, a []any, a []Pair, or an
-// Aside. Why says where it comes from: "default", "of the kind build".
+// Pair is a key and its value: a string, a number, a []any, a []Pair or an Aside.
+// Why is the origin of the value, such as "default".
 type Pair struct {
 	Key   string
 	Value any
 	Why   string
 }
 
-// Aside is a value with a word about it.
+// Aside is a value with a trailing comment.
 type Aside struct {
 	Value any
 	Why   string
 }
 
-// Expand gives the edits that write a workflow out, among the definitions that
-// it stands with.
+// Expand returns the edits that make the defaults and shorthands of a workflow
+// explicit.
 func Expand(c *Catalog, w *Workflow) []Edit {
-	x := &expander{c: c, w: w}
+	x := &expander{catalog: c, workflow: w}
 	if w.Spec.Extends != "" {
-		x.at("spec").Drop = []string{"extends"}
+		x.editAt("spec").Drop = []string{"extends"}
 	}
 	if con := w.Spec.Concurrency; con != nil && con.Policy == "" {
-		x.set("spec.concurrency", Pair{"policy", "queue", "default"})
+		x.setKeys("spec.concurrency", Pair{"policy", "queue", "default"})
 	}
 	for i, t := range w.Spec.Triggers {
 		if t.Schedule != nil && t.Schedule.Timezone == "" {
-			x.set(index("spec.triggers", i)+".schedule", Pair{"timezone", "UTC", "default"})
+			x.setKeys(indexPath("spec.triggers", i)+".schedule", Pair{"timezone", "UTC", "default"})
 		}
 	}
 	for _, s := range w.Ordered() {
-		x.state(Join("spec.states", s.Name), s)
+		x.expandState(Join("spec.states", s.Name), s)
 	}
 	for i, f := range w.Spec.Finally {
-		x.activity(index("spec.finally", i), &f.Activity)
+		x.expandActivity(indexPath("spec.finally", i), &f.Activity)
 	}
 	return x.edits
 }
 
 type expander struct {
-	c     *Catalog
-	w     *Workflow
-	edits []Edit
+	catalog  *Catalog
+	workflow *Workflow
+	edits    []Edit
 }
 
-// at gives the edit of a path.
-func (x *expander) at(path string) *Edit {
+// editAt returns the edit for a path, creating it if needed.
+func (x *expander) editAt(path string) *Edit {
 	for i := range x.edits {
 		if x.edits[i].Path == path {
 			return &x.edits[i]
@@ -71,66 +70,66 @@ func (x *expander) at(path string) *Edit {
 	return &x.edits[len(x.edits)-1]
 }
 
-func (x *expander) set(path string, pairs ...Pair) {
-	e := x.at(path)
+func (x *expander) setKeys(path string, pairs ...Pair) {
+	e := x.editAt(path)
 	e.Set = append(e.Set, pairs...)
 }
 
-func (x *expander) say(path string, lines ...string) {
-	e := x.at(path)
+func (x *expander) addComment(path string, lines ...string) {
+	e := x.editAt(path)
 	e.Above = append(e.Above, lines...)
 }
 
-func (x *expander) state(path string, s *State) {
+func (x *expander) expandState(path string, s *State) {
 	switch s.Kind() {
 	case "task", "deploy", "release", "workflow":
-		x.body(path, &s.Body, "")
+		x.expandBody(path, &s.Body, "")
 	case "parallel":
 		if s.Join == "" {
-			x.set(path, Pair{"join", "all", "default: every branch must succeed"})
+			x.setKeys(path, Pair{"join", "all", "default: every branch must succeed"})
 		}
 		for _, b := range s.Branches() {
-			x.body(Join(path+".parallel", b.Name), &b.Body, "")
+			x.expandBody(Join(path+".parallel", b.Name), &b.Body, "")
 		}
 	case "forEach":
-		x.forEach(path+".forEach", s.ForEach)
+		x.expandForEach(path+".forEach", s.ForEach)
 	case "approval":
-		x.approval(path, s.Approval)
+		x.expandApproval(path, s.Approval)
 	case "compensate":
-		x.compensate(path, s)
+		x.expandCompensate(path, s)
 	}
-	x.arms(path, s)
+	x.expandTransitions(path, s)
 }
 
-func (x *expander) body(path string, b *Body, as string) {
+func (x *expander) expandBody(path string, b *Body, as string) {
 	switch {
 	case b.Rollout() != nil && b.Rollout().Resume != "":
 		return
 	case b.Deploy != nil:
-		x.deploy(path, b, as)
+		x.expandRollout(path, b, as)
 	case b.Release != nil:
-		x.deploy(path, b, as)
+		x.expandRollout(path, b, as)
 		return
 	case b.Workflow != nil:
 		return
 	}
-	x.activity(path, b.Doing())
+	x.expandActivity(path, b.Doing())
 	if b.Deploy == nil && b.Environment != "" {
-		x.environment(path, b.Environment, as)
+		x.describeEnvironment(path, b.Environment, as)
 	}
 }
 
-func (x *expander) activity(path string, a *Activity) {
-	kind := x.c.Kinds[a.Task]
+func (x *expander) expandActivity(path string, a *Activity) {
+	kind := x.catalog.Kinds[a.Task]
 	if a.Pool == "" {
-		x.set(path, Pair{"pool", "default", "default"})
+		x.setKeys(path, Pair{"pool", "default", "default"})
 	}
 	if a.Outputs == nil && kind != nil && len(kind.Spec.Outputs) > 0 {
 		var outputs []Pair
-		for _, name := range names(kind.Spec.Outputs) {
+		for _, name := range sortedKeys(kind.Spec.Outputs) {
 			outputs = append(outputs, Pair{Key: name, Value: kind.Spec.Outputs[name]})
 		}
-		x.set(path, Pair{"outputs", outputs, "all of the kind " + a.Task})
+		x.setKeys(path, Pair{"outputs", outputs, "all of the kind " + a.Task})
 	}
 	switch {
 	case a.Retry == nil:
@@ -138,49 +137,50 @@ func (x *expander) activity(path string, a *Activity) {
 		if kind != nil && kind.Spec.Runs == "repeatable" {
 			why = "default; where its worker is lost up to three, as it may run twice"
 		}
-		x.set(path, Pair{"retry", []Pair{{Key: "attempts", Value: 1}}, why})
+		x.setKeys(path, Pair{"retry", []Pair{{Key: "attempts", Value: 1}}, why})
 	default:
-		x.waits(path+".retry", a.Retry)
+		x.expandBackoff(path+".retry", a.Retry)
 		if a.Retry.When == nil {
-			x.say(path, "tried again where the worker says that this may help")
+			x.addComment(path, "tried again where the worker says that this may help")
 		}
 	}
 	for i, line := range a.RetryOn {
-		x.waits(index(path+".retryOn", i), &line.Retry)
+		x.expandBackoff(indexPath(path+".retryOn", i), &line.Retry)
 	}
 	if a.Timeout == 0 {
-		x.say(path, "no timeout: an attempt may run for ever")
+		x.addComment(path, "no timeout: an attempt may run for ever")
 	}
 }
 
-// waits adds how long a failed attempt waits.
-func (x *expander) waits(path string, r *Retry) {
+// expandBackoff adds the default backoff settings.
+func (x *expander) expandBackoff(path string, r *Retry) {
 	if r.Backoff == 0 {
-		x.set(path, Pair{"backoff", "2s", "default"})
+		x.setKeys(path, Pair{"backoff", "2s", "default"})
 	}
 	if r.Rate == 0 {
-		x.set(path, Pair{"rate", 2, "default"})
+		x.setKeys(path, Pair{"rate", 2, "default"})
 	}
 	if r.Max == 0 {
-		x.set(path, Pair{"max", "5m", "default"})
+		x.setKeys(path, Pair{"max", "5m", "default"})
 	}
 }
 
-// strategies are the steps of the strategies whose worker does all of it.
-var strategies = map[string]string{
+// strategyDescriptions describes the strategies that a worker carries out in a
+// single task.
+var strategyDescriptions = map[string]string{
 	"recreate":   "recreate: stop the old one, start the new one, check its health",
 	"blue-green": "blue-green: start the new one beside the old one, check its health, switch the traffic, stop the old one",
 	"rolling":    "rolling: replace one instance after the other, each when the one before is healthy",
 }
 
-// deploy writes out a deployment, or the release of a flag.
-func (x *expander) deploy(path string, b *Body, as string) {
+// expandRollout expands a deployment or a flag release.
+func (x *expander) expandRollout(path string, b *Body, as string) {
 	d, at := b.Rollout(), path+"."+b.Kind()
-	if text := strategies[d.Strategy]; text != "" {
-		x.say(path, text)
+	if text := strategyDescriptions[d.Strategy]; text != "" {
+		x.addComment(path, text)
 	}
 	if len(d.Artifacts) > 0 {
-		x.say(path, "artifacts with other names stay at their live version")
+		x.addComment(path, "artifacts with other names stay at their live version")
 	}
 	if steps := d.Expanded(); len(steps) > len(d.Steps) {
 		var list []any
@@ -191,26 +191,26 @@ func (x *expander) deploy(path string, b *Body, as string) {
 			}
 			list = append(list, Aside{stepPair(s), why})
 		}
-		x.set(at, Pair{Key: "steps", Value: list})
+		x.setKeys(at, Pair{Key: "steps", Value: list})
 	}
 	for i, s := range d.Steps {
 		if s.Approval != nil {
-			x.approval(index(at+".steps", i), s.Approval)
+			x.expandApproval(indexPath(at+".steps", i), s.Approval)
 		}
 	}
 	for i, m := range d.Analysis {
 		if m.Fail == nil {
-			x.say(index(at+".analysis", i), "a sample that does not pass has failed")
+			x.addComment(indexPath(at+".analysis", i), "a sample that does not pass has failed")
 		}
 		if m.Watch {
-			x.say(index(at+".analysis", i), "it is judged from the first weight to the end")
+			x.addComment(indexPath(at+".analysis", i), "it is judged from the first weight to the end")
 		}
 		if m.Failures == 0 {
-			x.set(index(at+".analysis", i), Pair{"failures", 0, "default: the first sample that fails undoes the " + rolloutNoun(b)})
+			x.setKeys(indexPath(at+".analysis", i), Pair{"failures", 0, "default: the first sample that fails undoes the " + rolloutNoun(b)})
 		}
 	}
-	x.environment(path, d.Environment, as)
-	x.say(path, "a "+rolloutNoun(b)+" that fails has been undone")
+	x.describeEnvironment(path, d.Environment, as)
+	x.addComment(path, "a "+rolloutNoun(b)+" that fails has been undone")
 }
 
 func stepPair(s *Step) []Pair {
@@ -219,85 +219,85 @@ func stepPair(s *Step) []Pair {
 		return []Pair{{Key: "pause", Value: s.Pause.String()}}
 	case s.Analyze > 0:
 		return []Pair{{Key: "analyze", Value: s.Analyze.String()}}
-	case s.Approval != nil: // the steps are those of the file then
+	case s.Approval != nil: // in this case the steps come from the file
 		return []Pair{{Key: "approval", Value: s.Approval.QuorumWords()}}
 	}
 	return []Pair{{Key: "weight", Value: s.Weight}}
 }
 
-// environment says what holds where something enters an environment.
-func (x *expander) environment(path, name, as string) {
+// describeEnvironment adds comments with the conditions for entering an environment.
+func (x *expander) describeEnvironment(path, name, as string) {
 	if member := MemberName(name, as, ""); member != name {
-		return // which one it is stands with the members
+		return // expandForEach describes each member
 	}
-	if e := x.c.Environment(name); e != nil {
-		x.say(path, e.Words(x.c, x.w.Metadata.Name)...)
+	if e := x.catalog.Environment(name); e != nil {
+		x.addComment(path, e.Words(x.catalog, x.workflow.Metadata.Name)...)
 	}
 }
 
-func oneLine(e *Expr) string {
+func singleLineSource(e *Expr) string {
 	if e == nil {
 		return ""
 	}
 	return strings.Join(strings.Fields(e.Source), " ")
 }
 
-func (x *expander) forEach(path string, f *ForEach) {
+func (x *expander) expandForEach(path string, f *ForEach) {
 	if f.Environments != nil {
-		members := x.c.Selected(f.Environments)
+		members := x.catalog.Selected(f.Environments)
 		if len(members) == 0 {
-			x.say(path, "no environment has these labels")
+			x.addComment(path, "no environment has these labels")
 		} else {
-			x.say(path, "now "+strings.Join(members, ", "))
+			x.addComment(path, "now "+strings.Join(members, ", "))
 		}
 		for _, m := range members {
-			x.say(path, x.c.Environments[m].Words(x.c, x.w.Metadata.Name)...)
+			x.addComment(path, x.catalog.Environments[m].Words(x.catalog, x.workflow.Metadata.Name)...)
 		}
 	}
 	if f.Waves == nil {
-		x.set(path, Pair{"waves", []any{"rest"}, "default: one wave"})
+		x.setKeys(path, Pair{"waves", []any{"rest"}, "default: one wave"})
 	}
 	if f.OnHold == "" {
-		x.set(path, Pair{"onHold", "wait", "default"})
+		x.setKeys(path, Pair{"onHold", "wait", "default"})
 	}
 	if f.StopAfterFailures == 0 {
-		x.set(path, Pair{"stopAfterFailures", 1, "default"})
+		x.setKeys(path, Pair{"stopAfterFailures", 1, "default"})
 	}
 	if f.MaxParallel == 0 {
-		x.say(path, "a whole wave at a time")
+		x.addComment(path, "a whole wave at a time")
 	}
 	if f.Do != nil {
-		x.body(path+".do", f.Do, f.As)
+		x.expandBody(path+".do", f.Do, f.As)
 	}
 }
 
-func (x *expander) approval(path string, a *Approval) {
+func (x *expander) expandApproval(path string, a *Approval) {
 	if q := a.QuorumWords(); q != "" {
-		x.say(path, "needs "+q+"; each person fills one seat")
+		x.addComment(path, "needs "+q+"; each person fills one seat")
 		for _, s := range a.Quorum {
-			x.say(path, s.Role+" is held by "+x.holders(s.Role))
+			x.addComment(path, s.Role+" is held by "+x.describeHolders(s.Role))
 		}
 	}
 	for _, name := range a.Environments {
-		if e := x.c.Environment(name); e != nil {
-			for _, line := range e.Words(x.c, x.w.Metadata.Name) {
+		if e := x.catalog.Environment(name); e != nil {
+			for _, line := range e.Words(x.catalog, x.workflow.Metadata.Name) {
 				if strings.HasPrefix(line, e.Metadata.Name+" requires ") {
-					x.say(path, line)
+					x.addComment(path, line)
 				}
 			}
 		}
 	}
 	if a.Reject == nil {
-		x.say(path, "a rejection by anybody who may decide ends it")
+		x.addComment(path, "a rejection by anybody who may decide ends it")
 	}
 	if a.Expires == 0 {
-		x.say(path, "it waits for ever")
+		x.addComment(path, "it waits for ever")
 	}
 }
 
-func (x *expander) holders(role string) string {
-	who := x.c.Holders(role)
-	for _, doc := range x.c.Roles {
+func (x *expander) describeHolders(role string) string {
+	who := x.catalog.Holders(role)
+	for _, doc := range x.catalog.Roles {
 		if r := doc.Spec.Roles[role]; r != nil {
 			for _, g := range r.Groups {
 				who = append(who, "the members of "+g)
@@ -310,43 +310,43 @@ func (x *expander) holders(role string) string {
 	return strings.Join(who, ", ")
 }
 
-func (x *expander) compensate(path string, s *State) {
-	x.say(path, "in reverse of the record, what was begun and is not proven to have done nothing:")
+func (x *expander) expandCompensate(path string, s *State) {
+	x.addComment(path, "in reverse of the record, what was begun and is not proven to have done nothing:")
 	for _, name := range s.Compensate {
-		of := x.w.Spec.States[name]
+		of := x.workflow.Spec.States[name]
 		if of == nil {
 			continue
 		}
 		for _, b := range of.Bodies() {
 			switch {
 			case b.Deploy != nil:
-				x.say(path, name+" by bringing back what was there, if what is there is still its own")
+				x.addComment(path, name+" by bringing back what was there, if what is there is still its own")
 			case b.Release != nil:
-				x.say(path, name+" by giving users what they had before, if what they have is still its own")
+				x.addComment(path, name+" by giving users what they had before, if what they have is still its own")
 			case b.Undo != nil:
-				x.say(path, name+" by "+b.Undo.Task)
+				x.addComment(path, name+" by "+b.Undo.Task)
 			}
 		}
 	}
 }
 
-// arms writes the short forms of a state's arms as transitions, each with the
-// outcomes that it takes.
-func (x *expander) arms(path string, s *State) {
+// expandTransitions rewrites shorthands such as next and onFail as transitions with
+// explicit outcomes.
+func (x *expander) expandTransitions(path string, s *State) {
 	if s.Kind() == "final" {
 		return
 	}
-	open := outcomes(x.c, s)
+	open := possibleOutcomes(x.catalog, s)
 	var list []any
 	var drop []string
 	for _, arm := range s.Arms() {
 		takes := slices.DeleteFunc(slices.Clone(open), func(o string) bool { return !arm.Takes(o) })
 		if arm.When != nil {
-			list = append(list, Aside{Value: []Pair{{Key: "when", Value: oneLine(arm.When)}, {Key: "to", Value: arm.To}}})
+			list = append(list, Aside{Value: []Pair{{Key: "when", Value: singleLineSource(arm.When)}, {Key: "to", Value: arm.To}}})
 			if len(takes) == 0 {
 				continue
 			}
-			if only := outcomesOf(arm.When.Source); only != nil {
+			if only := parseOutcomeCondition(arm.When.Source); only != nil {
 				open = slices.DeleteFunc(slices.Clone(open), func(o string) bool { return slices.Contains(only, o) })
 			}
 			continue
@@ -360,21 +360,21 @@ func (x *expander) arms(path string, s *State) {
 		if len(takes) == 0 {
 			continue
 		}
-		list = append(list, Aside{Value: []Pair{{Key: "when", Value: outcomeIs(takes)}, {Key: "to", Value: arm.To}}, Why: arm.Key})
+		list = append(list, Aside{Value: []Pair{{Key: "when", Value: outcomeCondition(takes)}, {Key: "to", Value: arm.To}}, Why: arm.Key})
 	}
 	if len(drop) > 0 {
-		e := x.at(path)
+		e := x.editAt(path)
 		e.Drop = append(e.Drop, drop...)
-		x.set(path, Pair{Key: "transitions", Value: list})
+		x.setKeys(path, Pair{Key: "transitions", Value: list})
 	}
 	open = slices.DeleteFunc(open, func(o string) bool { return s.Kind() != "workflow" && (o == "cancelled" || o == "superseded") })
 	if len(open) > 0 {
-		x.say(path, "the run ends here with "+strings.Join(open, ", "))
+		x.addComment(path, "the run ends here with "+strings.Join(open, ", "))
 	}
 }
 
-// outcomeIs is a condition that holds for these outcomes.
-func outcomeIs(outcomes []string) string {
+// outcomeCondition returns a CEL condition that is true for the given outcomes.
+func outcomeCondition(outcomes []string) string {
 	if len(outcomes) == 1 {
 		return fmt.Sprintf("outcome == %q", outcomes[0])
 	}

@@ -13,44 +13,44 @@ import (
 
 // Program evaluates an expression. Package parse compiles CEL to it.
 type Program interface {
-	// Eval computes the value on a scope of plain values: nil, bool, int64,
-	// float64, string, []any, map[string]any, time.Time, time.Duration. An
-	// expression that errs, costs too much or reads what is not there gives an
-	// error, never a value.
+	// Eval evaluates the expression against a scope of plain values: nil, bool, int64,
+	// float64, string, []any, map[string]any, time.Time and time.Duration. It returns an
+	// error if the expression fails, exceeds the cost limit or reads a missing value.
 	Eval(ctx context.Context, scope map[string]any) (any, error)
-	// Refs lists what the expression reads, as select chains from a name of
-	// the scope: ["build", "digest"]. Evaluated on a scope cut down to these,
-	// it gives the same value.
+	// Refs returns the paths that the expression reads, each starting at a scope
+	// variable: ["build", "digest"]. A scope reduced to these paths gives the same
+	// result.
 	Refs() [][]string
 }
 
-// Explainer is a Program that can say how it comes to its value.
+// Explainer is a Program that can explain its result.
 type Explainer interface {
 	Program
-	// Explain evaluates on a scope and keeps the value of each part. open names
-	// what of the scope may still change: the residual is the expression that
-	// is left when these are not known.
+	// Explain evaluates the expression and records the value of each subexpression. open
+	// lists the scope paths that may still change; the residual is the expression that
+	// remains if they are unknown.
 	Explain(ctx context.Context, scope map[string]any, open ...string) *Explanation
 }
 
-// Explanation is how an expression comes to its value.
+// Explanation shows how an expression arrived at its value.
 type Explanation struct {
 	Source   string    `json:"source"`
 	Value    any       `json:"value,omitempty"`    // nil when Error is set
 	Error    string    `json:"error,omitempty"`    //
 	Parts    []SubExpr `json:"parts,omitempty"`    // sub-expressions that were evaluated, outer ones first
-	Residual string    `json:"residual,omitempty"` // what is left to be decided when what is open is not known; empty when that does not matter
+	Residual string    `json:"residual,omitempty"` // what remains to be evaluated if the open paths are unknown; empty if they do not affect the result
 }
 
 // SubExpr is a part of an expression with its value.
 type SubExpr struct {
 	Source string `json:"source"`
-	Depth  int    `json:"depth"` // 0 is the whole
+	Depth  int    `json:"depth"` // 0 is the whole expression
 	Value  any    `json:"value,omitempty"`
 	Error  string `json:"error,omitempty"`
 }
 
-// Explain explains an expression; nil when its program cannot.
+// Explain returns the explanation of the expression, or nil if its program is not an
+// Explainer.
 func (e *Expr) Explain(ctx context.Context, scope map[string]any, open ...string) *Explanation {
 	p, ok := e.Program.(Explainer)
 	if !ok {
@@ -61,14 +61,14 @@ func (e *Expr) Explain(ctx context.Context, scope map[string]any, open ...string
 	return x
 }
 
-// Expr is a key that holds CEL.
+// Expr is a CEL expression in a definition.
 type Expr struct {
 	Source  string  `json:"source"`
 	Pos     Pos     `json:"pos"`
 	Program Program `json:"-"`
 }
 
-// UnmarshalText takes the source; package parse adds position and program.
+// UnmarshalText sets Source. Package parse sets Pos and Program.
 func (e *Expr) UnmarshalText(p []byte) error { e.Source = string(p); return nil }
 
 // Bool evaluates a condition. Anything but true and false is an error.
@@ -84,16 +84,16 @@ func (e *Expr) Bool(ctx context.Context, scope map[string]any) (bool, error) {
 	return b, nil
 }
 
-// Data is text or a structure in which ${{ … }} holds CEL. A text that is one
-// ${{ … }} and nothing else keeps the type of its value; otherwise values are
-// written into the text.
+// Data is a string or a structure with CEL expressions in ${{ … }}. A string that
+// consists of a single ${{ … }} keeps the type of its value; otherwise values are
+// interpolated into the string.
 type Data struct {
-	Value   any     `json:"value"` // as it stands in the file
+	Value   any     `json:"value"` // as written in the file
 	Pos     Pos     `json:"pos"`
-	Program Program `json:"-"` // nil when there is no ${{ … }} in it
+	Program Program `json:"-"` // nil if the value contains no ${{ … }}
 }
 
-// Eval gives the value on a scope.
+// Eval evaluates the data against a scope.
 func (d *Data) Eval(ctx context.Context, scope map[string]any) (any, error) {
 	if d.Program == nil {
 		return d.Value, nil
@@ -105,8 +105,8 @@ func (d *Data) Eval(ctx context.Context, scope map[string]any) (any, error) {
 	return v, nil
 }
 
-// Literals gives the pieces of a text that stand in the file as they are, in
-// their order: what is between them are values.
+// Literals returns the literal parts of a string, in order, without the interpolated
+// values.
 func (d *Data) Literals() []string {
 	if d == nil {
 		return nil
@@ -120,7 +120,7 @@ func (d *Data) Literals() []string {
 	return nil
 }
 
-// Refs lists what it reads; none for a constant.
+// Refs returns the paths that the data reads, or nil for a constant.
 func (d *Data) Refs() [][]string {
 	if d == nil || d.Program == nil {
 		return nil
@@ -128,7 +128,7 @@ func (d *Data) Refs() [][]string {
 	return d.Program.Refs()
 }
 
-// String is file:line:column, as compilers write it.
+// String formats the position as file:line:column.
 func (p Pos) String() string {
 	if p.Line == 0 {
 		return p.File
@@ -136,17 +136,17 @@ func (p Pos) String() string {
 	return fmt.Sprintf("%s:%d:%d", p.File, p.Line, p.Column)
 }
 
-// Problem is something wrong with a definition.
+// Problem is an error or a warning about a definition.
 type Problem struct {
 	Pos     Pos    `json:"pos"`
-	Path    string `json:"path,omitempty"` // of the key, "spec.states.build.next"
+	Path    string `json:"path,omitempty"` // path of the key: "spec.states.build.next"
 	Warning bool   `json:"warning,omitempty"`
 	Code    string `json:"code"`              // stable, kebab-case: "unknown-key"
 	Message string `json:"message"`           // what is wrong
-	Hint    string `json:"hint,omitempty"`    // what to do
-	Excerpt string `json:"excerpt,omitempty"` // the line, and a line with a caret under the place
-	AtValue bool   `json:"-"`                 // the place is the value at Path, not its key
-	At      bool   `json:"-"`                 // the place is Pos
+	Hint    string `json:"hint,omitempty"`    // how to fix it
+	Excerpt string `json:"excerpt,omitempty"` // the source line, and a caret line under the position
+	AtValue bool   `json:"-"`                 // the position is the value at Path, not its key
+	At      bool   `json:"-"`                 // Pos is exact and takes precedence over Path
 }
 
 func (p Problem) Error() string {
@@ -157,10 +157,11 @@ func (p Problem) Error() string {
 	return s
 }
 
-// D gives the time.Duration.
+// D returns d as a time.Duration.
 func (d Duration) D() time.Duration { return time.Duration(d) }
 
-// ParseDuration reads a duration as Go writes it, with "d" for 24 hours.
+// ParseDuration parses a Go duration that may start with a number of days, such as
+// "1d12h".
 func ParseDuration(s string) (Duration, error) {
 	text := s
 	var days time.Duration
@@ -181,13 +182,13 @@ func ParseDuration(s string) (Duration, error) {
 	return Duration(days + v), nil
 }
 
-// UnmarshalText reads what ParseDuration reads.
+// UnmarshalText parses the format of ParseDuration.
 func (d *Duration) UnmarshalText(p []byte) (err error) {
 	*d, err = ParseDuration(string(p))
 	return err
 }
 
-// String writes it as people do: "10m", "1h30m", "1d".
+// String returns the short form: "10m", "1h30m", "1d".
 func (d Duration) String() string {
 	if d > 0 && d.D()%(24*time.Hour) == 0 {
 		return strconv.Itoa(int(d.D()/(24*time.Hour))) + "d"
@@ -195,8 +196,7 @@ func (d Duration) String() string {
 	return ShortDuration(d.D())
 }
 
-// ShortDuration writes a duration as Go does, without the units that are zero
-// at its end: 2h, not 2h0m0s.
+// ShortDuration formats a duration without trailing zero units: 2h, not 2h0m0s.
 func ShortDuration(d time.Duration) string {
 	text := d.String()
 	if strings.HasSuffix(text, "m0s") {
@@ -208,7 +208,7 @@ func ShortDuration(d time.Duration) string {
 	return text
 }
 
-// Humanize writes a duration for people, in its two largest units: 2 h 5 min.
+// Humanize formats a duration in its two largest units: 2 h 5 min.
 func Humanize(d time.Duration) string {
 	if d < 0 && d != math.MinInt64 {
 		return "-" + Humanize(-d)
@@ -232,18 +232,18 @@ func Humanize(d time.Duration) string {
 	return "under 1 s"
 }
 
-// MarshalText writes it as Go does.
+// MarshalText uses the format of time.Duration.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
-// ErrType is wrapped by every error that Conform gives.
+// ErrType is wrapped by every error that Conform returns.
 var ErrType = errors.New("wrong type")
 
 // Type is the name of a type in the language: string, int, double, bool,
 // duration, timestamp, any, list(T) or map(T).
 type Type string
 
-// Split gives the name of a type and the type of its elements: list(int) is
-// "list" and int. The elements of what is no list or map have the type "".
+// Split returns the name of a type and its element type: "list" and int for
+// list(int). The element type is "" for anything but a list or a map.
 func (t Type) Split() (name string, elem Type) {
 	name = string(t)
 	if i := strings.IndexByte(name, '('); i > 0 && strings.HasSuffix(name, ")") {
@@ -264,15 +264,16 @@ func (t Type) Valid() bool {
 	return false
 }
 
-// Optional takes the final "?" off a declared type and reports whether it was there.
+// Optional removes a trailing "?" from a declared type and reports whether it had
+// one.
 func Optional(declared string) (Type, bool) {
 	plain, ok := strings.CutSuffix(declared, "?")
 	return Type(plain), ok
 }
 
-// Conform gives v as the type asks for it, or an error that says what it is
-// instead. Integral JSON numbers become int64; a double accepts an integer.
-// Strings become nothing else: "3" is not an int.
+// Conform converts v to type t, or returns an error that describes the mismatch.
+// Integral JSON numbers become int64, and a double accepts an integer. Strings are
+// never converted: "3" is not an int.
 func (t Type) Conform(v any) (any, error) {
 	name, elem := t.Split()
 	v = Normal(v)
@@ -325,11 +326,11 @@ func (t Type) Conform(v any) (any, error) {
 			return out, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: %s where %s is declared", ErrType, describe(v), t)
+	return nil, fmt.Errorf("%w: %s where %s is declared", ErrType, describeValue(v), t)
 }
 
-// ParseInput reads the text of an input given on a command line as the type
-// asks for it: JSON for everything but strings.
+// ParseInput parses a command-line input as type t. Strings, durations and
+// timestamps are taken literally; everything else is JSON.
 func (t Type) ParseInput(text string) (any, error) {
 	if t == "string" || t == "duration" || t == "timestamp" {
 		return t.Conform(text)
@@ -343,8 +344,8 @@ func (t Type) ParseInput(text string) (any, error) {
 	return t.Conform(v)
 }
 
-// Normal gives a decoded JSON or YAML value in the few types that expressions
-// know: integral numbers as int64, others as float64, recursively.
+// Normal recursively converts a decoded JSON or YAML value to the types that
+// expressions use: int64 for integral numbers and float64 for other numbers.
 func Normal(v any) any {
 	switch x := v.(type) {
 	case json.Number:
@@ -352,7 +353,7 @@ func Normal(v any) any {
 			return i
 		}
 		f, _ := x.Float64()
-		return integral(f)
+		return intIfExact(f)
 	case int:
 		return int64(x)
 	case int32:
@@ -363,9 +364,9 @@ func Normal(v any) any {
 		}
 		return float64(x)
 	case float32:
-		return integral(float64(x))
+		return intIfExact(float64(x))
 	case float64:
-		return integral(x)
+		return intIfExact(x)
 	case []string:
 		out := make([]any, len(x))
 		for i, s := range x {
@@ -388,8 +389,9 @@ func Normal(v any) any {
 	return v
 }
 
-// integral gives f as int64 when it is a whole number that float64 holds exactly.
-func integral(f float64) any {
+// intIfExact returns f as an int64 if it is an integer that float64 represents
+// exactly, and unchanged otherwise.
+func intIfExact(f float64) any {
 	if f == float64(int64(f)) && f > -1<<53 && f < 1<<53 {
 		return int64(f)
 	}
@@ -416,7 +418,7 @@ func typeName(v any) string {
 	return fmt.Sprintf("%T", v)
 }
 
-func describe(v any) string {
+func describeValue(v any) string {
 	switch x := v.(type) {
 	case string:
 		if len(x) > 40 {
@@ -429,8 +431,8 @@ func describe(v any) string {
 	return typeName(v)
 }
 
-// Compiler is a Program that can make others which read the same names: what
-// could stand in its place in the file.
+// Compiler is a Program that can compile other expressions with the same variables
+// in scope.
 type Compiler interface {
 	Program
 	Compile(source string) (Program, error)

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Flag is a switch in a program: it decides what users get of what is deployed
-// already. Runs release it in an environment, to more and more of them.
+// Flag is a feature flag, which controls which users see a feature after its code is
+// deployed. Runs release it in an environment to a growing share of users.
 type Flag struct {
 	Metadata Metadata `yaml:"metadata" json:"metadata" validate:"required"`
 	Spec     FlagSpec `yaml:"spec" json:"spec"`
@@ -16,25 +16,25 @@ type Flag struct {
 
 // FlagSpec is the body of a Flag.
 type FlagSpec struct {
-	Variants map[string]any `yaml:"variants" json:"variants,omitempty"` // name → value, all of one type; {on: true, off: false}
-	Released string         `yaml:"released" json:"released,omitempty"` // the variant that a release gives to users; on
-	Default  string         `yaml:"default" json:"default,omitempty"`   // the variant of all others; off
-	// Targeting gives users a variant of their own, however far the release is.
-	// The first rule that holds counts.
+	Variants map[string]any `yaml:"variants" json:"variants,omitempty"` // name → value, all of one type; default: {on: true, off: false}
+	Released string         `yaml:"released" json:"released,omitempty"` // the variant that a release rolls out; default: on
+	Default  string         `yaml:"default" json:"default,omitempty"`   // the variant for all other users; default: off
+	// Targeting assigns variants to specific users, regardless of the progress of a
+	// release. The first matching rule wins.
 	Targeting []*FlagRule `yaml:"targeting" json:"targeting,omitempty" validate:"dive"`
-	// Shares are percentages by environment, where no run has released the flag:
-	// {staging: 100}.
+	// Shares are the initial percentages by environment, used until a run releases the
+	// flag there: {staging: 100}.
 	Shares map[string]int `yaml:"shares" json:"shares,omitempty" validate:"dive,min=0,max=100"`
-	Keep   bool           `yaml:"keep" json:"keep,omitempty"` // true: it stays for good, as a switch for operations does, and is never named as old
+	Keep   bool           `yaml:"keep" json:"keep,omitempty"` // the flag is permanent, such as a kill switch, and is never reported as stale
 }
 
-// FlagRule gives a variant to the users for whom it holds.
+// FlagRule assigns a variant to the users who match a condition.
 type FlagRule struct {
-	When    *Expr  `yaml:"when" json:"when" validate:"required"`       // CEL over context, which the program sends, and now
-	Variant string `yaml:"variant" json:"variant" validate:"required"` // what they get
+	When    *Expr  `yaml:"when" json:"when" validate:"required"`       // CEL over now and the context that the application sends
+	Variant string `yaml:"variant" json:"variant" validate:"required"` // the variant that matching users get
 }
 
-// Values gives the variants with their values.
+// Values returns the variants and their values.
 func (f *FlagSpec) Values() map[string]any {
 	if len(f.Variants) == 0 {
 		return map[string]any{"on": true, "off": false}
@@ -42,23 +42,23 @@ func (f *FlagSpec) Values() map[string]any {
 	return f.Variants
 }
 
-// On is the variant that a release gives to users.
+// On returns the variant that a release rolls out.
 func (f *FlagSpec) On() string { return cmp.Or(f.Released, "on") }
 
-// Off is the variant of all others.
+// Off returns the variant for users outside the release.
 func (f *FlagSpec) Off() string { return cmp.Or(f.Default, "off") }
 
-// A flag in an environment is a place of its own, new-checkout@production. The
-// rules and windows of the environment hold there, but it has its own lock and its
-// own holds: while users get a flag step by step, versions can be deployed.
+// A flag place, such as new-checkout@production, is a flag in one environment. The
+// environment's rules and windows apply to it, but it has its own lock and holds, so
+// versions can be deployed while a flag is being released.
 
-// FlagPlace names the place of a flag in an environment.
+// FlagPlace returns the name FLAG@ENVIRONMENT.
 func FlagPlace(flag, environment string) string { return flag + "@" + environment }
 
-// CutFlagPlace takes the name of a flag's place apart; ok is false for another name.
+// CutFlagPlace splits FLAG@ENVIRONMENT. ok is false for any other name.
 func CutFlagPlace(place string) (flag, environment string, ok bool) { return strings.Cut(place, "@") }
 
-// PlaceInWords names an environment, or the place of a flag, in a sentence.
+// PlaceInWords formats an environment or a FLAG@ENVIRONMENT for use in a sentence.
 func PlaceInWords(name string) string {
 	if flag, in, ok := CutFlagPlace(name); ok {
 		return "flag " + flag + " in " + in
@@ -66,9 +66,10 @@ func PlaceInWords(name string) string {
 	return "environment " + name
 }
 
-// Environment gives the definition of an environment, by any of its names, or of a
-// flag's place: that of its environment, with the target flag and with promotions
-// from places of the same flag. It is nil where one of them is not defined.
+// Environment returns an environment by any of its names. For FLAG@ENVIRONMENT it
+// returns a copy of the environment whose target is the flag and that promotes from
+// the same flag in other environments. It returns nil if the environment or the flag
+// is not defined.
 func (c *Catalog) Environment(name string) *Environment {
 	flag, in, ok := CutFlagPlace(name)
 	if !ok {
@@ -92,59 +93,60 @@ func (c *Catalog) Environment(name string) *Environment {
 	return &place
 }
 
-func (k *check) flag(f *Flag) {
+func (k *docChecker) checkFlag(f *Flag) {
 	variants := f.Spec.Values()
 	kind := ""
-	for _, name := range names(variants) {
+	for _, name := range sortedKeys(variants) {
 		path := Join("spec.variants", name)
-		is := kindOfVariant(variants[name])
+		is := variantType(variants[name])
 		switch {
 		case is == "":
-			k.value(path, "bad-variant", "write true, a text, a number or a mapping", "programs cannot read this value")
+			k.errorAtValue(path, "bad-variant", "write true, a text, a number or a mapping", "programs cannot read this value")
 		case kind == "":
 			kind = is
 		case is != kind:
-			k.value(path, "mixed-variants", "give all variants values of one type", "%s is a %s, but others are a %s", name, is, kind)
+			k.errorAtValue(path, "mixed-variants", "give all variants values of one type", "%s is a %s, but others are a %s", name, is, kind)
 		}
 	}
 	for _, at := range []struct{ path, variant string }{{"spec.released", f.Spec.On()}, {"spec.default", f.Spec.Off()}} {
-		knownIn(k, at.path, "variant", at.variant, variants)
+		requireKnownKey(k, at.path, "variant", at.variant, variants)
 	}
 	if f.Spec.On() == f.Spec.Off() {
-		k.value("spec.released", "same-variant", "name another variant", "a release would change nothing, because everybody gets %s already", f.Spec.On())
+		k.errorAtValue("spec.released", "same-variant", "name another variant", "a release would change nothing, because everybody gets %s already", f.Spec.On())
 	}
 	for i, rule := range f.Spec.Targeting {
-		knownIn(k, index("spec.targeting", i)+".variant", "variant", rule.Variant, variants)
+		requireKnownKey(k, indexPath("spec.targeting", i)+".variant", "variant", rule.Variant, variants)
 	}
-	for _, name := range names(f.Spec.Shares) {
-		knownIn(k, Join("spec.shares", name), "environment", name, k.c.Environments)
+	for _, name := range sortedKeys(f.Spec.Shares) {
+		requireKnownKey(k, Join("spec.shares", name), "environment", name, k.catalog.Environments)
 	}
 }
 
-// knownPlace checks the name of an environment, or of the place of a flag in one.
-func (k *check) knownPlace(path, name string) bool {
+// requireEnvironmentOrFlag checks a name that is an environment or a
+// FLAG@ENVIRONMENT, and reports whether it exists.
+func (k *docChecker) requireEnvironmentOrFlag(path, name string) bool {
 	flag, in, ok := CutFlagPlace(name)
 	if !ok {
 		in = name
 	}
-	return knownIn(k, path, "environment", in, k.c.Environments) && (!ok || knownIn(k, path, "flag", flag, k.c.Flags))
+	return requireKnownKey(k, path, "environment", in, k.catalog.Environments) && (!ok || requireKnownKey(k, path, "flag", flag, k.catalog.Flags))
 }
 
-// flagPlace checks a name that must be that of a flag's place.
-func (k *check) flagPlace(path, name string) {
+// requireFlagPlace checks a name that must be a FLAG@ENVIRONMENT.
+func (k *docChecker) requireFlagPlace(path, name string) {
 	if _, _, ok := CutFlagPlace(name); !ok && name != "" {
-		k.value(path, "no-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", name)
+		k.errorAtValue(path, "no-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", name)
 		return
 	}
-	k.knownPlace(path, name)
+	k.requireEnvironmentOrFlag(path, name)
 }
 
-// onlyReleased gives the place of a flag that a workflow releases in an environment,
-// where it does nothing else there; else "".
-func (k *check) onlyReleased(w *Workflow, environment string) (place string) {
+// flagIfOnlyReleased returns FLAG@ENVIRONMENT if releasing a flag is all that the
+// workflow does in the environment, and "" otherwise.
+func (k *docChecker) flagIfOnlyReleased(w *Workflow, environment string) (place string) {
 	for _, s := range w.Ordered() {
 		for _, b := range s.Bodies() {
-			places, open := k.c.environments(b, s.ForEach)
+			places, open := k.catalog.bodyEnvironments(b, s.ForEach)
 			if open || b.Workflow != nil || slices.Contains(places, environment) {
 				return ""
 			}
@@ -158,8 +160,9 @@ func (k *check) onlyReleased(w *Workflow, environment string) (place string) {
 	return place
 }
 
-// kindOfVariant is the type of a value as OpenFeature has it; empty for one that it has not.
-func kindOfVariant(v any) string {
+// variantType returns the OpenFeature type of a value, or "" if OpenFeature does not
+// support it.
+func variantType(v any) string {
 	switch v.(type) {
 	case bool:
 		return "boolean"

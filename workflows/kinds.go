@@ -2,7 +2,7 @@ package workflows
 
 import "github.com/penstock-cd/penstock/events"
 
-// TaskKind is what a worker offers.
+// TaskKind declares a type of task that workers implement.
 type TaskKind struct {
 	Metadata Metadata     `yaml:"metadata" json:"metadata" validate:"required"`
 	Spec     TaskKindSpec `yaml:"spec" json:"spec" validate:"required"`
@@ -11,14 +11,14 @@ type TaskKind struct {
 
 // TaskKindSpec is the body of a TaskKind.
 type TaskKindSpec struct {
-	Runs    string            `yaml:"runs" json:"runs" validate:"required,oneof=once repeatable"` // once: it must not run twice; repeatable: it may
+	Runs    string            `yaml:"runs" json:"runs" validate:"required,oneof=once repeatable"` // once: the task must not run twice; repeatable: it is safe to run again
 	Inputs  map[string]string `yaml:"inputs" json:"inputs,omitempty"`                             // name → Type; a final "?" makes it optional
 	Outputs map[string]string `yaml:"outputs" json:"outputs,omitempty"`                           // name → Type; a final "?" makes it optional
-	// Status says that the worker of a lost attempt can be asked what became of it.
+	// Status is true if the worker can be queried for the result of a lost attempt.
 	Status bool `yaml:"status" json:"status,omitempty"`
 }
 
-// ShippedKinds are the task kinds whose workers come with Penstock.
+// ShippedKinds returns the built-in task kinds, whose workers come with Penstock.
 func ShippedKinds() map[string]*TaskKind {
 	kinds := map[string]*TaskKind{}
 	for name, spec := range map[string]TaskKindSpec{
@@ -46,18 +46,18 @@ func ShippedKinds() map[string]*TaskKind {
 		"deploy": {Runs: events.RunsOnce, Status: true,
 			Inputs: map[string]string{"artifact": "string", "strategy": "string", "args": "list(string)?", "env": "map(string)?",
 				"health": "string?", "healthCommand": "list(string)?", "sticky": "bool?", "preview": "string?", "healthTimeout": "duration?", "bake": "duration?", "drain": "duration?", "instances": "int?",
-				"artifacts": "map(string)?", "keep": "list(string)?", // given by the engine
-				"action": "string?",                                  // "stop" or "remove" takes the artifact away again
-				"weight": "int?", "step": "int?", "undo": "string?"}, // given by the engine: a part of the traffic, the step of a canary, what is taken back
+				"artifacts": "map(string)?", "keep": "list(string)?", // set by the engine
+				"action": "string?",                                  // "stop" or "remove" takes the artifact down
+				"weight": "int?", "step": "int?", "undo": "string?"}, // set by the engine: traffic share, canary step, and the artifact to roll back
 			Outputs: map[string]string{"url": "string", "artifact": "string", "previous": "string", "instances": "int", "durationMs": "int",
-				"requests": "int?", "errors": "int?"}}, // answered by the new version until now
+				"requests": "int?", "errors": "int?"}}, // served by the new version so far
 		"sample": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"query": "map(string)", "metric": "string", "artifact": "string?",
 				"version": "map(string)?", "baseline": "map(string)?", "window": "duration?"},
 			Outputs: map[string]string{"value": "double", "baseline": "double?"}},
 		"notify": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"channel": "string", "url": "string?", "title": "string?", "text": "string",
-				"attempts": "int?",           // how often to try within the task
+				"attempts": "int?",           // delivery attempts within the task
 				"markup":   "list(string)?"}, // pieces of the text that keep their markup, in order
 			Outputs: map[string]string{"sent": "bool", "service": "string?"}},
 		"command": {Runs: events.RunsOnce,
@@ -69,9 +69,9 @@ func ShippedKinds() map[string]*TaskKind {
 	return kinds
 }
 
-// shippedInputs say what the inputs of the shipped kinds are for. The table in
-// docs/tasks.md and penstock show KIND are generated from them.
-var shippedInputs = map[string]map[string]string{
+// builtinInputDocs documents the inputs of the built-in kinds. The table in
+// docs/tasks.md and the output of penstock show KIND are generated from it.
+var builtinInputDocs = map[string]map[string]string{
 	"build": {
 		"repository": "Repository with the source: an absolute path on the worker, an https or ssh URL, or user@host:path.",
 		"commit":     "Commit to build: its full hash, a tag or a branch.",
@@ -159,8 +159,8 @@ var shippedInputs = map[string]map[string]string{
 	},
 }
 
-// ShowsInput says why an input of a shipped kind is not for secrets, and what to do
-// instead; "" for all others.
+// ShowsInput returns a hint if an input of a built-in kind would expose a secret,
+// and "" otherwise.
 func ShowsInput(kind, input string) string {
 	switch kind + "." + input {
 	case "command.run", "build.command", "test.command":
@@ -173,29 +173,29 @@ func ShowsInput(kind, input string) string {
 	return ""
 }
 
-// ShippedInput says what an input of a shipped kind is for.
-func ShippedInput(kind, input string) string { return shippedInputs[kind][input] }
+// ShippedInput returns the description of an input of a built-in kind.
+func ShippedInput(kind, input string) string { return builtinInputDocs[kind][input] }
 
-func (k *check) taskKind(t *TaskKind) {
-	if t.Metadata.Name == "image" { // it was shipped later, and files have their own
-		k.warn("metadata.name", "shipped-kind", "choose another name to use both", "the task kind image replaces the one that is shipped with Penstock")
+func (k *docChecker) checkTaskKind(t *TaskKind) {
+	if t.Metadata.Name == "image" { // only a warning, because existing files define their own image kind
+		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", "the task kind image replaces the one that is shipped with Penstock")
 	} else if ShippedKinds()[t.Metadata.Name] != nil {
-		k.value("metadata.name", "shipped-kind", "choose another name", "the task kind %s is shipped with Penstock", t.Metadata.Name)
+		k.errorAtValue("metadata.name", "shipped-kind", "choose another name", "the task kind %s is shipped with Penstock", t.Metadata.Name)
 	}
 	for _, side := range []struct {
 		path     string
 		declared map[string]string
 	}{{"spec.inputs", t.Spec.Inputs}, {"spec.outputs", t.Spec.Outputs}} {
-		for _, name := range names(side.declared) {
-			k.field(Join(side.path, name), name)
+		for _, name := range sortedKeys(side.declared) {
+			k.checkFieldName(Join(side.path, name), name)
 			plain, _ := Optional(side.declared[name])
-			k.typed(Join(side.path, name), plain)
+			k.checkTypeName(Join(side.path, name), plain)
 		}
 	}
 }
 
-// typesElsewhere says what other languages call types.
-var typesElsewhere = map[string]string{"number": "did you mean double?", "float": "did you mean double?",
+// typeNameHints maps type names from other languages to hints.
+var typeNameHints = map[string]string{"number": "did you mean double?", "float": "did you mean double?",
 	"integer": "did you mean int?", "int64": "did you mean int?", "boolean": "did you mean bool?",
 	"str": "did you mean string?", "text": "did you mean string?", "object": "did you mean map(any)?",
 	"list": "name the type of its elements: list(string)", "array": "name the type of its elements: list(string)",

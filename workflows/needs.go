@@ -9,17 +9,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// Need is a document that another one cannot do without.
+// Need is a dependency of one document on another.
 type Need struct {
 	Kind, Name string
-	Path       string // where it is named
+	Path       string // path of the reference
 }
 
-// Needs lists the documents that a document cannot do without: those that it
-// names, and the policies of the environments that it enters, without which it
-// would get in where it must not. Shipped task kinds are not documents.
+// Needs returns the dependencies of a document: the documents that it references,
+// and the policies of the environments that it enters, because it would bypass their
+// rules without them. Built-in task kinds are not documents.
 func Needs(c *Catalog, doc any) []Need {
-	n := &needs{c: c}
+	n := &needsCollector{catalog: c}
 	switch d := doc.(type) {
 	case *Scenario:
 		n.add(KindWorkflow, d.Spec.Workflow, "spec.workflow")
@@ -34,50 +34,50 @@ func Needs(c *Catalog, doc any) []Need {
 	case *Workflow:
 		n.workflow = d.Metadata.Name
 		n.add(KindWorkflowTemplate, d.Spec.Extends, "spec.extends")
-		n.of(d)
+		n.addWorkflow(d)
 	}
 	return n.found
 }
 
-type needs struct {
-	c        *Catalog
+type needsCollector struct {
+	catalog  *Catalog
 	workflow string
 	found    []Need
 }
 
-func (n *needs) add(kind, name, path string) {
+func (n *needsCollector) add(kind, name, path string) {
 	if name != "" {
 		n.found = append(n.found, Need{Kind: kind, Name: name, Path: path})
 	}
 }
 
-func (n *needs) of(w *Workflow) {
+func (n *needsCollector) addWorkflow(w *Workflow) {
 	for path, name := range w.deployedReads() {
-		n.add(KindEnvironment, n.c.Called(name), path)
+		n.add(KindEnvironment, n.catalog.Called(name), path)
 	}
 	for _, s := range w.Ordered() {
 		for path, b := range s.Bodies() {
-			n.body(path, b, s.ForEach)
+			n.addBody(path, b, s.ForEach)
 		}
 		path := Join("spec.states", s.Name)
 		for at, a := range s.Approvals() {
 			for i, name := range a.Environments {
-				n.environment(name, index(path+"."+at+".environments", i))
+				n.addEnvironment(name, indexPath(path+"."+at+".environments", i))
 			}
 			for i, seat := range a.Quorum {
-				n.role(seat.Role, index(path+"."+at+".quorum", i)+".role")
+				n.addRole(seat.Role, indexPath(path+"."+at+".quorum", i)+".role")
 			}
 		}
 	}
 	for i, f := range w.Spec.Finally {
-		n.body(index("spec.finally", i), &Body{Activity: f.Activity}, nil)
+		n.addBody(indexPath("spec.finally", i), &Body{Activity: f.Activity}, nil)
 	}
 	for i, rule := range w.Spec.Notify {
-		n.add(KindChannel, rule.Channel, index("spec.notify", i)+".channel")
+		n.add(KindChannel, rule.Channel, indexPath("spec.notify", i)+".channel")
 	}
 }
 
-func (n *needs) body(path string, b *Body, each *ForEach) {
+func (n *needsCollector) addBody(path string, b *Body, each *ForEach) {
 	n.add(KindTaskKind, b.Task, path+".task")
 	if b.Undo != nil {
 		n.add(KindTaskKind, b.Undo.Task, path+".undo.task")
@@ -92,42 +92,42 @@ func (n *needs) body(path string, b *Body, each *ForEach) {
 	if b.Release != nil {
 		n.add(KindFlag, b.Release.Flag, path+".release.flag")
 	}
-	places, _ := n.c.environments(b, each)
+	places, _ := n.catalog.bodyEnvironments(b, each)
 	for _, place := range places {
-		n.environment(place, at)
+		n.addEnvironment(place, at)
 	}
 }
 
-func (n *needs) environment(name, path string) {
+func (n *needsCollector) addEnvironment(name, path string) {
 	if _, in, ok := CutFlagPlace(name); ok {
 		name = in
 	}
-	n.add(KindEnvironment, n.c.Called(name), path)
-	e := n.c.Environments[name]
+	n.add(KindEnvironment, n.catalog.Called(name), path)
+	e := n.catalog.Environments[name]
 	if e == nil {
 		return
 	}
-	for _, policy := range names(n.c.Policies) {
-		if n.c.Policies[policy].Matches(e, n.workflow) {
+	for _, policy := range sortedKeys(n.catalog.Policies) {
+		if n.catalog.Policies[policy].Matches(e, n.workflow) {
 			n.add(KindPolicy, policy, path)
 		}
 	}
 }
 
-// role adds the documents that say who holds a role.
-func (n *needs) role(name, path string) {
-	for _, doc := range n.c.Roles {
+// addRole adds the Roles documents that define a role.
+func (n *needsCollector) addRole(name, path string) {
+	for _, doc := range n.catalog.Roles {
 		if doc.Spec.Roles[name] != nil {
 			n.add(KindRoles, doc.Metadata.Name, path)
 		}
 	}
 }
 
-// Beside stands for all that the checks of a document, and the types of its
-// expressions, take from other documents: where it is the same, so is what is
-// found. Whoever lets a check look at more has to add it here.
+// Beside returns a digest of everything that checking and compiling doc reads from
+// other documents. If the digest is unchanged, so are the results. A check that
+// reads anything new must add it here.
 func (ck *Checker) Beside(doc any) string {
-	b := &beside{ck: ck, seen: map[[2]string]bool{}}
+	b := &dependencyHasher{checker: ck, seen: map[[2]string]bool{}}
 	switch d := doc.(type) {
 	case *TaskKind:
 		return ""
@@ -137,34 +137,34 @@ func (ck *Checker) Beside(doc any) string {
 		}
 		return ck.Everything()
 	case *Flag:
-		for _, name := range names(d.Spec.Shares) {
-			b.document(KindEnvironment, name)
+		for _, name := range sortedKeys(d.Spec.Shares) {
+			b.addDocument(KindEnvironment, name)
 		}
 	case *Environment:
-		b.needs(d)
+		b.addNeeds(d)
 		for _, name := range d.Metadata.Formerly {
-			b.document(KindEnvironment, name)
+			b.addDocument(KindEnvironment, name)
 		}
 	case *Workflow:
-		b.workflow(d)
+		b.addWorkflow(d)
 	case *Scenario:
-		b.scenario(d)
-	default: // few, and about everything
+		b.addScenario(d)
+	default: // these kinds are rare and can depend on anything
 		return ck.Everything()
 	}
-	for _, doc := range ck.c.Roles { // with its place: a refusal names the line
+	for _, doc := range ck.catalog.Roles { // includes the position, because error messages cite it
 		b.add(KindRoles, doc.Metadata.Name, doc.Origin.Digest+" "+doc.Origin.Pos.String())
 	}
 	slices.Sort(b.parts)
 	return digestOf(b.parts)
 }
 
-// Everything stands for all documents of the catalog.
-func (ck *Checker) Everything() string { return ck.everything() }
+// Everything returns a digest of all documents in the catalog.
+func (ck *Checker) Everything() string { return ck.catalogDigest() }
 
-func (ck *Checker) digestAll() string {
+func (ck *Checker) computeCatalogDigest() string {
 	var parts []string
-	for _, doc := range documents(ck.c) {
+	for _, doc := range allDocuments(ck.catalog) {
 		kind, m, origin := Head(doc)
 		parts = append(parts, kind+" "+m.Name+" "+origin.Digest)
 	}
@@ -176,79 +176,81 @@ func digestOf(parts []string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// beside collects documents that a document depends on.
-type beside struct {
-	ck    *Checker
-	seen  map[[2]string]bool
-	parts []string
+// dependencyHasher collects the digests of the documents that a document depends on.
+type dependencyHasher struct {
+	checker *Checker
+	seen    map[[2]string]bool
+	parts   []string
 }
 
-func (b *beside) add(kind, name, digest string) { b.parts = append(b.parts, kind+" "+name+" "+digest) }
+func (b *dependencyHasher) add(kind, name, digest string) {
+	b.parts = append(b.parts, kind+" "+name+" "+digest)
+}
 
-// needs adds what a document names, and what that names. What is not there is
-// added without a digest: it may come.
-func (b *beside) needs(doc any) {
-	for _, need := range Needs(b.ck.c, doc) {
-		b.document(need.Kind, need.Name)
+// addNeeds adds the transitive dependencies of doc. A missing document is added with
+// an empty digest, so that creating it changes the result.
+func (b *dependencyHasher) addNeeds(doc any) {
+	for _, need := range Needs(b.checker.catalog, doc) {
+		b.addDocument(need.Kind, need.Name)
 	}
 }
 
-func (b *beside) document(kind, name string) {
+func (b *dependencyHasher) addDocument(kind, name string) {
 	if b.seen[[2]string{kind, name}] || kind == KindRoles {
 		return
 	}
 	b.seen[[2]string{kind, name}] = true
-	doc := b.ck.c.find(kind, name)
+	doc := b.checker.catalog.findDocument(kind, name)
 	if doc == nil {
 		b.add(kind, name, "")
 		return
 	}
 	if w, ok := doc.(*Workflow); ok {
-		b.workflow(w)
+		b.addWorkflow(w)
 	} else {
-		b.needs(doc)
+		b.addNeeds(doc)
 	}
 	known, _, origin := Head(doc)
 	b.add(kind, name, known+origin.Digest)
 }
 
-func (b *beside) workflow(w *Workflow) {
-	b.needs(w)
+func (b *dependencyHasher) addWorkflow(w *Workflow) {
+	b.addNeeds(w)
 	canary := false
 	for _, s := range w.Ordered() {
-		if s.ForEach != nil { // its members may be any environments
-			for _, name := range names(b.ck.c.Environments) {
-				b.document(KindEnvironment, name)
+		if s.ForEach != nil { // any environment can be a member
+			for _, name := range sortedKeys(b.checker.catalog.Environments) {
+				b.addDocument(KindEnvironment, name)
 			}
 		}
-		canary = canary || s.canary()
+		canary = canary || s.startsCanary()
 	}
 	if !canary || TooLarge(w) {
 		return
 	}
-	own := claims{}
-	if f := newFlow(b.ck.c, w, nil); f.Initial != paths.End {
-		own.add(f)
+	own := lockOrders{}
+	if f := newFlowGraph(b.checker.catalog, w, nil); f.Initial != paths.End {
+		own.addWorkflow(f)
 	}
-	for _, c := range own { // another workflow that takes the same environments the other way round
-		if other, ok := b.ck.allClaims().opposite(c); ok {
-			b.add("claim", c.holds+" "+c.asks, other.workflow+" "+other.state+" "+other.holder)
+	for _, c := range own { // other workflows that lock the same environments in the opposite order
+		if other, ok := b.checker.allLockOrders().findOpposite(c); ok {
+			b.add("claim", c.held+" "+c.requested, other.workflow+" "+other.state+" "+other.holder)
 		}
 	}
 }
 
-func (b *beside) scenario(s *Scenario) {
-	b.needs(s)
+func (b *dependencyHasher) addScenario(s *Scenario) {
+	b.addNeeds(s)
 	for name := range s.Spec.Environments {
-		b.document(KindEnvironment, name)
+		b.addDocument(KindEnvironment, name)
 	}
 	for _, p := range s.Spec.People {
-		b.document(KindEnvironment, p.BreaksGlass)
+		b.addDocument(KindEnvironment, p.BreaksGlass)
 	}
 	for _, n := range s.Spec.Expect.Notified {
-		b.document(KindChannel, n.Channel)
+		b.addDocument(KindChannel, n.Channel)
 	}
 	for _, e := range s.Spec.Expect.Effects {
-		b.document(KindTaskKind, e.Kind)
+		b.addDocument(KindTaskKind, e.Kind)
 	}
 }

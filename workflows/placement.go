@@ -6,28 +6,29 @@ import (
 	"slices"
 )
 
-// canary reports whether a state begins a deployment or a release in steps, which
-// keeps its environment while it is unfinished.
-func (s *State) canary() bool {
+// startsCanary reports whether a state starts a stepwise deployment or release,
+// which keeps its environment locked until it finishes.
+func (s *State) startsCanary() bool {
 	d := s.Rollout()
 	return d != nil && d.Strategy == "canary"
 }
 
-// Placement is what a state deploys, by one or several branches, and where. Named
-// artifacts that come from different results have one placement each.
+// Placement is an artifact that a state deploys, in one or more branches, and its
+// destinations. Named artifacts that come from different results have one placement
+// each.
 type Placement struct {
-	Environments []string // sorted, as Catalog.Known names them
-	Artifact     *Data    // what is deployed, where that says of which state it is a result
+	Environments []string // sorted original names; see Catalog.Known
+	Artifact     *Data    // the artifact expression, which identifies the state that produces it; nil for a child workflow
 }
 
-// DeploysTo gives the deployments of states, and those of the workflows that
-// they start. Where a state may choose any environment while it runs, all are
+// DeploysTo returns the deployments of the states and of the workflows that they
+// start. If a state chooses its environment at run time, all environments are
 // listed.
 func (c *Catalog) DeploysTo(states []*State) []Placement {
 	var found []Placement
 	add := func(states []*State, own bool) {
 		for _, s := range states {
-			first := len(found) // of this state
+			first := len(found) // index of this state's first placement
 			for _, b := range s.Bodies() {
 				if b.Deploy == nil {
 					continue
@@ -43,7 +44,7 @@ func (c *Catalog) DeploysTo(states []*State) []Placement {
 						found = append(found, Placement{Artifact: artifact})
 					}
 					p := &found[first+i]
-					p.Environments = append(p.Environments, c.deploysTo(b, s.ForEach)...)
+					p.Environments = append(p.Environments, c.deploymentEnvironments(b, s.ForEach)...)
 					slices.Sort(p.Environments)
 					p.Environments = slices.Compact(p.Environments)
 				}
@@ -51,20 +52,20 @@ func (c *Catalog) DeploysTo(states []*State) []Placement {
 		}
 	}
 	add(states, true)
-	for _, w := range c.startedBy(states) {
+	for _, w := range c.descendantWorkflows(states) {
 		add(w.Ordered(), false)
 	}
 	return found
 }
 
-// StartedBy gives the workflows that a workflow starts, and those that these start.
-func (c *Catalog) StartedBy(w *Workflow) []*Workflow { return c.startedBy(w.Ordered()) }
+// StartedBy returns the workflows that w starts, directly or indirectly.
+func (c *Catalog) StartedBy(w *Workflow) []*Workflow { return c.descendantWorkflows(w.Ordered()) }
 
-func (c *Catalog) startedBy(states []*State) []*Workflow {
+func (c *Catalog) descendantWorkflows(states []*State) []*Workflow {
 	var found []*Workflow
 	add := func(states []*State) {
-		for _, call := range children(states) {
-			if w := c.Workflows[call.to]; w != nil && !slices.Contains(found, w) {
+		for _, call := range childCalls(states) {
+			if w := c.Workflows[call.workflow]; w != nil && !slices.Contains(found, w) {
 				found = append(found, w)
 			}
 		}
@@ -76,8 +77,8 @@ func (c *Catalog) startedBy(states []*State) []*Workflow {
 	return found
 }
 
-func (c *Catalog) deploysTo(b *Body, each *ForEach) []string {
-	names, open := c.environments(b, each)
+func (c *Catalog) deploymentEnvironments(b *Body, each *ForEach) []string {
+	names, open := c.bodyEnvironments(b, each)
 	if open {
 		names = slices.Collect(maps.Keys(c.Environments))
 	}
@@ -88,13 +89,13 @@ func (c *Catalog) deploysTo(b *Body, each *ForEach) []string {
 	return names
 }
 
-// TellsAuthors reports whether a task of a workflow, or of those that it
-// starts, can tell who wrote the change: a build, or one of a kind of one's own.
+// TellsAuthors reports whether w or a workflow that it starts has a task that can
+// identify the authors of a change: build, image or a custom kind.
 func (c *Catalog) TellsAuthors(w *Workflow) bool {
 	for _, w := range append(c.StartedBy(w), w) {
 		for _, s := range w.Spec.States {
 			for _, b := range s.Bodies() {
-				if b.Task == "build" || b.Task == "image" || b.Task != "" && shipped[b.Task] == nil {
+				if b.Task == "build" || b.Task == "image" || b.Task != "" && builtinKinds[b.Task] == nil {
 					return true
 				}
 			}
@@ -103,9 +104,8 @@ func (c *Catalog) TellsAuthors(w *Workflow) bool {
 	return false
 }
 
-// OnlyReleases reports whether a workflow, with those that it starts, changes
-// nothing in environments but what users get of flags. Nobody has written what it
-// brings them.
+// OnlyReleases reports whether w and the workflows that it starts only release
+// flags. Such a change has no authors.
 func (c *Catalog) OnlyReleases(w *Workflow) bool {
 	releases := false
 	for _, w := range append(c.StartedBy(w), w) {
@@ -124,4 +124,4 @@ func (c *Catalog) OnlyReleases(w *Workflow) bool {
 	return releases
 }
 
-var shipped = ShippedKinds()
+var builtinKinds = ShippedKinds()

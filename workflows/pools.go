@@ -10,16 +10,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// KeptFrom says why a pool of workers does not take a task, or "". One that
-// lines of Roles name takes only what one of these lines covers.
+// KeptFrom returns why a worker pool rejects a task, or "" if it accepts it. A pool
+// that is mentioned in permissions accepts only the tasks that they cover.
 func (c *Catalog) KeptFrom(pool string, task Resource) string {
 	var takes, nothing []string
 	byWorkflow, byPlace := false, false
-	for _, p := range c.lines(func(p *Permission) bool { return matches(p.Pools, pool) }) {
+	for _, p := range c.filterPermissions(func(p *Permission) bool { return matchesAny(p.Pools, pool) }) {
 		if c.Covers(p, task) {
 			return ""
 		}
-		tasks, at := p.tasks(), c.place(p)
+		tasks, at := p.describeTasks(), c.permissionLocation(p)
 		if tasks == "" {
 			nothing = append(nothing, "("+at+")")
 			continue
@@ -36,7 +36,7 @@ func (c *Catalog) KeptFrom(pool string, task Resource) string {
 	}
 	var is []string
 	if byWorkflow {
-		is = append(is, "is of "+task.of)
+		is = append(is, "is of "+task.workflowName)
 	}
 	switch {
 	case !byPlace:
@@ -48,11 +48,11 @@ func (c *Catalog) KeptFrom(pool string, task Resource) string {
 	return fmt.Sprintf("pool %s takes %s, and this one %s", pool, strings.Join(takes, " and "), strings.Join(is, " and "))
 }
 
-// Unclaimed gives the pools that a workflow names and that nobody has said what
-// they are for: not the default one, and not those that lines of Roles name.
+// Unclaimed returns the pools that a workflow uses and no permission mentions,
+// except the default pool.
 func (c *Catalog) Unclaimed(w *Workflow) (pools []string) {
 	add := func(pool string) {
-		named := c.lines(func(p *Permission) bool { return matches(p.Pools, pool) })
+		named := c.filterPermissions(func(p *Permission) bool { return matchesAny(p.Pools, pool) })
 		if pool != "" && pool != events.DefaultPool && len(named) == 0 {
 			pools = append(pools, pool)
 		}
@@ -69,8 +69,9 @@ func (c *Catalog) Unclaimed(w *Workflow) (pools []string) {
 	return slices.Compact(pools)
 }
 
-// tasks says in words which tasks a line with limits covers; "" is none.
-func (p *Permission) tasks() string {
+// describeTasks describes the tasks that a limited permission covers, or returns ""
+// if it covers none.
+func (p *Permission) describeTasks() string {
 	if p.Environments != nil && len(p.Environments) == 0 || p.Labels != nil && len(p.Labels) == 0 {
 		return ""
 	}
@@ -90,20 +91,21 @@ func (p *Permission) tasks() string {
 	if len(labels) > 0 {
 		text += " with " + strings.Join(labels, ", ")
 	}
-	if text == "" { // definitions alone
+	if text == "" { // limited only by definitions
 		return ""
 	}
 	return "tasks" + text
 }
 
-// Serves reports whether a live worker does tasks of a kind in a pool; of a
-// deployment, whether it does so for that sort of target, and "" is any.
+// Serves reports whether a live worker in a pool runs tasks of a kind. For
+// deployments it must also support the target kind; "" means any.
 type Serves func(pool, kind, target string) bool
 
-// Unserved warns of the tasks of a workflow that no worker would take.
+// Unserved returns warnings for the tasks of a workflow that no live worker would
+// accept.
 func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
-	see := func(path string, b *Body, each *ForEach) {
-		called := strings.TrimSuffix(strings.Replace(path[len("spec.states."):], ".parallel.", ".", 1), ".forEach.do") // as in runs: verify.test
+	checkBody := func(path string, b *Body, each *ForEach) {
+		called := strings.TrimSuffix(strings.Replace(path[len("spec.states."):], ".parallel.", ".", 1), ".forEach.do") // the task path as runs show it: verify.test
 		a := b.Doing()
 		if a.Task == "" {
 			return
@@ -122,10 +124,10 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 			return
 		}
 		var sorts []string
-		environments, _ := c.environments(b, each)
+		environments, _ := c.bodyEnvironments(b, each)
 		for _, name := range environments {
 			if e := c.Environments[name]; e != nil {
-				sorts = append(sorts, names(e.Spec.Target)...)
+				sorts = append(sorts, sortedKeys(e.Spec.Target)...)
 			}
 		}
 		slices.Sort(sorts)
@@ -137,7 +139,7 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 	}
 	for _, s := range w.Ordered() {
 		for path, b := range s.Bodies() {
-			see(path, b, s.ForEach)
+			checkBody(path, b, s.ForEach)
 		}
 	}
 	return warnings

@@ -15,11 +15,11 @@ func TestConditionsAreDecidedAsFarAsTheFactsGo(t *testing.T) {
 	is := func(words ...string) *Cond { return &Cond{Op: "outcome", Words: words, Weight: 1} }
 	few := &Cond{Op: "visits", State: "a", Weight: 1}
 	there := &Cond{Op: "has", Path: []string{"build", "digest"}, Weight: 1}
-	failed := facts{outcome: "failed"}
+	failed := assumptions{outcome: "failed"}
 	for name, tt := range map[string]struct {
 		c    *Cond
-		f    facts
-		want truth
+		f    assumptions
+		want tristate
 	}{
 		"nothing is known of a condition that is not understood": {nil, failed, unknown},
 		"and is false when a part is, whatever the others":       {op("and", other, is("succeeded")), failed, no},
@@ -27,16 +27,16 @@ func TestConditionsAreDecidedAsFarAsTheFactsGo(t *testing.T) {
 		"or is true when a part is":                              {op("or", other, is("failed", "timedOut")), failed, yes},
 		"or is open when a part is":                              {op("or", other, is("succeeded")), failed, unknown},
 		"not turns it round":                                     {op("not", is("succeeded")), failed, yes},
-		"without an outcome it is open":                          {is("failed"), facts{}, unknown},
+		"without an outcome it is open":                          {is("failed"), assumptions{}, unknown},
 		"a choice by what is known":                              {op("if", is("failed"), op("false"), other), failed, no},
 		"a choice that does not matter":                          {op("if", other, op("true"), op("true")), failed, yes},
-		"visits that have grown":                                 {few, facts{grown: "a"}, no},
-		"visits of another state":                                {few, facts{grown: "b"}, unknown},
-		"what is not there":                                      {there, facts{absent: gone("build")}, no},
-		"what may be there":                                      {there, facts{absent: gone("test")}, unknown},
-		"what is too large to look into":                         {&Cond{Op: "true", Weight: maxWeight + 1}, failed, unknown},
+		"visits that have grown":                                 {few, assumptions{oftenVisited: "a"}, no},
+		"visits of another state":                                {few, assumptions{oftenVisited: "b"}, unknown},
+		"what is not there":                                      {there, assumptions{absent: isOutputOf("build")}, no},
+		"what may be there":                                      {there, assumptions{absent: isOutputOf("test")}, unknown},
+		"what is too large to look into":                         {&Cond{Op: "true", Weight: maxCondNodes + 1}, failed, unknown},
 	} {
-		if got := tt.c.decide(tt.f); got != tt.want {
+		if got := tt.c.evaluate(tt.f); got != tt.want {
 			t.Errorf("%s: %d, want %d", name, got, tt.want)
 		}
 	}

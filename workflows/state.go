@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/keys"
 )
 
-// Body is what is done at one place: a task, a deployment, the release of a flag
-// or a child run. Exactly one of Task, Deploy, Release and Workflow is set.
+// Body is a unit of work: a task, a deployment, a flag release or a child run.
+// Exactly one of Task, Deploy, Release and Workflow is set.
 type Body struct {
 	Activity `yaml:",inline"` // task, with, environment, outputs, timeouts, retry, undo
 
@@ -21,65 +21,66 @@ type Body struct {
 // State is one state. Exactly one of Task, Deploy, Release, Workflow, Parallel,
 // ForEach, Approval, Wait, Emit, Compensate and Final is set.
 type State struct {
-	Name  string `yaml:"-" json:"name"`  // the key it stands under
-	Index int    `yaml:"-" json:"index"` // its place in the file, from 0
+	Name  string `yaml:"-" json:"name"`  // its key in spec.states
+	Index int    `yaml:"-" json:"index"` // zero-based order in the file
 
 	Body `yaml:",inline"`
 
 	Parallel   map[string]*Branch `yaml:"parallel" json:"parallel,omitempty" validate:"dive"`
-	Join       string             `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any race"` // of parallel; all: every branch succeeds; any: one is enough, the others run on until then; race: the first to end decides, the rest is cancelled
-	FailFast   bool               `yaml:"failFast" json:"failFast,omitempty"`                                 // of parallel: the first branch that does not succeed ends the state, and the others are cancelled
+	Join       string             `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any race"` // with parallel; all (default): every branch must succeed; any: the first success ends the state; race: the first branch to finish decides, and the others are canceled
+	FailFast   bool               `yaml:"failFast" json:"failFast,omitempty"`                                 // with parallel: the first branch that does not succeed ends the state, and the others are canceled
 	ForEach    *ForEach           `yaml:"forEach" json:"forEach,omitempty"`
 	Gate       []*Requirement     `yaml:"gate" json:"gate,omitempty" validate:"dive"`
 	Approval   *Approval          `yaml:"approval" json:"approval,omitempty"`
 	Wait       *Wait              `yaml:"wait" json:"wait,omitempty"`
 	Emit       *Emit              `yaml:"emit" json:"emit,omitempty"`
-	Compensate []string           `yaml:"compensate" json:"compensate,omitempty"`                                                              // states whose effects are undone, in reverse of the record
-	Final      string             `yaml:"final" json:"final,omitempty" validate:"omitempty,oneof=succeeded failed rejected expired cancelled"` // the outcome that the run ends with here
-	Message    *Data              `yaml:"message" json:"message,omitempty"`                                                                    // of final: why the run ends here, for people; data over inputs, run and states
-	Page       string             `yaml:"page" json:"page,omitempty"`                                                                          // of final: the role that is called
+	Compensate []string           `yaml:"compensate" json:"compensate,omitempty"`                                                              // states whose effects are undone, in reverse order of execution
+	Final      string             `yaml:"final" json:"final,omitempty" validate:"omitempty,oneof=succeeded failed rejected expired cancelled"` // ends the run with this outcome
+	Message    *Data              `yaml:"message" json:"message,omitempty"`                                                                    // with final: why the run ends here; data over inputs, run and states
+	Page       string             `yaml:"page" json:"page,omitempty"`                                                                          // with final: the role to page
 
-	Events         []*EventArm   `yaml:"events" json:"events,omitempty" validate:"dive"` // taken as soon as such an event comes while the run is here
-	Next           string        `yaml:"next" json:"next,omitempty"`                     // where succeeded leads
-	OnFail         string        `yaml:"onFail" json:"onFail,omitempty"`                 // where every other outcome without an arm leads, except cancelled and superseded
-	OnReject       string        `yaml:"onReject" json:"onReject,omitempty"`             // where rejected leads
-	OnExpire       string        `yaml:"onExpire" json:"onExpire,omitempty"`             // where expired leads
-	OnTimeout      string        `yaml:"onTimeout" json:"onTimeout,omitempty"`           // where timedOut leads
-	OnInconclusive string        `yaml:"onInconclusive" json:"onInconclusive,omitempty"` // where inconclusive leads
+	Events         []*EventArm   `yaml:"events" json:"events,omitempty" validate:"dive"` // transitions taken as soon as a matching event arrives in this state
+	Next           string        `yaml:"next" json:"next,omitempty"`                     // next state on succeeded
+	OnFail         string        `yaml:"onFail" json:"onFail,omitempty"`                 // next state on any outcome without its own transition, except cancelled and superseded
+	OnReject       string        `yaml:"onReject" json:"onReject,omitempty"`             // next state on rejected
+	OnExpire       string        `yaml:"onExpire" json:"onExpire,omitempty"`             // next state on expired
+	OnTimeout      string        `yaml:"onTimeout" json:"onTimeout,omitempty"`           // next state on timedOut
+	OnInconclusive string        `yaml:"onInconclusive" json:"onInconclusive,omitempty"` // next state on inconclusive
 	Transitions    []*Transition `yaml:"transitions" json:"transitions,omitempty" validate:"dive"`
 }
 
-// EventArm leaves a state when an event comes.
+// EventArm is a transition that is taken when an event arrives.
 type EventArm struct {
-	Event string `yaml:"event" json:"event" validate:"required"` // event type; a final * matches any rest
+	Event string `yaml:"event" json:"event" validate:"required"` // event type; a trailing * matches any suffix
 	When  *Expr  `yaml:"when" json:"when,omitempty"`             // CEL over event, inputs, run and states
-	To    string `yaml:"to" json:"to" validate:"required"`       // the state that the run goes to
+	To    string `yaml:"to" json:"to" validate:"required"`       // the next state
 }
 
-// Transition is an arm: taken when the outcome is one of Outcomes (any where
-// empty) and When holds (where set). First match wins.
+// Transition leads to another state. It is taken if the outcome is in Outcomes (or
+// Outcomes is empty) and When, if set, is true. The first match wins.
 type Transition struct {
 	When *Expr  `yaml:"when" json:"when,omitempty"`
-	To   string `yaml:"to" json:"to" validate:"required"` // the state that the run goes to
+	To   string `yaml:"to" json:"to" validate:"required"` // the next state
 
-	Outcomes []string `yaml:"-" json:"outcomes,omitempty"` // set by Arms for short forms
+	Outcomes []string `yaml:"-" json:"outcomes,omitempty"` // set by Arms for shorthands
 	Except   []string `yaml:"-" json:"except,omitempty"`
-	Key      string   `yaml:"-" json:"key,omitempty"` // the key it was written as, "onFail"
+	Key      string   `yaml:"-" json:"key,omitempty"` // the shorthand key, such as "onFail"
 }
 
-// work is what a state does. Each kind of it answers in a file of its own, such as
-// state_wait.go; tasks, deployments, releases and child runs do so together.
-type work interface {
-	kind() string                             // the key that it stands under
-	outcomes() []string                       // that the state can have
-	words() []string                          // what it does, in a few lines
-	check(k *check, w *Workflow, path string) // path is that of the state
+// stateBehavior is the kind-specific part of a state. Each kind implements it in its
+// own file, such as state_wait.go; tasks, deployments, releases and child runs share
+// bodyState.
+type stateBehavior interface {
+	kind() string                                  // the YAML key that selects this kind
+	outcomes() []string                            // the possible outcomes
+	summary() []string                             // a short description, one item per line
+	check(k *docChecker, w *Workflow, path string) // path is the path of the state
 }
 
-func (s *State) work() work {
+func (s *State) behavior() stateBehavior {
 	switch {
 	case s.Parallel != nil:
-		return parallel{s}
+		return parallelState{s}
 	case s.ForEach != nil:
 		return s.ForEach
 	case s.Approval != nil:
@@ -89,26 +90,25 @@ func (s *State) work() work {
 	case s.Emit != nil:
 		return s.Emit
 	case s.Compensate != nil:
-		return compensation{s}
+		return compensateState{s}
 	case s.Final != "":
-		return ending{s}
+		return finalState{s}
 	}
-	return ownBody{s}
+	return bodyState{s}
 }
 
-// Kind tells what the state does: "task", "deploy", "release", "workflow",
+// Kind returns the kind of the state: "task", "deploy", "release", "workflow",
 // "parallel", "forEach", "approval", "wait", "emit", "compensate" or "final".
-func (s *State) Kind() string { return s.work().kind() }
+func (s *State) Kind() string { return s.behavior().kind() }
 
-// Outcomes gives the outcomes that a state of this kind can have.
-func (s *State) Outcomes() []string { return s.work().outcomes() }
+// Outcomes returns the outcomes that a state of this kind can have.
+func (s *State) Outcomes() []string { return s.behavior().outcomes() }
 
-// Words says what the state does, in a few lines: what it runs, whom it asks,
-// how long it waits. The kind of the state is not among them.
-func (s *State) Words() []string { return s.work().words() }
+// Words returns a short description of the state, one item per line: what it runs,
+// who approves, how long it waits. It does not include the kind.
+func (s *State) Words() []string { return s.behavior().summary() }
 
-// Kind tells what the body does, by its key: "task", "deploy", "release" or
-// "workflow".
+// Kind returns the kind of the body: "task", "deploy", "release" or "workflow".
 func (b *Body) Kind() string {
 	switch {
 	case b.Deploy != nil:
@@ -121,9 +121,8 @@ func (b *Body) Kind() string {
 	return "task"
 }
 
-// Bodies gives the body of the state itself, which is empty where the state does
-// something else, and those of its branches or members. Each comes with its path:
-// "spec.states.verify.parallel.test".
+// Bodies yields the state's own body, which may be empty, and then those of its
+// branches or its forEach, each with its path: "spec.states.verify.parallel.test".
 func (s *State) Bodies() iter.Seq2[string, *Body] {
 	return func(yield func(string, *Body) bool) {
 		path := Join("spec.states", s.Name)
@@ -141,10 +140,10 @@ func (s *State) Bodies() iter.Seq2[string, *Body] {
 	}
 }
 
-// below gives the body that a path below the state begins with, as runs and
-// scenarios name it: that of a branch or a member, whose name is part, or its own.
-// It is nil where there is none.
-func (s *State) below(path string) (b *Body, part, rest string) {
+// resolveBody returns the body that a task path relative to the state starts with,
+// and the rest of the path. part is the name of the branch or member, or "" for the
+// state's own body. b is nil if there is no such body.
+func (s *State) resolveBody(path string) (b *Body, part, rest string) {
 	part, rest, _ = strings.Cut(path, ".")
 	switch {
 	case s.Parallel != nil:
@@ -158,10 +157,10 @@ func (s *State) below(path string) (b *Body, part, rest string) {
 	return &s.Body, "", path
 }
 
-// Arms gives the transitions of the state in the order in which they are
-// tried: the written ones, then the short forms. They are only to be read.
+// Arms returns the transitions of the state in evaluation order: explicit ones
+// first, then shorthands. Callers must not modify them.
 func (s *State) Arms() []*Transition {
-	arms := slices.Clip(s.Transitions) // what is appended is in a copy
+	arms := slices.Clip(s.Transitions) // so that append copies
 	short := func(key, to string, outcomes ...string) {
 		if to != "" {
 			arms = append(arms, &Transition{To: to, Outcomes: outcomes, Key: key})
@@ -178,7 +177,7 @@ func (s *State) Arms() []*Transition {
 	return arms
 }
 
-// Takes reports whether the arm is for the outcome, leaving When aside.
+// Takes reports whether the transition applies to the outcome, ignoring When.
 func (t *Transition) Takes(outcome string) bool {
 	if len(t.Outcomes) > 0 {
 		return slices.Contains(t.Outcomes, outcome)
@@ -186,18 +185,18 @@ func (t *Transition) Takes(outcome string) bool {
 	return !slices.Contains(t.Except, outcome)
 }
 
-// OutcomesOf gives the outcomes that the condition of an arm is for, when it
-// says nothing else; nil otherwise.
+// OutcomesOf returns the outcomes that When matches if it tests only the outcome,
+// and nil otherwise.
 func (t *Transition) OutcomesOf() []string {
 	if t.When == nil {
 		return nil
 	}
-	return outcomesOf(t.When.Source)
+	return parseOutcomeCondition(t.When.Source)
 }
 
-// outcomesOf gives the outcomes that a condition is for, when it says nothing
-// else; nil otherwise.
-func outcomesOf(source string) []string {
+// parseOutcomeCondition returns the outcomes that a condition matches if it tests
+// only the outcome, and nil otherwise.
+func parseOutcomeCondition(source string) []string {
 	text := strings.ReplaceAll(strings.TrimSpace(source), " ", "")
 	rest, ok := strings.CutPrefix(text, "outcome==")
 	if !ok {
@@ -217,28 +216,30 @@ func outcomesOf(source string) []string {
 	return found
 }
 
-// ownBody is the work of a state that has one body.
-type ownBody struct{ *State }
+// bodyState is the stateBehavior of a task, deployment, release or child run.
+type bodyState struct{ *State }
 
-func (s ownBody) kind() string    { return s.Body.Kind() }
-func (s ownBody) words() []string { return s.Body.Words() }
+func (s bodyState) kind() string      { return s.Body.Kind() }
+func (s bodyState) summary() []string { return s.Body.Words() }
 
-func (s ownBody) check(k *check, w *Workflow, path string) { k.body(w, path, &s.Body, nil, s.State) }
+func (s bodyState) check(k *docChecker, w *Workflow, path string) {
+	k.checkBody(w, path, &s.Body, nil, s.State)
+}
 
-func (s ownBody) outcomes() []string {
+func (s bodyState) outcomes() []string {
 	if s.Workflow != nil {
 		return RunOutcomes()
 	}
 	all := []string{"succeeded", "failed", "inconclusive", "timedOut", "cancelled"}
-	for _, a := range s.Approvals() { // of the steps of a deployment
+	for _, a := range s.Approvals() { // approval steps of a deployment
 		if all = append(all, "rejected"); a.Expires > 0 {
 			all = append(all, "expired")
 		}
 	}
-	if s.Release != nil { // nobody works on it who could take too long
+	if s.Release != nil { // no worker is involved, so it cannot time out
 		all = slices.DeleteFunc(all, func(o string) bool { return o == "timedOut" })
 	}
-	if d := s.Rollout(); d != nil && d.Resume != "" { // the steps stand elsewhere
+	if d := s.Rollout(); d != nil && d.Resume != "" { // the steps are defined in the resumed state
 		for _, arm := range s.Arms() {
 			if slices.Equal(arm.Outcomes, []string{"rejected"}) || slices.Equal(arm.Outcomes, []string{"expired"}) {
 				all = append(all, arm.Outcomes...)
@@ -250,11 +251,12 @@ func (s ownBody) outcomes() []string {
 	return slices.Compact(all)
 }
 
-// Outcomes gives the outcomes that a state can have, knowing its task kinds.
-func (c *Catalog) Outcomes(s *State) []string { return outcomes(c, s) }
+// Outcomes returns the outcomes that a state can have, taking its task kind into
+// account.
+func (c *Catalog) Outcomes(s *State) []string { return possibleOutcomes(c, s) }
 
-// outcomes gives the outcomes that a state can have, knowing its task kinds.
-func outcomes(c *Catalog, s *State) []string {
+// possibleOutcomes implements Catalog.Outcomes.
+func possibleOutcomes(c *Catalog, s *State) []string {
 	never := map[string]bool{}
 	switch s.Kind() {
 	case "task":
@@ -266,7 +268,7 @@ func outcomes(c *Catalog, s *State) []string {
 	return slices.DeleteFunc(s.Outcomes(), func(o string) bool { return never[o] })
 }
 
-// Words says what the body does.
+// Words returns a short description of the body, one item per line.
 func (b *Body) Words() []string {
 	var lines []string
 	switch {
@@ -287,9 +289,9 @@ func (b *Body) Words() []string {
 	return lines
 }
 
-// Doing gives what a task or deploy body runs: a deploy is a task of the kind
-// "deploy", whose artifact and strategy stand in the deploy itself. No worker
-// releases a flag.
+// Doing returns the task that a body runs. A deployment is a task of kind "deploy",
+// whose artifact and strategy are set in Deploy. A release has no task kind, because
+// no worker runs it.
 func (b *Body) Doing() *Activity {
 	d := b.Rollout()
 	if d == nil {
@@ -303,8 +305,8 @@ func (b *Body) Doing() *Activity {
 	return &a
 }
 
-// ResultsOf gives the outputs of a body with their declared types. known is false
-// where what the body does is not known.
+// ResultsOf returns the outputs of a body and their declared types. known is false
+// if its task kind or child workflow is not defined.
 func (c *Catalog) ResultsOf(b *Body) (outputs map[string]string, known bool) {
 	if b.Workflow == nil {
 		a := b.Doing()
@@ -321,23 +323,23 @@ func (c *Catalog) ResultsOf(b *Body) (outputs map[string]string, known bool) {
 	return outputs, true
 }
 
-// place is the environment of a body as it is written; the release of a flag names
-// that of the users.
-func (b *Body) place() string {
+// rawEnvironment returns the environment key of a body as written, without the flag
+// of a release.
+func (b *Body) rawEnvironment() string {
 	if b.Release != nil {
 		return b.Release.Environment
 	}
 	return b.Doing().Environment
 }
 
-// environments gives the environments that a body may work on. open tells that
-// there may be others, which show only at run time.
-func (c *Catalog) environments(b *Body, each *ForEach) (found []string, open bool) {
-	name := b.place()
+// bodyEnvironments returns the environments that a body can use. open is true if
+// there may be others that are known only at run time.
+func (c *Catalog) bodyEnvironments(b *Body, each *ForEach) (found []string, open bool) {
+	name := b.rawEnvironment()
 	switch {
 	case name == "":
 		return nil, false
-	case each == nil || !isMember(name, each.As):
+	case each == nil || !isMemberRef(name, each.As):
 		return []string{b.Doing().Environment}, false
 	case each.Environments == nil:
 		return nil, true
@@ -348,9 +350,8 @@ func (c *Catalog) environments(b *Body, each *ForEach) (found []string, open boo
 	return found, false
 }
 
-// MemberName gives the name that stands for an environment in a body: itself,
-// or the member where it is written as ${{ as }}. Of the place of a flag it is that
-// in the environment.
+// MemberName returns member if environment is ${{ as }}, and environment otherwise.
+// For FLAG@ENVIRONMENT it substitutes the environment part.
 func MemberName(environment, as, member string) string {
 	if flag, in, ok := CutFlagPlace(environment); ok {
 		return FlagPlace(flag, MemberName(in, as, member))
@@ -363,15 +364,16 @@ func MemberName(environment, as, member string) string {
 	return environment
 }
 
-// isMember reports whether the name of an environment stands for the member.
-func isMember(environment, as string) bool {
+// isMemberRef reports whether environment is the expression ${{ as }}.
+func isMemberRef(environment, as string) bool {
 	return environment != "" && MemberName(environment, as, "") == ""
 }
 
-// bodyKeys are the keys that say what a body does.
+// bodyKeys are the keys that select the kind of a body.
 var bodyKeys = []string{"task", "deploy", "release", "workflow"}
 
-// bodies gives the keys that say what a state does, of those that it has.
-func bodies(s *State) []string {
+// kindKeys returns the keys set in s that select a kind of state. A valid state has
+// exactly one.
+func kindKeys(s *State) []string {
 	return keys.Given(s, append([]string{"parallel", "forEach", "approval", "wait", "emit", "compensate", "final"}, bodyKeys...)...)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Emit sends an event, once each time the run enters the state. It is an incoming
-// event for triggers and for runs that wait.
+// Emit publishes an event each time the run enters the state. Triggers and waiting
+// runs receive it like any other incoming event.
 type Emit struct {
 	Type string `yaml:"type" json:"type" validate:"required,max=255"` // event type: com.acme.shop.released
 	Data *Data  `yaml:"data" json:"data,omitempty"`                   // data over inputs, run and states
@@ -25,19 +25,19 @@ func (w *Workflow) Emits() (types []string) {
 	return types
 }
 
-var sentType = regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)+$`)
+var eventTypePattern = regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)+$`)
 
 func (e *Emit) kind() string       { return "emit" }
 func (e *Emit) outcomes() []string { return []string{"succeeded", "cancelled"} }
-func (e *Emit) words() []string    { return []string{"send " + e.Type} }
+func (e *Emit) summary() []string  { return []string{"send " + e.Type} }
 
-func (e *Emit) check(k *check, _ *Workflow, path string) {
+func (e *Emit) check(k *docChecker, _ *Workflow, path string) {
 	path += ".emit.type"
 	switch typ := e.Type; {
 	case typ == "":
-	case !sentType.MatchString(typ):
-		k.value(path, "bad-event-type", "a name of your own, from the domain down: com.acme.shop.released", "%q cannot be the type of an event", typ)
+	case !eventTypePattern.MatchString(typ):
+		k.errorAtValue(path, "bad-event-type", "a name of your own, from the domain down: com.acme.shop.released", "%q cannot be the type of an event", typ)
 	case strings.HasPrefix(strings.ToLower(typ)+".", events.TypePrefix):
-		k.value(path, "bad-event-type", "begin it with a domain of your own: com.acme.shop.released", "only Penstock itself sends events of type %s*", events.TypePrefix)
+		k.errorAtValue(path, "bad-event-type", "begin it with a domain of your own: com.acme.shop.released", "only Penstock itself sends events of type %s*", events.TypePrefix)
 	}
 }

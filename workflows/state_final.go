@@ -1,18 +1,18 @@
 package workflows
 
-// ending is the work of a state that ends the run.
-type ending struct{ *State }
+// finalState is the stateBehavior of a state that ends the run.
+type finalState struct{ *State }
 
-func (s ending) kind() string       { return "final" }
-func (s ending) outcomes() []string { return nil }
+func (s finalState) kind() string       { return "final" }
+func (s finalState) outcomes() []string { return nil }
 
-func (s ending) words() []string {
+func (s finalState) summary() []string {
 	if s.Page != "" {
 		return []string{s.Final, "call " + s.Page}
 	}
 	return []string{s.Final}
 }
 
-func (s ending) check(k *check, _ *Workflow, path string) {
-	k.known(path+".page", "role", s.Page, k.roles())
+func (s finalState) check(k *docChecker, _ *Workflow, path string) {
+	k.requireKnownName(path+".page", "role", s.Page, k.roleNames())
 }

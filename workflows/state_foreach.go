@@ -8,32 +8,32 @@ import (
 	"strings"
 )
 
-// ForEach does one body for each member of a list, in waves. Its results are
-// a map by member. Exactly one of In and Environments is set.
+// ForEach runs a body for each member of a list, in waves. Its result is a map keyed
+// by member. Exactly one of In and Environments is set.
 type ForEach struct {
-	In                *Expr     `yaml:"in" json:"in,omitempty"`                                                // CEL: a list of distinct texts
-	Environments      *Selector `yaml:"environments" json:"environments,omitempty"`                            // the environments with these labels, by name
-	As                string    `yaml:"as" json:"as" validate:"required"`                                      // what the body calls the member
-	Do                *Body     `yaml:"do" json:"do" validate:"required"`                                      // done for each member
-	MaxParallel       int       `yaml:"maxParallel" json:"maxParallel,omitempty" validate:"min=0,max=1000"`    // at a time; 0: a whole wave
-	Waves             []any     `yaml:"waves" json:"waves,omitempty"`                                          // sizes, the last one may be "rest"; without it there is one wave
-	Between           *Between  `yaml:"between" json:"between,omitempty"`                                      // what happens between two waves
-	OnHold            string    `yaml:"onHold" json:"onHold,omitempty" validate:"omitempty,oneof=wait skip"`   // a member whose environment is frozen or held: wait for it (default), or leave it out
-	StopAfterFailures int       `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // at this many nothing new starts; 0 is 1
-	FailFast          bool      `yaml:"failFast" json:"failFast,omitempty"`                                    // members that are under way then are cancelled
+	In                *Expr     `yaml:"in" json:"in,omitempty"`                                                // CEL: a list of distinct strings
+	Environments      *Selector `yaml:"environments" json:"environments,omitempty"`                            // the environments with these labels, sorted by name
+	As                string    `yaml:"as" json:"as" validate:"required"`                                      // name of the variable that holds the member
+	Do                *Body     `yaml:"do" json:"do" validate:"required"`                                      // the body to run for each member
+	MaxParallel       int       `yaml:"maxParallel" json:"maxParallel,omitempty" validate:"min=0,max=1000"`    // maximum number of members at a time; default: a whole wave
+	Waves             []any     `yaml:"waves" json:"waves,omitempty"`                                          // wave sizes, of which the last may be "rest"; default: one wave
+	Between           *Between  `yaml:"between" json:"between,omitempty"`                                      // pause between waves
+	OnHold            string    `yaml:"onHold" json:"onHold,omitempty" validate:"omitempty,oneof=wait skip"`   // what to do with a member whose environment is frozen or held: wait (default) or skip
+	StopAfterFailures int       `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // start no more members after this many failures; default: 1
+	FailFast          bool      `yaml:"failFast" json:"failFast,omitempty"`                                    // cancel running members once stopAfterFailures is reached
 }
 
 // Selector selects environments by their labels: all of them must match.
 type Selector struct {
-	Labels map[string]string `yaml:"labels" json:"labels" validate:"required,min=1"` // all of them must match
+	Labels map[string]string `yaml:"labels" json:"labels" validate:"required,min=1"` // labels that the environment must have
 }
 
 // Between is a pause between two waves.
 type Between struct {
-	Wait Duration `yaml:"wait" json:"wait" validate:"required"` // how long
+	Wait Duration `yaml:"wait" json:"wait" validate:"required"` // length of the pause
 }
 
-// Selected gives the names of the environments that a selector selects, sorted.
+// Selected returns the sorted names of the environments that match a selector.
 func (c *Catalog) Selected(s *Selector) []string {
 	var found []string
 	for name, e := range c.Environments {
@@ -45,12 +45,12 @@ func (c *Catalog) Selected(s *Selector) []string {
 	return found
 }
 
-// Words says over what the state goes, what it does there, and in which waves.
+// Words describes the members, the body and the waves, one item per line.
 func (f *ForEach) Words() []string {
 	over := ""
 	switch {
 	case f.Environments != nil:
-		over = "environments with " + labelWords(f.Environments.Labels)
+		over = "environments with " + formatLabels(f.Environments.Labels)
 	case f.In != nil:
 		over = f.In.Source
 	}
@@ -75,7 +75,7 @@ func (f *ForEach) Words() []string {
 	return lines
 }
 
-func labelWords(labels map[string]string) string {
+func formatLabels(labels map[string]string) string {
 	var parts []string
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
 		parts = append(parts, k+"="+labels[k])
@@ -87,18 +87,18 @@ func (f *ForEach) kind() string { return "forEach" }
 func (f *ForEach) outcomes() []string {
 	return []string{"succeeded", "failed", "timedOut", "cancelled"}
 }
-func (f *ForEach) words() []string { return f.Words() }
+func (f *ForEach) summary() []string { return f.Words() }
 
-func (f *ForEach) check(k *check, w *Workflow, path string) {
+func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 	path += ".forEach"
 	switch {
 	case f.In != nil && f.Environments != nil:
-		k.fault(path+".environments", "two-lists", "keep one of them", "forEach has in or environments, not both")
+		k.errorAtKey(path+".environments", "two-lists", "keep one of them", "forEach has in or environments, not both")
 	case f.In == nil && f.Environments == nil:
-		k.fault(path, "missing", "add in: inputs.regions, or environments: {labels: {tier: prod}}", "forEach needs in or environments")
+		k.errorAtKey(path, "missing", "add in: inputs.regions, or environments: {labels: {tier: prod}}", "forEach needs in or environments")
 	}
-	if f.Environments != nil && len(f.Environments.Labels) > 0 && len(k.c.Selected(f.Environments)) == 0 {
-		k.value(path+".environments.labels", "selects-nothing", k.labelHint(f.Environments.Labels), "no environment has these labels")
+	if f.Environments != nil && len(f.Environments.Labels) > 0 && len(k.catalog.Selected(f.Environments)) == 0 {
+		k.errorAtValue(path+".environments.labels", "selects-nothing", k.labelHint(f.Environments.Labels), "no environment has these labels")
 	}
 	if f.As != "" {
 		what := CheckName(f.As)
@@ -106,23 +106,23 @@ func (f *ForEach) check(k *check, w *Workflow, path string) {
 			what = fmt.Sprintf("%s is the name of a state", f.As)
 		}
 		if what != "" {
-			k.value(path+".as", "bad-name", "", "%s", what)
+			k.errorAtValue(path+".as", "bad-name", "", "%s", what)
 		}
 	}
-	k.waves(path, f)
+	k.checkWaves(path, f)
 	if f.Do != nil {
-		k.part(w, path+".do", "the body of forEach", f.Do, f)
+		k.checkNestedBody(w, path+".do", "the body of forEach", f.Do, f)
 	}
 	if f.OnHold != "" && f.Do != nil && f.Do.Workflow == nil && f.Do.Doing().Environment == "" {
-		k.fault(path+".onHold", "no-environment", "name the environment in do", "nothing can be held here, because the body works on no environment")
+		k.errorAtKey(path+".onHold", "no-environment", "name the environment in do", "nothing can be held here, because the body works on no environment")
 	}
 }
 
-// labelHint says what the labels of environments are.
-func (k *check) labelHint(wanted map[string]string) string {
-	for _, key := range names(wanted) {
+// labelHint explains why no environment has the wanted labels.
+func (k *docChecker) labelHint(wanted map[string]string) string {
+	for _, key := range sortedKeys(wanted) {
 		values := map[string]bool{}
-		for _, e := range k.c.Environments {
+		for _, e := range k.catalog.Environments {
 			if v, ok := e.Metadata.Labels[key]; ok {
 				values[v] = true
 			}
@@ -140,37 +140,37 @@ func (k *check) labelHint(wanted map[string]string) string {
 // maxWaves is how many waves can be listed.
 const maxWaves = 1000
 
-func (k *check) waves(path string, f *ForEach) {
+func (k *docChecker) checkWaves(path string, f *ForEach) {
 	if len(f.Waves) > maxWaves {
-		k.fault(path+".waves", "too-many", "", "there are %d waves at most", maxWaves)
+		k.errorAtKey(path+".waves", "too-many", "", "there are %d waves at most", maxWaves)
 		return
 	}
 	for i, wave := range f.Waves {
-		at := index(path+".waves", i)
+		at := indexPath(path+".waves", i)
 		switch size := Normal(wave).(type) {
 		case int64:
 			if size < 1 {
-				k.value(at, "too-small", "", "a wave has one member at least, not %d", size)
+				k.errorAtValue(at, "too-small", "", "a wave has one member at least, not %d", size)
 			}
 		case string:
 			switch {
 			case size != "rest":
-				k.value(at, "wrong-value", "a number, or rest for all that are left", "a wave cannot be %q", size)
+				k.errorAtValue(at, "wrong-value", "a number, or rest for all that are left", "a wave cannot be %q", size)
 			case i != len(f.Waves)-1:
-				k.value(at, "wrong-value", "leave out what follows", "nothing is left after rest")
+				k.errorAtValue(at, "wrong-value", "leave out what follows", "nothing is left after rest")
 			}
 		default:
-			k.value(at, "wrong-value", "a number, or rest for all that are left", "a wave is a whole number, this is %s", describe(Normal(wave)))
+			k.errorAtValue(at, "wrong-value", "a number, or rest for all that are left", "a wave is a whole number, this is %s", describeValue(Normal(wave)))
 		}
 	}
 	if f.Between != nil && len(f.Waves) == 0 {
-		k.fault(path+".between", "one-wave", "add waves: [1, rest], for example", "without waves there is only one, so there is no pause between")
+		k.errorAtKey(path+".between", "one-wave", "add waves: [1, rest], for example", "without waves there is only one, so there is no pause between")
 	}
 }
 
-// members checks lists of forEach that stand in the file: their members are
-// distinct, and are environments where they stand for them.
-func (k *check) members(f *flow) {
+// checkConstantMembers checks constant forEach lists. Members must be distinct, and
+// must be environments if the body uses them as such.
+func (k *docChecker) checkConstantMembers(f *flowGraph) {
 	for _, s := range f.states {
 		e := s.ForEach
 		if e == nil || e.In == nil || e.In.Program == nil || len(e.In.Program.Refs()) > 0 {
@@ -179,11 +179,11 @@ func (k *check) members(f *flow) {
 		at := Join("spec.states", s.Name) + ".forEach.in"
 		v, err := e.In.Program.Eval(context.Background(), nil)
 		if err != nil {
-			continue // it depends on what is not known here
+			continue // cannot be evaluated statically
 		}
 		list, _ := v.([]any)
 		if len(list) == 0 {
-			k.doubt(at, "selects-nothing", "", "the list is empty, so nothing is done")
+			k.warnAtValue(at, "selects-nothing", "", "the list is empty, so nothing is done")
 		}
 		seen := map[any]bool{}
 		for _, member := range list {
@@ -192,11 +192,11 @@ func (k *check) members(f *flow) {
 				continue
 			}
 			if seen[text] {
-				k.value(at, "repeated-name", "each member is there once", "%q is in the list twice", text)
+				k.errorAtValue(at, "repeated-name", "each member is there once", "%q is in the list twice", text)
 			}
 			seen[text] = true
-			if e.Do != nil && isMember(e.Do.place(), e.As) {
-				knownIn(k, at, "environment", text, k.c.Environments)
+			if e.Do != nil && isMemberRef(e.Do.rawEnvironment(), e.As) {
+				requireKnownKey(k, at, "environment", text, k.catalog.Environments)
 			}
 		}
 	}

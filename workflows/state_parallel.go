@@ -14,28 +14,28 @@ type Branch struct {
 	Body  `yaml:",inline"`
 }
 
-// Requirement is a line of a gate.
+// Requirement is one condition of a gate.
 type Requirement struct {
-	Name    string `yaml:"name" json:"name" validate:"required"` // what people call the line
+	Name    string `yaml:"name" json:"name" validate:"required"` // name of the condition, shown to users
 	Require *Expr  `yaml:"require" json:"require,omitempty"`
 	Warn    *Expr  `yaml:"warn" json:"warn,omitempty"`
 	Message *Data  `yaml:"message" json:"message,omitempty"`
 }
 
-// Branches gives the branches of a parallel state in the order of the file.
+// Branches returns the branches of a parallel state in file order.
 func (s *State) Branches() []*Branch {
 	return slices.SortedFunc(maps.Values(s.Parallel), func(a, b *Branch) int { return cmp.Compare(a.Index, b.Index) })
 }
 
-// parallel is the work of a state with branches.
-type parallel struct{ *State }
+// parallelState is the stateBehavior of a state with branches.
+type parallelState struct{ *State }
 
-func (s parallel) kind() string { return "parallel" }
-func (s parallel) outcomes() []string {
+func (s parallelState) kind() string { return "parallel" }
+func (s parallelState) outcomes() []string {
 	return []string{"succeeded", "failed", "timedOut", "cancelled"}
 }
 
-func (s parallel) words() []string {
+func (s parallelState) summary() []string {
 	var lines []string
 	for _, b := range s.Branches() {
 		line := strings.Join(b.Body.Words(), ", ")
@@ -63,22 +63,22 @@ func (s parallel) words() []string {
 	return lines
 }
 
-func (s parallel) check(k *check, w *Workflow, path string) {
+func (s parallelState) check(k *docChecker, w *Workflow, path string) {
 	if len(s.Parallel) == 0 {
-		k.fault(path+".parallel", "too-few", "", "a parallel state needs branches")
+		k.errorAtKey(path+".parallel", "too-few", "", "a parallel state needs branches")
 	}
 	if s.Join != "" && s.Join != "all" && len(s.Parallel) == 1 {
-		k.fault(path+".join", "join-of-one", "leave join out, or give it more branches", "with one branch there is nothing to choose from")
+		k.errorAtKey(path+".join", "join-of-one", "leave join out, or give it more branches", "with one branch there is nothing to choose from")
 	}
 	if s.FailFast && s.Join != "" && s.Join != "all" {
-		k.fault(path+".failFast", "misplaced-key", "leave join out", "failFast is for branches that must all succeed, and join is %s", s.Join)
+		k.errorAtKey(path+".failFast", "misplaced-key", "leave join out", "failFast is for branches that must all succeed, and join is %s", s.Join)
 	}
 	for _, b := range s.Branches() {
 		at := Join(path+".parallel", b.Name)
 		if what := CheckName(b.Name); what != "" {
-			k.fault(at, "bad-name", "", "%s", what)
+			k.errorAtKey(at, "bad-name", "", "%s", what)
 		}
-		k.part(w, at, "a branch", &b.Body, nil)
+		k.checkNestedBody(w, at, "a branch", &b.Body, nil)
 	}
-	k.parallelArtifacts(path, s.Branches())
+	k.checkParallelArtifacts(path, s.Branches())
 }

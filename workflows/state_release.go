@@ -8,18 +8,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/keys"
 )
 
-// Release gives a flag to the users of an environment, step by step, or goes on
-// with a release that another state has begun (Resume).
+// Release rolls a flag out to the users of an environment in steps, or resumes a
+// release that another state started.
 type Release struct {
-	Flag        string    `yaml:"flag" json:"flag,omitempty"`               // a Flag
-	Environment string    `yaml:"environment" json:"environment,omitempty"` // whose users get it; below forEach it may be ${{ NAME }}, the name of the member
+	Flag        string    `yaml:"flag" json:"flag,omitempty"`               // name of a Flag
+	Environment string    `yaml:"environment" json:"environment,omitempty"` // the environment whose users get the flag; inside forEach, it may be ${{ NAME }}, where NAME is the forEach variable
 	Steps       []*Step   `yaml:"steps" json:"steps,omitempty" validate:"dive"`
-	Analysis    []*Metric `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // what analyze steps look at
-	Resume      string    `yaml:"resume" json:"resume,omitempty"`                     // the state whose unfinished release goes on behind the step that it stopped at
+	Analysis    []*Metric `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // the metrics that analyze steps evaluate
+	Resume      string    `yaml:"resume" json:"resume,omitempty"`                     // the state whose unfinished release continues after the step where it stopped
 }
 
-// Rollout is what a body brings to an environment, nil for other work. The release
-// of a flag is a canary deployment of the flag to its place: users are its traffic.
+// Rollout returns the deployment of a body, or nil for other kinds. A release is
+// modeled as a canary deployment to FLAG@ENVIRONMENT, with users as the traffic.
 func (b *Body) Rollout() *Deploy {
 	r := b.Release
 	switch {
@@ -31,7 +31,7 @@ func (b *Body) Rollout() *Deploy {
 	return &Deploy{Environment: FlagPlace(r.Flag, r.Environment), Strategy: "canary", Artifact: &Data{Value: r.Flag}, Steps: r.Steps, Analysis: r.Analysis}
 }
 
-// Words says who gets which flag, and by which steps.
+// Words describes the flag, the environment and the steps of a release.
 func (r *Release) Words() []string {
 	if r.Resume != "" {
 		return []string{"go on with " + r.Resume}
@@ -43,54 +43,54 @@ func (r *Release) Words() []string {
 	return []string{first, StepWords(r.Steps)}
 }
 
-// release checks the release of a flag: a new one, or the rest of one that another
-// state has begun.
-func (k *check) release(w *Workflow, path string, b *Body, each *ForEach, s *State) {
+// checkRelease checks a new or resumed flag release.
+func (k *docChecker) checkRelease(w *Workflow, path string, b *Body, each *ForEach, s *State) {
 	r, at := b.Release, path+".release"
 	if r.Resume != "" {
-		k.resume(w, at, b, s, keys.Given(r))
+		k.checkResume(w, at, b, s, keys.Given(r))
 		return
 	}
 	if r.Flag == "" {
-		k.fault(at, "missing", "which one users get", "flag is missing")
+		k.errorAtKey(at, "missing", "which one users get", "flag is missing")
 	}
 	if r.Environment == "" {
-		k.fault(at, "missing", "whose users get it", "environment is missing")
+		k.errorAtKey(at, "missing", "whose users get it", "environment is missing")
 	}
-	knownIn(k, at+".flag", "flag", r.Flag, k.c.Flags)
-	k.site(at+".environment", r.Environment, each)
-	k.steps(w, at, b)
-	k.artifactRules(w, at+".environment", b, each)
+	requireKnownKey(k, at+".flag", "flag", r.Flag, k.catalog.Flags)
+	k.checkBodyEnvironment(at+".environment", r.Environment, each)
+	k.checkSteps(w, at, b)
+	k.warnArtifactRules(w, at+".environment", b, each)
 	for i, m := range r.Analysis {
-		for _, provider := range names(m.Query) {
+		for _, provider := range sortedKeys(m.Query) {
 			if provider == "router" || provider == "log" {
-				k.fault(Join(index(at+".analysis", i)+".query", provider), "same-version", "ask prometheus, http or command, and select users by a label of the flag",
+				k.errorAtKey(Join(indexPath(at+".analysis", i)+".query", provider), "same-version", "ask prometheus, http or command, and select users by a label of the flag",
 					"%s tells versions apart, and users with and without the flag have the same one", provider)
 			}
 		}
 	}
 }
 
-// aboutArtifacts are rules that ask for what only a deployment brings.
-var aboutArtifacts = regexp.MustCompile(`\b(artifact|attestations)\b`)
+// artifactRefPattern matches rules that read values that only a deployment has.
+var artifactRefPattern = regexp.MustCompile(`\b(artifact|attestations)\b`)
 
-// artifactRules warns of rules that never let a release in.
-func (k *check) artifactRules(w *Workflow, path string, b *Body, each *ForEach) {
-	places, _ := k.c.environments(b, each)
+// warnArtifactRules warns about environment rules that a release may never pass
+// because it has no artifact.
+func (k *docChecker) warnArtifactRules(w *Workflow, path string, b *Body, each *ForEach) {
+	places, _ := k.catalog.bodyEnvironments(b, each)
 	for _, place := range places {
-		e := k.c.Environment(place)
+		e := k.catalog.Environment(place)
 		if e == nil {
 			continue
 		}
 		rules := slices.Clone(e.Spec.Require)
-		for _, name := range names(k.c.Policies) {
-			if p := k.c.Policies[name]; p.Matches(e, w.Metadata.Name) {
+		for _, name := range sortedKeys(k.catalog.Policies) {
+			if p := k.catalog.Policies[name]; p.Matches(e, w.Metadata.Name) {
 				rules = append(rules, p.Spec.Require...)
 			}
 		}
 		for _, r := range rules {
-			if r.Expression != nil && aboutArtifacts.MatchString(r.Expression.Source) && !strings.Contains(r.Expression.Source, "flag") {
-				k.warn(path, "rule-about-artifacts", "let the rule begin with has(env.flag) || …, if it is not for flags",
+			if r.Expression != nil && artifactRefPattern.MatchString(r.Expression.Source) && !strings.Contains(r.Expression.Source, "flag") {
+				k.warnAtKey(path, "rule-about-artifacts", "let the rule begin with has(env.flag) || …, if it is not for flags",
 					"%s requires %s, which is about artifacts; a release brings none, so the rule may never let it in", e.Metadata.Name, r.Name)
 			}
 		}

@@ -8,14 +8,14 @@ import (
 
 // Wait is a sleep, or a wait for an event. Exactly one of For, Until and Event is set.
 type Wait struct {
-	For     Duration `yaml:"for" json:"for,omitempty"`         // how long
+	For     Duration `yaml:"for" json:"for,omitempty"`         // how long to wait
 	Until   *Expr    `yaml:"until" json:"until,omitempty"`     // CEL: a timestamp
-	Event   string   `yaml:"event" json:"event,omitempty"`     // event type; a final * matches any rest
-	When    *Expr    `yaml:"when" json:"when,omitempty"`       // of Event: CEL over event, inputs, run and states
-	Timeout Duration `yaml:"timeout" json:"timeout,omitempty"` // of Event: the outcome is timedOut then
+	Event   string   `yaml:"event" json:"event,omitempty"`     // event type; a trailing * matches any suffix
+	When    *Expr    `yaml:"when" json:"when,omitempty"`       // with event: CEL over event, inputs, run and states
+	Timeout Duration `yaml:"timeout" json:"timeout,omitempty"` // with event: how long to wait before the outcome is timedOut
 }
 
-// Words says what is waited for.
+// Words describes what the state waits for.
 func (w *Wait) Words() string {
 	switch {
 	case w.Until != nil:
@@ -28,8 +28,8 @@ func (w *Wait) Words() string {
 	return w.For.String()
 }
 
-func (w *Wait) kind() string    { return "wait" }
-func (w *Wait) words() []string { return []string{w.Words()} }
+func (w *Wait) kind() string      { return "wait" }
+func (w *Wait) summary() []string { return []string{w.Words()} }
 
 func (w *Wait) outcomes() []string {
 	if w.Event != "" && w.Timeout > 0 {
@@ -38,27 +38,27 @@ func (w *Wait) outcomes() []string {
 	return []string{"succeeded", "cancelled"}
 }
 
-func (w *Wait) check(k *check, _ *Workflow, path string) {
+func (w *Wait) check(k *docChecker, _ *Workflow, path string) {
 	path += ".wait"
 	switch has := keys.Given(w, "for", "until", "event"); {
 	case len(has) == 0:
-		k.fault(path, "missing", "write {for: 10m}, {until: timestamp(inputs.at)} or {event: com.acme.ready, timeout: 1h}", "the wait needs for, until or event")
+		k.errorAtKey(path, "missing", "write {for: 10m}, {until: timestamp(inputs.at)} or {event: com.acme.ready, timeout: 1h}", "the wait needs for, until or event")
 	case len(has) > 1:
-		k.fault(path+"."+has[1], "two-waits", "make it two states, one after the other", "a wait is for one thing, this one has %s", strings.Join(has, " and "))
+		k.errorAtKey(path+"."+has[1], "two-waits", "make it two states, one after the other", "a wait is for one thing, this one has %s", strings.Join(has, " and "))
 	case w.Event == "" && w.When != nil:
-		k.fault(path+".when", "misplaced-key", "it belongs to event", "a wait with %s has no when", has[0])
+		k.errorAtKey(path+".when", "misplaced-key", "it belongs to event", "a wait with %s has no when", has[0])
 	case w.Event == "" && w.Timeout != 0:
-		k.fault(path+".timeout", "misplaced-key", "it belongs to event", "a wait with %s has no timeout", has[0])
+		k.errorAtKey(path+".timeout", "misplaced-key", "it belongs to event", "a wait with %s has no timeout", has[0])
 	}
-	k.eventType(path+".event", w.Event)
+	k.checkEventPattern(path+".event", w.Event)
 }
 
-// eventType checks a pattern of event types.
-func (k *check) eventType(path, pattern string) {
+// checkEventPattern checks a pattern of event types.
+func (k *docChecker) checkEventPattern(path, pattern string) {
 	if i := strings.IndexByte(pattern, '*'); i >= 0 && i < len(pattern)-1 {
-		k.value(path, "bad-pattern", "", "a * can only be the last character of an event type")
+		k.errorAtValue(path, "bad-pattern", "", "a * can only be the last character of an event type")
 	}
 	if pattern == "*" {
-		k.value(path, "bad-pattern", "use their common prefix: com.acme.*", "this matches every event")
+		k.errorAtValue(path, "bad-pattern", "use their common prefix: com.acme.*", "this matches every event")
 	}
 }

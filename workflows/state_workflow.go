@@ -7,22 +7,22 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// Child is a run of another workflow that this one waits for. A cancel of the
-// parent cancels it.
+// Child runs another workflow and waits for it. Canceling the parent cancels the
+// child.
 type Child struct {
-	Name   string           `yaml:"name" json:"name" validate:"required"` // the workflow
+	Name   string           `yaml:"name" json:"name" validate:"required"` // the workflow to run
 	Inputs map[string]*Data `yaml:"inputs" json:"inputs,omitempty"`
 }
 
-func (k *check) child(path string, c *Child) {
-	if c.Name == "" || !knownIn(k, path+".name", "workflow", c.Name, k.c.Workflows) {
+func (k *docChecker) checkChild(path string, c *Child) {
+	if c.Name == "" || !requireKnownKey(k, path+".name", "workflow", c.Name, k.catalog.Workflows) {
 		return
 	}
-	inputs := k.c.Workflows[c.Name].Spec.Inputs
-	undeclared(k, path+".inputs", "input", "the workflow "+c.Name, c.Inputs, inputs)
-	k.withSecrets(path+".inputs", c.Inputs)
+	inputs := k.catalog.Workflows[c.Name].Spec.Inputs
+	rejectUndeclared(k, path+".inputs", "input", "the workflow "+c.Name, c.Inputs, inputs)
+	k.rejectSecretsInInputs(path+".inputs", c.Inputs)
 	var missing []string
-	for _, name := range names(inputs) {
+	for _, name := range sortedKeys(inputs) {
 		if inputs[name].Default == nil && c.Inputs[name] == nil {
 			missing = append(missing, name)
 		}
@@ -32,59 +32,59 @@ func (k *check) child(path string, c *Child) {
 		if c.Inputs == nil {
 			at = path + ".name"
 		}
-		k.fault(at, "missing-input", "add it under inputs", "the workflow %s needs %s", c.Name, strings.Join(missing, ", "))
+		k.errorAtKey(at, "missing-input", "add it under inputs", "the workflow %s needs %s", c.Name, strings.Join(missing, ", "))
 	}
 }
 
-// children lists the workflows that states start, with where they do.
-func children(states []*State) (found []call) {
+// childCalls returns the child runs that the states start.
+func childCalls(states []*State) (found []childCall) {
 	for _, s := range states {
 		for path, b := range s.Bodies() {
 			if b.Workflow != nil && b.Workflow.Name != "" {
-				found = append(found, call{to: b.Workflow.Name, path: path + ".workflow.name"})
+				found = append(found, childCall{workflow: b.Workflow.Name, path: path + ".workflow.name"})
 			}
 		}
 	}
 	return found
 }
 
-// call is a place where a workflow starts another one.
-type call struct{ to, path string }
+// childCall is a reference to a child workflow, with its path.
+type childCall struct{ workflow, path string }
 
-// startsItself refuses a workflow that starts itself, alone or by way of others.
-func (k *check) startsItself(w *Workflow) {
-	told := map[string]bool{}
-	for _, c := range children(w.Ordered()) {
-		if told[c.to] || len(told) == maxWays || !k.together(w.Metadata.Name, c.to) {
+// checkRecursion rejects a workflow that starts itself, directly or indirectly.
+func (k *docChecker) checkRecursion(w *Workflow) {
+	reported := map[string]bool{}
+	for _, c := range childCalls(w.Ordered()) {
+		if reported[c.workflow] || len(reported) == maxReportedCycles || !k.inSameCycle(w.Metadata.Name, c.workflow) {
 			continue
 		}
-		told[c.to] = true
-		way := append([]string{w.Metadata.Name}, k.way(c.to, w.Metadata.Name)...)
+		reported[c.workflow] = true
+		way := append([]string{w.Metadata.Name}, k.shortestCallChain(c.workflow, w.Metadata.Name)...)
 		if len(way) > 8 {
 			way = slices.Concat(way[:3], []string{"…"}, way[len(way)-2:])
 		}
-		k.value(c.path, "starts-itself", "one of them must not start the next", "these workflows start each other forever: %s", strings.Join(way, " starts "))
+		k.errorAtValue(c.path, "starts-itself", "one of them must not start the next", "these workflows start each other forever: %s", strings.Join(way, " starts "))
 	}
 }
 
-// together reports whether two workflows, of which the first starts the
-// second, are part of one circle.
-func (ck *Checker) together(from, to string) bool {
-	circle := ck.circles()
+// inSameCycle reports whether a workflow and one that it starts are in the same
+// cycle.
+func (ck *Checker) inSameCycle(from, to string) bool {
+	circle := ck.cycleIDs()
 	return from == to || circle[from] != 0 && circle[from] == circle[to]
 }
 
-// maxWays is how many circles are told of one workflow.
-const maxWays = 5
+// maxReportedCycles is the maximum number of cycles reported for one workflow.
+const maxReportedCycles = 5
 
-// maxWay bounds the search for a chain to tell of.
-const maxWay = 1000
+// maxChainSearch is the maximum number of workflows that shortestCallChain visits.
+const maxChainSearch = 1000
 
-// way gives the shortest chain of workflows that start each other, both ends
-// included; where it is very long, only its ends.
-func (ck *Checker) way(from, to string) []string {
+// shortestCallChain returns the shortest chain of child runs from one workflow to
+// another, inclusive. If the search limit is reached, it returns only the two ends.
+func (ck *Checker) shortestCallChain(from, to string) []string {
 	before := map[string]string{from: ""}
-	for queue := []string{from}; len(queue) > 0 && len(before) < maxWay; queue = queue[1:] {
+	for queue := []string{from}; len(queue) > 0 && len(before) < maxChainSearch; queue = queue[1:] {
 		name := queue[0]
 		if name == to {
 			var way []string
@@ -94,8 +94,8 @@ func (ck *Checker) way(from, to string) []string {
 			slices.Reverse(way)
 			return way
 		}
-		for _, next := range ck.starts()[name] {
-			if _, seen := before[next]; !seen && ck.together(name, next) {
+		for _, next := range ck.childWorkflows()[name] {
+			if _, seen := before[next]; !seen && ck.inSameCycle(name, next) {
 				before[next] = name
 				queue = append(queue, next)
 			}
@@ -104,15 +104,15 @@ func (ck *Checker) way(from, to string) []string {
 	return []string{from, "…", to}
 }
 
-// circlesOf numbers the workflows that are part of a circle of more than one.
-func (ck *Checker) circlesOf() map[string]int {
-	all := names(ck.c.Workflows)
+// findCycles assigns a cycle ID to each workflow in a cycle of two or more.
+func (ck *Checker) findCycles() map[string]int {
+	all := sortedKeys(ck.catalog.Workflows)
 	number := map[string]int{}
 	for i, name := range all {
 		number[name] = i
 	}
 	to := make([][]int, len(all))
-	for name, starts := range ck.starts() {
+	for name, starts := range ck.childWorkflows() {
 		for _, other := range starts {
 			if j, ok := number[other]; ok {
 				to[number[name]] = append(to[number[name]], j)
@@ -130,16 +130,16 @@ func (ck *Checker) circlesOf() map[string]int {
 	return circle
 }
 
-// startsOf gives the workflows that each one starts, in the order of the file.
-func (ck *Checker) startsOf() map[string][]string {
+// findChildWorkflows returns the workflows that each workflow starts, in file order.
+func (ck *Checker) findChildWorkflows() map[string][]string {
 	out := map[string][]string{}
-	for name, w := range ck.c.Workflows {
+	for name, w := range ck.catalog.Workflows {
 		if TooLarge(w) {
 			continue
 		}
-		for _, c := range children(w.Ordered()) {
-			if !slices.Contains(out[name], c.to) {
-				out[name] = append(out[name], c.to)
+		for _, c := range childCalls(w.Ordered()) {
+			if !slices.Contains(out[name], c.workflow) {
+				out[name] = append(out[name], c.workflow)
 			}
 		}
 	}

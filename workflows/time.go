@@ -3,7 +3,7 @@ package workflows
 import (
 	"archive/zip"
 	"bytes"
-	_ "embed" // the zones
+	_ "embed" // for zoneinfo.zip
 	"fmt"
 	"io"
 	"regexp"
@@ -15,64 +15,65 @@ import (
 	"github.com/teambition/rrule-go"
 )
 
-// someDay is where rules are tried out: whether they ever come does not depend
-// on when they are checked.
-var someDay = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
+// referenceDate is the fixed date from which schedules are tested, so that check
+// results do not depend on the current time.
+var referenceDate = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// zone checks the name of a time zone; empty is UTC.
-func (k *check) zone(path, name string) {
+// checkTimezone checks the name of a time zone. Empty means UTC.
+func (k *docChecker) checkTimezone(path, name string) {
 	if name == "" {
 		return
 	}
 	if _, err := Zone(name); err != nil || name == "Local" {
-		k.value(path, "unknown-timezone", "an IANA name such as Europe/Helsinki or UTC", "there is no time zone %s", name)
+		k.errorAtValue(path, "unknown-timezone", "an IANA name such as Europe/Helsinki or UTC", "there is no time zone %s", name)
 	}
 }
 
 var cronFields = []string{"minute", "hour", "day", "month", "weekday"}
 
-// cron checks the five fields of a schedule, and that its time ever comes.
-func (k *check) cron(path, text string) {
+// checkCron checks the five fields of a cron expression, and that it fires at some
+// point.
+func (k *docChecker) checkCron(path, text string) {
 	if text == "" {
 		return
 	}
 	fields := strings.Fields(text)
 	if len(fields) != len(cronFields) {
-		k.value(path, "bad-cron", "minute hour day month weekday: '0 2 * * 1-5' is at two on working days", "a schedule has five fields, %q has %d", text, len(fields))
+		k.errorAtValue(path, "bad-cron", "minute hour day month weekday: '0 2 * * 1-5' is at two on working days", "a schedule has five fields, %q has %d", text, len(fields))
 		return
 	}
 	for i, field := range fields {
 		alone := []string{"*", "*", "*", "*", "*"}
 		alone[i] = field
-		if !cronField.MatchString(field) || !gronx.IsValid(strings.Join(alone, " ")) {
-			k.value(path, "bad-cron", "a number, a list such as 1,15, a range such as 1-5, a step such as */10, or *", "the %s of a schedule cannot be %s", cronFields[i], field)
+		if !cronFieldPattern.MatchString(field) || !gronx.IsValid(strings.Join(alone, " ")) {
+			k.errorAtValue(path, "bad-cron", "a number, a list such as 1,15, a range such as 1-5, a step such as */10, or *", "the %s of a schedule cannot be %s", cronFields[i], field)
 			return
 		}
 	}
-	if _, err := gronx.NextTickAfter(text, someDay, true); err != nil {
-		k.value(path, "never-comes", "", "the time %s never comes", text)
+	if _, err := gronx.NextTickAfter(text, referenceDate, true); err != nil {
+		k.errorAtValue(path, "never-comes", "", "the time %s never comes", text)
 	}
 }
 
-// scheduleDays checks the rule for the days of a schedule, and that its time ever
-// comes on one of them.
-func (k *check) scheduleDays(path string, s *Schedule) {
+// checkScheduleRRule checks a schedule's rrule, and that its cron expression fires
+// on one of the rule's days.
+func (k *docChecker) checkScheduleRRule(path string, s *Schedule) {
 	if s.RRule == "" {
 		return
 	}
 	before := len(k.problems)
-	k.rrule(path, s.RRule, s.From)
+	k.checkRRule(path, s.RRule, s.From)
 	o, err := rrule.StrToROption(s.RRule)
-	if _, bad := gronx.NextTickAfter(s.Cron, someDay, true); len(k.problems) > before || err != nil || bad != nil {
-		return // told already
+	if _, bad := gronx.NextTickAfter(s.Cron, referenceDate, true); len(k.problems) > before || err != nil || bad != nil {
+		return // already reported
 	}
-	// Every day of the calendar comes on every day of the week within 28 years.
-	o.Dtstart, o.Until, o.Interval = someDay, someDay.AddDate(28, 0, 0), 1
+	// Every date falls on every weekday within 28 years.
+	o.Dtstart, o.Until, o.Interval = referenceDate, referenceDate.AddDate(28, 0, 0), 1
 	rule, err := rrule.NewRRule(*o)
-	if err != nil || k.tried > maxTried {
+	if err != nil || k.rrulesExpanded > maxRRulesExpanded {
 		return
 	}
-	next := someDay
+	next := referenceDate
 	for _, day := range rule.All() {
 		if day.Before(next.Truncate(24 * time.Hour)) {
 			continue
@@ -81,48 +82,48 @@ func (k *check) scheduleDays(path string, s *Schedule) {
 			return
 		}
 	}
-	k.value(path, "never-comes", "let cron say the time only: '0 9 * * *'", "the time %s never comes on a day of %s", s.Cron, s.RRule)
+	k.errorAtValue(path, "never-comes", "let cron say the time only: '0 9 * * *'", "the time %s never comes on a day of %s", s.Cron, s.RRule)
 }
 
-var cronField = regexp.MustCompile(`^[0-9A-Za-z*,/-]+$`)
+var cronFieldPattern = regexp.MustCompile(`^[0-9A-Za-z*,/-]+$`)
 
-// windows checks when an environment may be entered.
-func (k *check) windows(path string, w *Windows) {
+// checkWindows checks the deployment windows and freezes of an environment.
+func (k *docChecker) checkWindows(path string, w *Windows) {
 	if w == nil {
 		return
 	}
-	k.zone(path+".timezone", w.Timezone)
+	k.checkTimezone(path+".timezone", w.Timezone)
 	if len(w.Allow) == 0 && len(w.Freeze) == 0 {
-		k.fault(path, "missing", "give them allow or freeze", "the windows close nothing")
+		k.errorAtKey(path, "missing", "give them allow or freeze", "the windows close nothing")
 	}
 	if n := len(w.Allow) + len(w.Freeze); n > maxWindows {
-		k.fault(path, "too-many", "", "an environment has %d windows at most, this one has %d", maxWindows, n)
+		k.errorAtKey(path, "too-many", "", "an environment has %d windows at most, this one has %d", maxWindows, n)
 		return
 	}
 	for i, a := range w.Allow {
-		at := index(path+".allow", i)
+		at := indexPath(path+".allow", i)
 		if len(a.Days) == 0 && a.From == "" && a.To == "" {
-			k.fault(at, "missing", "add days, from or to", "this window is always open")
+			k.errorAtKey(at, "missing", "add days, from or to", "this window is always open")
 		}
-		k.clock(at+".from", a.From)
-		k.clock(at+".to", a.To)
+		k.checkTimeOfDay(at+".from", a.From)
+		k.checkTimeOfDay(at+".to", a.To)
 	}
 	for i, f := range w.Freeze {
-		k.freeze(index(path+".freeze", i), f)
+		k.checkFreeze(indexPath(path+".freeze", i), f)
 	}
 }
 
-// What is tried out when a file is checked has bounds.
+// Limits on the work done to check a file.
 const (
-	maxTried    = 10 // rules that are followed to see whether their days ever come
-	maxWindows  = 100
-	maxTriggers = 100
-	maxExcept   = 100
+	maxRRulesExpanded = 10 // recurrence rules that are expanded to see whether they ever match
+	maxWindows        = 100
+	maxTriggers       = 100
+	maxExcludedDays   = 100
 )
 
 var clockPattern = regexp.MustCompile(`^([01][0-9]|2[0-3]):[0-5][0-9]$`)
 
-func (k *check) clock(path, text string) {
+func (k *docChecker) checkTimeOfDay(path, text string) {
 	if text == "" || clockPattern.MatchString(text) {
 		return
 	}
@@ -130,70 +131,71 @@ func (k *check) clock(path, text string) {
 	if text == "24:00" {
 		hint = "leave out to: the window then lasts until the end of the day"
 	}
-	k.value(path, "bad-time", hint, "%s is not a time of the day", text)
+	k.errorAtValue(path, "bad-time", hint, "%s is not a time of the day", text)
 }
 
-func (k *check) freeze(path string, f *FreezeWindow) {
+func (k *docChecker) checkFreeze(path string, f *FreezeWindow) {
 	rule := f.RRule != "" || f.For != 0
 	switch {
 	case f.To != "" && rule:
-		k.fault(path, "two-freezes", "make it two lines", "a freeze has from and to, or rrule and for, not both")
+		k.errorAtKey(path, "two-freezes", "make it two lines", "a freeze has from and to, or rrule and for, not both")
 	case rule && (f.RRule == "" || f.For == 0):
-		k.fault(path, "missing", "write {rrule: 'FREQ=MONTHLY;BYMONTHDAY=-1', for: 24h}", "a freeze that comes again needs rrule and for")
+		k.errorAtKey(path, "missing", "write {rrule: 'FREQ=MONTHLY;BYMONTHDAY=-1', for: 24h}", "a freeze that comes again needs rrule and for")
 	case rule:
-		k.rrule(path+".rrule", f.RRule, f.From)
+		k.checkRRule(path+".rrule", f.RRule, f.From)
 		if f.For.D() > maxFreeze {
-			k.value(path+".for", "too-long", "", "a freeze that comes again lasts 366d at most")
+			k.errorAtValue(path+".for", "too-long", "", "a freeze that comes again lasts 366d at most")
 		}
-		k.daysOf(path, f.From, f.Except)
+		k.checkRecurrenceDates(path, f.From, f.Except)
 	case f.Except != nil:
-		k.fault(path+".except", "misplaced-key", "write a freeze for the days before and one for those behind", "except is for a freeze with rrule")
+		k.errorAtKey(path+".except", "misplaced-key", "write a freeze for the days before and one for those behind", "except is for a freeze with rrule")
 	case f.From == "" || f.To == "":
-		k.fault(path, "missing", "write {from: '2026-12-18', to: '2027-01-04'}", "a freeze needs from and to, or rrule and for")
+		k.errorAtKey(path, "missing", "write {from: '2026-12-18', to: '2027-01-04'}", "a freeze needs from and to, or rrule and for")
 	default:
-		from, fine := k.day(path+".from", f.From)
-		to, good := k.day(path+".to", f.To)
+		from, fine := k.parseDate(path+".from", f.From)
+		to, good := k.parseDate(path+".to", f.To)
 		if fine && good && to.Before(from) {
-			k.value(path+".to", "ends-before", "both days are included", "the freeze ends on %s, before it begins", f.To)
+			k.errorAtValue(path+".to", "ends-before", "both days are included", "the freeze ends on %s, before it begins", f.To)
 		}
 	}
 }
 
-// daysOf checks the first day of what comes again, and the days that it leaves out.
-func (k *check) daysOf(path, from string, except []string) {
+// checkRecurrenceDates checks the first day and the excluded days of a recurrence.
+func (k *docChecker) checkRecurrenceDates(path, from string, except []string) {
 	if from != "" {
-		k.day(path+".from", from)
+		k.parseDate(path+".from", from)
 	}
-	if n := len(except); n > maxExcept {
-		k.fault(path+".except", "too-many", "", "%d days can be left out, these are %d", maxExcept, n)
+	if n := len(except); n > maxExcludedDays {
+		k.errorAtKey(path+".except", "too-many", "", "%d days can be left out, these are %d", maxExcludedDays, n)
 		return
 	}
 	for i, day := range except {
-		if at, fine := k.day(index(path+".except", i), day); fine && from != "" && day < from {
-			k.value(index(path+".except", i), "never-comes", "", "%s is before the first day, %s", at.Format(time.DateOnly), from)
+		if at, fine := k.parseDate(indexPath(path+".except", i), day); fine && from != "" && day < from {
+			k.errorAtValue(indexPath(path+".except", i), "never-comes", "", "%s is before the first day, %s", at.Format(time.DateOnly), from)
 		}
 	}
 }
 
-func (k *check) day(path, text string) (time.Time, bool) {
+func (k *docChecker) parseDate(path, text string) (time.Time, bool) {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil {
-		k.value(path, "bad-day", "write it as '2026-12-18'", "%s is not a day", text)
+		k.errorAtValue(path, "bad-day", "write it as '2026-12-18'", "%s is not a day", text)
 	}
 	return t, err == nil
 }
 
-// Bounds of rules for days.
+// Limits on recurrence rules.
 const (
 	maxFreeze   = 366 * 24 * time.Hour
 	maxInterval = 1000
 )
 
-// rrule checks a rule of RFC 5545 that names days. What it accepts the engine
-// can read; what the RFC forbids, or would take from a beginning that there is
-// not, means something else than its author thinks. from is the first day, if any.
-func (k *check) rrule(path, text, from string) {
-	bad := func(hint, format string, args ...any) { k.value(path, "bad-rrule", hint, format, args...) }
+// checkRRule checks an RFC 5545 rule that selects days, so that the engine can
+// evaluate every accepted rule. It rejects parts that the RFC forbids or that depend
+// on DTSTART, because they would not mean what the author expects. from is the first
+// day, if any.
+func (k *docChecker) checkRRule(path, text, from string) {
+	bad := func(hint, format string, args ...any) { k.errorAtValue(path, "bad-rrule", hint, format, args...) }
 	const hint = "a rule of RFC 5545: FREQ=MONTHLY;BYMONTHDAY=-1 is the last day of each month"
 	parts := map[string]string{}
 	for part := range strings.SplitSeq(text, ";") {
@@ -213,17 +215,17 @@ func (k *check) rrule(path, text, from string) {
 		bad(hint, "%s", err)
 		return
 	}
-	if hint, message := misread(parts, option); message != "" {
+	if hint, message := findUnsupportedRRulePart(parts, option); message != "" {
 		bad(hint, "%s", message)
 		return
 	}
-	option.Dtstart = someDay
+	option.Dtstart = referenceDate
 	bounded := !option.Until.IsZero()
 	if !bounded {
-		option.Until = someDay.AddDate(40, 0, 0) // what has not come by then never comes: years that are alike repeat
+		option.Until = referenceDate.AddDate(40, 0, 0) // the calendar repeats, so a rule that has not matched by then never will
 	}
 	if first, err := time.Parse(time.DateOnly, from); err == nil && bounded && option.Until.AddDate(0, 0, 1).Before(first) {
-		k.value(path, "never-comes", "", "the days of %s end before the first one, %s", text, from)
+		k.errorAtValue(path, "never-comes", "", "the days of %s end before the first one, %s", text, from)
 		return
 	}
 	rule, err := rrule.NewRRule(*option)
@@ -231,17 +233,17 @@ func (k *check) rrule(path, text, from string) {
 		bad(hint, "%s", err)
 		return
 	}
-	if k.tried++; k.tried > maxTried {
+	if k.rrulesExpanded++; k.rrulesExpanded > maxRRulesExpanded {
 		return
 	}
-	if !bounded && rule.After(someDay, true).IsZero() {
-		k.value(path, "never-comes", "", "the days of %s never come", text)
+	if !bounded && rule.After(referenceDate, true).IsZero() {
+		k.errorAtValue(path, "never-comes", "", "the days of %s never come", text)
 	}
 }
 
-// misread says what a rule has that would not mean what it says, and what to
-// do; parts are its keys in capitals.
-func misread(parts map[string]string, o *rrule.ROption) (hint, message string) {
+// findUnsupportedRRulePart returns a hint and a message for the first unsupported or
+// misleading part of a rule. parts is the uppercase rule by key.
+func findUnsupportedRRulePart(parts map[string]string, o *rrule.ROption) (hint, message string) {
 	has := func(key string) bool { return parts[key] != "" }
 	numbered := strings.ContainsAny(parts["BYDAY"], "0123456789")
 	switch {
@@ -274,14 +276,14 @@ func misread(parts map[string]string, o *rrule.ROption) (hint, message string) {
 //go:embed zoneinfo.zip
 var zoneinfo []byte
 
-// zones are the zones that were asked for, by name.
-var zones sync.Map
+// zoneCache holds the loaded time zones by name.
+var zoneCache sync.Map
 
-// Zone gives a time zone by its IANA name; empty is UTC. Its rules are those
-// that the binary has: every machine decides by the same ones, whatever the
-// system has installed. A name that only the system knows is the system's.
+// Zone returns a time zone by IANA name; empty means UTC. It uses the embedded
+// database so that all machines agree, and falls back to the system database for
+// unknown names.
 func Zone(name string) (*time.Location, error) {
-	if known, ok := zones.Load(name); ok {
+	if known, ok := zoneCache.Load(name); ok {
 		return known.(*time.Location), nil
 	}
 	if name == "" || name == "UTC" || name == "Local" {
@@ -293,12 +295,13 @@ func Zone(name string) (*time.Location, error) {
 	}
 	loc, err := time.LoadLocationFromTZData(name, data)
 	if err == nil {
-		zones.Store(name, loc)
+		zoneCache.Store(name, loc)
 	}
 	return loc, err
 }
 
-// zoneArchive is opened once: its directory names some 600 zones.
+// zoneArchive opens the embedded database once, because its index has about 600
+// entries.
 var zoneArchive = sync.OnceValues(func() (*zip.Reader, error) {
 	return zip.NewReader(bytes.NewReader(zoneinfo), int64(len(zoneinfo)))
 })

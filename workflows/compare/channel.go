@@ -10,44 +10,44 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func (d *differ) channel(a, b *workflows.Channel) {
-	d.field("url", a.Spec.URL, b.Spec.URL, plainly)
-	d.field("chat", inChat(a.Spec.Chat), inChat(b.Spec.Chat), plainly)
-	d.datas("template", a.Spec.Templates, b.Spec.Templates)
-	d.set(inWords(a.Spec.About, interest), inWords(b.Spec.About, interest), plain("hears of %s"), plain("no longer hears of %s"))
-	d.set(inWords(a.Spec.Quiet, quiet), inWords(b.Spec.Quiet, quiet), plain("messages wait %s"), plain("messages no longer wait %s"))
-	d.field("digest", digest(a.Spec.Digest), digest(b.Spec.Digest), plainly)
+func (d *differ) diffChannel(a, b *workflows.Channel) {
+	d.diffField("url", a.Spec.URL, b.Spec.URL, neverWeakens)
+	d.diffField("chat", describeChat(a.Spec.Chat), describeChat(b.Spec.Chat), neverWeakens)
+	d.diffDataMap("template", a.Spec.Templates, b.Spec.Templates)
+	d.diffSet(describeEach(a.Spec.About, describeInterest), describeEach(b.Spec.About, describeInterest), neutralFormat("hears of %s"), neutralFormat("no longer hears of %s"))
+	d.diffSet(describeEach(a.Spec.Quiet, describeQuietHours), describeEach(b.Spec.Quiet, describeQuietHours), neutralFormat("messages wait %s"), neutralFormat("messages no longer wait %s"))
+	d.diffField("digest", describeDigest(a.Spec.Digest), describeDigest(b.Spec.Digest), neverWeakens)
 }
 
-func inWords[T any](list []T, words func(T) string) (all []string) {
+func describeEach[T any](list []T, describe func(T) string) (all []string) {
 	for _, one := range list {
-		all = append(all, words(one))
+		all = append(all, describe(one))
 	}
 	return all
 }
 
-func inChat(c *workflows.Chat) string {
+func describeChat(c *workflows.Chat) string {
 	if c == nil {
 		return ""
 	}
 	return c.To + " in " + c.Through()
 }
 
-// interest says of which runs a channel hears, and what.
-func interest(i *workflows.Interest) string {
+// describeInterest describes which runs and events a channel subscribes to.
+func describeInterest(i *workflows.Interest) string {
 	text := "all runs"
 	if len(i.Workflows) > 0 {
-		text = "runs of " + list(i.Workflows)
+		text = "runs of " + joinWithAnd(i.Workflows)
 	}
 	if len(i.Environments) > 0 {
-		text += " in " + list(i.Environments)
+		text += " in " + joinWithAnd(i.Environments)
 	}
 	var labels []string
 	for _, key := range slices.Sorted(maps.Keys(i.Labels)) {
 		labels = append(labels, key+": "+i.Labels[key])
 	}
 	if len(labels) > 0 {
-		text += " with the labels " + list(labels)
+		text += " with the labels " + joinWithAnd(labels)
 	}
 	var when []string
 	if len(i.Outcomes) > 0 {
@@ -65,20 +65,20 @@ func interest(i *workflows.Interest) string {
 	return text
 }
 
-func quiet(q *workflows.Quiet) string {
-	return fmt.Sprintf("from %s to %s %s%s", cmp.Or(q.From, "00:00"), cmp.Or(q.To, "24:00"), cmp.Or(q.Timezone, "UTC"), onDays(q.Days))
+func describeQuietHours(q *workflows.Quiet) string {
+	return fmt.Sprintf("from %s to %s %s%s", cmp.Or(q.From, "00:00"), cmp.Or(q.To, "24:00"), cmp.Or(q.Timezone, "UTC"), describeDays(q.Days))
 }
 
-func digest(d *workflows.Digest) string {
+func describeDigest(d *workflows.Digest) string {
 	if d == nil {
 		return ""
 	}
-	return fmt.Sprintf("at %s %s%s", d.At, cmp.Or(d.Timezone, "UTC"), onDays(d.Days))
+	return fmt.Sprintf("at %s %s%s", d.At, cmp.Or(d.Timezone, "UTC"), describeDays(d.Days))
 }
 
-func onDays(days []string) string {
+func describeDays(days []string) string {
 	if len(days) == 0 {
 		return ""
 	}
-	return " on " + list(days)
+	return " on " + joinWithAnd(days)
 }

@@ -1,12 +1,11 @@
-// Package compare says what a change of definitions means: which states, rules,
-// people and times are other than before, one line a change, and which of them
-// make it easier to get a change somewhere. It is pure and compares what stands
-// in the definitions, not their text: comments, the order of keys and texts for
-// people (titles, descriptions, messages) mean nothing here.
+// Package compare computes a semantic diff between two sets of definitions. It
+// reports one line for each changed state, rule, user or time, and flags the changes
+// that weaken a safeguard. It is pure and compares parsed definitions, so comments,
+// key order and display text (titles, descriptions, messages) are ignored.
 //
-// Whether a quorum is weaker is decided exactly, with the people that the Roles
-// documents name. What a rule means is not decided: a rule that reads otherwise
-// has changed, and a person must look.
+// Whether a quorum is weaker is decided exactly, from the users in the Roles
+// documents. Rules are not interpreted: any edit to an expression is reported for a
+// person to review.
 package compare
 
 import (
@@ -20,13 +19,13 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Change is one difference in meaning.
+// Change is one semantic difference.
 type Change struct {
-	Kind   string `json:"kind"`            // of the document: "Workflow"
-	Name   string `json:"name"`            // of the document; empty for Roles, which count together
-	Place  string `json:"place,omitempty"` // in it: a state, a rule, a role
+	Kind   string `json:"kind"`            // kind of the document: "Workflow"
+	Name   string `json:"name"`            // name of the document; empty for Roles, which are merged
+	Place  string `json:"place,omitempty"` // part of the document: a state, a rule, a role
 	Text   string `json:"text"`            // "quorum lowered from 2 × lead to 1 × lead"
-	Weaker bool   `json:"weaker"`          // it lets through what was held before
+	Weaker bool   `json:"weaker"`          // the change allows something that was blocked before
 }
 
 func (c Change) String() string {
@@ -40,25 +39,25 @@ func (c Change) String() string {
 	return text + ": " + c.Text
 }
 
-// Catalogs gives the changes from one set of definitions to another, those
-// that weaken first. None means that both mean the same.
+// Catalogs returns the changes between two sets of definitions, with weakening
+// changes first. It returns none if the sets are equivalent.
 func Catalogs(before, after *workflows.Catalog) []Change {
 	d := &differ{before: before, after: after}
-	each(d, workflows.KindWorkflow, before.Workflows, after.Workflows, d.workflow)
-	each(d, workflows.KindEnvironment, environments(before), environments(after), d.environment)
-	each(d, workflows.KindPolicy, before.Policies, after.Policies, d.policy)
-	d.roles()
-	each(d, workflows.KindChannel, before.Channels, after.Channels, d.channel)
-	each(d, workflows.KindFlag, before.Flags, after.Flags, d.flag)
-	each(d, workflows.KindTaskKind, before.Kinds, after.Kinds, d.taskKind)
-	each(d, workflows.KindScenario, scenarios(before), scenarios(after), func(a, b *workflows.Scenario) {
-		if !same(a.Spec, b.Spec) {
-			d.add("changed")
+	diffDocuments(d, workflows.KindWorkflow, before.Workflows, after.Workflows, d.diffWorkflow)
+	diffDocuments(d, workflows.KindEnvironment, environmentsByOriginalName(before), environmentsByOriginalName(after), d.diffEnvironment)
+	diffDocuments(d, workflows.KindPolicy, before.Policies, after.Policies, d.diffPolicy)
+	d.diffRoles()
+	diffDocuments(d, workflows.KindChannel, before.Channels, after.Channels, d.diffChannel)
+	diffDocuments(d, workflows.KindFlag, before.Flags, after.Flags, d.diffFlag)
+	diffDocuments(d, workflows.KindTaskKind, before.Kinds, after.Kinds, d.diffTaskKind)
+	diffDocuments(d, workflows.KindScenario, scenariosByName(before), scenariosByName(after), func(a, b *workflows.Scenario) {
+		if !equivalent(a.Spec, b.Spec) {
+			d.addChange("changed")
 		}
 	})
-	each(d, workflows.KindWorkflowTemplate, before.Templates, after.Templates, func(a, b *workflows.WorkflowTemplate) {
-		if !same(a.Spec, b.Spec) {
-			d.add("changed; what this means stands with the workflows that extend it")
+	diffDocuments(d, workflows.KindWorkflowTemplate, before.Templates, after.Templates, func(a, b *workflows.WorkflowTemplate) {
+		if !equivalent(a.Spec, b.Spec) {
+			d.addChange("changed; what this means stands with the workflows that extend it")
 		}
 	})
 	slices.SortStableFunc(d.changes, func(a, b Change) int {
@@ -73,8 +72,8 @@ func Catalogs(before, after *workflows.Catalog) []Change {
 	return d.changes
 }
 
-// environments gives each environment by the name that it keeps.
-func environments(c *workflows.Catalog) map[string]*workflows.Environment {
+// environmentsByOriginalName indexes environments by the name that survives renames.
+func environmentsByOriginalName(c *workflows.Catalog) map[string]*workflows.Environment {
 	m := map[string]*workflows.Environment{}
 	for name, e := range c.Environments {
 		m[c.Known(name)] = e
@@ -82,7 +81,7 @@ func environments(c *workflows.Catalog) map[string]*workflows.Environment {
 	return m
 }
 
-func scenarios(c *workflows.Catalog) map[string]*workflows.Scenario {
+func scenariosByName(c *workflows.Catalog) map[string]*workflows.Scenario {
 	m := map[string]*workflows.Scenario{}
 	for _, s := range c.Scenarios {
 		m[s.Metadata.Name] = s
@@ -90,69 +89,69 @@ func scenarios(c *workflows.Catalog) map[string]*workflows.Scenario {
 	return m
 }
 
-// differ collects the changes of one comparison. kind, name and place say
-// where it is just now.
+// differ collects the changes of one comparison. kind, name and place are the
+// location being compared.
 type differ struct {
 	before, after     *workflows.Catalog
 	kind, name, place string
 	changes           []Change
 }
 
-func (d *differ) add(format string, args ...any)    { d.note(false, format, args...) }
-func (d *differ) weaker(format string, args ...any) { d.note(true, format, args...) }
+func (d *differ) addChange(format string, args ...any)    { d.recordChange(false, format, args...) }
+func (d *differ) addWeakening(format string, args ...any) { d.recordChange(true, format, args...) }
 
-func (d *differ) note(weaker bool, format string, args ...any) {
+func (d *differ) recordChange(weaker bool, format string, args ...any) {
 	d.changes = append(d.changes, Change{Kind: d.kind, Name: d.name, Place: d.place, Text: fmt.Sprintf(format, args...), Weaker: weaker})
 }
 
-// at calls fn with the place set.
-func (d *differ) at(place string, fn func()) {
+// withPlace calls fn with d.place set to place.
+func (d *differ) withPlace(place string, fn func()) {
 	old := d.place
 	d.place = place
 	fn()
 	d.place = old
 }
 
-// each compares the documents of a kind. When they differ and no words were
-// found for it, that is said.
-func each[T any](d *differ, kind string, before, after map[string]*T, compare func(a, b *T)) {
-	for _, name := range keysOf(before, after) {
+// diffDocuments compares all documents of a kind. If two differ but compare reports
+// nothing, it adds a generic change.
+func diffDocuments[T any](d *differ, kind string, before, after map[string]*T, compare func(a, b *T)) {
+	for _, name := range unionKeys(before, after) {
 		a, b := before[name], after[name]
 		d.kind, d.name, d.place = kind, name, ""
 		switch {
-		case a == b: // it was compiled once, beside documents that are the same too
+		case a == b: // shared by the compile cache, so its dependencies are also unchanged
 		case a == nil:
-			d.add("added")
+			d.addChange("added")
 		case b == nil:
-			d.note(kind == workflows.KindPolicy, "removed")
+			d.recordChange(kind == workflows.KindPolicy, "removed")
 		default:
 			found := len(d.changes)
 			compare(a, b)
-			if len(d.changes) == found && !same(a, b) {
-				d.add("changed in a way that has no words here; compare the files")
+			if len(d.changes) == found && !equivalent(a, b) {
+				d.addChange("changed in a way that has no words here; compare the files")
 			}
 		}
 	}
 }
 
-// keysOf gives the keys of two maps, sorted, each once.
-func keysOf[T any](a, b map[string]T) []string {
+// unionKeys returns the sorted union of the keys of two maps.
+func unionKeys[T any](a, b map[string]T) []string {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
 
-// unmeant are keys that mean nothing for what happens, or whose meaning is
-// compared whole however it is written.
-var unmeant = []string{"pos", "origin", "index", "message", "title", "description", "lock", "allow", "quorum",
+// ignoredKeys are skipped by equivalent, because they do not affect behavior or
+// because a dedicated comparison handles all their spellings.
+var ignoredKeys = []string{"pos", "origin", "index", "message", "title", "description", "lock", "allow", "quorum",
 	"pool", "outputs", "retry", "retryOn", "steps", "waves", "failures", "extends",
 	"next", "onFail", "onReject", "onExpire", "onTimeout", "onInconclusive", "transitions"}
 
-// usual are values that mean the same as nothing.
-var usual = map[string]any{"join": "all", "policy": "queue", "onHold": "wait", "atEnd": "finish", "timezone": "UTC", "stopAfterFailures": 1.0}
+// defaultValues are the values that are equivalent to omitting the key.
+var defaultValues = map[string]any{"join": "all", "policy": "queue", "onHold": "wait", "atEnd": "finish", "timezone": "UTC", "stopAfterFailures": 1.0}
 
-// same reports whether two values mean the same, as far as their fields tell.
-func same(a, b any) bool {
+// equivalent reports whether two values are equal after normalization.
+func equivalent(a, b any) bool {
 	p, err := json.Marshal(a)
 	q, err2 := json.Marshal(b)
 	if err != nil || err2 != nil {
@@ -165,34 +164,35 @@ func same(a, b any) bool {
 	if json.Unmarshal(p, &x) != nil || json.Unmarshal(q, &y) != nil {
 		return false
 	}
-	p, _ = json.Marshal(meant(x))
-	q, _ = json.Marshal(meant(y))
+	p, _ = json.Marshal(normalize(x))
+	q, _ = json.Marshal(normalize(y))
 	return bytes.Equal(p, q)
 }
 
-// meant takes out of a decoded value what means nothing.
-func meant(v any) any {
+// normalize removes ignored keys, default values and list order from a decoded JSON
+// value.
+func normalize(v any) any {
 	switch x := v.(type) {
 	case map[string]any:
-		if _, expr := x["source"]; expr && x["pos"] != nil { // an expression: spaces mean nothing
+		if _, expr := x["source"]; expr && x["pos"] != nil { // whitespace in an expression is ignored
 			if s, ok := x["source"].(string); ok {
 				x["source"] = strings.Join(strings.Fields(s), " ")
 			}
 		}
-		for _, k := range unmeant {
+		for _, k := range ignoredKeys {
 			delete(x, k)
 		}
 		for k := range x {
-			if x[k] = meant(x[k]); x[k] == usual[k] {
+			if x[k] = normalize(x[k]); x[k] == defaultValues[k] {
 				delete(x, k)
 			}
 		}
-	case []any: // lists are compared element by element before this; their order is no news
+	case []any: // lists were already compared by element, so order is ignored
 		for i := range x {
-			x[i] = meant(x[i])
+			x[i] = normalize(x[i])
 		}
 		slices.SortFunc(x, func(a, b any) int {
-			p, _ := json.Marshal(a) // what was just decoded always encodes
+			p, _ := json.Marshal(a) // a value that was just decoded always encodes
 			q, _ := json.Marshal(b)
 			return bytes.Compare(p, q)
 		})
@@ -200,26 +200,26 @@ func meant(v any) any {
 	return v
 }
 
-// text is a value on one line: "none" for nothing.
-func text(v any) string {
+// formatValue formats a value on one line. It returns "" for an unset value.
+func formatValue(v any) string {
 	switch x := v.(type) {
 	case *workflows.Expr:
 		if x == nil {
 			return ""
 		}
-		return cut(x.Source)
+		return truncateLine(x.Source)
 	case *workflows.Data:
 		if x == nil {
 			return ""
 		}
-		return text(x.Value)
+		return formatValue(x.Value)
 	case workflows.Duration:
 		if x == 0 {
 			return ""
 		}
 		return x.String()
 	case string:
-		return cut(x)
+		return truncateLine(x)
 	case nil:
 		return ""
 	case int:
@@ -231,11 +231,11 @@ func text(v any) string {
 	if err != nil {
 		return fmt.Sprint(v)
 	}
-	return cut(string(p))
+	return truncateLine(string(p))
 }
 
-// cut puts a text on one line that is not too long.
-func cut(s string) string {
+// truncateLine collapses whitespace and truncates s to 160 characters.
+func truncateLine(s string) string {
 	s = strings.Join(strings.Fields(s), " ")
 	if r := []rune(s); len(r) > 160 {
 		return string(r[:159]) + "…"
@@ -243,69 +243,70 @@ func cut(s string) string {
 	return s
 }
 
-// effect says what removing or changing a value does.
-type effect struct{ added, removed, changed bool } // whether that weakens
+// weakensWhen specifies which edits to a field weaken a safeguard.
+type weakensWhen struct{ added, removed, changed bool }
 
 var (
-	plainly = effect{}
-	guard   = effect{removed: true} // something that holds or bounds
-	opening = effect{added: true}   // something that lets through
+	neverWeakens     = weakensWhen{}
+	weakensIfRemoved = weakensWhen{removed: true} // a restriction or a limit
+	weakensIfAdded   = weakensWhen{added: true}   // an exemption
 )
 
-// field compares a value that may be missing.
-func (d *differ) field(what string, a, b any, e effect) {
-	x, y := text(a), text(b)
+// diffField compares an optional value.
+func (d *differ) diffField(what string, a, b any, e weakensWhen) {
+	x, y := formatValue(a), formatValue(b)
 	switch {
 	case x == y:
 	case x == "":
-		d.note(e.added, "%s added: %s", what, y)
+		d.recordChange(e.added, "%s added: %s", what, y)
 	case y == "":
-		d.note(e.removed, "%s removed (was %s)", what, x)
+		d.recordChange(e.removed, "%s removed (was %s)", what, x)
 	default:
-		d.note(e.changed, "%s changed from %s to %s", what, x, y)
+		d.recordChange(e.changed, "%s changed from %s to %s", what, x, y)
 	}
 }
 
-// span compares a duration or a number, by which way it has moved. 0 is none.
-func span[T int | workflows.Duration](d *differ, what string, a, b T, none, raised, lowered bool) {
-	x, y := text(a), text(b)
+// diffQuantity compares a duration or a number, where 0 means unset. none, raised
+// and lowered say whether removing, raising or lowering it weakens a safeguard.
+func diffQuantity[T int | workflows.Duration](d *differ, what string, a, b T, none, raised, lowered bool) {
+	x, y := formatValue(a), formatValue(b)
 	switch {
 	case a == b:
 	case a == 0:
-		d.add("%s added: %s", what, y)
+		d.addChange("%s added: %s", what, y)
 	case b == 0:
-		d.note(none, "%s removed (was %s)", what, x)
+		d.recordChange(none, "%s removed (was %s)", what, x)
 	case b > a:
-		d.note(raised, "%s raised from %s to %s", what, x, y)
+		d.recordChange(raised, "%s raised from %s to %s", what, x, y)
 	default:
-		d.note(lowered, "%s lowered from %s to %s", what, x, y)
+		d.recordChange(lowered, "%s lowered from %s to %s", what, x, y)
 	}
 }
 
-// word says that an element of a list came or went.
-type word struct {
+// changeFormat describes how to report an added or removed list element.
+type changeFormat struct {
 	format string // with %s for the element
 	weaker bool
 }
 
-func plain(format string) word { return word{format: format} }
-func weak(format string) word  { return word{format, true} }
+func neutralFormat(format string) changeFormat   { return changeFormat{format: format} }
+func weakeningFormat(format string) changeFormat { return changeFormat{format, true} }
 
-// set compares lists whose order means nothing.
-func (d *differ) set(a, b []string, added, removed word) {
+// diffSet compares two lists, ignoring order.
+func (d *differ) diffSet(a, b []string, added, removed changeFormat) {
 	for _, v := range a {
 		if !slices.Contains(b, v) {
-			d.note(removed.weaker, removed.format, v)
+			d.recordChange(removed.weaker, removed.format, v)
 		}
 	}
 	for _, v := range b {
 		if !slices.Contains(a, v) {
-			d.note(added.weaker, added.format, v)
+			d.recordChange(added.weaker, added.format, v)
 		}
 	}
 }
 
-// orZero gives what a pointer leads to; where it is nil, the zero value.
+// orZero returns *p, or the zero value if p is nil.
 func orZero[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
@@ -313,24 +314,23 @@ func orZero[T any](p *T) (v T) {
 	return v
 }
 
-// datas compares named values.
-func (d *differ) datas(what string, a, b map[string]*workflows.Data) {
-	for _, k := range keysOf(a, b) {
-		d.field(what+" "+k, a[k], b[k], plainly)
+// diffDataMap compares two maps of data values by key.
+func (d *differ) diffDataMap(what string, a, b map[string]*workflows.Data) {
+	for _, k := range unionKeys(a, b) {
+		d.diffField(what+" "+k, a[k], b[k], neverWeakens)
 	}
 }
 
-func list(words []string) string {
+func joinWithAnd(words []string) string {
 	if len(words) < 2 {
 		return strings.Join(words, "")
 	}
 	return strings.Join(words[:len(words)-1], ", ") + " and " + words[len(words)-1]
 }
 
-// matched pairs the elements of two lists by a key: those with the same key
-// are compared, the others were added or removed. Of several with one key the
-// first ones belong together.
-func matched[T any](a, b []T, key func(T) string, both func(x, y T), added, removed func(T)) {
+// pairByKey calls both for elements of a and b with the same key, and added or
+// removed for the rest. Elements with duplicate keys are paired in order.
+func pairByKey[T any](a, b []T, key func(T) string, both func(x, y T), added, removed func(T)) {
 	left := slices.Clone(b)
 	for _, x := range a {
 		i := slices.IndexFunc(left, func(y T) bool { return key(x) == key(y) })

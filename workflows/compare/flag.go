@@ -6,19 +6,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func (d *differ) flag(a, b *workflows.Flag) {
-	d.values("variant", a.Spec.Values(), b.Spec.Values())
-	d.field("released variant", a.Spec.On(), b.Spec.On(), plainly)
-	d.field("default variant", a.Spec.Off(), b.Spec.Off(), plainly)
-	d.set(inWords(a.Spec.Targeting, targeted), inWords(b.Spec.Targeting, targeted), plain("gives %s"), plain("no longer gives %s"))
-	for _, env := range keysOf(a.Spec.Shares, b.Spec.Shares) {
-		d.field("share in "+env, percent(a.Spec.Shares, env), percent(b.Spec.Shares, env), plainly)
+func (d *differ) diffFlag(a, b *workflows.Flag) {
+	d.diffValueMap("variant", a.Spec.Values(), b.Spec.Values())
+	d.diffField("released variant", a.Spec.On(), b.Spec.On(), neverWeakens)
+	d.diffField("default variant", a.Spec.Off(), b.Spec.Off(), neverWeakens)
+	d.diffSet(describeEach(a.Spec.Targeting, describeTargetingRule), describeEach(b.Spec.Targeting, describeTargetingRule), neutralFormat("gives %s"), neutralFormat("no longer gives %s"))
+	for _, env := range unionKeys(a.Spec.Shares, b.Spec.Shares) {
+		d.diffField("share in "+env, formatShare(a.Spec.Shares, env), formatShare(b.Spec.Shares, env), neverWeakens)
 	}
 }
 
-func targeted(r *workflows.FlagRule) string { return r.Variant + " where " + r.When.Source }
+func describeTargetingRule(r *workflows.FlagRule) string {
+	return r.Variant + " where " + r.When.Source
+}
 
-func percent(shares map[string]int, env string) string {
+func formatShare(shares map[string]int, env string) string {
 	if share, ok := shares[env]; ok {
 		return fmt.Sprintf("%d %%", share)
 	}

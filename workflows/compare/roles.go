@@ -8,21 +8,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// roles compares all Roles documents together, as they count together.
-func (d *differ) roles() {
+// diffRoles compares the merged Roles documents.
+func (d *differ) diffRoles() {
 	d.kind, d.name = workflows.KindRoles, ""
-	a, b := everybody(d.before), everybody(d.after)
-	for _, name := range keysOf(a.Users, b.Users) {
-		d.at("user "+name, func() { d.user(a.Users[name], b.Users[name]) })
+	a, b := mergeRoles(d.before), mergeRoles(d.after)
+	for _, name := range unionKeys(a.Users, b.Users) {
+		d.withPlace("user "+name, func() { d.diffUser(a.Users[name], b.Users[name]) })
 	}
-	for _, name := range keysOf(a.Roles, b.Roles) {
-		d.at("role "+name, func() { d.role(a.Roles[name], b.Roles[name]) })
+	for _, name := range unionKeys(a.Roles, b.Roles) {
+		d.withPlace("role "+name, func() { d.diffRole(a.Roles[name], b.Roles[name]) })
 	}
-	d.permissions(a.Permissions, b.Permissions)
+	d.diffPermissions(a.Permissions, b.Permissions)
 }
 
-// everybody puts the Roles documents of a catalog together.
-func everybody(c *workflows.Catalog) workflows.RolesSpec {
+// mergeRoles merges all Roles documents of a catalog.
+func mergeRoles(c *workflows.Catalog) workflows.RolesSpec {
 	all := workflows.RolesSpec{Users: map[string]*workflows.User{}, Roles: map[string]*workflows.Role{}}
 	for _, doc := range c.Roles {
 		for name, u := range doc.Spec.Users {
@@ -37,30 +37,30 @@ func everybody(c *workflows.Catalog) workflows.RolesSpec {
 	return all
 }
 
-func (d *differ) user(a, b *workflows.User) {
+func (d *differ) diffUser(a, b *workflows.User) {
 	switch {
 	case a == nil:
-		d.add("added")
+		d.addChange("added")
 	case b == nil:
-		d.add("removed")
+		d.addChange("removed")
 	default:
-		d.set(a.Identities, b.Identities, plain("is known by %s"), plain("is no longer known by %s"))
+		d.diffSet(a.Identities, b.Identities, neutralFormat("is known by %s"), neutralFormat("is no longer known by %s"))
 	}
 }
 
-func (d *differ) role(a, b *workflows.Role) {
+func (d *differ) diffRole(a, b *workflows.Role) {
 	switch {
 	case a == nil:
-		d.add("added, held by %s", heldBy(b))
+		d.addChange("added, held by %s", describeMembers(b))
 	case b == nil:
-		d.add("removed (was held by %s)", heldBy(a))
+		d.addChange("removed (was held by %s)", describeMembers(a))
 	default:
-		d.set(a.Users, b.Users, weak("gained the member %s"), plain("lost the member %s"))
-		d.set(a.Groups, b.Groups, weak("gained the group %s"), plain("lost the group %s"))
+		d.diffSet(a.Users, b.Users, weakeningFormat("gained the member %s"), neutralFormat("lost the member %s"))
+		d.diffSet(a.Groups, b.Groups, weakeningFormat("gained the group %s"), neutralFormat("lost the group %s"))
 	}
 }
 
-func heldBy(r *workflows.Role) string {
+func describeMembers(r *workflows.Role) string {
 	all := slices.Clone(r.Users)
 	for _, g := range r.Groups {
 		all = append(all, "the group "+g)
@@ -68,32 +68,32 @@ func heldBy(r *workflows.Role) string {
 	if len(all) == 0 {
 		return "nobody"
 	}
-	return list(all)
+	return joinWithAnd(all)
 }
 
-func (d *differ) taskKind(a, b *workflows.TaskKind) {
+func (d *differ) diffTaskKind(a, b *workflows.TaskKind) {
 	if a.Spec.Runs != b.Spec.Runs {
-		d.note(b.Spec.Runs == "repeatable", "runs changed from %s to %s", a.Spec.Runs, b.Spec.Runs)
+		d.recordChange(b.Spec.Runs == "repeatable", "runs changed from %s to %s", a.Spec.Runs, b.Spec.Runs)
 	}
-	for _, k := range keysOf(a.Spec.Inputs, b.Spec.Inputs) {
-		d.field("input "+k, a.Spec.Inputs[k], b.Spec.Inputs[k], plainly)
+	for _, k := range unionKeys(a.Spec.Inputs, b.Spec.Inputs) {
+		d.diffField("input "+k, a.Spec.Inputs[k], b.Spec.Inputs[k], neverWeakens)
 	}
-	for _, k := range keysOf(a.Spec.Outputs, b.Spec.Outputs) {
-		d.field("output "+k, a.Spec.Outputs[k], b.Spec.Outputs[k], plainly)
+	for _, k := range unionKeys(a.Spec.Outputs, b.Spec.Outputs) {
+		d.diffField("output "+k, a.Spec.Outputs[k], b.Spec.Outputs[k], neverWeakens)
 	}
 	if a.Spec.Status != b.Spec.Status {
-		d.note(a.Spec.Status, "its worker can be asked what became of a lost attempt: %t, was %t", b.Spec.Status, a.Spec.Status)
+		d.recordChange(a.Spec.Status, "its worker can be asked what became of a lost attempt: %t, was %t", b.Spec.Status, a.Spec.Status)
 	}
 }
 
-// grant is one thing that a role may do, a source may bring or a pool takes.
+// grant is a single action that a role, a source or a pool is allowed.
 type grant struct {
 	who, action string // "role lead", "run.start"
 	workflow    string // a pattern; empty means all
-	where       string // the other limits, in words; empty where there are none
+	otherLimits string // description of the other limits; empty if there are none
 }
 
-func grants(list []*workflows.Permission) map[grant]bool {
+func expandGrants(list []*workflows.Permission) map[grant]bool {
 	all := map[grant]bool{}
 	for _, p := range list {
 		if p == nil {
@@ -107,7 +107,7 @@ func grants(list []*workflows.Permission) map[grant]bool {
 			for _, name := range names {
 				for _, action := range actions {
 					for _, w := range patterns {
-						all[grant{what + " " + name, action, w, where(p)}] = true
+						all[grant{what + " " + name, action, w, describeOtherLimits(p)}] = true
 					}
 				}
 			}
@@ -119,11 +119,12 @@ func grants(list []*workflows.Permission) map[grant]bool {
 	return all
 }
 
-// nothing is the limit of a line that covers nothing.
-const nothing = "nothing"
+// coversNothing is what Permission.Limits returns for a permission that covers
+// nothing.
+const coversNothing = "nothing"
 
-// where says in words what limits a line beside workflows.
-func where(p *workflows.Permission) string {
+// describeOtherLimits describes the limits of a permission, except for workflows.
+func describeOtherLimits(p *workflows.Permission) string {
 	others := *p
 	others.Workflows = nil
 	return others.Limits()
@@ -131,19 +132,19 @@ func where(p *workflows.Permission) string {
 
 // covers reports whether a grant allows everything that another one does.
 func (g grant) covers(o grant) bool {
-	return g.who == o.who && (g.action == o.action || g.action == workflows.ActEverything) && (g.where == "" || g.where == o.where) &&
+	return g.who == o.who && (g.action == o.action || g.action == workflows.ActEverything) && (g.otherLimits == "" || g.otherLimits == o.otherLimits) &&
 		(g.workflow == "" || g.workflow == "*" || g.workflow == o.workflow || o.workflow != "" && workflows.Match(g.workflow, o.workflow))
 }
 
-// permissions tells what is newly allowed and what is allowed no longer: the
-// actions of a role with the same limits in one line. The first line for a pool
-// closes it to everything else, and the last one that goes opens it again.
-func (d *differ) permissions(before, after []*workflows.Permission) {
-	a, b := grants(before), grants(after)
+// diffPermissions reports added and removed grants, with one change for the actions
+// that share a subject and limits. A pool's first permission restricts it, and
+// removing its last one lifts the restriction.
+func (d *differ) diffPermissions(before, after []*workflows.Permission) {
+	a, b := expandGrants(before), expandGrants(after)
 	named := func(in map[grant]bool, who string) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Keys(in)), func(g grant) bool { return g.who == who })
 	}
-	tell := func(from, to map[grant]bool, added bool) {
+	report := func(from, to map[grant]bool, added bool) {
 		changes := map[grant][]string{}
 		for g := range to {
 			if covered := slices.ContainsFunc(slices.Collect(maps.Keys(from)), func(o grant) bool { return o.covers(g) }); !covered {
@@ -153,7 +154,7 @@ func (d *differ) permissions(before, after []*workflows.Permission) {
 			}
 		}
 		keys := slices.SortedFunc(maps.Keys(changes), func(x, y grant) int {
-			return slices.Compare([]string{x.who, x.workflow, x.where}, []string{y.who, y.workflow, y.where})
+			return slices.Compare([]string{x.who, x.workflow, x.otherLimits}, []string{y.who, y.workflow, y.otherLimits})
 		})
 		for _, k := range keys {
 			actions := changes[k]
@@ -167,19 +168,19 @@ func (d *differ) permissions(before, after []*workflows.Permission) {
 			if k.workflow != "" {
 				limited = " on " + k.workflow
 			}
-			if k.where != "" {
-				limited += " for " + k.where
+			if k.otherLimits != "" {
+				limited += " for " + k.otherLimits
 			}
 			weaker, may := added, "permission added: may"
 			if !added {
 				may = "permission removed: may no longer"
 			}
-			if role := strings.HasPrefix(k.who, "role "); !role && (k.where == nothing || strings.HasPrefix(k.who, "pool ") && !named(from, k.who)) {
+			if role := strings.HasPrefix(k.who, "role "); !role && (k.otherLimits == coversNothing || strings.HasPrefix(k.who, "pool ") && !named(from, k.who)) {
 				weaker = !weaker
 			}
-			d.at(k.who, func() { d.note(weaker, "%s %s%s", may, list(actions), limited) })
+			d.withPlace(k.who, func() { d.recordChange(weaker, "%s %s%s", may, joinWithAnd(actions), limited) })
 		}
 	}
-	tell(a, b, true)
-	tell(b, a, false)
+	report(a, b, true)
+	report(b, a, false)
 }

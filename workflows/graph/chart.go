@@ -1,10 +1,8 @@
-// Package graph draws a workflow: its states, where they lead and on which
-// outcome, as Mermaid, DOT or SVG. It is pure: a definition goes in, text
-// comes out, the same text for the same definition.
+// Package graph renders the states and transitions of a workflow as Mermaid, DOT or
+// SVG. It is pure: the same definition always gives the same output.
 //
-// A definition may be drawn that no check has seen. Names and expressions are
-// written so that no format takes them for its own syntax, and an arm that
-// leads nowhere is left out.
+// The definition need not be valid. Names and expressions are escaped for each
+// format, and transitions to unknown states are omitted.
 package graph
 
 import (
@@ -19,72 +17,72 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// chart is a workflow as something to draw.
+// chart is the format-independent model of a workflow diagram.
 type chart struct {
-	title string
-	run   string
-	nodes []*node
-	edges []*edge
-	first int // node that a run begins in; -1 when there is none
-	abort int // node that a cancelled run goes to; -1 when there is none
+	title    string
+	runID    string
+	nodes    []*node
+	edges    []*edge
+	initial  int // index of the initial node, or -1
+	onCancel int // index of the node that a canceled run goes to, or -1
 }
 
 type node struct {
-	name    string
-	kind    string   // State.Kind
-	detail  []string // what it does
-	final   string   // outcome of a final state
-	visited bool
-	current bool
-	took    string
+	name     string
+	kind     string   // State.Kind
+	detail   []string // description lines
+	final    string   // outcome of a final state
+	visited  bool
+	current  bool
+	duration string
 }
 
-// edge is all that leads from one state to another.
+// edge merges the transitions from one state to another.
 type edge struct {
 	from, to int // indexes of nodes
 	label    string
-	mood     mood
+	kind     edgeKind
 	taken    bool
-	stub     bool // it has no line and names the state that it leads to
+	stub     bool // drawn as a label that names the target, instead of a line
 }
 
-// words are what is written where an edge begins: when it is taken and, where
-// it has no line, the state that it leads to.
-func (e *edge) words(c *chart) (when, to string) {
+// caption returns the text at the start of an edge: its condition and, for a stub,
+// the target state.
+func (e *edge) caption(c *chart) (when, to string) {
 	if !e.stub {
-		return shorten(e.label, svgLabel), ""
+		return sanitizeLabel(e.label, svgLabelWidth), ""
 	}
 	if e.label != "" {
-		when = shorten(e.label, labelWidth) + " "
+		when = sanitizeLabel(e.label, labelWidth) + " "
 	}
-	return when + "→ ", shorten(c.nodes[e.to].name, nameWidth)
+	return when + "→ ", sanitizeLabel(c.nodes[e.to].name, nameWidth)
 }
 
-// mood is what kind of way it is.
-type mood int
+// edgeKind classifies an edge by what triggers it.
+type edgeKind int
 
 const (
-	onward mood = iota // the state has succeeded
-	aside              // it has not
-	called             // an event came
+	edgeSuccess edgeKind = iota // the state succeeded
+	edgeFailure                 // any other outcome
+	edgeEvent                   // an event arrived
 )
 
 func newChart(w *workflows.Workflow, t Trace) *chart {
-	c := &chart{title: w.Metadata.Name, run: t.Run, first: -1, abort: -1}
+	c := &chart{title: w.Metadata.Name, runID: t.Run, initial: -1, onCancel: -1}
 	index := map[string]int{}
 	for i, s := range w.Ordered() {
 		index[s.Name] = i
-		n := &node{name: s.Name, kind: s.Kind(), detail: detail(s), final: s.Final, current: s.Name == t.Current, visited: slices.Contains(t.Path, s.Name), took: shorten(t.Took[s.Name], detailWidth)}
+		n := &node{name: s.Name, kind: s.Kind(), detail: detailLines(s), final: s.Final, current: s.Name == t.Current, visited: slices.Contains(t.Path, s.Name), duration: sanitizeLabel(t.Took[s.Name], detailWidth)}
 		c.nodes = append(c.nodes, n)
 	}
 	for i, s := range w.Ordered() {
-		c.arms(i, s, index)
+		c.addEdges(i, s, index)
 	}
 	if i, ok := index[w.Spec.Initial]; ok {
-		c.first = i
+		c.initial = i
 	}
 	if i, ok := index[w.Spec.OnCancel]; ok {
-		c.abort = i
+		c.onCancel = i
 	}
 	for i := 1; i < len(t.Path); i++ {
 		for _, e := range c.edges {
@@ -96,19 +94,19 @@ func newChart(w *workflows.Workflow, t Trace) *chart {
 	return c
 }
 
-// detail is what a state does, in lines that are not too long. A task that is
-// called like its kind needs no line.
-func detail(s *workflows.State) (lines []string) {
+// detailLines returns the wrapped description of a state. It omits a line that only
+// repeats the state's name.
+func detailLines(s *workflows.State) (lines []string) {
 	for _, line := range s.Words() {
 		if line != s.Name {
-			lines = append(lines, wrap(shorten(line, 4*detailWidth))...)
+			lines = append(lines, wrapWords(sanitizeLabel(line, 4*detailWidth))...)
 		}
 	}
 	return lines
 }
 
-// lines are what is written below the name of a node.
-func (n *node) lines() (lines []string) {
+// labelLines returns the lines shown below the name of a node.
+func (n *node) labelLines() (lines []string) {
 	for _, d := range n.detail {
 		if n.kind != "final" || d != n.final || d != n.name {
 			lines = append(lines, d)
@@ -120,8 +118,9 @@ func (n *node) lines() (lines []string) {
 	return lines
 }
 
-// class says how a node looks: as an approval, a good or a bad end, or as any other.
-func (n *node) class() string {
+// styleClass returns "approval", "good" or "bad" (for final states), or "" for the
+// default style.
+func (n *node) styleClass() string {
 	switch {
 	case n.kind == "approval":
 		return "approval"
@@ -133,8 +132,8 @@ func (n *node) class() string {
 	return ""
 }
 
-// wrap breaks a text between words.
-func wrap(text string) (lines []string) {
+// wrapWords wraps text at detailWidth.
+func wrapWords(text string) (lines []string) {
 	line := ""
 	for _, word := range strings.Fields(text) {
 		if line != "" && len([]rune(line))+1+len([]rune(word)) > detailWidth {
@@ -148,46 +147,46 @@ func wrap(text string) (lines []string) {
 	return append(lines, line)
 }
 
-// arms adds the edges of a state: one to each state that it can lead to, with
-// all that leads there as its label.
-func (c *chart) arms(from int, s *workflows.State, index map[string]int) {
-	type way struct {
+// addEdges adds one edge for each target of a state, labeled with all the outcomes
+// that lead there. Event transitions get separate edges.
+func (c *chart) addEdges(from int, s *workflows.State, index map[string]int) {
+	type pendingEdge struct {
 		words []string
-		mood  mood
+		kind  edgeKind
 	}
 	type key struct {
-		to     int
-		called bool
+		to      int
+		isEvent bool
 	}
-	ways := map[key]*way{}
+	ways := map[key]*pendingEdge{}
 	var order []key
-	add := func(to, word string, m mood) {
+	add := func(to, word string, m edgeKind) {
 		i, ok := index[to]
 		if !ok {
 			return
 		}
-		k := key{i, m == called}
+		k := key{i, m == edgeEvent}
 		w := ways[k]
 		if w == nil {
-			w = &way{mood: m}
+			w = &pendingEdge{kind: m}
 			ways[k] = w
 			order = append(order, k)
 		}
 		w.words = append(w.words, word)
-		w.mood = min(w.mood, m)
+		w.kind = min(w.kind, m)
 	}
 	open, asked := s.Outcomes(), false
 	for _, arm := range s.Arms() {
-		word, takes := armWords(s, arm, open)
+		word, takes := transitionLabel(s, arm, open)
 		if arm.When == nil && len(takes) == 0 {
-			continue // the ones before it take everything
+			continue // earlier transitions handle every outcome
 		}
-		m := aside
+		m := edgeFailure
 		if slices.Contains(takes, events.Succeeded) {
-			m = onward
+			m = edgeSuccess
 		}
-		if arm.When == nil && arm.Key == "" && asked { // what the conditions before it have left over
-			word, m = "otherwise", aside
+		if arm.When == nil && arm.Key == "" && asked { // the fallback after conditional transitions
+			word, m = "otherwise", edgeFailure
 		}
 		asked = asked || arm.When != nil
 		add(arm.To, word, m)
@@ -196,26 +195,27 @@ func (c *chart) arms(from int, s *workflows.State, index map[string]int) {
 		}
 	}
 	for _, e := range s.Events {
-		add(e.To, "on "+e.Event, called)
+		add(e.To, "on "+e.Event, edgeEvent)
 	}
 	for _, k := range order {
 		w := ways[k]
 		label := strings.Join(slices.Compact(w.words), ", ")
 		switch label {
 		case events.Succeeded:
-			label = "" // the usual way needs no word
+			label = "" // success is the default and needs no label
 		case events.Succeeded + ", otherwise", events.Succeeded + ", failed":
 			label = "always"
 		}
-		c.edges = append(c.edges, &edge{from: from, to: k.to, label: label, mood: w.mood})
+		c.edges = append(c.edges, &edge{from: from, to: k.to, label: label, kind: w.kind})
 	}
 }
 
-// theOutcome is how a condition asks for an outcome; a label needs only its name.
-var theOutcome = regexp.MustCompile(`\boutcome == ["']([A-Za-z]+)["']`)
+// outcomeTestPattern matches outcome == "NAME", which labels shorten to NAME.
+var outcomeTestPattern = regexp.MustCompile(`\boutcome == ["']([A-Za-z]+)["']`)
 
-// armWords says when an arm is taken, and which of the open outcomes it takes.
-func armWords(s *workflows.State, arm *workflows.Transition, open []string) (words string, takes []string) {
+// transitionLabel returns the label of a transition and which of the open outcomes
+// it handles.
+func transitionLabel(s *workflows.State, arm *workflows.Transition, open []string) (words string, takes []string) {
 	for _, o := range open {
 		if arm.Takes(o) && o != "cancelled" && o != "superseded" {
 			takes = append(takes, o)
@@ -225,36 +225,36 @@ func armWords(s *workflows.State, arm *workflows.Transition, open []string) (wor
 		if only := arm.OutcomesOf(); only != nil {
 			words := make([]string, len(only))
 			for i, o := range only {
-				words[i] = spoken(o)
+				words[i] = outcomeLabel(o)
 			}
 			return strings.Join(words, ", "), only
 		}
-		return theOutcome.ReplaceAllString(strings.Join(strings.Fields(arm.When.Source), " "), "$1"), takes
+		return outcomeTestPattern.ReplaceAllString(strings.Join(strings.Fields(arm.When.Source), " "), "$1"), takes
 	}
 	switch {
 	case len(arm.Outcomes) == 1:
-		return spoken(arm.Outcomes[0]), takes
+		return outcomeLabel(arm.Outcomes[0]), takes
 	case len(takes) == 1:
-		return spoken(takes[0]), takes
+		return outcomeLabel(takes[0]), takes
 	case s.Kind() == "approval" && len(takes) == 2:
-		return spoken(takes[0]) + ", " + spoken(takes[1]), takes
+		return outcomeLabel(takes[0]) + ", " + outcomeLabel(takes[1]), takes
 	case len(takes) == len(s.Outcomes()) || len(takes) == len(s.Outcomes())-1 && len(takes) > 0 && takes[0] == events.Succeeded:
 		return "always", takes
 	}
 	return "otherwise", takes
 }
 
-// spoken is an outcome as people say it.
-func spoken(outcome string) string {
+// outcomeLabel returns the display form of an outcome.
+func outcomeLabel(outcome string) string {
 	if outcome == "timedOut" {
 		return "timed out"
 	}
 	return outcome
 }
 
-// shorten gives a text on one line, without what a terminal or a browser would
-// obey instead of show, cut to so many characters.
-func shorten(s string, most int) string {
+// sanitizeLabel collapses s to one line, removes control characters and truncates it
+// to limit characters.
+func sanitizeLabel(s string, limit int) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) || r == utf8.RuneError {
 			return ' '
@@ -262,22 +262,22 @@ func shorten(s string, most int) string {
 		return r
 	}, s)
 	s = strings.Join(strings.Fields(s), " ")
-	if r := []rune(s); len(r) > most {
-		return strings.TrimRight(string(r[:most-1]), " ") + "…"
+	if r := []rune(s); len(r) > limit {
+		return strings.TrimRight(string(r[:limit-1]), " ") + "…"
 	}
 	return s
 }
 
-// Trace is the way that a run has taken. The zero value is no run.
+// Trace is the path that a run has taken. The zero value means no run.
 type Trace struct {
-	Run     string   // its id
+	Run     string   // run ID
 	Path    []string // the states that it entered, in order
-	Current string   // where it is; empty when it has ended
-	// Took is written beside states: how long the run was there.
+	Current string   // the current state; empty if the run has ended
+	// Took is the formatted time spent in each state.
 	Took map[string]string
 }
 
-// TraceOf is the way of a run, as it is now.
+// TraceOf returns the trace of a run at the time now.
 func TraceOf(r events.RunView, now time.Time) Trace {
 	t := Trace{Run: r.ID, Took: map[string]string{}}
 	spent := map[string]time.Duration{}
@@ -296,7 +296,7 @@ func TraceOf(r events.RunView, now time.Time) Trace {
 		t.Current = r.State
 		return t
 	}
-	delete(t.Took, r.State) // nobody stays in an end
+	delete(t.Took, r.State) // a final state has no duration
 	if r.State != "" && !slices.Contains(t.Path, r.State) {
 		t.Path = append(t.Path, r.State)
 	}

@@ -7,26 +7,26 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// DOT gives the workflow in the language of Graphviz.
+// DOT renders the workflow in the Graphviz DOT language.
 func DOT(w *workflows.Workflow, t Trace) string {
 	c := newChart(w, t)
 	var b strings.Builder
-	fmt.Fprintf(&b, "digraph %s {\n", dotText(c.title, nameWidth))
+	fmt.Fprintf(&b, "digraph %s {\n", dotQuote(c.title, nameWidth))
 	b.WriteString("  graph [rankdir=TB, fontname=\"sans-serif\", nodesep=0.4, ranksep=0.5]\n" +
 		"  node [shape=box, style=\"rounded,filled\", fillcolor=\"#ffffff\", color=\"#57606a\", fontname=\"sans-serif\", fontsize=11]\n" +
 		"  edge [color=\"#57606a\", fontname=\"sans-serif\", fontsize=10]\n")
 	for i, n := range c.nodes {
 		fmt.Fprintf(&b, "  n%d [label=%s%s]\n", i, dotLabel(n), dotStyle(n))
 	}
-	if c.first >= 0 {
-		fmt.Fprintf(&b, "  start [shape=circle, label=\"\", width=0.15, fillcolor=\"#57606a\"]\n  start -> n%d\n", c.first)
+	if c.initial >= 0 {
+		fmt.Fprintf(&b, "  start [shape=circle, label=\"\", width=0.15, fillcolor=\"#57606a\"]\n  start -> n%d\n", c.initial)
 	}
 	for _, e := range c.edges {
 		var attrs []string
 		if e.label != "" {
-			attrs = append(attrs, "label="+dotText(e.label, labelWidth))
+			attrs = append(attrs, "label="+dotQuote(e.label, labelWidth))
 		}
-		if e.mood != onward {
+		if e.kind != edgeSuccess {
 			attrs = append(attrs, "style=dashed")
 		}
 		if e.taken {
@@ -38,17 +38,17 @@ func DOT(w *workflows.Workflow, t Trace) string {
 		}
 		b.WriteByte('\n')
 	}
-	if c.abort >= 0 {
-		fmt.Fprintf(&b, "  cancel [shape=plaintext, style=\"\", label=\"cancel\"]\n  cancel -> n%d [style=dashed]\n", c.abort)
+	if c.onCancel >= 0 {
+		fmt.Fprintf(&b, "  cancel [shape=plaintext, style=\"\", label=\"cancel\"]\n  cancel -> n%d [style=dashed]\n", c.onCancel)
 	}
 	b.WriteString("}\n")
 	return b.String()
 }
 
 func dotLabel(n *node) string {
-	lines := append([]string{n.name}, n.lines()...)
+	lines := append([]string{n.name}, n.labelLines()...)
 	for i := range lines {
-		lines[i] = dotEscape(shorten(lines[i], detailWidth))
+		lines[i] = dotEscape(sanitizeLabel(lines[i], detailWidth))
 	}
 	return "\"" + strings.Join(lines, "\\n") + "\""
 }
@@ -63,15 +63,15 @@ func dotStyle(n *node) string {
 	if n.current {
 		return ", fillcolor=\"#1f6feb\", fontcolor=\"#ffffff\", color=\"#0b3d91\", penwidth=2.5"
 	}
-	style := dotStyles[n.class()]
+	style := dotStyles[n.styleClass()]
 	if n.visited {
 		style += ", penwidth=2.5, color=\"#1f6feb\""
 	}
 	return style
 }
 
-// dotText writes a text as a quoted string.
-func dotText(s string, most int) string { return "\"" + dotEscape(shorten(s, most)) + "\"" }
+// dotQuote returns s as a quoted DOT string of at most limit characters.
+func dotQuote(s string, limit int) string { return "\"" + dotEscape(sanitizeLabel(s, limit)) + "\"" }
 
-// dotEscape hides what ends a string, and what would be an escape of DOT.
+// dotEscape escapes quotes and backslashes.
 func dotEscape(s string) string { return strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(s) }

@@ -211,7 +211,7 @@ func TestBoxesAndLinesKeepApart(t *testing.T) {
 			}
 		}
 		for _, e := range l.lines {
-			points := l.route(e)
+			points := l.routePoints(e)
 			for k := 1; k < len(points); k++ {
 				p, q := points[k-1], points[k]
 				for i, b := range l.boxes {

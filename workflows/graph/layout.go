@@ -7,90 +7,90 @@ import (
 	"strings"
 )
 
-// The layout stands on ranks: a state is one below the lowest of the states
-// that lead to it (loops aside), so that a run goes down the page. An edge to
-// the next rank runs in the gap between the two. Every other edge leaves
-// through the gap below its state, takes a lane past what stands in between
-// and comes in through the gap above its target. All edges to one state share
-// one line: a net. Where many lead to one state, those from afar get no line:
-// the state is named where they begin.
+// The layout is layered. Each state is one rank below its lowest predecessor,
+// ignoring loops, so a run moves down the page. An edge to the next rank runs in the
+// gap between the two ranks. Any other edge leaves through the gap below its source,
+// follows a vertical lane past the ranks in between, and enters through the gap
+// above its target. All edges to one state share a line, called a net. If a state
+// has many predecessors, the distant ones get a stub that names it instead of a
+// line.
 
 // Sizes of the drawing, in pixels.
 const (
-	charName   = 7.6  // width of a character of a name
-	charDetail = 6.1  // of a detail or a label
-	lineHeight = 15.0 // of a detail
-	nameHeight = 18.0
-	padX       = 14.0
-	padY       = 9.0
-	nodeGap    = 40.0 // between two states of a rank
-	laneGap    = 16.0
-	trackGap   = 12.0
-	labelRoom  = 18.0 // below a state that an edge with a label leaves
-	gapMin     = 26.0 // between two ranks
-	margin     = 20.0
-	tookGap    = 8.0 // between a box and the time beside it
+	nameCharWidth   = 7.6
+	detailCharWidth = 6.1  // also used for edge labels
+	lineHeight      = 15.0 // height of a detail line
+	nameHeight      = 18.0
+	padX            = 14.0
+	padY            = 9.0
+	nodeGap         = 40.0 // between two states of a rank
+	laneGap         = 16.0
+	trackGap        = 12.0
+	edgeLabelHeight = 18.0 // reserved below a state that has a labeled edge
+	minRankGap      = 26.0
+	margin          = 20.0
+	durationGap     = 8.0 // between a box and its duration label
 )
 
 type box struct {
-	rank          int
-	x, y, w, h    float64 // x is the middle, y the top
-	before, after float64 // room for texts beside it
+	rank              int
+	x, y, w, h        float64 // x is the center, y is the top
+	leftPad, rightPad float64 // space for labels outside the box
 }
 
-// port is where an edge leaves its state: always at the bottom.
+// port is the point on the bottom of a box where an edge starts.
 type port struct {
-	edge *edge
-	x    float64
-	wide float64 // to the next one: room for its label
+	edge  *edge
+	x     float64
+	width float64 // distance to the next port, which leaves space for the label
 }
 
-// net is all edges that lead to one state.
+// net is the set of edges that share a target state.
 type net struct {
 	to       int
-	down, up *lane // for those that come from further above, and from below
+	down, up *lane // lanes for edges from higher ranks and for back edges
 }
 
 type layout struct {
-	c      *chart
-	lines  []*edge // that are drawn from state to state
-	boxes  []box
-	out    [][]*edge // lines of each node, in the order of its arms
-	in     [][]*edge
-	stubs  [][]*edge // of each node: they only name the state that they lead to
-	ranks  [][]int   // nodes by rank, from left to right
-	ports  [][]*port
-	nets   []*net
-	netOf  map[int]*net   // by target
-	tracks map[[2]int]int // gap and target → track, from the top
-	counts []int          // tracks of each gap; gap r lies above rank r
-	tops   []float64      // top of each gap
-	h      float64
-	left   float64 // of all that is drawn
-	right  float64
+	chart       *chart
+	lines       []*edge // edges that are drawn as lines
+	boxes       []box
+	out         [][]*edge // outgoing lines by node, in transition order
+	in          [][]*edge
+	stubs       [][]*edge // stub edges by node
+	ranks       [][]int   // nodes by rank, from left to right
+	ports       [][]*port
+	nets        []*net
+	netByTarget map[int]*net   // by target
+	tracks      map[[2]int]int // gap and target → track, from the top
+	trackCounts []int          // by gap; gap r is above rank r
+	gapTops     []float64
+	height      float64
+	left        float64 // horizontal extent of the drawing
+	right       float64
 }
 
 func newLayout(c *chart) *layout {
 	n := len(c.nodes)
-	l := &layout{c: c, boxes: make([]box, n), out: make([][]*edge, n), in: make([][]*edge, n), stubs: make([][]*edge, n), ports: make([][]*port, n),
-		netOf: map[int]*net{}, tracks: map[[2]int]int{}}
+	l := &layout{chart: c, boxes: make([]box, n), out: make([][]*edge, n), in: make([][]*edge, n), stubs: make([][]*edge, n), ports: make([][]*port, n),
+		netByTarget: map[int]*net{}, tracks: map[[2]int]int{}}
 	for _, e := range c.edges {
 		l.out[e.from], l.in[e.to] = append(l.out[e.from], e), append(l.in[e.to], e)
 	}
-	l.rank()
-	l.cut()
-	l.order()
-	l.sizes()
-	l.place()
-	l.connect()
+	l.assignRanks()
+	l.chooseStubs()
+	l.orderRanks()
+	l.measureBoxes()
+	l.assignX()
+	l.routeNets()
 	l.assignTracks()
-	l.heights()
+	l.assignY()
 	return l
 }
 
-// rank gives each node its rank: the longest path that leads to it, loops
-// aside. A state that nothing leads to stands just above where it leads.
-func (l *layout) rank() {
+// assignRanks sets each node's rank to the length of the longest path to it,
+// ignoring loops. A state without predecessors goes just above its highest target.
+func (l *layout) assignRanks() {
 	back, order := l.backEdges()
 	for _, i := range order {
 		for _, e := range l.out[i] {
@@ -104,7 +104,7 @@ func (l *layout) rank() {
 		for _, e := range l.out[i] {
 			lowest = min(lowest, l.boxes[e.to].rank-1)
 		}
-		if i != l.c.first && len(l.in[i]) == 0 && lowest > 0 && lowest < math.MaxInt {
+		if i != l.chart.initial && len(l.in[i]) == 0 && lowest > 0 && lowest < math.MaxInt {
 			l.boxes[i].rank = lowest
 		}
 	}
@@ -115,11 +115,11 @@ func (l *layout) rank() {
 	}
 }
 
-// backEdges finds the edges that close a loop, as seen from the beginning, and
-// an order of the nodes in which every other edge leads onward.
+// backEdges returns the edges that close a loop, searching from the initial node,
+// and a topological order of the nodes without those edges.
 func (l *layout) backEdges() (back map[*edge]bool, order []int) {
 	back = map[*edge]bool{}
-	state := make([]int, len(l.boxes)) // 1: on the way, 2: done
+	state := make([]int, len(l.boxes)) // 1: in progress, 2: done
 	var walk func(int)
 	walk = func(i int) {
 		state[i] = 1
@@ -134,8 +134,8 @@ func (l *layout) backEdges() (back map[*edge]bool, order []int) {
 		state[i] = 2
 		order = append(order, i)
 	}
-	if l.c.first >= 0 {
-		walk(l.c.first)
+	if l.chart.initial >= 0 {
+		walk(l.chart.initial)
 	}
 	for i := range l.boxes {
 		if state[i] == 0 {
@@ -146,20 +146,21 @@ func (l *layout) backEdges() (back map[*edge]bool, order []int) {
 	return back, order
 }
 
-// cut decides which edges are lines. Where three states or more lead to one,
-// those from afar only name it, unless that is the usual way or a run took it.
-func (l *layout) cut() {
+// chooseStubs splits the edges into lines and stubs. If a state has three or more
+// predecessors, edges from distant ranks become stubs, except for success edges to
+// non-final states and edges that the run took.
+func (l *layout) chooseStubs() {
 	from := make([]map[int]bool, len(l.boxes))
-	for _, e := range l.c.edges {
+	for _, e := range l.chart.edges {
 		if from[e.to] == nil {
 			from[e.to] = map[int]bool{}
 		}
 		from[e.to][e.from] = true
 	}
 	named := map[[2]int]*edge{}
-	for _, e := range l.c.edges {
-		far := len(from[e.to]) >= 3 && !l.short(e) && e.from != e.to
-		if !far || e.taken || e.mood == onward && l.c.nodes[e.to].final == "" {
+	for _, e := range l.chart.edges {
+		far := len(from[e.to]) >= 3 && !l.isToNextRank(e) && e.from != e.to
+		if !far || e.taken || e.kind == edgeSuccess && l.chart.nodes[e.to].final == "" {
 			l.lines = append(l.lines, e)
 			continue
 		}
@@ -179,10 +180,9 @@ func (l *layout) cut() {
 	}
 }
 
-// order puts the nodes of each rank in an order in which few edges cross:
-// first as they are met from the beginning, the usual way first, then by
-// barycentres, down and up.
-func (l *layout) order() {
+// orderRanks orders the nodes within each rank to reduce crossings. It starts in
+// depth-first order, then sweeps down and up by barycenter.
+func (l *layout) orderRanks() {
 	seen := make([]bool, len(l.boxes))
 	var walk func(int)
 	walk = func(i int) {
@@ -195,16 +195,16 @@ func (l *layout) order() {
 			walk(e.to)
 		}
 	}
-	if l.c.first >= 0 {
-		walk(l.c.first)
+	if l.chart.initial >= 0 {
+		walk(l.chart.initial)
 	}
 	for i := range l.boxes {
 		walk(i)
 	}
-	best, least := l.copyRanks(), l.crossings()
+	best, least := l.copyRanks(), l.countCrossings()
 	for round := range 8 {
-		l.sweep(round%2 == 0)
-		if n := l.crossings(); n < least {
+		l.sortByBarycenter(round%2 == 0)
+		if n := l.countCrossings(); n < least {
 			best, least = l.copyRanks(), n
 		}
 	}
@@ -219,15 +219,15 @@ func (l *layout) copyRanks() [][]int {
 	return out
 }
 
-// short reports whether an edge leads to the next rank.
-func (l *layout) short(e *edge) bool {
+// isToNextRank reports whether an edge is a line to the next rank.
+func (l *layout) isToNextRank(e *edge) bool {
 	return !e.stub && l.boxes[e.to].rank == l.boxes[e.from].rank+1
 }
 
-// sweep sorts each rank by the mean place of the neighbours in the one before
-// it; a node without any keeps its place.
-func (l *layout) sweep(down bool) {
-	place := l.places()
+// sortByBarycenter sorts each rank by the mean position of its nodes' neighbors in
+// the previous rank. A node without neighbors keeps its position.
+func (l *layout) sortByBarycenter(down bool) {
+	place := l.positionsInRank()
 	for k := range l.ranks {
 		r := k
 		if !down {
@@ -236,7 +236,7 @@ func (l *layout) sweep(down bool) {
 		at := map[int]float64{}
 		for i, n := range l.ranks[r] {
 			sum, count := 0.0, 0
-			for _, other := range l.beside(n, down) {
+			for _, other := range l.adjacentNeighbors(n, down) {
 				sum, count = sum+place[other], count+1
 			}
 			at[n] = float64(i)
@@ -251,27 +251,27 @@ func (l *layout) sweep(down bool) {
 	}
 }
 
-// beside gives the nodes of the rank above (or below) that a node has a short
-// edge with.
-func (l *layout) beside(n int, above bool) (nodes []int) {
+// adjacentNeighbors returns the nodes in the rank above (or below) that are
+// connected to n.
+func (l *layout) adjacentNeighbors(n int, above bool) (nodes []int) {
 	if above {
 		for _, e := range l.in[n] {
-			if l.short(e) {
+			if l.isToNextRank(e) {
 				nodes = append(nodes, e.from)
 			}
 		}
 		return nodes
 	}
 	for _, e := range l.out[n] {
-		if l.short(e) {
+		if l.isToNextRank(e) {
 			nodes = append(nodes, e.to)
 		}
 	}
 	return nodes
 }
 
-// places gives the place of each node in its rank.
-func (l *layout) places() []float64 {
+// positionsInRank returns the index of each node within its rank.
+func (l *layout) positionsInRank() []float64 {
 	place := make([]float64, len(l.boxes))
 	for _, r := range l.ranks {
 		for i, n := range r {
@@ -281,14 +281,14 @@ func (l *layout) places() []float64 {
 	return place
 }
 
-// crossings counts the crossings of edges between neighbouring ranks.
-func (l *layout) crossings() (n int) {
-	place := l.places()
+// countCrossings counts the edge crossings between adjacent ranks.
+func (l *layout) countCrossings() (n int) {
+	place := l.positionsInRank()
 	for _, r := range l.ranks {
 		var short []*edge
 		for _, i := range r {
 			for _, e := range l.out[i] {
-				if l.short(e) {
+				if l.isToNextRank(e) {
 					short = append(short, e)
 				}
 			}
@@ -304,41 +304,40 @@ func (l *layout) crossings() (n int) {
 	return n
 }
 
-// sizes gives each node its width and height, and room to the texts beside it
-// and the labels of what leaves it.
-func (l *layout) sizes() {
-	for i, n := range l.c.nodes {
+// measureBoxes sets the size of each box and the padding for its labels.
+func (l *layout) measureBoxes() {
+	for i, n := range l.chart.nodes {
 		b := &l.boxes[i]
-		b.w = textWidth(shorten(n.name, nameWidth), charName)
-		lines := l.below(i)
+		b.w = textWidth(sanitizeLabel(n.name, nameWidth), nameCharWidth)
+		lines := l.boxLines(i)
 		for _, d := range lines {
-			b.w = max(b.w, textWidth(d, charDetail))
+			b.w = max(b.w, textWidth(d, detailCharWidth))
 		}
 		b.h = nameHeight + 2*padY + lineHeight*float64(len(lines))
-		half, labels := l.half(i)
+		half, labels := l.createPorts(i)
 		b.w = max(b.w+2*padX, 2*half, 72)
-		b.after = max(labels-b.w/2, 0)
-		if n.took != "" {
-			b.before = textWidth(n.took, charDetail) + 2*tookGap
+		b.rightPad = max(labels-b.w/2, 0)
+		if n.duration != "" {
+			b.leftPad = textWidth(n.duration, detailCharWidth) + 2*durationGap
 		}
 	}
 }
 
-// half is the room that a node needs on each side of its middle, where the
-// first way onward leaves it: ways back leave to the left, the others to the
-// right. The label of the last one may stand out; labels is how far they reach.
-func (l *layout) half(i int) (half, labels float64) {
+// createPorts creates the ports of node i and returns the half-width that they need.
+// Back edges leave left of the center and all others to the right. The last label
+// may overhang the box; labels is how far the labels extend from the center.
+func (l *layout) createPorts(i int) (half, labels float64) {
 	left, right, last := padX, padX, 0.0
 	add := func(e *edge) {
-		p := &port{edge: e, wide: 22}
-		if text, to := e.words(l.c); text+to != "" {
-			p.wide = textWidth(text+to, charDetail) + 16
+		p := &port{edge: e, width: 22}
+		if text, to := e.caption(l.chart); text+to != "" {
+			p.width = textWidth(text+to, detailCharWidth) + 16
 		}
 		l.ports[i] = append(l.ports[i], p)
 		if !e.stub && l.boxes[e.to].rank <= l.boxes[i].rank {
-			left += p.wide
+			left += p.width
 		} else {
-			right, last = right+p.wide, p.wide
+			right, last = right+p.width, p.width
 		}
 	}
 	for _, e := range l.out[i] {
@@ -350,28 +349,28 @@ func (l *layout) half(i int) (half, labels float64) {
 	return max(left, right-last), right - padX
 }
 
-// below is what is written below the name of a node.
-func (l *layout) below(i int) (lines []string) {
-	n := l.c.nodes[i]
+// boxLines returns the lines shown below the name in a node's box.
+func (l *layout) boxLines(i int) (lines []string) {
+	n := l.chart.nodes[i]
 	for _, d := range n.detail {
 		if n.kind != "final" || d != n.final {
-			lines = append(lines, shorten(d, detailWidth))
+			lines = append(lines, sanitizeLabel(d, detailWidth))
 		}
 	}
 	if n.final != "" && n.final != n.name {
 		lines = append([]string{n.final}, lines...)
 	}
-	if i == l.c.abort {
-		lines = append(lines, "where a cancelled run goes")
+	if i == l.chart.onCancel {
+		lines = append(lines, "entered on cancel")
 	}
 	if n.current {
-		lines = append(lines, "the run is here")
+		lines = append(lines, "current state")
 	}
 	return lines
 }
 
-// textWidth is about how wide a text is: letters differ, and a font that is a
-// little wider must still fit.
+// textWidth estimates the width of s generously, so that a slightly wider font still
+// fits.
 func textWidth(s string, char float64) float64 {
 	w := 0.0
 	for _, r := range s {
@@ -389,13 +388,13 @@ func textWidth(s string, char float64) float64 {
 	return w
 }
 
-// place gives each node its x: near the middle of its neighbours, those on the
-// usual way first, without overlaps.
-func (l *layout) place() {
+// assignX places each node near the center of its neighbors, favoring success edges,
+// without overlaps.
+func (l *layout) assignX() {
 	for _, r := range l.ranks {
 		for i, n := range r {
 			if i > 0 {
-				l.boxes[n].x = l.boxes[r[i-1]].x + l.apart(r[i-1], n)
+				l.boxes[n].x = l.boxes[r[i-1]].x + l.minCenterDistance(r[i-1], n)
 			}
 		}
 	}
@@ -409,36 +408,37 @@ func (l *layout) place() {
 			if round%2 == 1 {
 				r = len(l.ranks) - 1 - k
 			}
-			l.settle(l.ranks[r])
+			l.packRank(l.ranks[r])
 		}
 	}
 }
 
-// apart is how far the middles of two neighbours are from each other at least.
-// A label below the left one may stand over a right one that ends above it.
-func (l *layout) apart(left, right int) float64 {
+// minCenterDistance returns the minimum distance between the centers of two adjacent
+// nodes. A label below the left node may overhang a shorter right node.
+func (l *layout) minCenterDistance(left, right int) float64 {
 	a, b := l.boxes[left], l.boxes[right]
 	gap := nodeGap
 	if b.h >= a.h || len(l.ports[right]) > 0 {
-		gap = max(gap, a.after+10)
+		gap = max(gap, a.rightPad+10)
 	}
-	return (a.w+b.w)/2 + gap + b.before
+	return (a.w+b.w)/2 + gap + b.leftPad
 }
 
-// settle moves the nodes of a rank as near to where they want to be as their
-// widths allow: the least squares, by pooling neighbours that would overlap.
-func (l *layout) settle(rank []int) {
+// packRank moves the nodes of a rank as close to their preferred positions as their
+// widths allow. It minimizes the squared error by pooling neighbors that would
+// overlap.
+func (l *layout) packRank(rank []int) {
 	type block struct {
-		sum, weight float64 // of the wanted places, each less the room that the nodes before it need
+		sum, weight float64 // weighted sum of the preferred positions, each minus its offset
 		nodes       int
 	}
 	var blocks []block
 	offset := make([]float64, len(rank))
 	for i, n := range rank {
 		if i > 0 {
-			offset[i] = offset[i-1] + l.apart(rank[i-1], n)
+			offset[i] = offset[i-1] + l.minCenterDistance(rank[i-1], n)
 		}
-		want, weight := l.wanted(n)
+		want, weight := l.preferredX(n)
 		blocks = append(blocks, block{(want - offset[i]) * weight, weight, 1})
 		for len(blocks) > 1 {
 			a, b := blocks[len(blocks)-2], blocks[len(blocks)-1]
@@ -457,15 +457,15 @@ func (l *layout) settle(rank []int) {
 	}
 }
 
-// wanted is where a node would like to be, and how much.
-func (l *layout) wanted(n int) (x, weight float64) {
+// preferredX returns the ideal position of a node and the weight of that preference.
+func (l *layout) preferredX(n int) (x, weight float64) {
 	sum := 0.0
 	for _, e := range slices.Concat(l.in[n], l.out[n]) {
-		if !l.short(e) {
+		if !l.isToNextRank(e) {
 			continue
 		}
 		w := 1.0
-		if e.mood == onward {
+		if e.kind == edgeSuccess {
 			w = 6
 		}
 		other := e.from

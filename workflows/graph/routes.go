@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// lane is the vertical line of a net past the ranks between two of its gaps.
+// lane is the vertical segment of a net that passes the ranks between two gaps.
 type lane struct {
 	x           float64
-	first, last int   // its gaps; gap r lies above rank r
-	from        []int // nodes whose edges take it
+	first, last int   // gap indexes; gap r is above rank r
+	from        []int // source nodes of the edges that use it
 }
 
-// take adds an edge to a lane, which it makes if there is none.
-func (n *lane) take(from, first, last int, side float64) *lane {
+// addEdge adds an edge to the lane and returns the lane. It creates the lane if n is
+// nil.
+func (n *lane) addEdge(from, first, last int, side float64) *lane {
 	if n == nil {
 		n = &lane{first: first, last: last, x: side}
 	}
@@ -22,75 +23,75 @@ func (n *lane) take(from, first, last int, side float64) *lane {
 	return n
 }
 
-// connect makes the nets, and finds ports and lanes for them. The order of
-// ports follows from the lanes, and room for lanes from the labels at ports, so
-// both are done twice.
-func (l *layout) connect() {
+// routeNets builds the nets and positions their ports and lanes. Port order depends
+// on the lanes, and lane positions depend on the port labels, so it makes two
+// passes.
+func (l *layout) routeNets() {
 	for _, e := range l.lines {
-		t := l.netOf[e.to]
+		t := l.netByTarget[e.to]
 		if t == nil {
 			t = &net{to: e.to}
-			l.netOf[e.to] = t
+			l.netByTarget[e.to] = t
 			l.nets = append(l.nets, t)
 		}
 		switch from, to := l.boxes[e.from].rank, l.boxes[e.to].rank; {
 		case to > from+1:
-			t.down = t.down.take(e.from, from+1, to, math.Inf(1))
+			t.down = t.down.addEdge(e.from, from+1, to, math.Inf(1))
 		case to <= from:
-			t.up = t.up.take(e.from, to, from+1, math.Inf(-1))
+			t.up = t.up.addEdge(e.from, to, from+1, math.Inf(-1))
 		}
 	}
 	for range 2 {
 		for i, ports := range l.ports {
 			if len(ports) > 0 {
-				l.spread(i, ports)
+				l.placePorts(i, ports)
 			}
 		}
-		l.findLanes()
+		l.placeLanes()
 	}
 }
 
-// heads is where an edge goes in the gap below its state.
-func (l *layout) heads(e *edge) float64 {
+// headingX returns the x coordinate that an edge heads for in the gap below its
+// source.
+func (l *layout) headingX(e *edge) float64 {
 	switch from, to := l.boxes[e.from].rank, l.boxes[e.to].rank; {
 	case e.stub:
 		return math.Inf(1)
 	case to > from+1:
-		return l.netOf[e.to].down.x
+		return l.netByTarget[e.to].down.x
 	case to <= from:
-		return l.netOf[e.to].up.x
+		return l.netByTarget[e.to].up.x
 	}
 	return l.boxes[e.to].x
 }
 
-// spread gives the ports of a node their places along its bottom, in an order
-// in which its lines do not cross: the one that leads straight on stands over
-// its target or in the middle, the others beside it. A label stands to the
-// right of its line.
-func (l *layout) spread(i int, ports []*port) {
-	slices.SortStableFunc(ports, func(a, b *port) int { return cmp.Compare(l.heads(a.edge), l.heads(b.edge)) })
+// placePorts positions the ports of a node along its bottom so that their lines do
+// not cross. The edge that goes straight down is aligned with its target or
+// centered. Each label is to the right of its line.
+func (l *layout) placePorts(i int, ports []*port) {
+	slices.SortStableFunc(ports, func(a, b *port) int { return cmp.Compare(l.headingX(a.edge), l.headingX(b.edge)) })
 	straight := 0
 	for k, p := range ports {
-		short, before := l.short(p.edge), l.short(ports[straight].edge)
-		if short && (!before || p.edge.mood < ports[straight].edge.mood) {
+		short, before := l.isToNextRank(p.edge), l.isToNextRank(ports[straight].edge)
+		if short && (!before || p.edge.kind < ports[straight].edge.kind) {
 			straight = k
 		}
 	}
-	at := make([]float64, len(ports)) // from the first one
+	at := make([]float64, len(ports)) // offsets from the first port
 	for k := 1; k < len(ports); k++ {
-		at[k] = at[k-1] + ports[k-1].wide
+		at[k] = at[k-1] + ports[k-1].width
 	}
 	b := l.boxes[i]
 	left, right := b.x-b.w/2+padX, b.x+b.w/2-padX
 	all := at[len(at)-1]
-	if all > right-left { // the widest label was thought to be the last one
+	if all > right-left { // the box was sized assuming that the widest label is last
 		for k := range at {
 			at[k] *= (right - left) / all
 		}
 		all = right - left
 	}
 	want := b.x - all/2
-	if e := ports[straight].edge; l.short(e) {
+	if e := ports[straight].edge; l.isToNextRank(e) {
 		want = min(max(l.boxes[e.to].x, left), right) - at[straight]
 	}
 	first := max(min(want, right-all), left)
@@ -99,27 +100,27 @@ func (l *layout) spread(i int, ports []*port) {
 	}
 }
 
-// wall is what a lane may not run through, with the distance to keep. Gap r is
-// level 2r, rank r below it is level 2r+1.
-type wall struct {
+// obstacle is an area, including its margin, that lanes must avoid. Gap r is level
+// 2r, and rank r below it is level 2r+1.
+type obstacle struct {
 	from, to    float64
 	first, last int // levels
 }
 
-// findLanes gives each lane the place that is the shortest way round what
-// stands in between. Short ones choose first.
-func (l *layout) findLanes() {
-	var walls []wall
+// placeLanes positions each lane for the shortest detour around the obstacles.
+// Shorter lanes are placed first.
+func (l *layout) placeLanes() {
+	var walls []obstacle
 	for i, b := range l.boxes {
 		right := b.x + b.w/2
 		for _, p := range l.ports[i] {
-			if text, to := p.edge.words(l.c); text+to != "" {
-				right = max(right, p.x+p.wide-laneGap/2)
+			if text, to := p.edge.caption(l.chart); text+to != "" {
+				right = max(right, p.x+p.width-laneGap/2)
 			}
 		}
-		walls = append(walls, wall{b.x - b.w/2 - b.before - laneGap*0.75, right + laneGap*0.75, 2*b.rank + 1, 2*b.rank + 1})
+		walls = append(walls, obstacle{b.x - b.w/2 - b.leftPad - laneGap*0.75, right + laneGap*0.75, 2*b.rank + 1, 2*b.rank + 1})
 	}
-	byPlace := func(a, b wall) int { return cmp.Compare(a.from, b.from) }
+	byPlace := func(a, b obstacle) int { return cmp.Compare(a.from, b.from) }
 	slices.SortFunc(walls, byPlace)
 	type job struct {
 		*lane
@@ -139,16 +140,16 @@ func (l *layout) findLanes() {
 		for _, i := range n.from {
 			from += l.boxes[i].x / float64(len(n.from))
 		}
-		n.x = passage(walls, 2*n.first, 2*n.last, from, n.to)
-		taken := wall{n.x - laneGap*0.75, n.x + laneGap*0.75, 2 * n.first, 2 * n.last}
+		n.x = findFreeX(walls, 2*n.first, 2*n.last, from, n.to)
+		taken := obstacle{n.x - laneGap*0.75, n.x + laneGap*0.75, 2 * n.first, 2 * n.last}
 		at, _ := slices.BinarySearchFunc(walls, taken, byPlace)
 		walls = slices.Insert(walls, at, taken)
 	}
 }
 
-// passage finds the place between walls, which are sorted, where the way from
-// one x to another is shortest.
-func passage(walls []wall, first, last int, from, to float64) (best float64) {
+// findFreeX returns the position between the sorted obstacles that minimizes the
+// horizontal distance traveled from one x to another.
+func findFreeX(obstacles []obstacle, first, last int, from, to float64) (best float64) {
 	least := math.Inf(1)
 	try := func(left, right float64) {
 		if left > right {
@@ -162,7 +163,7 @@ func passage(walls []wall, first, last int, from, to float64) (best float64) {
 		}
 	}
 	reached := math.Inf(-1)
-	for _, w := range walls {
+	for _, w := range obstacles {
 		if w.first <= last && first <= w.last {
 			try(reached, w.from)
 			reached = max(reached, w.to)
@@ -172,22 +173,22 @@ func passage(walls []wall, first, last int, from, to float64) (best float64) {
 	return best
 }
 
-// strand is what one net has in one gap: pins above (ports of the states over
-// the gap, a lane that comes from there) and pins below (its target, a lane that
-// goes there). Its horizontal line lies on one track.
-type strand struct {
-	net      *net
-	above    []float64
-	below    []float64
-	from, to float64 // of the horizontal line
+// gapSegment is the part of a net within one gap: a horizontal line on one track,
+// with pins above (source ports and incoming lanes) and below (the target and
+// outgoing lanes).
+type gapSegment struct {
+	net       *net
+	pinsAbove []float64
+	pinsBelow []float64
+	from, to  float64 // extent of the horizontal line
 }
 
-// strands gives what runs in the gap above rank g.
-func (l *layout) strands(g int) (all []*strand) {
-	found := map[int]*strand{}
-	at := func(to int) *strand {
+// gapSegments returns the segments in the gap above rank g.
+func (l *layout) gapSegments(g int) (all []*gapSegment) {
+	found := map[int]*gapSegment{}
+	at := func(to int) *gapSegment {
 		if found[to] == nil {
-			found[to] = &strand{net: l.netOf[to], from: math.Inf(1), to: math.Inf(-1)}
+			found[to] = &gapSegment{net: l.netByTarget[to], from: math.Inf(1), to: math.Inf(-1)}
 			all = append(all, found[to])
 		}
 		return found[to]
@@ -197,16 +198,16 @@ func (l *layout) strands(g int) (all []*strand) {
 			for _, p := range l.ports[n] {
 				if !p.edge.stub {
 					s := at(p.edge.to)
-					s.above = append(s.above, p.x)
+					s.pinsAbove = append(s.pinsAbove, p.x)
 				}
 			}
 		}
 	}
 	if g < len(l.ranks) {
 		for _, n := range l.ranks[g] {
-			if l.netOf[n] != nil {
+			if l.netByTarget[n] != nil {
 				s := at(n)
-				s.below = append(s.below, l.boxes[n].x)
+				s.pinsBelow = append(s.pinsBelow, l.boxes[n].x)
 			}
 		}
 	}
@@ -216,20 +217,20 @@ func (l *layout) strands(g int) (all []*strand) {
 				continue
 			}
 			if g > n.first {
-				s.above = append(s.above, n.x)
+				s.pinsAbove = append(s.pinsAbove, n.x)
 			}
 			if g < n.last {
-				s.below = append(s.below, n.x)
+				s.pinsBelow = append(s.pinsBelow, n.x)
 			}
 		}
-		for _, x := range slices.Concat(s.above, s.below) {
-			s.reach(x)
+		for _, x := range slices.Concat(s.pinsAbove, s.pinsBelow) {
+			s.extendTo(x)
 		}
 	}
 	return all
 }
 
-func (s *strand) reach(x float64) { s.from, s.to = min(s.from, x), max(s.to, x) }
+func (s *gapSegment) extendTo(x float64) { s.from, s.to = min(s.from, x), max(s.to, x) }
 
 func (l *layout) portOf(e *edge) *port {
 	for _, p := range l.ports[e.from] {
@@ -240,13 +241,13 @@ func (l *layout) portOf(e *edge) *port {
 	return &port{edge: e, x: l.boxes[e.from].x} // unreachable: every edge has a port
 }
 
-// assignTracks puts the lines of each gap one below the other so that few of
-// them cross and none lies on another.
+// assignTracks stacks the horizontal lines of each gap so that few cross and none
+// overlap.
 func (l *layout) assignTracks() {
-	l.counts = make([]int, len(l.ranks)+1)
-	for g := range l.counts {
-		all := l.strands(g)
-		improve(all)
+	l.trackCounts = make([]int, len(l.ranks)+1)
+	for g := range l.trackCounts {
+		all := l.gapSegments(g)
+		minimizeCrossings(all)
 		level := make([]int, len(all))
 		for i, s := range all {
 			for j, o := range all[:i] {
@@ -254,26 +255,26 @@ func (l *layout) assignTracks() {
 					level[i] = level[j] + 1
 				}
 			}
-			if s.to-s.from < 1 { // straight down: needs no line
+			if s.to-s.from < 1 { // straight down, so no track is needed
 				level[i] = 0
 				continue
 			}
 			l.tracks[[2]int{g, s.net.to}] = level[i]
-			l.counts[g] = max(l.counts[g], level[i]+1)
+			l.trackCounts[g] = max(l.trackCounts[g], level[i]+1)
 		}
 	}
 }
 
-// improve moves lines to where they do least harm, until none is better off
-// elsewhere.
-func improve(all []*strand) {
-	if len(all) > 40 { // a drawing that nobody reads line by line
+// minimizeCrossings reorders the segments of a gap until no single move improves the
+// result.
+func minimizeCrossings(all []*gapSegment) {
+	if len(all) > 40 { // too dense for the order to matter
 		return
 	}
 	for range all {
 		changed := false
 		for i := range all {
-			changed = settleTrack(all, i) || changed
+			changed = moveToBestTrack(all, i) || changed
 		}
 		if !changed {
 			return
@@ -281,19 +282,20 @@ func improve(all []*strand) {
 	}
 }
 
-// settleTrack moves line i to its best place, if that is better than its own.
-func settleTrack(all []*strand, i int) bool {
+// moveToBestTrack moves segment i to the position with the lowest cost and reports
+// whether it moved.
+func moveToBestTrack(all []*gapSegment, i int) bool {
 	s := all[i]
 	best, least := i, 0
-	for step, sum := -1, 0; step >= -i; step-- { // upwards
+	for step, sum := -1, 0; step >= -i; step-- { // upward
 		other := all[i+step]
-		if sum += faults(s, other) - faults(other, s); sum < least {
+		if sum += crossingCost(s, other) - crossingCost(other, s); sum < least {
 			best, least = i+step, sum
 		}
 	}
-	for step, sum := 1, 0; i+step < len(all); step++ { // downwards
+	for step, sum := 1, 0; i+step < len(all); step++ { // downward
 		other := all[i+step]
-		if sum += faults(other, s) - faults(s, other); sum < least {
+		if sum += crossingCost(other, s) - crossingCost(s, other); sum < least {
 			best, least = i+step, sum
 		}
 	}
@@ -306,41 +308,40 @@ func settleTrack(all []*strand, i int) bool {
 	return true
 }
 
-// faults counts what is wrong when the line of a lies above that of b: each
-// crossing once, and each place where two verticals would lie on each other
-// much more.
-func faults(a, b *strand) (n int) {
-	within := func(x float64, s *strand) bool { return s.to-s.from >= 1 && x > s.from+1 && x < s.to-1 }
-	for _, x := range b.above { // come down through a's line
+// crossingCost returns the cost of placing a above b: 1 for each crossing, and 20
+// for each pair of overlapping vertical lines.
+func crossingCost(a, b *gapSegment) (n int) {
+	within := func(x float64, s *gapSegment) bool { return s.to-s.from >= 1 && x > s.from+1 && x < s.to-1 }
+	for _, x := range b.pinsAbove { // come down through a's line
 		if within(x, a) {
 			n++
 		}
 	}
-	for _, x := range a.below { // go down through b's line
+	for _, x := range a.pinsBelow { // go down through b's line
 		if within(x, b) {
 			n++
 		}
 	}
-	for _, x := range b.above {
-		if slices.ContainsFunc(a.below, func(y float64) bool { return math.Abs(x-y) < 5 }) {
+	for _, x := range b.pinsAbove {
+		if slices.ContainsFunc(a.pinsBelow, func(y float64) bool { return math.Abs(x-y) < 5 }) {
 			n += 20
 		}
 	}
 	return n
 }
 
-// heights gives every gap and every rank its y.
-func (l *layout) heights() {
+// assignY sets the vertical position of each gap and rank.
+func (l *layout) assignY() {
 	y := margin
-	if l.c.first >= 0 {
+	if l.chart.initial >= 0 {
 		y += 26
 	}
-	l.tops = make([]float64, len(l.counts))
-	for g := range l.counts {
-		l.tops[g] = y
+	l.gapTops = make([]float64, len(l.trackCounts))
+	for g := range l.trackCounts {
+		l.gapTops[g] = y
 		gap := 0.0
-		if l.counts[g] > 0 || g > 0 && g < len(l.ranks) {
-			gap = gapMin + trackGap*float64(max(l.counts[g]-1, 0)) + l.room(g)
+		if l.trackCounts[g] > 0 || g > 0 && g < len(l.ranks) {
+			gap = minRankGap + trackGap*float64(max(l.trackCounts[g]-1, 0)) + l.labelSpace(g)
 		}
 		y += gap
 		if g == len(l.ranks) {
@@ -353,19 +354,19 @@ func (l *layout) heights() {
 		}
 		y += tallest
 	}
-	l.h = y + margin
-	l.bounds()
+	l.height = y + margin
+	l.computeBounds()
 }
 
-// bounds finds out how wide all of it is.
-func (l *layout) bounds() {
+// computeBounds sets the horizontal extent of the drawing.
+func (l *layout) computeBounds() {
 	reach := func(left, right float64) { l.left, l.right = min(l.left, left), max(l.right, right) }
 	l.left, l.right = math.Inf(1), math.Inf(-1)
 	for i, b := range l.boxes {
-		reach(b.x-b.w/2-b.before, b.x+b.w/2)
+		reach(b.x-b.w/2-b.leftPad, b.x+b.w/2)
 		for _, p := range l.ports[i] {
-			if text, to := p.edge.words(l.c); text+to != "" {
-				reach(p.x, p.x+p.wide-10)
+			if text, to := p.edge.caption(l.chart); text+to != "" {
+				reach(p.x, p.x+p.width-10)
 			}
 		}
 	}
@@ -378,31 +379,31 @@ func (l *layout) bounds() {
 	}
 }
 
-// room is the height that labels need at the top of a gap.
-func (l *layout) room(g int) float64 {
+// labelSpace returns the height that labels need at the top of gap g.
+func (l *layout) labelSpace(g int) float64 {
 	if g == 0 {
 		return 0
 	}
 	for _, n := range l.ranks[g-1] {
 		for _, p := range l.ports[n] {
 			if p.edge.label != "" || p.edge.stub {
-				return labelRoom
+				return edgeLabelHeight
 			}
 		}
 	}
 	return 0
 }
 
-// trackY is where the line of a net lies in a gap.
+// trackY returns the y coordinate of a net's horizontal line in gap g.
 func (l *layout) trackY(g, to int) float64 {
-	return l.tops[g] + l.room(g) + 10 + trackGap*float64(l.tracks[[2]int{g, to}])
+	return l.gapTops[g] + l.labelSpace(g) + 10 + trackGap*float64(l.tracks[[2]int{g, to}])
 }
 
-// route gives the corners of an edge, from the bottom of its state to the top
-// of the other.
-func (l *layout) route(e *edge) [][2]float64 {
+// routePoints returns the corners of an edge, from the bottom of its source to the
+// top of its target.
+func (l *layout) routePoints(e *edge) [][2]float64 {
 	from, to := l.boxes[e.from], l.boxes[e.to]
-	x, g, t := l.portOf(e).x, from.rank+1, l.netOf[e.to]
+	x, g, t := l.portOf(e).x, from.rank+1, l.netByTarget[e.to]
 	points := [][2]float64{{x, from.y + from.h}}
 	turn := func(x float64, g int) {
 		y := l.trackY(g, e.to)

@@ -10,11 +10,12 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// svgLabel is how much of a label is written; a title holds all of it.
-const svgLabel = 26
+// svgLabelWidth is the maximum length of an edge label. The edge's tooltip has the
+// full text.
+const svgLabelWidth = 26
 
-// svgStyle colours the drawing for light and for dark pages. There are no
-// variables in it, because not every viewer knows them.
+// svgStyle colors the drawing for light and dark backgrounds. It avoids CSS
+// variables, which some viewers do not support.
 const svgStyle = `
 text{font-family:system-ui,-apple-system,"Segoe UI",Roboto,"DejaVu Sans",sans-serif;fill:#1f2328}
 .page{fill:#fff}.name{font-size:13px;font-weight:600}.more{font-size:10.5px;fill:#57606a}
@@ -38,55 +39,56 @@ a:hover rect,a:focus-visible rect{stroke-width:3.6}
 .took{fill:#58a6ff}.stub{stroke:#8b949e}.label{fill:#9da7b3;stroke:#0d1117}.to{fill:#e6edf3}}
 `
 
-// Frame is what an SVG is in. The zero value is nothing: the picture stands alone.
+// Frame describes the page that contains an SVG. The zero value means a standalone
+// image.
 type Frame struct {
-	// Embedded is a page with a style sheet of its own: the drawing brings
-	// classes, and neither colours nor ids.
+	// Embedded is true if the page has its own style sheet. The SVG then has classes,
+	// but no colors or IDs.
 	Embedded bool
-	// Link gives the address that the box of a state leads to, or nothing.
+	// Link returns the URL that a state's box links to, or "".
 	Link func(state string) string
 }
 
-// SVG draws the workflow. The picture stands alone: it names no font and no
-// file, runs nothing, and says in words what it shows.
+// SVG renders the workflow as a standalone image with a text description. It loads
+// no fonts or files and contains no scripts.
 func SVG(w *workflows.Workflow, t Trace) string { return SVGIn(w, t, Frame{}) }
 
-// SVGIn draws the workflow for a frame.
+// SVGIn renders the workflow for use in a frame.
 func SVGIn(w *workflows.Workflow, t Trace, f Frame) string {
 	c := newChart(w, t)
 	l := newLayout(c)
-	left, width, height := l.left-margin, l.right-l.left+2*margin, l.h
+	left, width, height := l.left-margin, l.right-l.left+2*margin, l.height
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%.0f" height="%.0f" viewBox="%.0f 0 %.0f %.0f"`, width, height, left, width, height)
 	switch {
 	case f.Embedded:
-		fmt.Fprintf(&b, ">\n<title>%s</title>\n<desc>%s</desc>\n", svgText(c.heading()), svgText(c.spoken()))
+		fmt.Fprintf(&b, ">\n<title>%s</title>\n<desc>%s</desc>\n", escapeSVG(c.heading()), escapeSVG(c.altText()))
 	default:
 		role := "img"
-		if f.Link != nil { // what is in a picture cannot be pressed
+		if f.Link != nil { // links inside role="img" are not interactive
 			role = "group"
 		}
 		fmt.Fprintf(&b, ` role="%s" aria-labelledby="t d">`+"\n", role)
-		fmt.Fprintf(&b, "<title id=\"t\">%s</title>\n<desc id=\"d\">%s</desc>\n<style>%s</style>\n", svgText(c.heading()), svgText(c.spoken()), svgStyle)
+		fmt.Fprintf(&b, "<title id=\"t\">%s</title>\n<desc id=\"d\">%s</desc>\n<style>%s</style>\n", escapeSVG(c.heading()), escapeSVG(c.altText()), svgStyle)
 		fmt.Fprintf(&b, `<rect class="page" x="%.0f" width="%.0f" height="%.0f" rx="8"/>`+"\n", left, width, height)
 	}
-	if c.first >= 0 {
-		first := l.boxes[c.first]
+	if c.initial >= 0 {
+		first := l.boxes[c.initial]
 		fmt.Fprintf(&b, "<circle class=\"tip\" cx=\"%.1f\" cy=\"%.1f\" r=\"6\"/>\n", first.x, margin)
-		way(&b, "way", "", "", [][2]float64{{first.x, margin + 6}, {first.x, first.y}})
+		writeArrow(&b, "way", "", "", [][2]float64{{first.x, margin + 6}, {first.x, first.y}})
 	}
-	over := slices.SortedStableFunc(slices.Values(l.lines), func(a, b *edge) int { return cmp.Compare(a.over(), b.over()) })
+	over := slices.SortedStableFunc(slices.Values(l.lines), func(a, b *edge) int { return cmp.Compare(a.zOrder(), b.zOrder()) })
 	for _, e := range over {
-		from, to := shorten(c.nodes[e.from].name, nameWidth), shorten(c.nodes[e.to].name, nameWidth)
+		from, to := sanitizeLabel(c.nodes[e.from].name, nameWidth), sanitizeLabel(c.nodes[e.to].name, nameWidth)
 		title := from + " → " + to
 		if e.label != "" {
-			title += ": " + shorten(e.label, 400)
+			title += ": " + sanitizeLabel(e.label, 400)
 		}
-		way(&b, e.class(), fmt.Sprintf(` data-from="%s" data-to="%s"`, svgText(from), svgText(to)), title, l.route(e))
+		writeArrow(&b, e.cssClass(), fmt.Sprintf(` data-from="%s" data-to="%s"`, escapeSVG(from), escapeSVG(to)), title, l.routePoints(e))
 	}
 	for i := range c.nodes {
 		for _, p := range l.ports[i] {
-			l.label(&b, p)
+			l.writeEdgeLabel(&b, p)
 		}
 	}
 	for i, n := range c.nodes {
@@ -95,9 +97,9 @@ func SVGIn(w *workflows.Workflow, t Trace, f Frame) string {
 			href = f.Link(n.name)
 		}
 		if href != "" {
-			fmt.Fprintf(&b, `<a href="%s">`, svgText(href))
+			fmt.Fprintf(&b, `<a href="%s">`, escapeSVG(href))
 		}
-		l.node(&b, i)
+		l.writeNode(&b, i)
 		if href != "" {
 			b.WriteString("</a>")
 		}
@@ -107,44 +109,45 @@ func SVGIn(w *workflows.Workflow, t Trace, f Frame) string {
 	return b.String()
 }
 
-// over says which of two lines is drawn over the other: the usual way over
-// the others, that of a run over all.
-func (e *edge) over() int {
+// zOrder returns the stacking order of an edge. Success edges are drawn over other
+// edges, and edges that the run took are on top.
+func (e *edge) zOrder() int {
 	if e.taken {
 		return 3
 	}
-	return int(called - e.mood)
+	return int(edgeEvent - e.kind)
 }
 
-func (e *edge) class() string {
-	class := []string{"way", "way aside", "way called"}[e.mood]
+func (e *edge) cssClass() string {
+	class := []string{"way", "way aside", "way called"}[e.kind]
 	if e.taken {
 		class += " taken"
 	}
 	return class
 }
 
-// way draws an edge with round corners and a tip.
-func way(b *strings.Builder, class, attributes, title string, points [][2]float64) {
+// writeArrow draws an edge with rounded corners and an arrowhead.
+func writeArrow(b *strings.Builder, class, attributes, title string, points [][2]float64) {
 	last := len(points) - 1
 	end := points[last]
-	points[last][1] -= 6 // the tip
+	points[last][1] -= 6 // leave space for the arrowhead
 	fmt.Fprintf(b, `<path class="%s"%s d="M%.1f %.1f`, class, attributes, points[0][0], points[0][1])
 	for i := 1; i < last; i++ {
 		p, q, r := points[i-1], points[i], points[i+1]
-		in, out := towards(q, p), towards(q, r)
+		in, out := cornerStart(q, p), cornerStart(q, r)
 		fmt.Fprintf(b, "L%.1f %.1fQ%.1f %.1f %.1f %.1f", in[0], in[1], q[0], q[1], out[0], out[1])
 	}
 	fmt.Fprintf(b, "L%.1f %.1f\">", points[last][0], points[last][1])
 	if title != "" {
-		fmt.Fprintf(b, "<title>%s</title>", svgText(title))
+		fmt.Fprintf(b, "<title>%s</title>", escapeSVG(title))
 	}
 	b.WriteString("</path>\n")
 	fmt.Fprintf(b, `<path class="tip%s" d="M%.1f %.1fl-4 -7h8z"/>`+"\n", strings.TrimPrefix(class, "way"), end[0], end[1])
 }
 
-// towards is the point where the round corner at p begins, on the way to q.
-func towards(p, q [2]float64) [2]float64 {
+// cornerStart returns the point between p and q where the rounded corner at p
+// starts.
+func cornerStart(p, q [2]float64) [2]float64 {
 	d := math.Hypot(q[0]-p[0], q[1]-p[1])
 	if d == 0 {
 		return p
@@ -153,22 +156,22 @@ func towards(p, q [2]float64) [2]float64 {
 	return [2]float64{p[0] + (q[0]-p[0])*r/d, p[1] + (q[1]-p[1])*r/d}
 }
 
-// label writes when an edge is taken, below the state that it leaves.
-func (l *layout) label(b *strings.Builder, p *port) {
-	when, to := p.edge.words(l.c)
+// writeEdgeLabel draws the label of an edge below its source state.
+func (l *layout) writeEdgeLabel(b *strings.Builder, p *port) {
+	when, to := p.edge.caption(l.chart)
 	if when+to == "" {
 		return
 	}
 	y := l.boxes[p.edge.from].y + l.boxes[p.edge.from].h
 	if p.edge.stub {
 		fmt.Fprintf(b, `<path class="stub" d="M%.1f %.1fv11"/>`+"\n", p.x, y)
-		to = `<tspan class="to">` + svgText(to) + `</tspan>`
+		to = `<tspan class="to">` + escapeSVG(to) + `</tspan>`
 	}
-	fmt.Fprintf(b, `<text class="label" x="%.1f" y="%.1f">%s%s</text>`+"\n", p.x+5, y+14, svgText(when), to)
+	fmt.Fprintf(b, `<text class="label" x="%.1f" y="%.1f">%s%s</text>`+"\n", p.x+5, y+14, escapeSVG(when), to)
 }
 
-func (l *layout) node(b *strings.Builder, i int) {
-	n, at := l.c.nodes[i], l.boxes[i]
+func (l *layout) writeNode(b *strings.Builder, i int) {
+	n, at := l.chart.nodes[i], l.boxes[i]
 	class, round := "box "+n.kind, 6.0
 	if n.kind == "final" {
 		class, round = "box bad", 18.0
@@ -181,7 +184,7 @@ func (l *layout) node(b *strings.Builder, i int) {
 	}
 	if n.current {
 		class += " current"
-		if n.kind != "approval" { // which is for people
+		if n.kind != "approval" { // an approval is waiting, not working
 			class += " work"
 		}
 	}
@@ -192,30 +195,30 @@ func (l *layout) node(b *strings.Builder, i int) {
 	}
 	fmt.Fprintf(b, `<rect %s/>`, place)
 	y := at.y + padY + 13
-	fmt.Fprintf(b, `<text class="name" text-anchor="middle" x="%.1f" y="%.1f">%s</text>`, at.x, y, svgText(shorten(n.name, nameWidth)))
-	for _, d := range l.below(i) {
+	fmt.Fprintf(b, `<text class="name" text-anchor="middle" x="%.1f" y="%.1f">%s</text>`, at.x, y, escapeSVG(sanitizeLabel(n.name, nameWidth)))
+	for _, d := range l.boxLines(i) {
 		y += lineHeight
-		fmt.Fprintf(b, `<text class="more" text-anchor="middle" x="%.1f" y="%.1f">%s</text>`, at.x, y, svgText(d))
+		fmt.Fprintf(b, `<text class="more" text-anchor="middle" x="%.1f" y="%.1f">%s</text>`, at.x, y, escapeSVG(d))
 	}
 	b.WriteString("</g>")
-	if n.took != "" {
-		fmt.Fprintf(b, `<text class="took" text-anchor="end" x="%.1f" y="%.1f">%s</text>`, at.x-at.w/2-tookGap, at.y+at.h/2+4, svgText(n.took))
+	if n.duration != "" {
+		fmt.Fprintf(b, `<text class="took" text-anchor="end" x="%.1f" y="%.1f">%s</text>`, at.x-at.w/2-durationGap, at.y+at.h/2+4, escapeSVG(n.duration))
 	}
 }
 
 func (c *chart) heading() string {
-	title := "The workflow " + shorten(c.title, nameWidth)
-	if c.run != "" {
-		title += ", and the way of run " + shorten(c.run, nameWidth)
+	title := "The workflow " + sanitizeLabel(c.title, nameWidth)
+	if c.runID != "" {
+		title += ", and the way of run " + sanitizeLabel(c.runID, nameWidth)
 	}
 	return title
 }
 
-// spoken is the drawing in words.
-func (c *chart) spoken() string {
+// altText describes the drawing for screen readers.
+func (c *chart) altText() string {
 	var parts []string
-	if c.first >= 0 {
-		parts = append(parts, "A run begins in "+c.nodes[c.first].name+".")
+	if c.initial >= 0 {
+		parts = append(parts, "A run begins in "+c.nodes[c.initial].name+".")
 	}
 	for i, n := range c.nodes {
 		text := n.name + ", " + n.kind
@@ -224,8 +227,8 @@ func (c *chart) spoken() string {
 		} else if n.visited {
 			text += ", which the run has passed"
 		}
-		if n.took != "" {
-			text += " (" + n.took + ")"
+		if n.duration != "" {
+			text += " (" + n.duration + ")"
 		}
 		var to []string
 		for _, e := range c.edges {
@@ -245,9 +248,9 @@ func (c *chart) spoken() string {
 		}
 		parts = append(parts, text+".")
 	}
-	return shorten(strings.Join(parts, " "), 8000)
+	return sanitizeLabel(strings.Join(parts, " "), 8000)
 }
 
-var svgEscape = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "&#34;", "'", "&#39;")
+var svgEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "&#34;", "'", "&#39;")
 
-func svgText(s string) string { return svgEscape.Replace(s) }
+func escapeSVG(s string) string { return svgEscaper.Replace(s) }

@@ -1,8 +1,7 @@
-// Package library holds starter workflows: whole folders of definitions that
-// people would really use, to copy and to make their own (penstock init --from).
-// Each has a workflow, the environments, roles, channels and task kinds that it
-// needs, and scenarios that come through every state, transition and clause of
-// it. A test plays them.
+// Package library holds the starter workflows for penstock init --from. Each is a
+// realistic folder of definitions to copy and adapt: a workflow, the environments,
+// roles, channels and task kinds that it needs, and scenarios that cover every
+// state, transition and clause. A test runs the scenarios.
 package library
 
 import (
@@ -17,13 +16,12 @@ var folders embed.FS
 
 // Starter is one starter workflow.
 type Starter struct {
-	Name     string // of its folder
-	Workflow string // the name of the workflow that it is about
-	About    string // one line
+	Name     string // name of its folder
+	Workflow string // name of its main workflow
+	About    string // one-line description
 }
 
-// starters are in the order in which people read them: from what many need to
-// what few do.
+// starters are in display order, most common first.
 var starters = []Starter{
 	{"service-canary", "service-canary", "canary release of a service: metrics decide after each step, two people approve"},
 	{"feature-flag", "feature-flag", "feature flag for more and more users, who are compared with the others"},
@@ -36,10 +34,10 @@ var starters = []Starter{
 	{"mobile-rollout", "mobile-rollout", "app or firmware release: store review, staged percentages, halted by crash rates"},
 }
 
-// List gives all starters.
+// List returns all starters.
 func List() []Starter { return append([]Starter(nil), starters...) }
 
-// Named gives the starter with a name; false when there is none.
+// Named returns the starter with the given name and whether it exists.
 func Named(name string) (Starter, bool) {
 	for _, s := range starters {
 		if s.Name == name {
@@ -51,11 +49,11 @@ func Named(name string) (Starter, bool) {
 
 // File is a file of a starter.
 type File struct {
-	Name    string // without a folder
+	Name    string // base name
 	Content []byte
 }
 
-// Files gives the files of a starter, by name.
+// Files returns the files of a starter, sorted by name.
 func (s Starter) Files() ([]File, error) {
 	entries, err := fs.ReadDir(folders, s.Name)
 	if err != nil {

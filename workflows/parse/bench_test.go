@@ -33,7 +33,7 @@ func BenchmarkFiles(b *testing.B) {
 	files := thousand(b)
 	began := time.Now()
 	for _, f := range files {
-		for _, src := range split(f.Name, f.Content) {
+		for _, src := range splitDocuments(f.Name, f.Content) {
 			var node yaml.Node
 			if err := yaml.Load(src.text, &node); err != nil {
 				b.Fatal(err)

@@ -9,41 +9,40 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// A Cache reads documents of which some are in force, and compiles each of them
-// once: what has not changed, beside what has not changed either, is shared by
-// all sets that hold it. A document is forgotten when no set that holds it is in
-// use. A Cache is safe for concurrent use; the zero value is empty, and nil keeps
-// nothing.
+// A Cache compiles each document once. A document whose text and dependencies are
+// unchanged is shared by all sets that contain it, and is evicted when none of them
+// is in use. A Cache is safe for concurrent use. The zero value is an empty cache,
+// and a nil Cache caches nothing.
 type Cache struct {
-	mu    sync.Mutex
-	known map[string][]weak.Pointer[entry] // by the digest of the document
-	swept int                              // how many digests were left when the dead ones were last removed
+	mu             sync.Mutex
+	entries        map[string][]weak.Pointer[cacheEntry] // by document digest
+	sizeAfterSweep int                                   // len(entries) after dead entries were last removed
 }
 
-// entry is a document that was checked and compiled.
-type entry struct {
-	doc      Document
-	value    any
-	beside   string // stands for the documents that the checks looked at
-	basis    string // stands for the templates that it extends
-	stood    bool   // it was in force, so that faults are no reason to refuse it
-	problems []workflows.Problem
-	size     int // of its text, with those of the templates
+// cacheEntry is a checked and compiled document.
+type cacheEntry struct {
+	doc              Document
+	value            any
+	dependencyDigest string // see Checker.Beside
+	templateKey      string // see templateKeyOf
+	wasActive        bool   // errors do not reject an active document
+	problems         []workflows.Problem
+	size             int // bytes of source, including templates
 }
 
-// Lay reads files that are laid over documents in force, as OverUnless does. A
-// document that is in force as it is stays so, whatever is found wrong with it;
-// the problems tell.
+// Lay overlays files on the active documents, like OverUnless. An unchanged active
+// document stays in the set even if it has problems, which are still returned.
 func (c *Cache) Lay(inForce []Document, files []File, held func(standing Document, f File) bool) (*Set, []workflows.Problem) {
-	return c.lay(inForce, files, held, textsOf(inForce))
+	return c.overlay(inForce, files, held, documentKeySet(inForce))
 }
 
-// Load reads documents, of which those that are in force stay so.
+// Load compiles stored documents. Those that are active stay in the set even if they
+// have problems.
 func (c *Cache) Load(docs, inForce []Document) (*Set, []workflows.Problem) {
-	return c.lay(docs, nil, nil, textsOf(inForce))
+	return c.overlay(docs, nil, nil, documentKeySet(inForce))
 }
 
-func textsOf(docs []Document) map[[3]string]bool {
+func documentKeySet(docs []Document) map[[3]string]bool {
 	texts := make(map[[3]string]bool, len(docs))
 	for _, d := range docs {
 		texts[[3]string{d.Kind, d.Name, d.Digest}] = true
@@ -51,28 +50,28 @@ func textsOf(docs []Document) map[[3]string]bool {
 	return texts
 }
 
-// readAll decodes documents. Those that are known are not decoded again.
-func (c *Cache) readAll(sources []origin) []*unit {
-	units := make([]*unit, len(sources))
-	parallel(len(sources), func(i int) {
-		src, from := sources[i].src, sources[i].from
-		if known := c.find(src.text); len(known) > 0 {
-			units[i] = known[0].unit(src, from)
+// decodeAll decodes documents, reusing cached ones.
+func (c *Cache) decodeAll(sources []fileSource) []*documentUnit {
+	units := make([]*documentUnit, len(sources))
+	parallelFor(len(sources), func(i int) {
+		src, from := sources[i].src, sources[i].file
+		if known := c.lookup(src.text); len(known) > 0 {
+			units[i] = known[0].newUnit(src, from)
 			return
 		}
-		units[i] = read(src, from)
+		units[i] = decodeDocument(src, from)
 	})
 	return units
 }
 
-// find gives what is known of a document's text.
-func (c *Cache) find(text []byte) (found []*entry) {
+// lookup returns the live entries for a document's text.
+func (c *Cache) lookup(text []byte) (found []*cacheEntry) {
 	if c == nil {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range c.known[digestOf(text)] {
+	for _, p := range c.entries[digestOf(text)] {
 		if k := p.Value(); k != nil {
 			found = append(found, k)
 		}
@@ -80,18 +79,19 @@ func (c *Cache) find(text []byte) (found []*entry) {
 	return found
 }
 
-// unit makes a document anew that stands at a place and came from somewhere.
-func (k *entry) unit(src *source, from File) *unit {
-	u := &unit{src: src, from: from, doc: k.doc, value: k.value, kept: k, basis: k.basis, dec: &decoder{src: src, problems: slices.Clone(k.problems)}}
+// newUnit returns a unit for the cached document, adjusted to a new position and
+// origin.
+func (k *cacheEntry) newUnit(src *source, from File) *documentUnit {
+	u := &documentUnit{src: src, file: from, doc: k.doc, value: k.value, cached: k, templateKey: k.templateKey, dec: &decoder{src: src, problems: slices.Clone(k.problems)}}
 	was := k.doc.Origin
 	u.doc.Origin = workflows.Origin{Digest: was.Digest, Source: from.Source, Commit: from.Commit, Author: from.Author,
-		Pos: workflows.Pos{File: src.file, Line: src.first, Column: 1}}
-	if same(was, u.doc.Origin) {
+		Pos: workflows.Pos{File: src.file, Line: src.firstLine, Column: 1}}
+	if sameOrigin(was, u.doc.Origin) {
 		return u
 	}
 	move := func(p workflows.Pos) workflows.Pos {
 		if p.File == was.Pos.File && p.Line > 0 {
-			p.File, p.Line = src.file, p.Line+src.first-was.Pos.Line
+			p.File, p.Line = src.file, p.Line+src.firstLine-was.Pos.Line
 		}
 		return p
 	}
@@ -113,115 +113,115 @@ func (k *entry) unit(src *source, from File) *unit {
 	return u
 }
 
-func same(a, b workflows.Origin) bool {
+func sameOrigin(a, b workflows.Origin) bool {
 	return a.Digest == b.Digest && a.Pos == b.Pos && a.Source == b.Source && a.Commit == b.Commit && a.Author == b.Author
 }
 
-// open decodes a known document again, for the places of its keys.
-func (u *unit) open() {
-	if u.kept != nil && u.dec.places == nil {
+// loadKeyNodes decodes a cached document again to get the positions of its keys.
+func (u *documentUnit) loadKeyNodes() {
+	if u.cached != nil && u.dec.nodesByPath == nil {
 		problems := u.dec.problems
-		u.dec = read(u.src, u.from, u.under...).dec
+		u.dec = decodeDocument(u.src, u.file, u.templates...).dec
 		u.dec.problems = problems
 	}
 }
 
-// recall takes what is known of documents whose surroundings are what they
-// were, and decodes the others again: a definition is compiled once, and never
-// for two surroundings.
-func (c *Cache) recall(units []*unit) {
+// reuseCompiled uses the cached result for each document whose dependencies are
+// unchanged. It decodes the other cached documents again, because a compiled value
+// must not be shared between different sets of dependencies.
+func (c *Cache) reuseCompiled(units []*documentUnit) {
 	if c == nil {
 		return
 	}
-	checker := workflows.NewChecker(catalogOf(units))
-	parallel(len(units), func(i int) {
+	checker := workflows.NewChecker(buildCatalog(units))
+	parallelFor(len(units), func(i int) {
 		u := units[i]
 		if u.value == nil {
 			return
 		}
-		u.beside = checker.Beside(u.value)
-		if u.kept == nil {
+		u.dependencyDigest = checker.Beside(u.value)
+		if u.cached == nil {
 			return
 		}
-		for _, k := range c.find(u.src.text) {
-			if k.fits(u, checker) {
-				fresh := k.unit(u.src, u.from)
-				fresh.beside, fresh.stands, fresh.under = u.beside, u.stands, u.under
+		for _, k := range c.lookup(u.src.text) {
+			if k.isValidFor(u, checker) {
+				fresh := k.newUnit(u.src, u.file)
+				fresh.dependencyDigest, fresh.active, fresh.templates = u.dependencyDigest, u.active, u.templates
 				*u = *fresh
 				return
 			}
 		}
-		fresh := read(u.src, u.from, u.under...)
-		fresh.beside, fresh.stands = u.beside, u.stands
+		fresh := decodeDocument(u.src, u.file, u.templates...)
+		fresh.dependencyDigest, fresh.active = u.dependencyDigest, u.active
 		*u = *fresh
 	})
 }
 
-// fits reports whether a document would be checked with the same result.
-func (k *entry) fits(u *unit, checker *workflows.Checker) bool {
-	if k.basis != u.basis {
+// isValidFor reports whether checking u would give the cached result.
+func (k *cacheEntry) isValidFor(u *documentUnit, checker *workflows.Checker) bool {
+	if k.templateKey != u.templateKey {
 		return false
 	}
-	if Failed(k.problems) { // hints may tell of any other document
-		return k.stood == u.stands && k.beside == checker.Everything()
+	if Failed(k.problems) { // hints can mention any other document
+		return k.wasActive == u.active && k.dependencyDigest == checker.Everything()
 	}
-	return k.beside == u.beside
+	return k.dependencyDigest == u.dependencyDigest
 }
 
-// remember keeps what was compiled.
-func (c *Cache) remember(units []*unit) {
+// store caches the newly compiled documents.
+func (c *Cache) store(units []*documentUnit) {
 	if c == nil {
 		return
 	}
-	dead := func(p weak.Pointer[entry]) bool { return p.Value() == nil }
-	checker := sync.OnceValue(func() *workflows.Checker { return workflows.NewChecker(catalogOf(units)) })
+	dead := func(p weak.Pointer[cacheEntry]) bool { return p.Value() == nil }
+	checker := sync.OnceValue(func() *workflows.Checker { return workflows.NewChecker(buildCatalog(units)) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.known == nil {
-		c.known = map[string][]weak.Pointer[entry]{}
+	if c.entries == nil {
+		c.entries = map[string][]weak.Pointer[cacheEntry]{}
 	}
 	for _, u := range units {
-		if u.kept != nil || u.bad || !u.ready || u.repeated {
+		if u.cached != nil || u.rejected || !u.compiled || u.duplicate {
 			continue
 		}
 		size := len(u.doc.Source)
-		for _, t := range u.under {
+		for _, t := range u.templates {
 			size += len(t.text)
 		}
-		k := &entry{size: size, doc: u.doc, value: u.value, beside: u.beside, basis: u.basis, stood: u.stands, problems: slices.Clone(u.dec.problems)}
+		k := &cacheEntry{size: size, doc: u.doc, value: u.value, dependencyDigest: u.dependencyDigest, templateKey: u.templateKey, wasActive: u.active, problems: slices.Clone(u.dec.problems)}
 		if Failed(k.problems) {
-			k.beside = checker().Everything()
+			k.dependencyDigest = checker().Everything()
 		} else if w, ok := u.value.(*workflows.Workflow); ok && slices.ContainsFunc(w.Reads, readsDeployed) {
-			k.beside = checker().Beside(w) // the environments that it reads are known only after compilation
+			k.dependencyDigest = checker().Beside(w) // the environments that it reads are known only after compilation
 		}
-		u.kept = k
-		c.known[u.doc.Digest] = append(slices.DeleteFunc(c.known[u.doc.Digest], dead), weak.Make(k))
+		u.cached = k
+		c.entries[u.doc.Digest] = append(slices.DeleteFunc(c.entries[u.doc.Digest], dead), weak.Make(k))
 	}
-	if len(c.known) > 2*c.swept+100 {
-		for digest, list := range c.known {
-			if c.known[digest] = slices.DeleteFunc(list, dead); len(c.known[digest]) == 0 {
-				delete(c.known, digest)
+	if len(c.entries) > 2*c.sizeAfterSweep+100 {
+		for digest, list := range c.entries {
+			if c.entries[digest] = slices.DeleteFunc(list, dead); len(c.entries[digest]) == 0 {
+				delete(c.entries, digest)
 			}
 		}
-		c.swept = len(c.known)
+		c.sizeAfterSweep = len(c.entries)
 	}
 }
 
-// A compiled document takes some bytes however short it is, and several times
-// the length of its text.
+// The estimated memory use of a compiled document is a fixed overhead plus a
+// multiple of its source length.
 const (
-	bytesOfOne  = 40 << 10
-	bytesOfText = 20
+	bytesPerDocument   = 40 << 10
+	bytesPerSourceByte = 20
 )
 
-// Sizes gives about how many bytes of memory the documents of a set take that
-// are not among those counted already, and counts them.
+// Sizes estimates the memory used by the set's documents that are not yet in
+// counted, and adds them to it.
 func (s *Set) Sizes(counted map[any]bool) int {
 	sum := 200 * len(s.Documents)
-	for _, k := range s.kept {
+	for _, k := range s.cacheEntries {
 		if !counted[k] {
 			counted[k] = true
-			sum += bytesOfOne + bytesOfText*k.size
+			sum += bytesPerDocument + bytesPerSourceByte*k.size
 		}
 	}
 	return sum

@@ -20,26 +20,27 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// CostLimit is what one evaluation may cost at most, in CEL's cost units. An
-// expression whose estimate is above it is refused when its file is checked.
+// CostLimit is the maximum cost of one evaluation, in CEL cost units. An expression
+// with a higher estimate is rejected when its file is checked.
 const CostLimit = 1_000_000
 
-// ceiling is the highest estimate that is not refused. Tests raise it to reach
-// the limit of an evaluation.
-var ceiling uint64 = CostLimit
+// maxEstimatedCost is the highest accepted estimate. Tests raise it to reach the
+// run-time limit.
+var maxEstimatedCost uint64 = CostLimit
 
-// The sizes that an estimate reckons with where nothing smaller is declared.
+// The sizes that cost estimates assume unless a smaller one is declared.
 const (
-	boundApprovals = 100
-	boundAuthors   = 100
-	boundItems     = 1_000
-	boundInner     = 20 // items of a list in a list, roles among them, and what has no type there: all inputs of a run together are 256 KiB
-	boundText      = 4 << 10
-	boundWord      = 256 // names, ids, digests, codes, and the texts of a list
+	assumedApprovals   = 100
+	assumedAuthors     = 100
+	assumedListItems   = 1_000
+	assumedNestedItems = 20 // for nested lists, including roles, and nested untyped values; all inputs of a run total at most 256 KiB
+	assumedStringBytes = 4 << 10
+	assumedNameBytes   = 256 // names, IDs, digests, codes and strings in a list
 )
 
-// words are the fields of objects that hold a name and no text.
-var words = map[string][]string{
+// shortStringFields lists, by object type, the fields that hold a name rather than
+// free text.
+var shortStringFields = map[string][]string{
 	runType.TypeName():      {"id", "workflow", "requestedBy", "outcome"},
 	decisionType.TypeName(): {"user", "via"},
 	envType.TypeName():      {"name"},
@@ -49,33 +50,32 @@ var words = map[string][]string{
 	failureType.TypeName():  {"code", "state"},
 }
 
-// maxNested is how deep macros can stand inside each other. The time that an
-// estimate takes doubles with each cel.bind inside another one.
-const maxNested = 12
+// maxMacroDepth is the maximum nesting of macros. Estimation time doubles with each
+// nested cel.bind.
+const maxMacroDepth = 12
 
-// nested counts how deep macros stand inside each other.
-func nested(e ast.Expr) int {
+// macroDepth returns the nesting depth of macros in e.
+func macroDepth(e ast.Expr) int {
 	deepest := 0
 	if e.Kind() == ast.ComprehensionKind {
 		c := e.AsComprehension()
-		deepest = 1 + max(nested(c.AccuInit()), nested(c.LoopCondition()), nested(c.LoopStep()), nested(c.Result()))
+		deepest = 1 + max(macroDepth(c.AccuInit()), macroDepth(c.LoopCondition()), macroDepth(c.LoopStep()), macroDepth(c.Result()))
 	}
-	for _, child := range children(e) {
-		deepest = max(deepest, nested(child))
+	for _, child := range childExprs(e) {
+		deepest = max(deepest, macroDepth(child))
 	}
 	return deepest
 }
 
-// maxPlain is how many nodes an expression can have that is cheap for certain
-// as long as it has operators only: each of them costs the longest text at most
-// that could be made of all.
-const maxPlain = 40
+// maxTrivialNodes is the size up to which an expression with only operators is
+// always cheap. Each operator costs at most the length of all operands concatenated.
+const maxTrivialNodes = 40
 
-// plainlyCheap reports whether an expression is small and has operators only,
-// so that there is nothing to estimate. Most expressions are like this, and an
-// estimate takes as long as the rest of a check.
-func plainlyCheap(e ast.Expr) bool {
-	left := maxPlain
+// isTriviallyCheap reports whether an expression is small and has only operators, so
+// that it needs no estimate. Most expressions qualify, and an estimate takes as long
+// as the rest of the check.
+func isTriviallyCheap(e ast.Expr) bool {
+	left := maxTrivialNodes
 	var cheap func(e ast.Expr) bool
 	cheap = func(e ast.Expr) bool {
 		left--
@@ -87,41 +87,41 @@ func plainlyCheap(e ast.Expr) bool {
 				return false
 			}
 		}
-		return left >= 0 && !slices.ContainsFunc(children(e), func(c ast.Expr) bool { return !cheap(c) })
+		return left >= 0 && !slices.ContainsFunc(childExprs(e), func(c ast.Expr) bool { return !cheap(c) })
 	}
 	return cheap(e)
 }
 
-// affordable refuses an expression that may cost too much.
-func (c *compiler) affordable(sc *scope, checked *cel.Ast, at placer) {
-	if plainlyCheap(checked.NativeRep().Expr()) {
+// checkCost rejects an expression whose estimated cost exceeds the limit.
+func (c *compiler) checkCost(sc *scope, checked *cel.Ast, at exprLocator) {
+	if isTriviallyCheap(checked.NativeRep().Expr()) {
 		return
 	}
-	if deep := nested(checked.NativeRep().Expr()); deep > maxNested {
-		at.fault(0, "too-deep", fmt.Sprintf("macros stand %d deep inside each other, the most is %d", deep, maxNested), "split it up")
+	if deep := macroDepth(checked.NativeRep().Expr()); deep > maxMacroDepth {
+		at.errorAt(0, "too-deep", fmt.Sprintf("macros stand %d deep inside each other, the most is %d", deep, maxMacroDepth), "split it up")
 		return
 	}
-	estimate, err := baseEnv().EstimateCost(checked, bounds{sc}) // it needs no names, and each environment would have models of its own
+	estimate, err := baseEnv().EstimateCost(checked, sizeEstimator{sc}) // estimates need no variables, and each extended environment would build its own models
 	if err != nil {
-		at.fault(0, "internal", "the cost of the expression cannot be estimated: "+err.Error(), "please report this")
+		at.errorAt(0, "internal", "the cost of the expression cannot be estimated: "+err.Error(), "please report this")
 		return
 	}
-	if estimate.Max <= ceiling {
+	if estimate.Max <= maxEstimatedCost {
 		return
 	}
 	most := "more than can be counted"
 	if estimate.Max < math.MaxUint64/2 {
-		most = "up to " + grouped(estimate.Max)
+		most = "up to " + formatThousands(estimate.Max)
 	}
 	hint := "limit the length of inputs with a pattern or an enum"
-	if nested(checked.NativeRep().Expr()) > 1 {
+	if macroDepth(checked.NativeRep().Expr()) > 1 {
 		hint = "a loop in a loop multiplies: compare with x in list, sets.contains() or distinct(), or take a part with list.slice(0, 20)"
 	}
-	at.fault(0, "too-expensive", fmt.Sprintf("the expression may cost %s, the most is %s", most, grouped(ceiling)), hint)
+	at.errorAt(0, "too-expensive", fmt.Sprintf("the expression may cost %s, the most is %s", most, formatThousands(maxEstimatedCost)), hint)
 }
 
-// grouped writes a number with its thousands apart.
-func grouped(n uint64) string {
+// formatThousands formats a number with thousands separators.
+func formatThousands(n uint64) string {
 	text := fmt.Sprint(n)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
@@ -129,31 +129,31 @@ func grouped(n uint64) string {
 	return text
 }
 
-// bounds says how large the values of a scope may be.
-type bounds struct{ sc *scope }
+// sizeEstimator estimates the maximum size of the values in a scope.
+type sizeEstimator struct{ sc *scope }
 
-func (bounds) EstimateCallCost(string, string, *cost.AstNode, []cost.AstNode) *cost.CallEstimate {
+func (sizeEstimator) EstimateCallCost(string, string, *cost.AstNode, []cost.AstNode) *cost.CallEstimate {
 	return nil
 }
 
-func (b bounds) EstimateSize(n cost.AstNode) *cost.SizeEstimate {
+func (b sizeEstimator) EstimateSize(n cost.AstNode) *cost.SizeEstimate {
 	if n.ComputedSize() != nil || n.Type() == nil {
 		return nil
 	}
 	inside := slices.ContainsFunc(n.Path(), func(key string) bool { return key[0] == '@' })
-	if name := rootOf(n.Expr()); len(n.Path()) == 0 && name != "" { // made of others: c.added + c.removed
+	if name := rootIdentifier(n.Expr()); len(n.Path()) == 0 && name != "" { // a computed value, such as c.added + c.removed
 		inside = b.sc.vars[name] == nil
 	}
-	size := sizeOf(n.Type(), inside)
-	if most := b.declared(n.Path()); most > 0 {
+	size := estimateTypeSize(n.Type(), inside)
+	if most := b.declaredSize(n.Path()); most > 0 {
 		size.Max = most
 	}
 	return &size
 }
 
-// rootOf gives the name that an expression begins with. A scope does not have
-// those of loops, which stand for what is in a list or map.
-func rootOf(e ast.Expr) string {
+// rootIdentifier returns the identifier that an expression starts with. If it is not
+// in the scope, it is a loop variable and so an element of a list or map.
+func rootIdentifier(e ast.Expr) string {
 	for e != nil {
 		switch e.Kind() {
 		case ast.IdentKind:
@@ -176,8 +176,9 @@ func rootOf(e ast.Expr) string {
 	return ""
 }
 
-// declared gives the bound of what a path leads to; 0 when there is none of its own.
-func (b bounds) declared(path []string) uint64 {
+// declaredSize returns the specific size limit of the value at a path, or 0 if it
+// has none.
+func (b sizeEstimator) declaredSize(path []string) uint64 {
 	if len(path) == 0 {
 		return 0
 	}
@@ -185,57 +186,58 @@ func (b bounds) declared(path []string) uint64 {
 	var parent *cel.Type
 	for _, key := range path[1:] {
 		if parent, end = t, key; t != nil {
-			t = b.sc.shapes.step(t, key)
+			t = b.sc.types.costPathType(t, key)
 		}
 	}
 	switch {
 	case end == "approvals" || end == "rejections" || end == "attestations":
-		return boundApprovals
+		return assumedApprovals
 	case end == "state" || end == "outcome" || end == outcomeName:
-		return boundWord
+		return assumedNameBytes
 	case parent == nil:
 		return 0
 	case end == "authors" && parent.TypeName() == runType.TypeName():
-		return boundAuthors
-	case slices.Contains(words[parent.TypeName()], end), end == "@items" && t != nil && t.Kind() == types.StringKind:
-		return boundWord
-	case parent.TypeName() == inputsName:
-		return b.sc.inputs[end]
+		return assumedAuthors
+	case slices.Contains(shortStringFields[parent.TypeName()], end), end == "@items" && t != nil && t.Kind() == types.StringKind:
+		return assumedNameBytes
+	case parent.TypeName() == inputsTypeName:
+		return b.sc.maxInputLengths[end]
 	}
 	return 0
 }
 
-// sizeOf gives how large a value of a type may be, and what it holds. inside
-// says that it stands in a list or map.
-func sizeOf(t *cel.Type, inside bool) cost.SizeEstimate {
-	items, text := uint64(boundItems), uint64(boundText)
+// estimateTypeSize returns the maximum size of a value of type t and of its
+// elements. inside is true for an element of a list or map.
+func estimateTypeSize(t *cel.Type, inside bool) cost.SizeEstimate {
+	items, text := uint64(assumedListItems), uint64(assumedStringBytes)
 	if inside {
-		items, text = boundInner, boundWord
+		items, text = assumedNestedItems, assumedNameBytes
 	}
 	of := func(i int) *cost.SizeEstimate {
-		size := sizeOf(t.Parameters()[i], true)
+		size := estimateTypeSize(t.Parameters()[i], true)
 		return &size
 	}
 	switch t.Kind() {
 	case types.StringKind, types.BytesKind:
 		return cost.SizeEstimate{Max: text}
-	case types.DynKind, types.AnyKind, types.TypeParamKind: // a text or a list of them
-		return cost.SizeEstimate{Max: items, Elem: &cost.SizeEstimate{Max: min(items, boundWord)}}
+	case types.DynKind, types.AnyKind, types.TypeParamKind: // a string or a list of strings
+		return cost.SizeEstimate{Max: items, Elem: &cost.SizeEstimate{Max: min(items, assumedNameBytes)}}
 	case types.ListKind:
 		return cost.SizeEstimate{Max: items, Elem: of(0)}
 	case types.MapKind:
 		return cost.SizeEstimate{Max: items, Key: of(0), Elem: of(1)}
 	case types.OpaqueKind:
 		if isOptional(t) {
-			value := sizeOf(t.Parameters()[0], inside)
+			value := estimateTypeSize(t.Parameters()[0], inside)
 			return cost.SizeEstimate{Max: value.Max + 1, Elem: &value}
 		}
 	}
 	return cost.SizeEstimate{Max: 1}
 }
 
-// step gives the type of what a step of a path of the estimate leads to.
-func (s *shapes) step(t *cel.Type, key string) *cel.Type {
+// costPathType is childType for cost estimator paths, which also have @items, @keys
+// and @values.
+func (s *typeProvider) costPathType(t *cel.Type, key string) *cel.Type {
 	switch {
 	case t.Kind() == types.ListKind && key == "@items":
 		return t.Parameters()[0]
@@ -244,12 +246,12 @@ func (s *shapes) step(t *cel.Type, key string) *cel.Type {
 	case t.Kind() == types.MapKind && key == "@values":
 		return t.Parameters()[1]
 	}
-	return s.below(t, key)
+	return s.childType(t, key)
 }
 
-// inputBounds gives how long the texts among the inputs can be, where their
-// pattern or enum says so.
-func inputBounds(w *workflows.Workflow) map[string]uint64 {
+// maxInputLengths returns the maximum length of each string input that is limited by
+// a pattern or an enum.
+func maxInputLengths(w *workflows.Workflow) map[string]uint64 {
 	out := map[string]uint64{}
 	for name, in := range w.Spec.Inputs {
 		if in.Type != "string" {
@@ -264,24 +266,25 @@ func inputBounds(w *workflows.Workflow) map[string]uint64 {
 			}
 			continue
 		}
-		if pattern, err := syntax.Parse(in.Pattern, syntax.Perl); in.Pattern != "" && err == nil && anchored(pattern) {
-			out[name] = max(longest(pattern), 1)
+		if pattern, err := syntax.Parse(in.Pattern, syntax.Perl); in.Pattern != "" && err == nil && isAnchored(pattern) {
+			out[name] = max(maxMatchLength(pattern), 1)
 		}
 	}
 	return out
 }
 
-// anchored reports whether a pattern must match the whole text.
-func anchored(re *syntax.Regexp) bool {
+// isAnchored reports whether a pattern must match the whole string.
+func isAnchored(re *syntax.Regexp) bool {
 	return re.Op == syntax.OpConcat && re.Sub[0].Op == syntax.OpBeginText && re.Sub[len(re.Sub)-1].Op == syntax.OpEndText
 }
 
-// longest gives how many bytes a match can have, boundText at most.
-func longest(re *syntax.Regexp) uint64 {
+// maxMatchLength returns the maximum length of a match in bytes, up to
+// assumedStringBytes.
+func maxMatchLength(re *syntax.Regexp) uint64 {
 	var n uint64
 	switch re.Op {
 	case syntax.OpLiteral:
-		n = uint64(utf8.UTFMax * len(re.Rune)) // a letter may have a longer sibling
+		n = uint64(utf8.UTFMax * len(re.Rune)) // another case of a letter can have a longer encoding
 		if re.Flags&syntax.FoldCase == 0 {
 			n = uint64(len(string(re.Rune)))
 		}
@@ -290,33 +293,33 @@ func longest(re *syntax.Regexp) uint64 {
 	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
 		n = utf8.UTFMax
 	case syntax.OpCapture, syntax.OpQuest:
-		n = longest(re.Sub[0])
+		n = maxMatchLength(re.Sub[0])
 	case syntax.OpConcat:
 		for _, sub := range re.Sub {
-			n += longest(sub)
+			n += maxMatchLength(sub)
 		}
 	case syntax.OpAlternate:
 		for _, sub := range re.Sub {
-			n = max(n, longest(sub))
+			n = max(n, maxMatchLength(sub))
 		}
 	case syntax.OpRepeat:
-		n = longest(re.Sub[0]) * uint64(max(re.Max, 0))
+		n = maxMatchLength(re.Sub[0]) * uint64(max(re.Max, 0))
 		if re.Max < 0 {
-			n = boundText
+			n = assumedStringBytes
 		}
 	case syntax.OpStar, syntax.OpPlus:
-		n = boundText
+		n = assumedStringBytes
 	}
-	return min(n, boundText)
+	return min(n, assumedStringBytes)
 }
 
-// costModels say what functions on texts and lists cost, both in the estimate
-// and when they run. A unit is about as much work as a step of a loop. CEL's own
-// models charge a sort for comparing each item with all others, a text for each
-// character that is written, and take JSON for unbounded, as they do YAML that is read.
+// costModels defines the estimated and run-time cost of string and list functions.
+// One unit is about one loop iteration. CEL's default models treat sorting as
+// quadratic, charge for each character written, and treat JSON and parsed YAML as
+// unbounded.
 func costModels() cel.EnvOption {
 	var models []cost.OverloadModel
-	// add takes the size of the result, which is nil where it is always 1, and the work.
+	// add takes the result size (nil if it is always 1) and the cost.
 	add := func(result cost.QuantityExpr, work cost.QuantityExpr, ids ...string) {
 		for _, id := range ids {
 			m := cost.OverloadModel{ID: id, IsMember: strings.HasPrefix(id, "list_") && !strings.HasPrefix(id, "list_sets_") || strings.HasPrefix(id, "string_")}
@@ -337,27 +340,27 @@ func costModels() cel.EnvOption {
 	add(nil, compared(target, first), "list_hasOnly_list", "list_hasAny_list", "list_hasAll_list")
 	add(nil, cost.Scale(compared(target, first), 2), "list_hasExactly_list")
 	add(cost.AtMost(target), cost.Scale(cost.Mul(target, target), 0.1), "list_distinct")
-	flat := cost.Min(cost.Mul(target, cost.AtLeastOneQuantity(cost.TargetElem())), cost.Const(2*boundItems))
-	add(cost.List(cost.AtMost(flat), cost.AtMost(cost.Const(boundWord))), result, "list_flatten", "list_flatten_int")
+	flat := cost.Min(cost.Mul(target, cost.AtLeastOneQuantity(cost.TargetElem())), cost.Const(2*assumedListItems))
+	add(cost.List(cost.AtMost(flat), cost.AtMost(cost.Const(assumedNameBytes))), result, "list_flatten", "list_flatten_int")
 	for _, t := range []*cel.Type{cel.IntType, cel.UintType, cel.DoubleType, cel.BoolType, cel.DurationType, cel.TimestampType, cel.StringType, cel.BytesType} {
 		add(target, cost.Scale(target, 40), "list_"+t.TypeName()+"_sort", "list_"+t.TypeName()+"_sortByAssociatedKeys")
 	}
 
 	add(nil, first, "math_sum_list_int", "math_sum_list_double", "math_average_list_int", "math_average_list_double")
 
-	written := cost.AtMost(cost.Const(boundItems * boundWord))
+	written := cost.AtMost(cost.Const(assumedListItems * assumedNameBytes))
 	add(written, read(result), "json_encode_dyn", "yaml_encode_dyn")
 	add(cost.AtMost(first), read(first), "json_parse_string", "json_parse_string_type")
 	add(cost.AtMost(cost.Sum(target, cost.ElemTotal(first))), read(cost.Sum(target, result)), overloads.ExtFormatString)
-	add(cost.AtMost(cost.Const(boundWord)), cost.Const(0), overloads.IntToString, overloads.UintToString, overloads.DoubleToString,
+	add(cost.AtMost(cost.Const(assumedNameBytes)), cost.Const(0), overloads.IntToString, overloads.UintToString, overloads.DoubleToString,
 		overloads.BoolToString, overloads.DurationToString, overloads.TimestampToString,
 		"timestamp_humanize", "timestamp_humanize_string", "duration_humanize")
 
 	items := cost.ElemTotal(target)
 	add(cost.AtMost(items), cost.Sum(target, read(result)), "list_join")
 	add(cost.AtMost(cost.Sum(items, cost.Mul(target, first))), cost.Sum(target, read(result)), "list_join_string")
-	parts := func(text cost.QuantityExpr) cost.QuantityExpr { // together they are as long as the text
-		return cost.List(cost.AtMost(cost.Min(text, cost.Const(boundItems))), cost.AtMost(cost.Min(text, cost.Const(boundWord))))
+	parts := func(text cost.QuantityExpr) cost.QuantityExpr { // the parts are no longer than the string in total
+		return cost.List(cost.AtMost(cost.Min(text, cost.Const(assumedListItems))), cost.AtMost(cost.Min(text, cost.Const(assumedNameBytes))))
 	}
 	add(parts(target), cost.Sum(read(target), cost.Scale(result, 0.5)), "string_split_string", "string_split_string_int")
 
@@ -373,18 +376,18 @@ func costModels() cel.EnvOption {
 	return cel.CostModel(models...)
 }
 
-// mostText is how long a text can be that a function makes. It is charged when
-// it is there, and no evaluation could pay for a longer one.
-const mostText = 64 << 20
+// maxResultStringBytes limits the strings that functions produce. Cost is charged
+// only after a string is built, and no evaluation could afford a longer one.
+const maxResultStringBytes = 64 << 20
 
-// textLimits has the functions refuse that could make a text many times longer
-// than what they are given.
-func textLimits() cel.EnvOption {
+// stringSizeLimits adds a size check to the functions whose result can be many times
+// longer than their arguments.
+func stringSizeLimits() cel.EnvOption {
 	text := func(v ref.Val) string {
 		s, _ := v.(types.String)
 		return string(s)
 	}
-	long := map[string]func(args []ref.Val) int{ // how long the text may be, about
+	long := map[string]func(args []ref.Val) int{ // approximate result length
 		"join": func(args []ref.Val) int {
 			list, _ := args[0].(traits.Sizer)
 			if list == nil {
@@ -409,7 +412,7 @@ func textLimits() cel.EnvOption {
 					continue
 				}
 				limited := func(args ...ref.Val) ref.Val {
-					if length(args) > mostText {
+					if length(args) > maxResultStringBytes {
 						return types.NewErr("%s() would make a text that is too long", name)
 					}
 					if b.Binary != nil {

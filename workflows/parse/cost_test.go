@@ -88,8 +88,8 @@ spec: {templates: {t: '${{ X }}!'}}
 // everywhere. How much it may cost is not looked at when it is checked.
 func put(t *testing.T, expression string) map[string]workflows.Program {
 	t.Helper()
-	ceiling = math.MaxUint64
-	defer func() { ceiling = CostLimit }()
+	maxEstimatedCost = math.MaxUint64
+	defer func() { maxEstimatedCost = CostLimit }()
 	text := strings.ReplaceAll(everywhere, "X", expression)
 	set, problems := Files([]File{{Name: "w.yaml", Content: []byte(text)}})
 	if Failed(problems) {
@@ -151,7 +151,7 @@ func TestTheCostLimitFiresForEveryProgram(t *testing.T) {
 		}
 		parts := []any{p}
 		if data, ok := p.(*template); ok {
-			if parts, ok = data.root.(joined); !ok {
+			if parts, ok = data.root.(stringTemplate); !ok {
 				parts = []any{data.root}
 			}
 		}
@@ -174,7 +174,7 @@ func explains(t *testing.T, path string, p *program) {
 	if x := p.Explain(t.Context(), map[string]any{}); !strings.Contains(x.Error, "cost limit exceeded") {
 		t.Errorf("%s: explained as %v, %q, want the cost limit", path, x.Value, x.Error)
 	}
-	e, err := p.explain()
+	e, err := p.loadExplainer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,28 +265,28 @@ spec:
 // The texts of a list differ at their end only.
 func filled() map[string]any {
 	words := func(of string) (list []any) {
-		for i := range boundItems {
-			list = append(list, strings.Repeat("x", boundWord-5)+fmt.Sprint(of, i*7919%9000+1000))
+		for i := range assumedListItems {
+			list = append(list, strings.Repeat("x", assumedNameBytes-5)+fmt.Sprint(of, i*7919%9000+1000))
 		}
 		return list
 	}
 	labels, findings := map[string]any{}, []any{}
 	for i, word := range words("f") {
 		labels[word.(string)] = word
-		short := word.(string)[boundWord-boundInner:]
+		short := word.(string)[assumedNameBytes-assumedNestedItems:]
 		findings = append(findings, map[string]any{"id": short, "package": short, "severity": "high", "score": float64(i), "files": []any{short}})
 	}
-	text, files, commits := strings.Repeat("ab/c,d-1", boundText/8), []any{}, []any{}
-	for range boundInner {
+	text, files, commits := strings.Repeat("ab/c,d-1", assumedStringBytes/8), []any{}, []any{}
+	for range assumedNestedItems {
 		files = append(files, "docs/some/file.1.txt")
 	}
-	for range boundItems {
+	for range assumedListItems {
 		commits = append(commits, map[string]any{"added": files, "modified": files, "removed": files})
 	}
 	return map[string]any{
 		"event":  map[string]any{"data": map[string]any{"commits": commits}},
-		"inputs": map[string]any{"known": words("k"), "branch": text, "from": strings.Repeat("ab/c,d-2", boundText/8), "labels": labels, "some": words("s")},
-		"verify": map[string]any{"test": map[string]any{"failures": words("t"), "failed": int64(boundItems)}, "scan": map[string]any{"findings": findings},
+		"inputs": map[string]any{"known": words("k"), "branch": text, "from": strings.Repeat("ab/c,d-2", assumedStringBytes/8), "labels": labels, "some": words("s")},
+		"verify": map[string]any{"test": map[string]any{"failures": words("t"), "failed": int64(assumedListItems)}, "scan": map[string]any{"findings": findings},
 			"tell": map[string]any{"output": map[string]any{"names": words("n"), "name": "a,b"}}},
 	}
 }
@@ -339,16 +339,16 @@ func TestTextsAndListsCostNoMoreThanEstimated(t *testing.T) {
 			t.Error(Text(problems))
 			continue
 		}
-		in := compiled.(*program).in
+		in := compiled.(*program).env
 		checked, issues := in.env.Compile(source)
 		if issues.Err() != nil {
 			t.Fatal(issues.Err())
 		}
-		estimate, err := baseEnv().EstimateCost(checked, bounds{&scope{names: in}})
+		estimate, err := baseEnv().EstimateCost(checked, sizeEstimator{&scope{typedEnv: in}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := in.planned(checked, nil, cel.OptTrackCost)
+		p, err := in.planProgram(checked, nil, cel.OptTrackCost)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -370,8 +370,8 @@ func TestEndlessTextsAreNotMade(t *testing.T) {
 	for i := range 40_000 {
 		values["inputs"].(map[string]any)["known"].([]any)[i] = ""
 	}
-	ceiling = math.MaxUint64
-	defer func() { ceiling = CostLimit }()
+	maxEstimatedCost = math.MaxUint64
+	defer func() { maxEstimatedCost = CostLimit }()
 	for _, source := range []string{`inputs.known.join(inputs.from)`, `inputs.branch.replace("a", inputs.from)`, `regex.replace(inputs.branch, "a", inputs.from)`} {
 		p, problems := Expression(c, c.Workflows["w"], source)
 		if p == nil {
@@ -466,8 +466,8 @@ func TestAnExpressionOfNoFileIsTakenAsItIs(t *testing.T) {
 // Expressions that stand in no file, and variants of those that do, have the
 // same limit.
 func TestTheCostLimitFiresForExpressionsOfNoFile(t *testing.T) {
-	ceiling = math.MaxUint64
-	defer func() { ceiling = CostLimit }()
+	maxEstimatedCost = math.MaxUint64
+	defer func() { maxEstimatedCost = CostLimit }()
 	c := good(t).Catalog()
 	p, problems := Expression(c, c.Workflows["checkout-release"], dear)
 	if p == nil {

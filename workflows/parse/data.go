@@ -14,22 +14,23 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// template is data with expressions in it. It is the Program of a workflows.Data.
+// template is the Program of a workflows.Data that contains expressions.
 type template struct {
-	root any // a constant, a *program, a joined, items or entries
+	root any // a constant, *program, stringTemplate, listTemplate or mapTemplate
 	refs [][]string
 }
 
-// What holds expressions has a type of its own; everything else is constant.
+// Template nodes that contain expressions. Values of any other type, except
+// *program, are constants.
 type (
-	joined  []any // text: values written one after the other
-	items   []any
-	entries map[string]any
+	stringTemplate []any // parts to concatenate
+	listTemplate   []any
+	mapTemplate    map[string]any
 )
 
-func constant(v any) bool {
+func isConstant(v any) bool {
 	switch v.(type) {
-	case *program, joined, items, entries:
+	case *program, stringTemplate, listTemplate, mapTemplate:
 		return false
 	}
 	return true
@@ -37,9 +38,9 @@ func constant(v any) bool {
 
 func (t *template) Refs() [][]string { return t.refs }
 
-// Literals gives the constant pieces of a text.
+// Literals returns the literal parts of a string template.
 func (t *template) Literals() (pieces []string) {
-	text, _ := t.root.(joined)
+	text, _ := t.root.(stringTemplate)
 	for _, p := range text {
 		if piece, ok := p.(string); ok {
 			pieces = append(pieces, piece)
@@ -48,50 +49,49 @@ func (t *template) Literals() (pieces []string) {
 	return pieces
 }
 
-// Eval gives the data with its expressions evaluated. Timestamps and durations
-// become text, because data is stored as JSON; an optional without a value
-// becomes nil.
+// Eval returns the data with its expressions evaluated. Timestamps and durations
+// become strings, because data is stored as JSON, and an empty optional becomes nil.
 func (t *template) Eval(ctx context.Context, scope map[string]any) (any, error) {
-	return evaluated(ctx, scope, t.root)
+	return evalTemplateNode(ctx, scope, t.root)
 }
 
-// maxText is how long a text made of expressions can be.
-const maxText = 1 << 20
+// maxInterpolatedBytes is the maximum length of an interpolated string.
+const maxInterpolatedBytes = 1 << 20
 
-func evaluated(ctx context.Context, scope map[string]any, part any) (any, error) {
+func evalTemplateNode(ctx context.Context, scope map[string]any, part any) (any, error) {
 	switch x := part.(type) {
 	case *program:
 		v, err := x.Eval(ctx, scope)
-		return storable(v), err
-	case joined:
+		return toJSONValue(v), err
+	case stringTemplate:
 		var b strings.Builder
 		for _, p := range x {
-			v, err := evaluated(ctx, scope, p)
+			v, err := evalTemplateNode(ctx, scope, p)
 			if err == nil {
-				err = write(&b, v)
+				err = writeInterpolated(&b, v)
 			}
 			if err != nil {
 				return nil, err
 			}
-			if b.Len() > maxText {
-				return nil, fmt.Errorf("the text grows longer than %d bytes", maxText)
+			if b.Len() > maxInterpolatedBytes {
+				return nil, fmt.Errorf("the text grows longer than %d bytes", maxInterpolatedBytes)
 			}
 		}
 		return b.String(), nil
-	case items:
+	case listTemplate:
 		out := make([]any, len(x))
 		for i, p := range x {
 			var err error
-			if out[i], err = evaluated(ctx, scope, p); err != nil {
+			if out[i], err = evalTemplateNode(ctx, scope, p); err != nil {
 				return nil, err
 			}
 		}
 		return out, nil
-	case entries:
+	case mapTemplate:
 		out := make(map[string]any, len(x))
-		for _, key := range sorted(x) { // the first error is always the same one
+		for _, key := range sortedKeys(x) { // sorted, so that the first error is deterministic
 			var err error
-			if out[key], err = evaluated(ctx, scope, x[key]); err != nil {
+			if out[key], err = evalTemplateNode(ctx, scope, x[key]); err != nil {
 				return nil, err
 			}
 		}
@@ -100,8 +100,8 @@ func evaluated(ctx context.Context, scope map[string]any, part any) (any, error)
 	return part, nil
 }
 
-// storable gives a value as JSON can hold it.
-func storable(v any) any {
+// toJSONValue converts the timestamps and durations in v to strings.
+func toJSONValue(v any) any {
 	switch x := v.(type) {
 	case time.Time:
 		return x.UTC().Format(time.RFC3339Nano)
@@ -109,18 +109,18 @@ func storable(v any) any {
 		return x.String()
 	case []any:
 		for i := range x {
-			x[i] = storable(x[i])
+			x[i] = toJSONValue(x[i])
 		}
 	case map[string]any:
 		for k := range x {
-			x[k] = storable(x[k])
+			x[k] = toJSONValue(x[k])
 		}
 	}
 	return v
 }
 
-// write puts a value into a text as people expect to read it.
-func write(b *strings.Builder, v any) error {
+// writeInterpolated appends the string form of a value to b.
+func writeInterpolated(b *strings.Builder, v any) error {
 	switch x := v.(type) {
 	case nil:
 	case string:
@@ -139,96 +139,96 @@ func write(b *strings.Builder, v any) error {
 	return nil
 }
 
-// data compiles data at a position; want is the type it is declared to have,
-// or "" where any will do.
-func (c *compiler) data(d *workflows.Data, sc *scope, path string, want workflows.Type) {
+// compileData compiles a Data value. want is its declared type, or "" for any.
+func (c *compiler) compileData(d *workflows.Data, sc *scope, path string, want workflows.Type) {
 	if d == nil {
 		return
 	}
-	n := c.unit.dec.datas[d]
+	n := c.unit.dec.dataNodes[d]
 	if n == nil {
-		return // it could not be read: a problem says so
+		return // decoding failed, which is already reported
 	}
 	before := len(c.unit.dec.problems)
-	c.noting, c.inData = d, nil
-	root := c.part(n, sc, path, want)
-	if len(c.unit.dec.problems) > before && !c.unit.stands {
+	c.current, c.dataRefs = d, nil
+	root := c.compileDataNode(n, sc, path, want)
+	if len(c.unit.dec.problems) > before && !c.unit.active {
 		return
 	}
-	c.reads = append(c.reads, c.inData...)
-	if !constant(root) {
-		d.Program = &template{root: root, refs: cut(c.inData)}
+	c.reads = append(c.reads, c.dataRefs...)
+	if !isConstant(root) {
+		d.Program = &template{root: root, refs: minimalPaths(c.dataRefs)}
 	} else if want != "" {
-		c.conform(d.Value, n, path, want)
+		c.checkConstantType(d.Value, n, path, want)
 	}
 }
 
-// conform checks a constant against its declared type.
-func (c *compiler) conform(value any, n *yaml.Node, path string, want workflows.Type) {
+// checkConstantType checks a constant against its declared type.
+func (c *compiler) checkConstantType(value any, n *yaml.Node, path string, want workflows.Type) {
 	if value == nil {
-		return // the same as leaving it out
+		return // null is the same as omitting the key
 	}
 	if _, err := want.Conform(value); err != nil {
-		c.unit.dec.fault(n, path, "wrong-type", fmt.Sprintf("%s: %s", last(path), strings.ReplaceAll(err.Error(), workflows.ErrType.Error()+": ", "")), "")
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s: %s", lastKey(path), strings.ReplaceAll(err.Error(), workflows.ErrType.Error()+": ", "")), "")
 	}
 }
 
-func (c *compiler) part(n *yaml.Node, sc *scope, path string, want workflows.Type) any {
-	n = meantBy(n)
+func (c *compiler) compileDataNode(n *yaml.Node, sc *scope, path string, want workflows.Type) any {
+	n = resolveAlias(n)
 	name, elem := want.Split()
 	if name != "list" && name != "map" {
 		elem = ""
 	}
 	switch n.Kind {
 	case yaml.SequenceNode:
-		return c.list(n, sc, path, name, elem)
+		return c.compileDataList(n, sc, path, name, elem)
 	case yaml.MappingNode:
-		return c.entries(n, sc, path, name, elem)
+		return c.compileDataMap(n, sc, path, name, elem)
 	}
 	if n.ShortTag() != "!!str" || !strings.Contains(n.Value, "${{") {
-		return newDecoder(c.unit.src).plain(n, "") // problems in it were noted when it was read
+		return newDecoder(c.unit.src).decodeAny(n, "") // its problems were reported during decoding
 	}
-	return c.text(n, sc, path, want)
+	return c.compileInterpolation(n, sc, path, want)
 }
 
-func (c *compiler) list(n *yaml.Node, sc *scope, path, name string, elem workflows.Type) any {
+func (c *compiler) compileDataList(n *yaml.Node, sc *scope, path, name string, elem workflows.Type) any {
 	out, fixed := make([]any, len(n.Content)), true
 	for i, x := range n.Content {
-		out[i] = c.part(x, sc, indexed(path, i), elem)
-		fixed = fixed && constant(out[i])
+		out[i] = c.compileDataNode(x, sc, indexPath(path, i), elem)
+		fixed = fixed && isConstant(out[i])
 	}
 	if fixed {
 		return out
 	}
-	c.mixed(n, path, name, "list")
-	return items(out)
+	c.checkContainerType(n, path, name, "list")
+	return listTemplate(out)
 }
 
-func (c *compiler) entries(n *yaml.Node, sc *scope, path, name string, elem workflows.Type) any {
+func (c *compiler) compileDataMap(n *yaml.Node, sc *scope, path, name string, elem workflows.Type) any {
 	out, fixed := map[string]any{}, true
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key := n.Content[i].Value
-		out[key] = c.part(n.Content[i+1], sc, workflows.Join(path, key), elem)
-		fixed = fixed && constant(out[key])
+		out[key] = c.compileDataNode(n.Content[i+1], sc, workflows.Join(path, key), elem)
+		fixed = fixed && isConstant(out[key])
 	}
 	if fixed {
 		return out
 	}
-	c.mixed(n, path, name, "map")
-	return entries(out)
+	c.checkContainerType(n, path, name, "map")
+	return mapTemplate(out)
 }
 
-// mixed checks the outer type of a structure that has expressions in it; its
-// constants are checked when it is evaluated and conforms to its declaration.
-func (c *compiler) mixed(n *yaml.Node, path, declared, is string) {
+// checkContainerType checks the outer type of a list or map that contains
+// expressions. Its constants are checked at run time, when the result is converted
+// to the declared type.
+func (c *compiler) checkContainerType(n *yaml.Node, path, declared, is string) {
 	if declared != "" && declared != "any" && declared != is {
-		c.unit.dec.fault(n, path, "wrong-type", fmt.Sprintf("%s is a %s, want %s", last(path), is, declared), "")
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s is a %s, want %s", lastKey(path), is, declared), "")
 	}
 }
 
-// text compiles text with ${{ … }} in it.
-func (c *compiler) text(n *yaml.Node, sc *scope, path string, want workflows.Type) any {
-	var out joined
+// compileInterpolation compiles a string that contains ${{ … }}.
+func (c *compiler) compileInterpolation(n *yaml.Node, sc *scope, path string, want workflows.Type) any {
+	var out stringTemplate
 	rest, at := n.Value, 0
 	alone := false
 	for {
@@ -236,10 +236,10 @@ func (c *compiler) text(n *yaml.Node, sc *scope, path string, want workflows.Typ
 		if begin < 0 {
 			break
 		}
-		length := closing(rest[begin+3:])
+		length := findClosingBraces(rest[begin+3:])
 		if length < 0 {
-			line, column := c.unit.src.locate(n, at+begin)
-			c.unit.dec.problems = append(c.unit.dec.problems, c.unit.src.problem(line, column, "open-expression", path,
+			line, column := c.unit.src.locateInScalar(n, at+begin)
+			c.unit.dec.problems = append(c.unit.dec.problems, c.unit.src.newProblem(line, column, "open-expression", path,
 				"${{ is never closed", "close it with }}"))
 			return n.Value
 		}
@@ -253,8 +253,8 @@ func (c *compiler) text(n *yaml.Node, sc *scope, path string, want workflows.Typ
 		if alone {
 			wanted = want
 		}
-		if p := c.expression(n, at+begin+3, source, sc, path, wanted); p != nil {
-			out, c.inData = append(out, p), append(c.inData, p.refs...)
+		if p := c.compileSource(n, at+begin+3, source, sc, path, wanted); p != nil {
+			out, c.dataRefs = append(out, p), append(c.dataRefs, p.refs...)
 		} else {
 			out = append(out, "")
 		}
@@ -267,15 +267,15 @@ func (c *compiler) text(n *yaml.Node, sc *scope, path string, want workflows.Typ
 		out = append(out, rest)
 	}
 	if name, _ := want.Split(); want != "" && !slices.Contains([]string{"any", "string", "duration", "timestamp"}, name) {
-		c.unit.dec.fault(n, path, "wrong-type", fmt.Sprintf("%s is text with values in it, want %s", last(path), want),
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s is text with values in it, want %s", lastKey(path), want),
 			"a text that is one ${{ … }} and nothing else keeps the type of its value")
 	}
 	return out
 }
 
-// closing gives the length of an expression up to its }}, which may not be one
-// of its own braces or part of a text; -1 when it is never closed.
-func closing(text string) int {
+// findClosingBraces returns the index of the }} that ends an expression, skipping
+// nested braces and string literals. It returns -1 if there is none.
+func findClosingBraces(text string) int {
 	depth := 0
 	var quote byte
 	for i := 0; i < len(text); i++ {

@@ -14,7 +14,7 @@ import (
 // deployedMacro rewrites deployed("staging") to an index of the hidden variable. It
 // is a macro and not a name, so a state can still be called deployed.
 var deployedMacro = cel.GlobalMacro("deployed", 1, func(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
-	if _, ok := textLiteral(args[0]); !ok {
+	if _, ok := stringLiteral(args[0]); !ok {
 		return nil, f.NewError(args[0].ID(), `deployed() takes the name of an environment as a string literal: deployed("staging")`)
 	}
 	return f.NewCall(operators.Index, f.NewIdent(workflows.DeployedScope), args[0]), nil
@@ -24,11 +24,11 @@ const deployedPositionHint = "deployed() is available where a workflow reads its
 
 func readsDeployed(ref []string) bool { return ref[0] == workflows.DeployedScope }
 
-// deployedCalls checks the environments that an expression reads. It also rejects
-// direct use of the hidden variable, with which a computed name would escape the
-// permission check.
-func (in *inspection) deployedCalls() {
-	if !in.sc.known[workflows.DeployedScope] {
+// checkDeployedCalls checks the environments that an expression reads. It also
+// rejects direct use of the hidden variable, with which a computed name would escape
+// the permission check.
+func (in *exprLinter) checkDeployedCalls() {
+	if !in.sc.allowedNames[workflows.DeployedScope] {
 		return // reported as an unknown name
 	}
 	fromMacro := map[int64]bool{}
@@ -36,22 +36,22 @@ func (in *inspection) deployedCalls() {
 		if call, ok := in.checked.SourceInfo().GetMacroCall(e.ID()); ok && call.AsCall().FunctionName() == "deployed" {
 			args := e.AsCall().Args()
 			fromMacro[args[0].ID()] = true
-			in.deployedEnvironment(args[1])
+			in.checkDeployedEnvironment(args[1])
 		} else if isName(e, workflows.DeployedScope) && !fromMacro[e.ID()] {
-			in.fault(e, "unknown-name", workflows.DeployedScope+" is a reserved name", `write deployed("NAME")`)
+			in.errorAt(e, "unknown-name", workflows.DeployedScope+" is a reserved name", `write deployed("NAME")`)
 		}
 	}))
 }
 
-func (in *inspection) deployedEnvironment(literal ast.Expr) {
-	name, _ := textLiteral(literal)
-	environments := in.at.c.c.Environments
-	if visible, restricted := in.sc.words[workflows.DeployedScope]; restricted {
+func (in *exprLinter) checkDeployedEnvironment(literal ast.Expr) {
+	name, _ := stringLiteral(literal)
+	environments := in.locator.compiler.catalog.Environments
+	if visible, restricted := in.sc.enumValues[workflows.DeployedScope]; restricted {
 		if !slices.Contains(visible, name) {
-			in.fault(literal, "unknown-environment", fmt.Sprintf("the workflow neither enters nor reads an environment %q", name), meantWord(name, visible))
+			in.errorAt(literal, "unknown-environment", fmt.Sprintf("the workflow neither enters nor reads an environment %q", name), suggestValue(name, visible))
 		}
 	} else if environments[name] == nil {
-		in.fault(literal, "unknown-environment", fmt.Sprintf("there is no environment %q", name), meantWord(name, sorted(environments)))
+		in.errorAt(literal, "unknown-environment", fmt.Sprintf("there is no environment %q", name), suggestValue(name, sortedKeys(environments)))
 	}
 }
 
@@ -63,5 +63,5 @@ func visibleEnvironments(c *workflows.Catalog, w *workflows.Workflow) []string {
 	for i, name := range used {
 		used[i] = c.Known(name)
 	}
-	return slices.DeleteFunc(sorted(c.Environments), func(name string) bool { return !slices.Contains(used, c.Known(name)) })
+	return slices.DeleteFunc(sortedKeys(c.Environments), func(name string) bool { return !slices.Contains(used, c.Known(name)) })
 }

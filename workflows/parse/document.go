@@ -16,46 +16,47 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/keys"
 )
 
-// unit is a document on its way from text to definition.
-type unit struct {
-	doc   Document
-	dec   *decoder
-	src   *source
-	value any  // *workflows.Workflow, …; nil when not even its kind could be read
-	bad   bool // it is refused
-	from  File
+// documentUnit is the state of one document while it is decoded, checked and
+// compiled.
+type documentUnit struct {
+	doc      Document
+	dec      *decoder
+	src      *source
+	value    any // *workflows.Workflow, …; nil if its kind could not be determined
+	rejected bool
+	file     File
 
-	stands bool   // it is in force as it is, and stays so
-	ready  bool   // all its expressions have programs
-	kept   *entry // what a Cache has of it; then value is compiled already
+	active   bool        // it is active and unchanged, so errors do not reject it
+	compiled bool        // all of its expressions have programs
+	cached   *cacheEntry // if set, value is already compiled
 
-	beside   string // stands for the documents that the checks look at
-	repeated bool   // an earlier one has its kind and name
-	lacks    bool   // it is in force and needs one that is refused
+	dependencyDigest  string // see Checker.Beside
+	duplicate         bool   // an earlier document has the same kind and name
+	dependsOnRejected bool   // set only if it is active
 
-	reading workflows.Reading // what its expressions read, until it is checked
+	reading workflows.Reading // analysis of its expressions; cleared after the checks
 
-	under []*source // the templates that it extends, the nearest first
-	basis string    // stands for these and their places
+	templates   []*source // the templates that it extends, nearest first
+	templateKey string    // see templateKeyOf
 }
 
-// read decodes a document, laid over the templates that it extends; its problems
-// are in unit.dec.
-func read(src *source, from File, under ...*source) *unit {
-	src = src.over(under)
-	u := &unit{src: src, dec: newDecoder(src), from: from, under: under, basis: basisOf(src, under)}
+// decodeDocument decodes a document merged with the templates that it extends.
+// Problems are in the unit's decoder.
+func decodeDocument(src *source, from File, templates ...*source) *documentUnit {
+	src = src.withTemplates(templates)
+	u := &documentUnit{src: src, dec: newDecoder(src), file: from, templates: templates, templateKey: templateKeyOf(src, templates)}
 	u.doc = Document{Source: src.text, Digest: digestOf(src.text)}
 	u.doc.Origin = workflows.Origin{Digest: u.doc.Digest, Source: from.Source, Commit: from.Commit, Author: from.Author,
-		Pos: workflows.Pos{File: src.file, Line: src.first, Column: 1}}
+		Pos: workflows.Pos{File: src.file, Line: src.firstLine, Column: 1}}
 	defer func() {
-		if r := recover(); r != nil { // a fault of ours or of a library must not stop the other documents
+		if r := recover(); r != nil { // a bug here or in a library must not stop the other documents
 			u.value = nil
-			u.dec.problems = append(u.dec.problems, src.problem(1, 1, "internal", "", fmt.Sprintf("the document cannot be read: %v", r), "please report this"))
+			u.dec.problems = append(u.dec.problems, src.newProblem(1, 1, "internal", "", fmt.Sprintf("the document cannot be read: %v", r), "please report this"))
 		}
 	}()
-	root, problem := tree(src)
-	if problem == nil && len(under) > 0 {
-		root, problem = src.extend(root)
+	root, problem := parseYAML(src)
+	if problem == nil && len(templates) > 0 {
+		root, problem = src.mergeTemplates(root)
 	}
 	if problem != nil {
 		u.dec.problems = append(u.dec.problems, *problem)
@@ -65,10 +66,10 @@ func read(src *source, from File, under ...*source) *unit {
 	return u
 }
 
-// tree parses the YAML of a document.
-func tree(src *source) (*yaml.Node, *workflows.Problem) {
-	if line, column, what := unreadable(src); what != "" {
-		p := src.problem(line, column, "yaml-syntax", "", what, "save the file as UTF-8 text")
+// parseYAML parses a document into a node tree.
+func parseYAML(src *source) (*yaml.Node, *workflows.Problem) {
+	if line, column, what := findInvalidBytes(src); what != "" {
+		p := src.newProblem(line, column, "yaml-syntax", "", what, "save the file as UTF-8 text")
 		return nil, &p
 	}
 	var node yaml.Node
@@ -76,11 +77,11 @@ func tree(src *source) (*yaml.Node, *workflows.Problem) {
 	if err == nil && len(node.Content) == 1 {
 		return node.Content[0], nil
 	}
-	if line, column := foreignSpace(src); err != nil && line > 0 {
-		p := src.problem(line, column, "yaml-syntax", "", "this is a no-break space, which YAML does not take for a space", "write a plain space; the other kind comes with text from web pages")
+	if line, column := findNoBreakSpace(src); err != nil && line > 0 {
+		p := src.newProblem(line, column, "yaml-syntax", "", "this is a no-break space, which YAML does not take for a space", "write a plain space; the other kind comes with text from web pages")
 		return nil, &p
 	}
-	p := src.problem(1, 1, "yaml-syntax", "", "this is not YAML", "")
+	p := src.newProblem(1, 1, "yaml-syntax", "", "this is not YAML", "")
 	if e, ok := errors.AsType[*yaml.LoadError](err); ok {
 		line, column := e.Mark.Line, src.byteColumn(e.Mark.Line, e.Mark.Column)
 		hint := syntaxHint(src.line(line))
@@ -89,31 +90,31 @@ func tree(src *source) (*yaml.Node, *workflows.Problem) {
 				hint = syntaxHint(src.line(l))
 			}
 		}
-		if line > len(src.lines)-1 && e.ContextMark.Line > 0 { // the end of the document says little; where it began says more
+		if line > len(src.lines)-1 && e.ContextMark.Line > 0 { // the start of the unclosed construct is more useful than the end of the document
 			line, column = e.ContextMark.Line, src.byteColumn(e.ContextMark.Line, e.ContextMark.Column)
 		}
-		for line > 1 && strings.TrimSpace(src.line(line)) == "" { // an end is shown where text ends
+		for line > 1 && strings.TrimSpace(src.line(line)) == "" { // point at the end of the last nonblank line
 			line, column = line-1, len(src.line(line-1))+1
 		}
 		message := strings.TrimPrefix(e.Message, "yaml: ")
 		if e.ContextMsg != "" {
 			message = e.ContextMsg + ": " + message
 		}
-		p = src.problem(line, column, "yaml-syntax", "", "YAML cannot read this: "+message, hint)
+		p = src.newProblem(line, column, "yaml-syntax", "", "YAML cannot read this: "+message, hint)
 	} else if err != nil {
 		p.Message = "YAML cannot read this: " + err.Error()
 	}
 	return nil, &p
 }
 
-// foreignSpace finds a no-break space where YAML wants a plain one: before a
-// key or behind its colon.
-func foreignSpace(src *source) (line, column int) {
+// findNoBreakSpace finds a no-break space where YAML needs a regular one: before a
+// key or after its colon.
+func findNoBreakSpace(src *source) (line, column int) {
 	for i, text := range src.lines {
-		if !strings.ContainsAny(text, noBreakSpaces) { // nearly always
+		if !strings.ContainsAny(text, noBreakSpaces) { // fast path
 			continue
 		}
-		if at := wrongSpace.FindStringSubmatchIndex(text); at != nil {
+		if at := misplacedNoBreakSpacePattern.FindStringSubmatchIndex(text); at != nil {
 			return i + 1, at[2] + 1
 		}
 	}
@@ -122,10 +123,10 @@ func foreignSpace(src *source) (line, column int) {
 
 const noBreakSpaces = "\u00a0\u202f\u2007\u3000"
 
-var wrongSpace = regexp.MustCompile("^[ -]*(?:[\\w./-]+:)?([" + noBreakSpaces + "])")
+var misplacedNoBreakSpacePattern = regexp.MustCompile("^[ -]*(?:[\\w./-]+:)?([" + noBreakSpaces + "])")
 
-// unreadable finds bytes that no YAML text may hold.
-func unreadable(src *source) (line, column int, what string) {
+// findInvalidBytes finds the first invalid UTF-8 sequence or control character.
+func findInvalidBytes(src *source) (line, column int, what string) {
 	for i, text := range src.lines {
 		if !utf8.ValidString(text) {
 			at := strings.IndexFunc(strings.ToValidUTF8(text, "\uFFFD"), func(r rune) bool { return r == utf8.RuneError })
@@ -138,57 +139,57 @@ func unreadable(src *source) (line, column int, what string) {
 	return 0, 0, ""
 }
 
-// decode reads the envelope and, by its kind, the body.
-func (u *unit) decode(root *yaml.Node) {
+// decode decodes apiVersion and kind, and then the rest of the document.
+func (u *documentUnit) decode(root *yaml.Node) {
 	d := u.dec
-	d.places[""] = place{value: root}
+	d.nodesByPath[""] = keyValueNodes{value: root}
 	if root.Kind != yaml.MappingNode {
-		d.fault(root, "", "wrong-type", "a document is a mapping with apiVersion, kind, metadata and spec, this is "+describe(root), "")
+		d.errorAt(root, "", "wrong-type", "a document is a mapping with apiVersion, kind, metadata and spec, this is "+describeNode(root), "")
 		return
 	}
-	if next := secondDocument(root); next != nil {
-		d.fault(next, "apiVersion", "two-documents", "another document begins here, without a line that separates it", "write a line with --- before it")
+	if next := findSecondAPIVersion(root); next != nil {
+		d.errorAt(next, "apiVersion", "two-documents", "another document begins here, without a line that separates it", "write a line with --- before it")
 		return
 	}
-	version, kind, body := envelope(root)
+	version, kind, body := splitEnvelope(root)
 	switch {
 	case version == nil:
-		d.fault(root, "apiVersion", "missing", "apiVersion is missing", "write apiVersion: "+workflows.APIVersion)
+		d.errorAt(root, "apiVersion", "missing", "apiVersion is missing", "write apiVersion: "+workflows.APIVersion)
 	case version.Value != workflows.APIVersion:
-		d.fault(version, "apiVersion", "unknown-version", fmt.Sprintf("unknown apiVersion %s", describe(version)), "this version reads "+workflows.APIVersion)
+		d.errorAt(version, "apiVersion", "unknown-version", fmt.Sprintf("unknown apiVersion %s", describeNode(version)), "this version reads "+workflows.APIVersion)
 	}
 	if kind == nil {
-		d.fault(root, "kind", "missing", "kind is missing", "one of "+strings.Join(slices.Sorted(slices.Values(workflows.Kinds())), ", "))
+		d.errorAt(root, "kind", "missing", "kind is missing", "one of "+strings.Join(slices.Sorted(slices.Values(workflows.Kinds())), ", "))
 		return
 	}
 	if u.value = workflows.New(kind.Value); u.value == nil {
-		u.unknownKind(kind)
+		u.reportUnknownKind(kind)
 		return
 	}
-	d.value(body, reflect.ValueOf(u.value).Elem(), "")
+	d.decodeValue(body, reflect.ValueOf(u.value).Elem(), "")
 	_, m, origin := workflows.Head(u.value)
 	u.doc.Kind, u.doc.Name, u.doc.Formerly = kind.Value, m.Name, m.Formerly
-	if at, ok := d.places["metadata.formerly"]; ok && u.doc.Kind != workflows.KindEnvironment {
+	if at, ok := d.nodesByPath["metadata.formerly"]; ok && u.doc.Kind != workflows.KindEnvironment {
 		u.doc.Formerly = nil
-		d.fault(at.key, "metadata.formerly", "misplaced-key", "only an Environment has former names", "take it out")
+		d.errorAt(at.key, "metadata.formerly", "misplaced-key", "only an Environment has former names", "take it out")
 	}
 	*origin = u.doc.Origin
-	origin.Places = d.positions()
+	origin.Places = d.keyPositions()
 }
 
-// positions gives the place of each key, and of the elements of lists.
-func (d *decoder) positions() map[string]workflows.Pos {
+// keyPositions returns the position of each key and list element.
+func (d *decoder) keyPositions() map[string]workflows.Pos {
 	type spot struct {
 		path string
 		node *yaml.Node
 	}
-	spots := make([]spot, 0, len(d.places))
-	for path, p := range d.places {
+	spots := make([]spot, 0, len(d.nodesByPath))
+	for path, p := range d.nodesByPath {
 		if n := cmp.Or(p.key, p.value); n != nil {
 			spots = append(spots, spot{path, n})
 		}
 	}
-	slices.SortFunc(spots, func(a, b spot) int { // columns are counted from left to right
+	slices.SortFunc(spots, func(a, b spot) int { // byteColumn is fastest from left to right
 		return cmp.Or(cmp.Compare(a.node.Line, b.node.Line), cmp.Compare(a.node.Column, b.node.Column))
 	})
 	out := make(map[string]workflows.Pos, len(spots))
@@ -198,13 +199,13 @@ func (d *decoder) positions() map[string]workflows.Pos {
 	return out
 }
 
-func (u *unit) unknownKind(kind *yaml.Node) {
+func (u *documentUnit) reportUnknownKind(kind *yaml.Node) {
 	names := slices.Sorted(slices.Values(workflows.Kinds()))
-	u.dec.fault(kind, "kind", "unknown-kind", "unknown kind "+describe(kind), guess(kind.Value, names, "one of "+strings.Join(names, ", ")))
+	u.dec.errorAt(kind, "kind", "unknown-kind", "unknown kind "+describeNode(kind), suggestOr(kind.Value, names, "one of "+strings.Join(names, ", ")))
 }
 
-// secondDocument gives the place where apiVersion stands for the second time.
-func secondDocument(root *yaml.Node) *yaml.Node {
+// findSecondAPIVersion returns the second apiVersion key of a document, or nil.
+func findSecondAPIVersion(root *yaml.Node) *yaml.Node {
 	found := 0
 	for i := 0; i+1 < len(root.Content); i += 2 {
 		if root.Content[i].Value != "apiVersion" {
@@ -217,8 +218,8 @@ func secondDocument(root *yaml.Node) *yaml.Node {
 	return nil
 }
 
-// envelope takes apiVersion and kind out of a document.
-func envelope(root *yaml.Node) (version, kind, body *yaml.Node) {
+// splitEnvelope separates apiVersion and kind from the rest of a document.
+func splitEnvelope(root *yaml.Node) (version, kind, body *yaml.Node) {
 	rest := *root
 	rest.Content = nil
 	for i := 0; i+1 < len(root.Content); i += 2 {
@@ -235,10 +236,10 @@ func envelope(root *yaml.Node) (version, kind, body *yaml.Node) {
 	return version, kind, &rest
 }
 
-// place gives positions to problems that name only a path: that of the key, or
-// of the nearest one above it that stands in the file. What the decoder has
-// already found wrong is not told twice.
-func (u *unit) place(problems []workflows.Problem) []workflows.Problem {
+// locateProblems sets the position of each problem from its path, using the nearest
+// ancestor if the key is not in the file. It drops problems that repeat or follow
+// from a decoding error.
+func (u *documentUnit) locateProblems(problems []workflows.Problem) []workflows.Problem {
 	known := map[string]bool{}
 	for _, p := range u.dec.problems {
 		if !p.Warning {
@@ -247,18 +248,18 @@ func (u *unit) place(problems []workflows.Problem) []workflows.Problem {
 	}
 	var out []workflows.Problem
 	for _, p := range problems {
-		if known[p.Path] || below(p.Path, known) || u.follows(p, problems) {
+		if known[p.Path] || hasInvalidAncestor(p.Path, known) || u.isFollowOnError(p, problems) {
 			continue
 		}
 		if line := u.src.lineAt(p.Pos); line > 0 && p.At {
-			q := u.src.problem(line, p.Pos.Column, p.Code, p.Path, p.Message, p.Hint)
+			q := u.src.newProblem(line, p.Pos.Column, p.Code, p.Path, p.Message, p.Hint)
 			q.Warning = p.Warning
 			out = append(out, q)
 			continue
 		}
 		path := p.Path
-		spot, ok := u.dec.places[path]
-		for ; !ok && path != ""; spot, ok = u.dec.places[path] {
+		spot, ok := u.dec.nodesByPath[path]
+		for ; !ok && path != ""; spot, ok = u.dec.nodesByPath[path] {
 			path = workflows.Parent(path)
 		}
 		n := spot.key
@@ -270,19 +271,19 @@ func (u *unit) place(problems []workflows.Problem) []workflows.Problem {
 			continue
 		}
 		line, column := n.Line, u.src.byteColumn(n.Line, n.Column)
-		q := u.src.problem(line, column, p.Code, p.Path, p.Message, p.Hint)
+		q := u.src.newProblem(line, column, p.Code, p.Path, p.Message, p.Hint)
 		q.Warning = p.Warning
 		out = append(out, q)
 	}
 	return out
 }
 
-// armKeys are the keys that say where a state leads.
-var armKeys = []string{"next", "transitions", "events", "onFail", "onReject", "onExpire", "onTimeout", "onInconclusive"}
+// transitionKeys are the keys that define a state's transitions.
+var transitionKeys = []string{"next", "transitions", "events", "onFail", "onReject", "onExpire", "onTimeout", "onInconclusive"}
 
-// follows reports whether a problem probably only follows from another one:
-// what a state does or where it leads was not understood.
-func (u *unit) follows(p workflows.Problem, problems []workflows.Problem) bool {
+// isFollowOnError reports whether a problem is probably caused by another one, such
+// as a state whose body or transitions failed to decode.
+func (u *documentUnit) isFollowOnError(p workflows.Problem, problems []workflows.Problem) bool {
 	unread := func(path string, codes ...string) bool {
 		return slices.ContainsFunc(u.dec.problems, func(q workflows.Problem) bool {
 			return strings.HasPrefix(q.Path, path) && (len(codes) == 0 || slices.Contains(codes, q.Code))
@@ -293,10 +294,10 @@ func (u *unit) follows(p workflows.Problem, problems []workflows.Problem) bool {
 		return unread(p.Path + ".")
 	case "never-expires":
 		return unread(p.Path + ".expires")
-	case "missing": // it is there, and could not be read, or is under another key
+	case "missing": // the key may be present but invalid or misspelled
 		key, rest, _ := strings.Cut(p.Message, " ")
 		at := p.Path
-		if rest == "is missing" && last(at) != key {
+		if rest == "is missing" && lastKey(at) != key {
 			at = workflows.Join(at, key)
 		}
 		return slices.ContainsFunc(u.dec.problems, func(q workflows.Problem) bool {
@@ -307,25 +308,24 @@ func (u *unit) follows(p workflows.Problem, problems []workflows.Problem) bool {
 	case "unreachable", "endless", "never-taken", "unbounded-loop", "not-assigned", "never-ran", "nothing-unfinished", "invariant-broken", "lock-order":
 		return unread("spec.states") || slices.ContainsFunc(problems, func(q workflows.Problem) bool {
 			return slices.Contains([]string{"unknown-state", "no-body", "many-bodies", "dead-end"}, q.Code) ||
-				q.Code == "misplaced-key" && slices.Contains(armKeys, last(q.Path))
+				q.Code == "misplaced-key" && slices.Contains(transitionKeys, lastKey(q.Path))
 		})
 	}
 	return false
 }
 
-// below reports whether a path leads to something within a value that could
-// not be read.
-func below(path string, known map[string]bool) bool {
+// hasInvalidAncestor reports whether a path is inside a value that failed to decode.
+func hasInvalidAncestor(path string, invalid map[string]bool) bool {
 	for path = workflows.Parent(path); path != "" && path != "spec" && path != "metadata"; path = workflows.Parent(path) {
-		if known[path] {
+		if invalid[path] {
 			return true
 		}
 	}
 	return false
 }
 
-// keysOf gives the keys of a struct, sorted.
-func keysOf(t reflect.Type) (names []string) {
+// yamlKeys returns the sorted YAML keys of a struct type.
+func yamlKeys(t reflect.Type) (names []string) {
 	for _, k := range keys.Of(t) {
 		names = append(names, k.Name)
 	}
@@ -333,38 +333,38 @@ func keysOf(t reflect.Type) (names []string) {
 	return names
 }
 
-func (d *decoder) structure(at, n *yaml.Node, v reflect.Value, path string) {
+func (d *decoder) decodeStruct(at, n *yaml.Node, v reflect.Value, path string) {
 	if n.Kind != yaml.MappingNode {
-		d.wrong(at, n, path, "a mapping with "+listed(keysOf(v.Type())), "")
+		d.reportWrongType(at, n, path, "a mapping with "+joinWithAnd(yamlKeys(v.Type())), "")
 		return
 	}
 	known := keys.Of(v.Type())
-	for key, value := range d.pairs(n, path) {
+	for key, value := range d.validPairs(n, path) {
 		at := workflows.Join(path, key.Value)
 		i := slices.IndexFunc(known, func(k keys.Key) bool { return k.Name == key.Value })
 		if i < 0 {
-			d.unknownKey(n, key, v.Type(), at)
+			d.reportUnknownKey(n, key, v.Type(), at)
 			continue
 		}
-		d.places[at] = place{key: key, value: value}
+		d.nodesByPath[at] = keyValueNodes{key: key, value: value}
 		field := v.FieldByIndex(known[i].Index)
-		if spec, ok := v.Addr().Interface().(*workflows.EnvironmentSpec); ok && key.Value == "promotesFrom" && meantBy(value).Kind != yaml.ScalarNode {
-			d.promotion(value, spec, at)
+		if spec, ok := v.Addr().Interface().(*workflows.EnvironmentSpec); ok && key.Value == "promotesFrom" && resolveAlias(value).Kind != yaml.ScalarNode {
+			d.decodePromotion(value, spec, at)
 			continue
 		}
 		if isNull(value) && field.Kind() == reflect.Pointer {
-			d.fault(value, at, "empty-value", key.Value+" has no value", "add a value, or remove the key")
+			d.errorAt(value, at, "empty-value", key.Value+" has no value", "add a value, or remove the key")
 			continue
 		}
-		d.value(value, field, at)
+		d.decodeValue(value, field, at)
 	}
 }
 
-// promotion decodes promotesFrom where it is not a name. What a name could say
-// is kept as one.
-func (d *decoder) promotion(n *yaml.Node, spec *workflows.EnvironmentSpec, path string) {
+// decodePromotion decodes the long form of promotesFrom. If it is equivalent to a
+// single name, only the name is stored.
+func (d *decoder) decodePromotion(n *yaml.Node, spec *workflows.EnvironmentSpec, path string) {
 	p := &workflows.Promotion{}
-	d.value(n, reflect.ValueOf(p), path)
+	d.decodeValue(n, reflect.ValueOf(p), path)
 	if len(p.Environments) > 0 {
 		spec.PromotesFrom = p.Environments[0]
 	}
@@ -373,14 +373,14 @@ func (d *decoder) promotion(n *yaml.Node, spec *workflows.EnvironmentSpec, path 
 	}
 }
 
-func (d *decoder) unknownKey(parent, key *yaml.Node, t reflect.Type, path string) {
-	known := keysOf(t)
-	hint := guess(key.Value, known, "known here: "+strings.Join(known, ", "))
+func (d *decoder) reportUnknownKey(parent, key *yaml.Node, t reflect.Type, path string) {
+	known := yamlKeys(t)
+	hint := suggestOr(key.Value, known, "known here: "+strings.Join(known, ", "))
 	if parent.Style&yaml.FlowStyle != 0 && slices.ContainsFunc(parent.Content, func(n *yaml.Node) bool { return isExprKey(n.Value) }) &&
 		strings.ContainsAny(key.Value, "()[]\"'&|=<> ") {
 		hint = "a comma ends a value in { … }: " + quoteHint
 	}
-	d.fault(key, path, "unknown-key", fmt.Sprintf("unknown key %s", key.Value), hint)
+	d.errorAt(key, path, "unknown-key", fmt.Sprintf("unknown key %s", key.Value), hint)
 }
 
 // exprKeys are the keys that hold CEL.
@@ -390,12 +390,12 @@ func isExprKey(key string) bool { return slices.Contains(exprKeys, key) }
 
 const quoteHint = "write the expression in quotes, or on the next line after >-"
 
-var exprLine = regexp.MustCompile(`(?:^|[\s{,-])(?:when|require|warn|rule|expression|reject|auto|pass|fail|until|never|in)\s*:\s*[^\s>|'{]`)
+var unquotedExprPattern = regexp.MustCompile(`(?:^|[\s{,-])(?:when|require|warn|rule|expression|reject|auto|pass|fail|until|never|in)\s*:\s*[^\s>|'{]`)
 
-// syntaxHint says what to do about a line that YAML cannot read.
+// syntaxHint returns a hint for a line with a YAML syntax error.
 func syntaxHint(line string) string {
 	switch {
-	case exprLine.MatchString(line):
+	case unquotedExprPattern.MatchString(line):
 		return quoteHint
 	case strings.Contains(line, "${{"):
 		return "put text that holds ${{ … }} in quotes"
@@ -407,17 +407,17 @@ func syntaxHint(line string) string {
 	return ""
 }
 
-// guess is the hint for an unknown word: what was probably meant, or something else
-// that helps.
-func guess(word string, known []string, otherwise string) string {
+// suggestOr returns a "did you mean" hint if word is close to a known name, and
+// otherwise the fallback.
+func suggestOr(word string, known []string, fallback string) string {
 	if near := workflows.Nearest(word, known); near != "" && near != word {
 		return "did you mean " + near + "?"
 	}
-	return otherwise
+	return fallback
 }
 
-// listed joins words for people: "a, b and c".
-func listed(words []string) string {
+// joinWithAnd formats a list as "a, b and c".
+func joinWithAnd(words []string) string {
 	if len(words) < 2 {
 		return strings.Join(words, "")
 	}

@@ -15,141 +15,140 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/keys"
 )
 
-// EncodeScenario writes a scenario as a document that reads back as the same.
-// What is empty is left out.
+// EncodeScenario encodes a scenario as a YAML document that round-trips. Empty
+// values are omitted.
 func EncodeScenario(s *workflows.Scenario) ([]byte, error) {
-	root := mapping("apiVersion", workflows.APIVersion, "kind", workflows.KindScenario)
-	body := written(reflect.ValueOf(s).Elem())
+	root := mappingNode("apiVersion", workflows.APIVersion, "kind", workflows.KindScenario)
+	body := encodeValue(reflect.ValueOf(s).Elem())
 	for i := 1; i < len(body.Content); i += 2 {
 		if body.Content[i-1].Value == "spec" {
 			body.Content[i].Style &^= yaml.FlowStyle
 		}
 	}
 	root.Content = append(root.Content, body.Content...)
-	text, err := dump(root)
+	text, err := marshalYAML(root)
 	if err != nil {
 		return nil, fmt.Errorf("scenario %s: %w", s.Metadata.Name, err)
 	}
 	return text, nil
 }
 
-func mapping(pairs ...string) *yaml.Node {
+func mappingNode(pairs ...string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.MappingNode}
 	for _, text := range pairs {
-		n.Content = append(n.Content, scalar(text))
+		n.Content = append(n.Content, scalarNode(text))
 	}
 	return n
 }
 
-// scalar is a node of a value that stands for itself.
-func scalar(v any) *yaml.Node {
+// scalarNode returns the YAML node for a scalar value.
+func scalarNode(v any) *yaml.Node {
 	n := &yaml.Node{}
 	if err := n.Encode(v); err != nil {
-		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: fmt.Sprint(v)} // unreachable: texts, numbers and truths encode
+		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: fmt.Sprint(v)} // unreachable: strings, numbers and booleans always encode
 	}
 	return n
 }
 
-// written gives the node of a value; nil when it is empty. Small structures
-// stand on one line.
-func written(v reflect.Value) *yaml.Node {
+// encodeValue returns the YAML node for a value, or nil if it is empty. Small
+// structures use flow style.
+func encodeValue(v reflect.Value) *yaml.Node {
 	if v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
 		if v.IsNil() {
 			return nil
 		}
-		return written(v.Elem())
+		return encodeValue(v.Elem())
 	}
 	if d, ok := v.Interface().(workflows.Duration); ok {
 		if d == 0 {
 			return nil
 		}
-		return scalar(workflows.ShortDuration(time.Duration(d)))
+		return scalarNode(workflows.ShortDuration(time.Duration(d)))
 	}
 	switch v.Kind() {
 	case reflect.Struct:
 		n := &yaml.Node{Kind: yaml.MappingNode}
 		for _, k := range keys.Of(v.Type()) {
-			if value := written(v.FieldByIndex(k.Index)); value != nil {
-				n.Content = append(n.Content, scalar(k.Name), value)
+			if value := encodeValue(v.FieldByIndex(k.Index)); value != nil {
+				n.Content = append(n.Content, scalarNode(k.Name), value)
 			}
 		}
 		if len(n.Content) == 0 {
 			return nil
 		}
-		return compact(n)
+		return useFlowIfShort(n)
 	case reflect.Map:
 		if v.Len() == 0 {
 			return nil
 		}
-		return writtenMap(v)
+		return encodeMap(v)
 	case reflect.Slice:
 		if v.IsNil() {
 			return nil
 		}
-		if alone(v.Type()) && v.Len() == 1 {
-			if one := written(v.Index(0)); one != nil {
+		if allowsBareElement(v.Type()) && v.Len() == 1 {
+			if one := encodeValue(v.Index(0)); one != nil {
 				return one
 			}
 		}
 		n := &yaml.Node{Kind: yaml.SequenceNode}
 		for i := range v.Len() {
-			switch value := written(v.Index(i)); {
+			switch value := encodeValue(v.Index(i)); {
 			case value != nil:
 				n.Content = append(n.Content, value)
-			case v.Index(i).Kind() == reflect.Pointer: // an answer that says nothing
+			case v.Index(i).Kind() == reflect.Pointer: // an empty task answer
 				n.Content = append(n.Content, &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle})
 			default:
-				n.Content = append(n.Content, scalar(v.Index(i).Interface()))
+				n.Content = append(n.Content, scalarNode(v.Index(i).Interface()))
 			}
 		}
-		return compact(n)
+		return useFlowIfShort(n)
 	}
 	if v.IsZero() && v.Kind() != reflect.Int64 && v.Kind() != reflect.Float64 {
 		return nil
 	}
-	return scalar(v.Interface())
+	return scalarNode(v.Interface())
 }
 
-// writtenMap keeps what a map holds, nought and false as well: they are values
-// that somebody gave.
-func writtenMap(v reflect.Value) *yaml.Node {
+// encodeMap encodes a map. It keeps 0 and false, because they were set explicitly.
+func encodeMap(v reflect.Value) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.MappingNode}
 	for _, k := range keys.Sorted(v) {
 		x := v.MapIndex(k)
-		value := written(x)
+		value := encodeValue(x)
 		if value == nil {
-			value = scalar(x.Interface())
+			value = scalarNode(x.Interface())
 		}
-		n.Content = append(n.Content, scalar(k.String()), value)
+		n.Content = append(n.Content, scalarNode(k.String()), value)
 	}
-	return compact(n)
+	return useFlowIfShort(n)
 }
 
-// longLine is what fits on a line with others.
-const longLine = 100
+// maxFlowWidth is the length from which a node uses block style.
+const maxFlowWidth = 100
 
-// compact writes a node on one line where it is short.
-func compact(n *yaml.Node) *yaml.Node {
-	if length(n) < longLine && !slices.ContainsFunc(n.Content, func(c *yaml.Node) bool { return c.Kind != yaml.ScalarNode && c.Style&yaml.FlowStyle == 0 }) {
+// useFlowIfShort switches a node to flow style if it fits on one line.
+func useFlowIfShort(n *yaml.Node) *yaml.Node {
+	if flowWidth(n) < maxFlowWidth && !slices.ContainsFunc(n.Content, func(c *yaml.Node) bool { return c.Kind != yaml.ScalarNode && c.Style&yaml.FlowStyle == 0 }) {
 		n.Style |= yaml.FlowStyle
 	}
 	return n
 }
 
-func length(n *yaml.Node) int {
+func flowWidth(n *yaml.Node) int {
 	sum := len(n.Value) + 2
 	for _, c := range n.Content {
-		sum += length(c)
+		sum += flowWidth(c)
 	}
 	return sum
 }
 
-// dump writes a tree as a YAML document. It writes every letter as itself. The
-// library writes those above U+FFFF, emoji among them, as escapes, so each has a
-// private letter in its place while the library writes.
-func dump(root *yaml.Node) ([]byte, error) {
+// marshalYAML encodes a tree without escaping printable characters. The library
+// escapes those above U+FFFF, such as emoji, so they are swapped for private-use
+// characters during encoding.
+func marshalYAML(root *yaml.Node) ([]byte, error) {
 	var text strings.Builder
-	eachText(root, func(s string) string { text.WriteString(s); return s })
+	mapStrings(root, func(s string) string { text.WriteString(s); return s })
 	all := text.String()
 	var to, back []string
 	standIn := '\uE000'
@@ -162,14 +161,14 @@ func dump(root *yaml.Node) ([]byte, error) {
 		for strings.ContainsRune(all, standIn) {
 			standIn++
 		}
-		if standIn > '\uF8FF' { // more kinds of them than a document has use for
+		if standIn > '\uF8FF' { // out of private-use characters
 			break
 		}
 		to, back = append(to, string(r), string(standIn)), append(back, string(standIn), string(r))
 		standIn++
 	}
 	if len(to) > 0 {
-		eachText(root, strings.NewReplacer(to...).Replace)
+		mapStrings(root, strings.NewReplacer(to...).Replace)
 	}
 	var b bytes.Buffer
 	d, err := yaml.NewDumper(&b, yaml.WithIndent(2), yaml.WithLineWidth(-1))
@@ -179,72 +178,72 @@ func dump(root *yaml.Node) ([]byte, error) {
 	return []byte(strings.NewReplacer(back...).Replace(b.String())), err
 }
 
-// eachText changes every text below a node.
-func eachText(n *yaml.Node, change func(string) string) {
+// mapStrings applies change to every value and comment in a tree.
+func mapStrings(n *yaml.Node, change func(string) string) {
 	for _, s := range []*string{&n.Value, &n.HeadComment, &n.LineComment, &n.FootComment} {
 		*s = change(*s)
 	}
 	for _, child := range n.Content {
-		eachText(child, change)
+		mapStrings(child, change)
 	}
 }
 
-// Added stands before whatever Annotate has added.
+// Added is the prefix of the comments that Annotate adds.
 const Added = "+ "
 
-// Annotate writes a document with edits, as YAML that reads back. What the
-// author wrote stays, with its comments; what is added is marked with a
-// comment that begins with Added.
+// Annotate returns a document with the edits applied, as valid YAML. It keeps the
+// author's content and comments, and marks each addition with a comment that starts
+// with Added.
 func Annotate(doc Document, edits []workflows.Edit) ([]byte, error) {
 	return annotate(doc, nil, edits)
 }
 
-// Annotate writes a document of the set with edits, and with all that it has
-// from the templates that it extends.
+// Annotate is like the function Annotate, but also includes what the document
+// inherits from its templates.
 func (s *Set) Annotate(doc Document, edits []workflows.Edit) ([]byte, error) {
 	texts := map[string]*source{}
 	for _, d := range s.Documents {
 		if d.Kind == workflows.KindWorkflowTemplate {
-			texts[d.Name] = stored(d).src
+			texts[d.Name] = storedSource(d).src
 		}
 	}
 	var under []*source
 	if w := s.catalog.Workflows[doc.Name]; w != nil && doc.Kind == workflows.KindWorkflow {
-		under = lyingUnder(s.catalog, w, texts)
+		under = templateSources(s.catalog, w, texts)
 	}
 	return annotate(doc, under, edits)
 }
 
 func annotate(doc Document, under []*source, edits []workflows.Edit) ([]byte, error) {
-	u := read(newSource(doc.Origin.Pos.File, doc.Origin.Pos.Line, doc.Source), File{Name: doc.Origin.Pos.File}, under...)
-	root := u.dec.places[""].value
+	u := decodeDocument(newSource(doc.Origin.Pos.File, doc.Origin.Pos.Line, doc.Source), File{Name: doc.Origin.Pos.File}, under...)
+	root := u.dec.nodesByPath[""].value
 	if root == nil {
 		return nil, fmt.Errorf("%s %s cannot be read", doc.Kind, doc.Name)
 	}
 	for _, e := range edits {
-		u.edit(e)
+		u.applyEdit(e)
 	}
-	text, err := dump(root)
+	text, err := marshalYAML(root)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", doc.Kind, doc.Name, err)
 	}
 	return text, nil
 }
 
-// edit changes a mapping in the tree. One that is an alias, or within one,
-// stands in several places; it is left as it is.
-func (u *unit) edit(e workflows.Edit) {
-	spot, ok := u.dec.places[e.Path]
+// applyEdit edits a mapping in the tree. It skips a mapping that is, or is inside,
+// an alias, because that is shared.
+func (u *documentUnit) applyEdit(e workflows.Edit) {
+	spot, ok := u.dec.nodesByPath[e.Path]
 	if !ok || spot.value == nil {
 		return
 	}
 	for path := e.Path; ; path = workflows.Parent(path) {
-		above, ok := u.dec.places[path]
+		above, ok := u.dec.nodesByPath[path]
 		if ok && above.value != nil && above.value.Kind == yaml.AliasNode {
 			return
 		}
 		if ok && above.value != nil {
-			above.value.Style &^= yaml.FlowStyle // comments need lines of their own
+			above.value.Style &^= yaml.FlowStyle // comments need block style
 		}
 		if path == "" {
 			break
@@ -262,25 +261,25 @@ func (u *unit) edit(e workflows.Edit) {
 		i += 2
 	}
 	for _, p := range e.Set {
-		value := nodeOf(p.Value)
-		note(value, p.Why)
+		value := editValueNode(p.Value)
+		setLineComment(value, p.Why)
 		if i := slices.IndexFunc(n.Content, func(k *yaml.Node) bool { return k.Value == p.Key && k.Kind == yaml.ScalarNode }); i >= 0 && i%2 == 0 {
 			n.Content[i+1] = value
 			continue
 		}
-		n.Content = append(n.Content, scalar(p.Key), value)
+		n.Content = append(n.Content, scalarNode(p.Key), value)
 	}
 	above := spot.key
 	if above == nil && len(n.Content) > 0 {
-		above = n.Content[0] // an element of a list
+		above = n.Content[0] // a list element has no key
 	}
 	if above != nil {
-		above.HeadComment = joinLines(above.HeadComment, e.Above)
+		above.HeadComment = appendCommentLines(above.HeadComment, e.Above)
 	}
 }
 
-// joinLines adds lines to a comment, each marked.
-func joinLines(comment string, lines []string) string {
+// appendCommentLines appends lines to a comment, each prefixed with Added.
+func appendCommentLines(comment string, lines []string) string {
 	for _, line := range lines {
 		if comment != "" {
 			comment += "\n"
@@ -290,30 +289,30 @@ func joinLines(comment string, lines []string) string {
 	return comment
 }
 
-func note(n *yaml.Node, why string) {
+func setLineComment(n *yaml.Node, why string) {
 	if why != "" {
 		n.LineComment = "# " + Added + why
 	}
 }
 
-// nodeOf gives the node of a value of an edit.
-func nodeOf(v any) *yaml.Node {
+// editValueNode returns the YAML node for a value in an Edit.
+func editValueNode(v any) *yaml.Node {
 	switch x := v.(type) {
 	case workflows.Aside:
-		n := nodeOf(x.Value)
-		note(n, x.Why)
+		n := editValueNode(x.Value)
+		setLineComment(n, x.Why)
 		return n
 	case []workflows.Pair:
 		n := &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle}
 		for _, p := range x {
-			n.Content = append(n.Content, scalar(p.Key), nodeOf(p.Value))
+			n.Content = append(n.Content, scalarNode(p.Key), editValueNode(p.Value))
 		}
 		return n
 	case []any:
 		n := &yaml.Node{Kind: yaml.SequenceNode}
 		plain := true
 		for _, item := range x {
-			c := nodeOf(item)
+			c := editValueNode(item)
 			plain = plain && c.Kind == yaml.ScalarNode
 			n.Content = append(n.Content, c)
 		}
@@ -322,5 +321,5 @@ func nodeOf(v any) *yaml.Node {
 		}
 		return n
 	}
-	return scalar(v)
+	return scalarNode(v)
 }

@@ -28,7 +28,7 @@ spec:
   expect: {path: [one, two], ends: 2h, effects: []}
 `
 	decoded := func(text string) *workflows.Scenario {
-		u := read(newSource("s.yaml", 1, []byte(text)), File{})
+		u := decodeDocument(newSource("s.yaml", 1, []byte(text)), File{})
 		if len(u.dec.problems) > 0 {
 			t.Fatal(Text(u.dec.problems))
 		}

@@ -18,24 +18,23 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// What some functions read of the scope, because what they give depends on the
-// run. An expression cannot spell these names.
+// Hidden scope variables behind the functions whose results depend on the run.
 const (
-	visitsName   = "visits__"   // visits("build"): map from states to how often each was entered (int64); one that is missing never was
-	enteredName  = "entered__"  // entered("build"): map from states to whether the run was ever there (bool)
-	approvedName = "approved__" // approved("approve"): map from approval states to whether they have succeeded (bool)
-	outcomeName  = "outcome__"  // outcome(): the outcome of the run (string), empty while it goes on
+	visitsName   = "visits__"   // visits("build"): visit count by state (int64); a missing state was never entered
+	enteredName  = "entered__"  // entered("build"): whether each state was ever entered (bool)
+	approvedName = "approved__" // approved("approve"): whether each approval state has succeeded (bool)
+	outcomeName  = "outcome__"  // outcome(): the outcome of the run (string); empty while it is running
 )
 
-// shownAs gives what people write for a name.
-func shownAs(name string) string {
+// displayName returns a name as users write it: visits() for visits__.
+func displayName(name string) string {
 	if plain, ok := strings.CutSuffix(name, "__"); ok {
 		return plain + "()"
 	}
 	return name
 }
 
-// baseEnv is the language without names, built once.
+// baseEnv returns the shared CEL environment without variables.
 var baseEnv = sync.OnceValue(func() *cel.Env {
 	env, err := cel.NewCustomEnv(
 		cel.StdLib(),
@@ -43,23 +42,23 @@ var baseEnv = sync.OnceValue(func() *cel.Env {
 		cel.DefaultUTCTimeZone(true),
 		cel.CrossTypeNumericComparisons(true),
 		cel.ExtendedValidations(),
-		cel.EnableMacroCallTracking(), // explanations show macros as they were written
-		cel.ParserExpressionSizeLimit(maxExpression),
+		cel.EnableMacroCallTracking(), // so that explanations show macros as written
+		cel.ParserExpressionSizeLimit(maxExpressionLength),
 		cel.ParserRecursionLimit(100),
 		ext.Strings(ext.StringsVersion(5)), ext.Lists(), ext.Sets(), ext.Math(), ext.Bindings(),
 		ext.Encoders(), ext.Regex(), ext.TwoVarComprehensions(),
 		cel.Macros(
-			count("visits", visitsName, types.IntZero),
-			count("entered", enteredName, types.False),
-			count("approved", approvedName, types.False),
+			stateLookupMacro("visits", visitsName, types.IntZero),
+			stateLookupMacro("entered", enteredName, types.False),
+			stateLookupMacro("approved", approvedName, types.False),
 			deployedMacro,
 			cel.GlobalMacro("outcome", 0, func(f cel.MacroExprFactory, _ ast.Expr, _ []ast.Expr) (ast.Expr, *cel.Error) {
 				return f.NewIdent(outcomeName), nil
 			}),
 		),
-		cel.Macros(parser.ExistsOneMacroNew), // the extensions have existsOne with two variables
+		cel.Macros(parser.ExistsOneMacroNew), // the extensions have only the two-variable existsOne
 		costModels(),
-		textLimits(),
+		stringSizeLimits(),
 		semverLibrary(),
 		zoneLibrary(),
 		numberLibrary(),
@@ -70,9 +69,9 @@ var baseEnv = sync.OnceValue(func() *cel.Env {
 	return env
 })
 
-// count makes visits("build") read what the scope holds of the state, and
-// missing where it holds nothing.
-func count(function, name string, missing ref.Val) cel.Macro {
+// stateLookupMacro returns a macro that rewrites a call such as visits("build") to a
+// lookup in the hidden variable name, with missing as the default.
+func stateLookupMacro(function, name string, missing ref.Val) cel.Macro {
 	return cel.GlobalMacro(function, 1, func(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
 		if args[0].Kind() != ast.LiteralKind || args[0].AsLiteral().Type() != types.StringType {
 			return nil, f.NewError(args[0].ID(), fmt.Sprintf(`%s() wants the name of a state as text: %s("build")`, function, function))
@@ -82,57 +81,58 @@ func count(function, name string, missing ref.Val) cel.Macro {
 	})
 }
 
-// names are the names that a CEL environment knows, with their types.
-type names struct {
-	env    *cel.Env
-	vars   map[string]*cel.Type
-	shapes *shapes
+// typedEnv is a CEL environment with its variable and object types.
+type typedEnv struct {
+	env   *cel.Env
+	vars  map[string]*cel.Type
+	types *typeProvider
 }
 
-// scope is what an expression at a position may read.
+// scope is what an expression at one position may read.
 type scope struct {
-	*names
-	position string          // for messages: "retry.when"
-	known    map[string]bool // the names that this position has
-	words    map[string][]string
-	secrets  map[string]bool   // the inputs that are secret
-	inputs   map[string]uint64 // how long the texts among the inputs can be, where that is declared
+	*typedEnv
+	position        string // for messages: "retry.when"
+	allowedNames    map[string]bool
+	enumValues      map[string][]string
+	secretInputs    map[string]bool
+	maxInputLengths map[string]uint64 // for string inputs with a pattern or an enum
 }
 
-// world holds the types of everything that the expressions of one workflow can
-// read: one CEL environment for all its positions, because making one is far
-// dearer than an expression. What a position may not read is refused by name.
-type world struct {
-	*names
-	states  []string
-	scopes  map[string]*scope   // by position and names
-	words   map[string][]string // names that stand for a fixed set of words → the words
-	inputs  map[string]uint64
-	secrets map[string]bool
+// workflowEnv holds the types of everything that a workflow's expressions can read.
+// All positions share one CEL environment, because creating one costs far more than
+// compiling an expression. Names that a position may not read are rejected
+// afterward.
+type workflowEnv struct {
+	*typedEnv
+	states          []string
+	scopes          map[string]*scope   // by position and names
+	enumValues      map[string][]string // the allowed values of variables such as outcome
+	maxInputLengths map[string]uint64
+	secretInputs    map[string]bool
 }
 
-// extend makes a CEL environment with variables of these types.
-func extend(shapes *shapes, vars map[string]*cel.Type) *cel.Env {
+// newCELEnv returns a CEL environment with the given variables.
+func newCELEnv(shapes *typeProvider, vars map[string]*cel.Type) *cel.Env {
 	opts := []cel.EnvOption{cel.CustomTypeProvider(shapes)}
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
 		opts = append(opts, cel.Variable(name, vars[name]))
 	}
 	env, err := baseEnv().Extend(opts...)
 	if err != nil {
-		panic(fmt.Sprintf("scope %v: %v", slices.Sorted(maps.Keys(vars)), err)) // unreachable: names are checked before
+		panic(fmt.Sprintf("scope %v: %v", slices.Sorted(maps.Keys(vars)), err)) // unreachable: names were validated earlier
 	}
 	return env
 }
 
-func newWorld(c *workflows.Catalog, w *workflows.Workflow) *world {
-	sh := newShapes(baseEnv().CELTypeProvider())
-	out := &world{scopes: map[string]*scope{}, inputs: inputBounds(w), secrets: secretInputs(w), names: &names{shapes: sh, vars: map[string]*cel.Type{
+func newWorkflowEnv(c *workflows.Catalog, w *workflows.Workflow) *workflowEnv {
+	sh := newTypeProvider(baseEnv().CELTypeProvider())
+	out := &workflowEnv{scopes: map[string]*scope{}, maxInputLengths: maxInputLengths(w), secretInputs: secretInputs(w), typedEnv: &typedEnv{types: sh, vars: map[string]*cel.Type{
 		"now": cel.TimestampType, "run": runType, "env": envType, "error": errorType, "event": cel.DynType,
 		"outcome": cel.StringType, "state": cel.StringType, "labels": labelsType,
 		"approvals": cel.ListType(decisionType), "rejections": cel.ListType(decisionType),
 		visitsName: cel.MapType(cel.StringType, cel.IntType), outcomeName: cel.StringType,
 		enteredName: cel.MapType(cel.StringType, cel.BoolType), approvedName: cel.MapType(cel.StringType, cel.BoolType),
-		"inputs": sh.object(inputsName, inputTypes(w)), workflows.DeployedScope: deployedType,
+		"inputs": sh.declareObject(inputsTypeName, inputTypes(w)), workflows.DeployedScope: deployedType,
 	}}}
 	outcomes := map[string]bool{}
 	for _, o := range workflows.RunOutcomes() {
@@ -151,28 +151,29 @@ func newWorld(c *workflows.Catalog, w *workflows.Workflow) *world {
 		}
 	}
 	for _, s := range w.Ordered() {
-		if workflows.CheckName(s.Name) == "" { // otherwise a check says so
+		if workflows.CheckName(s.Name) == "" { // invalid names are reported by package workflows
 			out.states = append(out.states, s.Name)
 			out.vars[s.Name] = stateType(c, sh, s)
 		}
 	}
-	out.branches(w)
+	out.declareGateBranches(w)
 	states := slices.Sorted(maps.Keys(w.Spec.States))
-	out.words = map[string][]string{"outcome": slices.Sorted(maps.Keys(outcomes)), "state": states, visitsName: states,
+	out.enumValues = map[string][]string{"outcome": slices.Sorted(maps.Keys(outcomes)), "state": states, visitsName: states,
 		enteredName: states, approvedName: approvals, outcomeName: append(workflows.RunOutcomes(), "")}
-	out.env = extend(sh, out.vars)
+	out.env = newCELEnv(sh, out.vars)
 	return out
 }
 
-// branches adds the branches for gates, where nothing else has their names.
-func (w *world) branches(doc *workflows.Workflow) {
+// declareGateBranches declares a variable for each branch of a gated state, unless
+// the name is taken.
+func (w *workflowEnv) declareGateBranches(doc *workflows.Workflow) {
 	for _, s := range doc.Ordered() {
 		if len(s.Gate) == 0 {
 			continue
 		}
 		for _, b := range s.Branches() {
 			if workflows.CheckName(b.Name) == "" && w.vars[b.Name] == nil {
-				w.vars[b.Name] = cel.ObjectType(branchType(s, b))
+				w.vars[b.Name] = cel.ObjectType(branchTypeName(s, b))
 			}
 		}
 	}
@@ -186,13 +187,13 @@ func inputTypes(w *workflows.Workflow) map[string]*cel.Type {
 	return fields
 }
 
-// stateFields gives the fields under which others read the results of a state.
-func stateFields(c *workflows.Catalog, sh *shapes, s *workflows.State) map[string]*cel.Type {
+// stateFields returns the fields of a state's result.
+func stateFields(c *workflows.Catalog, sh *typeProvider, s *workflows.State) map[string]*cel.Type {
 	fields := map[string]*cel.Type{}
 	switch s.Kind() {
 	case "parallel":
 		for _, b := range s.Branches() {
-			fields[b.Name] = sh.object(branchType(s, b), outputTypes(c, &b.Body))
+			fields[b.Name] = sh.declareObject(branchTypeName(s, b), outputTypes(c, &b.Body))
 		}
 	case "wait":
 		if s.Wait.Event != "" {
@@ -206,29 +207,30 @@ func stateFields(c *workflows.Catalog, sh *shapes, s *workflows.State) map[strin
 	return fields
 }
 
-// stateType gives the type of the result of a state: an object, or a map of
+// stateType returns the type of a state's result: an object, or for forEach a map of
 // objects by member.
-func stateType(c *workflows.Catalog, sh *shapes, s *workflows.State) *cel.Type {
+func stateType(c *workflows.Catalog, sh *typeProvider, s *workflows.State) *cel.Type {
 	if s.ForEach == nil {
-		return sh.object("state "+s.Name, stateFields(c, sh, s))
+		return sh.declareObject("state "+s.Name, stateFields(c, sh, s))
 	}
 	fields := map[string]*cel.Type{}
 	if s.ForEach.Do != nil {
 		fields = outputTypes(c, s.ForEach.Do)
 	}
-	return cel.MapType(cel.StringType, sh.object("member of "+s.Name, fields))
+	return cel.MapType(cel.StringType, sh.declareObject("member of "+s.Name, fields))
 }
 
-// at gives the scope of a position: the recorded time, some states, and names.
-func (w *world) at(position string, states []string, names ...string) *scope {
-	key := position + " " + strings.Join(names, " ") // positions that see states see all of them
+// scopeAt returns the scope of a position, which has now, deployed() and the given
+// states and names.
+func (w *workflowEnv) scopeAt(position string, states []string, names ...string) *scope {
+	key := position + " " + strings.Join(names, " ") // a position sees either all states or none
 	if w.scopes[key] == nil {
 		w.scopes[key] = w.newScope(position, states, names...)
 	}
 	return w.scopes[key]
 }
 
-func (w *world) newScope(position string, states []string, names ...string) *scope {
+func (w *workflowEnv) newScope(position string, states []string, names ...string) *scope {
 	known := map[string]bool{"now": true, workflows.DeployedScope: true}
 	for _, name := range names {
 		known[name] = true
@@ -236,49 +238,49 @@ func (w *world) newScope(position string, states []string, names ...string) *sco
 	for _, name := range states {
 		known[name] = true
 	}
-	return &scope{names: w.names, position: position, known: known, words: w.words, inputs: w.inputs, secrets: w.secrets}
+	return &scope{typedEnv: w.typedEnv, position: position, allowedNames: known, enumValues: w.enumValues, maxInputLengths: w.maxInputLengths, secretInputs: w.secretInputs}
 }
 
-// invariant gives the scope of an invariant, which is proved before anything
-// runs: no time, no values.
-func (w *world) invariant() *scope {
+// invariantScope returns the scope of an invariant. It has no time and no run
+// values, because invariants are proved statically.
+func (w *workflowEnv) invariantScope() *scope {
 	sc := w.newScope("an invariant", nil, "labels", enteredName, approvedName, outcomeName)
-	delete(sc.known, "now")
-	delete(sc.known, workflows.DeployedScope)
+	delete(sc.allowedNames, "now")
+	delete(sc.allowedNames, workflows.DeployedScope)
 	return sc
 }
 
-// gate gives the scope of a gate: the branches stand under their own names.
-func (w *world) gate(s *workflows.State) *scope {
+// gateScope returns the scope of a gate, in which each branch is a variable.
+func (w *workflowEnv) gateScope(s *workflows.State) *scope {
 	known := []string{"run", "inputs"}
-	own := true // whether the environment of the workflow has the branches as they are
+	own := true // whether the shared environment declares these branches with the right types
 	for _, b := range s.Branches() {
 		if workflows.CheckName(b.Name) == "" {
 			known = append(known, b.Name)
-			own = own && w.vars[b.Name] != nil && w.vars[b.Name].TypeName() == branchType(s, b)
+			own = own && w.vars[b.Name] != nil && w.vars[b.Name].TypeName() == branchTypeName(s, b)
 		}
 	}
 	sc := w.newScope("gate", nil, known...)
 	if own {
 		return sc
 	}
-	other := &names{shapes: &shapes{Provider: w.shapes.Provider, objects: w.shapes.objects},
-		vars: map[string]*cel.Type{"now": cel.TimestampType, "run": runType, "inputs": cel.ObjectType(inputsName), workflows.DeployedScope: deployedType}}
+	other := &typedEnv{types: &typeProvider{Provider: w.types.Provider, objects: w.types.objects},
+		vars: map[string]*cel.Type{"now": cel.TimestampType, "run": runType, "inputs": cel.ObjectType(inputsTypeName), workflows.DeployedScope: deployedType}}
 	for _, b := range s.Branches() {
-		if sc.known[b.Name] {
-			other.vars[b.Name] = cel.ObjectType(branchType(s, b))
+		if sc.allowedNames[b.Name] {
+			other.vars[b.Name] = cel.ObjectType(branchTypeName(s, b))
 		}
 	}
-	other.env = extend(other.shapes, other.vars)
-	sc.names = other
+	other.env = newCELEnv(other.types, other.vars)
+	sc.typedEnv = other
 	return sc
 }
 
-func branchType(s *workflows.State, b *workflows.Branch) string {
+func branchTypeName(s *workflows.State, b *workflows.Branch) string {
 	return "branch " + s.Name + " " + b.Name
 }
 
-func namesOf(vars map[string]*cel.Type) map[string]bool {
+func nameSet(vars map[string]*cel.Type) map[string]bool {
 	out := map[string]bool{}
 	for name := range vars {
 		out[name] = true
@@ -286,69 +288,69 @@ func namesOf(vars map[string]*cel.Type) map[string]bool {
 	return out
 }
 
-// fixed makes a scope that does not depend on any definition.
-func fixed(position string, vars map[string]*cel.Type) func() *scope {
+// staticScope returns a lazily built scope that does not depend on any definition.
+func staticScope(position string, vars map[string]*cel.Type) func() *scope {
 	return sync.OnceValue(func() *scope {
 		vars["now"] = cel.TimestampType
-		sh := newShapes(baseEnv().CELTypeProvider())
-		return &scope{names: &names{env: extend(sh, vars), vars: vars, shapes: sh}, position: position, known: namesOf(vars)}
+		sh := newTypeProvider(baseEnv().CELTypeProvider())
+		return &scope{typedEnv: &typedEnv{env: newCELEnv(sh, vars), vars: vars, types: sh}, position: position, allowedNames: nameSet(vars)}
 	})
 }
 
 var (
-	triggerScope  = fixed("a trigger", map[string]*cel.Type{"event": cel.DynType})
-	scheduleScope = fixed("a trigger", map[string]*cel.Type{"event": firedType})
-	retryScope    = fixed("retry.when", map[string]*cel.Type{"error": errorType, "attempt": cel.IntType})
-	requireScope  = fixed("an environment's rule", ruleVars())
-	policyScope   = fixed("a policy's rule", ruleVars())
+	triggerScope  = staticScope("a trigger", map[string]*cel.Type{"event": cel.DynType})
+	scheduleScope = staticScope("a trigger", map[string]*cel.Type{"event": scheduleEventType})
+	retryScope    = staticScope("retry.when", map[string]*cel.Type{"error": errorType, "attempt": cel.IntType})
+	requireScope  = staticScope("an environment's rule", ruleVars())
+	policyScope   = staticScope("a policy's rule", ruleVars())
 
-	targetingScope = fixed("the targeting of a flag", map[string]*cel.Type{"context": cel.MapType(cel.StringType, cel.DynType)})
+	targetingScope = staticScope("the targeting of a flag", map[string]*cel.Type{"context": cel.MapType(cel.StringType, cel.DynType)})
 
-	analysisScope = fixed("an analysis", map[string]*cel.Type{"value": cel.DoubleType, "samples": cel.ListType(cel.DoubleType),
+	analysisScope = staticScope("an analysis", map[string]*cel.Type{"value": cel.DoubleType, "samples": cel.ListType(cel.DoubleType),
 		"baseline": cel.DoubleType, "elapsed": cel.DurationType})
-	templateScope = fixed("a template", map[string]*cel.Type{
+	templateScope = staticScope("a template", map[string]*cel.Type{
 		"run": runType, "state": cel.StringType, "outcome": cel.StringType, "inputs": cel.DynType, "why": whyType})
 )
 
-// ruleVars are the names of rules that environments and policies require.
+// ruleVars returns the variables of environment and policy rules.
 func ruleVars() map[string]*cel.Type {
 	return map[string]*cel.Type{"approvals": cel.ListType(decisionType), "rejections": cel.ListType(decisionType),
 		"run": runType, "inputs": cel.DynType, "artifact": artifactType, "env": envType, "attestations": cel.ListType(cel.MapType(cel.StringType, cel.DynType))}
 }
 
-// shapes gives the CEL checker the objects of a scope, so that a misspelt field
-// is an error of the file. Values stay plain maps at run time. The names of
-// object types hold a space: no expression can spell one.
-type shapes struct {
+// typeProvider declares object types to the CEL checker, so that a misspelled field
+// is a compile error. At run time the values are plain maps. Type names contain a
+// space, so expressions cannot refer to them.
+type typeProvider struct {
 	types.Provider
 	objects map[string]map[string]*cel.Type
 }
 
-func newShapes(base types.Provider) *shapes {
-	return &shapes{Provider: base, objects: maps.Clone(fixedObjects)}
+func newTypeProvider(base types.Provider) *typeProvider {
+	return &typeProvider{Provider: base, objects: maps.Clone(builtinObjectFields)}
 }
 
-// object makes a type of an object with these fields.
-func (s *shapes) object(name string, fields map[string]*cel.Type) *cel.Type {
+// declareObject declares an object type with the given fields and returns it.
+func (s *typeProvider) declareObject(name string, fields map[string]*cel.Type) *cel.Type {
 	s.objects[name] = fields
 	return cel.ObjectType(name)
 }
 
-func (s *shapes) FindStructType(name string) (*types.Type, bool) {
+func (s *typeProvider) FindStructType(name string) (*types.Type, bool) {
 	if _, ok := s.objects[name]; ok {
 		return types.NewTypeTypeWithParam(types.NewObjectType(name)), true
 	}
 	return s.Provider.FindStructType(name)
 }
 
-func (s *shapes) FindStructFieldNames(name string) ([]string, bool) {
+func (s *typeProvider) FindStructFieldNames(name string) ([]string, bool) {
 	if fields, ok := s.objects[name]; ok {
 		return slices.Sorted(maps.Keys(fields)), true
 	}
 	return s.Provider.FindStructFieldNames(name)
 }
 
-func (s *shapes) FindStructFieldType(name, field string) (*types.FieldType, bool) {
+func (s *typeProvider) FindStructFieldType(name, field string) (*types.FieldType, bool) {
 	if fields, ok := s.objects[name]; ok {
 		t, ok := fields[field]
 		if !ok {
@@ -359,8 +361,8 @@ func (s *shapes) FindStructFieldType(name, field string) (*types.FieldType, bool
 	return s.Provider.FindStructFieldType(name, field)
 }
 
-// fieldNames lists the fields of all objects, to guess what was meant.
-func (s *shapes) fieldNames() []string {
+// fieldNames returns the fields of all objects, for spelling suggestions.
+func (s *typeProvider) fieldNames() []string {
 	all := map[string]bool{}
 	for _, fields := range s.objects {
 		for name := range fields {
@@ -370,24 +372,24 @@ func (s *shapes) fieldNames() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// inputsName is the type of the inputs of a workflow.
-const inputsName = "the inputs"
+// inputsTypeName is the name of the object type of a workflow's inputs.
+const inputsTypeName = "the inputs"
 
-// The objects that are the same in every scope.
+// The object types that are the same in every scope.
 var (
-	runType      = cel.ObjectType("the run")
-	errorType    = cel.ObjectType("an error")
-	failureType  = cel.ObjectType("a failure")
-	decisionType = cel.ObjectType("a decision")
-	envType      = cel.ObjectType("an environment")
-	whyType      = cel.ObjectType("a reason")
-	artifactType = cel.ObjectType("an artifact")
-	firedType    = cel.ObjectType("an event of a schedule")
-	versionType  = cel.ObjectType("a live version")
-	deployedType = cel.MapType(cel.StringType, versionType)
-	labelsType   = cel.MapType(cel.StringType, cel.StringType)
+	runType           = cel.ObjectType("the run")
+	errorType         = cel.ObjectType("an error")
+	failureType       = cel.ObjectType("a failure")
+	decisionType      = cel.ObjectType("a decision")
+	envType           = cel.ObjectType("an environment")
+	whyType           = cel.ObjectType("a reason")
+	artifactType      = cel.ObjectType("an artifact")
+	scheduleEventType = cel.ObjectType("an event of a schedule")
+	versionType       = cel.ObjectType("a live version")
+	deployedType      = cel.MapType(cel.StringType, versionType)
+	labelsType        = cel.MapType(cel.StringType, cel.StringType)
 
-	fixedObjects = map[string]map[string]*cel.Type{
+	builtinObjectFields = map[string]map[string]*cel.Type{
 		"the run": {
 			"id": cel.StringType, "workflow": cel.StringType, "title": cel.StringType, "requestedBy": cel.StringType,
 			"authors": cel.ListType(cel.StringType), "labels": labelsType, "startedAt": cel.TimestampType,
@@ -410,8 +412,8 @@ var (
 	}
 )
 
-// celType gives the CEL type of values of a type of the language. Durations
-// and timestamps stand in data as text.
+// celType returns the CEL type for a declared type. Durations and timestamps are
+// stored as strings.
 func celType(t workflows.Type) *cel.Type {
 	name, elem := t.Split()
 	switch name {
@@ -431,9 +433,9 @@ func celType(t workflows.Type) *cel.Type {
 	return cel.DynType
 }
 
-// fits reports whether an expression of type have may stand where a value of
-// type want is declared. What is only known at run time is checked then.
-func fits(have *cel.Type, want workflows.Type) bool {
+// isAssignable reports whether an expression of type have can be used where want is
+// declared. Dynamic values are checked at run time.
+func isAssignable(have *cel.Type, want workflows.Type) bool {
 	name, elem := want.Split()
 	switch have.Kind() {
 	case types.DynKind, types.AnyKind, types.TypeParamKind:
@@ -441,7 +443,7 @@ func fits(have *cel.Type, want workflows.Type) bool {
 	case types.NullTypeKind:
 		return name == "any"
 	case types.OpaqueKind:
-		return isOptional(have) && len(have.Parameters()) == 1 && fits(have.Parameters()[0], want)
+		return isOptional(have) && len(have.Parameters()) == 1 && isAssignable(have.Parameters()[0], want)
 	}
 	switch name {
 	case "any":
@@ -459,33 +461,33 @@ func fits(have *cel.Type, want workflows.Type) bool {
 	case "bool":
 		return have.Kind() == types.BoolKind
 	case "list":
-		return have.Kind() == types.ListKind && fits(have.Parameters()[0], elem)
+		return have.Kind() == types.ListKind && isAssignable(have.Parameters()[0], elem)
 	case "map":
-		return have.Kind() == types.StructKind || have.Kind() == types.MapKind && fits(have.Parameters()[1], elem)
+		return have.Kind() == types.StructKind || have.Kind() == types.MapKind && isAssignable(have.Parameters()[1], elem)
 	}
 	return false
 }
 
-// typeText names a CEL type in the words of the language.
-func typeText(t *cel.Type) string {
+// formatType returns the name of a CEL type in the notation of definition files.
+func formatType(t *cel.Type) string {
 	switch t.Kind() {
 	case types.DynKind, types.AnyKind:
 		return "any"
 	case types.ListKind:
-		return "list(" + typeText(t.Parameters()[0]) + ")"
+		return "list(" + formatType(t.Parameters()[0]) + ")"
 	case types.MapKind:
-		return "map(" + typeText(t.Parameters()[1]) + ")"
+		return "map(" + formatType(t.Parameters()[1]) + ")"
 	case types.StructKind:
 		return "an object"
 	case types.OpaqueKind:
 		if isOptional(t) {
-			return "optional " + typeText(t.Parameters()[0])
+			return "optional " + formatType(t.Parameters()[0])
 		}
 	}
 	return strings.TrimPrefix(t.String(), "google.protobuf.")
 }
 
-// outputTypes gives the CEL fields of the outputs of a body.
+// outputTypes returns the CEL types of a body's outputs.
 func outputTypes(c *workflows.Catalog, b *workflows.Body) map[string]*cel.Type {
 	declared, _ := c.ResultsOf(b)
 	fields := make(map[string]*cel.Type, len(declared))

@@ -18,26 +18,27 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Bounds of an explanation.
+// Size limits of an explanation.
 const (
 	maxParts      = 200
-	maxPartSource = 400 // bytes of the source of a part
-	maxPartText   = 200 // bytes of a text in a value
-	maxPartItems  = 20  // of a list or a map in a value
+	maxPartSource = 400 // bytes of a subexpression's source
+	maxPartText   = 200 // bytes of a string value
+	maxPartItems  = 20  // elements of a list or map value
 	maxPartDepth  = 5
-	maxInlined    = 64 // bytes of a text, and elements of a list, that a residual shows in place of a name
+	maxInlined    = 64 // maximum bytes of a string, or elements of a list, that a residual shows in place of a name
 )
 
-// explained is an expression with the two programs that explain it: one keeps
-// the value of each part, the other one leaves open what is not known yet.
-type explained struct {
+// explainer holds the two programs that explain an expression: tracking records the
+// value of each subexpression, and partial evaluates with unknowns.
+type explainer struct {
 	env               *cel.Env
 	checked           *cel.Ast
-	tracking, partial planned
+	tracking, partial plannedProgram
 }
 
-// Explain evaluates and keeps what each part gives. It is bounded in cost as
-// Eval is, and in size; where it fails the explanation holds the error.
+// Explain evaluates the expression and records the value of each subexpression. It
+// has the same cost limit as Eval, and its output size is limited. Errors are
+// returned in the explanation.
 func (p *program) Explain(ctx context.Context, scope map[string]any, open ...string) (out *workflows.Explanation) {
 	out = &workflows.Explanation{}
 	defer func() {
@@ -45,22 +46,22 @@ func (p *program) Explain(ctx context.Context, scope map[string]any, open ...str
 			out.Error = fmt.Sprintf("evaluation panicked: %v", r)
 		}
 	}()
-	e, err := p.explain()
+	e, err := p.loadExplainer()
 	if err != nil {
 		out.Error = err.Error()
 		return out
 	}
-	scope = restored(scope, e.tracking.stored)
+	scope = restoreTypes(scope, e.tracking.conversions)
 	v, details, err := e.tracking.ContextEval(ctx, scope)
 	if err == nil {
-		out.Value, err = plain(v)
-		out.Value = small(storable(out.Value), 0)
+		out.Value, err = toGoValue(v)
+		out.Value = abbreviateValue(toJSONValue(out.Value), 0)
 	}
 	if err != nil {
-		out.Value, out.Error = nil, shortened(err.Error(), maxPartSource)
+		out.Value, out.Error = nil, truncateBytes(err.Error(), maxPartSource)
 	}
 	if details != nil && details.State() != nil {
-		out.Parts = e.parts(details.State(), v)
+		out.Parts = e.subexpressions(details.State(), v)
 	}
 	if len(open) > 0 {
 		out.Residual = e.residual(ctx, scope, open)
@@ -68,16 +69,16 @@ func (p *program) Explain(ctx context.Context, scope map[string]any, open ...str
 	return out
 }
 
-// parts lists what was evaluated, from the outside in.
-func (e *explained) parts(state interpreter.EvalState, whole ref.Val) []workflows.SubExpr {
+// subexpressions returns the evaluated subexpressions, outermost first.
+func (e *explainer) subexpressions(state interpreter.EvalState, whole ref.Val) []workflows.SubExpr {
 	native := e.checked.NativeRep()
-	w := partWalk{state: state, info: native.SourceInfo(), loops: map[int64][]string{}, seen: map[string]bool{}}
+	w := subexprCollector{state: state, info: native.SourceInfo(), loopVars: map[int64][]string{}, seen: map[string]bool{}}
 	ast.PreOrderVisit(native.Expr(), ast.NewExprVisitor(func(x ast.Expr) {
 		if x.Kind() == ast.ComprehensionKind {
 			c := x.AsComprehension()
-			w.loops[x.ID()] = append(w.loops[x.ID()], c.IterVar())
+			w.loopVars[x.ID()] = append(w.loopVars[x.ID()], c.IterVar())
 			if c.HasIterVar2() {
-				w.loops[x.ID()] = append(w.loops[x.ID()], c.IterVar2())
+				w.loopVars[x.ID()] = append(w.loopVars[x.ID()], c.IterVar2())
 			}
 		}
 	}))
@@ -90,16 +91,16 @@ func (e *explained) parts(state interpreter.EvalState, whole ref.Val) []workflow
 	return w.out
 }
 
-// partWalk goes through an expression as it was written, macros included.
-type partWalk struct {
-	state interpreter.EvalState
-	info  *ast.SourceInfo
-	loops map[int64][]string // the names that a macro binds anew for each element
-	seen  map[string]bool
-	out   []workflows.SubExpr
+// subexprCollector walks an expression as it was written, with macros unexpanded.
+type subexprCollector struct {
+	state    interpreter.EvalState
+	info     *ast.SourceInfo
+	loopVars map[int64][]string // by macro ID
+	seen     map[string]bool
+	out      []workflows.SubExpr
 }
 
-func (w *partWalk) visit(e ast.Expr, bound []string, depth int) {
+func (w *subexprCollector) visit(e ast.Expr, bound []string, depth int) {
 	if len(w.out) >= maxParts || e.Kind() == ast.LiteralKind {
 		return
 	}
@@ -108,23 +109,23 @@ func (w *partWalk) visit(e ast.Expr, bound []string, depth int) {
 	if isMacro {
 		written = macro
 	}
-	if w.show(e, bound, depth) {
+	if w.addPart(e, bound, depth) {
 		depth++
 	}
-	if chain(written) != nil {
-		return // one name: its beginning says nothing more
+	if constantPath(written) != nil {
+		return // the prefixes of a path add nothing
 	}
-	bound = append(slices.Clone(bound), w.loops[e.ID()]...)
+	bound = append(slices.Clone(bound), w.loopVars[e.ID()]...)
 	for _, child := range operands(written) {
 		w.visit(child, bound, depth)
 	}
 }
 
-// operands gives the parts of an expression. Of a row of conditions these are all
-// conditions: in a && b && c the part a && b says nothing.
+// operands returns the children of an expression, flattening chains of && or ||. In
+// a && b && c, the subexpression a && b is not useful on its own.
 func operands(e ast.Expr) (parts []ast.Expr) {
 	row := func(e ast.Expr, op string) bool { return e.Kind() == ast.CallKind && e.AsCall().FunctionName() == op }
-	for _, child := range children(e) {
+	for _, child := range childExprs(e) {
 		if row(e, operators.LogicalAnd) && row(child, operators.LogicalAnd) || row(e, operators.LogicalOr) && row(child, operators.LogicalOr) {
 			parts = append(parts, operands(child)...)
 		} else {
@@ -134,11 +135,11 @@ func operands(e ast.Expr) (parts []ast.Expr) {
 	return parts
 }
 
-// show adds a part. What depends on the element of a macro has many values,
-// and is not shown.
-func (w *partWalk) show(e ast.Expr, bound []string, depth int) bool {
+// addPart records a subexpression and reports whether it did. It skips those that
+// depend on a loop variable, because they have many values.
+func (w *subexprCollector) addPart(e ast.Expr, bound []string, depth int) bool {
 	v, known := w.state.Value(e.ID())
-	if !known || types.IsUnknown(v) || w.depends(e, bound) || depth > 0 && !w.reads(e, func(string) bool { return true }) {
+	if !known || types.IsUnknown(v) || w.readsAnyOf(e, bound) || depth > 0 && !w.readsMatching(e, func(string) bool { return true }) {
 		return false
 	}
 	source, err := parser.Unparse(e, w.info, parser.WrapOnColumn(1<<20))
@@ -146,24 +147,24 @@ func (w *partWalk) show(e ast.Expr, bound []string, depth int) bool {
 		return false
 	}
 	w.seen[source] = true
-	part := workflows.SubExpr{Source: shortened(source, maxPartSource), Depth: depth}
-	value, err := plain(v)
+	part := workflows.SubExpr{Source: truncateBytes(source, maxPartSource), Depth: depth}
+	value, err := toGoValue(v)
 	if err != nil {
-		part.Error = shortened(err.Error(), maxPartSource)
+		part.Error = truncateBytes(err.Error(), maxPartSource)
 	} else {
-		part.Value = small(storable(value), 0)
+		part.Value = abbreviateValue(toJSONValue(value), 0)
 	}
 	w.out = append(w.out, part)
 	return true
 }
 
-// depends reports whether an expression reads one of the names.
-func (w *partWalk) depends(e ast.Expr, names []string) bool {
-	return len(names) > 0 && w.reads(e, func(name string) bool { return slices.Contains(names, name) })
+// readsAnyOf reports whether an expression reads one of the names.
+func (w *subexprCollector) readsAnyOf(e ast.Expr, names []string) bool {
+	return len(names) > 0 && w.readsMatching(e, func(name string) bool { return slices.Contains(names, name) })
 }
 
-// reads reports whether an expression reads a name that is wanted.
-func (w *partWalk) reads(e ast.Expr, wanted func(string) bool) bool {
+// readsMatching reports whether an expression reads a name for which wanted is true.
+func (w *subexprCollector) readsMatching(e ast.Expr, wanted func(string) bool) bool {
 	if macro, ok := w.info.GetMacroCall(e.ID()); ok {
 		if slices.Contains([]string{"visits", "entered", "approved", "outcome", "deployed"}, macro.AsCall().FunctionName()) {
 			return wanted(macro.AsCall().FunctionName() + "()")
@@ -173,12 +174,11 @@ func (w *partWalk) reads(e ast.Expr, wanted func(string) bool) bool {
 	if e.Kind() == ast.IdentKind {
 		return wanted(e.AsIdent())
 	}
-	return slices.ContainsFunc(children(e), func(c ast.Expr) bool { return w.reads(c, wanted) })
+	return slices.ContainsFunc(childExprs(e), func(c ast.Expr) bool { return w.readsMatching(c, wanted) })
 }
 
-// children gives the expressions that one consists of. A macro is given as the
-// call that was written.
-func children(e ast.Expr) []ast.Expr {
+// childExprs returns the direct subexpressions of e.
+func childExprs(e ast.Expr) []ast.Expr {
 	switch e.Kind() {
 	case ast.SelectKind:
 		return []ast.Expr{e.AsSelect().Operand()}
@@ -203,14 +203,14 @@ func children(e ast.Expr) []ast.Expr {
 		}
 		return out
 	case ast.ComprehensionKind:
-		return []ast.Expr{e.AsComprehension().IterRange()} // one that no macro has made
+		return []ast.Expr{e.AsComprehension().IterRange()} // for a comprehension, only its range
 	}
 	return nil
 }
 
-// residual is what is left of the expression when the values of some names are
-// not known; empty when they do not matter.
-func (e *explained) residual(ctx context.Context, scope map[string]any, open []string) string {
+// residual returns what remains of the expression if the open paths are unknown, or
+// "" if they do not affect the result.
+func (e *explainer) residual(ctx context.Context, scope map[string]any, open []string) string {
 	var patterns []*cel.AttributePatternType
 	for _, name := range open {
 		path := strings.Split(name, ".")
@@ -230,22 +230,21 @@ func (e *explained) residual(ctx context.Context, scope map[string]any, open []s
 	}
 	left, err := e.env.ResidualAst(e.checked, details)
 	if err != nil {
-		left = e.checked // what is left cannot be written down: all of it, then
+		left = e.checked // fall back to the whole expression
 	}
 	native := left.NativeRep()
 	if err == nil {
-		inline(native, scope, open)
+		inlineKnownValues(native, scope, open)
 	}
 	source, err := parser.Unparse(native.Expr(), native.SourceInfo(), parser.WrapOnColumn(1<<20))
 	if err != nil {
 		return ""
 	}
-	return shortened(source, 4*maxPartSource)
+	return truncateBytes(source, 4*maxPartSource)
 }
 
-// inline writes the values of known names in place of the names, where they
-// are short.
-func inline(native *ast.AST, scope map[string]any, open []string) {
+// inlineKnownValues replaces names with their values if those are known and short.
+func inlineKnownValues(native *ast.AST, scope map[string]any, open []string) {
 	factory := ast.NewExprFactory()
 	var visit func(e ast.Expr)
 	bound := map[string]bool{}
@@ -257,27 +256,27 @@ func inline(native *ast.AST, scope map[string]any, open []string) {
 		}
 	}))
 	visit = func(e ast.Expr) {
-		if path := chain(e); path != nil && e.Kind() != ast.CallKind {
+		if path := constantPath(e); path != nil && e.Kind() != ast.CallKind {
 			if v, known := valueAt(scope, path, open); known && !bound[path[0]] {
-				if literal, ok := literalOf(factory, e.ID(), v); ok {
+				if literal, ok := shortLiteral(factory, e.ID(), v); ok {
 					e.SetKindCase(literal)
 				}
 			}
 			return
 		}
-		for _, child := range children(e) {
+		for _, child := range childExprs(e) {
 			visit(child)
 		}
 	}
 	visit(native.Expr())
 	for _, macro := range native.SourceInfo().MacroCalls() {
-		if name := macro.AsCall().FunctionName(); name != "has" { // has() wants the name
+		if name := macro.AsCall().FunctionName(); name != "has" { // has() needs a field selection, not a value
 			visit(macro)
 		}
 	}
 }
 
-// valueAt gives what a path leads to, unless it may still change.
+// valueAt returns the value at a path, unless it is missing or may still change.
 func valueAt(scope map[string]any, path, open []string) (any, bool) {
 	var v any = scope
 	for i, key := range path {
@@ -295,8 +294,8 @@ func valueAt(scope map[string]any, path, open []string) (any, bool) {
 	return v, true
 }
 
-// literalOf writes a short value as a literal.
-func literalOf(factory ast.ExprFactory, id int64, v any) (ast.Expr, bool) {
+// shortLiteral returns a literal for v and whether v is short enough to inline.
+func shortLiteral(factory ast.ExprFactory, id int64, v any) (ast.Expr, bool) {
 	switch x := v.(type) {
 	case bool:
 		return factory.NewLiteral(id, types.Bool(x)), true
@@ -316,7 +315,7 @@ func literalOf(factory ast.ExprFactory, id int64, v any) (ast.Expr, bool) {
 				return nil, false
 			}
 			var ok bool
-			if elements[i], ok = literalOf(factory, id, x[i]); !ok {
+			if elements[i], ok = shortLiteral(factory, id, x[i]); !ok {
 				return nil, false
 			}
 		}
@@ -325,13 +324,13 @@ func literalOf(factory ast.ExprFactory, id int64, v any) (ast.Expr, bool) {
 	return nil, false
 }
 
-// small cuts a value to what people read.
-func small(v any, depth int) any {
+// abbreviateValue truncates long strings, lists and maps for display.
+func abbreviateValue(v any, depth int) any {
 	switch x := v.(type) {
 	case string:
-		return shortened(x, maxPartText)
+		return truncateBytes(x, maxPartText)
 	case time.Time, time.Duration:
-		return storable(v)
+		return toJSONValue(v)
 	case []any:
 		if depth >= maxPartDepth {
 			return fmt.Sprintf("a list of %d", len(x))
@@ -341,7 +340,7 @@ func small(v any, depth int) any {
 			if i == maxPartItems {
 				return append(out, fmt.Sprintf("… and %d more", len(x)-i))
 			}
-			out = append(out, small(elem, depth+1))
+			out = append(out, abbreviateValue(elem, depth+1))
 		}
 		return out
 	case map[string]any:
@@ -349,12 +348,12 @@ func small(v any, depth int) any {
 			return fmt.Sprintf("a map of %d", len(x))
 		}
 		out := make(map[string]any, min(len(x), maxPartItems+1))
-		for i, key := range sorted(x) {
+		for i, key := range sortedKeys(x) {
 			if i == maxPartItems {
 				out["…"] = fmt.Sprintf("and %d more", len(x)-i)
 				break
 			}
-			out[shortened(key, maxPartText)] = small(x[key], depth+1)
+			out[truncateBytes(key, maxPartText)] = abbreviateValue(x[key], depth+1)
 		}
 		return out
 	}

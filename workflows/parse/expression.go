@@ -19,59 +19,61 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Limits of a document: expressions are compiled one by one, and each problem
-// searches its place in the file.
+// Limits on a document. Each expression is compiled separately, and each problem
+// needs a search for its position.
 const (
-	maxExpressions = 2000
-	maxExpression  = 64 << 10 // characters of one
-	maxProblems    = 200
+	maxExpressions      = 2000
+	maxExpressionLength = 64 << 10 // in characters
+	maxProblems         = 200
 )
 
-// condition compiles an expression that must be true or false.
-func (c *compiler) condition(e *workflows.Expr, sc *scope, path string) { c.typed(e, sc, path, "bool") }
+// compileCondition compiles a boolean expression.
+func (c *compiler) compileCondition(e *workflows.Expr, sc *scope, path string) {
+	c.compileExpr(e, sc, path, "bool")
+}
 
-// typed compiles an expression that must give a value of a type.
-func (c *compiler) typed(e *workflows.Expr, sc *scope, path string, want workflows.Type) {
+// compileExpr compiles an expression whose result must have type want.
+func (c *compiler) compileExpr(e *workflows.Expr, sc *scope, path string, want workflows.Type) {
 	if e == nil {
 		return
 	}
-	n := c.unit.dec.exprs[e]
-	if n == nil { // it could not be read: a problem says so
-		if c.unit.stands {
-			e.Program = erring(sc.names)
+	n := c.unit.dec.exprNodes[e]
+	if n == nil { // decoding failed, which is already reported
+		if c.unit.active {
+			e.Program = failingProgram(sc.typedEnv)
 		}
 		return
 	}
-	c.noting = e
-	if p := c.expression(n, 0, e.Source, sc, path, want); p != nil {
+	c.current = e
+	if p := c.compileSource(n, 0, e.Source, sc, path, want); p != nil {
 		e.Program = p
 		c.reads = append(c.reads, p.refs...)
 	}
 }
 
-// expression compiles source, which begins at a byte of a node's value; nil
-// when it has problems. In a document in force it then gives a program all the
-// same, which errs where the source cannot be compiled.
-func (c *compiler) expression(n *yaml.Node, offset int, source string, sc *scope, path string, want workflows.Type) *program {
-	p, bad := c.checked(n, offset, source, sc, path, want)
+// compileSource compiles source, which starts at offset in a node's value. It
+// returns nil if there are problems, unless the document is active. Then it always
+// returns a program, which fails at run time if source does not compile.
+func (c *compiler) compileSource(n *yaml.Node, offset int, source string, sc *scope, path string, want workflows.Type) *program {
+	p, bad := c.compileAndCheck(n, offset, source, sc, path, want)
 	switch {
 	case !bad:
 		return p
-	case !c.unit.stands:
+	case !c.unit.active:
 		return nil
 	case p == nil:
-		return erring(sc.names)
+		return failingProgram(sc.typedEnv)
 	}
 	return p
 }
 
-// checked compiles source. bad says that it has problems; the program is nil
-// where it has none for that reason.
-func (c *compiler) checked(n *yaml.Node, offset int, source string, sc *scope, path string, want workflows.Type) (p *program, bad bool) {
-	at := placer{c: c, node: n, offset: offset, source: source, path: path}
-	if c.expressions++; c.expressions > maxExpressions {
-		if c.expressions == maxExpressions+1 {
-			at.fault(0, "too-many-expressions", fmt.Sprintf("a document has %d expressions at most", maxExpressions), "split it up")
+// compileAndCheck compiles and checks source. bad reports whether it has problems.
+// The program is nil if it did not compile.
+func (c *compiler) compileAndCheck(n *yaml.Node, offset int, source string, sc *scope, path string, want workflows.Type) (p *program, bad bool) {
+	at := exprLocator{compiler: c, node: n, offset: offset, source: source, path: path}
+	if c.expressionCount++; c.expressionCount > maxExpressions {
+		if c.expressionCount == maxExpressions+1 {
+			at.errorAt(0, "too-many-expressions", fmt.Sprintf("a document has %d expressions at most", maxExpressions), "split it up")
 		}
 		return nil, true
 	}
@@ -79,51 +81,51 @@ func (c *compiler) checked(n *yaml.Node, offset int, source string, sc *scope, p
 		return nil, true
 	}
 	if strings.TrimSpace(source) == "" {
-		at.fault(0, "cel-syntax", "the expression is empty", "")
+		at.errorAt(0, "cel-syntax", "the expression is empty", "")
 		return nil, true
 	}
-	checked, issues := c.compile(sc.env, source)
+	checked, issues := c.compileCached(sc.env, source)
 	if issues.Err() != nil {
 		for i, e := range issues.Errors() {
 			if i == 5 {
-				break // one slip can make many
+				break // one mistake can cause many errors
 			}
-			place := runeOffset(source, e.Location.Line(), e.Location.Column())
-			if m := undefined.FindStringSubmatch(e.Message); m != nil {
+			place := byteOffset(source, e.Location.Line(), e.Location.Column())
+			if m := celUndefinedFieldPattern.FindStringSubmatch(e.Message); m != nil {
 				place = fieldOffset(source, place, m[1])
 			}
-			if m := undeclared.FindStringSubmatch(e.Message); m != nil && namespaced.MatchString(source[min(place, len(source)):]) && slices.ContainsFunc(functionNames(), func(f string) bool { return strings.HasPrefix(f, m[1]+".") }) {
+			if m := celUndeclaredPattern.FindStringSubmatch(e.Message); m != nil && namespacedCallPattern.MatchString(source[min(place, len(source)):]) && slices.ContainsFunc(functionNames(), func(f string) bool { return strings.HasPrefix(f, m[1]+".") }) {
 				continue // math.max(): the next error is about the function
 			}
-			code, message, hint := sc.explain(e.Message, source[min(place, len(source)):])
-			at.fault(place, code, message, hint)
+			code, message, hint := sc.translateCELError(e.Message, source[min(place, len(source)):])
+			at.errorAt(place, code, message, hint)
 		}
 		return nil, true
 	}
 	before := len(c.unit.dec.problems)
-	(&inspection{at: at, sc: sc, checked: checked.NativeRep()}).run()
-	if want != "" && !fits(checked.OutputType(), want) {
-		at.fault(0, "wrong-type", fmt.Sprintf("%s gives %s, want %s", last(path), typeText(checked.OutputType()), want), "")
+	(&exprLinter{locator: at, sc: sc, checked: checked.NativeRep()}).run()
+	if want != "" && !isAssignable(checked.OutputType(), want) {
+		at.errorAt(0, "wrong-type", fmt.Sprintf("%s gives %s, want %s", lastKey(path), formatType(checked.OutputType()), want), "")
 	}
-	c.affordable(sc, checked, at)
+	c.checkCost(sc, checked, at)
 	if len(c.unit.dec.problems) > before {
-		return newProgram(sc.names, checked), true
+		return newProgram(sc.typedEnv, checked), true
 	}
-	c.note(c.noting, checked.NativeRep(), at)
-	return newProgram(sc.names, checked), false
+	c.recordAnalysis(c.current, checked.NativeRep(), at)
+	return newProgram(sc.typedEnv, checked), false
 }
 
-// compile compiles each expression of a document once for each environment:
-// the same few stand in many places.
-func (c *compiler) compile(env *cel.Env, source string) (*cel.Ast, *cel.Issues) {
+// compileCached compiles source once per CEL environment, because documents often
+// repeat expressions.
+func (c *compiler) compileCached(env *cel.Env, source string) (*cel.Ast, *cel.Issues) {
 	key := expressionKey{env, source}
-	known, ok := c.compiled[key]
+	known, ok := c.astCache[key]
 	if !ok {
-		if c.compiled == nil {
-			c.compiled = map[expressionKey]compiled{}
+		if c.astCache == nil {
+			c.astCache = map[expressionKey]compileResult{}
 		}
 		known.ast, known.issues = env.Compile(source)
-		c.compiled[key] = known
+		c.astCache[key] = known
 	}
 	return known.ast, known.issues
 }
@@ -133,30 +135,31 @@ type expressionKey struct {
 	source string
 }
 
-type compiled struct {
+type compileResult struct {
 	ast    *cel.Ast
 	issues *cel.Issues
 }
 
-// placer turns places of an expression into places of the file.
-type placer struct {
-	c      *compiler
-	node   *yaml.Node
-	offset int
-	source string
-	path   string
+// exprLocator maps offsets in an expression to positions in its file.
+type exprLocator struct {
+	compiler *compiler
+	node     *yaml.Node
+	offset   int
+	source   string
+	path     string
 }
 
-func (p placer) fault(at int, code, message, hint string) {
-	if at == 0 { // the whole expression: it begins behind the space after ${{
+func (p exprLocator) errorAt(at int, code, message, hint string) {
+	if at == 0 { // the whole expression: skip the whitespace after ${{
 		at = len(p.source) - len(strings.TrimLeft(p.source, " \t\n"))
 	}
-	line, column := p.c.unit.src.locate(p.node, p.offset+min(at, len(p.source)))
-	p.c.unit.dec.problems = append(p.c.unit.dec.problems, p.c.unit.src.problem(line, column, code, p.path, message, hint))
+	line, column := p.compiler.unit.src.locateInScalar(p.node, p.offset+min(at, len(p.source)))
+	p.compiler.unit.dec.problems = append(p.compiler.unit.dec.problems, p.compiler.unit.src.newProblem(line, column, code, p.path, message, hint))
 }
 
-// runeOffset turns CEL's line (from 1) and column (characters, from 0) into bytes.
-func runeOffset(source string, line, column int) int {
+// byteOffset converts a CEL line (from 1) and column (in characters, from 0) to a
+// byte offset.
+func byteOffset(source string, line, column int) int {
 	at := 0
 	for range line - 1 {
 		next := strings.IndexByte(source[at:], '\n')
@@ -175,8 +178,8 @@ func runeOffset(source string, line, column int) int {
 	return at
 }
 
-// fieldOffset gives where a field is named that CEL found wrong at a place: at
-// the dot before it, or at the beginning of a macro that holds it.
+// fieldOffset returns the offset of a field's name. CEL reports an unknown field at
+// the preceding dot, or at the start of the enclosing macro.
 func fieldOffset(source string, place int, field string) int {
 	for at := min(place, len(source)); ; {
 		next := strings.Index(source[at:], field)
@@ -193,28 +196,28 @@ func fieldOffset(source string, place int, field string) int {
 }
 
 var (
-	undeclared = regexp.MustCompile(`^undeclared reference to '([^']*)'`)
-	namespaced = regexp.MustCompile(`^\w+\.\w+\(`)
-	undefined  = regexp.MustCompile(`^undefined field '([^']*)'`)
-	mixed      = regexp.MustCompile(`^expected type '(.*)' but found '(.*)'$`)
-	overload   = regexp.MustCompile(`^found no matching overload for '([^']*)' applied to '(.*)'$`)
+	celUndeclaredPattern     = regexp.MustCompile(`^undeclared reference to '([^']*)'`)
+	namespacedCallPattern    = regexp.MustCompile(`^\w+\.\w+\(`)
+	celUndefinedFieldPattern = regexp.MustCompile(`^undefined field '([^']*)'`)
+	celMixedTypesPattern     = regexp.MustCompile(`^expected type '(.*)' but found '(.*)'$`)
+	celNoOverloadPattern     = regexp.MustCompile(`^found no matching overload for '([^']*)' applied to '(.*)'$`)
 )
 
-const withPoint = "write the whole number with a point: 100.0"
+const decimalPointHint = "write the whole number with a point: 100.0"
 
-// explain puts an error of the CEL compiler, which is about the beginning of
-// source, into words for people who write workflows.
-func (sc *scope) explain(message, source string) (code, text, hint string) {
-	if m := undeclared.FindStringSubmatch(message); m != nil {
-		if shownAs(m[1]) == m[1] && (strings.HasPrefix(source, "(") || strings.HasPrefix(source, m[1]+"(")) {
-			return "unknown-function", "there is no function " + m[1], meantFunction(m[1])
+// translateCELError rewrites a CEL compiler error for workflow authors. source
+// starts at the position of the error.
+func (sc *scope) translateCELError(message, source string) (code, text, hint string) {
+	if m := celUndeclaredPattern.FindStringSubmatch(message); m != nil {
+		if displayName(m[1]) == m[1] && (strings.HasPrefix(source, "(") || strings.HasPrefix(source, m[1]+"(")) {
+			return "unknown-function", "there is no function " + m[1], suggestFunction(m[1])
 		}
-		return "unknown-name", fmt.Sprintf("%s is not known in %s", shownAs(m[1]), sc.position), sc.hint(m[1])
+		return "unknown-name", fmt.Sprintf("%s is not known in %s", displayName(m[1]), sc.position), sc.unknownNameHint(m[1])
 	}
-	if m := undefined.FindStringSubmatch(message); m != nil {
-		return "unknown-field", "there is no field " + m[1] + " here", guess(m[1], sc.shapes.fieldNames(), "")
+	if m := celUndefinedFieldPattern.FindStringSubmatch(message); m != nil {
+		return "unknown-field", "there is no field " + m[1] + " here", suggestOr(m[1], sc.types.fieldNames(), "")
 	}
-	if m := overload.FindStringSubmatch(message); m != nil {
+	if m := celNoOverloadPattern.FindStringSubmatch(message); m != nil {
 		name := strings.Trim(m[1], "_@")
 		what := m[2]
 		if target, args, member := strings.Cut(what, ".("); member {
@@ -222,24 +225,24 @@ func (sc *scope) explain(message, source string) (code, text, hint string) {
 		}
 		hint := ""
 		if args := strings.Trim(what, "()"); (name == "==" || name == "!=") && (args == "int, double" || args == "double, int") {
-			hint = withPoint
+			hint = decimalPointHint
 		}
 		if name == "join" && strings.HasPrefix(what, "list(") {
 			hint = `make texts of the items: list.map(x, string(x)).join(", "); where they have no declared type, do it before distinct() and sort()`
 		}
 		return "cel-type", fmt.Sprintf("%s does not apply to %s", name, what), hint
 	}
-	if m := mixed.FindStringSubmatch(message); m != nil {
+	if m := celMixedTypesPattern.FindStringSubmatch(message); m != nil {
 		hint := ""
 		if numbers := []string{"int", "double"}; slices.Contains(numbers, m[1]) && slices.Contains(numbers, m[2]) {
-			hint = withPoint
+			hint = decimalPointHint
 		}
 		return "cel-type", fmt.Sprintf("this is of type %s, and those before it are of type %s", m[2], m[1]), hint
 	}
 	if rest, ok := strings.CutPrefix(message, "Syntax error: "); ok {
 		rest, _, _ = strings.Cut(rest, " expecting ")
 		hint := ""
-		switch { // text that comes from a web page or a word processor
+		switch { // characters pasted from a web page or a word processor
 		case strings.ContainsAny(rest, "\u00a0\u202f"):
 			hint = "write a plain space; this one is a no-break space"
 		case strings.ContainsAny(rest, "“”„‘’"):
@@ -251,7 +254,7 @@ func (sc *scope) explain(message, source string) (code, text, hint string) {
 	case strings.Contains(message, "recursion"):
 		return "too-deep", "the expression is nested too deep", "an expression has 100 levels at most"
 	case strings.HasPrefix(message, "expression code point size exceeds limit"):
-		return "too-large", fmt.Sprintf("the expression is longer than %d characters", maxExpression), "split it up"
+		return "too-large", fmt.Sprintf("the expression is longer than %d characters", maxExpressionLength), "split it up"
 	}
 	if strings.HasPrefix(message, "invalid matches argument") {
 		return "bad-pattern", "this is not a regular expression", "patterns are written in RE2 syntax"
@@ -259,8 +262,8 @@ func (sc *scope) explain(message, source string) (code, text, hint string) {
 	return "cel-type", message, ""
 }
 
-// meantFunction guesses which function was meant.
-func meantFunction(name string) string {
+// suggestFunction returns the hint for an unknown function.
+func suggestFunction(name string) string {
 	if name == "deployed" { // with the wrong number of arguments
 		return `it takes the name of one environment: deployed("staging")`
 	}
@@ -268,15 +271,15 @@ func meantFunction(name string) string {
 	switch near {
 	case "":
 		return ""
-	case name: // a macro that has other arguments
+	case name: // a macro called with the wrong arguments
 		return near + " is called on a list, with a name for its elements: list." + near + "(x, x > 0)"
 	}
 	return "did you mean " + near + "()?"
 }
 
-// functionNames lists what can be called, macros included.
+// functionNames returns the names of all functions and macros.
 var functionNames = sync.OnceValue(func() []string {
-	names := []string{"math.greatest", "math.least"} // macros that know their first half alone
+	names := []string{"math.greatest", "math.least"} // these macros are registered without their namespace
 	for name := range baseEnv().Functions() {
 		if name[0] >= 'a' && name[0] <= 'z' && !strings.Contains(name, "@") {
 			names = append(names, name)
@@ -289,154 +292,157 @@ var functionNames = sync.OnceValue(func() []string {
 	return slices.Compact(names)
 })
 
-func (sc *scope) hint(name string) string {
+func (sc *scope) unknownNameHint(name string) string {
 	if name == workflows.DeployedScope {
 		return deployedPositionHint
 	}
-	known := slices.Sorted(maps.Keys(sc.known))
+	known := slices.Sorted(maps.Keys(sc.allowedNames))
 	for i := range known {
-		known[i] = shownAs(known[i])
+		known[i] = displayName(known[i])
 	}
-	return guess(name, known, "known here: "+strings.Join(known, ", "))
+	return suggestOr(name, known, "known here: "+strings.Join(known, ", "))
 }
 
-// inspection finds what type-checks and is wrong all the same.
-type inspection struct {
-	at      placer
+// exprLinter finds mistakes in expressions that pass type checking.
+type exprLinter struct {
+	locator exprLocator
 	sc      *scope
 	checked *ast.AST
 
-	bound map[int64]bool // the identifiers that macros bind, and whether they are roles
+	loopVarIsRole map[int64]bool // has an entry for each use of a loop variable
 }
 
-func (in *inspection) run() {
-	in.names(in.checked.Expr())
-	in.secrets()
-	in.deployedCalls()
-	in.bound = map[int64]bool{}
+func (in *exprLinter) run() {
+	in.checkNamesInScope(in.checked.Expr())
+	in.checkSecretReads()
+	in.checkDeployedCalls()
+	in.loopVarIsRole = map[int64]bool{}
 	ast.PreOrderVisit(in.checked.Expr(), ast.NewExprVisitor(func(e ast.Expr) {
 		switch e.Kind() {
 		case ast.ComprehensionKind:
-			in.bind(e)
+			in.recordLoopVars(e)
 		case ast.CallKind:
-			in.call(e)
+			in.checkCall(e)
 		}
 	}))
 }
 
-func (in *inspection) call(e ast.Expr) {
+func (in *exprLinter) checkCall(e ast.Expr) {
 	call := e.AsCall()
 	args := call.Args()
 	switch call.FunctionName() {
 	case operators.Equals, operators.NotEquals, operators.In:
-		in.words(args[0], args[1])
-		in.words(args[1], args[0])
-		in.roles(args[0], args[1])
-		in.roles(args[1], args[0])
-		in.division(e)
+		in.checkEnumComparison(args[0], args[1])
+		in.checkEnumComparison(args[1], args[0])
+		in.checkRoleComparison(args[0], args[1])
+		in.checkRoleComparison(args[1], args[0])
+		in.checkIntegerDivision(e)
 	case operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals:
-		in.division(e)
+		in.checkIntegerDivision(e)
 	case "humanize":
 		if len(args) == 1 {
-			in.zone(args[0])
+			in.checkTimezone(args[0])
 		}
 	case operators.OptIndex:
-		in.words(args[0], args[1]) // visits("state")
+		in.checkEnumComparison(args[0], args[1]) // visits("state")
 	case "sets.contains", "sets.intersects", "sets.equivalent":
-		in.roles(args[0], args[1])
-		in.roles(args[1], args[0])
+		in.checkRoleComparison(args[0], args[1])
+		in.checkRoleComparison(args[1], args[0])
 	}
 }
 
-func (in *inspection) fault(e ast.Expr, code, message, hint string) {
+func (in *exprLinter) errorAt(e ast.Expr, code, message, hint string) {
 	location := in.checked.SourceInfo().GetStartLocation(e.ID())
-	in.at.fault(runeOffset(in.at.source, location.Line(), location.Column()), code, message, hint)
+	in.locator.errorAt(byteOffset(in.locator.source, location.Line(), location.Column()), code, message, hint)
 }
 
-// zone refuses the name of a time zone that there is not.
-func (in *inspection) zone(e ast.Expr) {
-	if name, ok := textLiteral(e); ok {
-		if _, err := namedZone(name); err != nil {
-			in.fault(e, "unknown-timezone", err.Error(), "an IANA name such as Europe/Helsinki or UTC")
+// checkTimezone rejects a literal that is not a known time zone.
+func (in *exprLinter) checkTimezone(e ast.Expr) {
+	if name, ok := stringLiteral(e); ok {
+		if _, err := loadNamedZone(name); err != nil {
+			in.errorAt(e, "unknown-timezone", err.Error(), "an IANA name such as Europe/Helsinki or UTC")
 		}
 	}
 }
 
-// names refuses names that the position does not have, though others do.
-func (in *inspection) names(e ast.Expr) {
+// checkNamesInScope rejects names that are declared for the workflow but not
+// available at this position.
+func (in *exprLinter) checkNamesInScope(e ast.Expr) {
 	seen := map[string]bool{}
 	for _, path := range allRefs(e) {
 		name := path[0]
-		if in.sc.known[name] || seen[name] {
+		if in.sc.allowedNames[name] || seen[name] {
 			continue
 		}
 		seen[name] = true
-		in.unknown(e, name)
+		in.reportUnknownName(e, name)
 	}
 }
 
-// unknown reports a name at its first use.
-func (in *inspection) unknown(root ast.Expr, name string) {
+// reportUnknownName reports a name at its first use.
+func (in *exprLinter) reportUnknownName(root ast.Expr, name string) {
 	place := root
 	ast.PreOrderVisit(root, ast.NewExprVisitor(func(e ast.Expr) {
 		if place == root && e.Kind() == ast.IdentKind && e.AsIdent() == name {
 			place = e
 		}
 	}))
-	in.fault(place, "unknown-name", fmt.Sprintf("%s is not known in %s", shownAs(name), in.sc.position), in.sc.hint(name))
+	in.errorAt(place, "unknown-name", fmt.Sprintf("%s is not known in %s", displayName(name), in.sc.position), in.sc.unknownNameHint(name))
 }
 
-// countedBy says what functions are about.
-var countedBy = map[string]string{visitsName: "state", enteredName: "state", approvedName: "approval", outcomeName: "outcome of a run"}
+// hiddenVariableNouns names what the values of each hidden variable are, for
+// messages.
+var hiddenVariableNouns = map[string]string{visitsName: "state", enteredName: "state", approvedName: "approval", outcomeName: "outcome of a run"}
 
-// words refuses the comparison of a name that stands for one of a few words
-// with a word that it can never be: it would be false for ever.
-func (in *inspection) words(subject, with ast.Expr) {
-	if _, bound := in.bound[subject.ID()]; bound || subject.Kind() != ast.IdentKind {
+// checkEnumComparison rejects comparing an enum-like variable with a value that it
+// can never have.
+func (in *exprLinter) checkEnumComparison(subject, with ast.Expr) {
+	if _, bound := in.loopVarIsRole[subject.ID()]; bound || subject.Kind() != ast.IdentKind {
 		return
 	}
-	if words := in.sc.words[subject.AsIdent()]; words != nil && in.sc.known[subject.AsIdent()] {
-		in.oneOf(cmp.Or(countedBy[subject.AsIdent()], subject.AsIdent()), words, with)
+	if words := in.sc.enumValues[subject.AsIdent()]; words != nil && in.sc.allowedNames[subject.AsIdent()] {
+		in.requireOneOf(cmp.Or(hiddenVariableNouns[subject.AsIdent()], subject.AsIdent()), words, with)
 	}
 }
 
-// roles refuses roles that nobody can hold, beside the roles of a decision.
-func (in *inspection) roles(subject, with ast.Expr) {
-	if words := in.at.c.roles(); len(words) > 0 && in.isRoles(subject) {
-		in.oneOf("role", words, with)
+// checkRoleComparison rejects comparing the roles of a decision with an undefined
+// role.
+func (in *exprLinter) checkRoleComparison(subject, with ast.Expr) {
+	if words := in.locator.compiler.knownRoles(); len(words) > 0 && in.isRoles(subject) {
+		in.requireOneOf("role", words, with)
 	}
 }
 
-// isRoles reports whether an expression gives the roles of a decision, or one of them.
-func (in *inspection) isRoles(e ast.Expr) bool {
+// isRoles reports whether an expression is the roles of a decision, or one of them.
+func (in *exprLinter) isRoles(e ast.Expr) bool {
 	switch e.Kind() {
 	case ast.SelectKind:
 		of := in.checked.GetType(e.AsSelect().Operand().ID())
 		return e.AsSelect().FieldName() == "roles" && of != nil && of.TypeName() == decisionType.TypeName()
 	case ast.IdentKind:
-		return in.bound[e.ID()]
+		return in.loopVarIsRole[e.ID()]
 	case ast.CallKind:
 		return e.AsCall().FunctionName() == operators.Index && in.isRoles(e.AsCall().Args()[0])
 	}
 	return false
 }
 
-// bind notes what the names that a macro gives stand for. Macros are seen from
-// the outside in, so that of two with one name the inner one counts.
-func (in *inspection) bind(e ast.Expr) {
+// recordLoopVars records which loop variables of a macro hold roles. Macros are
+// visited outside in, so inner variables shadow outer ones.
+func (in *exprLinter) recordLoopVars(e ast.Expr) {
 	c := e.AsComprehension()
 	role := in.isRoles(c.IterRange())
 	visitor := ast.NewExprVisitor(func(e ast.Expr) {
 		if e.Kind() == ast.IdentKind && (e.AsIdent() == c.IterVar() || c.HasIterVar2() && e.AsIdent() == c.IterVar2()) {
-			in.bound[e.ID()] = role
+			in.loopVarIsRole[e.ID()] = role
 		}
 	})
 	ast.PreOrderVisit(c.LoopCondition(), visitor)
 	ast.PreOrderVisit(c.LoopStep(), visitor)
 }
 
-// meantWord is the hint for a word that is none of the words.
-func meantWord(word string, words []string) string {
+// suggestValue returns the hint for a value that is not among the allowed ones.
+func suggestValue(word string, words []string) string {
 	words = slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "" })
 	if len(words) == 0 {
 		return "there are none"
@@ -445,49 +451,49 @@ func meantWord(word string, words []string) string {
 	if len(words) > 12 {
 		first = append(words[:12:12], "…")
 	}
-	return guess(word, words, "one of "+strings.Join(first, ", "))
+	return suggestOr(word, words, "one of "+strings.Join(first, ", "))
 }
 
-// oneOf refuses text literals that are none of the words.
-func (in *inspection) oneOf(what string, words []string, with ast.Expr) {
+// requireOneOf rejects string literals that are not in words.
+func (in *exprLinter) requireOneOf(what string, words []string, with ast.Expr) {
 	literals := []ast.Expr{with}
 	if with.Kind() == ast.ListKind {
 		literals = with.AsList().Elements()
 	}
 	for _, literal := range literals {
-		word, ok := textLiteral(literal)
+		word, ok := stringLiteral(literal)
 		if !ok || slices.Contains(words, word) {
 			continue
 		}
-		in.fault(literal, "unknown-word", fmt.Sprintf("there is no %s %q", what, word), meantWord(word, words))
+		in.errorAt(literal, "unknown-word", fmt.Sprintf("there is no %s %q", what, word), suggestValue(word, words))
 	}
 }
 
-// division refuses to compare a quotient of whole numbers with a fraction:
-// failed / total <= 0.1 holds for 90 of 100.
-func (in *inspection) division(e ast.Expr) {
+// checkIntegerDivision rejects comparing an integer quotient with a double: failed /
+// total <= 0.1 is true for 90 of 100.
+func (in *exprLinter) checkIntegerDivision(e ast.Expr) {
 	args := e.AsCall().Args()
 	for i, arg := range args {
 		other := args[1-i]
-		if in.kind(arg) != types.IntKind || in.kind(other) != types.DoubleKind {
+		if in.typeKind(arg) != types.IntKind || in.typeKind(other) != types.DoubleKind {
 			continue
 		}
-		if q := quotient(arg); q != nil {
-			in.fault(q, "integer-division", "a division of whole numbers drops the fraction that it is compared with",
+		if q := findDivision(arg); q != nil {
+			in.errorAt(q, "integer-division", "a division of whole numbers drops the fraction that it is compared with",
 				"write double(a) / double(b), or multiply instead: 10 * a <= b")
 		}
 	}
 }
 
-func (in *inspection) kind(e ast.Expr) types.Kind {
+func (in *exprLinter) typeKind(e ast.Expr) types.Kind {
 	if t := in.checked.GetType(e.ID()); t != nil {
 		return t.Kind()
 	}
 	return types.DynKind
 }
 
-// quotient finds a division in the arithmetic of an operand.
-func quotient(e ast.Expr) ast.Expr {
+// findDivision returns the first division in an arithmetic expression, or nil.
+func findDivision(e ast.Expr) ast.Expr {
 	if e.Kind() != ast.CallKind {
 		return nil
 	}
@@ -497,7 +503,7 @@ func quotient(e ast.Expr) ast.Expr {
 		return e
 	case operators.Add, operators.Subtract, operators.Multiply, operators.Negate:
 		for _, arg := range call.Args() {
-			if q := quotient(arg); q != nil {
+			if q := findDivision(arg); q != nil {
 				return q
 			}
 		}

@@ -9,151 +9,153 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// extend reads the workflows that extend a template once more, laid over it.
-func (c *Cache) extend(units []*unit) {
+// applyTemplates decodes each workflow that extends a template again, merged with
+// its templates.
+func (c *Cache) applyTemplates(units []*documentUnit) {
 	catalog, texts := &workflows.Catalog{Templates: map[string]*workflows.WorkflowTemplate{}}, map[string]*source{}
-	for _, u := range slices.Backward(units) { // of two with a name the first one counts
+	for _, u := range slices.Backward(units) { // backward, so that the first of two duplicates wins
 		if t, ok := u.value.(*workflows.WorkflowTemplate); ok {
 			catalog.Templates[u.doc.Name], texts[u.doc.Name] = t, u.src
 		}
 	}
-	parallel(len(units), func(i int) {
+	parallelFor(len(units), func(i int) {
 		u := units[i]
 		w, ok := u.value.(*workflows.Workflow)
 		if !ok || w.Spec.Extends == "" {
 			return
 		}
-		under := lyingUnder(catalog, w, texts)
-		basis := basisOf(u.src, under)
-		known := c.find(u.src.text)
-		switch i := slices.IndexFunc(known, func(k *entry) bool { return k.basis == basis }); {
-		case u.basis == basis:
+		under := templateSources(catalog, w, texts)
+		basis := templateKeyOf(u.src, under)
+		known := c.lookup(u.src.text)
+		switch i := slices.IndexFunc(known, func(k *cacheEntry) bool { return k.templateKey == basis }); {
+		case u.templateKey == basis:
 		case i >= 0:
-			*u = *known[i].unit(u.src, u.from)
+			*u = *known[i].newUnit(u.src, u.file)
 		default:
-			*u = *read(u.src, u.from, under...)
+			*u = *decodeDocument(u.src, u.file, under...)
 		}
-		u.under = under
+		u.templates = under
 	})
 }
 
-// lyingUnder gives the texts of the templates that a workflow extends, the nearest first.
-func lyingUnder(c *workflows.Catalog, w *workflows.Workflow, texts map[string]*source) (under []*source) {
+// templateSources returns the sources of the templates that a workflow extends,
+// nearest first.
+func templateSources(c *workflows.Catalog, w *workflows.Workflow, texts map[string]*source) (under []*source) {
 	templates, _ := c.Extended(w)
 	for _, name := range templates {
-		src := *texts[name] // a source is for one goroutine
+		src := *texts[name] // copied, because a source is not safe for concurrent use
 		under = append(under, &src)
 	}
 	return under
 }
 
-// whole reports whether all templates are there that a workflow extends.
-func whole(c *workflows.Catalog, w *workflows.Workflow) bool {
+// hasAllTemplates reports whether all templates that a workflow extends exist.
+func hasAllTemplates(c *workflows.Catalog, w *workflows.Workflow) bool {
 	_, whole := c.Extended(w)
 	return whole
 }
 
-// basisOf stands for templates and their places, and for that of the document
-// itself: what was read of one set is good for another where all are the same.
-func basisOf(src *source, under []*source) string {
+// templateKeyOf returns a cache key for the content and positions of a document's
+// templates and the document's own position.
+func templateKeyOf(src *source, under []*source) string {
 	if len(under) == 0 {
 		return ""
 	}
-	parts := fmt.Sprintf("%s:%d", src.file, src.first)
+	parts := fmt.Sprintf("%s:%d", src.file, src.firstLine)
 	for _, t := range under {
-		parts += fmt.Sprintf(" %s:%d %s", t.file, t.first, digestOf(t.text))
+		parts += fmt.Sprintf(" %s:%d %s", t.file, t.firstLine, digestOf(t.text))
 	}
 	return parts
 }
 
-// over gives the source of a document with the lines of the templates under it.
-func (s *source) over(under []*source) *source {
+// withTemplates returns a source with the lines of the templates appended.
+func (s *source) withTemplates(under []*source) *source {
 	if len(under) == 0 {
 		return s
 	}
-	whole := &source{file: s.file, first: s.first, text: s.text, lines: slices.Clip(s.own()), under: under}
+	whole := &source{file: s.file, firstLine: s.firstLine, text: s.text, lines: slices.Clip(s.ownLines()), templates: under}
 	for _, t := range under {
-		whole.lines = append(whole.lines, t.own()...)
+		whole.lines = append(whole.lines, t.ownLines()...)
 	}
 	return whole
 }
 
-// own gives the lines of the document itself.
-func (s *source) own() []string {
+// ownLines returns the lines of the document without those of its templates.
+func (s *source) ownLines() []string {
 	n := len(s.lines)
-	for _, t := range s.under {
-		n -= len(t.own())
+	for _, t := range s.templates {
+		n -= len(t.ownLines())
 	}
 	return s.lines[:n]
 }
 
-// pos gives the place in its file of a line and byte column.
-func (s *source) pos(line, column int) workflows.Pos {
+// filePos converts a line and byte column of the source to a file position.
+func (s *source) filePos(line, column int) workflows.Pos {
 	at := s
-	if n := len(s.own()); line > n {
+	if n := len(s.ownLines()); line > n {
 		line -= n
-		for _, t := range s.under {
-			if at = t; line <= len(t.own()) {
+		for _, t := range s.templates {
+			if at = t; line <= len(t.ownLines()) {
 				break
 			}
-			line -= len(t.own())
+			line -= len(t.ownLines())
 		}
 	}
-	return workflows.Pos{File: at.file, Line: at.first + line - 1, Column: column}
+	return workflows.Pos{File: at.file, Line: at.firstLine + line - 1, Column: column}
 }
 
-// lineAt gives the line at which a place stands in the source; 0 when it is in
-// none of its texts.
+// lineAt returns the source line for a file position, or 0 if it is in neither the
+// document nor its templates.
 func (s *source) lineAt(p workflows.Pos) int {
 	before := 0
-	for _, t := range append([]*source{s}, s.under...) {
-		n := len(t.own())
-		if p.File == t.file && p.Line >= t.first && p.Line < t.first+n {
-			return before + p.Line - t.first + 1
+	for _, t := range append([]*source{s}, s.templates...) {
+		n := len(t.ownLines())
+		if p.File == t.file && p.Line >= t.firstLine && p.Line < t.firstLine+n {
+			return before + p.Line - t.firstLine + 1
 		}
 		before += n
 	}
 	return 0
 }
 
-// extend lays the tree of a document over those of the templates under it. Each
-// is a JSON merge patch (RFC 7396) on the spec of the next.
-func (s *source) extend(root *yaml.Node) (*yaml.Node, *workflows.Problem) {
-	before, trees := len(s.own()), []*yaml.Node{root}
-	for _, t := range s.under {
-		tree, problem := tree(t)
+// mergeTemplates merges the tree of a document with those of its templates. Each
+// spec is a JSON merge patch (RFC 7396) on the next one.
+func (s *source) mergeTemplates(root *yaml.Node) (*yaml.Node, *workflows.Problem) {
+	before, trees := len(s.ownLines()), []*yaml.Node{root}
+	for _, t := range s.templates {
+		tree, problem := parseYAML(t)
 		if problem != nil {
-			break // the template itself has it
+			break // reported for the template itself
 		}
-		moveDown(tree, before)
-		before += len(t.own())
+		shiftLines(tree, before)
+		before += len(t.ownLines())
 		trees = append(trees, tree)
 	}
-	p := patcher{left: maxNodes}
+	p := patcher{nodesLeft: maxNodes}
 	for i := len(trees) - 1; i > 0; i-- {
-		under, over := valueOf(trees[i], "spec"), valueOf(trees[i-1], "spec")
+		under, over := valueSlot(trees[i], "spec"), valueSlot(trees[i-1], "spec")
 		if under == nil || over == nil {
 			continue
 		}
-		*over = p.patched(*under, *over, 0)
+		*over = p.merge(*under, *over, 0)
 	}
-	if p.left < 0 {
-		problem := s.problem(root.Line, 1, "too-large", "spec.extends", fmt.Sprintf("the document has more than %d nodes with its template", maxNodes), "split it up")
+	if p.nodesLeft < 0 {
+		problem := s.newProblem(root.Line, 1, "too-large", "spec.extends", fmt.Sprintf("the document has more than %d nodes with its template", maxNodes), "split it up")
 		return root, &problem
 	}
 	return root, nil
 }
 
-func moveDown(n *yaml.Node, lines int) {
+func shiftLines(n *yaml.Node, lines int) {
 	n.Line += lines
 	for _, child := range n.Content {
-		moveDown(child, lines)
+		shiftLines(child, lines)
 	}
 }
 
-// valueOf gives the place of a key's value in a mapping; nil where it has no
-// such key.
-func valueOf(n *yaml.Node, key string) **yaml.Node {
+// valueSlot returns a pointer to the value of key in a mapping, or nil if the key is
+// missing.
+func valueSlot(n *yaml.Node, key string) **yaml.Node {
 	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
 			return &n.Content[i+1]
@@ -162,26 +164,26 @@ func valueOf(n *yaml.Node, key string) **yaml.Node {
 	return nil
 }
 
-// patcher merges trees. With their aliases they may be larger than their text:
-// left is how many nodes are still looked at.
-type patcher struct{ left int }
+// patcher merges YAML trees within a node budget, because aliases can make a tree
+// much larger than its text.
+type patcher struct{ nodesLeft int }
 
-func (p *patcher) patched(under, over *yaml.Node, depth int) *yaml.Node {
-	under, over = meantBy(under), meantBy(over)
-	if under.Kind != yaml.MappingNode || over.Kind != yaml.MappingNode {
-		return over
+func (p *patcher) merge(base, patch *yaml.Node, depth int) *yaml.Node {
+	base, patch = resolveAlias(base), resolveAlias(patch)
+	if base.Kind != yaml.MappingNode || patch.Kind != yaml.MappingNode {
+		return patch
 	}
-	if p.left -= len(under.Content) + len(over.Content); p.left < 0 || depth > maxDepth {
-		return over
+	if p.nodesLeft -= len(base.Content) + len(patch.Content); p.nodesLeft < 0 || depth > maxDepth {
+		return patch
 	}
-	out := *over
-	out.Content = slices.Clone(under.Content)
+	out := *patch
+	out.Content = slices.Clone(base.Content)
 	at := map[string]int{}
-	for i := 0; i+1 < len(under.Content); i += 2 {
-		at[under.Content[i].Value] = i
+	for i := 0; i+1 < len(base.Content); i += 2 {
+		at[base.Content[i].Value] = i
 	}
-	for i := 0; i+1 < len(over.Content); i += 2 {
-		key, value := over.Content[i], over.Content[i+1]
+	for i := 0; i+1 < len(patch.Content); i += 2 {
+		key, value := patch.Content[i], patch.Content[i+1]
 		j, there := at[key.Value]
 		switch {
 		case !there:
@@ -189,41 +191,41 @@ func (p *patcher) patched(under, over *yaml.Node, depth int) *yaml.Node {
 		case isNull(value):
 			out.Content[j], out.Content[j+1] = nil, nil
 		default:
-			out.Content[j], out.Content[j+1] = key, p.patched(out.Content[j+1], value, depth+1)
+			out.Content[j], out.Content[j+1] = key, p.merge(out.Content[j+1], value, depth+1)
 		}
-		delete(at, key.Value) // a second one is told as such
+		delete(at, key.Value) // keeps a duplicate key, so that the decoder reports it
 	}
 	out.Content = slices.DeleteFunc(out.Content, func(n *yaml.Node) bool { return n == nil })
 	return &out
 }
 
-// meantBy gives the node that an alias stands for.
-func meantBy(n *yaml.Node) *yaml.Node {
+// resolveAlias returns the target of an alias, or n itself.
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode && n.Alias != nil {
 		return n.Alias
 	}
 	return n
 }
 
-// told gives the problems of documents. What is wrong in a template is told
-// once, with the workflows in which it shows.
-func told(units []*unit) (problems []workflows.Problem) {
-	type fault struct {
+// collectProblems returns the problems of all documents. A problem in a template is
+// reported once, with the names of the affected workflows.
+func collectProblems(units []*documentUnit) (problems []workflows.Problem) {
+	type problemKey struct {
 		pos           workflows.Pos
 		code, message string
 	}
-	of := func(p workflows.Problem) fault { return fault{p.Pos, p.Code, p.Message} }
-	known, in := map[fault]int{}, map[int][]string{}
+	of := func(p workflows.Problem) problemKey { return problemKey{p.Pos, p.Code, p.Message} }
+	known, in := map[problemKey]int{}, map[int][]string{}
 	for _, u := range units {
 		for _, p := range u.dec.problems {
-			if !u.elsewhere(p) {
+			if !u.isInTemplate(p) {
 				known[of(p)] = -1
 			}
 		}
 	}
 	for _, u := range units {
 		for _, p := range u.dec.problems {
-			if u.elsewhere(p) {
+			if u.isInTemplate(p) {
 				i, ok := known[of(p)]
 				if !ok {
 					i, known[of(p)] = len(problems), len(problems)
@@ -235,18 +237,19 @@ func told(units []*unit) (problems []workflows.Problem) {
 			problems = append(problems, p)
 		}
 	}
-	delete(in, -1) // the template itself has it
+	delete(in, -1) // already reported for the template itself
 	for i, names := range in {
 		if len(names) > 3 {
 			names = append(names[:2:2], fmt.Sprintf("%d others", len(names)-2))
 		}
-		problems[i].Message += " (in " + listed(names) + ")"
+		problems[i].Message += " (in " + joinWithAnd(names) + ")"
 	}
 	return problems
 }
 
-// elsewhere reports whether a problem stands in a template that the document extends.
-func (u *unit) elsewhere(p workflows.Problem) bool {
+// isInTemplate reports whether a problem is located in a template that the document
+// extends.
+func (u *documentUnit) isInTemplate(p workflows.Problem) bool {
 	line := u.src.lineAt(p.Pos)
-	return len(u.under) > 0 && (line == 0 || line > len(u.src.own()))
+	return len(u.templates) > 0 && (line == 0 || line > len(u.src.ownLines()))
 }

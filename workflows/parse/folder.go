@@ -16,10 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Defines reports whether a file below a folder of definitions holds some, by
-// its path from there: it ends in .yaml or .yml, in any letter case, and no part
-// of the path begins with a dot. Folders, repositories and the command line
-// share this rule.
+// Defines reports whether a path, relative to a definitions folder, is a definition
+// file: it ends in .yaml or .yml, ignoring case, and no path element starts with a
+// dot. Folders, repositories and the CLI share this rule.
 func Defines(name string) bool {
 	for part := range strings.SplitSeq(name, "/") {
 		if strings.HasPrefix(part, ".") {
@@ -30,9 +29,9 @@ func Defines(name string) bool {
 	return ext == ".yaml" || ext == ".yml"
 }
 
-// Dir gives the files of a directory, and of those below it, that Defines
-// accepts. The path of a file gives that file. Names begin with the path as it
-// was given. A file that cannot be read is an error; Folder reads the others.
+// Dir recursively reads the files of a directory that Defines accepts. path may also
+// be a single file. File names start with path as given. Unlike Folder, it returns
+// an error if any file is unreadable.
 func Dir(path string) ([]File, error) {
 	files, problems, err := NewFolder(path).Read()
 	if err == nil && len(problems) > 0 {
@@ -41,53 +40,53 @@ func Dir(path string) ([]File, error) {
 	return files, err
 }
 
-// A Folder is a directory of definitions, or one file, that is read again and
-// again. A file is read only when its size, its time of change or the file
-// behind its name differs. One goroutine at a time uses it.
+// A Folder is a directory of definitions, or a single file, that is read repeatedly.
+// A file is read again only if its size, modification time or identity has changed.
+// A Folder is not safe for concurrent use.
 type Folder struct {
-	path  string
-	known map[string]seenFile
-	whole time.Time // when every file was read last
+	path         string
+	files        map[string]cachedFile
+	lastFullRead time.Time
 
-	changed time.Time
+	lastModified time.Time
 }
 
-// seenFile is a file as it was read.
-type seenFile struct {
+// cachedFile is the result of reading a file.
+type cachedFile struct {
 	info    fs.FileInfo
-	read    time.Time
+	readAt  time.Time
 	content []byte
 	problem *workflows.Problem
 }
 
 const (
-	// settled is how old a time of change must be to tell two versions apart:
-	// some file systems count in steps of two seconds.
-	settled = 3 * time.Second
-	// again is how often every file is read, whatever its times say: a program
-	// may have set them back.
-	again = time.Minute
+	// modTimeResolution is how old a modification time must be to identify a version.
+	// Some file systems have a resolution of two seconds.
+	modTimeResolution = 3 * time.Second
+	// fullReadInterval is how often all files are read regardless of their modification
+	// times, which programs can reset.
+	fullReadInterval = time.Minute
 )
 
-// NewFolder gives the folder at a path; nothing is read yet.
+// NewFolder returns the Folder at path without reading it.
 func NewFolder(path string) *Folder { return &Folder{path: path} }
 
-// Read gives the files of the folder. One that cannot be read is a problem and
-// does not hide the others. The error is that the folder itself cannot be read.
+// Read returns the files of the folder, and a problem for each unreadable file. It
+// returns an error only if the folder itself is unreadable.
 func (f *Folder) Read() ([]File, []workflows.Problem, error) {
-	found, err := f.list()
+	found, err := f.listFiles()
 	if err != nil {
 		return nil, nil, err
 	}
 	now := time.Now()
-	if now.Sub(f.whole) >= again {
-		f.known, f.whole = nil, now
+	if now.Sub(f.lastFullRead) >= fullReadInterval {
+		f.files, f.lastFullRead = nil, now
 	}
 	var files []File
 	var problems []workflows.Problem
-	seen := make(map[string]seenFile, len(found))
+	seen := make(map[string]cachedFile, len(found))
 	for _, name := range found {
-		k := f.file(name, now)
+		k := f.readCached(name, now)
 		seen[name] = k
 		if k.problem != nil {
 			problems = append(problems, *k.problem)
@@ -95,29 +94,28 @@ func (f *Folder) Read() ([]File, []workflows.Problem, error) {
 		}
 		files = append(files, File{Name: filepath.ToSlash(name), Content: k.content})
 	}
-	f.known = seen
+	f.files = seen
 	return files, problems, nil
 }
 
-// Changed is when something in the folder changed last, as its file system says.
-func (f *Folder) Changed() time.Time { return f.changed }
+// Changed returns the latest modification time that the last Read saw.
+func (f *Folder) Changed() time.Time { return f.lastModified }
 
-func (f *Folder) note(info fs.FileInfo) {
-	if info.ModTime().After(f.changed) {
-		f.changed = info.ModTime()
+func (f *Folder) observeModTime(info fs.FileInfo) {
+	if info.ModTime().After(f.lastModified) {
+		f.lastModified = info.ModTime()
 	}
 }
 
-// list gives the names of what may hold definitions, and of directories that
-// cannot be read.
-func (f *Folder) list() (found []string, err error) {
+// listFiles returns the paths of definition files and of unreadable directories.
+func (f *Folder) listFiles() (found []string, err error) {
 	info, err := os.Stat(f.path)
 	if err != nil {
 		return nil, err
 	}
-	f.changed = info.ModTime()
-	if link, err := os.Lstat(f.path); err == nil { // it may lead elsewhere since
-		f.note(link)
+	f.lastModified = info.ModTime()
+	if link, err := os.Lstat(f.path); err == nil { // a symlink may have been retargeted
+		f.observeModTime(link)
 	}
 	if !info.IsDir() {
 		return []string{f.path}, nil
@@ -135,7 +133,7 @@ func (f *Folder) list() (found []string, err error) {
 			return fs.SkipDir
 		case entry.IsDir():
 			if info, err := entry.Info(); err == nil {
-				f.note(info)
+				f.observeModTime(info)
 			}
 		case Defines(name):
 			found = append(found, full)
@@ -145,17 +143,17 @@ func (f *Folder) list() (found []string, err error) {
 	return found, err
 }
 
-// file gives a file as it is, from memory where it has not changed.
-func (f *Folder) file(name string, now time.Time) seenFile {
+// readCached reads a file, or returns the cached content if it is unchanged.
+func (f *Folder) readCached(name string, now time.Time) cachedFile {
 	info, err := os.Stat(name)
 	if err == nil {
-		f.note(info)
+		f.observeModTime(info)
 	}
-	if old, ok := f.known[name]; ok && err == nil && old.problem == nil && old.info.Size() == info.Size() &&
-		old.info.ModTime().Equal(info.ModTime()) && old.read.Sub(info.ModTime()) > settled && os.SameFile(old.info, info) {
+	if old, ok := f.files[name]; ok && err == nil && old.problem == nil && old.info.Size() == info.Size() &&
+		old.info.ModTime().Equal(info.ModTime()) && old.readAt.Sub(info.ModTime()) > modTimeResolution && os.SameFile(old.info, info) {
 		return old
 	}
-	k := seenFile{info: info, read: now}
+	k := cachedFile{info: info, readAt: now}
 	switch {
 	case err != nil:
 	case info.IsDir():
@@ -167,13 +165,13 @@ func (f *Folder) file(name string, now time.Time) seenFile {
 		k.content, err = readFile(name)
 	}
 	if err != nil {
-		k.problem = unreadableFile(name, err)
+		k.problem = unreadableFileProblem(name, err)
 	}
 	return k
 }
 
-// unreadableFile says that a file, or a directory, cannot be read.
-func unreadableFile(name string, err error) *workflows.Problem {
+// unreadableFileProblem returns the problem for an unreadable file or directory.
+func unreadableFileProblem(name string, err error) *workflows.Problem {
 	p := &workflows.Problem{Pos: workflows.Pos{File: filepath.ToSlash(name)}, Code: "unreadable", Hint: "let it be read here, or take it away"}
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		err = e.Err
@@ -185,7 +183,7 @@ func unreadableFile(name string, err error) *workflows.Problem {
 	return p
 }
 
-// readFile reads a file, and of one that is too large just enough to tell.
+// readFile reads up to MaxFile+1 bytes, which is enough to detect an oversized file.
 func readFile(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -195,7 +193,7 @@ func readFile(name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, MaxFile+1))
 }
 
-// Same reports whether two readings of files gave the same names and contents.
+// Same reports whether two lists of files have the same names and contents.
 func Same(a, b []File) bool {
 	return slices.EqualFunc(a, b, func(x, y File) bool {
 		return x.Name == y.Name && len(x.Content) == len(y.Content) && (len(x.Content) == 0 || &x.Content[0] == &y.Content[0] || string(x.Content) == string(y.Content))

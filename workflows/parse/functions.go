@@ -19,9 +19,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// numberLibrary is what CEL has not beside math.greatest() and math.least():
-// math.sum() and math.average() of a list. All four take whole numbers among
-// fractions, also where the list is written out.
+// numberLibrary adds math.sum() and math.average() for lists. Like math.greatest()
+// and math.least(), they accept a mix of ints and doubles, even in a list literal.
 func numberLibrary() cel.EnvOption { return cel.Lib(numberLib{}) }
 
 type numberLib struct{}
@@ -45,7 +44,7 @@ func (numberLib) CompileOptions() []cel.EnvOption {
 	return opts
 }
 
-// sum adds the numbers of a list to one. It is a whole number as long as all are.
+// sum adds the numbers in list to total. The result is an int if all operands are.
 func sum(list, total ref.Val) ref.Val {
 	numbers, ok := list.(traits.Lister)
 	if !ok {
@@ -66,7 +65,8 @@ func sum(list, total ref.Val) ref.Val {
 	return total
 }
 
-// average has no answer for an empty list: any number would let some rule pass.
+// average fails for an empty list, because any default could make a rule pass by
+// accident.
 func average(list ref.Val) ref.Val {
 	total, ok := sum(list, types.Double(0)).(types.Double)
 	if !ok {
@@ -79,8 +79,8 @@ func average(list ref.Val) ref.Val {
 	return total / types.Double(n)
 }
 
-// mixedNumbers lets literal lists have numbers of both types where they are
-// given to these functions.
+// mixedNumbers allows list literals that mix ints and doubles as arguments of the
+// math functions.
 type mixedNumbers struct{}
 
 func (mixedNumbers) Name() string                                                  { return "penstock.numbers" }
@@ -97,12 +97,12 @@ var semverType = cel.ObjectType("semver", traits.ComparerType)
 // version is a semantic version as a CEL value: "v1.2.3-rc.1".
 type version string
 
-// newVersion reads a version with its three numbers; a v before them is dropped.
+// newVersion parses a full MAJOR.MINOR.PATCH version with an optional leading v.
 func newVersion(text string) (version, error) {
 	v := "v" + strings.TrimPrefix(text, "v")
 	core, _, _ := strings.Cut(v, "+")
 	if !semver.IsValid(v) || semver.Canonical(v) != core {
-		return "", fmt.Errorf("%q is no semantic version such as 1.2.3 or 2.0.0-rc.1", shortened(text, 64))
+		return "", fmt.Errorf("%q is no semantic version such as 1.2.3 or 2.0.0-rc.1", truncateBytes(text, 64))
 	}
 	return version(v), nil
 }
@@ -142,20 +142,20 @@ func (v version) ConvertToType(t ref.Type) ref.Val {
 	return types.NewErr("a version cannot become %s", t.TypeName())
 }
 
-// number gives one of the three numbers.
-func (v version) number(i int) ref.Val {
+// component returns the major (0), minor (1) or patch (2) number.
+func (v version) component(i int) ref.Val {
 	core := strings.TrimPrefix(string(v), "v")
 	core, _, _ = strings.Cut(core, "+")
 	core, _, _ = strings.Cut(core, "-")
 	n, err := strconv.ParseInt(strings.Split(core, ".")[i], 10, 64)
 	if err != nil {
-		return types.NewErr("a number of the version %s is too large", shortened(core, 64))
+		return types.NewErr("a number of the version %s is too large", truncateBytes(core, 64))
 	}
 	return types.Int(n)
 }
 
-// semverLibrary is semver(), isSemver(), the numbers of a version and the order
-// of versions.
+// semverLibrary adds semver(), isSemver(), the accessors of a version, and version
+// comparison.
 func semverLibrary() cel.EnvOption { return cel.Lib(semverLib{}) }
 
 type semverLib struct{}
@@ -165,26 +165,26 @@ func (semverLib) ProgramOptions() []cel.ProgramOption { return nil }
 
 func (semverLib) CompileOptions() []cel.EnvOption {
 	opts := []cel.EnvOption{
-		cel.Function("semver", cel.Overload("semver_string", []*cel.Type{cel.StringType}, semverType, unary(func(text types.String) ref.Val {
+		cel.Function("semver", cel.Overload("semver_string", []*cel.Type{cel.StringType}, semverType, typedUnaryBinding(func(text types.String) ref.Val {
 			v, err := newVersion(string(text))
 			if err != nil {
 				return types.WrapErr(err)
 			}
 			return v
 		}))),
-		cel.Function("isSemver", cel.Overload("is_semver_string", []*cel.Type{cel.StringType}, cel.BoolType, unary(func(text types.String) ref.Val {
+		cel.Function("isSemver", cel.Overload("is_semver_string", []*cel.Type{cel.StringType}, cel.BoolType, typedUnaryBinding(func(text types.String) ref.Val {
 			_, err := newVersion(string(text))
 			return types.Bool(err == nil)
 		}))),
-		cel.Function("string", cel.Overload("semver_to_string", []*cel.Type{semverType}, cel.StringType, unary(func(v version) ref.Val {
+		cel.Function("string", cel.Overload("semver_to_string", []*cel.Type{semverType}, cel.StringType, typedUnaryBinding(func(v version) ref.Val {
 			return v.ConvertToType(types.StringType)
 		}))),
-		cel.Function("prerelease", cel.MemberOverload("semver_prerelease", []*cel.Type{semverType}, cel.StringType, unary(func(v version) ref.Val {
+		cel.Function("prerelease", cel.MemberOverload("semver_prerelease", []*cel.Type{semverType}, cel.StringType, typedUnaryBinding(func(v version) ref.Val {
 			return types.String(strings.TrimPrefix(semver.Prerelease(string(v)), "-"))
 		}))),
 	}
 	for i, name := range []string{"major", "minor", "patch"} {
-		opts = append(opts, cel.Function(name, cel.MemberOverload("semver_"+name, []*cel.Type{semverType}, cel.IntType, unary(func(v version) ref.Val { return v.number(i) }))))
+		opts = append(opts, cel.Function(name, cel.MemberOverload("semver_"+name, []*cel.Type{semverType}, cel.IntType, typedUnaryBinding(func(v version) ref.Val { return v.component(i) }))))
 	}
 	for name, operator := range map[string]string{"less": operators.Less, "less_equals": operators.LessEquals, "greater": operators.Greater, "greater_equals": operators.GreaterEquals} {
 		opts = append(opts, cel.Function(operator, cel.Overload(name+"_semver", []*cel.Type{semverType, semverType}, cel.BoolType)))
@@ -192,8 +192,9 @@ func (semverLib) CompileOptions() []cel.EnvOption {
 	return opts
 }
 
-// unary is a function of one value. It refuses those of another type.
-func unary[T ref.Val](f func(T) ref.Val) cel.OverloadOpt {
+// typedUnaryBinding binds a function of one argument and rejects arguments of other
+// types.
+func typedUnaryBinding[T ref.Val](f func(T) ref.Val) cel.OverloadOpt {
 	return cel.UnaryBinding(func(arg ref.Val) ref.Val {
 		if v, ok := arg.(T); ok {
 			return f(v)
@@ -202,20 +203,21 @@ func unary[T ref.Val](f func(T) ref.Val) cel.OverloadOpt {
 	})
 }
 
-// shortened cuts a text to so many bytes, at a character.
-func shortened(text string, most int) string {
-	if len(text) <= most {
+// truncateBytes truncates text to at most limit bytes at a character boundary and
+// appends an ellipsis.
+func truncateBytes(text string, limit int) string {
+	if len(text) <= limit {
 		return text
 	}
-	for most > 0 && text[most]&0xC0 == 0x80 {
-		most--
+	for limit > 0 && text[limit]&0xC0 == 0x80 {
+		limit--
 	}
-	return text[:most] + "…"
+	return text[:limit] + "…"
 }
 
-// inZone are the functions of CEL that read a timestamp in a time zone:
+// timezoneOverloads maps the CEL timestamp accessors to their time zone overloads:
 // now.getHours("Europe/Berlin").
-var inZone = map[string]string{
+var timezoneOverloads = map[string]string{
 	overloads.TimeGetFullYear:     overloads.TimestampToYearWithTz,
 	overloads.TimeGetMonth:        overloads.TimestampToMonthWithTz,
 	overloads.TimeGetDayOfYear:    overloads.TimestampToDayOfYearWithTz,
@@ -228,11 +230,11 @@ var inZone = map[string]string{
 	overloads.TimeGetMilliseconds: overloads.TimestampToMillisecondsWithTz,
 }
 
-// zoneLibrary has these functions know the zones of the binary in place of the
-// system's.
+// zoneLibrary makes the timestamp accessors use the embedded time zone database
+// instead of the system's.
 func zoneLibrary() cel.EnvOption {
 	return func(env *cel.Env) (*cel.Env, error) {
-		for function, overload := range inZone {
+		for function, overload := range timezoneOverloads {
 			read := func(ts, zone ref.Val) ref.Val {
 				t, isTime := ts.(types.Timestamp)
 				name, isText := zone.(types.String)
@@ -258,34 +260,35 @@ func zoneLibrary() cel.EnvOption {
 	}
 }
 
-// humanize is a function that writes times and durations for people, in the
-// words that pictures of runs have.
+// humanize formats timestamps and durations for display. Durations use the same
+// format as run diagrams.
 var humanize = cel.Function("humanize",
 	cel.MemberOverload("timestamp_humanize", []*cel.Type{cel.TimestampType}, cel.StringType,
-		cel.UnaryBinding(func(ts ref.Val) ref.Val { return timeText(ts, types.String("UTC")) })),
-	cel.MemberOverload("timestamp_humanize_string", []*cel.Type{cel.TimestampType, cel.StringType}, cel.StringType, cel.BinaryBinding(timeText)),
-	cel.MemberOverload("duration_humanize", []*cel.Type{cel.DurationType}, cel.StringType, unary(func(d types.Duration) ref.Val {
+		cel.UnaryBinding(func(ts ref.Val) ref.Val { return formatTimestamp(ts, types.String("UTC")) })),
+	cel.MemberOverload("timestamp_humanize_string", []*cel.Type{cel.TimestampType, cel.StringType}, cel.StringType, cel.BinaryBinding(formatTimestamp)),
+	cel.MemberOverload("duration_humanize", []*cel.Type{cel.DurationType}, cel.StringType, typedUnaryBinding(func(d types.Duration) ref.Val {
 		return types.String(workflows.Humanize(d.Duration))
 	})))
 
-// timeText writes a timestamp in a time zone: 24 Dec 2026, 14:30 CET.
-func timeText(ts, zone ref.Val) ref.Val {
+// formatTimestamp formats a timestamp in a time zone: 24 Dec 2026, 14:30 CET.
+func formatTimestamp(ts, zone ref.Val) ref.Val {
 	t, isTime := ts.(types.Timestamp)
 	name, isText := zone.(types.String)
 	if !isTime || !isText {
 		return types.MaybeNoSuchOverloadErr(zone)
 	}
-	loc, err := namedZone(string(name))
+	loc, err := loadNamedZone(string(name))
 	if err != nil {
 		return types.WrapErr(err)
 	}
 	return types.String(t.In(loc).Format("2 Jan 2006, 15:04 MST"))
 }
 
-// namedZone gives a time zone that is the same on every machine.
-func namedZone(name string) (*time.Location, error) {
+// loadNamedZone loads a time zone. It rejects "" and "Local", so the result is the
+// same on every machine.
+func loadNamedZone(name string) (*time.Location, error) {
 	if loc, err := workflows.Zone(name); err == nil && name != "" && name != "Local" {
 		return loc, nil
 	}
-	return nil, fmt.Errorf("there is no time zone %q", shortened(name, 64))
+	return nil, fmt.Errorf("there is no time zone %q", truncateBytes(name, 64))
 }

@@ -1,15 +1,15 @@
 // Package parse turns files into definitions: YAML into the structs of package
-// workflows, CEL into their programs. It is the only package that knows YAML
-// or CEL.
+// workflows, and CEL into programs. It is the only package that depends on YAML or
+// CEL.
 //
-// Every problem of every document is found in one go, each with file, line,
-// column, the line with a caret, and what to do. A bad document never hides or
-// stops a good one: what a result holds is complete and checked, and what is
-// refused has a problem that says why. Nothing here panics, whatever a file
-// holds; sizes, depth and the cost of expressions are bounded.
+// One pass finds all problems in all documents, each with a position, a source
+// excerpt and a hint. An invalid document never blocks an unrelated valid one. A
+// result contains only complete, checked definitions, and each rejected document has
+// a problem that explains why. No input causes a panic; size, depth and expression
+// cost are limited.
 //
-// A definition is stored as the source text of its document, by the digest of
-// that text. Load makes the same definitions of the same texts again.
+// A definition is stored as the source text of its document, keyed by the digest of
+// that text. Load rebuilds the same definitions from the same text.
 package parse
 
 import (
@@ -26,14 +26,14 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// MaxFile is the size of the largest file that is read, in bytes.
+// MaxFile is the maximum size of a definition file, in bytes.
 const MaxFile = 1 << 20
 
-// maxDocuments is how many documents one file can hold.
+// maxDocuments is the maximum number of documents in a file.
 const maxDocuments = 1000
 
-// File is a file of definitions. Source, Commit and Author say where it came
-// from, if that is known, as in workflows.Origin.
+// File is a definition file. Source, Commit and Author are optional and have the
+// same meaning as in workflows.Origin.
 type File struct {
 	Name    string
 	Content []byte
@@ -42,76 +42,74 @@ type File struct {
 	Author  string
 }
 
-// Document is one YAML document of a file as source text. Digest is "sha256:"
-// and the hex digest of Source, which does not depend on where in its file the
-// document stands.
+// Document is the source text of one YAML document. Digest is "sha256:" plus the hex
+// digest of Source, and does not depend on the document's position in its file.
 type Document struct {
 	Kind   string
 	Name   string
 	Digest string
 	Source []byte
 	Origin workflows.Origin
-	// Formerly are the names that an Environment had, of a document that was read.
+	// Formerly lists the former names of an Environment. It is set only after decoding.
 	Formerly []string
 }
 
-// Set is what is good among the documents that were read, in their order.
+// Set holds the valid documents that were read, in order.
 type Set struct {
 	Documents []Document
-	// Given are the documents of the files, the bad ones too. Kind or Name is
-	// empty where it could not be read, and both are where that is a whole file.
+	// Given lists all documents in the files, including invalid ones. Kind or Name is
+	// empty if it could not be decoded; both are empty for a rejected file.
 	Given []Document
-	// Broken are the documents in force that would be refused if they came today.
-	Broken  []Document
-	catalog *workflows.Catalog
-	kept    []*entry // what a Cache remembers as long as the set is in use
+	// Broken lists the active documents that would be rejected if they were applied now.
+	Broken       []Document
+	catalog      *workflows.Catalog
+	cacheEntries []*cacheEntry // keeps the Cache's weak pointers alive while the set is in use
 }
 
-// Catalog gives the definitions, compiled. Its Digest is the digest of the
-// sorted list of the documents' kinds, names and digests.
+// Catalog returns the compiled definitions. Its Digest is the digest of the sorted
+// list of the documents' kinds, names and digests.
 func (s *Set) Catalog() *workflows.Catalog { return s.catalog }
 
-// Files reads files. The problems are in the order of the files; those that
-// are no warnings have kept their document out of the set.
+// Files parses and checks files. Problems are in file order. A document with an
+// error is left out of the set.
 func Files(files []File) (*Set, []workflows.Problem) { return Over(nil, files) }
 
-// Over reads files that are laid over documents which stand already: a
-// document of the same kind and name takes the place of the older one. The set
-// holds both, and the problems are those of both together.
+// Over overlays files on existing documents: a new document replaces an existing one
+// of the same kind and name. The set and the problems cover both.
 func Over(standing []Document, files []File) (*Set, []workflows.Problem) {
 	return OverUnless(standing, files, func(Document, File) bool { return false })
 }
 
-// OverUnless is Over for documents that may be held: where held says so of a
-// standing document, a file's document of the same kind and name does not take
-// its place and is refused.
+// OverUnless is Over with protected documents. If held returns true for an existing
+// document, it stays and its replacement is rejected.
 func OverUnless(standing []Document, files []File, held func(standing Document, f File) bool) (*Set, []workflows.Problem) {
-	return (*Cache)(nil).lay(standing, files, held, nil)
+	return (*Cache)(nil).overlay(standing, files, held, nil)
 }
 
-// lay lays files over documents that stand. Those in force stay in force.
-func (c *Cache) lay(standing []Document, files []File, held func(standing Document, f File) bool, inForce map[[3]string]bool) (*Set, []workflows.Problem) {
-	sources, unread, found := sourcesOf(files)
-	units := c.readAll(sources)
+// overlay overlays files on existing documents. Active documents stay in the set
+// even if they have problems.
+func (c *Cache) overlay(existing []Document, files []File, isProtected func(standing Document, f File) bool, active map[[3]string]bool) (*Set, []workflows.Problem) {
+	sources, unread, found := splitFiles(files)
+	units := c.decodeAll(sources)
 	replaces := map[[2]string]File{}
 	for i, u := range units {
 		for _, name := range u.doc.Formerly {
-			replaces[[2]string{u.doc.Kind, name}] = sources[i].from
+			replaces[[2]string{u.doc.Kind, name}] = sources[i].file
 		}
-		replaces[[2]string{u.doc.Kind, u.doc.Name}] = sources[i].from
+		replaces[[2]string{u.doc.Kind, u.doc.Name}] = sources[i].file
 	}
-	var older []origin
-	for _, doc := range standing {
-		if f, ok := replaces[[2]string{doc.Kind, doc.Name}]; !ok || held(doc, f) {
-			older = append(older, stored(doc))
+	var older []fileSource
+	for _, doc := range existing {
+		if f, ok := replaces[[2]string{doc.Kind, doc.Name}]; !ok || isProtected(doc, f) {
+			older = append(older, storedSource(doc))
 		}
 	}
-	all := append(c.readAll(older), units...)
-	c.extend(all)
+	all := append(c.decodeAll(older), units...)
+	c.applyTemplates(all)
 	for _, u := range all {
-		u.stands = inForce[[3]string{u.doc.Kind, u.doc.Name, u.doc.Digest}]
+		u.active = active[[3]string{u.doc.Kind, u.doc.Name, u.doc.Digest}]
 	}
-	set, problems := c.assemble(all)
+	set, problems := c.buildSet(all)
 	for _, u := range units {
 		set.Given = append(set.Given, u.doc)
 	}
@@ -119,9 +117,9 @@ func (c *Cache) lay(standing []Document, files []File, held func(standing Docume
 	return set, slices.Concat(append(found, problems)...)
 }
 
-// sourcesOf cuts files into documents. A file that is too large is refused
-// whole, and told as a document that cannot be read.
-func sourcesOf(files []File) (sources []origin, unread []Document, found [][]workflows.Problem) {
+// splitFiles splits files into documents. An oversized file is rejected as a whole
+// and returned in unread.
+func splitFiles(files []File) (sources []fileSource, unread []Document, found [][]workflows.Problem) {
 	whole := func(f File, p workflows.Problem) {
 		found = append(found, []workflows.Problem{p})
 		unread = append(unread, Document{Origin: workflows.Origin{Pos: workflows.Pos{File: f.Name}, Source: f.Source}})
@@ -132,14 +130,14 @@ func sourcesOf(files []File) (sources []origin, unread []Document, found [][]wor
 				Message: fmt.Sprintf("the file is larger than %d bytes", MaxFile), Hint: "split it up"})
 			continue
 		}
-		docs := split(f.Name, f.Content)
+		docs := splitDocuments(f.Name, f.Content)
 		if len(docs) > maxDocuments {
-			whole(f, docs[maxDocuments].problem(1, 1, "too-large", "",
+			whole(f, docs[maxDocuments].newProblem(1, 1, "too-large", "",
 				fmt.Sprintf("a file has %d documents at most", maxDocuments), "split it up"))
 			continue
 		}
 		for _, src := range docs {
-			sources = append(sources, origin{src, f})
+			sources = append(sources, fileSource{src, f})
 		}
 	}
 	return sources, unread, found
@@ -151,19 +149,20 @@ func Load(docs []Document) (*workflows.Catalog, []workflows.Problem) {
 	return set.catalog, problems
 }
 
-// origin is the source of a document and where it came from.
-type origin struct {
+// fileSource is the source of a document and the file that it came from.
+type fileSource struct {
 	src  *source
-	from File
+	file File
 }
 
-func stored(doc Document) origin {
-	return origin{newSource(doc.Origin.Pos.File, doc.Origin.Pos.Line, doc.Source),
+func storedSource(doc Document) fileSource {
+	return fileSource{newSource(doc.Origin.Pos.File, doc.Origin.Pos.Line, doc.Source),
 		File{Source: doc.Origin.Source, Commit: doc.Origin.Commit, Author: doc.Origin.Author}}
 }
 
-// parallel calls do for 0 … n-1 on all processors and waits for it.
-func parallel(n int, do func(i int)) {
+// parallelFor calls do for 0 … n-1 on all processors and waits for the calls to
+// return.
+func parallelFor(n int, do func(i int)) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range min(n, runtime.GOMAXPROCS(0)) {
@@ -176,25 +175,25 @@ func parallel(n int, do func(i int)) {
 	wg.Wait()
 }
 
-// assemble checks documents against each other and compiles them. Bad ones
-// take part in the checks, so that one fault is not told as many; then they,
-// and what cannot be without them, are left out.
-func (c *Cache) assemble(units []*unit) (*Set, []workflows.Problem) {
-	c.recall(units)
-	refuseRepeated(units)
-	catalog := catalogOf(units)
+// buildSet checks and compiles documents together. Invalid documents take part in
+// the checks, so that one error does not cause many. They and their dependents are
+// then dropped.
+func (c *Cache) buildSet(units []*documentUnit) (*Set, []workflows.Problem) {
+	c.reuseCompiled(units)
+	rejectDuplicates(units)
+	catalog := buildCatalog(units)
 	checker := workflows.NewChecker(catalog)
-	parallel(len(units), func(i int) { units[i].check(catalog, checker) })
-	c.remember(units)
+	parallelFor(len(units), func(i int) { units[i].checkAndCompile(catalog, checker) })
+	c.store(units)
 	dropDependents(catalog, units)
-	set := &Set{catalog: catalogOf(slices.DeleteFunc(slices.Clone(units), func(u *unit) bool { return u.bad }))}
+	set := &Set{catalog: buildCatalog(slices.DeleteFunc(slices.Clone(units), func(u *documentUnit) bool { return u.rejected }))}
 	for _, u := range units {
-		if !u.bad {
+		if !u.rejected {
 			set.Documents = append(set.Documents, u.doc)
-			if u.kept != nil {
-				set.kept = append(set.kept, u.kept)
+			if u.cached != nil {
+				set.cacheEntries = append(set.cacheEntries, u.cached)
 			}
-			if u.stands && Failed(u.dec.problems) {
+			if u.active && Failed(u.dec.problems) {
 				set.Broken = append(set.Broken, u.doc)
 			}
 		}
@@ -203,59 +202,59 @@ func (c *Cache) assemble(units []*unit) (*Set, []workflows.Problem) {
 		})
 	}
 	set.catalog.Digest = Digest(set.Documents)
-	return set, told(units)
+	return set, collectProblems(units)
 }
 
-// check runs the checks over a document and compiles its expressions. A document
-// in force is never refused for what is found: another document, or a later
-// version of the checks, may be the reason.
-func (u *unit) check(catalog *workflows.Catalog, checker *workflows.Checker) {
-	if u.kept != nil {
-		u.bad = Failed(u.dec.problems) && !u.stands
+// checkAndCompile checks a document and compiles its expressions. Problems do not
+// reject an active document, because they may be caused by another document or by
+// newer checks.
+func (u *documentUnit) checkAndCompile(catalog *workflows.Catalog, checker *workflows.Checker) {
+	if u.cached != nil {
+		u.rejected = Failed(u.dec.problems) && !u.active
 		return
 	}
 	defer func() {
-		if r := recover(); r != nil { // a fault of ours or of a library must not stop the other documents
-			u.dec.problems = append(u.dec.problems, u.src.problem(1, 1, "internal", "", fmt.Sprintf("the document cannot be checked: %v", r), "please report this"))
+		if r := recover(); r != nil { // a bug here or in a library must not stop the other documents
+			u.dec.problems = append(u.dec.problems, u.src.newProblem(1, 1, "internal", "", fmt.Sprintf("the document cannot be checked: %v", r), "please report this"))
 		}
-		u.bad = u.value == nil || Failed(u.dec.problems) && !(u.stands && u.ready)
+		u.rejected = u.value == nil || Failed(u.dec.problems) && !(u.active && u.compiled)
 	}()
 	if u.value == nil {
 		return
 	}
 	found := checker.Document(u.value)
-	if w, ok := u.value.(*workflows.Workflow); ok && (workflows.TooLarge(w) || !u.stands && !whole(catalog, w)) || u.dec.cut {
-		u.dec.problems = append(u.dec.problems, u.place(found)...)
+	if w, ok := u.value.(*workflows.Workflow); ok && (workflows.TooLarge(w) || !u.active && !hasAllTemplates(catalog, w)) || u.dec.incomplete {
+		u.dec.problems = append(u.dec.problems, u.locateProblems(found)...)
 		return
 	}
 	before := len(u.dec.problems)
 	u.reading = workflows.Reading{Reads: map[any][]workflows.Read{}, Conds: map[*workflows.Expr]*workflows.Cond{}}
-	(&compiler{c: catalog, unit: u}).run()
-	u.ready = true
+	(&compiler{catalog: catalog, unit: u}).compileDocument()
+	u.compiled = true
 	found = append(found, checker.Compiled(u.value, &u.reading)...)
 	compiled := slices.Clone(u.dec.problems[before:])
-	u.dec.problems = u.dec.problems[:before] // what is wrong with an expression does not explain what else is
-	u.dec.problems = append(u.dec.problems, append(compiled, u.place(found)...)...)
+	u.dec.problems = u.dec.problems[:before] // expression errors must not suppress other problems in locateProblems
+	u.dec.problems = append(u.dec.problems, append(compiled, u.locateProblems(found)...)...)
 	u.reading = workflows.Reading{}
 }
 
-// refuseRepeated notes documents whose kind and name an earlier one has.
-func refuseRepeated(units []*unit) {
-	seen := map[[2]string]*unit{}
+// rejectDuplicates reports documents with the same kind and name as an earlier one.
+func rejectDuplicates(units []*documentUnit) {
+	seen := map[[2]string]*documentUnit{}
 	for _, u := range units {
 		key := [2]string{u.doc.Kind, u.doc.Name}
 		if u.value == nil || u.doc.Name == "" {
 			continue
 		}
 		if first := seen[key]; first != nil {
-			u.open()
-			u.stands, u.repeated = false, true
-			place := u.dec.places["metadata.name"]
+			u.loadKeyNodes()
+			u.active, u.duplicate = false, true
+			place := u.dec.nodesByPath["metadata.name"]
 			at, other := first.doc.Origin.Pos.String(), first.doc.Origin.Source
 			if other != "" && other != u.doc.Origin.Source {
 				at += " of " + other
 			}
-			u.dec.fault(place.value, "metadata.name", "duplicate-document",
+			u.dec.errorAt(place.value, "metadata.name", "duplicate-document",
 				fmt.Sprintf("%s %s is already defined at %s", u.doc.Kind, u.doc.Name, at), "rename one of them, or take it out")
 			continue
 		}
@@ -263,23 +262,23 @@ func refuseRepeated(units []*unit) {
 	}
 }
 
-// dropDependents refuses documents that need a refused one.
-func dropDependents(catalog *workflows.Catalog, units []*unit) {
-	bad := map[[2]string]*unit{}
+// dropDependents rejects documents that depend on a rejected one.
+func dropDependents(catalog *workflows.Catalog, units []*documentUnit) {
+	bad := map[[2]string]*documentUnit{}
 	for _, u := range units {
-		if key := [2]string{u.doc.Kind, u.doc.Name}; u.bad && u.doc.Name != "" {
+		if key := [2]string{u.doc.Kind, u.doc.Name}; u.rejected && u.doc.Name != "" {
 			bad[key] = u
 		}
 	}
 	for _, u := range units {
-		if key := [2]string{u.doc.Kind, u.doc.Name}; !u.bad && u.doc.Name != "" {
+		if key := [2]string{u.doc.Kind, u.doc.Name}; !u.rejected && u.doc.Name != "" {
 			delete(bad, key)
 		}
 	}
 	for again := len(bad) > 0; again; {
 		again = false
 		for _, u := range units {
-			if u.bad || u.lacks {
+			if u.rejected || u.dependsOnRejected {
 				continue
 			}
 			for _, need := range workflows.Needs(catalog, u.value) {
@@ -287,25 +286,25 @@ func dropDependents(catalog *workflows.Catalog, units []*unit) {
 				if first == nil {
 					continue
 				}
-				u.open()
-				u.dec.problems = append(u.dec.problems, u.place([]workflows.Problem{{Path: need.Path, Code: "needs-refused", AtValue: true,
+				u.loadKeyNodes()
+				u.dec.problems = append(u.dec.problems, u.locateProblems([]workflows.Problem{{Path: need.Path, Code: "needs-refused", AtValue: true,
 					Message: fmt.Sprintf("%s %s has problems of its own (%s)", need.Kind, need.Name, first.doc.Origin.Pos), Hint: "they come first"}})...)
-				if u.stands {
-					u.lacks = true
+				if u.active {
+					u.dependsOnRejected = true
 					break
 				}
-				u.bad, again = true, true
+				u.rejected, again = true, true
 				bad[[2]string{u.doc.Kind, u.doc.Name}] = u
 			}
 		}
 	}
 }
 
-func catalogOf(units []*unit) *workflows.Catalog {
+func buildCatalog(units []*documentUnit) *workflows.Catalog {
 	c := &workflows.Catalog{Workflows: map[string]*workflows.Workflow{}, Environments: map[string]*workflows.Environment{},
 		Channels: map[string]*workflows.Channel{}, Policies: map[string]*workflows.Policy{}, Kinds: workflows.ShippedKinds(),
 		Flags: map[string]*workflows.Flag{}, Templates: map[string]*workflows.WorkflowTemplate{}}
-	for _, u := range slices.Backward(units) { // of two with a name the first one counts
+	for _, u := range slices.Backward(units) { // backward, so that the first of two duplicates wins
 		switch doc := u.value.(type) {
 		case *workflows.Workflow:
 			c.Workflows[u.doc.Name] = doc
@@ -341,8 +340,8 @@ func catalogOf(units []*unit) *workflows.Catalog {
 	return c
 }
 
-// Digest is the digest of a set of documents, which its catalog has: that of the
-// sorted list of their kinds, names and digests.
+// Digest returns the catalog digest for a set of documents: the digest of the sorted
+// list of their kinds, names and digests.
 func Digest(docs []Document) string {
 	lines := make([]string, len(docs))
 	for i, doc := range docs {
@@ -357,18 +356,17 @@ func digestOf(text []byte) string {
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// Look reads files without asking whether their documents fit together, for
-// those who only want to look at definitions: to draw them, to compare them.
-// The problems are those of reading; a document that has one is not in the
-// set. Expressions are not compiled: their programs are nil.
+// Look decodes files without checking them, for callers that only draw or compare
+// definitions. It returns only decoding problems and omits the documents that have
+// errors. Expressions are not compiled, so their programs are nil.
 func Look(files []File) (*Set, []workflows.Problem) {
-	sources, _, found := sourcesOf(files)
-	set, problems := look(sources)
+	sources, _, found := splitFiles(files)
+	set, problems := decodeWithoutChecks(sources)
 	return set, slices.Concat(append(found, problems)...)
 }
 
-// LookOver is Look for files that are laid over documents which stand already:
-// one of the same kind and name takes the place of the older one.
+// LookOver is Look with the files overlaid on existing documents. A new document
+// replaces one of the same kind and name.
 func LookOver(standing []Document, files []File) (*Set, []workflows.Problem) {
 	above, problems := Look(files)
 	replaced := map[[2]string]bool{}
@@ -385,22 +383,21 @@ func LookOver(standing []Document, files []File) (*Set, []workflows.Problem) {
 	return set, append(problems, more...)
 }
 
-// LookAt is Look for documents that are stored, with the places and the
-// origins that they have.
+// LookAt is Look for stored documents, which keep their positions and origins.
 func LookAt(docs []Document) (*Set, []workflows.Problem) {
-	sources := make([]origin, len(docs))
+	sources := make([]fileSource, len(docs))
 	for i, doc := range docs {
-		sources[i] = stored(doc)
+		sources[i] = storedSource(doc)
 	}
-	return look(sources)
+	return decodeWithoutChecks(sources)
 }
 
-func look(sources []origin) (*Set, []workflows.Problem) {
-	units := (*Cache)(nil).readAll(sources)
-	(*Cache)(nil).extend(units)
-	refuseRepeated(units)
+func decodeWithoutChecks(sources []fileSource) (*Set, []workflows.Problem) {
+	units := (*Cache)(nil).decodeAll(sources)
+	(*Cache)(nil).applyTemplates(units)
+	rejectDuplicates(units)
 	set := &Set{}
-	var good []*unit
+	var good []*documentUnit
 	for _, u := range units {
 		if u.value == nil || Failed(u.dec.problems) {
 			continue
@@ -408,7 +405,7 @@ func look(sources []origin) (*Set, []workflows.Problem) {
 		good = append(good, u)
 		set.Documents = append(set.Documents, u.doc)
 	}
-	set.catalog = catalogOf(good)
+	set.catalog = buildCatalog(good)
 	set.catalog.Digest = Digest(set.Documents)
-	return set, told(units)
+	return set, collectProblems(units)
 }

@@ -19,52 +19,53 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// program is a compiled expression. The expression is checked when the program
-// is made and planned when it is first evaluated or explained: most of what is
-// checked never runs.
+// program is a compiled expression. It is type-checked when it is created but
+// planned only on first use, because most checked expressions never run.
 type program struct {
-	plan    func() (planned, error)
-	explain func() (*explained, error)
-	refs    [][]string
-	in      *names
+	plan          func() (plannedProgram, error)
+	loadExplainer func() (*explainer, error)
+	refs          [][]string
+	env           *typedEnv
 }
 
-// planned is a program that can be evaluated.
-type planned struct {
+// plannedProgram is a CEL program that is ready to evaluate.
+type plannedProgram struct {
 	cel.Program
-	stored []restoration
+	conversions []typeConversion
 }
 
-func newProgram(in *names, checked *cel.Ast) *program {
-	out := &program{in: in, refs: refsOf(checked.NativeRep().Expr())}
-	out.plan = sync.OnceValues(func() (planned, error) { return in.planned(checked, out.refs) })
-	out.explain = sync.OnceValues(func() (*explained, error) {
-		tracking, err := in.planned(checked, out.refs, cel.OptTrackState)
+func newProgram(in *typedEnv, checked *cel.Ast) *program {
+	out := &program{env: in, refs: refsOf(checked.NativeRep().Expr())}
+	out.plan = sync.OnceValues(func() (plannedProgram, error) { return in.planProgram(checked, out.refs) })
+	out.loadExplainer = sync.OnceValues(func() (*explainer, error) {
+		tracking, err := in.planProgram(checked, out.refs, cel.OptTrackState)
 		if err != nil {
 			return nil, err
 		}
-		partial, err := in.planned(checked, out.refs, cel.OptTrackState, cel.OptPartialEval)
-		return &explained{env: in.env, checked: checked, tracking: tracking, partial: partial}, err
+		partial, err := in.planProgram(checked, out.refs, cel.OptTrackState, cel.OptPartialEval)
+		return &explainer{env: in.env, checked: checked, tracking: tracking, partial: partial}, err
 	})
 	return out
 }
 
-// erring is the program of an expression that cannot be compiled.
-func erring(in *names) *program {
+// failingProgram returns a program that always fails, for an expression that does
+// not compile.
+func failingProgram(in *typedEnv) *program {
 	err := errors.New("this version of Penstock cannot read the expression")
-	return &program{in: in, plan: func() (planned, error) { return planned{}, err }, explain: func() (*explained, error) { return nil, err }}
+	return &program{env: in, plan: func() (plannedProgram, error) { return plannedProgram{}, err }, loadExplainer: func() (*explainer, error) { return nil, err }}
 }
 
-// planned is the only maker of CEL programs, so that each has its limits.
-func (n *names) planned(checked *cel.Ast, refs [][]string, how ...cel.EvalOption) (planned, error) {
+// planProgram plans an expression. All CEL programs are created here, so that they
+// all have the cost limit.
+func (n *typedEnv) planProgram(checked *cel.Ast, refs [][]string, how ...cel.EvalOption) (plannedProgram, error) {
 	p, err := n.env.Program(checked, cel.EvalOptions(how...), cel.CostLimit(CostLimit), cel.InterruptCheckFrequency(100))
-	return planned{p, n.restorations(refs)}, err
+	return plannedProgram{p, n.conversionsFor(refs)}, err
 }
 
 func (p *program) Refs() [][]string { return p.refs }
 
-// Eval gives the value in plain Go types; a timestamp is a time.Time, a
-// duration a time.Duration, an optional without a value nil.
+// Eval returns the result as a plain Go value. A timestamp is a time.Time, a
+// duration is a time.Duration, and an empty optional is nil.
 func (p *program) Eval(ctx context.Context, scope map[string]any) (v any, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -75,15 +76,15 @@ func (p *program) Eval(ctx context.Context, scope map[string]any) (v any, err er
 	if err != nil {
 		return nil, err
 	}
-	out, _, err := ready.ContextEval(ctx, restored(scope, ready.stored))
+	out, _, err := ready.ContextEval(ctx, restoreTypes(scope, ready.conversions))
 	if err != nil {
 		return nil, err
 	}
-	return plain(out)
+	return toGoValue(out)
 }
 
-// plain turns a CEL value into plain Go.
-func plain(v ref.Val) (any, error) {
+// toGoValue converts a CEL value to a plain Go value.
+func toGoValue(v ref.Val) (any, error) {
 	switch x := v.(type) {
 	case types.Bool:
 		return bool(x), nil
@@ -113,13 +114,13 @@ func plain(v ref.Val) (any, error) {
 		if !x.HasValue() {
 			return nil, nil
 		}
-		return plain(x.GetValue())
+		return toGoValue(x.GetValue())
 	case *types.Type:
 		return x.String(), nil
 	case traits.Mapper:
-		return plainMap(x)
+		return toGoMap(x)
 	case traits.Lister:
-		return plainList(x)
+		return toGoList(x)
 	case *types.Err:
 		return nil, x
 	case *types.Unknown:
@@ -128,10 +129,10 @@ func plain(v ref.Val) (any, error) {
 	return nil, fmt.Errorf("a value of type %s cannot be used here", v.Type().TypeName())
 }
 
-func plainList(list traits.Lister) (any, error) {
+func toGoList(list traits.Lister) (any, error) {
 	out := []any{}
 	for it := list.Iterator(); it.HasNext() == types.True; {
-		v, err := plain(it.Next())
+		v, err := toGoValue(it.Next())
 		if err != nil {
 			return nil, err
 		}
@@ -140,7 +141,7 @@ func plainList(list traits.Lister) (any, error) {
 	return out, nil
 }
 
-func plainMap(m traits.Mapper) (any, error) {
+func toGoMap(m traits.Mapper) (any, error) {
 	out := map[string]any{}
 	for it := m.Iterator(); it.HasNext() == types.True; {
 		k := it.Next()
@@ -148,7 +149,7 @@ func plainMap(m traits.Mapper) (any, error) {
 		if !ok {
 			return nil, fmt.Errorf("a map with the key %v, which is not text, cannot be stored", k.Value())
 		}
-		v, err := plain(m.Get(k))
+		v, err := toGoValue(m.Get(k))
 		if err != nil {
 			return nil, err
 		}
@@ -157,41 +158,42 @@ func plainMap(m traits.Mapper) (any, error) {
 	return out, nil
 }
 
-// Compile compiles another expression with the names that this one may read.
-// Its value may be of any type.
+// Compile compiles another expression with the same variables. Its result may have
+// any type.
 func (p *program) Compile(source string) (workflows.Program, error) {
-	checked, issues := p.in.env.Compile(source)
+	checked, issues := p.env.env.Compile(source)
 	if issues.Err() != nil {
 		return nil, errors.New(issues.String())
 	}
-	return newProgram(p.in, checked), nil
+	return newProgram(p.env, checked), nil
 }
 
-// restoration is a path of a scope whose values JSON cannot keep as they are
-// declared: there a timestamp and a duration are text, and 2.0 is 2.
-type restoration struct {
-	path []string
-	typ  *cel.Type
-	sh   *shapes
+// typeConversion is a scope path whose values lose their declared type in JSON,
+// where timestamps and durations are strings and 2.0 is 2.
+type typeConversion struct {
+	path  []string
+	typ   *cel.Type
+	types *typeProvider
 }
 
-// restorations gives those of the paths that lead to such values, or have them below.
-func (n *names) restorations(paths [][]string) []restoration {
-	var out []restoration
+// conversionsFor returns a typeConversion for each path whose value needs one,
+// directly or in a nested value.
+func (n *typedEnv) conversionsFor(paths [][]string) []typeConversion {
+	var out []typeConversion
 	for _, path := range paths {
 		t := n.vars[path[0]]
 		for _, key := range path[1:] {
-			t = n.shapes.below(t, key)
+			t = n.types.childType(t, key)
 		}
-		if n.shapes.restores(t) {
-			out = append(out, restoration{path: path, typ: t, sh: n.shapes})
+		if n.types.needsConversion(t) {
+			out = append(out, typeConversion{path: path, typ: t, types: n.types})
 		}
 	}
 	return out
 }
 
-// below gives the type of what stands under a key; nil when it is not declared.
-func (s *shapes) below(t *cel.Type, key string) *cel.Type {
+// childType returns the type of the value under key, or nil if it is not declared.
+func (s *typeProvider) childType(t *cel.Type, key string) *cel.Type {
 	switch {
 	case t == nil:
 		return nil
@@ -203,8 +205,8 @@ func (s *shapes) below(t *cel.Type, key string) *cel.Type {
 	return nil
 }
 
-// restores reports whether values of a type may have to be restored.
-func (s *shapes) restores(t *cel.Type) bool {
+// needsConversion reports whether values of type t can lose their type in JSON.
+func (s *typeProvider) needsConversion(t *cel.Type) bool {
 	if t == nil {
 		return false
 	}
@@ -212,12 +214,12 @@ func (s *shapes) restores(t *cel.Type) bool {
 	case types.TimestampKind, types.DurationKind, types.DoubleKind:
 		return true
 	case types.ListKind:
-		return s.restores(t.Parameters()[0])
+		return s.needsConversion(t.Parameters()[0])
 	case types.MapKind:
-		return s.restores(t.Parameters()[1])
+		return s.needsConversion(t.Parameters()[1])
 	case types.StructKind:
 		for _, field := range s.objects[t.TypeName()] {
-			if s.restores(field) {
+			if s.needsConversion(field) {
 				return true
 			}
 		}
@@ -225,20 +227,20 @@ func (s *shapes) restores(t *cel.Type) bool {
 	return false
 }
 
-// restored gives a scope with its values as they are declared. The scope of the
-// caller stays as it is: what changes is copied.
-func restored(scope map[string]any, paths []restoration) map[string]any {
+// restoreTypes returns scope with its values converted to their declared types. It
+// copies what it changes, so scope is not modified.
+func restoreTypes(scope map[string]any, paths []typeConversion) map[string]any {
 	var v any = scope
 	for _, p := range paths {
-		v = p.along(v, p.path)
+		v = p.applyAt(v, p.path)
 	}
 	return v.(map[string]any)
 }
 
-// along restores what a path leads to.
-func (p restoration) along(v any, path []string) any {
+// applyAt converts the value at path within v.
+func (p typeConversion) applyAt(v any, path []string) any {
 	if len(path) == 0 {
-		return p.sh.restore(v, p.typ)
+		return p.types.convertValue(v, p.typ)
 	}
 	m, _ := v.(map[string]any)
 	inner, ok := m[path[0]]
@@ -246,18 +248,18 @@ func (p restoration) along(v any, path []string) any {
 		return v
 	}
 	m = maps.Clone(m)
-	m[path[0]] = p.along(inner, path[1:])
+	m[path[0]] = p.applyAt(inner, path[1:])
 	return m
 }
 
-// restore gives a value as its type is declared.
-func (s *shapes) restore(v any, t *cel.Type) any {
-	if !s.restores(t) {
+// convertValue converts a JSON value to its declared type.
+func (s *typeProvider) convertValue(v any, t *cel.Type) any {
+	if !s.needsConversion(t) {
 		return v
 	}
 	switch x := v.(type) {
 	case string:
-		return fromText(x, t)
+		return parseTimeValue(x, t)
 	case int64:
 		if t.Kind() == types.DoubleKind {
 			return float64(x)
@@ -266,21 +268,21 @@ func (s *shapes) restore(v any, t *cel.Type) any {
 		if t.Kind() == types.ListKind {
 			x = slices.Clone(x)
 			for i := range x {
-				x[i] = s.restore(x[i], t.Parameters()[0])
+				x[i] = s.convertValue(x[i], t.Parameters()[0])
 			}
 			return x
 		}
 	case map[string]any:
 		x = maps.Clone(x)
 		for key := range x {
-			x[key] = s.restore(x[key], s.below(t, key))
+			x[key] = s.convertValue(x[key], s.childType(t, key))
 		}
 		return x
 	}
 	return v
 }
 
-func fromText(text string, t *cel.Type) any {
+func parseTimeValue(text string, t *cel.Type) any {
 	switch t.Kind() {
 	case types.TimestampKind:
 		if at, err := time.Parse(time.RFC3339Nano, text); err == nil {

@@ -13,53 +13,53 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Replace gives a YAML file of somebody else with other values. A path leads to
-// them: keys with dots between them, and in brackets the number of an element
-// (args[0]), a key that has dots itself (["acme.example/version"]), or what a
-// mapping must have, in a list (images[name=shop].digest) or as a document
-// ([kind=Deployment].spec). Two dots are any depth (..image).
+// Replace changes the values at path in an arbitrary YAML file. path is a list of
+// keys separated by dots. Brackets hold a list index (args[0]), a key that contains
+// dots (["acme.example/version"]), or a filter on list elements
+// (images[name=shop].digest) or documents ([kind=Deployment].spec). Two dots match
+// at any depth (..image).
 //
-// change gets each value that is there, and gives the one that is to be. The rest
-// of the file stays the same to the byte; where that is not certain, the error
-// says why.
+// change is called with each current value and returns the new one. The rest of the
+// file is preserved byte for byte; if that cannot be guaranteed, Replace returns an
+// error.
 func Replace(file []byte, path string, change func(value string) (string, error)) ([]byte, error) {
-	way, err := hops(path)
+	way, err := parsePath(path)
 	if err != nil {
 		return nil, err
 	}
-	docs, err := documents(file)
+	docs, err := parseDocuments(file)
 	if err != nil {
 		return nil, err
 	}
 	found := docs
 	for _, h := range way {
-		found = h.from(found)
+		found = h.selectFrom(found)
 	}
-	text, edits := newLayout(file), []edit{}
+	text, edits := newLineIndex(file), []scalarEdit{}
 	for _, n := range found {
-		e, err := text.edit(n, change)
+		e, err := text.planEdit(n, change)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n.Line, err)
 		}
 		edits = append(edits, e)
 	}
-	slices.SortFunc(edits, func(a, b edit) int { return a.start - b.start })
+	slices.SortFunc(edits, func(a, b scalarEdit) int { return a.start - b.start })
 	var out []byte
 	at := 0
-	for _, e := range slices.CompactFunc(edits, func(a, b edit) bool { return a.node == b.node }) { // two ways may lead to one value
+	for _, e := range slices.CompactFunc(edits, func(a, b scalarEdit) bool { return a.node == b.node }) { // a path can match the same value twice
 		out = append(append(out, file[at:e.start]...), e.token...)
 		at, e.node.Value, e.node.Tag = e.end, e.value, ""
 	}
 	out = append(out, file[at:]...)
-	after, err := documents(out)
-	if err != nil || !slices.EqualFunc(docs, after, alike) {
+	after, err := parseDocuments(out)
+	if err != nil || !slices.EqualFunc(docs, after, equalTrees) {
 		return nil, fmt.Errorf("%s cannot be set without a change to the rest of the file; write its value in quotes on a line of its own", path)
 	}
 	return out, nil
 }
 
-// documents gives the roots of a file's documents.
-func documents(file []byte) ([]*yaml.Node, error) {
+// parseDocuments returns the root node of each document in a file.
+func parseDocuments(file []byte) ([]*yaml.Node, error) {
 	loader, err := yaml.NewLoader(bytes.NewReader(file))
 	var list []*yaml.Node
 	for err == nil {
@@ -74,38 +74,38 @@ func documents(file []byte) ([]*yaml.Node, error) {
 	return nil, fmt.Errorf("the file is not YAML: %w", err)
 }
 
-// alike reports whether two trees say the same. A node without a tag was changed,
-// and is to be a text or what it was.
-func alike(a, b *yaml.Node) bool {
+// equalTrees reports whether two YAML trees are equivalent. A node of a without a
+// tag was edited, so its tag is not compared.
+func equalTrees(a, b *yaml.Node) bool {
 	return a.Kind == b.Kind && a.Value == b.Value && a.Anchor == b.Anchor && (a.Tag == b.Tag || a.Tag == "") &&
-		a.HeadComment == b.HeadComment && a.LineComment == b.LineComment && a.FootComment == b.FootComment && slices.EqualFunc(a.Content, b.Content, alike)
+		a.HeadComment == b.HeadComment && a.LineComment == b.LineComment && a.FootComment == b.FootComment && slices.EqualFunc(a.Content, b.Content, equalTrees)
 }
 
-// edit is a value that gets another text.
-type edit struct {
+// scalarEdit is the replacement of one scalar.
+type scalarEdit struct {
 	node       *yaml.Node
-	start, end int // of what is written
+	start, end int // byte range of the old token
 	token      string
 	value      string
 }
 
-// layout is a file and where its lines begin.
-type layout struct {
-	file  []byte
-	lines []int
+// lineIndex is a file and the offset of each of its lines.
+type lineIndex struct {
+	file       []byte
+	lineStarts []int
 
-	// Where offset last was: a file may be one long line.
-	line0, column0, at0 int
+	// The last result of offset, cached because a file can be one long line.
+	lastLine, lastColumn, lastOffset int
 }
 
-func newLayout(file []byte) *layout {
-	l := &layout{file: file, lines: []int{0}}
+func newLineIndex(file []byte) *lineIndex {
+	l := &lineIndex{file: file, lineStarts: []int{0}}
 	if bytes.HasPrefix(file, []byte(bom)) {
-		l.lines[0] = len(bom)
+		l.lineStarts[0] = len(bom)
 	}
 	for i, c := range file {
 		if c == '\n' || c == '\r' && (i+1 == len(file) || file[i+1] != '\n') {
-			l.lines = append(l.lines, i+1)
+			l.lineStarts = append(l.lineStarts, i+1)
 		}
 	}
 	return l
@@ -113,42 +113,42 @@ func newLayout(file []byte) *layout {
 
 const bom = "\xef\xbb\xbf"
 
-// offset is where a node begins.
-func (l *layout) offset(n *yaml.Node) int {
-	if n.Line < 1 || n.Line > len(l.lines) {
+// offset returns the byte offset at which a node starts.
+func (l *lineIndex) offset(n *yaml.Node) int {
+	if n.Line < 1 || n.Line > len(l.lineStarts) {
 		return len(l.file)
 	}
-	at, from := l.lines[n.Line-1], 1
-	if n.Line == l.line0 && n.Column >= l.column0 {
-		at, from = l.at0, l.column0
+	at, from := l.lineStarts[n.Line-1], 1
+	if n.Line == l.lastLine && n.Column >= l.lastColumn {
+		at, from = l.lastOffset, l.lastColumn
 	}
 	for range n.Column - from {
-		for at++; at < len(l.file) && l.file[at]&0xC0 == 0x80; at++ { // the rest of a character
+		for at++; at < len(l.file) && l.file[at]&0xC0 == 0x80; at++ { // skip UTF-8 continuation bytes
 		}
 	}
 	at = min(at, len(l.file))
-	l.line0, l.column0, l.at0 = n.Line, n.Column, at
+	l.lastLine, l.lastColumn, l.lastOffset = n.Line, n.Column, at
 	return at
 }
 
-func (l *layout) edit(n *yaml.Node, change func(string) (string, error)) (edit, error) {
+func (l *lineIndex) planEdit(n *yaml.Node, change func(string) (string, error)) (scalarEdit, error) {
 	switch {
 	case n.Kind == yaml.AliasNode:
-		return edit{}, fmt.Errorf("*%s is a value that stands elsewhere, and that others use; write it out here", n.Value)
+		return scalarEdit{}, fmt.Errorf("*%s is a value that stands elsewhere, and that others use; write it out here", n.Value)
 	case n.Kind != yaml.ScalarNode:
-		return edit{}, errors.New("there is a mapping or a list, not a single value")
+		return scalarEdit{}, errors.New("there is a mapping or a list, not a single value")
 	case n.Anchor != "":
-		return edit{}, fmt.Errorf("others use the value &%s; write it out where it is to change", n.Anchor)
+		return scalarEdit{}, fmt.Errorf("others use the value &%s; write it out where it is to change", n.Anchor)
 	}
-	e := edit{node: n, start: l.offset(n)}
+	e := scalarEdit{node: n, start: l.offset(n)}
 	var err error
-	if e.end, err = l.end(n, e.start); err != nil {
+	if e.end, err = l.scalarEnd(n, e.start); err != nil {
 		return e, err
 	}
 	if e.value, err = change(n.Value); err != nil {
 		return e, err
 	}
-	e.token = tokenOf(n, e.value)
+	e.token = quoteLike(n, e.value)
 	switch {
 	case e.value == n.Value:
 		e.token = string(l.file[e.start:e.end])
@@ -158,9 +158,9 @@ func (l *layout) edit(n *yaml.Node, change func(string) (string, error)) (edit, 
 	return e, nil
 }
 
-// end is where the text of a value ends that begins at start.
-func (l *layout) end(n *yaml.Node, start int) (int, error) {
-	text, quote := l.file[start:], quoteOf(n)
+// scalarEnd returns the end offset of the scalar that starts at start.
+func (l *lineIndex) scalarEnd(n *yaml.Node, start int) (int, error) {
+	text, quote := l.file[start:], quoteChar(n)
 	if quote == 0 && n.Style&(yaml.LiteralStyle|yaml.FoldedStyle|yaml.TaggedStyle) == 0 && bytes.HasPrefix(text, []byte(n.Value)) {
 		return start + len(n.Value), nil
 	}
@@ -178,7 +178,7 @@ func (l *layout) end(n *yaml.Node, start int) (int, error) {
 	return 0, errors.New("the value has several lines; write it on one")
 }
 
-func quoteOf(n *yaml.Node) byte {
+func quoteChar(n *yaml.Node) byte {
 	switch {
 	case n.Style&yaml.SingleQuotedStyle != 0:
 		return '\''
@@ -188,10 +188,10 @@ func quoteOf(n *yaml.Node) byte {
 	return 0
 }
 
-// tokenOf gives a value in the quotes of the one that it replaces, or in some if
-// YAML would not read it as a text without them.
-func tokenOf(n *yaml.Node, value string) string {
-	quote := quoteOf(n)
+// quoteLike quotes value in the style of n. If n is unquoted, it adds quotes only if
+// YAML would otherwise misread the value.
+func quoteLike(n *yaml.Node, value string) string {
+	quote := quoteChar(n)
 	if quote == 0 {
 		var alone yaml.Node
 		if !strings.ContainsAny(value, ",[]{}") && yaml.Load([]byte(value), &alone) == nil && len(alone.Content) == 1 {
@@ -207,81 +207,81 @@ func tokenOf(n *yaml.Node, value string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
 }
 
-// hop is a part of a path of Replace: from nodes to some below them.
-type hop struct {
-	key   string // of a mapping
-	deep  bool   // at any depth
-	index int    // of a list, where there is neither key nor keys
-	keys  []string
-	want  string // what keys must lead to
+// pathSegment is one step of a Replace path.
+type pathSegment struct {
+	key         string // mapping key
+	recursive   bool   // match key at any depth
+	index       int    // list index, used if neither key nor filterPath is set
+	filterPath  []string
+	filterValue string // the value required at filterPath
 }
 
-var hopForm = regexp.MustCompile(`^(?:(\.\.?)?([^.\[\]]+)|\["([^"]+)"\]|\[(\d+)\]|\[([^="\[\]]+)=([^\[\]]*)\])`)
+var pathSegmentPattern = regexp.MustCompile(`^(?:(\.\.?)?([^.\[\]]+)|\["([^"]+)"\]|\[(\d+)\]|\[([^="\[\]]+)=([^\[\]]*)\])`)
 
-func hops(path string) (way []hop, err error) {
+func parsePath(path string) (segments []pathSegment, err error) {
 	for rest := path; rest != ""; {
-		m := hopForm.FindStringSubmatch(rest)
-		if m == nil || m[1] == "." && len(way) == 0 || m[1] == "" && m[2] != "" && len(way) > 0 {
+		m := pathSegmentPattern.FindStringSubmatch(rest)
+		if m == nil || m[1] == "." && len(segments) == 0 || m[1] == "" && m[2] != "" && len(segments) > 0 {
 			return nil, fmt.Errorf("%q is no path to a value at %q; write it like images[name=shop].digest", path, rest)
 		}
-		h := hop{key: m[2] + m[3], deep: m[1] == "..", want: m[6]}
+		h := pathSegment{key: m[2] + m[3], recursive: m[1] == "..", filterValue: m[6]}
 		if m[4] != "" {
 			if h.index, err = strconv.Atoi(m[4]); err != nil {
 				return nil, fmt.Errorf("%q: %s is too high", path, m[4])
 			}
 		}
 		if m[5] != "" {
-			h.keys = strings.Split(m[5], ".")
+			h.filterPath = strings.Split(m[5], ".")
 		}
-		way, rest = append(way, h), rest[len(m[0]):]
+		segments, rest = append(segments, h), rest[len(m[0]):]
 	}
-	if len(way) == 0 {
+	if len(segments) == 0 {
 		return nil, fmt.Errorf("the path to the value is empty; write it like images[name=shop].digest")
 	}
-	return way, nil
+	return segments, nil
 }
 
-// from gives the nodes to which the hop leads.
-func (h hop) from(nodes []*yaml.Node) (to []*yaml.Node) {
+// selectFrom returns the nodes that the segment selects from the given nodes.
+func (h pathSegment) selectFrom(nodes []*yaml.Node) (to []*yaml.Node) {
 	for _, n := range nodes {
 		switch {
-		case h.deep:
-			to = append(to, h.below(n)...)
+		case h.recursive:
+			to = append(to, h.findRecursive(n)...)
 		case h.key != "":
-			if v := valueOf(n, h.key); v != nil {
+			if v := valueSlot(n, h.key); v != nil {
 				to = append(to, *v)
 			}
-		case h.keys == nil:
+		case h.filterPath == nil:
 			if n.Kind == yaml.SequenceNode && h.index < len(n.Content) {
 				to = append(to, n.Content[h.index])
 			}
 		case n.Kind == yaml.SequenceNode:
-			to = append(to, h.from(n.Content)...)
-		case h.holds(n):
+			to = append(to, h.selectFrom(n.Content)...)
+		case h.matchesFilter(n):
 			to = append(to, n)
 		}
 	}
 	return to
 }
 
-// below gives the values of a key at any depth.
-func (h hop) below(n *yaml.Node) (found []*yaml.Node) {
-	if v := valueOf(n, h.key); v != nil {
+// findRecursive returns the values of the segment's key at any depth.
+func (h pathSegment) findRecursive(n *yaml.Node) (found []*yaml.Node) {
+	if v := valueSlot(n, h.key); v != nil {
 		found = append(found, *v)
 	}
 	for _, c := range n.Content {
-		found = append(found, h.below(c)...)
+		found = append(found, h.findRecursive(c)...)
 	}
 	return found
 }
 
-func (h hop) holds(n *yaml.Node) bool {
-	for _, key := range h.keys {
-		v := valueOf(n, key)
+func (h pathSegment) matchesFilter(n *yaml.Node) bool {
+	for _, key := range h.filterPath {
+		v := valueSlot(n, key)
 		if v == nil {
 			return false
 		}
 		n = *v
 	}
-	return n.Kind == yaml.ScalarNode && n.Value == h.want
+	return n.Kind == yaml.ScalarNode && n.Value == h.filterValue
 }

@@ -11,51 +11,49 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// source is the text of one document and where it begins in its file. One
-// goroutine at a time uses it.
+// source is the text of one document and its position in its file. It is not safe
+// for concurrent use.
 type source struct {
-	file  string
-	first int // the line of the file that is line 1 of the document
-	text  []byte
-	lines []string  // behind its own those of under
-	under []*source // the templates that the document extends, the nearest first
+	file      string
+	firstLine int // the file line on which the document starts
+	text      []byte
+	lines     []string  // the document's lines, followed by those of its templates
+	templates []*source // the templates that the document extends, nearest first
 
-	// Where byteColumn last was: it is asked from left to right, and a file may
-	// be one long line.
-	line0, column0, at0 int
+	// The last result of byteColumn, cached because calls go from left to right and a
+	// file can be one long line.
+	lastLine, lastColumn, lastOffset int
 }
 
 func newSource(file string, first int, text []byte) *source {
-	return &source{file: file, first: max(first, 1), text: text, lines: strings.Split(string(text), "\n")}
+	return &source{file: file, firstLine: max(first, 1), text: text, lines: strings.Split(string(text), "\n")}
 }
 
-// split cuts a file into its documents. A line that begins with "---" or "..."
-// ends a document whatever stands around it, so a document with a syntax error
-// cannot swallow the next one. Line ends become LF; blank lines around a
-// document are not part of it, so that its digest does not depend on them. A
-// text that is not UTF-8 stays as it is: the document that holds the first
-// wrong byte has the problem.
-func split(file string, content []byte) []*source {
+// splitDocuments splits a file into documents. A "---" or "..." line always ends a
+// document, so a syntax error cannot swallow the next one. Line endings become LF
+// and surrounding blank lines are dropped, so that they do not affect the digest.
+// Invalid UTF-8 is kept, and is reported for the document that contains it.
+func splitDocuments(file string, content []byte) []*source {
 	if text, err := events.Text(content); err == nil {
 		content = text
 	}
 	content = bytes.TrimPrefix(content, []byte("\xef\xbb\xbf"))
 	end := []byte("\r\n")
 	if !bytes.Contains(content, []byte("\n")) {
-		end = []byte("\r") // which YAML takes for the end of a line, too
+		end = []byte("\r") // YAML also treats a lone CR as a line ending
 	}
 	content = bytes.ReplaceAll(content, end, []byte("\n"))
 	var docs []*source
 	var lines []string
 	first := 1
 	flush := func() {
-		if src := trimmed(file, first, lines); src != nil {
+		if src := newTrimmedSource(file, first, lines); src != nil {
 			docs = append(docs, src)
 		}
 		lines = nil
 	}
 	for i, line := range strings.Split(string(content), "\n") {
-		marker, rest := isMarker(line)
+		marker, rest := cutDocumentMarker(line)
 		if !marker {
 			if lines == nil {
 				first = i + 1
@@ -65,14 +63,14 @@ func split(file string, content []byte) []*source {
 		}
 		flush()
 		if rest != "" && rest[0] != '#' {
-			first, lines = i+1, []string{line} // content beside the marker: the parser reads both
+			first, lines = i+1, []string{line} // content follows the marker, so the parser needs the whole line
 		}
 	}
 	flush()
 	return docs
 }
 
-func isMarker(line string) (marker bool, rest string) {
+func cutDocumentMarker(line string) (marker bool, rest string) {
 	if !strings.HasPrefix(line, "---") && !strings.HasPrefix(line, "...") {
 		return false, ""
 	}
@@ -83,9 +81,9 @@ func isMarker(line string) (marker bool, rest string) {
 	return true, strings.TrimSpace(rest)
 }
 
-// trimmed drops blank lines around a document; nil when nothing but comments
-// and directives is left.
-func trimmed(file string, first int, lines []string) *source {
+// newTrimmedSource returns a source without surrounding blank lines, or nil if it
+// has only comments and directives.
+func newTrimmedSource(file string, first int, lines []string) *source {
 	for len(lines) > 0 && strings.TrimSpace(lines[0]) == "" {
 		first, lines = first+1, lines[1:]
 	}
@@ -100,7 +98,7 @@ func trimmed(file string, first int, lines []string) *source {
 	return nil
 }
 
-// line gives a line of the document, counted from 1; "" outside of it.
+// line returns line n of the document, counting from 1, or "" if n is out of range.
 func (s *source) line(n int) string {
 	if n < 1 || n > len(s.lines) {
 		return ""
@@ -108,12 +106,12 @@ func (s *source) line(n int) string {
 	return s.lines[n-1]
 }
 
-// byteColumn turns a column counted in characters into one counted in bytes.
+// byteColumn converts a column in characters to a column in bytes.
 func (s *source) byteColumn(line, column int) int {
 	text := s.line(line)
 	at, from := 0, 1
-	if line == s.line0 && column >= s.column0 {
-		at, from = s.at0, s.column0
+	if line == s.lastLine && column >= s.lastColumn {
+		at, from = s.lastOffset, s.lastColumn
 	}
 	for range column - from {
 		if at >= len(text) {
@@ -122,36 +120,36 @@ func (s *source) byteColumn(line, column int) int {
 		_, size := utf8.DecodeRuneInString(text[at:])
 		at += size
 	}
-	s.line0, s.column0, s.at0 = line, column, at
+	s.lastLine, s.lastColumn, s.lastOffset = line, column, at
 	return at + 1
 }
 
-// problem builds a problem at a line and byte column of the document.
-func (s *source) problem(line, column int, code, path, message, hint string) workflows.Problem {
+// newProblem returns a problem at a line and byte column of the document.
+func (s *source) newProblem(line, column int, code, path, message, hint string) workflows.Problem {
 	line = min(max(line, 1), max(len(s.lines), 1))
 	column = min(max(column, 1), len(s.line(line))+1)
 	return workflows.Problem{
-		Pos:  s.pos(line, column),
+		Pos:  s.filePos(line, column),
 		Path: path, Code: code, Message: message, Hint: hint, Excerpt: s.excerpt(line, column),
 	}
 }
 
-// widest is how much of a line an excerpt shows, in bytes.
-const widest = 160
+// maxExcerptBytes is the maximum length of the source line in an excerpt.
+const maxExcerptBytes = 160
 
-// excerpt gives the line, and a line with a caret under the column.
+// excerpt returns a source line followed by a line with a caret under the column.
 func (s *source) excerpt(line, column int) string {
 	text := strings.ToValidUTF8(s.line(line), "�")
 	at := min(column-1, len(text))
-	if len(text) > widest {
+	if len(text) > maxExcerptBytes {
 		from := 0
-		if at > widest/2 {
-			from = at - widest/2
+		if at > maxExcerptBytes/2 {
+			from = at - maxExcerptBytes/2
 			for from < at && !utf8.RuneStart(text[from]) {
 				from++
 			}
 		}
-		to := min(from+widest, len(text))
+		to := min(from+maxExcerptBytes, len(text))
 		for to < len(text) && !utf8.RuneStart(text[to]) {
 			to++
 		}
@@ -160,7 +158,7 @@ func (s *source) excerpt(line, column int) string {
 	var pad strings.Builder
 	for _, r := range text[:at] {
 		if r == '\t' {
-			pad.WriteByte('\t') // as wide as the line's own
+			pad.WriteByte('\t') // keep the caret aligned
 		} else {
 			pad.WriteByte(' ')
 		}
@@ -168,28 +166,29 @@ func (s *source) excerpt(line, column int) string {
 	return text + "\n" + pad.String() + "^"
 }
 
-// locate gives the line and byte column, in the document, of the byte at
-// offset of a scalar's value. Where quoting or folding hides it, it gives the
-// beginning of the scalar.
-func (s *source) locate(n *yaml.Node, offset int) (line, column int) {
+// locateInScalar returns the line and byte column of the byte at offset in a
+// scalar's value. If quoting or folding makes that impossible, it returns the start
+// of the scalar.
+func (s *source) locateInScalar(n *yaml.Node, offset int) (line, column int) {
 	if n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
-		return s.locateBlock(n, offset)
+		return s.locateInBlock(n, offset)
 	}
-	w := walk{src: s, node: n, line: n.Line, at: s.byteColumn(n.Line, n.Column) - 1}
+	w := scalarCursor{src: s, node: n, line: n.Line, lineOffset: s.byteColumn(n.Line, n.Column) - 1}
 	if n.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0 {
-		w.at++
+		w.lineOffset++
 	}
 	start := w
-	for w.offset < offset {
-		if !w.step() {
-			return start.line, start.at + 1
+	for w.valueOffset < offset {
+		if !w.advance() {
+			return start.line, start.lineOffset + 1
 		}
 	}
-	return w.line, w.at + 1
+	return w.line, w.lineOffset + 1
 }
 
-// locateBlock searches the lines of a block scalar in its value, in order.
-func (s *source) locateBlock(n *yaml.Node, offset int) (line, column int) {
+// locateInBlock is locateInScalar for block scalars. It finds each source line in
+// the value, in order.
+func (s *source) locateInBlock(n *yaml.Node, offset int) (line, column int) {
 	cursor := 0
 	line, column = n.Line, s.byteColumn(n.Line, n.Column)
 	for i := n.Line + 1; i <= len(s.lines); i++ {
@@ -214,64 +213,67 @@ func (s *source) locateBlock(n *yaml.Node, offset int) (line, column int) {
 	return line, column
 }
 
-// walk goes through the raw text of a flow scalar and its value side by side.
-type walk struct {
-	src    *source
-	node   *yaml.Node
-	line   int // of the document, from 1
-	at     int // byte in the line
-	offset int // byte in the value
+// scalarCursor advances through the source text and the value of a flow scalar in
+// parallel.
+type scalarCursor struct {
+	src         *source
+	node        *yaml.Node
+	line        int // line in the document, from 1
+	lineOffset  int // byte offset in the line
+	valueOffset int // byte offset in the value
 }
 
-// step passes one character of the value; false when text and value part ways.
-func (w *walk) step() bool {
+// advance moves past one character of the value. It returns false if the source and
+// the value diverge.
+func (w *scalarCursor) advance() bool {
 	value := w.node.Value
-	if w.offset >= len(value) {
+	if w.valueOffset >= len(value) {
 		return false
 	}
 	raw := w.src.line(w.line)
-	if w.at >= len(raw) || strings.TrimSpace(raw[w.at:]) == "" && value[w.offset] != raw[w.at] {
-		return w.fold()
+	if w.lineOffset >= len(raw) || strings.TrimSpace(raw[w.lineOffset:]) == "" && value[w.valueOffset] != raw[w.lineOffset] {
+		return w.skipFoldedBreak()
 	}
-	if w.node.Style&yaml.DoubleQuotedStyle != 0 && raw[w.at:] == "\\" {
-		return w.nextLine() // an escaped break: the value has nothing of it
+	if w.node.Style&yaml.DoubleQuotedStyle != 0 && raw[w.lineOffset:] == "\\" {
+		return w.nextLine() // an escaped line break is not part of the value
 	}
-	r, size := utf8.DecodeRuneInString(raw[w.at:])
-	v, vsize := utf8.DecodeRuneInString(value[w.offset:])
+	r, size := utf8.DecodeRuneInString(raw[w.lineOffset:])
+	v, vsize := utf8.DecodeRuneInString(value[w.valueOffset:])
 	switch {
 	case w.node.Style&yaml.DoubleQuotedStyle != 0 && r == '\\':
-		length := escapeLength(raw[w.at:])
-		w.at, w.offset = w.at+length, w.offset+vsize
-	case w.node.Style&yaml.SingleQuotedStyle != 0 && strings.HasPrefix(raw[w.at:], "''") && v == '\'':
-		w.at, w.offset = w.at+2, w.offset+1
+		length := escapeLength(raw[w.lineOffset:])
+		w.lineOffset, w.valueOffset = w.lineOffset+length, w.valueOffset+vsize
+	case w.node.Style&yaml.SingleQuotedStyle != 0 && strings.HasPrefix(raw[w.lineOffset:], "''") && v == '\'':
+		w.lineOffset, w.valueOffset = w.lineOffset+2, w.valueOffset+1
 	case r == v:
-		w.at, w.offset = w.at+size, w.offset+vsize
+		w.lineOffset, w.valueOffset = w.lineOffset+size, w.valueOffset+vsize
 	default:
 		return false
 	}
 	return true
 }
 
-// fold passes a line break, which the value holds as a space or as newlines.
-func (w *walk) fold() bool {
+// skipFoldedBreak moves past a line break, which appears in the value as a space or
+// as newlines.
+func (w *scalarCursor) skipFoldedBreak() bool {
 	value := w.node.Value
-	if c := value[w.offset]; c != ' ' && c != '\n' {
+	if c := value[w.valueOffset]; c != ' ' && c != '\n' {
 		return false
 	}
-	if value[w.offset] == ' ' {
-		w.offset++
+	if value[w.valueOffset] == ' ' {
+		w.valueOffset++
 	}
-	for w.offset < len(value) && value[w.offset] == '\n' {
-		w.offset++
+	for w.valueOffset < len(value) && value[w.valueOffset] == '\n' {
+		w.valueOffset++
 	}
 	return w.nextLine()
 }
 
-// nextLine goes to the beginning of the next line that is not blank.
-func (w *walk) nextLine() bool {
+// nextLine moves to the start of the next nonblank line.
+func (w *scalarCursor) nextLine() bool {
 	for w.line++; w.line <= len(w.src.lines); w.line++ {
 		if text := w.src.line(w.line); strings.TrimSpace(text) != "" {
-			w.at = len(text) - len(strings.TrimLeft(text, " \t"))
+			w.lineOffset = len(text) - len(strings.TrimLeft(text, " \t"))
 			return true
 		}
 	}

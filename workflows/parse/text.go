@@ -7,8 +7,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Text writes problems for a terminal: file:line:column, what is wrong, the
-// line with a caret under the place, and what to do.
+// Text formats problems for a terminal: file:line:column, the message, the source
+// excerpt and the hint.
 func Text(problems []workflows.Problem) string {
 	var b strings.Builder
 	for i, p := range problems {
@@ -30,13 +30,13 @@ func Text(problems []workflows.Problem) string {
 	return b.String()
 }
 
-// Failed reports whether any of the problems is more than a warning.
+// Failed reports whether any of the problems is an error rather than a warning.
 func Failed(problems []workflows.Problem) bool {
 	return slices.ContainsFunc(problems, func(p workflows.Problem) bool { return !p.Warning })
 }
 
-// Caret writes a problem of an expression that stands in no file: what is
-// wrong, the expression with a caret under the place, and what to do.
+// Caret formats a problem in a standalone expression: the message, the expression
+// with a caret, and the hint.
 func Caret(p workflows.Problem) string {
 	text := p.Message + "\n"
 	for line := range strings.Lines(p.Excerpt) {

@@ -1,5 +1,4 @@
-// Package keys reads the structs of definitions by their keys: the names that
-// yaml tags give to fields, as people write them.
+// Package keys inspects definition structs by their YAML keys.
 package keys
 
 import (
@@ -9,18 +8,18 @@ import (
 	"sync"
 )
 
-// Key is a key and the field that holds it. The field's Index begins at the struct
-// that was asked about, also where it stands in an inlined one.
+// Key is a YAML key and its struct field. Index is relative to the outer struct,
+// even for a field of an inlined struct.
 type Key struct {
 	Name  string
 	Index []int
 }
 
-var known sync.Map // reflect.Type → []Key
+var keysByType sync.Map // reflect.Type → []Key
 
-// Of gives the keys of a struct in the order of its fields.
+// Of returns the keys of a struct type in field order.
 func Of(t reflect.Type) []Key {
-	if all, ok := known.Load(t); ok {
+	if all, ok := keysByType.Load(t); ok {
 		return all.([]Key)
 	}
 	var all []Key
@@ -35,12 +34,12 @@ func Of(t reflect.Type) []Key {
 			all = append(all, Key{name, f.Index})
 		}
 	}
-	known.Store(t, all)
+	keysByType.Store(t, all)
 	return all
 }
 
-// Given lists the keys of a struct, or of a pointer to one, that have a value. With
-// names it looks at these alone.
+// Given returns the keys that have a nonzero value in a struct or a pointer to one.
+// If names are given, only those keys are considered.
 func Given(v any, names ...string) (found []string) {
 	s := reflect.Indirect(reflect.ValueOf(v))
 	for _, k := range Of(s.Type()) {
@@ -51,7 +50,7 @@ func Given(v any, names ...string) (found []string) {
 	return found
 }
 
-// Sorted gives the keys of a map with texts for keys in their order.
+// Sorted returns the sorted keys of a map with string keys.
 func Sorted(m reflect.Value) []reflect.Value {
 	all := m.MapKeys()
 	slices.SortFunc(all, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })

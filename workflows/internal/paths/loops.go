@@ -2,37 +2,37 @@ package paths
 
 import "slices"
 
-// Loops are the edges that may be taken for ever.
+// Loops is the set of edges that a run can take indefinitely.
 type Loops struct {
-	g     *Graph
-	bound map[*Edge][]int // with the states of which many visits close the edge
-	steps int
+	graph          *Graph
+	boundingStates map[*Edge][]int // by edge: the states whose visit counts eventually disable it
+	steps          int
 }
 
-// Loops finds them among edges, each of which comes with the states of which many
-// visits close it.
+// Loops returns the edges in bound that can be taken indefinitely. bound maps each
+// candidate edge to the states whose visit counts eventually disable it.
 func (g *Graph) Loops(bound map[*Edge][]int) *Loops {
-	l := &Loops{g: g, bound: bound}
-	for l.cut() {
+	l := &Loops{graph: g, boundingStates: bound}
+	for l.removeBoundedEdges() {
 	}
 	return l
 }
 
-// maxLoopSteps bounds the work on a graph. What is not proved by then counts as
+// maxLoopSteps limits the search. Loops that are not proved bounded by then count as
 // unbounded.
 const maxLoopSteps = 20_000_000
 
-func (l *Loops) alive(e *Edge) bool {
-	_, ok := l.bound[e]
+func (l *Loops) contains(e *Edge) bool {
+	_, ok := l.boundingStates[e]
 	return ok
 }
 
-// Parts gives the groups of states that can be gone round.
+// Parts returns the groups of states that form cycles.
 func (l *Loops) Parts() [][]int {
-	to := make([][]int, len(l.g.From))
-	for i, out := range l.g.From {
+	to := make([][]int, len(l.graph.From))
+	for i, out := range l.graph.From {
 		for _, e := range out {
-			if l.alive(e) {
+			if l.contains(e) {
 				to[i] = append(to[i], e.To)
 			}
 		}
@@ -42,27 +42,27 @@ func (l *Loops) Parts() [][]int {
 	})
 }
 
-// cut takes out edges that are not taken for ever, because every way round
-// them passes a state whose visits close them. It reports whether there were any.
-func (l *Loops) cut() bool {
+// removeBoundedEdges removes each edge for which every cycle through it passes a
+// state whose visit count disables it. It reports whether it removed any.
+func (l *Loops) removeBoundedEdges() bool {
 	cut := false
-	part := make([]int, len(l.g.From))
+	part := make([]int, len(l.graph.From))
 	for n, states := range l.Parts() {
 		for _, i := range states {
 			part[i] = n + 1
 		}
 	}
-	for i, out := range l.g.From {
+	for i, out := range l.graph.From {
 		for _, e := range out {
-			if !l.alive(e) {
+			if !l.contains(e) {
 				continue
 			}
 			if part[i] == 0 || part[i] != part[e.To] {
-				delete(l.bound, e) // no loop
+				delete(l.boundingStates, e) // not part of a cycle
 				continue
 			}
-			if slices.ContainsFunc(l.bound[e], func(by int) bool { return part[by] == part[i] && !l.goesRound(e, by) }) {
-				delete(l.bound, e)
+			if slices.ContainsFunc(l.boundingStates[e], func(by int) bool { return part[by] == part[i] && !l.hasCycleAvoiding(e, by) }) {
+				delete(l.boundingStates, e)
 				cut = true
 			}
 		}
@@ -70,24 +70,24 @@ func (l *Loops) cut() bool {
 	return cut
 }
 
-// goesRound reports whether the target of an edge leads back to its origin
-// without passing a state.
-func (l *Loops) goesRound(e *Edge, without int) bool {
+// hasCycleAvoiding reports whether e is part of a cycle that does not pass the state
+// without.
+func (l *Loops) hasCycleAvoiding(e *Edge, without int) bool {
 	if e.To == without || e.From == without {
 		return false
 	}
 	if l.steps > maxLoopSteps {
 		return true
 	}
-	seen := make([]bool, len(l.g.From))
+	seen := make([]bool, len(l.graph.From))
 	seen[e.To] = true
 	for queue := []int{e.To}; len(queue) > 0; queue = queue[1:] {
 		if queue[0] == e.From {
 			return true
 		}
-		l.steps += len(l.g.From[queue[0]])
-		for _, next := range l.g.From[queue[0]] {
-			if next.To != End && next.To != without && !seen[next.To] && l.alive(next) {
+		l.steps += len(l.graph.From[queue[0]])
+		for _, next := range l.graph.From[queue[0]] {
+			if next.To != End && next.To != without && !seen[next.To] && l.contains(next) {
 				seen[next.To] = true
 				queue = append(queue, next.To)
 			}
@@ -96,9 +96,9 @@ func (l *Loops) goesRound(e *Edge, without int) bool {
 	return false
 }
 
-// Round gives the shortest way from a state of a part back to itself.
+// Round returns the shortest cycle through start, which must be in one of the Parts.
 func (l *Loops) Round(start int) []*Edge {
-	by := l.g.Search(start, l.alive)
+	by := l.graph.Search(start, l.contains)
 	way := []*Edge{by[start]}
 	for at := by[start].From; at != start; at = by[at].From {
 		way = append(way, by[at])
@@ -107,9 +107,8 @@ func (l *Loops) Round(start int) []*Edge {
 	return way
 }
 
-// Components gives the strongly connected components of a graph: nodes that
-// reach each other, in an order in which no component leads to a later one.
-// (Tarjan)
+// Components returns the strongly connected components of a graph in reverse
+// topological order, using Tarjan's algorithm.
 func Components(to [][]int) (found [][]int) {
 	order, low := make([]int, len(to)), make([]int, len(to)) // 0: not seen
 	open := make([]bool, len(to))
@@ -131,7 +130,7 @@ func Components(to [][]int) (found [][]int) {
 		if low[v] != order[v] {
 			return
 		}
-		at := len(stack) // the component is v and all above it
+		at := len(stack) // the component is v and everything above it on the stack
 		for w := -1; w != v; {
 			at--
 			w = stack[at]

@@ -1,6 +1,6 @@
-// Package paths proves what holds on the paths through a graph of states: where
-// they lead, what has happened before, which of them go on for ever. It knows the
-// states by number, and no definitions.
+// Package paths analyzes the paths through a state graph: reachability, facts that
+// depend on earlier states, and unbounded loops. States are identified by index, so
+// it does not depend on the definition types.
 package paths
 
 import (
@@ -8,19 +8,20 @@ import (
 	"strings"
 )
 
-// End is where an edge leads that ends the run.
+// End is the target of an edge that ends the run.
 const End = -1
 
-// Edge is a way out of a state.
+// Edge is a transition out of a state.
 type Edge struct {
 	From, To  int
-	Outcome   string // of the state; "" where it is left without one
-	Arm       int    // which arm of the state is taken; it means nothing without an outcome
-	Event     string // the type of the event for which the state is left
-	Cancelled bool   // the run was cancelled, and goes where such runs go
+	Outcome   string // outcome of the source state; "" for events and cancellation
+	Arm       int    // index of the transition; meaningful only if Outcome is set
+	Event     string // type of the event that triggers the edge
+	Cancelled bool   // the edge leads to onCancel
 }
 
-// How says how a state is left, where it is not left by having succeeded.
+// How returns the reason for the edge as a suffix, such as " (failed)", or "" for
+// success.
 func (e *Edge) How() string {
 	switch {
 	case e.Cancelled:
@@ -33,15 +34,15 @@ func (e *Edge) How() string {
 	return " (" + e.Outcome + ")"
 }
 
-// Graph is where the states lead.
+// Graph is the transition graph of a workflow.
 type Graph struct {
 	Names   []string
 	Initial int
-	From    [][]*Edge // the edges out of each state, in the order in which they are tried
+	From    [][]*Edge // outgoing edges by state, in evaluation order
 }
 
-// Search goes from a state along the edges that may be taken, the nearest states
-// first. It gives the edge by which each state is reached.
+// Search does a breadth-first search along the edges that may accepts. It returns
+// the edge by which each state is first reached.
 func (g *Graph) Search(from int, may func(*Edge) bool) (by []*Edge) {
 	by = make([]*Edge, len(g.From))
 	for queue := []int{from}; len(queue) > 0; queue = queue[1:] {
@@ -55,12 +56,12 @@ func (g *Graph) Search(from int, may func(*Edge) bool) (by []*Edge) {
 	return by
 }
 
-// Leads reports whether a way leads from one state to another one.
+// Leads reports whether there is a path from one state to another.
 func (g *Graph) Leads(from, to int) bool {
 	return g.Search(from, func(*Edge) bool { return true })[to] != nil
 }
 
-// Told writes a way for people: "build → verify (failed) → approve".
+// Told formats a path for messages: "build → verify (failed) → approve".
 func (g *Graph) Told(way []*Edge, to int) string {
 	var words []string
 	for _, e := range way {
@@ -75,37 +76,36 @@ func (g *Graph) Told(way []*Edge, to int) string {
 	return strings.Join(words, " → ")
 }
 
-// Fact is something that becomes true and false as a run goes from state to state:
-// that build has outputs, that a canary is unfinished. It gives whether that is so
-// behind an edge; was says whether it was before.
+// Fact is a property that changes as a run moves between states, such as "build has
+// outputs". It returns the value after edge e, given the value before.
 type Fact func(e *Edge, was bool) bool
 
-// Spread tells for each state whether a fact may be true there when it is entered,
-// and whether it may be false.
-type Spread struct{ came []arrival } // of each state, without the fact and with it
+// Spread records whether a fact can be true, and whether it can be false, on entry
+// to each state.
+type Spread struct{ arrivals []arrival } // two per state: fact false, fact true
 
-// arrival is how a run comes into a state. The first one has no edge.
+// arrival records how the search reached a state. The initial arrival has no edge.
 type arrival struct {
-	seen bool
-	by   *Edge
-	was  bool // the fact, before that edge
+	seen       bool
+	edge       *Edge
+	factBefore bool
 }
 
-func (sp *Spread) at(state int, holds bool) *arrival {
+func (sp *Spread) arrivalAt(state int, holds bool) *arrival {
 	if holds {
-		return &sp.came[2*state+1]
+		return &sp.arrivals[2*state+1]
 	}
-	return &sp.came[2*state]
+	return &sp.arrivals[2*state]
 }
 
-// Follow spreads a fact, false at the beginning, over all paths.
+// Follow propagates a fact, initially false, along all paths.
 func (g *Graph) Follow(fact Fact) *Spread {
 	sp := &Spread{make([]arrival, 2*len(g.From))}
 	type situation struct {
 		state int
 		holds bool
 	}
-	sp.at(g.Initial, false).seen = true
+	sp.arrivalAt(g.Initial, false).seen = true
 	for queue := []situation{{g.Initial, false}}; len(queue) > 0; queue = queue[1:] {
 		here := queue[0]
 		for _, e := range g.From[here.state] {
@@ -113,7 +113,7 @@ func (g *Graph) Follow(fact Fact) *Spread {
 				continue
 			}
 			holds := fact(e, here.holds)
-			if next := sp.at(e.To, holds); !next.seen {
+			if next := sp.arrivalAt(e.To, holds); !next.seen {
 				*next = arrival{true, e, here.holds}
 				queue = append(queue, situation{e.To, holds})
 			}
@@ -122,13 +122,14 @@ func (g *Graph) Follow(fact Fact) *Spread {
 	return sp
 }
 
-// May reports whether the fact may be so in a state.
-func (sp *Spread) May(state int, holds bool) bool { return sp.at(state, holds).seen }
+// May reports whether the fact can have the given value on entry to a state.
+func (sp *Spread) May(state int, holds bool) bool { return sp.arrivalAt(state, holds).seen }
 
-// Way gives a shortest way to a state on which the fact is so there.
+// Way returns a shortest path on which the fact has the given value on entry to a
+// state.
 func (sp *Spread) Way(state int, holds bool) (way []*Edge) {
-	for at := sp.at(state, holds); at.by != nil; at = sp.at(at.by.From, at.was) {
-		way = append(way, at.by)
+	for at := sp.arrivalAt(state, holds); at.edge != nil; at = sp.arrivalAt(at.edge.From, at.factBefore) {
+		way = append(way, at.edge)
 	}
 	slices.Reverse(way)
 	return way

@@ -213,14 +213,14 @@ func endless(f *Graph, bound map[*Edge][]int) bool {
 func TestEveryEdgeCountsAsWork(t *testing.T) {
 	const states, each = 10, 50
 	g := &Graph{From: make([][]*Edge, states+1)} // a ring, and a state beside it
-	l := &Loops{g: g, bound: map[*Edge][]int{}}
+	l := &Loops{graph: g, boundingStates: map[*Edge][]int{}}
 	for from := range states {
 		for range each {
 			e := &Edge{From: from, To: (from + 1) % states}
-			g.From[from], l.bound[e] = append(g.From[from], e), nil
+			g.From[from], l.boundingStates[e] = append(g.From[from], e), nil
 		}
 	}
-	if !l.goesRound(g.From[0][0], states) {
+	if !l.hasCycleAvoiding(g.From[0][0], states) {
 		t.Error("the ring is not gone round")
 	}
 	if want := (states - 1) * each; l.steps != want {

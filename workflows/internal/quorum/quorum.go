@@ -1,4 +1,4 @@
-// Package quorum fills the seats of a quorum with people.
+// Package quorum matches users to the seats of a quorum.
 package quorum
 
 import (
@@ -6,10 +6,11 @@ import (
 	"slices"
 )
 
-// Filled gives how many of all seats distinct people can fill: the largest matching
-// of seats and people, by augmenting paths. Both are by role.
+// Filled returns how many seats distinct users can fill, and the total number of
+// seats. It finds a maximum bipartite matching with augmenting paths. Both maps are
+// keyed by role.
 func Filled(people map[string][]string, seats map[string]int) (filled, all int) {
-	var roles []string // one entry a seat
+	var roles []string // one entry per seat
 	for _, role := range slices.Sorted(maps.Keys(seats)) {
 		for range seats[role] {
 			roles = append(roles, role)

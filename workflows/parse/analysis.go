@@ -10,58 +10,58 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// note keeps what an expression reads and, of a condition, what it says, for
-// the checks that look at whole workflows. of is the *Expr or *Data that it is
-// or stands in.
-func (c *compiler) note(of any, checked *ast.AST, at placer) {
+// recordAnalysis records what an expression reads and, for a condition, its
+// structure, for the workflow-level checks. of is the *Expr or *Data that contains
+// it.
+func (c *compiler) recordAnalysis(of any, checked *ast.AST, at exprLocator) {
 	if of == nil || c.unit.reading.Reads == nil {
-		return // an expression that is only tried out
+		return // a standalone expression
 	}
-	r := reader{conds: map[int64]*workflows.Cond{}, pos: func(e ast.Expr) func() workflows.Pos {
-		return func() workflows.Pos { return at.pos(checked, e) }
+	r := readCollector{conds: map[int64]*workflows.Cond{}, pos: func(e ast.Expr) func() workflows.Pos {
+		return func() workflows.Pos { return at.filePos(checked, e) }
 	}}
 	r.visit(checked.Expr(), nil, nil)
-	if len(r.found) > 0 {
-		c.unit.reading.Reads[of] = append(c.unit.reading.Reads[of], r.found...)
+	if len(r.reads) > 0 {
+		c.unit.reading.Reads[of] = append(c.unit.reading.Reads[of], r.reads...)
 	}
 	if e, ok := of.(*workflows.Expr); ok {
-		if cond := r.cond(checked.Expr()); cond.Op != "" {
+		if cond := r.condOf(checked.Expr()); cond.Op != "" {
 			c.unit.reading.Conds[e] = cond
 		}
 	}
 }
 
-// pos gives the place in the file of a part of the expression.
-func (p placer) pos(checked *ast.AST, e ast.Expr) workflows.Pos {
-	for e.Kind() == ast.SelectKind { // a selection begins at its dot
+// filePos returns the file position of a subexpression.
+func (p exprLocator) filePos(checked *ast.AST, e ast.Expr) workflows.Pos {
+	for e.Kind() == ast.SelectKind { // CEL positions a selection at its dot
 		e = e.AsSelect().Operand()
 	}
 	location := checked.SourceInfo().GetStartLocation(e.ID())
-	offset := runeOffset(p.source, location.Line(), location.Column())
-	src := p.c.unit.src
-	return src.pos(src.locate(p.node, p.offset+min(offset, len(p.source))))
+	offset := byteOffset(p.source, location.Line(), location.Column())
+	src := p.compiler.unit.src
+	return src.filePos(src.locateInScalar(p.node, p.offset+min(offset, len(p.source))))
 }
 
-// reader finds what an expression reads and, where conds is there, under which
+// readCollector finds what an expression reads and, if conds is not nil, under which
 // conditions.
-type reader struct {
-	refs  [][]string // as Program.Refs has them
-	found []workflows.Read
+type readCollector struct {
+	refs  [][]string // in the format of Program.Refs
+	reads []workflows.Read
 	conds map[int64]*workflows.Cond
 	pos   func(ast.Expr) func() workflows.Pos
 }
 
-func (r *reader) visit(e ast.Expr, when *workflows.When, bound []string) {
-	if s, ok := selected(e, bound); ok {
+func (r *readCollector) visit(e ast.Expr, when *workflows.When, bound []string) {
+	if s, ok := parseSelection(e, bound); ok {
 		if s.path != nil {
-			r.read(e, s, when)
+			r.addRead(e, s, when)
 		}
-		r.keys(e, when, bound)
+		r.visitIndexKeys(e, when, bound)
 		return
 	}
 	switch e.Kind() {
 	case ast.CallKind:
-		r.call(e, when, bound)
+		r.visitCall(e, when, bound)
 	case ast.ComprehensionKind:
 		c := e.AsComprehension()
 		r.visit(c.IterRange(), when, bound)
@@ -74,32 +74,32 @@ func (r *reader) visit(e ast.Expr, when *workflows.When, bound []string) {
 		r.visit(c.LoopStep(), when, inner)
 		r.visit(c.Result(), when, append(slices.Clone(bound), c.AccuVar()))
 	default:
-		for _, child := range children(e) {
+		for _, child := range childExprs(e) {
 			r.visit(child, when, bound)
 		}
 	}
 }
 
-func (r *reader) read(e ast.Expr, s selection, when *workflows.When) {
+func (r *readCollector) addRead(e ast.Expr, s selection, when *workflows.When) {
 	known := s.path
-	if s.open {
+	if s.endsInWildcard {
 		known = known[:len(known)-1]
 	}
 	r.refs = append(r.refs, known)
 	if r.conds != nil {
-		r.found = append(r.found, workflows.Read{Path: s.path, Sure: s.sure, When: when, Pos: r.pos(e)})
+		r.reads = append(r.reads, workflows.Read{Path: s.path, Sure: s.required, When: when, Pos: r.pos(e)})
 	}
 }
 
-// call visits the operands of a call. Of a logical one each is read only where
-// the others leave the value open.
-func (r *reader) call(e ast.Expr, when *workflows.When, bound []string) {
+// visitCall visits the operands of a call. An operand of a logical operator is read
+// only if the others do not decide the result.
+func (r *readCollector) visitCall(e ast.Expr, when *workflows.When, bound []string) {
 	args := e.AsCall().Args()
 	also := func(when *workflows.When, other ast.Expr, not bool) *workflows.When {
 		if r.conds == nil {
 			return nil
 		}
-		return &workflows.When{Cond: r.cond(other), Not: not, And: when}
+		return &workflows.When{Cond: r.condOf(other), Not: not, And: when}
 	}
 	switch name := e.AsCall().FunctionName(); name {
 	case operators.LogicalAnd, operators.LogicalOr:
@@ -117,21 +117,21 @@ func (r *reader) call(e ast.Expr, when *workflows.When, bound []string) {
 		r.visit(args[1], also(when, args[0], false), bound)
 		r.visit(args[2], also(when, args[0], true), bound)
 	default:
-		for _, child := range children(e) {
+		for _, child := range childExprs(e) {
 			r.visit(child, when, bound)
 		}
 	}
 }
 
-// keys visits what a chain is indexed by.
-func (r *reader) keys(e ast.Expr, when *workflows.When, bound []string) {
+// visitIndexKeys visits the computed keys of a selection chain.
+func (r *readCollector) visitIndexKeys(e ast.Expr, when *workflows.When, bound []string) {
 	for {
 		switch e.Kind() {
 		case ast.SelectKind:
 			e = e.AsSelect().Operand()
 		case ast.CallKind:
 			args := e.AsCall().Args()
-			if _, literal := textLiteral(args[1]); !literal {
+			if _, literal := stringLiteral(args[1]); !literal {
 				r.visit(args[1], when, bound)
 			}
 			e = args[0]
@@ -141,12 +141,12 @@ func (r *reader) keys(e ast.Expr, when *workflows.When, bound []string) {
 	}
 }
 
-// cond gives what is understood of a condition.
-func (r *reader) cond(e ast.Expr) *workflows.Cond {
+// condOf returns the analyzed form of a condition, cached by node.
+func (r *readCollector) condOf(e ast.Expr) *workflows.Cond {
 	if known := r.conds[e.ID()]; known != nil {
 		return known
 	}
-	c := r.understand(e)
+	c := r.analyzeCond(e)
 	c.Weight = 1
 	for _, part := range c.Of {
 		c.Weight += part.Weight
@@ -155,7 +155,7 @@ func (r *reader) cond(e ast.Expr) *workflows.Cond {
 	return c
 }
 
-func (r *reader) understand(e ast.Expr) *workflows.Cond {
+func (r *readCollector) analyzeCond(e ast.Expr) *workflows.Cond {
 	other := &workflows.Cond{}
 	switch e.Kind() {
 	case ast.LiteralKind:
@@ -166,7 +166,7 @@ func (r *reader) understand(e ast.Expr) *workflows.Cond {
 			return &workflows.Cond{Op: "false"}
 		}
 	case ast.SelectKind:
-		if s, _ := selected(e, nil); s.path != nil && e.AsSelect().IsTestOnly() {
+		if s, _ := parseSelection(e, nil); s.path != nil && e.AsSelect().IsTestOnly() {
 			return &workflows.Cond{Op: "has", Path: s.path}
 		}
 	case ast.CallKind:
@@ -174,7 +174,7 @@ func (r *reader) understand(e ast.Expr) *workflows.Cond {
 		parts := func(op string) *workflows.Cond {
 			c := &workflows.Cond{Op: op}
 			for _, arg := range call.Args() {
-				c.Of = append(c.Of, r.cond(arg))
+				c.Of = append(c.Of, r.condOf(arg))
 			}
 			return c
 		}
@@ -188,43 +188,43 @@ func (r *reader) understand(e ast.Expr) *workflows.Cond {
 		case operators.Conditional:
 			return parts("if")
 		case "hasValue":
-			if s, _ := selected(call.Target(), nil); s.path != nil {
+			if s, _ := parseSelection(call.Target(), nil); s.path != nil {
 				return &workflows.Cond{Op: "has", Path: s.path}
 			}
 		case operators.Equals, operators.NotEquals, operators.In, operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals:
-			return comparison(call)
+			return analyzeComparison(call)
 		}
 	}
 	return other
 }
 
-// comparison understands comparisons of outcome with words and of visits()
-// with anything that does not count visits.
-func comparison(call ast.CallExpr) *workflows.Cond {
+// analyzeComparison recognizes comparisons of outcome with literals, and of visits()
+// with a value that does not grow.
+func analyzeComparison(call ast.CallExpr) *workflows.Cond {
 	left, right := call.Args()[0], call.Args()[1]
 	op := call.FunctionName()
-	if words, ok := texts(right, op == operators.In); ok && isName(left, "outcome") {
-		return outcomeIs(words, op)
+	if words, ok := stringLiterals(right, op == operators.In); ok && isName(left, "outcome") {
+		return outcomeCond(words, op)
 	}
-	if words, ok := texts(left, false); ok && isName(right, "outcome") && op != operators.In {
-		return outcomeIs(words, op)
+	if words, ok := stringLiterals(left, false); ok && isName(right, "outcome") && op != operators.In {
+		return outcomeCond(words, op)
 	}
 	if op == operators.In {
-		if s, _ := selected(right, nil); s.path != nil { // "eu" in rollout
-			return &workflows.Cond{Op: "has", Path: append(s.path, computed)}
+		if s, _ := parseSelection(right, nil); s.path != nil { // "eu" in rollout
+			return &workflows.Cond{Op: "has", Path: append(s.path, wildcardKey)}
 		}
 	}
-	if state, ok := visitsOf(left); ok && !counts(right) {
-		return grown(state, op)
+	if state, ok := visitedState(left); ok && !growsOverTime(right) {
+		return visitsCond(state, op)
 	}
-	if state, ok := visitsOf(right); ok && !counts(left) {
-		return grown(state, map[string]string{operators.Less: operators.Greater, operators.LessEquals: operators.GreaterEquals,
+	if state, ok := visitedState(right); ok && !growsOverTime(left) {
+		return visitsCond(state, map[string]string{operators.Less: operators.Greater, operators.LessEquals: operators.GreaterEquals,
 			operators.Greater: operators.Less, operators.GreaterEquals: operators.LessEquals, operators.Equals: operators.Equals, operators.NotEquals: operators.NotEquals}[op])
 	}
 	return &workflows.Cond{}
 }
 
-func outcomeIs(words []string, op string) *workflows.Cond {
+func outcomeCond(words []string, op string) *workflows.Cond {
 	is := &workflows.Cond{Op: "outcome", Words: words, Weight: 1}
 	switch op {
 	case operators.Equals, operators.In:
@@ -235,9 +235,9 @@ func outcomeIs(words []string, op string) *workflows.Cond {
 	return &workflows.Cond{}
 }
 
-// grown is the comparison of a number of visits with a bound, when the number
-// has grown beyond it.
-func grown(state, op string) *workflows.Cond {
+// visitsCond returns the condition for comparing a state's visit count with a bound,
+// once the count exceeds the bound.
+func visitsCond(state, op string) *workflows.Cond {
 	switch op {
 	case operators.Less, operators.LessEquals, operators.Equals, operators.In:
 		return &workflows.Cond{Op: "visits", State: state}
@@ -249,10 +249,11 @@ func grown(state, op string) *workflows.Cond {
 
 func isName(e ast.Expr, name string) bool { return e.Kind() == ast.IdentKind && e.AsIdent() == name }
 
-// texts gives a text, or the texts of a list where list is asked for.
-func texts(e ast.Expr, list bool) ([]string, bool) {
+// stringLiterals returns the value of a string literal or, if list is true, the
+// values in a list of string literals.
+func stringLiterals(e ast.Expr, list bool) ([]string, bool) {
 	if !list {
-		word, ok := textLiteral(e)
+		word, ok := stringLiteral(e)
 		return []string{word}, ok
 	}
 	if e.Kind() != ast.ListKind {
@@ -260,7 +261,7 @@ func texts(e ast.Expr, list bool) ([]string, bool) {
 	}
 	var words []string
 	for _, x := range e.AsList().Elements() {
-		word, ok := textLiteral(x)
+		word, ok := stringLiteral(x)
 		if !ok {
 			return nil, false
 		}
@@ -269,8 +270,9 @@ func texts(e ast.Expr, list bool) ([]string, bool) {
 	return words, true
 }
 
-// visitsOf gives the state of which visits() or a sum of them is taken.
-func visitsOf(e ast.Expr) (string, bool) {
+// visitedState returns the state in a call of visits(), or in a sum that contains
+// one.
+func visitedState(e ast.Expr) (string, bool) {
 	if e.Kind() != ast.CallKind {
 		return "", false
 	}
@@ -279,14 +281,14 @@ func visitsOf(e ast.Expr) (string, bool) {
 	case "orValue":
 		if target := call.Target(); target != nil && target.Kind() == ast.CallKind {
 			if held := target.AsCall(); held.FunctionName() == operators.OptIndex && isName(held.Args()[0], visitsName) {
-				return textLiteral(held.Args()[1])
+				return stringLiteral(held.Args()[1])
 			}
 		}
-	case operators.Add: // no part of a sum is negative that makes sense here
-		if state, ok := visitsOf(call.Args()[0]); ok && (isLiteral(call.Args()[1]) || counts(call.Args()[1])) {
+	case operators.Add: // assumes that no term is negative
+		if state, ok := visitedState(call.Args()[0]); ok && (isLiteral(call.Args()[1]) || growsOverTime(call.Args()[1])) {
 			return state, true
 		}
-		if state, ok := visitsOf(call.Args()[1]); ok && isLiteral(call.Args()[0]) {
+		if state, ok := visitedState(call.Args()[1]); ok && isLiteral(call.Args()[0]) {
 			return state, true
 		}
 	}
@@ -295,8 +297,8 @@ func visitsOf(e ast.Expr) (string, bool) {
 
 func isLiteral(e ast.Expr) bool { return e.Kind() == ast.LiteralKind }
 
-// counts reports whether an expression reads visits, or time, which grow.
-func counts(e ast.Expr) bool {
+// growsOverTime reports whether an expression reads visits() or now.
+func growsOverTime(e ast.Expr) bool {
 	for _, path := range refsOf(e) {
 		if path[0] == visitsName || path[0] == "now" {
 			return true
@@ -305,36 +307,36 @@ func counts(e ast.Expr) bool {
 	return false
 }
 
-// refsOf lists what an expression reads, as chains from a name of the scope.
-// A chain goes on as long as its steps are known before evaluation; where a
-// value is used as a whole, indexed by something computed or handed to a
-// function, the chain ends and the whole value is read.
-func refsOf(e ast.Expr) [][]string { return cut(allRefs(e)) }
+// refsOf returns the paths that an expression reads, each starting at a scope
+// variable. A path extends as far as its keys are constant. It ends where a value is
+// used as a whole, indexed by a computed key or passed to a function.
+func refsOf(e ast.Expr) [][]string { return minimalPaths(allRefs(e)) }
 
-// allRefs lists them in the order in which they stand, each as often as it does.
+// allRefs is refsOf in source order, including duplicates.
 func allRefs(e ast.Expr) [][]string {
-	var r reader
+	var r readCollector
 	r.visit(e, nil, nil)
 	return r.refs
 }
 
-// typeNames are names that expressions know without a scope.
+// typeNames are the identifiers that CEL predeclares for types.
 var typeNames = []string{"bool", "bytes", "double", "dyn", "int", "list", "map", "null_type", "optional_type", "string", "type", "uint",
 	"google.protobuf.Timestamp", "google.protobuf.Duration"}
 
-// selection is a path that an expression selects. It is nil where it begins at a
-// variable that is bound within the expression.
+// selection is a path that an expression selects. path is nil if it starts at a
+// variable that the expression binds.
 type selection struct {
-	path []string
-	sure int  // so many of its names must be there
-	open bool // the last step is computed, and stands for all behind it
+	path           []string
+	required       int  // number of path elements that must exist
+	endsInWildcard bool // the last key is computed and stands for the rest of the path
 }
 
-// computed is such a step.
-const computed = "*"
+// wildcardKey stands for a computed key in a path.
+const wildcardKey = "*"
 
-// selected gives what an expression selects; ok is false where it is no selection.
-func selected(e ast.Expr, bound []string) (s selection, ok bool) {
+// parseSelection returns the path that an expression selects. ok is false if it is
+// not a selection.
+func parseSelection(e ast.Expr, bound []string) (s selection, ok bool) {
 	var of ast.Expr
 	key, literal, must := "", true, true
 	switch e.Kind() {
@@ -342,7 +344,7 @@ func selected(e ast.Expr, bound []string) (s selection, ok bool) {
 		if slices.Contains(bound, e.AsIdent()) || slices.Contains(typeNames, e.AsIdent()) {
 			return s, true
 		}
-		return selection{path: []string{e.AsIdent()}, sure: 1}, true
+		return selection{path: []string{e.AsIdent()}, required: 1}, true
 	case ast.SelectKind:
 		of, key, must = e.AsSelect().Operand(), e.AsSelect().FieldName(), !e.AsSelect().IsTestOnly()
 	case ast.CallKind:
@@ -353,36 +355,37 @@ func selected(e ast.Expr, bound []string) (s selection, ok bool) {
 			return s, false
 		}
 		of, must = call.Args()[0], call.FunctionName() == operators.Index
-		key, literal = textLiteral(call.Args()[1])
+		key, literal = stringLiteral(call.Args()[1])
 	default:
 		return s, false
 	}
-	if s, ok = selected(of, bound); s.path == nil {
+	if s, ok = parseSelection(of, bound); s.path == nil {
 		return s, ok
 	}
-	if must && s.sure == len(s.path) {
-		s.sure++
+	if must && s.required == len(s.path) {
+		s.required++
 	}
-	if s.open {
-		s.sure = min(s.sure, len(s.path))
+	if s.endsInWildcard {
+		s.required = min(s.required, len(s.path))
 		return s, ok
 	}
 	if !literal {
-		key, s.open = computed, true
+		key, s.endsInWildcard = wildcardKey, true
 	}
 	s.path = append(s.path, key)
 	return s, ok
 }
 
-// chain gives the path that an expression selects, if no step of it is computed.
-func chain(e ast.Expr) []string {
-	if s, _ := selected(e, nil); !s.open {
+// constantPath returns the path that an expression selects, or nil if any key is
+// computed.
+func constantPath(e ast.Expr) []string {
+	if s, _ := parseSelection(e, nil); !s.endsInWildcard {
 		return s.path
 	}
 	return nil
 }
 
-func textLiteral(e ast.Expr) (string, bool) {
+func stringLiteral(e ast.Expr) (string, bool) {
 	if e.Kind() != ast.LiteralKind {
 		return "", false
 	}
@@ -390,8 +393,8 @@ func textLiteral(e ast.Expr) (string, bool) {
 	return string(s), ok
 }
 
-// cut sorts the paths and drops those that begin with another one.
-func cut(paths [][]string) [][]string {
+// minimalPaths sorts paths and drops those that have another one as a prefix.
+func minimalPaths(paths [][]string) [][]string {
 	slices.SortFunc(paths, slices.Compare)
 	var out [][]string
 	for _, p := range paths {
