@@ -25,7 +25,7 @@ type Access struct {
 	Allowed bool
 	Line    *Permission // the permission that allows the action, or the closest match; nil if none mentions it
 	Why     string      // "people.yaml:16 gives ana environment.hold for shop-* only"
-	Others  string      // if denied, the users who are allowed: "li may (people.yaml:11)"
+	Others  string      // if denied, the users who are allowed: "allowed for li (people.yaml:11)"
 }
 
 // String returns the explanation, followed by who else is allowed.
@@ -49,11 +49,11 @@ type sufficientAction struct {
 func (c *Catalog) Explain(q Question) Access {
 	switch {
 	case !q.Source && slices.Contains(q.Roles, AdministratorR):
-		return Access{Allowed: true, Why: q.Who + " has an administrator's credential, which allows everything"}
+		return Access{Allowed: true, Why: q.Who + " has an administrator credential, which allows everything"}
 	case q.Source && q.Action != ActApply:
-		return Access{Why: q.Who + " is a source and may only bring definitions"}
+		return Access{Why: q.Who + " is a source and can only apply definitions"}
 	case q.Source && q.Widely:
-		return Access{Allowed: true, Why: "every source may bring every definition until this installation has an owner"}
+		return Access{Allowed: true, Why: "any source can apply any definition until this installation has an owner"}
 	}
 	ways := c.sufficientActions(q.Action, q.On)
 	var missed []nearMiss
@@ -81,7 +81,7 @@ func (c *Catalog) Explain(q Question) Access {
 	case len(missed) > 0:
 		out.Line = missed[0].permission
 	case q.Source:
-		out.Why = fmt.Sprintf("no permission names %s, so it may bring only Workflows, WorkflowTemplates and Scenarios", q.Who)
+		out.Why = fmt.Sprintf("no permission mentions %s, so it can apply only Workflows, WorkflowTemplates and Scenarios", q.Who)
 		if out.Allowed = c.SourceBrings(q.Who, q.On); out.Allowed {
 			out.Others = ""
 		} else if c.usesUnclaimedPool(q.On) {
@@ -168,13 +168,13 @@ func (c *Catalog) findCoverageGap(p *Permission, r Resource) coverageGap {
 	case scope == "":
 		return coverageGap{}
 	case r.isKind(KindRoles):
-		return coverageGap{2, scope, "only those with all permissions may bring Roles"}
+		return coverageGap{2, scope, "only users with all permissions can apply Roles"}
 	case r.document != "" && c.Covers(p, r) && c.usesUnclaimedPool(r):
 		return coverageGap{2, scope, c.describeUnclaimedPools(r)}
 	case r.document != "" && c.Covers(p, r) && len(p.unlistedEventTypes(r)) > 0:
 		return coverageGap{2, scope, describeUnlistedEvents(r, p.unlistedEventTypes(r))}
 	case r.document != "" && c.Covers(p, r):
-		return coverageGap{2, scope, "permissions select environments by its labels, so its author could decide who may do what there"}
+		return coverageGap{2, scope, "permissions select environments by its labels, so its author could change who has access"}
 	case len(p.Workflows) > 0 && r.workflowName != "" && !matchesAny(p.Workflows, r.workflowName), p.Definitions != nil && r.document != "" && !matchesAny(p.Definitions, r.document), r.workflow == nil:
 		return coverageGap{1, scope, ""}
 	}
@@ -197,13 +197,13 @@ func (c *Catalog) findCoverageGap(p *Permission, r Resource) coverageGap {
 // describeUnclaimedPools explains that a workflow uses pools that no permission
 // mentions, so a limited permission cannot apply it.
 func (c *Catalog) describeUnclaimedPools(r Resource) string {
-	return fmt.Sprintf("%s uses pool %s, and no permission says what that pool accepts", r.workflowName, strings.Join(c.Unclaimed(r.workflow), ", "))
+	return fmt.Sprintf("%s uses pool %s, which no permission mentions", r.workflowName, strings.Join(c.Unclaimed(r.workflow), ", "))
 }
 
 // describeUnlistedEvents explains that a workflow emits event types that a
 // permission does not list.
 func describeUnlistedEvents(r Resource, types []string) string {
-	return fmt.Sprintf("%s sends events of type %s, which takes definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
+	return fmt.Sprintf("%s emits events of type %s, which requires definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
 }
 
 // describeScope describes which resources of r's type p covers. It returns "" if p
@@ -246,7 +246,7 @@ func (c *Catalog) explainNearMisses(q Question, missed []nearMiss) string {
 	for _, m := range missed[:min(len(missed), maxCitedPermissions)] {
 		text := fmt.Sprintf("%s gives %s %s for %s only", c.permissionLocation(m.permission), q.Who, m.action, m.scope)
 		if m.scope == "" {
-			text = fmt.Sprintf("%s, limited to %s, does not give %s %s", c.permissionLocation(m.permission), m.permission.Limits(), q.Who, m.action)
+			text = fmt.Sprintf("%s is limited to %s and does not give %s %s", c.permissionLocation(m.permission), m.permission.Limits(), q.Who, m.action)
 		}
 		if m.why != "" {
 			text += ", and " + m.why
@@ -268,17 +268,17 @@ func (c *Catalog) describeAllowedUsers(q Question, ways []sufficientAction) stri
 			}
 			seen[p] = true
 			if who := c.holderNames(p.Roles, q.Who); len(who) > 0 {
-				words = append(words, fmt.Sprintf("%s may (%s)", summarizeNames(who), c.permissionLocation(p)))
+				words = append(words, fmt.Sprintf("%s (%s)", summarizeNames(who), c.permissionLocation(p)))
 			}
 		}
 	}
 	switch n := len(words); {
 	case n == 0:
-		return "only administrators may"
+		return "allowed only for administrators"
 	case n > maxCitedPermissions:
 		words = append(words[:maxCitedPermissions], "and others")
 	}
-	return strings.Join(words, ", ")
+	return "allowed for " + strings.Join(words, ", ")
 }
 
 // holderNames returns the users and groups that hold any of the roles, except the
@@ -427,24 +427,24 @@ func (c *Catalog) groupsWithRole(role string) (groups []string) {
 // yet. The name "*" means all resources.
 func (c *Catalog) Thing(action, name string) (Resource, error) {
 	if !slices.Contains(Actions(), action) || action == ActEverything {
-		return Resource{}, fmt.Errorf("there is no action %q; %s", action, suggestName(action, Actions()[:len(Actions())-1]))
+		return Resource{}, fmt.Errorf("unknown action %q; %s", action, suggestName(action, Actions()[:len(Actions())-1]))
 	}
 	missing := func(what string, known []string) (Resource, error) {
 		if name == "" {
-			return Resource{}, fmt.Errorf("%s needs the name of %s, or * for all", action, what)
+			return Resource{}, fmt.Errorf("%s requires the name of %s, or * for all", action, what)
 		}
-		return Resource{}, fmt.Errorf("there is no %s; %s", name, suggestName(name, known))
+		return Resource{}, fmt.Errorf("%q not found; %s", name, suggestName(name, known))
 	}
 	switch kind, _, _ := strings.Cut(action, "."); {
 	case name == "*" || action == ActEventSend && name == "":
 		return Resource{}, nil
 	case action == ActEventSend:
-		return Resource{}, fmt.Errorf("%s does not apply to a particular thing; leave out %s", action, name)
+		return Resource{}, fmt.Errorf("%s does not apply to a specific resource; omit %s", action, name)
 	case action == ActApply:
 		if doc := c.findOrStubDocument(name); doc != nil {
 			return DocumentOf(doc), nil
 		}
-		return missing("a definition, KIND/NAME", Kinds())
+		return missing("a definition (KIND/NAME)", Kinds())
 	case kind == "environment":
 		if c.Environment(name) != nil {
 			return EnvironmentOf(name), nil

@@ -159,13 +159,13 @@ var slackChannelIDPattern = regexp.MustCompile(`^[A-Z][A-Z0-9]+$`)
 
 func (k *docChecker) checkChannel(c *Channel) {
 	if urlHasCredentials(c.Spec.URL) || urlLikelyHasSecret(c.Spec.URL) {
-		k.warnAtValue("spec.url", "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "the address holds a secret")
+		k.warnAtValue("spec.url", "secret-in-clear", "use a reference instead: env:NAME or file:PATH", "the URL contains a secret")
 	}
 	if c.Spec.Chat != nil && c.Spec.URL != "" {
-		k.errorAtValue("spec.url", "two-ways", "remove url or chat", "the channel has two places to send to")
+		k.errorAtValue("spec.url", "two-ways", "remove url or chat", "url and chat cannot both be set")
 	}
 	if c.Spec.Chat != nil && c.Spec.Chat.To != "" && !slackChannelIDPattern.MatchString(c.Spec.Chat.To) {
-		k.warnAtKey("spec.chat.to", "not-an-id", "Slack shows the id at the end of the channel's details: C0123ABC", "%s is not the id of a channel, so its messages would not be updated", c.Spec.Chat.To)
+		k.warnAtKey("spec.chat.to", "not-an-id", "Slack shows the ID, such as C0123ABC, at the bottom of the channel details", "%s is not a channel ID, so its messages cannot be updated", c.Spec.Chat.To)
 	}
 	for i, about := range c.Spec.About {
 		k.checkInterest(indexPath("spec.about", i), about)
@@ -179,7 +179,7 @@ func (k *docChecker) checkChannel(c *Channel) {
 
 func (k *docChecker) checkInterest(path string, i *Interest) {
 	for n, outcome := range i.Outcomes {
-		k.requireKnownName(indexPath(path+".outcomes", n), "outcome", outcome, RunOutcomes())
+		k.requireKnownName(indexPath(path+".outcomes", n), refOutcome, outcome, RunOutcomes())
 	}
 	k.warnUnmatchedPatterns(path+".workflows", "workflow", i.Workflows, sortedKeys(k.catalog.Workflows))
 	k.warnUnmatchedPatterns(path+".environments", "environment", i.Environments, sortedKeys(k.catalog.Environments))
@@ -187,7 +187,7 @@ func (k *docChecker) checkInterest(path string, i *Interest) {
 		one := map[string]string{key: i.Labels[key]}
 		if len(k.catalog.Workflows) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(k.catalog.Workflows)), func(w *Workflow) bool { return HasLabels(w.Metadata.Labels, one) }) &&
 			len(k.catalog.Selected(&Selector{Labels: one})) == 0 {
-			k.warnAtKey(Join(path+".labels", key), "matches-nothing", "", "no workflow and no environment has the label %s: %s", key, i.Labels[key])
+			k.warnAtKey(Join(path+".labels", key), "matches-nothing", "", "no workflow or environment has the label %s: %s", key, i.Labels[key])
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (k *docChecker) checkInterest(path string, i *Interest) {
 func (k *docChecker) warnUnmatchedPatterns(path, what string, patterns, all []string) {
 	for i, pattern := range patterns {
 		if len(all) > 0 && !slices.ContainsFunc(all, func(name string) bool { return Match(pattern, name) }) {
-			k.warnAtKey(indexPath(path, i), "matches-nothing", suggestName(pattern, all), "no %s is called %s", what, pattern)
+			k.warnAtKey(indexPath(path, i), "matches-nothing", suggestName(pattern, all), "no %s matches %q", what, pattern)
 		}
 	}
 }
@@ -210,9 +210,9 @@ func (k *docChecker) checkQuietHours(c *ChannelSpec) {
 		k.checkTimezone(path+".timezone", q.Timezone)
 	}
 	if end := c.QuietUntil(referenceDate); end.Sub(referenceDate) >= maxQuietPeriod-time.Minute {
-		k.errorAtKey("spec.quiet", "never-comes", "leave some time of the week in which messages are sent", "the quiet time never ends")
+		k.errorAtKey("spec.quiet", "never-comes", "leave part of the week open for sending messages", "the quiet hours cover the whole week")
 	}
 	if len(c.Quiet) > 0 && c.Digest != nil {
-		k.warnAtKey("spec.quiet", "no-effect", "remove it", "the digest comes at its own time, and what is urgent comes at once")
+		k.warnAtKey("spec.quiet", "no-effect", "remove it", "quiet has no effect with digest, because digests follow their own schedule and urgent messages are sent immediately")
 	}
 }

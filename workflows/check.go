@@ -57,7 +57,7 @@ func (ck *Checker) Document(doc any) []Problem {
 	if w, ok := doc.(*Workflow); ok {
 		if _, whole := ck.catalog.Extended(w); !whole { // missing keys may be defined in the template
 			k.origin = w.Origin.Pos
-			requireKnownKey(k, "spec.extends", "workflow template", w.Spec.Extends, ck.catalog.Templates)
+			requireKnownKey(k, "spec.extends", refWorkflowTemplate, w.Spec.Extends, ck.catalog.Templates)
 			return k.collectProblems()
 		}
 	}
@@ -120,7 +120,7 @@ const maxProblems = 200
 // maxProblems, p is dropped and the pointer is to a copy.
 func (k *docChecker) addProblem(p Problem) *Problem {
 	if len(k.problems) == maxProblems { // an error even if the rest are warnings, because the unchecked part may have errors
-		k.problems = append(k.problems, Problem{Code: "too-many-problems", Hint: "the rest is not looked at", Message: fmt.Sprintf("there are more than %d problems in this document", maxProblems)})
+		k.problems = append(k.problems, Problem{Code: "too-many-problems", Hint: "the rest of the document was not checked", Message: fmt.Sprintf("the document has more than %d problems", maxProblems)})
 	}
 	if len(k.problems) > maxProblems {
 		return &p
@@ -145,21 +145,46 @@ func (k *docChecker) warnAtValue(path, code, hint, format string, args ...any) {
 	k.errorAtValue(path, code, hint, format, args...).Warning = true
 }
 
+// reportMissingKey reports that a required key is absent. path is the key or its parent.
+func (k *docChecker) reportMissingKey(path, key, hint string) {
+	k.errorAtKey(path, "missing", hint, "%s is required", key).MissingKey = key
+}
+
+// refKind is a kind of thing that definitions refer to by name.
+type refKind struct {
+	noun string // for messages
+	code string // the problem code for an unknown name
+}
+
+var (
+	refAction           = refKind{"action", "unknown-action"}
+	refChannel          = refKind{"channel", "unknown-channel"}
+	refEnvironment      = refKind{"environment", "unknown-environment"}
+	refFlag             = refKind{"flag", "unknown-flag"}
+	refOutcome          = refKind{"outcome", "unknown-outcome"}
+	refRole             = refKind{"role", "unknown-role"}
+	refState            = refKind{"state", "unknown-state"}
+	refTaskKind         = refKind{"task kind", "unknown-task-kind"}
+	refVariant          = refKind{"variant", "unknown-variant"}
+	refWorkflow         = refKind{"workflow", "unknown-workflow"}
+	refWorkflowTemplate = refKind{"workflow template", "unknown-workflow-template"}
+)
+
 // requireKnownName reports an error unless name is empty or in names, and returns
 // whether it is valid.
-func (k *docChecker) requireKnownName(path, what, name string, names []string) bool {
+func (k *docChecker) requireKnownName(path string, what refKind, name string, names []string) bool {
 	if name == "" || slices.Contains(names, name) {
 		return true
 	}
 	if len(k.problems) > maxProblems {
 		return false
 	}
-	k.errorAtValue(path, "unknown-"+strings.ReplaceAll(what, " ", "-"), suggestName(name, names), "there is no %s %s", what, name)
+	k.errorAtValue(path, what.code, suggestName(name, names), "%s %q not found", what.noun, name)
 	return false
 }
 
 // requireKnownKey is requireKnownName for the keys of m.
-func requireKnownKey[T any](k *docChecker, path, what, name string, m map[string]T) bool {
+func requireKnownKey[T any](k *docChecker, path string, what refKind, name string, m map[string]T) bool {
 	if _, ok := m[name]; ok || name == "" {
 		return true
 	}
@@ -171,7 +196,7 @@ func requireKnownKey[T any](k *docChecker, path, what, name string, m map[string
 func rejectUndeclared[T, U any](k *docChecker, path, what, owner string, given map[string]T, declared map[string]U) {
 	for _, name := range sortedKeys(given) {
 		if _, ok := declared[name]; !ok {
-			k.errorAtKey(Join(path, name), "unknown-"+what, suggestName(name, sortedKeys(declared)), "%s has no %s %s", owner, what, name)
+			k.errorAtKey(Join(path, name), "unknown-"+what, suggestName(name, sortedKeys(declared)), "%s has no %s %q", owner, what, name)
 		}
 	}
 }
@@ -179,8 +204,8 @@ func rejectUndeclared[T, U any](k *docChecker, path, what, owner string, given m
 // checkValueType reports a value that does not have its declared type, with name as
 // the message prefix. An invalid type is reported at its declaration instead.
 func (k *docChecker) checkValueType(path, name string, declared Type, value any) {
-	if _, err := declared.Conform(value); err != nil && declared.Valid() {
-		k.errorAtValue(path, "wrong-type", "", "%s%s", name, strings.ReplaceAll(err.Error(), ErrType.Error()+": ", ""))
+	if _, err := declared.convert(value); err != nil && declared.Valid() {
+		k.errorAtValue(path, "wrong-type", "", "%s%s", name, err.Detail())
 	}
 }
 
@@ -190,18 +215,18 @@ func suggestName(name string, names []string) string {
 		return "did you mean " + near + "?"
 	}
 	if len(names) == 0 {
-		return "there are none"
+		return "none are defined"
 	}
 	names = slices.Sorted(slices.Values(names))
 	if len(names) > 12 {
 		names = append(names[:12:12], "…")
 	}
-	return "known: " + strings.Join(names, ", ")
+	return "available: " + strings.Join(names, ", ")
 }
 
 func (k *docChecker) checkDocumentName(name string) {
 	if name != "" && !documentNamePattern.MatchString(name) {
-		k.errorAtValue("metadata.name", "bad-name", "small letters, digits and -, at most 63", "%q cannot be the name of a document", name)
+		k.errorAtValue("metadata.name", "bad-name", "use lowercase letters, digits and hyphens, at most 63 characters", "invalid document name %q", name)
 	}
 }
 
@@ -249,34 +274,34 @@ func (k *docChecker) checkValidateTags(doc any) {
 		switch e.Tag() {
 		case "required":
 			if e.Kind() == reflect.Int || e.Kind() == reflect.Int64 { // 0 is indistinguishable from unset
-				k.errorAtValue(path, "missing", "", "%s is missing or 0", name)
+				k.errorAtValue(path, "missing", "", "%s is required and must not be 0", name).MissingKey = name
 				continue
 			}
-			k.errorAtKey(path, "missing", "", "%s is missing", name)
+			k.reportMissingKey(path, name, "")
 		case "oneof":
 			words := strings.Fields(e.Param())
 			value := e.Value().(string)
-			hint := "one of " + strings.Join(words, ", ")
+			hint := "use one of " + strings.Join(words, ", ")
 			if near := Nearest(value, words); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			k.errorAtValue(path, "unknown-word", hint, "%s cannot be %s", name, value)
+			k.errorAtValue(path, "unknown-word", hint, "invalid value for %s: %q", name, value)
 		case "min":
 			if e.Kind() == reflect.Map || e.Kind() == reflect.Slice {
-				k.errorAtKey(path, "too-few", "", "%s is empty, it needs %s or more", name, e.Param())
+				k.errorAtKey(path, "too-few", "", "%s must have %s or more entries", name, e.Param())
 				continue
 			}
-			k.errorAtValue(path, "too-small", "", "%s is %v, it is %s at least", name, e.Value(), e.Param())
+			k.errorAtValue(path, "too-small", "", "%s must be at least %s, got %v", name, e.Param(), e.Value())
 		case "len":
-			k.errorAtValue(path, "wrong-size", "", "%s has %d, it needs exactly %s", name, reflect.ValueOf(e.Value()).Len(), e.Param())
+			k.errorAtValue(path, "wrong-size", "", "%s has %d entries, but must have exactly %s", name, reflect.ValueOf(e.Value()).Len(), e.Param())
 		case "max":
 			if e.Kind() == reflect.String {
-				k.errorAtValue(path, "too-long", "", "%s is longer than %s characters", name, e.Param())
+				k.errorAtValue(path, "too-long", "", "%s must be at most %s characters long", name, e.Param())
 				continue
 			}
-			k.errorAtValue(path, "too-large", "", "%s is %v, it is %s at most", name, e.Value(), e.Param())
+			k.errorAtValue(path, "too-large", "", "%s must be at most %s, got %v", name, e.Param(), e.Value())
 		default:
-			k.errorAtValue(path, "wrong-value", "", "%s breaks the rule %s", name, e.Tag())
+			k.errorAtValue(path, "wrong-value", "", "%s fails validation rule %s", name, e.Tag())
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 func (k *docChecker) checkEnvironment(e *Environment) {
 	k.checkFormerNames(e)
 	if len(e.Spec.Target) > 1 {
-		k.errorAtKey("spec.target", "many-targets", "keep one of "+strings.Join(sortedKeys(e.Spec.Target), ", "), "an environment has one target, this one has %d", len(e.Spec.Target))
+		k.errorAtKey("spec.target", "many-targets", "keep one of "+strings.Join(sortedKeys(e.Spec.Target), ", "), "an environment can have only one target, but this one has %d", len(e.Spec.Target))
 	}
 	for _, name := range sortedKeys(e.Spec.Secrets) {
 		scheme, rest, ok := strings.Cut(e.Spec.Secrets[name], ":")
 		if !ok || rest == "" || !slices.Contains([]string{"env", "file", "systemd", "exec", "vault"}, scheme) {
-			k.errorAtValue(Join("spec.secrets", name), "secret-in-clear", "write where it is kept: env:NAME or file:PATH", "a secret must be a reference; this is its value or something unknown")
+			k.errorAtValue(Join("spec.secrets", name), "secret-in-clear", "use a reference instead: env:NAME or file:PATH", "a secret must be a reference, not a plaintext value or an unknown scheme")
 		}
 	}
 	k.rejectPlaintextSecrets("spec.target", e.Spec.Target)
@@ -24,7 +24,7 @@ func (k *docChecker) checkEnvironment(e *Environment) {
 	k.checkPromotion(e)
 	if b := e.Spec.BreakGlass; b != nil {
 		for i, role := range b.Roles {
-			k.requireKnownName(indexPath("spec.breakGlass.roles", i), "role", role, k.roleNames())
+			k.requireKnownName(indexPath("spec.breakGlass.roles", i), refRole, role, k.roleNames())
 		}
 	}
 	k.checkRollback(e.Spec.Rollback)
@@ -41,16 +41,16 @@ func (k *docChecker) checkRollback(r *Rollback) {
 		if role == "" {
 			k.errorAtValue(at, "empty-value", "name a role, or remove the entry", "the role name is empty")
 		}
-		k.requireKnownName(at, "role", role, k.roleNames())
+		k.requireKnownName(at, refRole, role, k.roleNames())
 	}
 	if r.Disabled && len(r.Roles) > 0 {
 		k.errorAtKey("spec.rollback.roles", "misplaced-key", "remove roles or disabled", "rollback is disabled, so no role can roll back")
 	}
 	if !r.Disabled && r.Reason != "" {
-		k.errorAtKey("spec.rollback.reason", "misplaced-key", "add disabled: true, or remove reason", "reason explains why rollback is disabled, but it is enabled")
+		k.errorAtKey("spec.rollback.reason", "misplaced-key", "add disabled: true, or remove reason", "reason applies only when rollback is disabled")
 	}
 	if len(r.Roles) == 0 && r.ReviewWithin != 0 {
-		k.errorAtKey("spec.rollback.reviewWithin", "misplaced-key", "add roles, or remove reviewWithin", "reviewWithin applies only to rollbacks by the listed roles, and there are none")
+		k.errorAtKey("spec.rollback.reviewWithin", "misplaced-key", "add roles, or remove reviewWithin", "reviewWithin applies only to rollbacks by the listed roles, but no roles are listed")
 	}
 }
 
@@ -67,9 +67,9 @@ func (k *docChecker) checkPromotion(e *Environment) {
 			path = indexPath("spec.promotesFrom.environments", i)
 		}
 		if slices.Contains(p.Environments[:i], from) {
-			k.errorAtValue(path, "repeated-name", "remove one of them", "%s is named twice", from)
+			k.errorAtValue(path, "repeated-name", "remove one of them", "%s is listed twice", from)
 		}
-		if !requireKnownKey(k, path, "environment", from, k.catalog.Environments) {
+		if !requireKnownKey(k, path, refEnvironment, from, k.catalog.Environments) {
 			return
 		}
 	}
@@ -78,7 +78,7 @@ func (k *docChecker) checkPromotion(e *Environment) {
 		way = append(way, at)
 		if at == e.Metadata.Name {
 			k.errorAtValue("spec.promotesFrom", "promotes-in-a-circle", "remove promotesFrom from one of them",
-				"nothing can ever be promoted: %s", strings.Join(way, " promotes from "))
+				"promotion cycle, so nothing can be promoted: %s", strings.Join(way, " promotes from "))
 			return
 		}
 	}
@@ -127,7 +127,7 @@ func (k *docChecker) checkUniqueRuleNames(path string, rules []*Rule) {
 	seen := map[string]bool{}
 	for i, r := range rules {
 		if r.Name != "" && seen[r.Name] {
-			k.errorAtValue(indexPath(path, i)+".name", "repeated-name", "choose a unique name", "there are two rules named %s", r.Name)
+			k.errorAtValue(indexPath(path, i)+".name", "repeated-name", "choose a unique name", "duplicate rule name %q", r.Name)
 		}
 		seen[r.Name] = true
 	}
@@ -152,7 +152,7 @@ func (k *docChecker) warnUnmatchedPolicy(p *Policy) {
 	}
 	for i, pattern := range p.Spec.Environments {
 		if !slices.ContainsFunc(sortedKeys(k.catalog.Environments), func(name string) bool { return Match(pattern, name) }) {
-			k.warnAtKey(indexPath("spec.environments", i), "matches-nothing", suggestName(pattern, sortedKeys(k.catalog.Environments)), "no environment is called %s", pattern)
+			k.warnAtKey(indexPath("spec.environments", i), "matches-nothing", suggestName(pattern, sortedKeys(k.catalog.Environments)), "no environment matches %q", pattern)
 			return
 		}
 	}
@@ -161,7 +161,7 @@ func (k *docChecker) warnUnmatchedPolicy(p *Policy) {
 		if p.Spec.Labels != nil {
 			at = "spec.labels"
 		}
-		k.warnAtKey(at, "matches-nothing", "its rules hold nowhere", "the policy %s matches no environment", p.Metadata.Name)
+		k.warnAtKey(at, "matches-nothing", "its rules never apply; check environments and labels", "policy %q matches no environment", p.Metadata.Name)
 	}
 }
 
@@ -173,7 +173,7 @@ func (k *docChecker) checkFieldName(path, name string) {
 
 func (k *docChecker) checkTypeName(path string, t Type) {
 	if !t.Valid() {
-		k.errorAtValue(path, "unknown-type", cmp.Or(typeNameHints[strings.ToLower(string(t))], "string, int, double, bool, duration, timestamp, any, list(T) or map(T)"), "there is no type %s", t)
+		k.errorAtValue(path, "unknown-type", cmp.Or(typeNameHints[strings.ToLower(string(t))], "use string, int, double, bool, duration, timestamp, any, list(T) or map(T)"), "unknown type %q", t)
 	}
 }
 
@@ -183,12 +183,12 @@ func (k *docChecker) checkFormerNames(e *Environment) {
 		at := indexPath("metadata.formerly", i)
 		switch other := k.catalog.Environments[name]; {
 		case name == e.Metadata.Name && i == len(e.Metadata.Formerly)-1:
-			k.errorAtValue(at, "own-name", "name what it was called before", "%s is its present name", name)
+			k.errorAtValue(at, "own-name", "list only its previous names", "%q is the environment's current name", name)
 		case other == nil || other.Metadata.Name == e.Metadata.Name:
 		case other.Metadata.Name == name:
-			k.errorAtValue(at, "taken-name", "an environment has one record; remove the other one, or take this name out", "there is another environment %s", name)
+			k.errorAtValue(at, "taken-name", "two environments cannot share a name; delete the other one, or remove this entry", "environment %q already exists", name)
 		default:
-			k.errorAtValue(at, "taken-name", "one of them was called so; take it out of the other one", "the environment %s was called %s as well", other.Metadata.Name, name)
+			k.errorAtValue(at, "taken-name", "a former name can belong to only one environment; remove it from the other", "environment %q also lists %q as a former name", other.Metadata.Name, name)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (ck *Checker) Compiled(doc any, reading *Reading) []Problem {
 	case *Channel:
 		r := &readChecker{docChecker: k, reported: map[string]bool{}}
 		for _, name := range sortedKeys(d.Spec.Templates) {
-			r.rejectRunErrorReads(Join("spec.templates", name), d.Spec.Templates[name], "messages are also sent without a failure")
+			r.rejectRunErrorReads(Join("spec.templates", name), d.Spec.Templates[name], "notifications are also sent when nothing has failed")
 		}
 	}
 	return k.collectProblems()
@@ -148,7 +148,7 @@ func (k *docChecker) checkTransitions(f *flowGraph, s *State) {
 	path := Join("spec.states", s.Name)
 	arms := s.Arms()
 	if len(arms) == 0 && len(s.Events) == 0 {
-		k.errorAtKey(path, "dead-end", "add next, or make it a final state", "the state %s leads nowhere", s.Name)
+		k.errorAtKey(path, "dead-end", "add next, or make it a final state", "state %q has no transition", s.Name)
 		return
 	}
 	can := possibleOutcomes(f.catalog, s)
@@ -165,8 +165,8 @@ func (k *docChecker) checkTransitions(f *flowGraph, s *State) {
 		open = slices.DeleteFunc(open, func(o string) bool { return f.matchesOutcome(arm, o) == yes })
 	}
 	if open = slices.DeleteFunc(open, needsNoTransition); len(open) > 0 {
-		k.warnAtKey(path, "uncovered-outcome", "onFail takes every outcome without a transition of its own",
-			"the state %s may have no transition for %s: the run would end there with that outcome", s.Name, strings.Join(open, ", "))
+		k.warnAtKey(path, "uncovered-outcome", "add onFail, which handles every outcome without its own transition",
+			"state %q may have no transition for %s, so the run would end there with that outcome", s.Name, strings.Join(open, ", "))
 	}
 }
 
@@ -175,18 +175,18 @@ func (k *docChecker) checkTransitions(f *flowGraph, s *State) {
 func (k *docChecker) reportDeadTransition(s *State, arm *Transition, at string, can []string, never func(string) bool) {
 	if slices.ContainsFunc(can, func(o string) bool { return !never(o) }) {
 		if arm.Key != "onFail" || slices.ContainsFunc(s.Transitions, func(t *Transition) bool { return t.When == nil }) {
-			k.errorAtKey(at, "never-taken", "the first match wins", "this transition is never taken, because the ones before it take every outcome")
+			k.errorAtKey(at, "never-taken", "the first matching transition wins; reorder them, or remove this one", "this transition is never taken because earlier ones handle every outcome")
 		}
 		return
 	}
 	switch arm.Key {
 	case "onFail":
 	case "":
-		k.errorAtKey(at, "never-taken", s.Name+" ends "+joinWithOr(can), "this transition is never taken, because its condition never holds")
+		k.errorAtKey(at, "never-taken", s.Name+" can end only with "+joinWithOr(can), "this transition is never taken because its condition is never true")
 	default:
-		hint := map[string]string{"onReject": "add a step with approval", "onExpire": "give the approval expires", "onTimeout": "give the wait an event and a timeout",
-			"onInconclusive": "a task that is repeatable is tried again"}[arm.Key]
-		k.errorAtKey(at, "never-taken", hint, "this transition is never taken, because %s ends %s", s.Name, joinWithOr(can))
+		hint := map[string]string{"onReject": "add an approval step", "onExpire": "set expires on the approval", "onTimeout": "set event and timeout on the wait",
+			"onInconclusive": "a repeatable task is retried instead"}[arm.Key]
+		k.errorAtKey(at, "never-taken", hint, "this transition is never taken because state %q can end only with %s", s.Name, joinWithOr(can))
 	}
 }
 
@@ -195,9 +195,9 @@ func (k *docChecker) checkReachability(f *flowGraph) {
 		if !f.reachable[i] {
 			hint := "add a transition to it, or remove it"
 			if f.workflow.Spec.Extends != "" {
-				hint += fmt.Sprintf("; %s: null removes a state of the template", s.Name)
+				hint += fmt.Sprintf("; to remove a state inherited from the template, set %s: null", s.Name)
 			}
-			k.errorAtKey(Join("spec.states", s.Name), "unreachable", hint, "no path leads to the state %s", s.Name)
+			k.errorAtKey(Join("spec.states", s.Name), "unreachable", hint, "state %q is unreachable", s.Name)
 		}
 	}
 }
@@ -219,7 +219,7 @@ func (k *docChecker) checkTermination(f *flowGraph) []bool {
 	}
 	for i, s := range f.states {
 		if f.reachable[i] && !ends[i] {
-			k.errorAtKey(Join("spec.states", s.Name), "endless", "add a transition to a final state", "from the state %s no path leads to an end", s.Name)
+			k.errorAtKey(Join("spec.states", s.Name), "endless", "add a transition to a final state", "the run can never end once it enters state %q", s.Name)
 		}
 	}
 	return ends

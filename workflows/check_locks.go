@@ -120,21 +120,21 @@ func (k *docChecker) checkLockOrder(f *flowGraph) {
 		c := own[key]
 		path := Join("spec.states", c.state)
 		if c.held == c.requested {
-			k.errorAtKey(path, "lock-order", "finish the deployment first, or let the child run work elsewhere",
-				"%s can deadlock: its child run %s asks for the environment %s, which %s still holds (%s)", c.state, c.child, c.requested, c.holder, c.describePath())
+			k.errorAtKey(path, "lock-order", "finish the deployment first, or use a different environment in the child run",
+				"state %q can deadlock: its child run %s requests environment %s, which %s still holds (%s)", c.state, c.child, c.requested, c.holder, c.describePath())
 			continue
 		}
 		if other, ok := own.findOpposite(c); ok {
 			if c.held < c.requested { // report each pair once
-				k.errorAtKey(path, "lock-order", "finish or undo one deployment before the other one starts",
-					"two runs can deadlock: %s asks for the environment %s while %s holds %s (%s), and %s asks for %s while %s holds %s",
+				k.errorAtKey(path, "lock-order", "finish or roll back one deployment before the other starts",
+					"two runs can deadlock: %s requests environment %s while %s holds %s (%s), and %s requests %s while %s holds %s",
 					c.state, c.requested, c.holder, c.held, c.describePath(), other.state, other.requested, other.holder, other.held)
 			}
 			continue
 		}
 		if other, ok := k.allLockOrders().findOpposite(c); ok && other.workflow != c.workflow {
-			k.warnAtKey(path, "lock-order", "use the environments in the same order everywhere",
-				"runs can deadlock: %s asks for the environment %s while %s holds %s, and in the workflow %s the state %s asks for %s while %s holds %s",
+			k.warnAtKey(path, "lock-order", "use the environments in the same order in all workflows",
+				"runs can deadlock: %s requests environment %s while %s holds %s, and in workflow %s, %s requests %s while %s holds %s",
 				c.state, c.requested, c.holder, c.held, other.workflow, other.state, other.requested, other.holder, other.held)
 		}
 	}

@@ -36,8 +36,8 @@ func (k *docChecker) checkLoops(f *flowGraph, ends []bool) {
 			continue // a condition failed to compile, which is already reported
 		}
 		way := loops.Round(f.stateIndex[first.Name])
-		k.errorAtKey(Join("spec.states", first.Name), "unbounded-loop", `let a condition on the way ask visits("`+first.Name+`") < 3, say`,
-			"this loop has no limit: %s", f.Told(way, f.stateIndex[first.Name]))
+		k.errorAtKey(Join("spec.states", first.Name), "unbounded-loop", `add a condition to one of its transitions, such as visits("`+first.Name+`") < 3`,
+			"this loop can repeat forever: %s", f.Told(way, f.stateIndex[first.Name]))
 	}
 }
 

@@ -19,7 +19,7 @@ func (k *docChecker) checkStateOrder(f *flowGraph) {
 		path := Join("spec.states", s.Name)
 		for j, name := range s.Compensate {
 			if of, ok := f.stateIndex[name]; ok && isUndoable(f.states[of]) && !f.Leads(of, i) {
-				k.errorAtValue(indexPath(path+".compensate", j), "never-ran", "", "%s cannot have started before %s, so there is nothing to undo", name, s.Name)
+				k.errorAtValue(indexPath(path+".compensate", j), "never-ran", "", "state %q cannot run before %q, so there is nothing to undo", name, s.Name)
 			}
 		}
 		if d := s.Rollout(); d != nil && d.Resume != "" {
@@ -30,7 +30,7 @@ func (k *docChecker) checkStateOrder(f *flowGraph) {
 				name, _, _ := strings.Cut(bound, ".")
 				of, ok := f.stateIndex[name]
 				if ok && of != i && !f.Leads(of, i) {
-					k.errorAtValue(indexPath(path+"."+at+".binds", j), "never-ran", "bind a value that exists when people decide", "%s has never run before %s, so there is nothing to bind", name, s.Name)
+					k.errorAtValue(indexPath(path+"."+at+".binds", j), "never-ran", "bind a value that exists when the approval is requested", "state %q cannot run before %q, so there is nothing to bind", name, s.Name)
 				}
 			}
 		}
@@ -63,10 +63,10 @@ func (k *docChecker) checkResumePaths(f *flowGraph, path string, at int) {
 	switch {
 	case !sp.May(at, false):
 	case !sp.May(at, true):
-		k.errorAtValue(path, "nothing-unfinished", "enter it with onInconclusive, directly or after an approval", "%s never stops midway before %s", name, f.states[at].Name)
+		k.errorAtValue(path, "nothing-unfinished", "enter this state through onInconclusive, directly or after an approval", "state %q is never unfinished when the run enters %q", name, f.states[at].Name)
 	default:
 		// Only a warning, because the state fails with a clear error at run time.
-		k.warnAtValue(path, "nothing-unfinished", "enter this state only when "+name+" ended inconclusive", "%s may not have stopped midway here: %s", name, f.Told(sp.Way(at, false), at))
+		k.warnAtValue(path, "nothing-unfinished", "enter this state only when "+name+" ended inconclusive", "state %q may not be unfinished on the path %s", name, f.Told(sp.Way(at, false), at))
 	}
 }
 
@@ -86,13 +86,13 @@ func (k *docChecker) checkInvariant(f *flowGraph, i int) {
 	broken, ok := p.findViolation()
 	switch {
 	case p.err != nil:
-		k.errorAtValue(path, "invariant-fails", "read what may be missing as labels.?tier.orValue(\"\")", "it cannot be evaluated: %s", p.err)
+		k.errorAtValue(path, "invariant-fails", `read optional values with a default: labels.?tier.orValue("")`, "cannot evaluate the invariant: %s", p.err)
 	case !ok:
-		k.warnAtKey(path, "not-proved", "it is still watched while a run goes on; make it read fewer states to have it proved",
-			"there are more than %d situations to look at, so this is not proved", maxProofNodes)
+		k.warnAtKey(path, "not-proved", "it is still enforced at run time; to prove it, make it read fewer states",
+			"cannot prove the invariant: there are more than %d cases to check", maxProofNodes)
 	case broken != "":
-		what := cmp.Or(inv.Message, "this must never hold")
-		k.errorAtValue(path, "invariant-broken", "change that path or the invariant", "the path %s breaks this: %s", broken, what)
+		what := cmp.Or(inv.Message, "the condition must never be true")
+		k.errorAtValue(path, "invariant-broken", "change that path or the invariant", "the path %s violates this invariant: %s", broken, what)
 	}
 }
 
@@ -258,7 +258,7 @@ func (p *invariantProof) describePath(at proofNode, outcome string) string {
 	slices.Reverse(way)
 	text := p.graph.Told(way, last)
 	if outcome == "cancelled" && p.graph.states[last].Final == "" {
-		text += " (the run is cancelled)"
+		text += " (run canceled)"
 	}
 	return text
 }

@@ -18,23 +18,23 @@ func (k *docChecker) checkQuorum(w *Workflow, path string, a *Approval) {
 	problemsBefore := len(k.problems)
 	for i, seat := range a.Quorum {
 		at := indexPath(path+".quorum", i)
-		if seat.Role == "" || !k.requireKnownName(at+".role", "role", seat.Role, k.roleNames()) || seat.Role == AdministratorR {
+		if seat.Role == "" || !k.requireKnownName(at+".role", refRole, seat.Role, k.roleNames()) || seat.Role == AdministratorR {
 			continue
 		}
 		if k.catalog.HeldByGroups(seat.Role) {
 			if k.catalog.hasPermissions() && !k.catalog.Allows([]string{seat.Role}, ActRunApprove, w.Metadata.Name) && len(k.eligibleApprovers(w, seat.Role)) < seat.Count {
-				k.errorAtValue(at+".role", "may-not-approve", "allow run.approve to it under permissions", "the role %s may not approve runs of %s", seat.Role, w.Metadata.Name)
+				k.errorAtValue(at+".role", "may-not-approve", "give the role run.approve under permissions", "role %q is not allowed to approve runs of %s", seat.Role, w.Metadata.Name)
 			}
 			continue
 		}
 		holders, people := k.withoutExcluded(k.catalog.Holders(seat.Role), a), k.withoutExcluded(k.eligibleApprovers(w, seat.Role), a)
 		if len(people) < seat.Count {
 			if len(holders) >= seat.Count {
-				k.errorAtValue(at+".role", "may-not-approve", "allow run.approve to it under permissions", "the role %s may not approve runs of %s", seat.Role, w.Metadata.Name)
+				k.errorAtValue(at+".role", "may-not-approve", "give the role run.approve under permissions", "role %q is not allowed to approve runs of %s", seat.Role, w.Metadata.Name)
 				continue
 			}
-			k.errorAtValue(at+".count", "quorum-too-large", "give the role to more people, or ask for fewer",
-				"%d people with the role %s must approve, but %s", seat.Count, seat.Role, describeEligible(people))
+			k.errorAtValue(at+".count", "quorum-too-large", "add users to the role, or lower the count",
+				"the quorum requires %d × %s, but %s", seat.Count, seat.Role, describeEligible(people))
 			continue
 		}
 		limited[seat.Role] = people
@@ -45,12 +45,12 @@ func (k *docChecker) checkQuorum(w *Workflow, path string, a *Approval) {
 		all += seat.Count
 	}
 	if all > maxSeats {
-		k.errorAtKey(path+".quorum", "too-many", "ask fewer people", "a quorum has %d seats at most, this one has %d", maxSeats, all)
+		k.errorAtKey(path+".quorum", "too-many", "require fewer approvers", "a quorum can require at most %d approvers, but this one requires %d", maxSeats, all)
 		return
 	}
 	have, need := quorum.Filled(limited, seats)
 	if have < need {
-		k.errorAtKey(path+".quorum", "quorum-too-large", "each person fills one seat", "%d people must approve, but only %d can fill the seats", need, have)
+		k.errorAtKey(path+".quorum", "quorum-too-large", "each user counts toward only one role", "the quorum requires %d approvers, but only %d can count toward it", need, have)
 		return
 	}
 	if len(k.problems) == problemsBefore {
@@ -79,8 +79,8 @@ func (k *docChecker) warnQuorumNeedsGroups(w *Workflow, path string, a *Approval
 		}
 	}
 	if filled, all := quorum.Filled(people, seats); at != "" && filled < all {
-		k.warnAtValue(at, "quorum-of-groups", "give the role to people by name as well",
-			"without a login that provides groups, this quorum cannot be filled: Penstock's own credentials are in no group")
+		k.warnAtValue(at, "quorum-of-groups", "also add users to the role by name",
+			"this quorum cannot be met without a login that provides groups, because Penstock credentials belong to no group")
 	}
 }
 
@@ -116,7 +116,7 @@ func (k *docChecker) warnNoSpareApprover(path string, a *Approval, people map[st
 		}
 	}
 	if len(needed) > 0 {
-		k.warnAtKey(path+".quorum", "quorum-without-spare", "give the roles to more people", "when %s %s, nobody can fill the quorum", joinWithOr(needed), strings.Join(why, " or "))
+		k.warnAtKey(path+".quorum", "quorum-without-spare", "add users to the roles", "the quorum cannot be met if %s %s", joinWithOr(needed), strings.Join(why, " or "))
 	}
 }
 
@@ -148,11 +148,11 @@ func (k *docChecker) eligibleApprovers(w *Workflow, role string) []string {
 func describeEligible(people []string) string {
 	switch len(people) {
 	case 0:
-		return "nobody who may approve has it"
+		return "no eligible user has that role"
 	case 1:
-		return "only " + people[0] + " has it"
+		return "only " + people[0] + " has that role"
 	}
-	return "only " + strings.Join(people, " and ") + " have it"
+	return "only " + strings.Join(people, " and ") + " have that role"
 }
 
 // checkApprovalRules warns about approval rules that cannot pass and reject
@@ -163,8 +163,8 @@ func (k *docChecker) checkApprovalRules(w *Workflow) {
 			at = Join("spec.states", s.Name) + "." + at
 			k.warnUnsatisfiableRule(at+".rule", a.Rule, w.Metadata.Name)
 			if r := a.Reject; r != nil && r.Program != nil && !slices.ContainsFunc(r.Program.Refs(), func(ref []string) bool { return ref[0] == "rejections" }) {
-				k.warnAtKey(at+".reject", "reads-no-rejections", "rejections.size() > 1, for example; use a gate or onExpire for what is not about people",
-					"reject is evaluated when somebody rejects, and this condition does not read rejections")
+				k.warnAtKey(at+".reject", "reads-no-rejections", "use a condition such as rejections.size() > 1; for other conditions, use a gate or onExpire",
+					"reject is evaluated when a user rejects, but this condition does not read rejections")
 			}
 		}
 	}
@@ -204,19 +204,19 @@ func (k *docChecker) warnUnsatisfiableRule(path string, rule *Expr, workflow str
 		}
 	}
 	if groups {
-		k.warnAtValue(path, "rule-of-groups", "give the roles to people by name as well",
-			"without a login that provides groups, this does not hold, whoever approves: Penstock's own credentials are in no group")
+		k.warnAtValue(path, "rule-of-groups", "also add users to the roles by name",
+			"this rule cannot pass without a login that provides groups, because Penstock credentials belong to no group")
 		return
 	}
-	who := "because nobody may approve"
+	who := "because no user is allowed to approve"
 	switch len(people) {
 	case 0:
 	case 1:
-		who = "not even when the one person who may approve does"
+		who = "even if the only eligible user approves"
 	default:
-		who = fmt.Sprintf("not even when all %d people who may approve do", len(people))
+		who = fmt.Sprintf("even if all %d eligible users approve", len(people))
 	}
-	k.warnAtValue(path, "rule-never-holds", "give the roles to more people, or ask for less", "this never holds, %s", who)
+	k.warnAtValue(path, "rule-never-holds", "add users to the roles, or relax the rule", "this rule can never pass, %s", who)
 }
 
 // readsOnlyApprovers reports whether a rule reads approvals, and otherwise only

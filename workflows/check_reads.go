@@ -19,12 +19,12 @@ func (k *docChecker) checkOutputReads(f *flowGraph) {
 			r.checkStateReads(i, s)
 		}
 	}
-	r.rejectRunErrorReads("spec.title", f.workflow.Spec.Title, "the title is made when the run starts")
+	r.rejectRunErrorReads("spec.title", f.workflow.Spec.Title, "the title is evaluated when the run starts")
 	if c := f.workflow.Spec.Concurrency; c != nil {
-		r.rejectRunErrorReads("spec.concurrency.key", c.Key, "the key is made when the run starts")
+		r.rejectRunErrorReads("spec.concurrency.key", c.Key, "the key is evaluated when the run starts")
 	}
 	for i, n := range f.workflow.Spec.Notify {
-		r.rejectRunErrorReads(indexPath("spec.notify", i)+".when", n.When, "notifications are looked at in every state")
+		r.rejectRunErrorReads(indexPath("spec.notify", i)+".when", n.When, "notify rules are evaluated in every state")
 	}
 	for _, name := range sortedKeys(f.workflow.Spec.Outputs) {
 		r.checkRunOutputReads(Join("spec.outputs", name)+".value", f.workflow.Spec.Outputs[name].Value)
@@ -103,7 +103,7 @@ func (r *readChecker) forEachOutputRead(path string, of any, in []int, visit fun
 func (r *readChecker) checkReadsOnEntry(at int, path string, of any) {
 	r.forEachOutputRead(path, of, []int{at}, func(read Read, state int) {
 		if state == at {
-			r.reportMissing(path, read, read.Path[0]+" has no outputs yet: its own results are not known here", "")
+			r.reportMissing(path, read, read.Path[0]+" has no outputs yet, because this is evaluated before the state finishes", "")
 			return
 		}
 		r.checkOutputAvailable(path, read, state, at)
@@ -117,9 +117,9 @@ func (r *readChecker) checkOutputAvailable(path string, read Read, state, at int
 	switch {
 	case !sp.May(at, false) || read.When.isRuledOut(assumptions{absent: isOutputOf(read.Path[0])}):
 	case !sp.May(at, true):
-		r.reportMissing(path, read, read.Path[0]+" has no outputs here: it never succeeds before "+r.graph.states[at].Name, "enter this state only when "+read.Path[0]+" has succeeded")
+		r.reportMissing(path, read, read.Path[0]+" has no outputs here, because it never succeeds before "+r.graph.states[at].Name, "enter this state only when "+read.Path[0]+" has succeeded")
 	default:
-		r.reportMissing(path, read, read.Path[0]+" may have no outputs here: "+r.graph.Told(sp.Way(at, false), at), "enter this state only when "+read.Path[0]+" has succeeded")
+		r.reportMissing(path, read, read.Path[0]+" may have no outputs on the path "+r.graph.Told(sp.Way(at, false), at), "enter this state only when "+read.Path[0]+" has succeeded")
 	}
 }
 
@@ -145,7 +145,7 @@ func (r *readChecker) checkTransitionReads(at int, path string, arm *Transition)
 		}
 		for _, outcome := range can {
 			if outcome != "succeeded" && !read.When.isRuledOut(assumptions{outcome: outcome, absent: isOutputOf(s.Name)}) {
-				r.reportMissing(path, read, s.Name+" may have no outputs here: this is also evaluated after it "+outcomePastTense(outcome), `ask outcome == "succeeded" && … first`)
+				r.reportMissing(path, read, s.Name+" may have no outputs here, because this is also evaluated after it "+outcomePastTense(outcome), `check outcome == "succeeded" && … first`)
 				break
 			}
 		}
@@ -158,7 +158,11 @@ func outcomePastTense(outcome string) string {
 		return "timed out"
 	case "inconclusive":
 		return "ended inconclusive"
-	case "cancelled", "expired", "rejected", "superseded":
+	case "cancelled":
+		return "was canceled"
+	case "expired":
+		return "expired"
+	case "rejected", "superseded":
 		return "was " + outcome
 	}
 	return outcome
@@ -171,7 +175,7 @@ func (r *readChecker) checkUndoReads(at int, path string, of any) {
 	r.forEachOutputRead(path, of, undoing, func(read Read, state int) {
 		if state == at {
 			if !read.When.isRuledOut(assumptions{absent: isOutputOf(read.Path[0])}) {
-				r.reportMissing(path, read, read.Path[0]+" may have no outputs here: it is undone also when it has not succeeded", "")
+				r.reportMissing(path, read, read.Path[0]+" may have no outputs here, because undo also runs if it did not succeed", "")
 			}
 			return
 		}
@@ -202,7 +206,7 @@ func (r *readChecker) checkRunOutputReads(path string, d *Data) {
 		sp := r.outputAvailability(state)
 		i := slices.IndexFunc(ends, func(i int) bool { return sp.May(i, false) })
 		if i >= 0 && !read.When.isRuledOut(assumptions{absent: isOutputOf(read.Path[0])}) {
-			r.reportMissing(path, read, read.Path[0]+" may have no outputs when the run succeeds: "+r.graph.Told(sp.Way(ends[i], false), ends[i]), "")
+			r.reportMissing(path, read, read.Path[0]+" may have no outputs when the run succeeds by the path "+r.graph.Told(sp.Way(ends[i], false), ends[i]), "")
 		}
 	})
 }
@@ -212,7 +216,7 @@ func (r *readChecker) checkFinallyReads(path string, of any) {
 	r.rejectRunErrorReads(path, of, "finally runs after every outcome")
 	r.forEachOutputRead(path, of, nil, func(read Read, _ int) {
 		if !read.When.isRuledOut(assumptions{absent: isOutputOf(read.Path[0])}) {
-			r.reportMissing(path, read, read.Path[0]+" may have no outputs here: finally runs after every outcome", "")
+			r.reportMissing(path, read, read.Path[0]+" may have no outputs here, because finally runs after every outcome", "")
 		}
 	})
 }
@@ -227,7 +231,7 @@ func (r *readChecker) checkGateReads(s *State, path string, of any) {
 			continue
 		}
 		if s.Join != "" && s.Join != "all" && (read.Sure > 1 || len(read.Path) == 1) && !read.When.isRuledOut(assumptions{absent: isOutputOf(b.Name)}) {
-			r.reportMissing(path, read, fmt.Sprintf("the branch %s may not have ended: with join %s one is enough", b.Name, s.Join), "")
+			r.reportMissing(path, read, fmt.Sprintf("branch %q may not have finished, because join: %s needs only one branch", b.Name, s.Join), "")
 			continue
 		}
 		r.warnOptionalOutput(path, read, &b.Body, 1)
@@ -246,7 +250,7 @@ func (r *readChecker) checkRunErrorRead(path string, read Read, at int) {
 		})
 	}
 	if r.failureFact.May(at, false) {
-		r.reportMissing(path, read, "there may be no run.error here: "+r.graph.Told(r.failureFact.Way(at, false), at), "enter this state only after a failure")
+		r.reportMissing(path, read, "run.error may be unset on the path "+r.graph.Told(r.failureFact.Way(at, false), at), "enter this state only after a failure")
 	}
 }
 
@@ -255,7 +259,7 @@ func (r *readChecker) checkRunErrorRead(path string, read Read, at int) {
 func (r *readChecker) rejectRunErrorReads(path string, of any, why string) {
 	for _, read := range r.reading.readsOf(of) {
 		if requiresRunError(read) {
-			r.reportMissing(path, read, "there may be no run.error here: "+why, "")
+			r.reportMissing(path, read, "run.error may be unset here, because "+why, "")
 		}
 	}
 }
@@ -286,7 +290,7 @@ func (r *readChecker) resolveOutputRead(path string, read Read) (state int, ok b
 			break
 		}
 		if s.Join != "" && s.Join != "all" && !read.When.isRuledOut(assumptions{absent: isOutputOf(s.Name)}) {
-			r.reportMissing(path, read, fmt.Sprintf("the branch %s may not have ended: with join %s one is enough", strings.Join(read.Path[:2], "."), s.Join), "")
+			r.reportMissing(path, read, fmt.Sprintf("branch %q may not have finished, because join: %s needs only one branch", strings.Join(read.Path[:2], "."), s.Join), "")
 			return 0, false
 		}
 		r.warnOptionalOutput(path, read, &s.Parallel[read.Path[1]].Body, 2)
@@ -316,7 +320,7 @@ func (r *readChecker) warnOptionalOutput(path string, read Read, b *Body, step i
 	}
 	if r.markReported(path, read) {
 		hint := "read it as " + strings.Join(read.Path[:step], ".") + ".?" + read.Path[step] + ".orValue(…)"
-		r.errorAtRead(path, read, "may-be-missing", fmt.Sprintf("the output %s is optional: it may be missing", this), hint).Warning = true
+		r.errorAtRead(path, read, "may-be-missing", fmt.Sprintf("output %s is optional and may be missing", this), hint).Warning = true
 	}
 }
 
@@ -390,7 +394,7 @@ func (k *docChecker) checkEnvReads(path string, of any, environments []string) {
 			if len(known) == 0 {
 				hint = "add it, or read it as env." + what + ".?" + key
 			}
-			k.errorAtRead(path, read, "unknown-config", "the environment "+e.Metadata.Name+" has no "+what+"."+key, hint)
+			k.errorAtRead(path, read, "unknown-config", fmt.Sprintf("environment %q has no %s.%s", e.Metadata.Name, what, key), hint)
 			break
 		}
 	}

@@ -20,7 +20,7 @@ func (k *docChecker) rejectPlaintextSecrets(path string, value any) {
 	case map[string]any:
 		for _, name := range sortedKeys(v) {
 			if text, ok := v[name].(string); ok && secretKeyPattern.MatchString(name) && looksLikeSecret(text) {
-				k.reportPlaintextSecret(Join(path, name), name+" is a secret in plain text")
+				k.reportPlaintextSecret(Join(path, name), name+" is a plaintext secret")
 				continue
 			}
 			k.rejectPlaintextSecrets(Join(path, name), v[name])
@@ -32,9 +32,9 @@ func (k *docChecker) rejectPlaintextSecrets(path string, value any) {
 	case string:
 		switch {
 		case secretValuePattern.MatchString(v) || urlHasCredentials(v):
-			k.reportPlaintextSecret(path, "this is a secret in plain text")
+			k.reportPlaintextSecret(path, "this value is a plaintext secret")
 		case urlLikelyHasSecret(v):
-			k.reportPlaintextSecret(path, "this address seems to hold a secret").Warning = true
+			k.reportPlaintextSecret(path, "this URL appears to contain a secret").Warning = true
 		}
 	}
 }
@@ -49,16 +49,16 @@ func (k *docChecker) checkSecretInput(path, name string, in *Input) {
 	text, _ := in.Default.(string)
 	switch {
 	case !in.Secret && in.Type == "string" && (secretValuePattern.MatchString(text) || urlHasCredentials(text) || urlLikelyHasSecret(text) || secretKeyPattern.MatchString(name) && looksLikeSecret(text)):
-		k.warnAtValue(path+".default", "secret-in-clear", "remove it and write secret: true; the value is then given when a run starts", "this default is a secret, and everybody who may read the definition or a run can see it")
+		k.warnAtValue(path+".default", "secret-in-clear", "remove the default, set secret: true, and pass the value when starting a run", "this default is a secret, and is visible to anyone who can read the definition or a run")
 	case !in.Secret && in.Type == "string" && in.Enum == nil && secretKeyPattern.MatchString(name):
-		k.warnAtKey(path, "not-secret", "write secret: true", "the value of %s appears in records, events and backups", name)
+		k.warnAtKey(path, "not-secret", "set secret: true", "input %q is not secret, so its value appears in records, events and backups", name)
 	case !in.Secret:
 	case in.Type != "string":
-		k.errorAtValue(path+".type", "wrong-type", "write type: string", "a secret input is text")
+		k.errorAtValue(path+".type", "wrong-type", "set type: string", "a secret input must be a string")
 	case in.Enum != nil:
-		k.errorAtKey(path+".enum", "secret-in-clear", "leave it out", "a file must not contain the values of a secret")
+		k.errorAtKey(path+".enum", "secret-in-clear", "remove enum", "a secret input cannot list its values in a file")
 	case in.Default != nil && text != "":
-		k.errorAtValue(path+".default", "secret-in-clear", "leave it out, or write default: '' to make it optional", "a file must not contain the value of a secret")
+		k.errorAtValue(path+".default", "secret-in-clear", "remove the default, or set default: '' to make the input optional", "a secret input cannot have its value in a file")
 	}
 }
 

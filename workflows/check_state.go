@@ -13,18 +13,18 @@ func (k *docChecker) checkState(w *Workflow, path string, s *State) {
 	}
 	switch does := kindKeys(s); len(does) {
 	case 0:
-		k.errorAtKey(path, "no-body", "add one of task, deploy, release, workflow, parallel, forEach, approval, wait, emit, compensate, final", "the state %s does nothing", s.Name)
+		k.errorAtKey(path, "no-body", "add one of task, deploy, release, workflow, parallel, forEach, approval, wait, emit, compensate, final", "state %q has no action", s.Name)
 		return
 	case 1:
 	default:
-		k.errorAtKey(Join(path, does[1]), "many-bodies", "make it two states, one after the other", "a state does one thing, %s does %s", s.Name, strings.Join(does, " and "))
+		k.errorAtKey(Join(path, does[1]), "many-bodies", "split it into two consecutive states", "state %q can have only one action, but has %s", s.Name, strings.Join(does, " and "))
 		return
 	}
 	k.rejectMisplacedKeys(path, "state", s.Kind(), s)
 	s.behavior().check(k, w, path)
 	for i, r := range s.Gate {
 		if r.Require == nil && r.Warn == nil {
-			k.errorAtKey(indexPath(path+".gate", i), "missing", "", "a line of a gate needs require or warn")
+			k.errorAtKey(indexPath(path+".gate", i), "missing", "", "a gate condition needs require or warn")
 		}
 	}
 	for i, arm := range s.Events {
@@ -56,22 +56,22 @@ func (k *docChecker) rejectMisplacedKeys(path, what, kind string, of any) {
 		if !limited || slices.Contains(kinds, kind) || kinds == nil && kind != "final" {
 			continue
 		}
-		hint := "it belongs to " + strings.Join(kinds, ", ")
+		hint := "it is valid only with " + strings.Join(kinds, ", ")
 		switch {
 		case kind == "final":
-			hint = "a run ends in a final state"
+			hint = "the run ends in a final state; remove the key"
 		case kind == "deploy" && (key == "with" || key == "environment"), kind == "release" && key == "environment":
-			hint = "write it below " + kind
+			hint = "move it under " + kind
 		case (kind == "deploy" || kind == "release") && key == "undo":
-			hint = "a " + kind + " needs no undo"
+			hint = "a " + kind + " is rolled back without undo; remove the key"
 		case kind == "workflow" && key == "with":
-			hint = "write inputs below workflow"
+			hint = "use inputs under workflow"
 		case kind == "parallel" && what == "state" && slices.Contains([]string{"timeout", "startTimeout", "retry", "retryOn", "environment", "with"}, key):
 			hint = "move it to the branches"
 		case kind == "forEach" && slices.Contains([]string{"timeout", "startTimeout", "retry", "retryOn", "environment", "with", "undo", "secrets"}, key):
 			hint = "move it to the body under do"
 		}
-		k.errorAtKey(path+"."+key, "misplaced-key", hint, "a %s with %s has no %s", what, kind, key)
+		k.errorAtKey(path+"."+key, "misplaced-key", hint, "%[3]s is not allowed in a %[1]s with %[2]s", what, kind, key)
 	}
 }
 
@@ -80,14 +80,14 @@ func (k *docChecker) rejectMisplacedKeys(path, what, kind string, of any) {
 func (k *docChecker) checkNestedBody(w *Workflow, path, what string, b *Body, each *ForEach) {
 	switch does := keys.Given(b, bodyKeys...); len(does) {
 	case 0:
-		k.errorAtKey(path, "no-body", "add task, deploy, release or workflow", "%s does nothing", what)
+		k.errorAtKey(path, "no-body", "add task, deploy, release or workflow", "the %s has no action", what)
 		return
 	case 1:
 	default:
-		k.errorAtKey(Join(path, does[1]), "many-bodies", "keep one of them", "%s does one thing, this one does %s", what, strings.Join(does, " and "))
+		k.errorAtKey(Join(path, does[1]), "many-bodies", "keep one of them", "a %s can have only one action, but this one has %s", what, strings.Join(does, " and "))
 		return
 	}
-	k.rejectMisplacedKeys(path, strings.TrimPrefix(strings.TrimPrefix(what, "a "), "the "), b.Kind(), b)
+	k.rejectMisplacedKeys(path, what, b.Kind(), b)
 	k.checkBody(w, path, b, each, nil)
 }
 
@@ -112,13 +112,13 @@ func (k *docChecker) checkBody(w *Workflow, path string, b *Body, each *ForEach,
 // variable of the enclosing forEach.
 func (k *docChecker) checkBodyEnvironment(path, environment string, each *ForEach) {
 	if !strings.Contains(environment, "${{") {
-		requireKnownKey(k, path, "environment", environment, k.catalog.Environments)
+		requireKnownKey(k, path, refEnvironment, environment, k.catalog.Environments)
 		return
 	}
 	switch {
 	case each == nil:
-		k.errorAtValue(path, "wrong-value", "only inside forEach can it be an expression, which gives the member", "an environment is a name, not an expression")
+		k.errorAtValue(path, "wrong-value", "an expression is allowed only inside forEach, where it must be the forEach variable", "environment must be a name, not an expression")
 	case !isMemberRef(environment, each.As):
-		k.errorAtValue(path, "wrong-value", "write '${{ "+each.As+" }}'", "an environment is a name, or the member and nothing else")
+		k.errorAtValue(path, "wrong-value", "use '${{ "+each.As+" }}'", "environment must be a name or the forEach variable alone")
 	}
 }

@@ -25,13 +25,13 @@ func (k *docChecker) checkNamedArtifacts(path string, d *Deploy) {
 	case d.Artifacts == nil:
 		return
 	case d.Artifact != nil:
-		k.errorAtKey(at, "misplaced-key", "keep one of them; artifact: null removes the one from a template", "a deployment has either artifact or artifacts")
+		k.errorAtKey(at, "misplaced-key", "keep one of them; artifact: null removes the one from a template", "artifact and artifacts cannot both be set")
 		return
 	case len(d.Artifacts) == 0:
-		k.errorAtKey(at, "too-few", "name each one: {web: '${{ build.digest }}'}", "artifacts is empty")
+		k.errorAtKey(at, "too-few", "list each artifact by name: {web: '${{ build.digest }}'}", "artifacts is empty")
 		return
 	case len(d.Artifacts) > maxNamedArtifacts:
-		k.errorAtKey(at, "too-many", "deploy them in several states", "a deployment has at most %d artifacts, and this one has %d", maxNamedArtifacts, len(d.Artifacts))
+		k.errorAtKey(at, "too-many", "deploy them in several states", "a deployment can have at most %d artifacts, but this one has %d", maxNamedArtifacts, len(d.Artifacts))
 		return
 	}
 	byVariable := map[string]string{} // targets pass each name in an uppercase environment variable
@@ -41,9 +41,9 @@ func (k *docChecker) checkNamedArtifacts(path string, d *Deploy) {
 		case CheckField(name) != "":
 			k.checkFieldName(entry, name)
 		case byVariable[variable] != "":
-			k.errorAtKey(entry, "repeated-name", "rename one of them", "the artifact names %s and %s differ only in case, so they would share an environment variable", byVariable[variable], name)
+			k.errorAtKey(entry, "repeated-name", "rename one of them", "artifact names %q and %q differ only in case, so they would share an environment variable", byVariable[variable], name)
 		case data == nil || data.Value == nil || data.Value == "":
-			k.errorAtKey(entry, "empty-value", "give it a digest, such as '${{ build.digest }}', or remove it", "artifact %s has no value", name)
+			k.errorAtKey(entry, "empty-value", "give it a digest, such as '${{ build.digest }}', or remove it", "artifact %q has no value", name)
 		}
 		byVariable[variable] = name
 	}
@@ -62,7 +62,7 @@ func (k *docChecker) checkParallelArtifacts(path string, branches []*Branch) {
 			first[environment] = b
 		} else if len(b.Deploy.Artifacts)+len(other.Deploy.Artifacts) > 0 {
 			k.errorAtKey(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
-				"the branches %s and %s deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, b.Deploy.Environment)
+				"branches %q and %q deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, b.Deploy.Environment)
 		}
 	}
 }

@@ -235,20 +235,9 @@ func (c *Catalog) Called(name string) string {
 // Words describes the conditions under which a workflow enters the environment, one
 // per line.
 func (e *Environment) Words(c *Catalog, workflow string) []string {
-	name := e.Metadata.Name
-	var lines []string
-	for _, r := range e.Spec.Require {
-		lines = append(lines, fmt.Sprintf("%s requires %s: %s", name, r.Name, singleLineSource(r.Expression)))
-	}
-	for _, p := range sortedKeys(c.Policies) {
-		if policy := c.Policies[p]; policy.Matches(e, workflow) {
-			for _, r := range policy.Spec.Require {
-				lines = append(lines, fmt.Sprintf("%s requires %s by the policy %s: %s", name, r.Name, p, singleLineSource(r.Expression)))
-			}
-		}
-	}
+	name, lines := e.Metadata.Name, e.describeRules(c, workflow)
 	if p := e.Spec.Promotes(); p != nil {
-		lines = append(lines, fmt.Sprintf("%s takes only what %s", name, p.Words()))
+		lines = append(lines, fmt.Sprintf("%s accepts only artifacts that %s", name, p.Words()))
 	}
 	if w := e.Spec.Windows; w != nil {
 		lines = append(lines, w.describe(name)...)
@@ -259,7 +248,25 @@ func (e *Environment) Words(c *Catalog, workflow string) []string {
 	if r := e.Spec.Rollback; r != nil {
 		lines = append(lines, r.describe(name)...)
 	}
-	return append(lines, name+" has one run at a time, in the order of asking")
+	return append(lines, name+" allows one run at a time, in request order")
+}
+
+// describeRules describes the rules of the environment and of the policies that
+// apply when the workflow enters it, one per line.
+func (e *Environment) describeRules(c *Catalog, workflow string) []string {
+	name := e.Metadata.Name
+	var lines []string
+	for _, r := range e.Spec.Require {
+		lines = append(lines, fmt.Sprintf("%s requires %s: %s", name, r.Name, singleLineSource(r.Expression)))
+	}
+	for _, p := range sortedKeys(c.Policies) {
+		if policy := c.Policies[p]; policy.Matches(e, workflow) {
+			for _, r := range policy.Spec.Require {
+				lines = append(lines, fmt.Sprintf("%s requires %s (policy %s): %s", name, r.Name, p, singleLineSource(r.Expression)))
+			}
+		}
+	}
+	return lines
 }
 
 func (w *Windows) describe(name string) (lines []string) {

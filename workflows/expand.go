@@ -129,26 +129,26 @@ func (x *expander) expandActivity(path string, a *Activity) {
 		for _, name := range sortedKeys(kind.Spec.Outputs) {
 			outputs = append(outputs, Pair{Key: name, Value: kind.Spec.Outputs[name]})
 		}
-		x.setKeys(path, Pair{"outputs", outputs, "all of the kind " + a.Task})
+		x.setKeys(path, Pair{"outputs", outputs, "all outputs of task kind " + a.Task})
 	}
 	switch {
 	case a.Retry == nil:
 		why := "default"
 		if kind != nil && kind.Spec.Runs == "repeatable" {
-			why = "default; where its worker is lost up to three, as it may run twice"
+			why = "default; up to three if its worker is lost, because the task is repeatable"
 		}
 		x.setKeys(path, Pair{"retry", []Pair{{Key: "attempts", Value: 1}}, why})
 	default:
 		x.expandBackoff(path+".retry", a.Retry)
 		if a.Retry.When == nil {
-			x.addComment(path, "tried again where the worker says that this may help")
+			x.addComment(path, "retried if the worker reports the error as retryable")
 		}
 	}
 	for i, line := range a.RetryOn {
 		x.expandBackoff(indexPath(path+".retryOn", i), &line.Retry)
 	}
 	if a.Timeout == 0 {
-		x.addComment(path, "no timeout: an attempt may run for ever")
+		x.addComment(path, "no timeout: an attempt can run forever")
 	}
 }
 
@@ -168,9 +168,9 @@ func (x *expander) expandBackoff(path string, r *Retry) {
 // strategyDescriptions describes the strategies that a worker carries out in a
 // single task.
 var strategyDescriptions = map[string]string{
-	"recreate":   "recreate: stop the old one, start the new one, check its health",
-	"blue-green": "blue-green: start the new one beside the old one, check its health, switch the traffic, stop the old one",
-	"rolling":    "rolling: replace one instance after the other, each when the one before is healthy",
+	"recreate":   "recreate: stop the old version, start the new one, check its health",
+	"blue-green": "blue-green: start the new version alongside the old one, check its health, switch traffic, stop the old one",
+	"rolling":    "rolling: replace instances one at a time, waiting for each to become healthy",
 }
 
 // expandRollout expands a deployment or a flag release.
@@ -200,17 +200,17 @@ func (x *expander) expandRollout(path string, b *Body, as string) {
 	}
 	for i, m := range d.Analysis {
 		if m.Fail == nil {
-			x.addComment(indexPath(at+".analysis", i), "a sample that does not pass has failed")
+			x.addComment(indexPath(at+".analysis", i), "any sample that does not pass counts as failed")
 		}
 		if m.Watch {
-			x.addComment(indexPath(at+".analysis", i), "it is judged from the first weight to the end")
+			x.addComment(indexPath(at+".analysis", i), "evaluated from the first weight until the end")
 		}
 		if m.Failures == 0 {
-			x.setKeys(indexPath(at+".analysis", i), Pair{"failures", 0, "default: the first sample that fails undoes the " + rolloutNoun(b)})
+			x.setKeys(indexPath(at+".analysis", i), Pair{"failures", 0, "default: the first failed sample rolls back the " + rolloutNoun(b)})
 		}
 	}
 	x.describeEnvironment(path, d.Environment, as)
-	x.addComment(path, "a "+rolloutNoun(b)+" that fails has been undone")
+	x.addComment(path, "a failed "+rolloutNoun(b)+" is rolled back")
 }
 
 func stepPair(s *Step) []Pair {
@@ -248,7 +248,7 @@ func (x *expander) expandForEach(path string, f *ForEach) {
 		if len(members) == 0 {
 			x.addComment(path, "no environment has these labels")
 		} else {
-			x.addComment(path, "now "+strings.Join(members, ", "))
+			x.addComment(path, "currently "+strings.Join(members, ", "))
 		}
 		for _, m := range members {
 			x.addComment(path, x.catalog.Environments[m].Words(x.catalog, x.workflow.Metadata.Name)...)
@@ -264,7 +264,7 @@ func (x *expander) expandForEach(path string, f *ForEach) {
 		x.setKeys(path, Pair{"stopAfterFailures", 1, "default"})
 	}
 	if f.MaxParallel == 0 {
-		x.addComment(path, "a whole wave at a time")
+		x.addComment(path, "all members of a wave run at the same time")
 	}
 	if f.Do != nil {
 		x.expandBody(path+".do", f.Do, f.As)
@@ -273,25 +273,23 @@ func (x *expander) expandForEach(path string, f *ForEach) {
 
 func (x *expander) expandApproval(path string, a *Approval) {
 	if q := a.QuorumWords(); q != "" {
-		x.addComment(path, "needs "+q+"; each person fills one seat")
+		x.addComment(path, "requires "+q+"; each user counts toward only one role")
 		for _, s := range a.Quorum {
 			x.addComment(path, s.Role+" is held by "+x.describeHolders(s.Role))
 		}
 	}
 	for _, name := range a.Environments {
 		if e := x.catalog.Environment(name); e != nil {
-			for _, line := range e.Words(x.catalog, x.workflow.Metadata.Name) {
-				if strings.HasPrefix(line, e.Metadata.Name+" requires ") {
-					x.addComment(path, line)
-				}
+			for _, line := range e.describeRules(x.catalog, x.workflow.Metadata.Name) {
+				x.addComment(path, line)
 			}
 		}
 	}
 	if a.Reject == nil {
-		x.addComment(path, "a rejection by anybody who may decide ends it")
+		x.addComment(path, "one rejection by any eligible user ends the approval")
 	}
 	if a.Expires == 0 {
-		x.addComment(path, "it waits for ever")
+		x.addComment(path, "the approval never expires")
 	}
 }
 
@@ -300,7 +298,7 @@ func (x *expander) describeHolders(role string) string {
 	for _, doc := range x.catalog.Roles {
 		if r := doc.Spec.Roles[role]; r != nil {
 			for _, g := range r.Groups {
-				who = append(who, "the members of "+g)
+				who = append(who, "members of "+g)
 			}
 		}
 	}
@@ -311,7 +309,7 @@ func (x *expander) describeHolders(role string) string {
 }
 
 func (x *expander) expandCompensate(path string, s *State) {
-	x.addComment(path, "in reverse of the record, what was begun and is not proven to have done nothing:")
+	x.addComment(path, "undoes, in reverse order, everything that started and may have had an effect:")
 	for _, name := range s.Compensate {
 		of := x.workflow.Spec.States[name]
 		if of == nil {
@@ -320,11 +318,11 @@ func (x *expander) expandCompensate(path string, s *State) {
 		for _, b := range of.Bodies() {
 			switch {
 			case b.Deploy != nil:
-				x.addComment(path, name+" by bringing back what was there, if what is there is still its own")
+				x.addComment(path, name+" by restoring the previous version, if its own version is still live")
 			case b.Release != nil:
-				x.addComment(path, name+" by giving users what they had before, if what they have is still its own")
+				x.addComment(path, name+" by restoring the previous share of users, if nothing has changed it since")
 			case b.Undo != nil:
-				x.addComment(path, name+" by "+b.Undo.Task)
+				x.addComment(path, name+" by running "+b.Undo.Task)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -147,6 +148,10 @@ type Problem struct {
 	Excerpt string `json:"excerpt,omitempty"` // the source line, and a caret line under the position
 	AtValue bool   `json:"-"`                 // the position is the value at Path, not its key
 	At      bool   `json:"-"`                 // Pos is exact and takes precedence over Path
+
+	// MissingKey is the required key that is absent, if the problem is about one.
+	// Path is either that key or its parent.
+	MissingKey string `json:"-"`
 }
 
 func (p Problem) Error() string {
@@ -238,6 +243,36 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d)
 // ErrType is wrapped by every error that Conform returns.
 var ErrType = errors.New("wrong type")
 
+// TypeError is the error for a value that does not have its declared type.
+type TypeError struct {
+	Location []string // path to a nested value, outermost first: "element 0", `key "a"`
+	Got      string   // description of the value: `string "3"`
+	Want     Type
+}
+
+// Error returns the text that runs store in their records, which replay compares.
+func (e *TypeError) Error() string {
+	return e.withLocation(fmt.Sprintf("%v: %s where %s is declared", ErrType, e.Got, e.Want))
+}
+
+// Unwrap returns ErrType.
+func (e *TypeError) Unwrap() error { return ErrType }
+
+// Detail describes the mismatch for a diagnostic: `expected int, got string "3"`.
+func (e *TypeError) Detail() string {
+	return e.withLocation(fmt.Sprintf("expected %s, got %s", e.Want, e.Got))
+}
+
+func (e *TypeError) withLocation(message string) string {
+	return strings.Join(append(slices.Clip(e.Location), message), ": ")
+}
+
+// nestUnder prepends an enclosing element or key to Location and returns e.
+func (e *TypeError) nestUnder(location string) *TypeError {
+	e.Location = slices.Insert(e.Location, 0, location)
+	return e
+}
+
 // Type is the name of a type in the language: string, int, double, bool,
 // duration, timestamp, any, list(T) or map(T).
 type Type string
@@ -275,6 +310,15 @@ func Optional(declared string) (Type, bool) {
 // Integral JSON numbers become int64, and a double accepts an integer. Strings are
 // never converted: "3" is not an int.
 func (t Type) Conform(v any) (any, error) {
+	v, err := t.convert(v)
+	if err != nil {
+		return nil, err
+	}
+	return v, nil
+}
+
+// convert implements Conform with a concrete error type.
+func (t Type) convert(v any) (any, *TypeError) {
 	name, elem := t.Split()
 	v = Normal(v)
 	switch name {
@@ -307,9 +351,9 @@ func (t Type) Conform(v any) (any, error) {
 		if list, ok := v.([]any); ok {
 			out := make([]any, len(list))
 			for i, x := range list {
-				var err error
-				if out[i], err = elem.Conform(x); err != nil {
-					return nil, fmt.Errorf("element %d: %w", i, err)
+				var err *TypeError
+				if out[i], err = elem.convert(x); err != nil {
+					return nil, err.nestUnder(fmt.Sprintf("element %d", i))
 				}
 			}
 			return out, nil
@@ -318,15 +362,15 @@ func (t Type) Conform(v any) (any, error) {
 		if m, ok := v.(map[string]any); ok {
 			out := make(map[string]any, len(m))
 			for k, x := range m {
-				var err error
-				if out[k], err = elem.Conform(x); err != nil {
-					return nil, fmt.Errorf("key %q: %w", k, err)
+				var err *TypeError
+				if out[k], err = elem.convert(x); err != nil {
+					return nil, err.nestUnder(fmt.Sprintf("key %q", k))
 				}
 			}
 			return out, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: %s where %s is declared", ErrType, describeValue(v), t)
+	return nil, &TypeError{Got: describeValue(v), Want: t}
 }
 
 // ParseInput parses a command-line input as type t. Strings, durations and
@@ -339,7 +383,7 @@ func (t Type) ParseInput(text string) (any, error) {
 	dec.UseNumber()
 	var v any
 	if err := dec.Decode(&v); err != nil || dec.More() {
-		return nil, fmt.Errorf("%w: %q where %s is declared", ErrType, text, t)
+		return nil, &TypeError{Got: strconv.Quote(text), Want: t}
 	}
 	return t.Conform(v)
 }

@@ -101,24 +101,24 @@ func (k *docChecker) checkFlag(f *Flag) {
 		is := variantType(variants[name])
 		switch {
 		case is == "":
-			k.errorAtValue(path, "bad-variant", "write true, a text, a number or a mapping", "programs cannot read this value")
+			k.errorAtValue(path, "bad-variant", "use a boolean, a string, a number or a mapping", "unsupported variant value")
 		case kind == "":
 			kind = is
 		case is != kind:
-			k.errorAtValue(path, "mixed-variants", "give all variants values of one type", "%s is a %s, but others are a %s", name, is, kind)
+			k.errorAtValue(path, "mixed-variants", "use the same type for all variants", "variant %q is a %s, but another variant is a %s", name, is, kind)
 		}
 	}
 	for _, at := range []struct{ path, variant string }{{"spec.released", f.Spec.On()}, {"spec.default", f.Spec.Off()}} {
-		requireKnownKey(k, at.path, "variant", at.variant, variants)
+		requireKnownKey(k, at.path, refVariant, at.variant, variants)
 	}
 	if f.Spec.On() == f.Spec.Off() {
-		k.errorAtValue("spec.released", "same-variant", "name another variant", "a release would change nothing, because everybody gets %s already", f.Spec.On())
+		k.errorAtValue("spec.released", "same-variant", "choose a different variant", "released and default are both %q, so a release would change nothing", f.Spec.On())
 	}
 	for i, rule := range f.Spec.Targeting {
-		requireKnownKey(k, indexPath("spec.targeting", i)+".variant", "variant", rule.Variant, variants)
+		requireKnownKey(k, indexPath("spec.targeting", i)+".variant", refVariant, rule.Variant, variants)
 	}
 	for _, name := range sortedKeys(f.Spec.Shares) {
-		requireKnownKey(k, Join("spec.shares", name), "environment", name, k.catalog.Environments)
+		requireKnownKey(k, Join("spec.shares", name), refEnvironment, name, k.catalog.Environments)
 	}
 }
 
@@ -129,13 +129,13 @@ func (k *docChecker) requireEnvironmentOrFlag(path, name string) bool {
 	if !ok {
 		in = name
 	}
-	return requireKnownKey(k, path, "environment", in, k.catalog.Environments) && (!ok || requireKnownKey(k, path, "flag", flag, k.catalog.Flags))
+	return requireKnownKey(k, path, refEnvironment, in, k.catalog.Environments) && (!ok || requireKnownKey(k, path, refFlag, flag, k.catalog.Flags))
 }
 
 // requireFlagPlace checks a name that must be a FLAG@ENVIRONMENT.
 func (k *docChecker) requireFlagPlace(path, name string) {
 	if _, _, ok := CutFlagPlace(name); !ok && name != "" {
-		k.errorAtValue(path, "no-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", name)
+		k.errorAtValue(path, "no-flag", "use FLAG@ENVIRONMENT", "%q is not a flag in an environment", name)
 		return
 	}
 	k.requireEnvironmentOrFlag(path, name)

@@ -64,7 +64,7 @@ func ShippedKinds() map[string]*TaskKind {
 			Inputs:  map[string]string{"run": "list(string)", "repository": "string?", "commit": "string?", "env": "map(string)?"},
 			Outputs: map[string]string{"exitCode": "int", "output": "map(any)?"}},
 	} {
-		kinds[name] = &TaskKind{Metadata: Metadata{Name: name, Description: "shipped with Penstock"}, Spec: spec}
+		kinds[name] = &TaskKind{Metadata: Metadata{Name: name, Description: "built into Penstock"}, Spec: spec}
 	}
 	return kinds
 }
@@ -75,23 +75,23 @@ var builtinInputDocs = map[string]map[string]string{
 	"build": {
 		"repository": "Repository with the source: an absolute path on the worker, an https or ssh URL, or user@host:path.",
 		"commit":     "Commit to build: its full hash, a tag or a branch.",
-		"branch":     "Branch that must have the commit, for rules that read artifact.branch. Default: the default branch if it has the commit, else a branch that ends with it.",
+		"branch":     "Branch that must contain the commit, for rules that read artifact.branch. Default: the default branch if it contains the commit, otherwise a branch whose head is the commit.",
 		"command":    "Program and arguments, without a shell. Default: go build with a go.mod, make with a Makefile.",
-		"artifact":   "File that the command creates, relative to the top of the checkout; the default go build finds it. The local target needs one executable file and starts it with PORT set.",
-		"directory":  "Directory of the checkout for the command. Default: the top.",
+		"artifact":   "File that the command creates, relative to the root of the checkout; detected automatically for the default go build. The local target needs a single executable file and starts it with PORT set.",
+		"directory":  "Working directory of the command within the checkout. Default: the root.",
 		"since":      "Deployed commit. The authors of later commits are the authors of the change.",
 		"running":    "Like since, for several environments. Set by the engine.",
-		"image":      "Name of an image to build and push, without a tag. It gets the commit as its tag.",
-		"dockerfile": "Dockerfile of the image, relative to the top of the checkout. Default: the one in directory, or none for an image with only the program.",
-		"base":       "Image that one without a Dockerfile begins with: name@digest. Default: only certificates.",
-		"platforms":  "Platforms of the image, such as [linux/amd64, linux/arm64]. Default: that of the worker.",
+		"image":      "Name of an image to build and push, without a tag. It is tagged with the commit.",
+		"dockerfile": "Dockerfile of the image, relative to the root of the checkout. Default: the one in directory, or none, for an image that contains only the program.",
+		"base":       "Base image for a build without a Dockerfile: name@digest. Default: an image with only certificates.",
+		"platforms":  "Platforms of the image, such as [linux/amd64, linux/arm64]. Default: the worker's platform.",
 	},
 	"image": {
 		"image":      "Image that was built elsewhere: name:tag, name@digest or both.",
-		"platforms":  "Platforms that it must have, such as linux/arm64.",
-		"repository": "Repository with its source, as for build. Without it, nobody knows who wrote the change.",
+		"platforms":  "Platforms that the image must support, such as linux/arm64.",
+		"repository": "Repository with its source, as for build. Without it, the authors of the change are unknown.",
 		"commit":     "Commit that it was built from. Default: its label org.opencontainers.image.revision.",
-		"branch":     "Branch that must have the commit, as for build.",
+		"branch":     "Branch that must contain the commit, as for build.",
 		"since":      "Deployed commit, as for build.",
 		"running":    "Like since, for several environments. Set by the engine.",
 	},
@@ -100,10 +100,10 @@ var builtinInputDocs = map[string]map[string]string{
 		"commit":     "Commit to test.",
 		"command":    "Program and arguments, without a shell. Default: go test with a go.mod.",
 		"format":     "Format of the report: go (go test -json) or junit (JUnit XML). Default: junit if report is set.",
-		"report":     "JUnit file that the command writes, relative to the top of the checkout. Patterns can contain *, ? and ** (any directories).",
-		"directory":  "Directory of the checkout for the command. Default: the top.",
-		"suite":      "Text for the command in PENSTOCK_SUITE, such as smoke.",
-		"url":        "Address to test, for the command in PENSTOCK_URL.",
+		"report":     "JUnit file that the command writes, relative to the root of the checkout. Patterns can contain *, ? and ** (any directories).",
+		"directory":  "Working directory of the command within the checkout. Default: the root.",
+		"suite":      "Name of a test suite, such as smoke. Passed to the command in PENSTOCK_SUITE.",
+		"url":        "URL to test. Passed to the command in PENSTOCK_URL.",
 	},
 	"scan": {
 		"artifact":   "Digest of the artifact to scan, or an image with its digest. Either artifact or commit is required.",
@@ -112,7 +112,7 @@ var builtinInputDocs = map[string]map[string]string{
 		"tools":      "Any of builtin, gitleaks, trivy, grype, osv-scanner and govulncheck, or auto for all that the worker has. Default: builtin, or none if sarif is set.",
 		"database":   "Folder with OSV files for builtin, absolute or in the checkout.",
 		"sarif":      "Path in the checkout of a SARIF report from another tool. Needs repository and commit.",
-		"licences":   "SPDX identifiers of forbidden licences.",
+		"licences":   "SPDX identifiers of forbidden licenses.",
 		"config":     "Tools that may read their settings from the checkout. Default: none, because the author of a change could hide findings.",
 	},
 	"deploy": {
@@ -121,41 +121,41 @@ var builtinInputDocs = map[string]map[string]string{
 		"keep":          "The names in artifacts that this deployment must leave as they are. Set by the engine.",
 		"strategy":      "How the new version replaces the old one: recreate, rolling, blue-green or canary.",
 		"args":          "Arguments for the application.",
-		"env":           "Environment variables for the application, in addition to PORT. The value secret:db becomes the secret db of the state.",
-		"health":        "Path that answers 2xx or 3xx when the application is healthy, or tcp for a connection that stays open. Default: /healthz.",
+		"env":           "Environment variables for the application, in addition to PORT. The value secret:db is replaced with the state's secret db.",
+		"health":        "Path that returns 2xx or 3xx when the application is healthy, or tcp for a connection that stays open. Default: /healthz.",
 		"healthTimeout": "How long an instance may take to become healthy. Default: 10s.",
-		"bake":          "How long the new release must stay healthy with live traffic before the old one stops. If it does not, the old one gets the traffic back. Default: 3s.",
+		"bake":          "How long the new release must stay healthy with live traffic before the old one stops. Otherwise traffic returns to the old one. Default: 3s.",
 		"drain":         "How long an instance may take to finish its requests before it is stopped. Default: 5s.",
-		"healthCommand": "Instead of health: a program with its arguments that ends with 0 when the application is healthy. It runs beside the application.",
-		"sticky":        "Whether users come back to the instance that answered them first, by a cookie. Default: false.",
-		"preview":       "A header, such as 'X-Preview: yes', with which a request gets the new version of a canary, whatever its weight.",
+		"healthCommand": "Instead of health: a program and arguments that exit with 0 when the application is healthy. It runs alongside the application.",
+		"sticky":        "Whether a cookie keeps each user on the instance that first served them. Default: false.",
+		"preview":       "A header, such as 'X-Preview: yes', that routes a request to the canary regardless of its weight.",
 		"instances":     "Number of instances. Default: 1.",
 		"weight":        "Percentage of traffic for a canary. Set by the engine.",
 		"step":          "Number of the canary step. Set by the engine.",
-		"undo":          "Artifact to take back. Set by the engine.",
+		"undo":          "Artifact to roll back. Set by the engine.",
 		"action":        "Set by the engine for penstock environments stop and remove.",
 	},
 	"sample": {
 		"query":    "One provider (prometheus, http, router, log or command) and its query.",
 		"metric":   "Name of the metric in the analysis.",
 		"artifact": "Digest of the new version.",
-		"version":  "What is known of the new version: digest, repository, commit, branch and tag. Set by the engine.",
-		"baseline": "The same for the version before. Set by the engine.",
-		"window":   "How long the sample looks back: every of the metric. Set by the engine. Default: 1m.",
+		"version":  "Details of the new version: digest, repository, commit, branch and tag. Set by the engine.",
+		"baseline": "The same details for the previous version. Set by the engine.",
+		"window":   "Time range that the sample covers, which is the metric's every. Set by the engine. Default: 1m.",
 	},
 	"notify": {
-		"channel":  "Name of the channel, for people.",
+		"channel":  "Display name of the channel.",
 		"url":      "A shoutrrr URL, an https webhook, or a reference such as env:NAME or file:PATH, which the worker reads. Without it, only subscribers on the bus get the message.",
 		"title":    "Title, for services that show one.",
 		"text":     "Message.",
-		"attempts": "How often to try to send it. Default: set by the worker.",
+		"attempts": "Number of delivery attempts. Default: set by the worker.",
 		"markup":   "Parts of the text that keep their markup, in order. All other text is shown literally.",
 	},
 	"command": {
-		"run":        "Program and arguments. For a shell, write [sh, -c, '…'].",
+		"run":        "Program and arguments. For a shell, use [sh, -c, '…'].",
 		"repository": "Repository, as for build, to run in a fresh checkout. Default: an empty directory.",
 		"commit":     "Commit to check out.",
-		"env":        "Additional environment variables for the program. The value secret:db becomes the secret db of the state.",
+		"env":        "Additional environment variables for the program. The value secret:db is replaced with the state's secret db.",
 	},
 }
 
@@ -168,7 +168,7 @@ func ShowsInput(kind, input string) string {
 	case "deploy.args":
 		return "other users of the host can see program arguments; pass it in env"
 	case "notify.channel", "notify.title", "notify.text", "notify.markup":
-		return "people can read it"
+		return "notifications are visible to their recipients"
 	}
 	return ""
 }
@@ -178,9 +178,9 @@ func ShippedInput(kind, input string) string { return builtinInputDocs[kind][inp
 
 func (k *docChecker) checkTaskKind(t *TaskKind) {
 	if t.Metadata.Name == "image" { // only a warning, because existing files define their own image kind
-		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", "the task kind image replaces the one that is shipped with Penstock")
+		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", `task kind "image" replaces the built-in kind`)
 	} else if ShippedKinds()[t.Metadata.Name] != nil {
-		k.errorAtValue("metadata.name", "shipped-kind", "choose another name", "the task kind %s is shipped with Penstock", t.Metadata.Name)
+		k.errorAtValue("metadata.name", "shipped-kind", "choose another name", "task kind %q is built in and cannot be redefined", t.Metadata.Name)
 	}
 	for _, side := range []struct {
 		path     string
@@ -198,5 +198,5 @@ func (k *docChecker) checkTaskKind(t *TaskKind) {
 var typeNameHints = map[string]string{"number": "did you mean double?", "float": "did you mean double?",
 	"integer": "did you mean int?", "int64": "did you mean int?", "boolean": "did you mean bool?",
 	"str": "did you mean string?", "text": "did you mean string?", "object": "did you mean map(any)?",
-	"list": "name the type of its elements: list(string)", "array": "name the type of its elements: list(string)",
-	"map": "say of what: map(string)"}
+	"list": "specify the element type: list(string)", "array": "specify the element type: list(string)",
+	"map": "specify the value type: map(string)"}

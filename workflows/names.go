@@ -27,7 +27,7 @@ var predeclaredNames = []string{"event", "inputs", "run", "env", "outcome", "err
 // These names are top-level identifiers in expressions.
 func CheckName(name string) string {
 	if slices.Contains(predeclaredNames, name) {
-		return fmt.Sprintf("%s cannot be a name here, because expressions know it already", name)
+		return fmt.Sprintf("invalid name %q: it is predefined in expressions", name)
 	}
 	return CheckField(name)
 }
@@ -37,11 +37,11 @@ func CheckName(name string) string {
 func CheckField(name string) string {
 	switch {
 	case slices.Contains(celKeywords, name):
-		return fmt.Sprintf("%s cannot be a name, because it is a word of the expression language", name)
+		return fmt.Sprintf("invalid name %q: it is a reserved word in expressions", name)
 	case len(name) > 64:
-		return "a name has 64 characters at most"
+		return "a name can have at most 64 characters"
 	case !identifierPattern.MatchString(name):
-		return fmt.Sprintf("%q is not a name: small letter first, then letters and digits", name)
+		return fmt.Sprintf("invalid name %q: it must start with a lowercase letter and contain only letters and digits", name)
 	}
 	return ""
 }

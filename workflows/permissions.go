@@ -378,7 +378,7 @@ func (p *Permission) Limits() string {
 			words = append(words, what+" "+strings.Join(slices.Sorted(slices.Values(names)), ", "))
 		}
 	}
-	if p.coversNothing() {
+	if p.CoversNothing() {
 		return "nothing"
 	}
 	if len(p.Workflows) > 0 {
@@ -392,8 +392,8 @@ func (p *Permission) Limits() string {
 	return strings.Join(words, " and ")
 }
 
-// coversNothing reports whether the permission has an empty limit, which matches
+// CoversNothing reports whether the permission has an empty limit, which matches
 // nothing.
-func (p *Permission) coversNothing() bool {
+func (p *Permission) CoversNothing() bool {
 	return p.Definitions != nil && len(p.Definitions) == 0 || p.Environments != nil && len(p.Environments) == 0 || p.Labels != nil && len(p.Labels) == 0
 }

@@ -113,11 +113,11 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 		pool := cmp.Or(a.Pool, events.DefaultPool)
 		warn := func(what string) {
 			warnings = append(warnings, Problem{Pos: w.Origin.Pos, Path: path, Warning: true, Code: "no-worker",
-				Message: fmt.Sprintf("%s: no live worker %s in pool %s, so it would wait or fail", called, what, pool),
-				Hint:    "penstock status lists the workers"})
+				Message: fmt.Sprintf("%s would wait or fail: no live worker %s in pool %s", called, what, pool),
+				Hint:    "run penstock status to list the workers"})
 		}
 		if !serves(pool, a.Task, "") {
-			warn("does tasks of kind " + a.Task)
+			warn("runs tasks of kind " + a.Task)
 			return
 		}
 		if a.Task != "deploy" {
@@ -133,7 +133,7 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 		slices.Sort(sorts)
 		for _, sort := range slices.Compact(sorts) {
 			if !serves(pool, a.Task, sort) {
-				warn("deploys to a target " + sort)
+				warn("deploys to targets of kind " + sort)
 			}
 		}
 	}

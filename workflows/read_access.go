@@ -148,7 +148,7 @@ func (r *Reader) Anything() bool {
 		return true
 	}
 	may := r.catalog.filterPermissions(func(p *Permission) bool {
-		return len(p.Allow) > 0 && !p.coversNothing() && intersects(p.Roles, r.roles)
+		return len(p.Allow) > 0 && !p.CoversNothing() && intersects(p.Roles, r.roles)
 	})
 	return len(may) > 0 || r.catalog.findEmergencyAccess(r.roles, slices.Collect(maps.Keys(r.catalog.Environments))) != nil
 }

@@ -202,24 +202,24 @@ func (k *docChecker) checkRoles(doc *Roles) {
 			at := indexPath(Join("spec.users", name)+".identities", i)
 			same := Identity(id)
 			if !strings.Contains(strings.Trim(id, ":"), ":") {
-				k.errorAtValue(at, "bad-identity", `write where it counts: "git:ana@acme.example"`, "%q is not an identity", id)
+				k.errorAtValue(at, "bad-identity", `use KIND:NAME, such as "git:ana@acme.example"`, "invalid identity %q", id)
 			} else if address, ok := strings.CutPrefix(same, "git:"); ok && (!strings.Contains(address, "@") || strings.ContainsAny(address, " \t")) {
-				k.warnAtKey(at, "identity-without-address", `write the address that git log shows: "git:ana@acme.example"`,
-					"%q has no e-mail address, so no commit is known to be by %s, who could approve their own change", id, name)
+				k.warnAtKey(at, "identity-without-address", `use the address that git log shows: "git:ana@acme.example"`,
+					"%q has no email address, so no commits are attributed to %s, who could then approve their own change", id, name)
 			}
 			if o, taken := owners[same]; taken && o.name != name {
 				// A different spelling is only a warning, because older releases compared identities
 				// exactly and accepted it.
-				k.errorAtValue(at, "identity-of-two", "an identity belongs to one user", "%s is also an identity of %s", id, o.name).Warning = o.as != id
+				k.errorAtValue(at, "identity-of-two", "an identity can belong to only one user", "%s is also an identity of %s", id, o.name).Warning = o.as != id
 			} else if other, ok := strings.CutPrefix(same, credentialKind); ok && other != name && k.catalog.Person(other) == other {
-				k.errorAtValue(at, "identity-of-two", "an identity belongs to one user", "%s is a user with an entry of its own", other)
+				k.errorAtValue(at, "identity-of-two", "an identity can belong to only one user", "%q is already a separate user", other)
 			}
 			owners[same] = owner{name, id}
 		}
 	}
 	if doc.Spec.Roles[AdministratorR] != nil {
-		k.errorAtKey(Join("spec.roles", AdministratorR), "reserved-name", "use another name, and allow what it needs under permissions",
-			"the role %s is held by the credentials of administrators, and nobody else has it", AdministratorR)
+		k.errorAtKey(Join("spec.roles", AdministratorR), "reserved-name", "choose another name, and give the role what it needs under permissions",
+			"role %q is reserved for administrator credentials", AdministratorR)
 	}
 	for i, p := range doc.Spec.Permissions {
 		k.checkPermission(indexPath("spec.permissions", i), p)
@@ -230,23 +230,23 @@ func (k *docChecker) checkRoles(doc *Roles) {
 func (k *docChecker) checkPermission(at string, p *Permission) {
 	switch {
 	case p.Roles == nil && p.Sources == nil && p.Pools == nil:
-		k.errorAtKey(at, "missing", "roles, sources or pools", "roles is missing")
+		k.reportMissingKey(at, "roles", "add roles, sources or pools")
 	case p.Roles != nil && (p.Sources != nil || p.Pools != nil) || p.Sources != nil && p.Pools != nil:
-		k.errorAtKey(at, "too-many-keys", "write a line for each", "a permission is for roles, for sources or for pools")
+		k.errorAtKey(at, "too-many-keys", "add a separate permission for each", "a permission can have only one of roles, sources and pools")
 	case p.Roles != nil && len(p.Roles) == 0:
-		k.errorAtKey(at+".roles", "too-few", "", "roles is empty, it needs 1 or more")
+		k.errorAtKey(at+".roles", "too-few", "", "roles must not be empty")
 	}
 	if p.Roles == nil && len(p.Allow) > 0 && (p.Sources != nil || p.Pools != nil) {
-		k.errorAtKey(at+".allow", "misplaced-key", "leave it out", "only roles are allowed actions; a source may bring, and a pool takes, what the limits say")
+		k.errorAtKey(at+".allow", "misplaced-key", "remove allow", "allow is valid only with roles; for sources and pools, the limits define what is allowed")
 	}
 	if p.Roles != nil && len(p.Allow) == 0 {
-		k.errorAtKey(at, "missing", "allow: [run.start]", "allow is missing")
+		k.reportMissingKey(at, "allow", "add a list of actions, such as allow: [run.start]")
 	}
 	for i, role := range p.Roles {
-		k.requireKnownName(indexPath(at+".roles", i), "role", role, k.roleNames())
+		k.requireKnownName(indexPath(at+".roles", i), refRole, role, k.roleNames())
 	}
 	for i, action := range p.Allow {
-		k.requireKnownName(indexPath(at+".allow", i), "action", action, Actions())
+		k.requireKnownName(indexPath(at+".allow", i), refAction, action, Actions())
 	}
 	k.checkPermissionLimits(at, p)
 }
@@ -254,22 +254,22 @@ func (k *docChecker) checkPermission(at string, p *Permission) {
 // checkPermissionLimits reports limits that are invalid or misleading.
 func (k *docChecker) checkPermissionLimits(at string, p *Permission) {
 	if p.Workflows != nil && len(p.Workflows) == 0 {
-		k.warnAtKey(at+".workflows", "empty-means-all", "leave it out, or name workflows", "an empty list of workflows limits nothing")
+		k.warnAtKey(at+".workflows", "empty-means-all", "remove the key, or list workflows", "an empty list of workflows matches all workflows")
 	}
 	for i, pattern := range p.Definitions {
 		kind, name, ok := strings.Cut(pattern, "/")
 		if !ok || name == "" || !slices.ContainsFunc(append(Kinds(), kindEvent), func(known string) bool { return Match(kind, known) }) {
-			k.errorAtValue(indexPath(at+".definitions", i), "unknown-kind", cmp.Or(suggestName(kind, Kinds()), ""), "%q names no definitions: write KIND/NAME, Workflow/shop-*", pattern)
+			k.errorAtValue(indexPath(at+".definitions", i), "unknown-kind", cmp.Or(suggestName(kind, Kinds()), ""), "%q matches no definitions; use KIND/NAME, such as Workflow/shop-*", pattern)
 		}
 	}
 	for i, pattern := range p.Environments {
 		_, in, flags := CutFlagPlace(pattern) // '*@production' matches the flags in production
 		if all := sortedKeys(k.catalog.Environments); len(all) > 0 && !slices.ContainsFunc(all, func(name string) bool { return Match(pattern, name) || flags && Match(in, name) }) {
-			k.warnAtKey(indexPath(at+".environments", i), "matches-nothing", suggestName(pattern, all), "no environment is called %s", pattern)
+			k.warnAtKey(indexPath(at+".environments", i), "matches-nothing", suggestName(pattern, all), "no environment matches %q", pattern)
 		}
 	}
 	if beyond := p.Beyond(); len(beyond) > 0 && !slices.Contains(p.Allow, ActEverything) {
-		k.warnAtKey(at, "wider-than-it-looks", "limit it by environments or definitions as well, or give it in a line of its own",
-			"this permission is limited to workflows, so it does not give %s; a server without an owner still gives it everywhere", strings.Join(beyond, " and "))
+		k.warnAtKey(at, "wider-than-it-looks", "also limit it by environments or definitions, or move those actions to a separate permission",
+			"this permission is limited to workflows, so it does not allow %s, except on a server without an owner, where it allows that everywhere", strings.Join(beyond, " and "))
 	}
 }

@@ -152,13 +152,13 @@ type NotifiedTimes struct {
 
 // checkScenario checks a scenario against the workflow that it tests.
 func (k *docChecker) checkScenario(s *Scenario) {
-	if s.Spec.Workflow == "" || !requireKnownKey(k, "spec.workflow", "workflow", s.Spec.Workflow, k.catalog.Workflows) {
+	if s.Spec.Workflow == "" || !requireKnownKey(k, "spec.workflow", refWorkflow, s.Spec.Workflow, k.catalog.Workflows) {
 		return
 	}
 	w := k.catalog.Workflows[s.Spec.Workflow]
 	if s.Spec.Start != "" {
 		if _, err := events.ParseTime(s.Spec.Start); err != nil {
-			k.errorAtValue("spec.start", "bad-time", "write it as '2026-01-05T09:00:00Z'", "%s is not a timestamp", s.Spec.Start)
+			k.errorAtValue("spec.start", "bad-time", "use the format '2026-01-05T09:00:00Z'", "invalid timestamp %q", s.Spec.Start)
 		}
 	}
 	k.checkScenarioInputs(s, w)
@@ -169,17 +169,17 @@ func (k *docChecker) checkScenario(s *Scenario) {
 	for _, name := range sortedKeys(s.Spec.Environments) {
 		at := Join("spec.environments", name)
 		if k.catalog.Environment(name) == nil {
-			k.errorAtKey(at, "unknown-environment", suggestName(name, sortedKeys(k.catalog.Environments)), "there is no environment %s", name)
+			k.errorAtKey(at, "unknown-environment", suggestName(name, sortedKeys(k.catalog.Environments)), "environment %q not found", name)
 		}
 		if _, _, flag := CutFlagPlace(name); !flag {
 			for _, key := range keys.Given(s.Spec.Environments[name], "share", "off") {
-				k.errorAtKey(at+"."+key, "no-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", name)
+				k.errorAtKey(at+"."+key, "no-flag", "use FLAG@ENVIRONMENT", "%q is not a flag in an environment", name)
 			}
 		}
 		k.checkLiveVersion(at, s.Spec.Environments[name])
 		for i, h := range s.Spec.Environments[name].Held {
 			if h.To != 0 && h.To <= h.From {
-				k.errorAtValue(indexPath(at+".held", i)+".to", "ends-before", "", "the hold ends before it begins")
+				k.errorAtValue(indexPath(at+".held", i)+".to", "ends-before", "", "the hold must end after it starts")
 			}
 		}
 	}
@@ -188,7 +188,7 @@ func (k *docChecker) checkScenario(s *Scenario) {
 	}
 	for i, e := range s.Spec.Events {
 		if strings.Contains(e.Type, "*") {
-			k.errorAtValue(indexPath("spec.events", i)+".type", "bad-pattern", "", "an event has a whole type, without a *")
+			k.errorAtValue(indexPath("spec.events", i)+".type", "bad-pattern", "", "an event type cannot contain *")
 		}
 	}
 	k.checkExpectation(w, &s.Spec.Expect)
@@ -201,7 +201,7 @@ func (k *docChecker) checkScenarioInputs(s *Scenario, w *Workflow) {
 		if value, given := s.Spec.Inputs[name]; given {
 			k.checkValueType(Join("spec.inputs", name), name+": ", Type(in.Type), value)
 		} else if in.Default == nil && s.Spec.Trigger == nil {
-			k.errorAtKey("spec.inputs", "missing-input", "", "the workflow needs the input %s", name)
+			k.errorAtKey("spec.inputs", "missing-input", "", "required input %q is not set", name)
 		}
 	}
 }
@@ -209,17 +209,17 @@ func (k *docChecker) checkScenarioInputs(s *Scenario, w *Workflow) {
 // checkScenarioStart checks a scenario's trigger and concurrency key.
 func (k *docChecker) checkScenarioStart(s *Scenario, w *Workflow) {
 	if s.Spec.Key != nil && w.Spec.Concurrency == nil {
-		k.errorAtKey("spec.key", "unused-key", "take it out", "the workflow %s has no concurrency key", w.Metadata.Name)
+		k.errorAtKey("spec.key", "unused-key", "remove key", "workflow %q has no concurrency key", w.Metadata.Name)
 	}
 	t := s.Spec.Trigger
 	if t == nil {
 		return
 	}
 	if s.Spec.Inputs != nil {
-		k.errorAtKey("spec.trigger", "two-starts", "keep trigger or inputs", "the inputs of a run that an event starts come from its trigger")
+		k.errorAtKey("spec.trigger", "two-starts", "keep trigger or inputs", "trigger and inputs cannot both be set, because the trigger sets the inputs")
 	}
 	if t.Type != "" && !slices.ContainsFunc(w.Spec.Triggers, func(trig *Trigger) bool { return trig.Event != "" && Match(trig.Event, t.Type) }) {
-		k.errorAtValue("spec.trigger.type", "unknown-trigger", "", "the workflow %s has no trigger for events of type %s", w.Metadata.Name, t.Type)
+		k.errorAtValue("spec.trigger.type", "unknown-trigger", "", "workflow %q has no trigger for events of type %s", w.Metadata.Name, t.Type)
 	}
 }
 
@@ -227,12 +227,12 @@ func (k *docChecker) checkScenarioStart(s *Scenario, w *Workflow) {
 func (k *docChecker) checkExpectation(w *Workflow, e *Expectation) {
 	states := sortedKeys(w.Spec.States)
 	for i, name := range e.Path {
-		k.requireKnownName(indexPath("spec.expect.path", i), "state", name, states)
+		k.requireKnownName(indexPath("spec.expect.path", i), refState, name, states)
 	}
-	k.requireKnownName("spec.expect.outcome", "outcome", e.Outcome, append(RunOutcomes(), "timedOut", "inconclusive"))
-	k.requireKnownName("spec.expect.waits", "state", e.Waits, states)
+	k.requireKnownName("spec.expect.outcome", refOutcome, e.Outcome, append(RunOutcomes(), "timedOut", "inconclusive"))
+	k.requireKnownName("spec.expect.waits", refState, e.Waits, states)
 	if e.Waits != "" && (e.Outcome != "" || e.Ends != 0 || e.Outputs != nil) {
-		k.errorAtValue("spec.expect.waits", "two-ends", "a run that waits has not ended", "a run waits or has an outcome, not both")
+		k.errorAtValue("spec.expect.waits", "two-ends", "a waiting run has not ended; remove waits or the other keys", "waits cannot be combined with outcome, ends or outputs")
 	}
 	rejectUndeclared(k, "spec.expect.outputs", "output", "the workflow", e.Outputs, w.Spec.Outputs)
 	for _, name := range sortedKeys(e.Outputs) {
@@ -242,18 +242,18 @@ func (k *docChecker) checkExpectation(w *Workflow, e *Expectation) {
 	}
 	for _, place := range sortedKeys(e.Flags) {
 		if _, _, ok := CutFlagPlace(place); !ok || k.catalog.Environment(place) == nil {
-			k.errorAtKey(Join("spec.expect.flags", place), "unknown-flag", "write FLAG@ENVIRONMENT", "%s is no flag in an environment", place)
+			k.errorAtKey(Join("spec.expect.flags", place), "unknown-flag", "use FLAG@ENVIRONMENT", "%q is not a flag in an environment", place)
 		}
 	}
 	for i, n := range e.Notified {
-		requireKnownKey(k, indexPath("spec.expect.notified", i)+".channel", "channel", n.Channel, k.catalog.Channels)
+		requireKnownKey(k, indexPath("spec.expect.notified", i)+".channel", refChannel, n.Channel, k.catalog.Channels)
 	}
 	for i, effect := range e.Effects {
 		at := indexPath("spec.expect.effects", i)
 		if effect.Task != "" {
 			k.resolveTaskPath(w, at+".task", effect.Task, 0)
 		}
-		requireKnownKey(k, at+".kind", "task kind", effect.Kind, k.catalog.Kinds)
+		requireKnownKey(k, at+".kind", refTaskKind, effect.Kind, k.catalog.Kinds)
 	}
 }
 
@@ -273,25 +273,25 @@ func (k *docChecker) resolveTaskPath(w *Workflow, at, path string, depth int) *A
 				return &w.Spec.Finally[i].Activity
 			}
 		}
-		k.errorAtKey(at, "no-task", "they count from 1", "%s is not a task of finally", path)
+		k.errorAtKey(at, "no-task", "finally tasks are numbered from 1", "task %q not found in finally", path)
 		return nil
 	}
 	name, rest, _ := strings.Cut(path, ".")
 	s := w.Spec.States[name]
 	if s == nil {
-		k.errorAtKey(at, "unknown-state", suggestName(name, sortedKeys(w.Spec.States)), "there is no state %s", name)
+		k.errorAtKey(at, "unknown-state", suggestName(name, sortedKeys(w.Spec.States)), "state %q not found", name)
 		return nil
 	}
 	b, part, rest := s.resolveBody(rest)
 	switch kind := s.Kind(); {
 	case kind == "parallel" && b == nil:
-		k.errorAtKey(at, "unknown-branch", "write "+name+". and one of "+strings.Join(sortedKeys(s.Parallel), ", "), "the state %s has no branch %q", name, part)
+		k.errorAtKey(at, "unknown-branch", "use "+name+".BRANCH, where BRANCH is one of "+strings.Join(sortedKeys(s.Parallel), ", "), "state %q has no branch %q", name, part)
 		return nil
 	case kind == "forEach" && (b == nil || part == ""):
-		k.errorAtKey(at, "no-task", "write "+name+". and a member", "%s is not a task", path)
+		k.errorAtKey(at, "no-task", "use "+name+".MEMBER", "%q is not a task", path)
 		return nil
 	case kind != "parallel" && kind != "forEach" && !slices.Contains(bodyKeys, kind):
-		k.errorAtKey(at, "no-task", "", "%s is not a task", path)
+		k.errorAtKey(at, "no-task", "", "%q is not a task", path)
 		return nil
 	}
 	if d := b.Rollout(); d != nil && rest != "" {
@@ -310,13 +310,13 @@ func (k *docChecker) resolveInBody(b *Body, at, path, rest string, depth int) *A
 			return nil // reported by the checks of the parent workflow
 		}
 		if rest == "" {
-			k.errorAtKey(at, "no-task", "write "+path+". and a task of "+b.Workflow.Name, "%s is a separate run", path)
+			k.errorAtKey(at, "no-task", "use "+path+".TASK, where TASK is a task of "+b.Workflow.Name, "%q is a child run, not a task", path)
 			return nil
 		}
 		return k.resolveTaskPath(child, at, rest, depth+1)
 	}
 	if rest == "" && b.Release != nil {
-		k.errorAtKey(at, "no-task", "expect says what users have: {flags: {"+b.Doing().Environment+": 100}}", "%s releases a flag, which is no work for a worker", path)
+		k.errorAtKey(at, "no-task", "check the result under expect: {flags: {"+b.Doing().Environment+": 100}}", "%q is a flag release, not a task", path)
 		return nil
 	}
 	if rest == "" {
@@ -333,7 +333,7 @@ func (k *docChecker) resolveInBody(b *Body, at, path, rest string, depth int) *A
 		}
 		hint = suggestName(rest, metrics)
 	}
-	k.errorAtKey(at, "no-task", hint, "%s is not a task", path)
+	k.errorAtKey(at, "no-task", hint, "%q is not a task", path)
 	return nil
 }
 
@@ -344,27 +344,27 @@ func (k *docChecker) resolveUndo(at, path string, a *Activity) *Activity {
 	case a.Task == "deploy":
 		return a
 	}
-	k.errorAtKey(at, "no-task", "", "%s has no undo", path)
+	k.errorAtKey(at, "no-task", "", "task %q has no undo", path)
 	return nil
 }
 
 // checkLiveVersion checks what a scenario says is deployed in an environment.
 func (k *docChecker) checkLiveVersion(at string, s *Situation) {
 	if s.Deployed != "" && len(s.Artifacts) > 0 {
-		k.errorAtKey(at+".artifacts", "misplaced-key", "keep one of them", "an environment has either deployed or artifacts")
+		k.errorAtKey(at+".artifacts", "misplaced-key", "keep one of them", "deployed and artifacts cannot both be set")
 	}
 	for _, name := range sortedKeys(s.Artifacts) {
 		entry := Join(at+".artifacts", name)
 		if k.checkFieldName(entry, name); s.Artifacts[name] == "" {
-			k.errorAtKey(entry, "empty-value", "give it a digest, or remove it", "artifact %s has no value", name)
+			k.errorAtKey(entry, "empty-value", "give it a digest, or remove it", "artifact %q has no value", name)
 		}
 	}
 	for _, key := range keys.Given(s, "repository", "commit", "branch", "tag") {
 		switch {
 		case s.Deployed == "" && len(s.Artifacts) == 0:
-			k.errorAtKey(at+"."+key, "misplaced-key", "add deployed or artifacts", "%s describes the live version, and nothing is deployed", key)
+			k.errorAtKey(at+"."+key, "misplaced-key", "add deployed or artifacts", "%s describes the live version, but nothing is deployed", key)
 		case s.Commit == "":
-			k.errorAtKey(at+"."+key, "misplaced-key", "add commit", "%s is known only together with a commit", key)
+			k.errorAtKey(at+"."+key, "misplaced-key", "add commit", "%s requires commit", key)
 		}
 	}
 }
@@ -384,7 +384,7 @@ func (k *docChecker) checkTaskAnswers(w *Workflow, at, path string, answers []*T
 			}
 		}
 		if does := keys.Given(answer, "outputs", "fails", "neverStarts", "timesOut", "workerLost"); len(does) > 1 {
-			k.errorAtKey(indexPath(at, i)+"."+does[1], "two-answers", "keep one of them, or write two answers", "an answer is one thing, this one has %s", strings.Join(does, " and "))
+			k.errorAtKey(indexPath(at, i)+"."+does[1], "two-answers", "keep one of them, or list two results", "a task result can be of only one kind, but this one has %s", strings.Join(does, " and "))
 		}
 	}
 }
@@ -393,7 +393,7 @@ func (k *docChecker) checkPersonAct(w *Workflow, at string, p *PersonAct) {
 	acts := []string{"approves", "rejects", "requestsChanges", "withdraws", "delegates", "escalates",
 		"breaksGlass", "switchesOff", "switchesOn", "cancels", "pauses", "resumes", "retries"}
 	if len(keys.Given(p, acts...)) != 1 {
-		k.errorAtKey(at, "one-act", "", "a person does one of %s", strings.Join(acts, ", "))
+		k.errorAtKey(at, "one-act", "", "each entry in people needs exactly one of %s", strings.Join(acts, ", "))
 	}
 	for i, state := range []string{p.Approves, p.Rejects, p.RequestsChanges, p.Withdraws, p.Delegates, p.Escalates} {
 		if state != "" {
@@ -401,15 +401,18 @@ func (k *docChecker) checkPersonAct(w *Workflow, at string, p *PersonAct) {
 		}
 	}
 	if (p.To != "") != (p.Delegates != "") {
-		k.errorAtKey(at+cmp.Or(map[bool]string{true: ".to"}[p.To != ""], ".delegates"), "missing", "write {delegates: STATE, to: USER}", "delegates and to belong together")
+		problem := k.errorAtKey(at+cmp.Or(map[bool]string{true: ".to"}[p.To != ""], ".delegates"), "missing", "use {delegates: STATE, to: USER}", "delegates and to must be set together")
+		if p.Delegates == "" {
+			problem.MissingKey = "delegates"
+		}
 	}
 	if p.NotBefore != 0 && p.Approves == "" {
-		k.errorAtKey(at+".notBefore", "misplaced-key", "", "notBefore is for approves")
+		k.errorAtKey(at+".notBefore", "misplaced-key", "", "notBefore is valid only with approves")
 	}
 	k.requireEnvironmentOrFlag(at+".breaksGlass", p.BreaksGlass)
 	k.requireFlagPlace(at+".switchesOff", p.SwitchesOff)
 	k.requireFlagPlace(at+".switchesOn", p.SwitchesOn)
-	requireKnownKey(k, at+".retries", "state", p.Retries, w.Spec.States)
+	requireKnownKey(k, at+".retries", refState, p.Retries, w.Spec.States)
 }
 
 // checkApprovalTarget checks that a state can request approval: it is an approval
@@ -426,7 +429,7 @@ func (k *docChecker) checkApprovalTarget(w *Workflow, at, name string) {
 		}
 	}
 	if !slices.Contains(approvals, name) {
-		k.errorAtValue(at, "unknown-approval", suggestName(name, approvals), "there is no approval %s", name)
+		k.errorAtValue(at, "unknown-approval", suggestName(name, approvals), "approval %q not found", name)
 	}
 }
 

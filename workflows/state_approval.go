@@ -71,13 +71,13 @@ func (a *Approval) Words() []string {
 		lines = append(lines, quorum)
 	}
 	if a.Rule != nil {
-		lines = append(lines, "by a rule")
+		lines = append(lines, "custom rule")
 	}
 	if len(a.Environments) > 0 {
-		lines = append(lines, "as "+strings.Join(a.Environments, " and ")+" requires")
+		lines = append(lines, "rules of "+strings.Join(a.Environments, " and "))
 	}
 	if a.Auto != nil {
-		lines = append(lines, "or by itself")
+		lines = append(lines, "or automatically")
 	}
 	if a.Expires > 0 {
 		lines = append(lines, "within "+a.Expires.String())
@@ -125,7 +125,7 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 			continue
 		}
 		if place := k.flagIfOnlyReleased(w, name); place != "" {
-			k.warnAtValue(indexPath(at+".environments", i), "approves-no-release", "write "+place, "this approves what is deployed to %s, and %s only releases a flag there", name, w.Metadata.Name)
+			k.warnAtValue(indexPath(at+".environments", i), "approves-no-release", "use "+place, "this approves deployments to %s, but workflow %q only releases a flag there", name, w.Metadata.Name)
 		}
 		e := k.catalog.Environment(name)
 		rules += len(e.Spec.Require)
@@ -139,19 +139,19 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 		}
 	}
 	if len(a.Quorum) == 0 && a.Rule == nil && rules == 0 {
-		k.errorAtKey(at, "asks-nobody", "add a quorum or a rule", "the approval requires nothing")
+		k.errorAtKey(at, "asks-nobody", "add a quorum or a rule", "the approval has no requirements")
 	}
 	if a.Expires == 0 {
-		k.warnAtKey(at, "never-expires", "add expires: 24h, for example", "the approval never expires")
+		k.warnAtKey(at, "never-expires", "add an expiry, such as expires: 24h", "the approval never expires")
 	}
 	for i, name := range a.Exclude {
 		if name != "authors" && name != "starter" && !k.isUser(name) {
-			k.errorAtValue(indexPath(at+".exclude", i), "unknown-user", "authors, starter, or a user of a Roles document", "there is no user %s", name)
+			k.errorAtValue(indexPath(at+".exclude", i), "unknown-user", "use authors, starter, or a user from a Roles document", "user %q not found", name)
 		}
 	}
 	if i := slices.Index(a.Exclude, "authors"); i >= 0 && !k.catalog.TellsAuthors(w) && !k.catalog.OnlyReleases(w) && !k.isChildWorkflow(w) {
 		k.warnAtValue(indexPath(at+".exclude", i), "authors-never-known", "add a state with task: build, or exclude the starter or users by name",
-			"nothing in the workflow tells who wrote the change, so nobody can approve it")
+			"no task identifies the authors of the change, so no one can approve it")
 	}
 	for i, bound := range a.Binds {
 		k.checkBinding(w, indexPath(at+".binds", i), bound)
@@ -179,18 +179,18 @@ func (k *docChecker) checkReminders(at string, a *Approval) {
 		return
 	}
 	if r.Every == 0 && r.Escalate == nil {
-		k.errorAtKey(at+".remind", "missing", "add every: 4h, or escalate: {after: 12h, to: release-lead}", "nobody is reminded")
+		k.errorAtKey(at+".remind", "missing", "add every: 4h, or escalate: {after: 12h, to: release-lead}", "remind needs every or escalate")
 	}
 	if r.Every > 0 && a.Expires > 0 && r.Every >= a.Expires {
-		k.errorAtValue(at+".remind.every", "too-late", "make it shorter", "the approval expires after %s, so nobody is ever reminded", a.Expires)
+		k.errorAtValue(at+".remind.every", "too-late", "use a shorter duration", "the approval expires after %s, before the first reminder", a.Expires)
 	}
 	if e := r.Escalate; e != nil {
-		k.requireKnownName(at+".remind.escalate.to", "role", e.To, k.roleNames())
+		k.requireKnownName(at+".remind.escalate.to", refRole, e.To, k.roleNames())
 		if e.Channel != "" {
-			requireKnownKey(k, at+".remind.escalate.channel", "channel", e.Channel, k.catalog.Channels)
+			requireKnownKey(k, at+".remind.escalate.channel", refChannel, e.Channel, k.catalog.Channels)
 		}
 		if e.After > 0 && a.Expires > 0 && e.After >= a.Expires {
-			k.errorAtValue(at+".remind.escalate.after", "too-late", "make it shorter", "the approval expires after %s, so nobody else is ever notified", a.Expires)
+			k.errorAtValue(at+".remind.escalate.after", "too-late", "use a shorter duration", "the approval expires after %s, before it is escalated", a.Expires)
 		}
 	}
 }
@@ -221,11 +221,11 @@ func (k *docChecker) checkBinding(w *Workflow, path, bound string) {
 	case name == "inputs":
 		input, _, _ := strings.Cut(rest, ".")
 		if inner && w.Spec.Inputs[input] == nil {
-			k.errorAtValue(path, "unknown-input", suggestName(input, sortedKeys(w.Spec.Inputs)), "the workflow has no input %s", input)
+			k.errorAtValue(path, "unknown-input", suggestName(input, sortedKeys(w.Spec.Inputs)), "the workflow has no input %q", input)
 		}
 		return
 	case s == nil:
-		k.errorAtValue(path, "unknown-state", suggestName(name, sortedKeys(w.Spec.States)), "%s: there is no state %s", bound, name)
+		k.errorAtValue(path, "unknown-state", suggestName(name, sortedKeys(w.Spec.States)), "cannot bind %s: state %q not found", bound, name)
 		return
 	}
 	b, part, rest := s.resolveBody(rest)
@@ -236,17 +236,17 @@ func (k *docChecker) checkBinding(w *Workflow, path, bound string) {
 	}
 	switch kind := s.Kind(); {
 	case kind == "parallel" && inner && b == nil:
-		k.errorAtValue(path, "unknown-branch", suggestName(part, sortedKeys(s.Parallel)), "%s: the state %s has no branch %s", bound, s.Name, part)
+		k.errorAtValue(path, "unknown-branch", suggestName(part, sortedKeys(s.Parallel)), "cannot bind %s: state %q has no branch %q", bound, s.Name, part)
 	case b == nil || strings.Count(bound, ".") <= before:
 	case kind == "wait" && (s.Wait.Event == "" || output != "event"):
-		k.errorAtValue(path, "unknown-output", "", "%s: the state %s has no output %s", bound, s.Name, output)
+		k.errorAtValue(path, "unknown-output", "", "cannot bind %s: state %q has no output %q", bound, s.Name, output)
 	case kind == "approval" && output != "approvals":
-		k.errorAtValue(path, "unknown-output", suggestName(output, []string{"approvals"}), "%s: the state %s has no output %s", bound, s.Name, output)
+		k.errorAtValue(path, "unknown-output", suggestName(output, []string{"approvals"}), "cannot bind %s: state %q has no output %q", bound, s.Name, output)
 	case slices.Contains([]string{"wait", "approval"}, kind):
 	default:
 		outputs, known := k.catalog.ResultsOf(b)
 		if known && outputs[output] == "" {
-			k.errorAtValue(path, "unknown-output", suggestName(output, sortedKeys(outputs)), "%s: %s has no output %s", bound, strings.TrimSuffix(bound, "."+rest), output)
+			k.errorAtValue(path, "unknown-output", suggestName(output, sortedKeys(outputs)), "cannot bind %s: %s has no output %q", bound, strings.TrimSuffix(bound, "."+rest), output)
 		}
 	}
 }

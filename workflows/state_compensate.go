@@ -15,27 +15,27 @@ func (s compensateState) summary() []string {
 func (s compensateState) check(k *docChecker, w *Workflow, path string) {
 	path += ".compensate"
 	if len(s.Compensate) == 0 {
-		k.errorAtKey(path, "too-few", "name the states whose effects are undone", "there is nothing to undo")
+		k.errorAtKey(path, "too-few", "list the states to undo", "compensate must not be empty")
 	}
 	seen := map[string]bool{}
 	for i, name := range s.Compensate {
 		at := indexPath(path, i)
-		if !requireKnownKey(k, at, "state", name, w.Spec.States) {
+		if !requireKnownKey(k, at, refState, name, w.Spec.States) {
 			continue
 		}
 		if seen[name] {
-			k.errorAtValue(at, "repeated-name", "each is undone once, in reverse of what happened", "%s is listed twice", name)
+			k.errorAtValue(at, "repeated-name", "list each state once; they are undone in reverse order of execution", "%s is listed twice", name)
 		}
 		seen[name] = true
 		switch of := w.Spec.States[name]; {
 		case of.Rollout() != nil && of.Rollout().Resume != "":
-			k.errorAtValue(at, "nothing-to-undo", "name "+of.Rollout().Resume+", which began it", "%s only goes on with a %s", name, rolloutNoun(&of.Body))
+			k.errorAtValue(at, "nothing-to-undo", "list "+of.Rollout().Resume+", which started it", "state %q only resumes a %s", name, rolloutNoun(&of.Body))
 		case !isUndoable(of):
-			hint := "only a deploy, a release, or a task with undo, can be undone"
+			hint := "only a deploy, a release, or a task with undo can be undone"
 			if of.Kind() == "task" {
 				hint = "add undo: {task: …}"
 			}
-			k.errorAtValue(at, "nothing-to-undo", hint, "the state %s cannot be undone", name)
+			k.errorAtValue(at, "nothing-to-undo", hint, "state %q cannot be undone", name)
 		}
 	}
 }

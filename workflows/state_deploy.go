@@ -87,7 +87,7 @@ func (s *Step) Shifts() bool { return s.Pause == 0 && s.Analyze == 0 && s.Approv
 // Words describes the destination and the steps of a deployment.
 func (d *Deploy) Words() []string {
 	if d.Resume != "" {
-		return []string{"go on with " + d.Resume}
+		return []string{"resume " + d.Resume}
 	}
 	first := "deploy to " + d.Environment
 	if len(d.Artifacts) > 0 {
@@ -119,7 +119,10 @@ func (s *Step) Words() string {
 	case s.Analyze > 0:
 		return "analyze " + s.Analyze.String()
 	case s.Approval != nil:
-		return strings.TrimSuffix("approval by "+s.Approval.QuorumWords(), " by ")
+		if quorum := s.Approval.QuorumWords(); quorum != "" {
+			return "approval by " + quorum
+		}
+		return "approval"
 	}
 	return strconv.Itoa(s.Weight) + "%"
 }
@@ -135,10 +138,10 @@ func (k *docChecker) checkDeploy(w *Workflow, path string, b *Body, each *ForEac
 		name string
 		set  bool
 		hint string
-	}{{"environment", d.Environment != "", "where to"}, {"strategy", d.Strategy != "", "one of recreate, blue-green, rolling, canary"},
-		{"artifact", d.Artifact != nil || d.Artifacts != nil, "a digest, as a build gives it: '${{ build.digest }}'"}} {
+	}{{"environment", d.Environment != "", "name the environment to deploy to"}, {"strategy", d.Strategy != "", "use one of recreate, blue-green, rolling, canary"},
+		{"artifact", d.Artifact != nil || d.Artifacts != nil, "use the digest from a build: '${{ build.digest }}'"}} {
 		if !key.set {
-			k.errorAtKey(at, "missing", key.hint, "%s is missing", key.name)
+			k.reportMissingKey(at, key.name, key.hint)
 		}
 	}
 	k.checkNamedArtifacts(at, d)
@@ -148,7 +151,7 @@ func (k *docChecker) checkDeploy(w *Workflow, path string, b *Body, each *ForEac
 	k.checkTaskInputs(at, a, "artifact", "strategy")
 	for _, name := range []string{"weight", "step", "undo"} {
 		if a.With[name] != nil {
-			k.errorAtKey(Join(at+".with", name), "misplaced-key", "the steps say it", "%s is given by the engine", name)
+			k.errorAtKey(Join(at+".with", name), "misplaced-key", "remove it; the engine derives it from the steps", "with.%s is set by the engine", name)
 		}
 	}
 	k.rejectSecretsInInputs(at+".with", a.With)
@@ -193,27 +196,27 @@ func (k *docChecker) checkTargetSupport(at string, b *Body, each *ForEach) {
 func (k *docChecker) checkResume(w *Workflow, at string, b *Body, s *State, given []string) {
 	for _, key := range given {
 		if key != "resume" {
-			k.errorAtKey(at+"."+key, "misplaced-key", "it continues with its original settings", "a %s with resume has no %s", b.Kind(), key)
+			k.errorAtKey(at+"."+key, "misplaced-key", "remove it; the original settings are used", "%[2]s is not allowed in a %[1]s with resume", b.Kind(), key)
 		}
 	}
 	name, noun := b.Rollout().Resume, rolloutNoun(b)
 	if s == nil {
-		k.errorAtKey(at+".resume", "misplaced-key", "make it a state of its own", "a %s goes on in a state, not in a branch or a member", noun)
+		k.errorAtKey(at+".resume", "misplaced-key", "move it to its own state", "a %s cannot be resumed in a branch or a forEach", noun)
 		return
 	}
-	if !requireKnownKey(k, at+".resume", "state", name, w.Spec.States) {
+	if !requireKnownKey(k, at+".resume", refState, name, w.Spec.States) {
 		return
 	}
 	of := w.Spec.States[name]
 	switch d := of.Rollout(); {
 	case of == s:
-		k.errorAtValue(at+".resume", "nothing-to-resume", "name the state that begins the "+noun, "%s cannot go on with itself", s.Name)
+		k.errorAtValue(at+".resume", "nothing-to-resume", "name the state that starts the "+noun, "state %q cannot resume itself", s.Name)
 	case d == nil || of.Kind() != b.Kind():
-		k.errorAtValue(at+".resume", "nothing-to-resume", "name a state with a "+b.Kind(), "the state %s begins no %s", name, noun)
+		k.errorAtValue(at+".resume", "nothing-to-resume", "name a state with a "+b.Kind(), "state %q does not start a %s", name, noun)
 	case d.Resume != "":
-		k.errorAtValue(at+".resume", "nothing-to-resume", "name "+d.Resume+", which begins it", "the state %s begins no %s", name, noun)
+		k.errorAtValue(at+".resume", "nothing-to-resume", "name "+d.Resume+", which starts it", "state %q does not start a %s", name, noun)
 	case d.Strategy != "canary" && d.Strategy != "":
-		k.errorAtValue(at+".resume", "nothing-to-resume", "only a canary can stop midway", "a %s deployment is whole or undone", d.Strategy)
+		k.errorAtValue(at+".resume", "nothing-to-resume", "only a canary can be resumed", "a %s deployment either completes or is rolled back, so there is nothing to resume", d.Strategy)
 	}
 }
 
@@ -234,15 +237,15 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 	d, noun := b.Rollout(), rolloutNoun(b)
 	if d.Strategy != "canary" && d.Strategy != "" {
 		if d.Steps != nil {
-			k.errorAtKey(at+".steps", "misplaced-key", "write strategy: canary", "a deployment by %s has no steps", d.Strategy)
+			k.errorAtKey(at+".steps", "misplaced-key", "set strategy: canary", "steps is not allowed with strategy %s", d.Strategy)
 		}
 		if d.Analysis != nil {
-			k.errorAtKey(at+".analysis", "misplaced-key", "write strategy: canary, and steps with analyze", "a deployment by %s has no analysis", d.Strategy)
+			k.errorAtKey(at+".analysis", "misplaced-key", "set strategy: canary, and add an analyze step", "analysis is not allowed with strategy %s", d.Strategy)
 		}
 		return
 	}
 	if len(d.Steps) > maxDeploySteps {
-		k.errorAtKey(at+".steps", "too-many", "", "a %s has %d steps at most", noun, maxDeploySteps)
+		k.errorAtKey(at+".steps", "too-many", "", "a %s can have at most %d steps", noun, maxDeploySteps)
 		return
 	}
 	judged := slices.ContainsFunc(d.Analysis, func(m *Metric) bool { return !m.Watch }) // some metric needs an analyze step
@@ -253,20 +256,20 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 		_, given := w.Origin.Places[path+".weight"]
 		switch {
 		case set != 1 && !(set == 0 && given): // weight: 0 counts as a step
-			k.errorAtKey(path, "one-step", "make it a step of its own", "a step is one of weight (0 to 100), pause, analyze, approval")
+			k.errorAtKey(path, "one-step", "use a separate step for each", "a step needs exactly one of weight (0 to 100), pause, analyze and approval")
 		case step.Shifts() && step.Weight <= weight:
-			k.errorAtValue(path+".weight", "weights-fall", "weights must rise; to go back, undo the "+noun, "the weight %d does not grow, it was %d before", step.Weight, weight)
+			k.errorAtValue(path+".weight", "weights-fall", "weights must increase; to reduce traffic, roll back the "+noun, "weight %d is not greater than the previous weight, %d", step.Weight, weight)
 		case step.Analyze != 0 && len(d.Analysis) == 0:
-			k.errorAtKey(path+".analyze", "no-analysis", "list metrics under analysis", "there is nothing to analyze")
+			k.errorAtKey(path+".analyze", "no-analysis", "list metrics under analysis", "this analyze step has no metrics")
 		case step.Analyze != 0 && !judged:
-			k.errorAtKey(path+".analyze", "no-analysis", "write pause: "+step.Analyze.String(), "there is nothing to analyze, because all metrics are watched through all steps")
+			k.errorAtKey(path+".analyze", "no-analysis", "use pause: "+step.Analyze.String(), "this analyze step has no metrics, because all of them have watch: true")
 		case step.Analyze != 0 && weight < 0:
-			k.errorAtKey(path+".analyze", "no-weight", "begin with a weight", "before the first weight there is nothing to analyze")
+			k.errorAtKey(path+".analyze", "no-weight", "start with a weight step", "analyze cannot come before the first weight")
 		}
 		if a := step.Approval; a != nil {
 			a.check(k, w, path)
 			if a.Environments != nil {
-				k.errorAtKey(path+".approval.environments", "misplaced-key", "leave it out", "the step is about %s, whose rules the %s has passed", d.Environment, noun)
+				k.errorAtKey(path+".approval.environments", "misplaced-key", "remove environments", "an approval step cannot list environments; it applies to %s, whose rules the %s has already passed", d.Environment, noun)
 			}
 		}
 		if step.Shifts() {
@@ -279,16 +282,16 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 	if len(d.Steps) > 0 && weight != 100 {
 		fix := "end with weight: 100"
 		if b.Release != nil {
-			fix += "; an approval before it keeps the share until people decide"
+			fix += "; an approval step before it holds the current share until it is approved"
 		}
-		k.errorAtKey(at+".steps", "ends-early", fix, "the steps end at %d per cent, so the %s never completes", weight, noun)
+		k.errorAtKey(at+".steps", "ends-early", fix, "the steps end at %d%%, so the %s never completes", weight, noun)
 	}
 	k.checkMetrics(at, d, judged, analyzed)
 }
 
 func (k *docChecker) checkMetrics(at string, d *Deploy, needsAnalyzeStep bool, shortestAnalysis time.Duration) {
 	if needsAnalyzeStep && shortestAnalysis == 0 {
-		k.errorAtKey(at+".analysis", "never-analyzed", "add {analyze: 10m} to steps, or watch: true to a metric", "no step looks at these metrics")
+		k.errorAtKey(at+".analysis", "never-analyzed", "add {analyze: 10m} to steps, or watch: true to a metric", "no step analyzes these metrics")
 	}
 	seen := map[string]bool{}
 	for i, m := range d.Analysis {
@@ -298,17 +301,17 @@ func (k *docChecker) checkMetrics(at string, d *Deploy, needsAnalyzeStep bool, s
 				k.errorAtValue(path+".name", "bad-name", "", "%s", what)
 			}
 			if seen[m.Name] {
-				k.errorAtValue(path+".name", "repeated-name", "choose a unique name", "there are two metrics named %s", m.Name)
+				k.errorAtValue(path+".name", "repeated-name", "choose a unique name", "duplicate metric name %q", m.Name)
 			}
 			seen[m.Name] = true
 		}
 		for _, provider := range sortedKeys(m.Query) {
 			if strings.TrimSpace(m.Query[provider]) == "" {
-				k.errorAtValue(Join(path+".query", provider), "empty-value", "write what is asked", "the query is empty")
+				k.errorAtValue(Join(path+".query", provider), "empty-value", "add a query for this provider", "the query is empty")
 			}
 		}
 		if shortestAnalysis > 0 && m.Every.D() > shortestAnalysis && !m.Watch {
-			k.errorAtValue(path+".every", "never-sampled", "make the period longer, or every shorter", "a sample every %s is longer than the analysis, which takes %s", m.Every, Duration(shortestAnalysis))
+			k.errorAtValue(path+".every", "never-sampled", "make analyze longer, or every shorter", "the sample interval (%s) is longer than the analyze step (%s)", m.Every, Duration(shortestAnalysis))
 		}
 	}
 }
@@ -346,11 +349,11 @@ func (k *docChecker) checkBodyQueries(at string, b *Body) {
 	for i, m := range d.Analysis {
 		asked := indexPath(at+"."+b.Kind()+".analysis", i) + ".query"
 		if figure, ok := m.Query["router"]; ok && !slices.Contains(routerMetrics, figure) {
-			k.warnAtKey(asked+".router", "unknown-figure", "it has "+strings.Join(routerMetrics, ", "), "the router has no %s, so no sample is taken", figure)
+			k.warnAtKey(asked+".router", "unknown-figure", "use one of "+strings.Join(routerMetrics, ", "), "the router has no metric %q, so no sample is taken", figure)
 		}
 		if pattern, ok := m.Query["log"]; ok {
 			if _, err := regexp.Compile(pattern); err != nil {
-				k.warnAtKey(asked+".log", "bad-pattern", "the syntax is that of RE2", "this is no regular expression, so no sample is taken: %v", err)
+				k.warnAtKey(asked+".log", "bad-pattern", "use RE2 syntax", "invalid regular expression, so no sample is taken: %v", err)
 			}
 		}
 		for _, provider := range []string{"prometheus", "http"} { // these providers are queried once per version
@@ -367,13 +370,13 @@ func (k *docChecker) checkQueryPlaceholders(path, text string, known []string, b
 	for _, place := range queryPlaceholderPattern.FindAllStringSubmatch(text, -1) {
 		apart = apart || strings.HasPrefix(place[1], "artifact.") || place[1] == "flag.variant"
 		if !slices.Contains(known, place[1]) && !strings.HasPrefix(place[1], "env.config.") {
-			k.warnAtKey(path, "unknown-in-query", "a query reads "+strings.Join(known, ", ")+" and env.config.NAME", "a query cannot read %s, so no sample is taken", place[1])
+			k.warnAtKey(path, "unknown-in-query", "a query can read "+strings.Join(known, ", ")+" and env.config.NAME", "a query cannot read %s, so no sample is taken", place[1])
 		}
 	}
 	if baseline && !apart && users {
-		k.warnAtKey(path, "no-baseline", `select the variant, as in {checkout="${{ flag.variant }}"}`, "the query does not tell users with the flag from others, so there is no baseline")
+		k.warnAtKey(path, "no-baseline", `select the variant, as in {checkout="${{ flag.variant }}"}`, "the query does not distinguish users with the flag from those without, so there is no baseline")
 	} else if baseline && !apart {
-		k.warnAtKey(path, "no-baseline", `select the version, as in {commit="${{ artifact.commit }}"}`, "the query does not tell the new version from the old one, so there is no baseline")
+		k.warnAtKey(path, "no-baseline", `select the version, as in {commit="${{ artifact.commit }}"}`, "the query does not distinguish the new version from the old one, so there is no baseline")
 	}
 }
 

@@ -29,15 +29,15 @@ var eventTypePattern = regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)+$`)
 
 func (e *Emit) kind() string       { return "emit" }
 func (e *Emit) outcomes() []string { return []string{"succeeded", "cancelled"} }
-func (e *Emit) summary() []string  { return []string{"send " + e.Type} }
+func (e *Emit) summary() []string  { return []string{"emit " + e.Type} }
 
 func (e *Emit) check(k *docChecker, _ *Workflow, path string) {
 	path += ".emit.type"
 	switch typ := e.Type; {
 	case typ == "":
 	case !eventTypePattern.MatchString(typ):
-		k.errorAtValue(path, "bad-event-type", "a name of your own, from the domain down: com.acme.shop.released", "%q cannot be the type of an event", typ)
+		k.errorAtValue(path, "bad-event-type", "use a reverse-DNS name, such as com.acme.shop.released", "invalid event type %q", typ)
 	case strings.HasPrefix(strings.ToLower(typ)+".", events.TypePrefix):
-		k.errorAtValue(path, "bad-event-type", "begin it with a domain of your own: com.acme.shop.released", "only Penstock itself sends events of type %s*", events.TypePrefix)
+		k.errorAtValue(path, "bad-event-type", "start it with your own domain, such as com.acme.shop.released", "event types %s* are reserved for Penstock", events.TypePrefix)
 	}
 }

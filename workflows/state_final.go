@@ -8,11 +8,11 @@ func (s finalState) outcomes() []string { return nil }
 
 func (s finalState) summary() []string {
 	if s.Page != "" {
-		return []string{s.Final, "call " + s.Page}
+		return []string{s.Final, "page " + s.Page}
 	}
 	return []string{s.Final}
 }
 
 func (s finalState) check(k *docChecker, _ *Workflow, path string) {
-	k.requireKnownName(path+".page", "role", s.Page, k.roleNames())
+	k.requireKnownName(path+".page", refRole, s.Page, k.roleNames())
 }

@@ -93,7 +93,7 @@ func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 	path += ".forEach"
 	switch {
 	case f.In != nil && f.Environments != nil:
-		k.errorAtKey(path+".environments", "two-lists", "keep one of them", "forEach has in or environments, not both")
+		k.errorAtKey(path+".environments", "two-lists", "keep one of them", "in and environments cannot both be set")
 	case f.In == nil && f.Environments == nil:
 		k.errorAtKey(path, "missing", "add in: inputs.regions, or environments: {labels: {tier: prod}}", "forEach needs in or environments")
 	}
@@ -103,7 +103,7 @@ func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 	if f.As != "" {
 		what := CheckName(f.As)
 		if what == "" && w.Spec.States[f.As] != nil {
-			what = fmt.Sprintf("%s is the name of a state", f.As)
+			what = fmt.Sprintf("invalid name %q: a state already has that name", f.As)
 		}
 		if what != "" {
 			k.errorAtValue(path+".as", "bad-name", "", "%s", what)
@@ -111,10 +111,10 @@ func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 	}
 	k.checkWaves(path, f)
 	if f.Do != nil {
-		k.checkNestedBody(w, path+".do", "the body of forEach", f.Do, f)
+		k.checkNestedBody(w, path+".do", "forEach body", f.Do, f)
 	}
 	if f.OnHold != "" && f.Do != nil && f.Do.Workflow == nil && f.Do.Doing().Environment == "" {
-		k.errorAtKey(path+".onHold", "no-environment", "name the environment in do", "nothing can be held here, because the body works on no environment")
+		k.errorAtKey(path+".onHold", "no-environment", "set an environment under do", "onHold has no effect, because the body uses no environment")
 	}
 }
 
@@ -128,13 +128,13 @@ func (k *docChecker) labelHint(wanted map[string]string) string {
 			}
 		}
 		if len(values) == 0 {
-			return "no environment has a label " + key
+			return "no environment has the label " + key
 		}
 		if !values[wanted[key]] {
-			return key + " is " + strings.Join(slices.Sorted(maps.Keys(values)), " or ")
+			return "the values of " + key + " are " + strings.Join(slices.Sorted(maps.Keys(values)), ", ")
 		}
 	}
-	return "each of them is there, but not together"
+	return "each label exists, but not on the same environment"
 }
 
 // maxWaves is how many waves can be listed.
@@ -142,7 +142,7 @@ const maxWaves = 1000
 
 func (k *docChecker) checkWaves(path string, f *ForEach) {
 	if len(f.Waves) > maxWaves {
-		k.errorAtKey(path+".waves", "too-many", "", "there are %d waves at most", maxWaves)
+		k.errorAtKey(path+".waves", "too-many", "", "forEach can have at most %d waves", maxWaves)
 		return
 	}
 	for i, wave := range f.Waves {
@@ -150,21 +150,21 @@ func (k *docChecker) checkWaves(path string, f *ForEach) {
 		switch size := Normal(wave).(type) {
 		case int64:
 			if size < 1 {
-				k.errorAtValue(at, "too-small", "", "a wave has one member at least, not %d", size)
+				k.errorAtValue(at, "too-small", "", "a wave size must be at least 1, got %d", size)
 			}
 		case string:
 			switch {
 			case size != "rest":
-				k.errorAtValue(at, "wrong-value", "a number, or rest for all that are left", "a wave cannot be %q", size)
+				k.errorAtValue(at, "wrong-value", "use a number, or rest for all remaining members", "invalid wave size %q", size)
 			case i != len(f.Waves)-1:
-				k.errorAtValue(at, "wrong-value", "leave out what follows", "nothing is left after rest")
+				k.errorAtValue(at, "wrong-value", "remove the waves after it", "rest must be the last wave")
 			}
 		default:
-			k.errorAtValue(at, "wrong-value", "a number, or rest for all that are left", "a wave is a whole number, this is %s", describeValue(Normal(wave)))
+			k.errorAtValue(at, "wrong-value", "use a number, or rest for all remaining members", "a wave size must be an integer, got %s", describeValue(Normal(wave)))
 		}
 	}
 	if f.Between != nil && len(f.Waves) == 0 {
-		k.errorAtKey(path+".between", "one-wave", "add waves: [1, rest], for example", "without waves there is only one, so there is no pause between")
+		k.errorAtKey(path+".between", "one-wave", "add waves, such as waves: [1, rest]", "between has no effect without waves")
 	}
 }
 
@@ -183,7 +183,7 @@ func (k *docChecker) checkConstantMembers(f *flowGraph) {
 		}
 		list, _ := v.([]any)
 		if len(list) == 0 {
-			k.warnAtValue(at, "selects-nothing", "", "the list is empty, so nothing is done")
+			k.warnAtValue(at, "selects-nothing", "", "the list is empty, so the body never runs")
 		}
 		seen := map[any]bool{}
 		for _, member := range list {
@@ -192,11 +192,11 @@ func (k *docChecker) checkConstantMembers(f *flowGraph) {
 				continue
 			}
 			if seen[text] {
-				k.errorAtValue(at, "repeated-name", "each member is there once", "%q is in the list twice", text)
+				k.errorAtValue(at, "repeated-name", "list each member once", "%q is listed twice", text)
 			}
 			seen[text] = true
 			if e.Do != nil && isMemberRef(e.Do.rawEnvironment(), e.As) {
-				requireKnownKey(k, at, "environment", text, k.catalog.Environments)
+				requireKnownKey(k, at, refEnvironment, text, k.catalog.Environments)
 			}
 		}
 	}

@@ -48,7 +48,7 @@ func (s parallelState) summary() []string {
 	case "any":
 		lines = append(lines, "one success is enough")
 	case "race":
-		lines = append(lines, "the first to end decides")
+		lines = append(lines, "the first to finish decides")
 	}
 	if s.FailFast {
 		lines = append(lines, "the first failure ends it")
@@ -65,20 +65,20 @@ func (s parallelState) summary() []string {
 
 func (s parallelState) check(k *docChecker, w *Workflow, path string) {
 	if len(s.Parallel) == 0 {
-		k.errorAtKey(path+".parallel", "too-few", "", "a parallel state needs branches")
+		k.errorAtKey(path+".parallel", "too-few", "", "a parallel state needs at least one branch")
 	}
 	if s.Join != "" && s.Join != "all" && len(s.Parallel) == 1 {
-		k.errorAtKey(path+".join", "join-of-one", "leave join out, or give it more branches", "with one branch there is nothing to choose from")
+		k.errorAtKey(path+".join", "join-of-one", "remove join, or add more branches", "join has no effect with only one branch")
 	}
 	if s.FailFast && s.Join != "" && s.Join != "all" {
-		k.errorAtKey(path+".failFast", "misplaced-key", "leave join out", "failFast is for branches that must all succeed, and join is %s", s.Join)
+		k.errorAtKey(path+".failFast", "misplaced-key", "remove join or failFast", "failFast requires join: all, but join is %s", s.Join)
 	}
 	for _, b := range s.Branches() {
 		at := Join(path+".parallel", b.Name)
 		if what := CheckName(b.Name); what != "" {
 			k.errorAtKey(at, "bad-name", "", "%s", what)
 		}
-		k.checkNestedBody(w, at, "a branch", &b.Body, nil)
+		k.checkNestedBody(w, at, "branch", &b.Body, nil)
 	}
 	k.checkParallelArtifacts(path, s.Branches())
 }

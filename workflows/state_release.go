@@ -34,9 +34,9 @@ func (b *Body) Rollout() *Deploy {
 // Words describes the flag, the environment and the steps of a release.
 func (r *Release) Words() []string {
 	if r.Resume != "" {
-		return []string{"go on with " + r.Resume}
+		return []string{"resume " + r.Resume}
 	}
-	first := "give " + r.Flag + " to users in " + r.Environment
+	first := "release " + r.Flag + " to users in " + r.Environment
 	if len(r.Steps) == 0 {
 		return []string{first}
 	}
@@ -51,20 +51,20 @@ func (k *docChecker) checkRelease(w *Workflow, path string, b *Body, each *ForEa
 		return
 	}
 	if r.Flag == "" {
-		k.errorAtKey(at, "missing", "which one users get", "flag is missing")
+		k.reportMissingKey(at, "flag", "name the flag to release")
 	}
 	if r.Environment == "" {
-		k.errorAtKey(at, "missing", "whose users get it", "environment is missing")
+		k.reportMissingKey(at, "environment", "name the environment to release the flag in")
 	}
-	requireKnownKey(k, at+".flag", "flag", r.Flag, k.catalog.Flags)
+	requireKnownKey(k, at+".flag", refFlag, r.Flag, k.catalog.Flags)
 	k.checkBodyEnvironment(at+".environment", r.Environment, each)
 	k.checkSteps(w, at, b)
 	k.warnArtifactRules(w, at+".environment", b, each)
 	for i, m := range r.Analysis {
 		for _, provider := range sortedKeys(m.Query) {
 			if provider == "router" || provider == "log" {
-				k.errorAtKey(Join(indexPath(at+".analysis", i)+".query", provider), "same-version", "ask prometheus, http or command, and select users by a label of the flag",
-					"%s tells versions apart, and users with and without the flag have the same one", provider)
+				k.errorAtKey(Join(indexPath(at+".analysis", i)+".query", provider), "same-version", "use prometheus, http or command, and select users by a label for the flag",
+					"%s compares versions, but users with and without the flag run the same version", provider)
 			}
 		}
 	}
@@ -90,8 +90,8 @@ func (k *docChecker) warnArtifactRules(w *Workflow, path string, b *Body, each *
 		}
 		for _, r := range rules {
 			if r.Expression != nil && artifactRefPattern.MatchString(r.Expression.Source) && !strings.Contains(r.Expression.Source, "flag") {
-				k.warnAtKey(path, "rule-about-artifacts", "let the rule begin with has(env.flag) || …, if it is not for flags",
-					"%s requires %s, which is about artifacts; a release brings none, so the rule may never let it in", e.Metadata.Name, r.Name)
+				k.warnAtKey(path, "rule-about-artifacts", "if the rule is not meant for flags, start it with has(env.flag) || …",
+					"environment %q has rule %q, which reads artifacts; a release has no artifact, so the rule may never pass", e.Metadata.Name, r.Name)
 			}
 		}
 	}

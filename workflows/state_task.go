@@ -67,7 +67,7 @@ func (k *docChecker) checkActivity(path string, a *Activity, each *ForEach) {
 	k.rejectSecretsInInputs(path+".with", a.With)
 	k.warnUnlistedSecretRefs(path+".with", a)
 	k.checkUndo(path+".undo", a)
-	if a.Task == "" || !requireKnownKey(k, path+".task", "task kind", a.Task, k.catalog.Kinds) {
+	if a.Task == "" || !requireKnownKey(k, path+".task", refTaskKind, a.Task, k.catalog.Kinds) {
 		return
 	}
 	k.checkTaskInputs(path, a)
@@ -93,7 +93,7 @@ func (k *docChecker) checkPool(w *Workflow, path string, b *Body, each *ForEach)
 		key = "pool"
 	}
 	if strings.Contains(b.Pool, "${{") {
-		k.warnAtValue(path+".pool", "pool-is-a-name", "write a state or a branch for each pool", "a pool is a name, not an expression, so no worker takes the task")
+		k.warnAtValue(path+".pool", "pool-is-a-name", "add a state or a branch for each pool", "pool must be a name, not an expression; no worker would accept this task")
 	}
 	places, _ := k.catalog.bodyEnvironments(from, each)
 	if len(places) == 0 { // none, or known only at run time
@@ -101,7 +101,7 @@ func (k *docChecker) checkPool(w *Workflow, path string, b *Body, each *ForEach)
 	}
 	for _, place := range places {
 		if why := k.catalog.KeptFrom(cmp.Or(b.Pool, events.DefaultPool), TaskOf(w, place)); why != "" {
-			k.errorAtValue(path+"."+key, "pool-for-others", "name another pool, or let a line of Roles cover it", "%s", why)
+			k.errorAtValue(path+"."+key, "pool-for-others", "use another pool, or extend the pool's permission in Roles", "%s", why)
 			return
 		}
 	}
@@ -119,7 +119,7 @@ func (k *docChecker) checkBackoff(path string, r *Retry) {
 		return
 	}
 	if longest := cmp.Or(r.Max, Duration(5*time.Minute)); r.Backoff > longest {
-		k.warnAtKey(path+".backoff", "longer-than-max", "add max: "+r.Backoff.String(), "the task waits %s and not %s: max is %s", longest, r.Backoff, longest)
+		k.warnAtKey(path+".backoff", "longer-than-max", "add max: "+r.Backoff.String(), "the task waits %s instead of %s, because max is %s", longest, r.Backoff, longest)
 	}
 }
 
@@ -129,7 +129,7 @@ const maxRetryOn = 20
 // checkRetryOn checks that each entry matches errors that no earlier entry handles.
 func (k *docChecker) checkRetryOn(path string, lines []*RetryOn) {
 	if len(lines) > maxRetryOn {
-		k.errorAtKey(path, "too-many", "", "retryOn has %d lines, it can have %d", len(lines), maxRetryOn)
+		k.errorAtKey(path, "too-many", "", "retryOn has %d entries, but can have at most %d", len(lines), maxRetryOn)
 		return
 	}
 	taken := map[string]int{}
@@ -137,11 +137,11 @@ func (k *docChecker) checkRetryOn(path string, lines []*RetryOn) {
 		at := indexPath(path, i)
 		k.checkBackoff(at, &line.Retry)
 		if len(line.Codes) == 0 && line.When == nil {
-			k.errorAtKey(at, "missing", "add codes: [timeout], or when: error.retryable", "the line does not say for which errors it is")
+			k.errorAtKey(at, "missing", "add codes: [timeout], or when: error.retryable", "a retryOn entry needs codes or when")
 		}
 		for j, code := range line.Codes {
 			if first, ok := taken[code]; ok {
-				k.errorAtValue(indexPath(at+".codes", j), "never-taken", "the first line that fits counts", "line %d already takes every error %s", first, code)
+				k.errorAtValue(indexPath(at+".codes", j), "never-taken", "the first matching entry wins", "entry %d already handles every %q error", first, code)
 			} else if line.When == nil {
 				taken[code] = i + 1
 			}
@@ -152,7 +152,7 @@ func (k *docChecker) checkRetryOn(path string, lines []*RetryOn) {
 // checkUndo checks the undo task of an activity.
 func (k *docChecker) checkUndo(path string, a *Activity) {
 	u := a.Undo
-	if u == nil || u.Task == "" || !requireKnownKey(k, path+".task", "task kind", u.Task, k.catalog.Kinds) {
+	if u == nil || u.Task == "" || !requireKnownKey(k, path+".task", refTaskKind, u.Task, k.catalog.Kinds) {
 		return
 	}
 	k.checkTaskInputs(path, &Activity{Task: u.Task, With: u.With})
@@ -170,11 +170,11 @@ func (k *docChecker) checkTaskInputs(path string, a *Activity, given ...string) 
 		at := Join(path+".with", name)
 		switch {
 		case slices.Contains(given, name):
-			k.errorAtKey(at, "misplaced-key", "", "%s stands in the deploy itself", name)
+			k.errorAtKey(at, "misplaced-key", "", "%s belongs directly under deploy, not under with", name)
 		case a.Task == "deploy" && (name == "artifacts" || name == "keep") && kind.Origin.Digest == "":
 			k.errorAtKey(at, "misplaced-key", "list them under deploy.artifacts", "with.%s is set by the engine", name)
 		case kind.Spec.Inputs[name] == "":
-			k.errorAtKey(at, "unknown-input", suggestName(name, sortedKeys(kind.Spec.Inputs)), "the task kind %s has no input %s", a.Task, name)
+			k.errorAtKey(at, "unknown-input", suggestName(name, sortedKeys(kind.Spec.Inputs)), "task kind %q has no input %q", a.Task, name)
 		}
 	}
 	var missing []string
@@ -188,7 +188,7 @@ func (k *docChecker) checkTaskInputs(path string, a *Activity, given ...string) 
 		if a.With == nil {
 			at = path + ".task"
 		}
-		k.errorAtKey(at, "missing-input", "add it under with", "the task kind %s needs %s", a.Task, strings.Join(missing, ", "))
+		k.errorAtKey(at, "missing-input", "add it under with", "missing required input for task kind %q: %s", a.Task, strings.Join(missing, ", "))
 	}
 }
 
@@ -206,13 +206,13 @@ func (k *docChecker) checkTaskOutputs(path string, a *Activity) {
 		want, _ := Optional(listed)
 		switch {
 		case declared == "":
-			k.errorAtKey(at, "unknown-output", suggestName(name, sortedKeys(kind.Spec.Outputs)), "the task kind %s has no output %s", a.Task, name)
+			k.errorAtKey(at, "unknown-output", suggestName(name, sortedKeys(kind.Spec.Outputs)), "task kind %q has no output %q", a.Task, name)
 		case !want.Valid():
 			k.checkTypeName(at, want)
 		case have != want && want != "any" && have != "any":
-			k.errorAtValue(at, "wrong-type", "", "the output %s of %s is %s, not %s", name, a.Task, have, want)
+			k.errorAtValue(at, "wrong-type", "", "output %q of task kind %q is %s, not %s", name, a.Task, have, want)
 		case optional && !strings.HasSuffix(listed, "?"):
-			k.errorAtValue(at, "wrong-type", "write "+declared, "the output %s of %s may be missing", name, a.Task)
+			k.errorAtValue(at, "wrong-type", "declare it as "+declared, "output %q of task kind %q is optional", name, a.Task)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func (k *docChecker) warnUnlistedSecretRefs(path string, a *Activity) {
 	for _, variable := range sortedKeys(env) {
 		text, _ := env[variable].(string)
 		if name, ok := strings.CutPrefix(text, "secret:"); ok && !strings.Contains(name, " ") && !slices.Contains(a.Secrets, name) {
-			k.warnAtValue(Join(path+".env", variable), "unknown-secret", "add it to the secrets of the state", "the task does not get the secret %s", name)
+			k.warnAtValue(Join(path+".env", variable), "unknown-secret", "add it to the state's secrets", "the task does not request secret %q", name)
 		}
 	}
 }
@@ -239,7 +239,7 @@ func (k *docChecker) checkSecretsExist(path string, a *Activity, each *ForEach) 
 		return
 	}
 	if a.Environment == "" {
-		k.errorAtKey(path+".secrets", "secrets-of-nowhere", "name the environment", "secrets belong to an environment, and this task names none")
+		k.errorAtKey(path+".secrets", "secrets-of-nowhere", "set environment", "secrets belong to an environment, but this task has none")
 		return
 	}
 	places, _ := k.catalog.bodyEnvironments(&Body{Activity: *a}, each)
@@ -250,7 +250,7 @@ func (k *docChecker) checkSecretsExist(path string, a *Activity, each *ForEach) 
 		}
 		for i, name := range a.Secrets {
 			if _, ok := e.Spec.Secrets[name]; !ok {
-				k.errorAtValue(indexPath(path+".secrets", i), "unknown-secret", suggestName(name, sortedKeys(e.Spec.Secrets)), "the environment %s has no secret %s", place, name)
+				k.errorAtValue(indexPath(path+".secrets", i), "unknown-secret", suggestName(name, sortedKeys(e.Spec.Secrets)), "environment %q has no secret %q", place, name)
 			}
 		}
 	}

@@ -21,7 +21,7 @@ func (w *Wait) Words() string {
 	case w.Until != nil:
 		return "until " + w.Until.Source
 	case w.Event != "" && w.Timeout > 0:
-		return "for " + w.Event + ", " + w.Timeout.String() + " at most"
+		return "for " + w.Event + ", up to " + w.Timeout.String()
 	case w.Event != "":
 		return "for " + w.Event
 	}
@@ -42,13 +42,13 @@ func (w *Wait) check(k *docChecker, _ *Workflow, path string) {
 	path += ".wait"
 	switch has := keys.Given(w, "for", "until", "event"); {
 	case len(has) == 0:
-		k.errorAtKey(path, "missing", "write {for: 10m}, {until: timestamp(inputs.at)} or {event: com.acme.ready, timeout: 1h}", "the wait needs for, until or event")
+		k.errorAtKey(path, "missing", "use {for: 10m}, {until: timestamp(inputs.at)} or {event: com.acme.ready, timeout: 1h}", "wait needs for, until or event")
 	case len(has) > 1:
-		k.errorAtKey(path+"."+has[1], "two-waits", "make it two states, one after the other", "a wait is for one thing, this one has %s", strings.Join(has, " and "))
+		k.errorAtKey(path+"."+has[1], "two-waits", "split it into two consecutive states", "a wait can have only one of for, until and event, but this one has %s", strings.Join(has, " and "))
 	case w.Event == "" && w.When != nil:
-		k.errorAtKey(path+".when", "misplaced-key", "it belongs to event", "a wait with %s has no when", has[0])
+		k.errorAtKey(path+".when", "misplaced-key", "it is valid only with event", "when is not allowed in a wait with %s", has[0])
 	case w.Event == "" && w.Timeout != 0:
-		k.errorAtKey(path+".timeout", "misplaced-key", "it belongs to event", "a wait with %s has no timeout", has[0])
+		k.errorAtKey(path+".timeout", "misplaced-key", "it is valid only with event", "timeout is not allowed in a wait with %s", has[0])
 	}
 	k.checkEventPattern(path+".event", w.Event)
 }
@@ -56,9 +56,9 @@ func (w *Wait) check(k *docChecker, _ *Workflow, path string) {
 // checkEventPattern checks a pattern of event types.
 func (k *docChecker) checkEventPattern(path, pattern string) {
 	if i := strings.IndexByte(pattern, '*'); i >= 0 && i < len(pattern)-1 {
-		k.errorAtValue(path, "bad-pattern", "", "a * can only be the last character of an event type")
+		k.errorAtValue(path, "bad-pattern", "", "* is allowed only at the end of an event type")
 	}
 	if pattern == "*" {
-		k.errorAtValue(path, "bad-pattern", "use their common prefix: com.acme.*", "this matches every event")
+		k.errorAtValue(path, "bad-pattern", "use a prefix, such as com.acme.*", "this pattern matches every event")
 	}
 }

@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,11 +16,11 @@ type Child struct {
 }
 
 func (k *docChecker) checkChild(path string, c *Child) {
-	if c.Name == "" || !requireKnownKey(k, path+".name", "workflow", c.Name, k.catalog.Workflows) {
+	if c.Name == "" || !requireKnownKey(k, path+".name", refWorkflow, c.Name, k.catalog.Workflows) {
 		return
 	}
 	inputs := k.catalog.Workflows[c.Name].Spec.Inputs
-	rejectUndeclared(k, path+".inputs", "input", "the workflow "+c.Name, c.Inputs, inputs)
+	rejectUndeclared(k, path+".inputs", "input", fmt.Sprintf("workflow %q", c.Name), c.Inputs, inputs)
 	k.rejectSecretsInInputs(path+".inputs", c.Inputs)
 	var missing []string
 	for _, name := range sortedKeys(inputs) {
@@ -32,7 +33,7 @@ func (k *docChecker) checkChild(path string, c *Child) {
 		if c.Inputs == nil {
 			at = path + ".name"
 		}
-		k.errorAtKey(at, "missing-input", "add it under inputs", "the workflow %s needs %s", c.Name, strings.Join(missing, ", "))
+		k.errorAtKey(at, "missing-input", "add it under inputs", "missing required input for workflow %q: %s", c.Name, strings.Join(missing, ", "))
 	}
 }
 
@@ -63,7 +64,7 @@ func (k *docChecker) checkRecursion(w *Workflow) {
 		if len(way) > 8 {
 			way = slices.Concat(way[:3], []string{"…"}, way[len(way)-2:])
 		}
-		k.errorAtValue(c.path, "starts-itself", "one of them must not start the next", "these workflows start each other forever: %s", strings.Join(way, " starts "))
+		k.errorAtValue(c.path, "starts-itself", "remove one of the child runs to break the cycle", "these workflows start each other in a cycle: %s", strings.Join(way, " starts "))
 	}
 }
 

@@ -25,7 +25,7 @@ func (k *docChecker) checkTimezone(path, name string) {
 		return
 	}
 	if _, err := Zone(name); err != nil || name == "Local" {
-		k.errorAtValue(path, "unknown-timezone", "an IANA name such as Europe/Helsinki or UTC", "there is no time zone %s", name)
+		k.errorAtValue(path, "unknown-timezone", "use an IANA name, such as Europe/Helsinki or UTC", "unknown time zone %q", name)
 	}
 }
 
@@ -39,19 +39,19 @@ func (k *docChecker) checkCron(path, text string) {
 	}
 	fields := strings.Fields(text)
 	if len(fields) != len(cronFields) {
-		k.errorAtValue(path, "bad-cron", "minute hour day month weekday: '0 2 * * 1-5' is at two on working days", "a schedule has five fields, %q has %d", text, len(fields))
+		k.errorAtValue(path, "bad-cron", "use minute hour day month weekday; '0 2 * * 1-5' is 02:00 on weekdays", "a cron expression must have five fields, but %q has %d", text, len(fields))
 		return
 	}
 	for i, field := range fields {
 		alone := []string{"*", "*", "*", "*", "*"}
 		alone[i] = field
 		if !cronFieldPattern.MatchString(field) || !gronx.IsValid(strings.Join(alone, " ")) {
-			k.errorAtValue(path, "bad-cron", "a number, a list such as 1,15, a range such as 1-5, a step such as */10, or *", "the %s of a schedule cannot be %s", cronFields[i], field)
+			k.errorAtValue(path, "bad-cron", "use a number, a list such as 1,15, a range such as 1-5, a step such as */10, or *", "invalid %s field in the cron expression: %q", cronFields[i], field)
 			return
 		}
 	}
 	if _, err := gronx.NextTickAfter(text, referenceDate, true); err != nil {
-		k.errorAtValue(path, "never-comes", "", "the time %s never comes", text)
+		k.errorAtValue(path, "never-comes", "", "cron expression %q never fires", text)
 	}
 }
 
@@ -82,7 +82,7 @@ func (k *docChecker) checkScheduleRRule(path string, s *Schedule) {
 			return
 		}
 	}
-	k.errorAtValue(path, "never-comes", "let cron say the time only: '0 9 * * *'", "the time %s never comes on a day of %s", s.Cron, s.RRule)
+	k.errorAtValue(path, "never-comes", "use cron only for the time of day: '0 9 * * *'", "cron expression %q never fires on a day that matches %s", s.Cron, s.RRule)
 }
 
 var cronFieldPattern = regexp.MustCompile(`^[0-9A-Za-z*,/-]+$`)
@@ -94,10 +94,10 @@ func (k *docChecker) checkWindows(path string, w *Windows) {
 	}
 	k.checkTimezone(path+".timezone", w.Timezone)
 	if len(w.Allow) == 0 && len(w.Freeze) == 0 {
-		k.errorAtKey(path, "missing", "give them allow or freeze", "the windows close nothing")
+		k.errorAtKey(path, "missing", "add allow or freeze", "windows has no effect without allow or freeze")
 	}
 	if n := len(w.Allow) + len(w.Freeze); n > maxWindows {
-		k.errorAtKey(path, "too-many", "", "an environment has %d windows at most, this one has %d", maxWindows, n)
+		k.errorAtKey(path, "too-many", "", "an environment can have at most %d windows, but this one has %d", maxWindows, n)
 		return
 	}
 	for i, a := range w.Allow {
@@ -127,35 +127,35 @@ func (k *docChecker) checkTimeOfDay(path, text string) {
 	if text == "" || clockPattern.MatchString(text) {
 		return
 	}
-	hint := "write it as '09:00'"
+	hint := "use the format '09:00'"
 	if text == "24:00" {
-		hint = "leave out to: the window then lasts until the end of the day"
+		hint = "omit to; the window then lasts until the end of the day"
 	}
-	k.errorAtValue(path, "bad-time", hint, "%s is not a time of the day", text)
+	k.errorAtValue(path, "bad-time", hint, "invalid time of day %q", text)
 }
 
 func (k *docChecker) checkFreeze(path string, f *FreezeWindow) {
 	rule := f.RRule != "" || f.For != 0
 	switch {
 	case f.To != "" && rule:
-		k.errorAtKey(path, "two-freezes", "make it two lines", "a freeze has from and to, or rrule and for, not both")
+		k.errorAtKey(path, "two-freezes", "split it into two freezes", "a freeze can have from and to, or rrule and for, but not both")
 	case rule && (f.RRule == "" || f.For == 0):
-		k.errorAtKey(path, "missing", "write {rrule: 'FREQ=MONTHLY;BYMONTHDAY=-1', for: 24h}", "a freeze that comes again needs rrule and for")
+		k.errorAtKey(path, "missing", "for example: {rrule: 'FREQ=MONTHLY;BYMONTHDAY=-1', for: 24h}", "a recurring freeze needs both rrule and for")
 	case rule:
 		k.checkRRule(path+".rrule", f.RRule, f.From)
 		if f.For.D() > maxFreeze {
-			k.errorAtValue(path+".for", "too-long", "", "a freeze that comes again lasts 366d at most")
+			k.errorAtValue(path+".for", "too-long", "", "a recurring freeze can last at most 366d")
 		}
 		k.checkRecurrenceDates(path, f.From, f.Except)
 	case f.Except != nil:
-		k.errorAtKey(path+".except", "misplaced-key", "write a freeze for the days before and one for those behind", "except is for a freeze with rrule")
+		k.errorAtKey(path+".except", "misplaced-key", "use one freeze for the days before and another for the days after", "except is valid only with rrule")
 	case f.From == "" || f.To == "":
-		k.errorAtKey(path, "missing", "write {from: '2026-12-18', to: '2027-01-04'}", "a freeze needs from and to, or rrule and for")
+		k.errorAtKey(path, "missing", "for example: {from: '2026-12-18', to: '2027-01-04'}", "a freeze needs from and to, or rrule and for")
 	default:
 		from, fine := k.parseDate(path+".from", f.From)
 		to, good := k.parseDate(path+".to", f.To)
 		if fine && good && to.Before(from) {
-			k.errorAtValue(path+".to", "ends-before", "both days are included", "the freeze ends on %s, before it begins", f.To)
+			k.errorAtValue(path+".to", "ends-before", "from and to are both inclusive", "the freeze ends on %s, before it starts", f.To)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (k *docChecker) checkRecurrenceDates(path, from string, except []string) {
 		k.parseDate(path+".from", from)
 	}
 	if n := len(except); n > maxExcludedDays {
-		k.errorAtKey(path+".except", "too-many", "", "%d days can be left out, these are %d", maxExcludedDays, n)
+		k.errorAtKey(path+".except", "too-many", "", "except can list at most %d days, but has %d", maxExcludedDays, n)
 		return
 	}
 	for i, day := range except {
@@ -179,7 +179,7 @@ func (k *docChecker) checkRecurrenceDates(path, from string, except []string) {
 func (k *docChecker) parseDate(path, text string) (time.Time, bool) {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil {
-		k.errorAtValue(path, "bad-day", "write it as '2026-12-18'", "%s is not a day", text)
+		k.errorAtValue(path, "bad-day", "use the format '2026-12-18'", "invalid date %q", text)
 	}
 	return t, err == nil
 }
@@ -196,16 +196,16 @@ const (
 // day, if any.
 func (k *docChecker) checkRRule(path, text, from string) {
 	bad := func(hint, format string, args ...any) { k.errorAtValue(path, "bad-rrule", hint, format, args...) }
-	const hint = "a rule of RFC 5545: FREQ=MONTHLY;BYMONTHDAY=-1 is the last day of each month"
+	const hint = "use an RFC 5545 rule; FREQ=MONTHLY;BYMONTHDAY=-1 is the last day of each month"
 	parts := map[string]string{}
 	for part := range strings.SplitSeq(text, ";") {
 		key, value, _ := strings.Cut(strings.ToUpper(strings.TrimSpace(part)), "=")
 		if strings.HasPrefix(key, "DTSTART") || strings.HasPrefix(key, "RRULE:") || strings.Contains(part, "\n") {
-			bad("write FREQ=… and what follows; the first day is from, beside rrule", "a rule has no DTSTART and no RRULE: before it")
+			bad("start with FREQ=…, and set the first day with the from key", "rrule cannot contain DTSTART or start with RRULE:")
 			return
 		}
 		if _, twice := parts[key]; twice && key != "" {
-			bad("", "%s appears twice in the rule", key)
+			bad("", "%s appears twice in rrule", key)
 			return
 		}
 		parts[key] = value
@@ -225,7 +225,7 @@ func (k *docChecker) checkRRule(path, text, from string) {
 		option.Until = referenceDate.AddDate(40, 0, 0) // the calendar repeats, so a rule that has not matched by then never will
 	}
 	if first, err := time.Parse(time.DateOnly, from); err == nil && bounded && option.Until.AddDate(0, 0, 1).Before(first) {
-		k.errorAtValue(path, "never-comes", "", "the days of %s end before the first one, %s", text, from)
+		k.errorAtValue(path, "never-comes", "", "rrule %s ends before the first day, %s", text, from)
 		return
 	}
 	rule, err := rrule.NewRRule(*option)
@@ -237,7 +237,7 @@ func (k *docChecker) checkRRule(path, text, from string) {
 		return
 	}
 	if !bounded && rule.After(referenceDate, true).IsZero() {
-		k.errorAtValue(path, "never-comes", "", "the days of %s never come", text)
+		k.errorAtValue(path, "never-comes", "", "rrule %s never matches a day", text)
 	}
 }
 
@@ -248,23 +248,23 @@ func findUnsupportedRRulePart(parts map[string]string, o *rrule.ROption) (hint, 
 	numbered := strings.ContainsAny(parts["BYDAY"], "0123456789")
 	switch {
 	case has("BYHOUR") || has("BYMINUTE") || has("BYSECOND"):
-		return "a freeze begins at the beginning of a day, and a schedule has the time in cron", "a rule for days has no BYHOUR, BYMINUTE or BYSECOND"
+		return "a freeze starts at midnight, and a schedule gets its time from cron", "rrule selects days, so BYHOUR, BYMINUTE and BYSECOND are not supported"
 	case o.Freq > rrule.DAILY:
-		return "FREQ is YEARLY, MONTHLY, WEEKLY or DAILY", o.Freq.String() + " is more often than every day"
+		return "set FREQ to YEARLY, MONTHLY, WEEKLY or DAILY", o.Freq.String() + " is not supported, because rrule selects whole days"
 	case has("COUNT"):
-		return "write UNTIL with the last day instead: UNTIL=20261231", "a rule has no COUNT"
+		return "use UNTIL with the last day instead: UNTIL=20261231", "COUNT is not supported"
 	case has("INTERVAL") && (o.Interval < 1 || o.Interval > maxInterval):
-		return "", fmt.Sprintf("INTERVAL is from 1 to %d", maxInterval)
+		return "", fmt.Sprintf("INTERVAL must be between 1 and %d", maxInterval)
 	case has("BYMONTHDAY") && o.Freq == rrule.WEEKLY:
-		return "write FREQ=MONTHLY or FREQ=DAILY", "a weekly rule has no BYMONTHDAY"
+		return "use FREQ=MONTHLY or FREQ=DAILY", "BYMONTHDAY is not allowed in a weekly rule"
 	case has("BYYEARDAY") && o.Freq != rrule.YEARLY, has("BYWEEKNO") && o.Freq != rrule.YEARLY:
-		return "write FREQ=YEARLY", "only a yearly rule has BYYEARDAY or BYWEEKNO"
+		return "use FREQ=YEARLY", "BYYEARDAY and BYWEEKNO are allowed only in a yearly rule"
 	case numbered && (o.Freq == rrule.WEEKLY || o.Freq == rrule.DAILY || has("BYWEEKNO")):
-		return "1FR is the first Friday of a month or year: write FREQ=MONTHLY", "BYDAY has no numbers in a weekly or daily rule, or beside BYWEEKNO"
+		return "1FR is the first Friday of a month or year; use FREQ=MONTHLY", "BYDAY cannot be numbered in a weekly or daily rule, or with BYWEEKNO"
 	case has("BYSETPOS") && !has("BYDAY") && !has("BYMONTHDAY") && !has("BYYEARDAY") && !has("BYWEEKNO"):
-		return "BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1 is the last working day", "BYSETPOS chooses among the days of another part, and there is none"
+		return "BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1 is the last working day", "BYSETPOS requires BYDAY, BYMONTHDAY, BYYEARDAY or BYWEEKNO"
 	case o.Freq != rrule.DAILY && !has("BYDAY") && !has("BYMONTHDAY") && !has("BYYEARDAY"):
-		return "add BYDAY or BYMONTHDAY; FREQ=DAILY;BYMONTH=12 is every day of December", "the rule does not say on which days"
+		return "add BYDAY or BYMONTHDAY; FREQ=DAILY;BYMONTH=12 is every day of December", "rrule does not specify any days"
 	}
 	return "", ""
 }

@@ -215,18 +215,18 @@ func TooLarge(w *Workflow) bool {
 
 // reportTooLarge reports which size limit a workflow exceeds.
 func (k *docChecker) reportTooLarge(w *Workflow) {
-	hint := "make parts of it workflows of their own, and start them with workflow"
+	hint := "move some states into separate workflows, and run them with the workflow key"
 	if len(w.Spec.States) > maxStates {
-		k.errorAtKey("spec.states", "too-many-states", hint, "a workflow has %d states at most, this one has %d", maxStates, len(w.Spec.States))
+		k.errorAtKey("spec.states", "too-many-states", hint, "a workflow can have at most %d states, but this one has %d", maxStates, len(w.Spec.States))
 		return
 	}
 	for _, s := range w.Ordered() {
 		if arms := len(s.Transitions) + len(s.Events); arms > maxTransitionsPerState {
-			k.errorAtKey(Join("spec.states", s.Name), "too-many-arms", "make it two states, one after the other", "a state has %d transitions and events at most, %s has %d", maxTransitionsPerState, s.Name, arms)
+			k.errorAtKey(Join("spec.states", s.Name), "too-many-arms", "split it into two consecutive states", "a state can have at most %d transitions and events, but %q has %d", maxTransitionsPerState, s.Name, arms)
 			return
 		}
 	}
-	k.errorAtKey("spec.states", "too-many-arms", hint, "the states of a workflow have %d transitions and events at most", maxTotalTransitions)
+	k.errorAtKey("spec.states", "too-many-arms", hint, "a workflow can have at most %d transitions and events in total", maxTotalTransitions)
 }
 
 // checkWorkflow checks the names, references and states of a workflow.
@@ -246,23 +246,23 @@ func (k *docChecker) checkWorkflow(w *Workflow) {
 		}
 	}
 	if n := len(w.Spec.Triggers); n > maxTriggers {
-		k.errorAtKey("spec.triggers", "too-many", "let one trigger take several types: com.acme.*", "a workflow has %d triggers at most, this one has %d", maxTriggers, n)
+		k.errorAtKey("spec.triggers", "too-many", "match several event types with one trigger: com.acme.*", "a workflow can have at most %d triggers, but this one has %d", maxTriggers, n)
 		return
 	}
 	for i, t := range w.Spec.Triggers {
 		k.checkTrigger(w, indexPath("spec.triggers", i), t)
 	}
-	requireKnownKey(k, "spec.onCancel", "state", w.Spec.OnCancel, w.Spec.States)
+	requireKnownKey(k, "spec.onCancel", refState, w.Spec.OnCancel, w.Spec.States)
 	for _, s := range w.Ordered() {
 		k.checkState(w, Join("spec.states", s.Name), s)
 	}
 	for i, f := range w.Spec.Finally {
 		path := indexPath("spec.finally", i)
 		if f.Task == "" {
-			k.errorAtKey(path, "missing", "", "task is missing")
+			k.reportMissingKey(path, "task", "")
 		}
 		if f.Undo != nil {
-			k.errorAtKey(path+".undo", "misplaced-key", "a closing task is not undone", "a task of finally has no undo")
+			k.errorAtKey(path+".undo", "misplaced-key", "remove it; finally tasks are never undone", "undo is not allowed in a finally task")
 		}
 		k.checkActivity(path, &f.Activity, nil)
 		k.checkRetries(path, &f.Activity)
@@ -279,18 +279,18 @@ func (k *docChecker) checkWorkflow(w *Workflow) {
 // transition exist.
 func (k *docChecker) checkTransitionTargets(w *Workflow) {
 	states := sortedKeys(w.Spec.States)
-	k.requireKnownName("spec.initial", "state", w.Spec.Initial, states)
+	k.requireKnownName("spec.initial", refState, w.Spec.Initial, states)
 	for _, s := range w.Ordered() {
 		path := Join("spec.states", s.Name)
 		for i, t := range s.Transitions {
-			k.requireKnownName(indexPath(path+".transitions", i)+".to", "state", t.To, states)
+			k.requireKnownName(indexPath(path+".transitions", i)+".to", refState, t.To, states)
 		}
 		for i, arm := range s.Events {
-			k.requireKnownName(indexPath(path+".events", i)+".to", "state", arm.To, states)
+			k.requireKnownName(indexPath(path+".events", i)+".to", refState, arm.To, states)
 		}
 		for _, arm := range s.Arms() {
 			if arm.Key != "" {
-				k.requireKnownName(path+"."+arm.Key, "state", arm.To, states)
+				k.requireKnownName(path+"."+arm.Key, refState, arm.To, states)
 			}
 		}
 	}
@@ -318,9 +318,9 @@ func (k *docChecker) checkInput(path, name string, in *Input) {
 	pattern, err := regexp.Compile(in.Pattern)
 	switch {
 	case in.Type != "string":
-		k.errorAtKey(path+".pattern", "pattern-of-no-text", "", "a pattern is for inputs of type string, this one is %s", in.Type)
+		k.errorAtKey(path+".pattern", "pattern-of-no-text", "", "pattern is valid only for string inputs, but this input is %s", in.Type)
 	case err != nil:
-		k.errorAtValue(path+".pattern", "bad-pattern", "patterns are written in RE2 syntax", "%s", strings.TrimPrefix(err.Error(), "error parsing regexp: "))
+		k.errorAtValue(path+".pattern", "bad-pattern", "use RE2 syntax", "%s", strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 	default:
 		if text, ok := in.Default.(string); ok && !pattern.MatchString(text) {
 			k.errorAtValue(path+".default", "default-breaks-pattern", "", "the default %q does not match the pattern", text)
@@ -331,7 +331,7 @@ func (k *docChecker) checkInput(path, name string, in *Input) {
 func (k *docChecker) checkTrigger(w *Workflow, path string, t *Trigger) {
 	switch {
 	case t.Event != "" && t.Schedule != nil:
-		k.errorAtKey(path+".schedule", "two-triggers", "make it two triggers", "a trigger has event or schedule, not both")
+		k.errorAtKey(path+".schedule", "two-triggers", "split it into two triggers", "event and schedule cannot both be set")
 	case t.Event == "" && t.Schedule == nil:
 		k.errorAtKey(path, "missing", "add event: dev.cdevents.change.merged.*, or schedule: {cron: '0 2 * * *'}", "a trigger needs event or schedule")
 	}
@@ -345,36 +345,36 @@ func (k *docChecker) checkTrigger(w *Workflow, path string, t *Trigger) {
 	rejectUndeclared(k, path+".inputs", "input", "the workflow", t.Inputs, w.Spec.Inputs)
 	for _, name := range sortedKeys(t.Inputs) {
 		if in := w.Spec.Inputs[name]; in != nil && in.Secret {
-			k.errorAtKey(Join(path+".inputs", name), "shows-secret", "leave it out, and give the input default: ''", "events are recorded permanently and cannot contain the secret input %s", name)
+			k.errorAtKey(Join(path+".inputs", name), "shows-secret", "remove it, and set default: '' on the input", "a trigger cannot set secret input %q, because events are recorded permanently", name)
 		}
 	}
 	for _, name := range sortedKeys(w.Spec.Inputs) {
 		if w.Spec.Inputs[name].Default == nil && t.Inputs[name] == nil && w.Spec.Inputs[name].Secret {
-			k.errorAtKey(path, "missing-input", "give the input default: '', or leave out the trigger", "the secret input %s comes from whoever starts a run, and no trigger can give it", name)
+			k.errorAtKey(path, "missing-input", "set default: '' on the input, or remove the trigger", "secret input %q is required, but only the user who starts a run can set it", name)
 		} else if w.Spec.Inputs[name].Default == nil && t.Inputs[name] == nil {
-			k.errorAtKey(path, "missing-input", "add it under inputs, or give the input a default", "the trigger does not set the input %s", name)
+			k.errorAtKey(path, "missing-input", "add it under inputs, or give the input a default", "the trigger does not set required input %q", name)
 		}
 	}
 }
 
 func (k *docChecker) checkNotifyRule(path string, n *NotifyRule) {
-	if n.Channel == "" || !requireKnownKey(k, path+".channel", "channel", n.Channel, k.catalog.Channels) || n.Template == "" {
+	if n.Channel == "" || !requireKnownKey(k, path+".channel", refChannel, n.Channel, k.catalog.Channels) || n.Template == "" {
 		return
 	}
 	templates := sortedKeys(k.catalog.Channels[n.Channel].Spec.Templates)
 	if !slices.Contains(templates, n.Template) {
-		k.errorAtValue(path+".template", "unknown-template", suggestName(n.Template, templates), "the channel %s has no template %s", n.Channel, n.Template)
+		k.errorAtValue(path+".template", "unknown-template", suggestName(n.Template, templates), "channel %q has no template %q", n.Channel, n.Template)
 	}
 }
 
 // checkTemplate checks a template's extends chain and whether it is used. Everything
 // else is checked in the workflows that extend it.
 func (k *docChecker) checkTemplate(t *WorkflowTemplate) {
-	if !requireKnownKey(k, "spec.extends", "workflow template", t.Spec.Extends, k.catalog.Templates) {
+	if !requireKnownKey(k, "spec.extends", refWorkflowTemplate, t.Spec.Extends, k.catalog.Templates) {
 		return
 	}
 	if _, whole := k.catalog.Extended(&Workflow{Spec: t.Spec}); !whole {
-		k.errorAtValue("spec.extends", "extends-itself", "take it out of one of them", "%s extends itself, by way of others", t.Metadata.Name)
+		k.errorAtValue("spec.extends", "extends-itself", "remove extends from one of the templates", "template %q extends itself, directly or indirectly", t.Metadata.Name)
 		return
 	}
 	for _, w := range k.catalog.Workflows {
@@ -387,5 +387,5 @@ func (k *docChecker) checkTemplate(t *WorkflowTemplate) {
 			return
 		}
 	}
-	k.warnAtKey("metadata.name", "never-extended", "write a workflow with extends: "+t.Metadata.Name, "no workflow extends %s; its expressions are checked in those that do", t.Metadata.Name)
+	k.warnAtKey("metadata.name", "never-extended", "add a workflow with extends: "+t.Metadata.Name, "no workflow extends template %q, so its expressions are not checked", t.Metadata.Name)
 }

@@ -14,8 +14,8 @@ func (d *differ) diffChannel(a, b *workflows.Channel) {
 	d.diffField("url", a.Spec.URL, b.Spec.URL, neverWeakens)
 	d.diffField("chat", describeChat(a.Spec.Chat), describeChat(b.Spec.Chat), neverWeakens)
 	d.diffDataMap("template", a.Spec.Templates, b.Spec.Templates)
-	d.diffSet(describeEach(a.Spec.About, describeInterest), describeEach(b.Spec.About, describeInterest), neutralFormat("hears of %s"), neutralFormat("no longer hears of %s"))
-	d.diffSet(describeEach(a.Spec.Quiet, describeQuietHours), describeEach(b.Spec.Quiet, describeQuietHours), neutralFormat("messages wait %s"), neutralFormat("messages no longer wait %s"))
+	d.diffSet(describeEach(a.Spec.About, describeInterest), describeEach(b.Spec.About, describeInterest), neutralFormat("subscribes to %s"), neutralFormat("no longer subscribes to %s"))
+	d.diffSet(describeEach(a.Spec.Quiet, describeQuietHours), describeEach(b.Spec.Quiet, describeQuietHours), neutralFormat("messages are held %s"), neutralFormat("messages are no longer held %s"))
 	d.diffField("digest", describeDigest(a.Spec.Digest), describeDigest(b.Spec.Digest), neverWeakens)
 }
 
@@ -51,16 +51,16 @@ func describeInterest(i *workflows.Interest) string {
 	}
 	var when []string
 	if len(i.Outcomes) > 0 {
-		when = append(when, "they end "+strings.Join(i.Outcomes, " or "))
+		when = append(when, "they end as "+strings.Join(i.Outcomes, " or "))
 	}
 	if i.Waiting > 0 {
-		when = append(when, "people have been asked for "+i.Waiting.String())
+		when = append(when, "an approval has been pending for "+i.Waiting.String())
 	}
 	if len(when) > 0 {
 		text += ", when " + strings.Join(when, " or ")
 	}
 	if i.Urgent {
-		text += ", at any time"
+		text += ", marked urgent"
 	}
 	return text
 }

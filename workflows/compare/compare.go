@@ -26,6 +26,9 @@ type Change struct {
 	Place  string `json:"place,omitempty"` // part of the document: a state, a rule, a role
 	Text   string `json:"text"`            // "quorum lowered from 2 × lead to 1 × lead"
 	Weaker bool   `json:"weaker"`          // the change allows something that was blocked before
+
+	// Permission is true if the change adds or removes a permission in Roles.
+	Permission bool `json:"-"`
 }
 
 func (c Change) String() string {
@@ -57,7 +60,7 @@ func Catalogs(before, after *workflows.Catalog) []Change {
 	})
 	diffDocuments(d, workflows.KindWorkflowTemplate, before.Templates, after.Templates, func(a, b *workflows.WorkflowTemplate) {
 		if !equivalent(a.Spec, b.Spec) {
-			d.addChange("changed; what this means stands with the workflows that extend it")
+			d.addChange("changed; the effects are listed under the workflows that extend it")
 		}
 	})
 	slices.SortStableFunc(d.changes, func(a, b Change) int {
@@ -128,7 +131,7 @@ func diffDocuments[T any](d *differ, kind string, before, after map[string]*T, c
 			found := len(d.changes)
 			compare(a, b)
 			if len(d.changes) == found && !equivalent(a, b) {
-				d.addChange("changed in a way that has no words here; compare the files")
+				d.addChange("changed in a way that cannot be summarized; compare the files")
 			}
 		}
 	}

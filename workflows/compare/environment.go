@@ -13,7 +13,7 @@ import (
 
 func (d *differ) diffEnvironment(a, b *workflows.Environment) {
 	if d.name = b.Metadata.Name; a.Metadata.Name != d.name {
-		d.addChange("was called %s", a.Metadata.Name)
+		d.addChange("renamed from %s", a.Metadata.Name)
 	}
 	d.diffLabels(a.Metadata.Labels, b.Metadata.Labels)
 	d.diffValueMap("target", a.Spec.Target, b.Spec.Target)
@@ -84,7 +84,7 @@ func (d *differ) diffWindows(a, b *workflows.Windows) {
 		}
 	}, func(f *workflows.FreezeWindow) { d.addChange("freeze added: %s", describeFreeze(f)) },
 		func(f *workflows.FreezeWindow) { d.addWeakening("freeze removed (was %s)", describeFreeze(f)) })
-	d.diffField("what an ending window does", cmp.Or(x.AtEnd, "finish"), cmp.Or(y.AtEnd, "finish"), neverWeakens)
+	d.diffField("action when a window closes", cmp.Or(x.AtEnd, "finish"), cmp.Or(y.AtEnd, "finish"), neverWeakens)
 }
 
 // freezeKey identifies a freeze across versions: by its reason, or else by its rule
@@ -242,10 +242,10 @@ func (d *differ) diffPolicy(a, b *workflows.Policy) {
 		}
 	}
 	if len(lost) > 0 {
-		d.addWeakening("narrowed: it no longer holds for %s", joinWithAnd(lost))
+		d.addWeakening("narrowed: no longer applies to %s", joinWithAnd(lost))
 	}
 	if len(won) > 0 {
-		d.addChange("widened: it holds for %s, too", joinWithAnd(won))
+		d.addChange("widened: now also applies to %s", joinWithAnd(won))
 	}
 	if len(lost)+len(won) > 0 {
 		return

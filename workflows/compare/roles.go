@@ -3,7 +3,6 @@ package compare
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -44,7 +43,7 @@ func (d *differ) diffUser(a, b *workflows.User) {
 	case b == nil:
 		d.addChange("removed")
 	default:
-		d.diffSet(a.Identities, b.Identities, neutralFormat("is known by %s"), neutralFormat("is no longer known by %s"))
+		d.diffSet(a.Identities, b.Identities, neutralFormat("identity %s added"), neutralFormat("identity %s removed"))
 	}
 }
 
@@ -55,15 +54,15 @@ func (d *differ) diffRole(a, b *workflows.Role) {
 	case b == nil:
 		d.addChange("removed (was held by %s)", describeMembers(a))
 	default:
-		d.diffSet(a.Users, b.Users, weakeningFormat("gained the member %s"), neutralFormat("lost the member %s"))
-		d.diffSet(a.Groups, b.Groups, weakeningFormat("gained the group %s"), neutralFormat("lost the group %s"))
+		d.diffSet(a.Users, b.Users, weakeningFormat("member %s added"), neutralFormat("member %s removed"))
+		d.diffSet(a.Groups, b.Groups, weakeningFormat("group %s added"), neutralFormat("group %s removed"))
 	}
 }
 
 func describeMembers(r *workflows.Role) string {
 	all := slices.Clone(r.Users)
 	for _, g := range r.Groups {
-		all = append(all, "the group "+g)
+		all = append(all, "group "+g)
 	}
 	if len(all) == 0 {
 		return "nobody"
@@ -82,16 +81,34 @@ func (d *differ) diffTaskKind(a, b *workflows.TaskKind) {
 		d.diffField("output "+k, a.Spec.Outputs[k], b.Spec.Outputs[k], neverWeakens)
 	}
 	if a.Spec.Status != b.Spec.Status {
-		d.recordChange(a.Spec.Status, "its worker can be asked what became of a lost attempt: %t, was %t", b.Spec.Status, a.Spec.Status)
+		d.recordChange(a.Spec.Status, "status (queries about lost attempts) changed from %t to %t", a.Spec.Status, b.Spec.Status)
 	}
 }
 
 // grant is a single action that a role, a source or a pool is allowed.
 type grant struct {
-	who, action string // "role lead", "run.start"
-	workflow    string // a pattern; empty means all
-	otherLimits string // description of the other limits; empty if there are none
+	who           subject
+	action        string // "run.start"
+	workflow      string // a pattern; empty means all
+	otherLimits   string // description of the other limits; empty if there are none
+	coversNothing bool   // one of the other limits is empty
 }
+
+// subject is the role, source or pool that a permission is for.
+type subject struct {
+	kind subjectKind
+	name string
+}
+
+func (s subject) String() string { return string(s.kind) + " " + s.name }
+
+type subjectKind string
+
+const (
+	subjectRole   subjectKind = "role"
+	subjectSource subjectKind = "source"
+	subjectPool   subjectKind = "pool"
+)
 
 func expandGrants(list []*workflows.Permission) map[grant]bool {
 	all := map[grant]bool{}
@@ -103,25 +120,21 @@ func expandGrants(list []*workflows.Permission) map[grant]bool {
 		if len(patterns) == 0 {
 			patterns = []string{""}
 		}
-		add := func(what string, names, actions []string) {
+		add := func(kind subjectKind, names, actions []string) {
 			for _, name := range names {
 				for _, action := range actions {
 					for _, w := range patterns {
-						all[grant{what + " " + name, action, w, describeOtherLimits(p)}] = true
+						all[grant{subject{kind, name}, action, w, describeOtherLimits(p), p.CoversNothing()}] = true
 					}
 				}
 			}
 		}
-		add("role", p.Roles, p.Allow)
-		add("source", p.Sources, []string{"bring"})
-		add("pool", p.Pools, []string{"take tasks"})
+		add(subjectRole, p.Roles, p.Allow)
+		add(subjectSource, p.Sources, []string{"apply definitions"})
+		add(subjectPool, p.Pools, []string{"run tasks"})
 	}
 	return all
 }
-
-// coversNothing is what Permission.Limits returns for a permission that covers
-// nothing.
-const coversNothing = "nothing"
 
 // describeOtherLimits describes the limits of a permission, except for workflows.
 func describeOtherLimits(p *workflows.Permission) string {
@@ -141,7 +154,7 @@ func (g grant) covers(o grant) bool {
 // removing its last one lifts the restriction.
 func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 	a, b := expandGrants(before), expandGrants(after)
-	named := func(in map[grant]bool, who string) bool {
+	named := func(in map[grant]bool, who subject) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Keys(in)), func(g grant) bool { return g.who == who })
 	}
 	report := func(from, to map[grant]bool, added bool) {
@@ -154,7 +167,7 @@ func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 			}
 		}
 		keys := slices.SortedFunc(maps.Keys(changes), func(x, y grant) int {
-			return slices.Compare([]string{x.who, x.workflow, x.otherLimits}, []string{y.who, y.workflow, y.otherLimits})
+			return slices.Compare([]string{x.who.String(), x.workflow, x.otherLimits}, []string{y.who.String(), y.workflow, y.otherLimits})
 		})
 		for _, k := range keys {
 			actions := changes[k]
@@ -175,10 +188,11 @@ func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 			if !added {
 				may = "permission removed: may no longer"
 			}
-			if role := strings.HasPrefix(k.who, "role "); !role && (k.otherLimits == coversNothing || strings.HasPrefix(k.who, "pool ") && !named(from, k.who)) {
+			if k.who.kind != subjectRole && (k.coversNothing || k.who.kind == subjectPool && !named(from, k.who)) {
 				weaker = !weaker
 			}
-			d.withPlace(k.who, func() { d.recordChange(weaker, "%s %s%s", may, joinWithAnd(actions), limited) })
+			d.withPlace(k.who.String(), func() { d.recordChange(weaker, "%s %s%s", may, joinWithAnd(actions), limited) })
+			d.changes[len(d.changes)-1].Permission = true
 		}
 	}
 	report(a, b, true)

@@ -27,9 +27,9 @@ func (d *differ) diffState(a, b *workflows.State) {
 	}
 	if a.Emit != nil && b.Emit != nil {
 		d.diffField("emitted event", a.Emit.Type, b.Emit.Type, neverWeakens)
-		d.diffField("data of the event", a.Emit.Data, b.Emit.Data, neverWeakens)
+		d.diffField("event data", a.Emit.Data, b.Emit.Data, neverWeakens)
 	}
-	d.diffSet(a.Compensate, b.Compensate, neutralFormat("undoes %s, too"), weakeningFormat("no longer undoes %s"))
+	d.diffSet(a.Compensate, b.Compensate, neutralFormat("also undoes %s"), weakeningFormat("no longer undoes %s"))
 	d.diffField("final", a.Final, b.Final, neverWeakens)
 	d.diffField("page", a.Page, b.Page, weakensIfRemoved)
 	d.diffTransitions(a, b)
@@ -38,7 +38,7 @@ func (d *differ) diffState(a, b *workflows.State) {
 // diffBody compares two bodies, which may be of different kinds.
 func (d *differ) diffBody(a, b *workflows.Body) {
 	if a.Kind() != b.Kind() {
-		d.addChange("was %s, is %s", strings.Join(a.Words(), ", "), strings.Join(b.Words(), ", "))
+		d.addChange("changed from %s to %s", strings.Join(a.Words(), ", "), strings.Join(b.Words(), ", "))
 		return
 	}
 	d.diffActivity(&a.Activity, &b.Activity)
@@ -58,7 +58,7 @@ func (d *differ) diffActivity(a, b *workflows.Activity) {
 	d.diffField("task", a.Task, b.Task, neverWeakens)
 	d.diffDataMap("with", a.With, b.With)
 	d.diffField("environment", a.Environment, b.Environment, weakensIfRemoved)
-	d.diffSet(a.Secrets, b.Secrets, weakeningFormat("is given the secret %s"), neutralFormat("is no longer given the secret %s"))
+	d.diffSet(a.Secrets, b.Secrets, weakeningFormat("receives secret %s"), neutralFormat("no longer receives secret %s"))
 	d.diffField("pool", cmp.Or(a.Pool, "default"), cmp.Or(b.Pool, "default"), neverWeakens)
 	diffQuantity(d, "startTimeout", a.StartTimeout, b.StartTimeout, true, false, false)
 	diffQuantity(d, "timeout", a.Timeout, b.Timeout, true, false, false)
@@ -67,10 +67,10 @@ func (d *differ) diffActivity(a, b *workflows.Activity) {
 		d.diffRetry(" "+describeRetryErrors(x), withRetryDefaults(&x.Retry), withRetryDefaults(&y.Retry))
 	},
 		func(r *workflows.RetryOn) {
-			d.addChange("retryOn added: up to %d times %s", r.Attempts, describeRetryErrors(r))
+			d.addChange("retryOn added: up to %d attempts %s", r.Attempts, describeRetryErrors(r))
 		},
 		func(r *workflows.RetryOn) {
-			d.addChange("retryOn removed (was up to %d times %s)", r.Attempts, describeRetryErrors(r))
+			d.addChange("retryOn removed (was up to %d attempts %s)", r.Attempts, describeRetryErrors(r))
 		})
 	d.diffUndo(a.Undo, b.Undo)
 }
@@ -122,16 +122,16 @@ func (d *differ) diffRetry(suffix string, a, b *workflows.Retry) {
 	switch {
 	case a == nil && b == nil:
 	case a == nil:
-		d.addChange("is tried up to %d times", b.Attempts)
+		d.addChange("retry added: up to %d attempts", b.Attempts)
 	case b == nil:
-		d.addChange("is no longer tried up to %d times", a.Attempts)
+		d.addChange("retry removed (was up to %d attempts)", a.Attempts)
 	default:
 		diffQuantity(d, "attempts"+suffix, a.Attempts, b.Attempts, false, false, false)
 		diffQuantity(d, "backoff"+suffix, a.Backoff, b.Backoff, false, false, false)
-		d.diffField("rate of the backoff"+suffix, a.Rate, b.Rate, neverWeakens)
-		diffQuantity(d, "longest backoff"+suffix, a.Max, b.Max, false, false, false)
+		d.diffField("backoff rate"+suffix, a.Rate, b.Rate, neverWeakens)
+		diffQuantity(d, "maximum backoff"+suffix, a.Max, b.Max, false, false, false)
 		if suffix == "" {
-			d.diffField("retry when", a.When, b.When, neverWeakens)
+			d.diffField("retry condition", a.When, b.When, neverWeakens)
 		}
 	}
 }
@@ -140,13 +140,13 @@ func (d *differ) diffUndo(a, b *workflows.Undo) {
 	switch {
 	case a == nil && b == nil:
 	case a == nil:
-		d.addChange("is undone by %s", b.Task)
+		d.addChange("undo added: %s", b.Task)
 	case b == nil:
-		d.addWeakening("undo removed: %s no longer takes it back", a.Task)
+		d.addWeakening("undo removed (was %s)", a.Task)
 	default:
 		d.diffField("undo task", a.Task, b.Task, neverWeakens)
 		d.diffDataMap("undo with", a.With, b.With)
-		diffQuantity(d, "timeout of the undo", a.Timeout, b.Timeout, true, false, false)
+		diffQuantity(d, "undo timeout", a.Timeout, b.Timeout, true, false, false)
 	}
 }
 
@@ -185,22 +185,22 @@ func (d *differ) diffGate(a, b []*workflows.Requirement) {
 
 func describeRequirement(r *workflows.Requirement) string {
 	if r.Require == nil {
-		return "warns of " + formatValue(r.Warn)
+		return "warns when " + formatValue(r.Warn)
 	}
 	return formatValue(r.Require)
 }
 
 func (d *differ) diffForEach(a, b *workflows.ForEach) {
 	d.diffField("members", describeForEachMembers(a), describeForEachMembers(b), neverWeakens)
-	d.diffField("name of the member", a.As, b.As, neverWeakens)
+	d.diffField("forEach variable", a.As, b.As, neverWeakens)
 	if a.Do != nil && b.Do != nil {
 		d.diffBody(a.Do, b.Do)
 	}
-	diffQuantity(d, "members at a time", a.MaxParallel, b.MaxParallel, true, true, false)
+	diffQuantity(d, "maxParallel", a.MaxParallel, b.MaxParallel, true, true, false)
 	d.diffField("waves", describeWaves(a.Waves), describeWaves(b.Waves), weakensIfRemoved)
 	diffQuantity(d, "wait between waves", orZero(a.Between).Wait, orZero(b.Between).Wait, true, false, true)
 	d.diffField("onHold", cmp.Or(a.OnHold, "wait"), cmp.Or(b.OnHold, "wait"), neverWeakens)
-	diffQuantity(d, "failures that stop it", max(a.StopAfterFailures, 1), max(b.StopAfterFailures, 1), false, true, false)
+	diffQuantity(d, "stopAfterFailures", max(a.StopAfterFailures, 1), max(b.StopAfterFailures, 1), false, true, false)
 	d.diffField("failFast", a.FailFast, b.FailFast, neverWeakens)
 }
 
@@ -229,8 +229,8 @@ func describeWaves(w []any) string {
 func (d *differ) diffWait(a, b *workflows.Wait) {
 	diffQuantity(d, "wait", a.For, b.For, true, false, true)
 	d.diffField("wait until", a.Until, b.Until, neverWeakens)
-	d.diffField("event waited for", a.Event, b.Event, neverWeakens)
-	d.diffField("when of the event", a.When, b.When, weakensIfRemoved)
+	d.diffField("awaited event", a.Event, b.Event, neverWeakens)
+	d.diffField("event condition", a.When, b.When, weakensIfRemoved)
 	diffQuantity(d, "timeout", a.Timeout, b.Timeout, true, false, false)
 }
 
@@ -245,7 +245,7 @@ func (d *differ) diffDeploy(a, b *workflows.Deploy) {
 
 // diffRollout compares the steps and metrics of two deployments or releases.
 func (d *differ) diffRollout(a, b *workflows.Deploy) {
-	d.diffField("goes on with", a.Resume, b.Resume, neverWeakens)
+	d.diffField("resume", a.Resume, b.Resume, neverWeakens)
 	x, y := a.Expanded(), b.Expanded()
 	d.diffField("steps", workflows.StepWords(x), workflows.StepWords(y), weakensWhen{removed: true, changed: isRiskierRollout(x, y)})
 	was, is := approvalStepIndexes(a.Steps), approvalStepIndexes(b.Steps)
@@ -295,17 +295,17 @@ func isRiskierRollout(a, b []*workflows.Step) bool {
 func (d *differ) diffMetric(a, b *workflows.Metric) {
 	d.withPlace(d.place+", metric "+a.Name, func() {
 		d.diffField("query", describeQuery(a.Query), describeQuery(b.Query), neverWeakens)
-		diffQuantity(d, "time between samples", a.Every, b.Every, false, false, false)
+		diffQuantity(d, "sample interval", a.Every, b.Every, false, false, false)
 		d.diffField("pass", a.Pass, b.Pass, weakensIfRemoved)
 		d.diffField("fail", a.Fail, b.Fail, weakensIfAdded) // without fail, every sample that does not pass fails
 		if a.Watch != b.Watch {
-			d.recordChange(a.Watch, "%s", map[bool]string{true: "is judged through all steps", false: "is no longer judged through all steps"}[b.Watch])
+			d.recordChange(a.Watch, "%s", map[bool]string{true: "is evaluated during all steps", false: "is no longer evaluated during all steps"}[b.Watch])
 		}
 		if a.Failures != b.Failures {
-			d.recordChange(b.Failures > a.Failures, "samples that may fail: %d, was %d", b.Failures, a.Failures)
+			d.recordChange(b.Failures > a.Failures, "tolerated failed samples changed from %d to %d", a.Failures, b.Failures)
 		}
 		if was, is := a.MayBeInconclusive(), b.MayBeInconclusive(); was != is {
-			d.recordChange(is > was, "samples that may be inconclusive: %d, was %d", is, was)
+			d.recordChange(is > was, "tolerated inconclusive samples changed from %d to %d", was, is)
 		}
 	})
 }
@@ -320,12 +320,12 @@ func describeQuery(q map[string]string) string {
 
 func (d *differ) diffApproval(a, b *workflows.Approval) {
 	d.diffQuorum(a, b)
-	d.diffSet(describeEach(a.Exclude, describeExcluded), describeEach(b.Exclude, describeExcluded), neutralFormat("%s may not decide"), weakeningFormat("exclude removed: %s may decide"))
+	d.diffSet(describeEach(a.Exclude, describeExcluded), describeEach(b.Exclude, describeExcluded), neutralFormat("exclude added: %s cannot decide"), weakeningFormat("exclude removed: %s can decide"))
 	d.diffField("rule", a.Rule, b.Rule, weakensIfRemoved)
 	d.diffField("reject", a.Reject, b.Reject, weakensIfAdded)
 	d.diffField("auto", a.Auto, b.Auto, weakensIfAdded)
-	d.diffSet(a.Environments, b.Environments, neutralFormat("asks what %s requires, too"), neutralFormat("no longer asks what %s requires"))
-	d.diffSet(a.Binds, b.Binds, neutralFormat("%s is part of what is approved"), weakeningFormat("%s is no longer part of what is approved"))
+	d.diffSet(a.Environments, b.Environments, neutralFormat("also enforces the rules of %s"), neutralFormat("no longer enforces the rules of %s"))
+	d.diffSet(a.Binds, b.Binds, neutralFormat("the approval is bound to %s"), weakeningFormat("the approval is no longer bound to %s"))
 	diffQuantity(d, "expires", a.Expires, b.Expires, true, false, false)
 	d.diffReminders(a.Remind, b.Remind)
 }
@@ -335,14 +335,14 @@ func describeExcluded(who string) string {
 	case "authors":
 		return "authors of the change"
 	case "starter":
-		return "who started the run"
+		return "the user who started the run"
 	}
 	return who
 }
 
 func (d *differ) diffReminders(a, b *workflows.Remind) {
 	x, y := orZero(a), orZero(b)
-	diffQuantity(d, "time between reminders", x.Every, y.Every, false, false, false)
+	diffQuantity(d, "reminder interval", x.Every, y.Every, false, false, false)
 	words := func(e *workflows.Escalate) string {
 		if e == nil {
 			return ""

@@ -28,9 +28,9 @@ func (d *differ) diffWorkflow(a, b *workflows.Workflow) {
 		return n.Channel + "\x00" + formatValue(n.When) + "\x00" + n.Template
 	},
 		func(_, _ *workflows.NotifyRule) {},
-		func(n *workflows.NotifyRule) { d.addChange("%s is told when %s", n.Channel, formatValue(n.When)) },
+		func(n *workflows.NotifyRule) { d.addChange("notifies %s when %s", n.Channel, formatValue(n.When)) },
 		func(n *workflows.NotifyRule) {
-			d.addChange("%s is no longer told when %s", n.Channel, formatValue(n.When))
+			d.addChange("no longer notifies %s when %s", n.Channel, formatValue(n.When))
 		})
 	pairByKey(a.Spec.Invariants, b.Spec.Invariants, func(i *workflows.Invariant) string { return formatValue(i.Never) },
 		func(_, _ *workflows.Invariant) {},
@@ -47,10 +47,10 @@ func (d *differ) diffLabels(a, b map[string]string) {
 func (d *differ) diffInput(a, b *workflows.Input) {
 	switch {
 	case a == nil && b.Default == nil:
-		d.addChange("added, required, %s", b.Type)
+		d.addChange("added (%s, required)", b.Type)
 		return
 	case a == nil:
-		d.addChange("added, %s, %s where it is left out", b.Type, formatValue(b.Default))
+		d.addChange("added (%s, default %s)", b.Type, formatValue(b.Default))
 		return
 	case b == nil:
 		d.addChange("removed")
@@ -60,15 +60,15 @@ func (d *differ) diffInput(a, b *workflows.Input) {
 	d.diffField("pattern", a.Pattern, b.Pattern, weakensIfRemoved)
 	switch {
 	case a.Secret && !b.Secret:
-		d.addWeakening("no longer secret: its value stands in records and events")
+		d.addWeakening("no longer secret: its value appears in records and events")
 	case !a.Secret && b.Secret:
 		d.addChange("made secret")
 	}
 	switch {
 	case a.Default == nil && b.Default != nil:
-		d.addChange("made optional: %s where it is left out", formatValue(b.Default))
+		d.addChange("made optional (default %s)", formatValue(b.Default))
 	case a.Default != nil && b.Default == nil:
-		d.addChange("made required (was %s where it was left out)", formatValue(a.Default))
+		d.addChange("made required (default was %s)", formatValue(a.Default))
 	default:
 		d.diffField("default", a.Default, b.Default, neverWeakens)
 	}
@@ -76,7 +76,7 @@ func (d *differ) diffInput(a, b *workflows.Input) {
 		d.diffField("enum", joinValues(a.Enum), joinValues(b.Enum), weakensIfRemoved)
 		return
 	}
-	d.diffSet(formatValues(a.Enum), formatValues(b.Enum), weakeningFormat("may be %s, too"), neutralFormat("may no longer be %s"))
+	d.diffSet(formatValues(a.Enum), formatValues(b.Enum), weakeningFormat("allowed value %s added"), neutralFormat("allowed value %s removed"))
 }
 
 func formatValues(values []any) []string {
@@ -92,7 +92,7 @@ func joinValues(values []any) string { return strings.Join(formatValues(values),
 func (d *differ) diffOutput(a, b *workflows.Output) {
 	switch {
 	case a == nil:
-		d.addChange("added, %s", b.Type)
+		d.addChange("added (%s)", b.Type)
 	case b == nil:
 		d.addChange("removed")
 	default:
@@ -115,17 +115,17 @@ func triggerKey(t *workflows.Trigger) string {
 
 func (d *differ) diffTriggers(a, b []*workflows.Trigger) {
 	pairByKey(a, b, triggerKey, func(x, y *workflows.Trigger) {
-		d.withPlace("trigger of "+triggerKey(x), func() {
+		d.withPlace("trigger on "+triggerKey(x), func() {
 			d.diffField("when", x.When, y.When, weakensIfRemoved)
 			d.diffDataMap("input", x.Inputs, y.Inputs)
 		})
 	}, func(t *workflows.Trigger) {
 		if t.When != nil {
-			d.addChange("is started by %s when %s", triggerKey(t), formatValue(t.When))
+			d.addChange("trigger added: %s when %s", triggerKey(t), formatValue(t.When))
 			return
 		}
-		d.addChange("is started by %s", triggerKey(t))
-	}, func(t *workflows.Trigger) { d.addChange("is no longer started by %s", triggerKey(t)) })
+		d.addChange("trigger added: %s", triggerKey(t))
+	}, func(t *workflows.Trigger) { d.addChange("trigger removed (was %s)", triggerKey(t)) })
 }
 
 func (d *differ) diffConcurrency(a, b *workflows.Concurrency) {
@@ -133,9 +133,9 @@ func (d *differ) diffConcurrency(a, b *workflows.Concurrency) {
 	switch {
 	case a == nil && b == nil:
 	case a == nil:
-		d.addChange("runs go on one at a time for the key %s (%s)", formatValue(b.Key), policy(b))
+		d.addChange("concurrency added: one run at a time for key %s (%s)", formatValue(b.Key), policy(b))
 	case b == nil:
-		d.addWeakening("concurrency removed: runs for the key %s go on at the same time", formatValue(a.Key))
+		d.addWeakening("concurrency removed: runs with key %s can overlap", formatValue(a.Key))
 	default:
 		d.diffField("concurrency key", a.Key, b.Key, neverWeakens)
 		d.diffField("concurrency policy", policy(a), policy(b), neverWeakens)
@@ -150,8 +150,8 @@ func (d *differ) diffFinally(a, b []*workflows.Finally) {
 			d.diffActivity(&x.Activity, &y.Activity)
 			d.diffTaskOutputs(&x.Activity, &y.Activity)
 		})
-	}, func(f *workflows.Finally) { d.addChange("at the end %s is done, too", f.Task) },
-		func(f *workflows.Finally) { d.addChange("at the end %s is no longer done", f.Task) })
+	}, func(f *workflows.Finally) { d.addChange("finally task %s added", f.Task) },
+		func(f *workflows.Finally) { d.addChange("finally task %s removed", f.Task) })
 }
 
 func (d *differ) diffStates(a, b *workflows.Workflow) {
@@ -173,7 +173,7 @@ func (d *differ) diffStates(a, b *workflows.Workflow) {
 			case y == nil:
 				d.recordChange(isSafeguard(x), "state removed (was %s)", describeState(x))
 			case x.Kind() != y.Kind():
-				d.recordChange(isSafeguard(x), "was %s, is %s", describeState(x), describeState(y))
+				d.recordChange(isSafeguard(x), "changed from %s to %s", describeState(x), describeState(y))
 				d.diffTransitions(x, y)
 			default:
 				d.diffState(x, y)
@@ -190,23 +190,23 @@ func describeState(s *workflows.State) string {
 	words := strings.Join(s.Words(), ", ")
 	switch s.Kind() {
 	case "approval":
-		return "an approval by " + words
+		return "an approval (" + words + ")"
 	case "final":
-		return "an end, " + words
+		return "a final state (" + words + ")"
 	case "wait":
-		return "a wait, " + words
+		return "a wait (" + words + ")"
 	case "emit", "compensate":
 		return words
 	case "deploy":
-		return "a deployment, " + words
+		return "a deployment (" + words + ")"
 	case "release":
-		return "a release, " + words
+		return "a release (" + words + ")"
 	case "workflow":
-		return "a child run, " + words
+		return "a child run (" + words + ")"
 	case "task":
-		return "the task " + words
+		return "task " + words
 	}
-	return s.Kind() + " of " + words
+	return s.Kind() + " (" + words + ")"
 }
 
 // diffTransitions compares the next state for each outcome and event.
@@ -229,15 +229,15 @@ func (d *differ) diffTransitions(a, b *workflows.State) {
 		moved[m] = append(moved[m], o)
 	}
 	for _, m := range order {
-		d.addChange("on %s it leads %s; it led %s", joinWithAnd(moved[m]), m.to, m.from)
+		d.addChange("on %s, goes %s (previously %s)", joinWithAnd(moved[m]), m.to, m.from)
 	}
 	key := func(e *workflows.EventArm) string { return e.Event + "\x00" + formatValue(e.When) + "\x00" + e.To }
 	pairByKey(a.Events, b.Events, key, func(_, _ *workflows.EventArm) {},
 		func(e *workflows.EventArm) {
-			d.addChange("is left for %s when %s comes%s", e.To, e.Event, describeCondition(e.When))
+			d.addChange("on event %s%s, goes to %s", e.Event, describeCondition(e.When), e.To)
 		},
 		func(e *workflows.EventArm) {
-			d.addWeakening("is no longer left for %s when %s comes%s", e.To, e.Event, describeCondition(e.When))
+			d.addWeakening("on event %s%s, no longer goes to %s", e.Event, describeCondition(e.When), e.To)
 		})
 }
 
@@ -249,7 +249,7 @@ func describeCondition(e *workflows.Expr) string {
 	if e == nil {
 		return ""
 	}
-	return fmt.Sprintf(" and %s", formatValue(e))
+	return fmt.Sprintf(" when %s", formatValue(e))
 }
 
 // describeNextState describes where an outcome leads: to a state, to one of several
@@ -270,7 +270,7 @@ func describeNextState(s *workflows.State, outcome string) string {
 			return strings.Join(append(parts, "to "+arm.To), ", else ")
 		}
 	}
-	return strings.Join(append(parts, "nowhere: the run ends"), ", else ")
+	return strings.Join(append(parts, "to the end of the run"), ", else ")
 }
 
 // reportBypassedSafeguards reports states that use an environment and can now be

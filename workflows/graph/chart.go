@@ -113,7 +113,7 @@ func (n *node) labelLines() (lines []string) {
 		}
 	}
 	if n.current {
-		lines = append(lines, "the run is here")
+		lines = append(lines, "current state")
 	}
 	return lines
 }

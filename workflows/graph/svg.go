@@ -207,9 +207,9 @@ func (l *layout) writeNode(b *strings.Builder, i int) {
 }
 
 func (c *chart) heading() string {
-	title := "The workflow " + sanitizeLabel(c.title, nameWidth)
+	title := "Workflow " + sanitizeLabel(c.title, nameWidth)
 	if c.runID != "" {
-		title += ", and the way of run " + sanitizeLabel(c.runID, nameWidth)
+		title += ", with the path of run " + sanitizeLabel(c.runID, nameWidth)
 	}
 	return title
 }
@@ -218,14 +218,14 @@ func (c *chart) heading() string {
 func (c *chart) altText() string {
 	var parts []string
 	if c.initial >= 0 {
-		parts = append(parts, "A run begins in "+c.nodes[c.initial].name+".")
+		parts = append(parts, "A run starts in "+c.nodes[c.initial].name+".")
 	}
 	for i, n := range c.nodes {
 		text := n.name + ", " + n.kind
 		if n.current {
-			text += ", where the run is"
+			text += ", current state"
 		} else if n.visited {
-			text += ", which the run has passed"
+			text += ", visited"
 		}
 		if n.duration != "" {
 			text += " (" + n.duration + ")"
@@ -242,7 +242,7 @@ func (c *chart) altText() string {
 			to = append(to, word)
 		}
 		if n.final != "" {
-			text += ", ends the run " + n.final
+			text += ", ends the run as " + n.final
 		} else if len(to) > 0 {
 			text += ", leads to " + strings.Join(to, "; ")
 		}

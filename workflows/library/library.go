@@ -23,15 +23,15 @@ type Starter struct {
 
 // starters are in display order, most common first.
 var starters = []Starter{
-	{"service-canary", "service-canary", "canary release of a service: metrics decide after each step, two people approve"},
-	{"feature-flag", "feature-flag", "feature flag for more and more users, who are compared with the others"},
-	{"hotfix", "hotfix", "urgent fix: break glass, a second pair of eyes, a review the next day"},
-	{"database-migration", "database-migration", "schema change: rehearsed on a copy, reversible, released with the service that needs it"},
-	{"nightly-train", "nightly-train", "nightly release of main: long tests, in production by morning"},
+	{"service-canary", "service-canary", "canary release of a service, with two approvals and a metrics check after each step"},
+	{"feature-flag", "feature-flag", "gradual feature flag rollout that compares users with and without the flag"},
+	{"hotfix", "hotfix", "urgent fix with an emergency override, a second approver and a next-day review"},
+	{"database-migration", "database-migration", "reversible schema change, rehearsed on a copy and released with the service that needs it"},
+	{"nightly-train", "nightly-train", "nightly release of main with long-running tests, in production by morning"},
 	{"multi-region", "multi-region", "release to many regions in waves that stop at the first failure"},
-	{"infrastructure", "infrastructure", "infrastructure by plan and apply: people approve the digest of the plan"},
-	{"library-release", "library-release", "library release: reproducible build, publish, yank if broken"},
-	{"mobile-rollout", "mobile-rollout", "app or firmware release: store review, staged percentages, halted by crash rates"},
+	{"infrastructure", "infrastructure", "infrastructure change with plan and apply, where approval is bound to the plan's digest"},
+	{"library-release", "library-release", "library release with a reproducible build, yanked if it is broken"},
+	{"mobile-rollout", "mobile-rollout", "app or firmware release with store review and a staged rollout that halts on crashes"},
 }
 
 // List returns all starters.

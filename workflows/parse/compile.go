@@ -122,7 +122,7 @@ func (c *compiler) compileRunInputs(inputs map[string]*workflows.Data, declared 
 			c.compileSecretInput(inputs[name], sc, workflows.Join(path, name))
 			continue
 		}
-		c.compileInput(inputs[name], sc, workflows.Join(path, name), want, "make that input secret, too")
+		c.compileInput(inputs[name], sc, workflows.Join(path, name), want, "make that input secret too")
 	}
 }
 
@@ -138,7 +138,7 @@ func (c *compiler) compileState(wf *workflowEnv, s *workflows.State) {
 			c.compileBody(wf, []string{f.As}, f.Do, path+".forEach.do")
 		}
 	}
-	c.compileData(s.Message, wf.scopeAt("the message of an end", wf.states, "inputs", "run"), path+".message", "string")
+	c.compileData(s.Message, wf.scopeAt("the message of a final state", wf.states, "inputs", "run"), path+".message", "string")
 	if len(s.Gate) > 0 {
 		scope := wf.gateScope(s)
 		for i, r := range s.Gate {
@@ -156,7 +156,7 @@ func (c *compiler) compileState(wf *workflowEnv, s *workflows.State) {
 		c.compileCondition(wait.When, wf.scopeAt("wait.when", wf.states, "event", "inputs", "run"), path+".wait.when")
 	}
 	if s.Emit != nil {
-		c.compileData(s.Emit.Data, wf.scopeAt("the data of an event", wf.states, "inputs", "run"), path+".emit.data", "")
+		c.compileData(s.Emit.Data, wf.scopeAt("emit.data", wf.states, "inputs", "run"), path+".emit.data", "")
 	}
 	for i, arm := range s.Events {
 		c.compileCondition(arm.When, wf.scopeAt("events.when", wf.states, "event", "inputs", "run"), indexPath(path+".events", i)+".when")
@@ -267,7 +267,7 @@ func Expression(c *workflows.Catalog, w *workflows.Workflow, source string) (wor
 
 // secretOnlyForTasksHint is the hint for a secret input that is read outside of an
 // input.
-const secretOnlyForTasksHint = "only tasks get its value: pass it in with"
+const secretOnlyForTasksHint = "only tasks can read a secret; pass it under with"
 
 // compileInput compiles a value that is passed as an input. hint explains why it
 // must not contain a secret, and is empty if it may.
@@ -290,7 +290,7 @@ func (c *compiler) compileSecretInput(d *workflows.Data, sc *scope, path string)
 		return
 	}
 	if n := c.unit.dec.dataNodes[d]; n != nil {
-		c.unit.dec.errorAt(n, path, "not-secret", lastKey(path)+" is secret, but its value is not", "use a secret input of this workflow and nothing else: '${{ inputs.NAME }}'")
+		c.unit.dec.errorAt(n, path, "not-secret", lastKey(path)+" is a secret input, but this value is not secret", "pass a secret input of this workflow unchanged: '${{ inputs.NAME }}'")
 	}
 }
 
@@ -304,11 +304,11 @@ func (in *exprLinter) checkSecretReads() {
 		c := in.locator.compiler
 		switch {
 		case !c.secretsAllowed && c.secretHint != "":
-			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("%s would show the secret input %s", c.inputName, path[1]), c.secretHint)
+			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("%s would expose secret input %q", c.inputName, path[1]), c.secretHint)
 		case !c.secretsAllowed:
-			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("the secret input %s is not for %s", path[1], in.sc.position), secretOnlyForTasksHint)
+			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("secret input %q cannot be used in %s", path[1], in.sc.position), secretOnlyForTasksHint)
 		case len(constantPath(in.checked.Expr())) != 2:
-			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("the secret input %s can only be passed on unchanged", path[1]), "write ${{ inputs."+path[1]+" }}, alone or within a text")
+			in.locator.errorAt(0, "shows-secret", fmt.Sprintf("secret input %q can only be passed on unchanged", path[1]), "use ${{ inputs."+path[1]+" }}, alone or inside a string")
 		}
 	}
 }

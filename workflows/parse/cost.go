@@ -98,26 +98,26 @@ func (c *compiler) checkCost(sc *scope, checked *cel.Ast, at exprLocator) {
 		return
 	}
 	if deep := macroDepth(checked.NativeRep().Expr()); deep > maxMacroDepth {
-		at.errorAt(0, "too-deep", fmt.Sprintf("macros stand %d deep inside each other, the most is %d", deep, maxMacroDepth), "split it up")
+		at.errorAt(0, "too-deep", fmt.Sprintf("macros are nested %d levels deep; the limit is %d", deep, maxMacroDepth), "split the expression")
 		return
 	}
 	estimate, err := baseEnv().EstimateCost(checked, sizeEstimator{sc}) // estimates need no variables, and each extended environment would build its own models
 	if err != nil {
-		at.errorAt(0, "internal", "the cost of the expression cannot be estimated: "+err.Error(), "please report this")
+		at.errorAt(0, "internal", "cannot estimate the cost of the expression: "+err.Error(), "this is a bug in Penstock; please report it")
 		return
 	}
 	if estimate.Max <= maxEstimatedCost {
 		return
 	}
-	most := "more than can be counted"
+	most := "unbounded"
 	if estimate.Max < math.MaxUint64/2 {
 		most = "up to " + formatThousands(estimate.Max)
 	}
 	hint := "limit the length of inputs with a pattern or an enum"
 	if macroDepth(checked.NativeRep().Expr()) > 1 {
-		hint = "a loop in a loop multiplies: compare with x in list, sets.contains() or distinct(), or take a part with list.slice(0, 20)"
+		hint = "nested loops multiply the cost; use x in list, sets.contains() or distinct(), or shorten the list with list.slice(0, 20)"
 	}
-	at.errorAt(0, "too-expensive", fmt.Sprintf("the expression may cost %s, the most is %s", most, formatThousands(maxEstimatedCost)), hint)
+	at.errorAt(0, "too-expensive", fmt.Sprintf("the expression is too expensive: its estimated cost is %s, and the limit is %s", most, formatThousands(maxEstimatedCost)), hint)
 }
 
 // formatThousands formats a number with thousands separators.

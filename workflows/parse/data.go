@@ -3,6 +3,7 @@ package parse
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -167,8 +168,9 @@ func (c *compiler) checkConstantType(value any, n *yaml.Node, path string, want 
 	if value == nil {
 		return // null is the same as omitting the key
 	}
-	if _, err := want.Conform(value); err != nil {
-		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s: %s", lastKey(path), strings.ReplaceAll(err.Error(), workflows.ErrType.Error()+": ", "")), "")
+	_, err := want.Conform(value)
+	if mismatch, ok := errors.AsType[*workflows.TypeError](err); ok {
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s: %s", lastKey(path), mismatch.Detail()), "")
 	}
 }
 
@@ -222,7 +224,7 @@ func (c *compiler) compileDataMap(n *yaml.Node, sc *scope, path, name string, el
 // to the declared type.
 func (c *compiler) checkContainerType(n *yaml.Node, path, declared, is string) {
 	if declared != "" && declared != "any" && declared != is {
-		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s is a %s, want %s", lastKey(path), is, declared), "")
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%[1]s must be %[3]s, got a %[2]s", lastKey(path), is, declared), "")
 	}
 }
 
@@ -240,7 +242,7 @@ func (c *compiler) compileInterpolation(n *yaml.Node, sc *scope, path string, wa
 		if length < 0 {
 			line, column := c.unit.src.locateInScalar(n, at+begin)
 			c.unit.dec.problems = append(c.unit.dec.problems, c.unit.src.newProblem(line, column, "open-expression", path,
-				"${{ is never closed", "close it with }}"))
+				"unclosed ${{", "close it with }}"))
 			return n.Value
 		}
 		if begin > 0 {
@@ -267,8 +269,8 @@ func (c *compiler) compileInterpolation(n *yaml.Node, sc *scope, path string, wa
 		out = append(out, rest)
 	}
 	if name, _ := want.Split(); want != "" && !slices.Contains([]string{"any", "string", "duration", "timestamp"}, name) {
-		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s is text with values in it, want %s", lastKey(path), want),
-			"a text that is one ${{ … }} and nothing else keeps the type of its value")
+		c.unit.dec.errorAt(n, path, "wrong-type", fmt.Sprintf("%s must be %s, got an interpolated string", lastKey(path), want),
+			"to keep the type of the value, use a single ${{ … }} with no surrounding text")
 	}
 	return out
 }

@@ -25,11 +25,14 @@ const (
 // decoder decodes YAML nodes into a definition. It continues after a problem so that
 // one pass finds them all.
 type decoder struct {
-	src           *source
-	problems      []workflows.Problem
-	nodesByPath   map[string]keyValueNodes
-	exprNodes     map[*workflows.Expr]*yaml.Node
-	dataNodes     map[*workflows.Data]*yaml.Node
+	src         *source
+	problems    []workflows.Problem
+	nodesByPath map[string]keyValueNodes
+	exprNodes   map[*workflows.Expr]*yaml.Node
+	dataNodes   map[*workflows.Data]*yaml.Node
+
+	suggestedKeys map[string]string // by the path of an unknown key: the key that was probably meant
+
 	visited       int
 	aliases       int
 	depth         int
@@ -42,7 +45,7 @@ type decoder struct {
 type keyValueNodes struct{ key, value *yaml.Node }
 
 func newDecoder(src *source) *decoder {
-	return &decoder{src: src, nodesByPath: map[string]keyValueNodes{},
+	return &decoder{src: src, suggestedKeys: map[string]string{}, nodesByPath: map[string]keyValueNodes{},
 		exprNodes: map[*workflows.Expr]*yaml.Node{}, dataNodes: map[*workflows.Data]*yaml.Node{}}
 }
 
@@ -85,7 +88,7 @@ func (d *decoder) warnAccidentalComment(n *yaml.Node, path string, inExpression 
 	open := strings.Count(n.Value, "${{") > strings.Count(n.Value, "}}") ||
 		inExpression && (strings.Count(n.Value, `"`)%2 == 1 || strings.Count(n.Value, "'")%2 == 1)
 	if open || accidentalCommentPattern.MatchString(rest) {
-		d.warnAt(n, path, "cut-off", fmt.Sprintf("the value ends before %s, which YAML takes for a comment", truncateBytes(rest, 30)), "put the whole value in quotes")
+		d.warnAt(n, path, "cut-off", fmt.Sprintf("the value is cut off at %s, which YAML treats as a comment", truncateBytes(rest, 30)), "quote the whole value")
 	}
 }
 
@@ -103,7 +106,7 @@ func (d *decoder) enterNode(n *yaml.Node, path string) *yaml.Node {
 	}
 	if len(d.problems) > maxProblems {
 		d.limitExceeded, d.incomplete = true, true
-		d.errorAt(n, path, "too-many-problems", fmt.Sprintf("there are more than %d problems in this document", maxProblems), "the rest is not looked at")
+		d.errorAt(n, path, "too-many-problems", fmt.Sprintf("the document has more than %d problems", maxProblems), "the rest of the document was not checked")
 		return nil
 	}
 	if n.Kind == yaml.AliasNode {
@@ -112,15 +115,15 @@ func (d *decoder) enterNode(n *yaml.Node, path string) *yaml.Node {
 	switch {
 	case d.visited > maxNodes:
 		d.limitExceeded, d.incomplete = true, true
-		d.errorAt(n, path, "too-large", fmt.Sprintf("the document has more than %d nodes with its aliases written out", maxNodes), "split it up")
+		d.errorAt(n, path, "too-large", fmt.Sprintf("the document has more than %d nodes after expanding aliases", maxNodes), "split the document")
 		return nil
 	case d.depth >= maxDepth:
 		d.incomplete = true
-		d.errorAt(n, path, "too-deep", fmt.Sprintf("nested deeper than %d levels", maxDepth), "")
+		d.errorAt(n, path, "too-deep", fmt.Sprintf("the document is nested more than %d levels deep", maxDepth), "")
 		return nil
 	case d.aliases > maxAliases:
 		d.limitExceeded, d.incomplete = true, true
-		d.errorAt(n, path, "too-many-aliases", fmt.Sprintf("more than %d aliases in a document", maxAliases), "write the values out")
+		d.errorAt(n, path, "too-many-aliases", fmt.Sprintf("the document has more than %d aliases", maxAliases), "replace aliases with their values")
 		return nil
 	}
 	if n.Kind == yaml.AliasNode {
@@ -193,9 +196,9 @@ func (d *decoder) decodeByKind(at, n *yaml.Node, v reflect.Value, path string) {
 		if n.Kind != yaml.ScalarNode || n.ShortTag() != "!!str" && n.ShortTag() != "!!timestamp" {
 			hint := ""
 			if n.Kind == yaml.ScalarNode {
-				hint = "put it in quotes"
+				hint = "quote it"
 			}
-			d.reportWrongType(at, n, path, "text", hint)
+			d.reportWrongType(at, n, path, "a string", hint)
 			return
 		}
 		v.SetString(n.Value)
@@ -209,7 +212,7 @@ func (d *decoder) decodeByKind(at, n *yaml.Node, v reflect.Value, path string) {
 	case reflect.Int:
 		i, ok := d.parseInteger(n)
 		if !ok {
-			d.reportWrongType(at, n, path, "a whole number", "")
+			d.reportWrongType(at, n, path, "an integer", "")
 			return
 		}
 		v.SetInt(i)
@@ -220,19 +223,19 @@ func (d *decoder) decodeByKind(at, n *yaml.Node, v reflect.Value, path string) {
 			return
 		}
 		if f == 0 { // 0 is indistinguishable from unset
-			d.errorAt(at, path, "wrong-value", lastKey(path)+" cannot be 0", "leave it out for the default")
+			d.errorAt(at, path, "wrong-value", lastKey(path)+" cannot be 0", "omit it to use the default")
 			return
 		}
 		v.SetFloat(f)
 	default:
 		// Unreachable unless a definition gains a field of an unsupported kind.
-		d.errorAt(at, path, "wrong-type", "a field of type "+v.Type().String()+" cannot stand in a file", "")
+		d.errorAt(at, path, "wrong-type", "a field of type "+v.Type().String()+" is not supported in a file", "")
 	}
 }
 
 // reportWrongType reports a value of the wrong type.
 func (d *decoder) reportWrongType(at, n *yaml.Node, path, want, hint string) {
-	d.errorAt(at, path, "wrong-type", fmt.Sprintf("%s is %s, want %s", lastKey(path), describeNode(n), want), hint)
+	d.errorAt(at, path, "wrong-type", fmt.Sprintf("%[1]s must be %[3]s, but is %[2]s", lastKey(path), describeNode(n), want), hint)
 }
 
 func (d *decoder) parseInteger(n *yaml.Node) (int64, bool) {
@@ -254,7 +257,7 @@ func (d *decoder) rejectCustomTag(n *yaml.Node, t reflect.Type, path string) boo
 	if tag == "" || strings.HasPrefix(tag, "!!") && slices.Contains(knownTags, tag) {
 		return false
 	}
-	hint := "tags cannot be used here"
+	hint := "YAML tags are not supported"
 	if t == exprType || n.Kind == yaml.ScalarNode && isExprKey(lastKey(path)) {
 		hint = quoteHint
 	}
@@ -273,7 +276,7 @@ func (d *decoder) decodeExpr(at, n *yaml.Node, e *workflows.Expr, path string) {
 		if n.Kind != yaml.ScalarNode {
 			hint = quoteHint
 		}
-		d.errorAt(at, path, "wrong-type", fmt.Sprintf("%s is %s, want an expression", lastKey(path), describeNode(n)), hint)
+		d.errorAt(at, path, "wrong-type", fmt.Sprintf("%s must be an expression, but is %s", lastKey(path), describeNode(n)), hint)
 		return
 	}
 	e.Source = n.Value
@@ -283,7 +286,7 @@ func (d *decoder) decodeExpr(at, n *yaml.Node, e *workflows.Expr, path string) {
 
 func (d *decoder) decodeTextUnmarshaler(at, n *yaml.Node, v reflect.Value, path string) {
 	if n.Kind != yaml.ScalarNode {
-		d.reportWrongType(at, n, path, "text", "")
+		d.reportWrongType(at, n, path, "a string", "")
 		return
 	}
 	if err := v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(n.Value)); err != nil {
@@ -304,7 +307,7 @@ func (d *decoder) decodeSequence(at, n *yaml.Node, v reflect.Value, path string)
 	case n.Kind == yaml.MappingNode && allowsBareElement(v.Type()):
 		items = []*yaml.Node{n}
 	default:
-		d.reportWrongType(at, n, path, "a list", "write [a, b], or one item per line after a dash")
+		d.reportWrongType(at, n, path, "a list", "use [a, b], or one item per line after a dash")
 		return
 	}
 	out := reflect.MakeSlice(v.Type(), 0, len(items))
@@ -369,18 +372,18 @@ func (d *decoder) validPairs(n *yaml.Node, path string) func(func(key, value *ya
 			key, value := n.Content[i], n.Content[i+1]
 			switch {
 			case key.Kind != yaml.ScalarNode:
-				hint := "keys are plain text"
+				hint := "use a plain string as the key"
 				if strings.Contains(d.src.line(key.Line), "${{") {
-					hint = "put text that holds ${{ … }} in quotes"
+					hint = "quote strings that contain ${{ … }}"
 				}
-				d.errorAt(key, path, "bad-key", "a key must be text, this is "+describeNode(key), hint)
+				d.errorAt(key, path, "bad-key", "a key must be a string, but this is "+describeNode(key), hint)
 				continue
 			case key.ShortTag() == "!!merge":
-				d.errorAt(key, path, "merge-key", "merge keys (<<) are not supported", "write the keys out")
+				d.errorAt(key, path, "merge-key", "merge keys (<<) are not supported", "repeat the keys instead")
 				continue
 			case seen[key.Value] != nil:
 				d.errorAt(key, workflows.Join(path, key.Value), "duplicate-key",
-					fmt.Sprintf("%s is already defined in line %d", key.Value, d.src.firstLine+seen[key.Value].Line-1), "keep one of them")
+					fmt.Sprintf("key %q is already defined on line %d", key.Value, d.src.firstLine+seen[key.Value].Line-1), "keep one of them")
 				continue
 			}
 			seen[key.Value] = key
@@ -430,18 +433,18 @@ func (d *decoder) decodeScalar(n *yaml.Node, path string) any {
 	case "!!int":
 		i, ok := d.parseInteger(n)
 		if !ok {
-			d.errorAt(n, path, "wrong-value", n.Value+" can be read as different numbers", "write it without leading zeros, or put it in quotes")
+			d.errorAt(n, path, "wrong-value", n.Value+" is ambiguous: it could be octal or decimal", "remove the leading zeros, or quote it")
 		}
 		return i
 	case "!!float":
 		if leadingZeroPattern.MatchString(n.Value) {
-			d.errorAt(n, path, "wrong-value", n.Value+" can be read as different numbers", "write it without leading zeros, or put it in quotes")
+			d.errorAt(n, path, "wrong-value", n.Value+" is ambiguous: it could be octal or decimal", "remove the leading zeros, or quote it")
 		}
 		f, err := strconv.ParseFloat(strings.ReplaceAll(n.Value, "_", ""), 64)
 		if err != nil {
-			d.errorAt(n, path, "wrong-value", n.Value+" is not a finite number", "put it in quotes if it is meant as text")
+			d.errorAt(n, path, "wrong-value", n.Value+" is not a finite number", "quote it if it is a string")
 		} else if stringLikeNumberPattern.MatchString(n.Value) {
-			d.warnAt(n, path, "text-or-number", fmt.Sprintf("%s is the number %s here", n.Value, strconv.FormatFloat(f, 'f', -1, 64)), "put it in quotes if it is a version or another text")
+			d.warnAt(n, path, "text-or-number", fmt.Sprintf("YAML reads %s as the number %s", n.Value, strconv.FormatFloat(f, 'f', -1, 64)), "quote it if it is a version or another string")
 		}
 		return f
 	}
@@ -471,12 +474,12 @@ func describeNode(n *yaml.Node) string {
 	case "!!null":
 		return "empty"
 	case "!!bool":
-		return "the truth value " + n.Value
+		return "the boolean " + n.Value
 	case "!!int", "!!float":
 		return "the number " + n.Value
 	}
 	if len(n.Value) > 40 {
-		return "text"
+		return "a string"
 	}
 	return strconv.Quote(n.Value)
 }

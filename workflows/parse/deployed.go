@@ -38,7 +38,7 @@ func (in *exprLinter) checkDeployedCalls() {
 			fromMacro[args[0].ID()] = true
 			in.checkDeployedEnvironment(args[1])
 		} else if isName(e, workflows.DeployedScope) && !fromMacro[e.ID()] {
-			in.errorAt(e, "unknown-name", workflows.DeployedScope+" is a reserved name", `write deployed("NAME")`)
+			in.errorAt(e, "unknown-name", workflows.DeployedScope+" is a reserved name", `use deployed("NAME")`)
 		}
 	}))
 }
@@ -48,10 +48,10 @@ func (in *exprLinter) checkDeployedEnvironment(literal ast.Expr) {
 	environments := in.locator.compiler.catalog.Environments
 	if visible, restricted := in.sc.enumValues[workflows.DeployedScope]; restricted {
 		if !slices.Contains(visible, name) {
-			in.errorAt(literal, "unknown-environment", fmt.Sprintf("the workflow neither enters nor reads an environment %q", name), suggestValue(name, visible))
+			in.errorAt(literal, "unknown-environment", fmt.Sprintf("the workflow neither enters nor reads environment %q", name), suggestValue(name, visible))
 		}
 	} else if environments[name] == nil {
-		in.errorAt(literal, "unknown-environment", fmt.Sprintf("there is no environment %q", name), suggestValue(name, sortedKeys(environments)))
+		in.errorAt(literal, "unknown-environment", fmt.Sprintf("environment %q not found", name), suggestValue(name, sortedKeys(environments)))
 	}
 }
 

@@ -51,7 +51,7 @@ func decodeDocument(src *source, from File, templates ...*source) *documentUnit 
 	defer func() {
 		if r := recover(); r != nil { // a bug here or in a library must not stop the other documents
 			u.value = nil
-			u.dec.problems = append(u.dec.problems, src.newProblem(1, 1, "internal", "", fmt.Sprintf("the document cannot be read: %v", r), "please report this"))
+			u.dec.problems = append(u.dec.problems, src.newProblem(1, 1, "internal", "", fmt.Sprintf("cannot read the document: %v", r), "this is a bug in Penstock; please report it"))
 		}
 	}()
 	root, problem := parseYAML(src)
@@ -78,10 +78,10 @@ func parseYAML(src *source) (*yaml.Node, *workflows.Problem) {
 		return node.Content[0], nil
 	}
 	if line, column := findNoBreakSpace(src); err != nil && line > 0 {
-		p := src.newProblem(line, column, "yaml-syntax", "", "this is a no-break space, which YAML does not take for a space", "write a plain space; the other kind comes with text from web pages")
+		p := src.newProblem(line, column, "yaml-syntax", "", "YAML does not treat a no-break space as whitespace", "replace it with a regular space; no-break spaces often come from web pages")
 		return nil, &p
 	}
-	p := src.newProblem(1, 1, "yaml-syntax", "", "this is not YAML", "")
+	p := src.newProblem(1, 1, "yaml-syntax", "", "invalid YAML", "")
 	if e, ok := errors.AsType[*yaml.LoadError](err); ok {
 		line, column := e.Mark.Line, src.byteColumn(e.Mark.Line, e.Mark.Column)
 		hint := syntaxHint(src.line(line))
@@ -100,9 +100,9 @@ func parseYAML(src *source) (*yaml.Node, *workflows.Problem) {
 		if e.ContextMsg != "" {
 			message = e.ContextMsg + ": " + message
 		}
-		p = src.newProblem(line, column, "yaml-syntax", "", "YAML cannot read this: "+message, hint)
+		p = src.newProblem(line, column, "yaml-syntax", "", "invalid YAML: "+message, hint)
 	} else if err != nil {
-		p.Message = "YAML cannot read this: " + err.Error()
+		p.Message = "invalid YAML: " + err.Error()
 	}
 	return nil, &p
 }
@@ -130,10 +130,10 @@ func findInvalidBytes(src *source) (line, column int, what string) {
 	for i, text := range src.lines {
 		if !utf8.ValidString(text) {
 			at := strings.IndexFunc(strings.ToValidUTF8(text, "\uFFFD"), func(r rune) bool { return r == utf8.RuneError })
-			return i + 1, at + 1, "the text is not UTF-8"
+			return i + 1, at + 1, "the file is not valid UTF-8"
 		}
 		if at := strings.IndexFunc(text, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }); at >= 0 {
-			return i + 1, at + 1, "the text holds a control character"
+			return i + 1, at + 1, "the file contains a control character"
 		}
 	}
 	return 0, 0, ""
@@ -144,22 +144,22 @@ func (u *documentUnit) decode(root *yaml.Node) {
 	d := u.dec
 	d.nodesByPath[""] = keyValueNodes{value: root}
 	if root.Kind != yaml.MappingNode {
-		d.errorAt(root, "", "wrong-type", "a document is a mapping with apiVersion, kind, metadata and spec, this is "+describeNode(root), "")
+		d.errorAt(root, "", "wrong-type", "a document must be a mapping with apiVersion, kind, metadata and spec, but this is "+describeNode(root), "")
 		return
 	}
 	if next := findSecondAPIVersion(root); next != nil {
-		d.errorAt(next, "apiVersion", "two-documents", "another document begins here, without a line that separates it", "write a line with --- before it")
+		d.errorAt(next, "apiVersion", "two-documents", "a second document starts here without a separator", "add a --- line before it")
 		return
 	}
 	version, kind, body := splitEnvelope(root)
 	switch {
 	case version == nil:
-		d.errorAt(root, "apiVersion", "missing", "apiVersion is missing", "write apiVersion: "+workflows.APIVersion)
+		d.errorAt(root, "apiVersion", "missing", "apiVersion is required", "add apiVersion: "+workflows.APIVersion)
 	case version.Value != workflows.APIVersion:
-		d.errorAt(version, "apiVersion", "unknown-version", fmt.Sprintf("unknown apiVersion %s", describeNode(version)), "this version reads "+workflows.APIVersion)
+		d.errorAt(version, "apiVersion", "unknown-version", fmt.Sprintf("unknown apiVersion %s", describeNode(version)), "this version of Penstock supports "+workflows.APIVersion)
 	}
 	if kind == nil {
-		d.errorAt(root, "kind", "missing", "kind is missing", "one of "+strings.Join(slices.Sorted(slices.Values(workflows.Kinds())), ", "))
+		d.errorAt(root, "kind", "missing", "kind is required", "use one of "+strings.Join(slices.Sorted(slices.Values(workflows.Kinds())), ", "))
 		return
 	}
 	if u.value = workflows.New(kind.Value); u.value == nil {
@@ -171,7 +171,7 @@ func (u *documentUnit) decode(root *yaml.Node) {
 	u.doc.Kind, u.doc.Name, u.doc.Formerly = kind.Value, m.Name, m.Formerly
 	if at, ok := d.nodesByPath["metadata.formerly"]; ok && u.doc.Kind != workflows.KindEnvironment {
 		u.doc.Formerly = nil
-		d.errorAt(at.key, "metadata.formerly", "misplaced-key", "only an Environment has former names", "take it out")
+		d.errorAt(at.key, "metadata.formerly", "misplaced-key", "formerly is valid only for an Environment", "remove it")
 	}
 	*origin = u.doc.Origin
 	origin.Places = d.keyPositions()
@@ -201,7 +201,7 @@ func (d *decoder) keyPositions() map[string]workflows.Pos {
 
 func (u *documentUnit) reportUnknownKind(kind *yaml.Node) {
 	names := slices.Sorted(slices.Values(workflows.Kinds()))
-	u.dec.errorAt(kind, "kind", "unknown-kind", "unknown kind "+describeNode(kind), suggestOr(kind.Value, names, "one of "+strings.Join(names, ", ")))
+	u.dec.errorAt(kind, "kind", "unknown-kind", "unknown kind "+describeNode(kind), suggestOr(kind.Value, names, "use one of "+strings.Join(names, ", ")))
 }
 
 // findSecondAPIVersion returns the second apiVersion key of a document, or nil.
@@ -295,13 +295,13 @@ func (u *documentUnit) isFollowOnError(p workflows.Problem, problems []workflows
 	case "never-expires":
 		return unread(p.Path + ".expires")
 	case "missing": // the key may be present but invalid or misspelled
-		key, rest, _ := strings.Cut(p.Message, " ")
-		at := p.Path
-		if rest == "is missing" && lastKey(at) != key {
+		key, at := p.MissingKey, p.Path
+		if key != "" && lastKey(at) != key {
 			at = workflows.Join(at, key)
 		}
 		return slices.ContainsFunc(u.dec.problems, func(q workflows.Problem) bool {
-			return strings.HasPrefix(q.Path+".", at+".") || q.Hint == "did you mean "+key+"?" && slices.Contains([]string{p.Path, workflows.Parent(p.Path)}, workflows.Parent(q.Path))
+			return strings.HasPrefix(q.Path+".", at+".") ||
+				key != "" && u.dec.suggestedKeys[q.Path] == key && slices.Contains([]string{p.Path, workflows.Parent(p.Path)}, workflows.Parent(q.Path))
 		})
 	case "uncovered-outcome":
 		return unread("spec.states")
@@ -375,12 +375,14 @@ func (d *decoder) decodePromotion(n *yaml.Node, spec *workflows.EnvironmentSpec,
 
 func (d *decoder) reportUnknownKey(parent, key *yaml.Node, t reflect.Type, path string) {
 	known := yamlKeys(t)
-	hint := suggestOr(key.Value, known, "known here: "+strings.Join(known, ", "))
+	hint := suggestOr(key.Value, known, "valid keys: "+strings.Join(known, ", "))
 	if parent.Style&yaml.FlowStyle != 0 && slices.ContainsFunc(parent.Content, func(n *yaml.Node) bool { return isExprKey(n.Value) }) &&
 		strings.ContainsAny(key.Value, "()[]\"'&|=<> ") {
-		hint = "a comma ends a value in { … }: " + quoteHint
+		hint = "inside { … }, a comma ends the value; " + quoteHint
+	} else {
+		d.suggestedKeys[path] = workflows.Nearest(key.Value, known)
 	}
-	d.errorAt(key, path, "unknown-key", fmt.Sprintf("unknown key %s", key.Value), hint)
+	d.errorAt(key, path, "unknown-key", fmt.Sprintf("unknown key %q", key.Value), hint)
 }
 
 // exprKeys are the keys that hold CEL.
@@ -388,7 +390,7 @@ var exprKeys = []string{"when", "require", "warn", "rule", "expression", "reject
 
 func isExprKey(key string) bool { return slices.Contains(exprKeys, key) }
 
-const quoteHint = "write the expression in quotes, or on the next line after >-"
+const quoteHint = "quote the expression, or put it on the next line after >-"
 
 var unquotedExprPattern = regexp.MustCompile(`(?:^|[\s{,-])(?:when|require|warn|rule|expression|reject|auto|pass|fail|until|never|in)\s*:\s*[^\s>|'{]`)
 
@@ -398,11 +400,11 @@ func syntaxHint(line string) string {
 	case unquotedExprPattern.MatchString(line):
 		return quoteHint
 	case strings.Contains(line, "${{"):
-		return "put text that holds ${{ … }} in quotes"
+		return "quote strings that contain ${{ … }}"
 	case strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
-		return "indent with spaces, not with tabs"
+		return "indent with spaces, not tabs"
 	case strings.HasPrefix(strings.TrimLeft(line, " "), "```"):
-		return "take this line out; it comes from Markdown"
+		return "remove this Markdown code fence"
 	}
 	return ""
 }

@@ -218,7 +218,7 @@ func annotate(doc Document, under []*source, edits []workflows.Edit) ([]byte, er
 	u := decodeDocument(newSource(doc.Origin.Pos.File, doc.Origin.Pos.Line, doc.Source), File{Name: doc.Origin.Pos.File}, under...)
 	root := u.dec.nodesByPath[""].value
 	if root == nil {
-		return nil, fmt.Errorf("%s %s cannot be read", doc.Kind, doc.Name)
+		return nil, fmt.Errorf("cannot read %s %s", doc.Kind, doc.Name)
 	}
 	for _, e := range edits {
 		u.applyEdit(e)

@@ -74,7 +74,7 @@ var baseEnv = sync.OnceValue(func() *cel.Env {
 func stateLookupMacro(function, name string, missing ref.Val) cel.Macro {
 	return cel.GlobalMacro(function, 1, func(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
 		if args[0].Kind() != ast.LiteralKind || args[0].AsLiteral().Type() != types.StringType {
-			return nil, f.NewError(args[0].ID(), fmt.Sprintf(`%s() wants the name of a state as text: %s("build")`, function, function))
+			return nil, f.NewError(args[0].ID(), fmt.Sprintf(`%s() takes the name of a state as a string literal: %s("build")`, function, function))
 		}
 		held := f.NewCall(operators.OptIndex, f.NewIdent(name), args[0])
 		return f.NewMemberCall("orValue", held, f.NewLiteral(missing)), nil

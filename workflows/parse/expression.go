@@ -73,7 +73,7 @@ func (c *compiler) compileAndCheck(n *yaml.Node, offset int, source string, sc *
 	at := exprLocator{compiler: c, node: n, offset: offset, source: source, path: path}
 	if c.expressionCount++; c.expressionCount > maxExpressions {
 		if c.expressionCount == maxExpressions+1 {
-			at.errorAt(0, "too-many-expressions", fmt.Sprintf("a document has %d expressions at most", maxExpressions), "split it up")
+			at.errorAt(0, "too-many-expressions", fmt.Sprintf("a document can have at most %d expressions", maxExpressions), "split the document")
 		}
 		return nil, true
 	}
@@ -105,7 +105,7 @@ func (c *compiler) compileAndCheck(n *yaml.Node, offset int, source string, sc *
 	before := len(c.unit.dec.problems)
 	(&exprLinter{locator: at, sc: sc, checked: checked.NativeRep()}).run()
 	if want != "" && !isAssignable(checked.OutputType(), want) {
-		at.errorAt(0, "wrong-type", fmt.Sprintf("%s gives %s, want %s", lastKey(path), formatType(checked.OutputType()), want), "")
+		at.errorAt(0, "wrong-type", fmt.Sprintf("%s must evaluate to %s, got %s", lastKey(path), want, formatType(checked.OutputType())), "")
 	}
 	c.checkCost(sc, checked, at)
 	if len(c.unit.dec.problems) > before {
@@ -203,19 +203,19 @@ var (
 	celNoOverloadPattern     = regexp.MustCompile(`^found no matching overload for '([^']*)' applied to '(.*)'$`)
 )
 
-const decimalPointHint = "write the whole number with a point: 100.0"
+const decimalPointHint = "add a decimal point to the integer: 100.0"
 
 // translateCELError rewrites a CEL compiler error for workflow authors. source
 // starts at the position of the error.
 func (sc *scope) translateCELError(message, source string) (code, text, hint string) {
 	if m := celUndeclaredPattern.FindStringSubmatch(message); m != nil {
 		if displayName(m[1]) == m[1] && (strings.HasPrefix(source, "(") || strings.HasPrefix(source, m[1]+"(")) {
-			return "unknown-function", "there is no function " + m[1], suggestFunction(m[1])
+			return "unknown-function", fmt.Sprintf("unknown function %q", m[1]), suggestFunction(m[1])
 		}
-		return "unknown-name", fmt.Sprintf("%s is not known in %s", displayName(m[1]), sc.position), sc.unknownNameHint(m[1])
+		return "unknown-name", fmt.Sprintf("%s is not available in %s", displayName(m[1]), sc.position), sc.unknownNameHint(m[1])
 	}
 	if m := celUndefinedFieldPattern.FindStringSubmatch(message); m != nil {
-		return "unknown-field", "there is no field " + m[1] + " here", suggestOr(m[1], sc.types.fieldNames(), "")
+		return "unknown-field", fmt.Sprintf("unknown field %q", m[1]), suggestOr(m[1], sc.types.fieldNames(), "")
 	}
 	if m := celNoOverloadPattern.FindStringSubmatch(message); m != nil {
 		name := strings.Trim(m[1], "_@")
@@ -228,36 +228,36 @@ func (sc *scope) translateCELError(message, source string) (code, text, hint str
 			hint = decimalPointHint
 		}
 		if name == "join" && strings.HasPrefix(what, "list(") {
-			hint = `make texts of the items: list.map(x, string(x)).join(", "); where they have no declared type, do it before distinct() and sort()`
+			hint = `convert the items to strings: list.map(x, string(x)).join(", "); if they have no declared type, do so before distinct() and sort()`
 		}
-		return "cel-type", fmt.Sprintf("%s does not apply to %s", name, what), hint
+		return "cel-type", fmt.Sprintf("cannot apply %s to %s", name, what), hint
 	}
 	if m := celMixedTypesPattern.FindStringSubmatch(message); m != nil {
 		hint := ""
 		if numbers := []string{"int", "double"}; slices.Contains(numbers, m[1]) && slices.Contains(numbers, m[2]) {
 			hint = decimalPointHint
 		}
-		return "cel-type", fmt.Sprintf("this is of type %s, and those before it are of type %s", m[2], m[1]), hint
+		return "cel-type", fmt.Sprintf("this element has type %s, but the previous ones have type %s", m[2], m[1]), hint
 	}
 	if rest, ok := strings.CutPrefix(message, "Syntax error: "); ok {
 		rest, _, _ = strings.Cut(rest, " expecting ")
 		hint := ""
 		switch { // characters pasted from a web page or a word processor
 		case strings.ContainsAny(rest, "\u00a0\u202f"):
-			hint = "write a plain space; this one is a no-break space"
+			hint = "replace the no-break space with a regular space"
 		case strings.ContainsAny(rest, "“”„‘’"):
-			hint = `write plain quotation marks: "text"`
+			hint = `use straight quotes: "text"`
 		}
 		return "cel-syntax", "syntax error: " + rest, hint
 	}
 	switch {
 	case strings.Contains(message, "recursion"):
-		return "too-deep", "the expression is nested too deep", "an expression has 100 levels at most"
+		return "too-deep", "the expression is nested too deeply", "an expression can have at most 100 levels"
 	case strings.HasPrefix(message, "expression code point size exceeds limit"):
-		return "too-large", fmt.Sprintf("the expression is longer than %d characters", maxExpressionLength), "split it up"
+		return "too-large", fmt.Sprintf("the expression is longer than %d characters", maxExpressionLength), "split the expression"
 	}
 	if strings.HasPrefix(message, "invalid matches argument") {
-		return "bad-pattern", "this is not a regular expression", "patterns are written in RE2 syntax"
+		return "bad-pattern", "invalid regular expression", "use RE2 syntax"
 	}
 	return "cel-type", message, ""
 }
@@ -272,7 +272,7 @@ func suggestFunction(name string) string {
 	case "":
 		return ""
 	case name: // a macro called with the wrong arguments
-		return near + " is called on a list, with a name for its elements: list." + near + "(x, x > 0)"
+		return near + " is called on a list, with a variable for its elements: list." + near + "(x, x > 0)"
 	}
 	return "did you mean " + near + "()?"
 }
@@ -300,7 +300,7 @@ func (sc *scope) unknownNameHint(name string) string {
 	for i := range known {
 		known[i] = displayName(known[i])
 	}
-	return suggestOr(name, known, "known here: "+strings.Join(known, ", "))
+	return suggestOr(name, known, "available here: "+strings.Join(known, ", "))
 }
 
 // exprLinter finds mistakes in expressions that pass type checking.
@@ -360,7 +360,7 @@ func (in *exprLinter) errorAt(e ast.Expr, code, message, hint string) {
 func (in *exprLinter) checkTimezone(e ast.Expr) {
 	if name, ok := stringLiteral(e); ok {
 		if _, err := loadNamedZone(name); err != nil {
-			in.errorAt(e, "unknown-timezone", err.Error(), "an IANA name such as Europe/Helsinki or UTC")
+			in.errorAt(e, "unknown-timezone", fmt.Sprintf("unknown time zone %q", truncateBytes(name, 64)), "use an IANA name, such as Europe/Helsinki or UTC")
 		}
 	}
 }
@@ -387,12 +387,12 @@ func (in *exprLinter) reportUnknownName(root ast.Expr, name string) {
 			place = e
 		}
 	}))
-	in.errorAt(place, "unknown-name", fmt.Sprintf("%s is not known in %s", displayName(name), in.sc.position), in.sc.unknownNameHint(name))
+	in.errorAt(place, "unknown-name", fmt.Sprintf("%s is not available in %s", displayName(name), in.sc.position), in.sc.unknownNameHint(name))
 }
 
 // hiddenVariableNouns names what the values of each hidden variable are, for
 // messages.
-var hiddenVariableNouns = map[string]string{visitsName: "state", enteredName: "state", approvedName: "approval", outcomeName: "outcome of a run"}
+var hiddenVariableNouns = map[string]string{visitsName: "state", enteredName: "state", approvedName: "approval", outcomeName: "run outcome"}
 
 // checkEnumComparison rejects comparing an enum-like variable with a value that it
 // can never have.
@@ -445,13 +445,13 @@ func (in *exprLinter) recordLoopVars(e ast.Expr) {
 func suggestValue(word string, words []string) string {
 	words = slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "" })
 	if len(words) == 0 {
-		return "there are none"
+		return "none are defined"
 	}
 	first := words
 	if len(words) > 12 {
 		first = append(words[:12:12], "…")
 	}
-	return suggestOr(word, words, "one of "+strings.Join(first, ", "))
+	return suggestOr(word, words, "use one of "+strings.Join(first, ", "))
 }
 
 // requireOneOf rejects string literals that are not in words.
@@ -465,7 +465,7 @@ func (in *exprLinter) requireOneOf(what string, words []string, with ast.Expr) {
 		if !ok || slices.Contains(words, word) {
 			continue
 		}
-		in.errorAt(literal, "unknown-word", fmt.Sprintf("there is no %s %q", what, word), suggestValue(word, words))
+		in.errorAt(literal, "unknown-word", fmt.Sprintf("unknown %s %q", what, word), suggestValue(word, words))
 	}
 }
 
@@ -479,8 +479,8 @@ func (in *exprLinter) checkIntegerDivision(e ast.Expr) {
 			continue
 		}
 		if q := findDivision(arg); q != nil {
-			in.errorAt(q, "integer-division", "a division of whole numbers drops the fraction that it is compared with",
-				"write double(a) / double(b), or multiply instead: 10 * a <= b")
+			in.errorAt(q, "integer-division", "integer division drops the fraction, but the result is compared with a double",
+				"use double(a) / double(b), or multiply instead: 10 * a <= b")
 		}
 	}
 }

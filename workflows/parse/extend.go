@@ -140,7 +140,7 @@ func (s *source) mergeTemplates(root *yaml.Node) (*yaml.Node, *workflows.Problem
 		*over = p.merge(*under, *over, 0)
 	}
 	if p.nodesLeft < 0 {
-		problem := s.newProblem(root.Line, 1, "too-large", "spec.extends", fmt.Sprintf("the document has more than %d nodes with its template", maxNodes), "split it up")
+		problem := s.newProblem(root.Line, 1, "too-large", "spec.extends", fmt.Sprintf("the document has more than %d nodes, including its templates", maxNodes), "split the document")
 		return root, &problem
 	}
 	return root, nil

@@ -158,9 +158,9 @@ func (f *Folder) readCached(name string, now time.Time) cachedFile {
 	case err != nil:
 	case info.IsDir():
 		_, err = os.ReadDir(name)
-		err = cmp.Or(err, errors.New("it is a folder"))
+		err = cmp.Or(err, errors.New("it is a directory"))
 	case !info.Mode().IsRegular():
-		err = errors.New("it is no ordinary file")
+		err = errors.New("it is not a regular file")
 	default:
 		k.content, err = readFile(name)
 	}
@@ -172,13 +172,13 @@ func (f *Folder) readCached(name string, now time.Time) cachedFile {
 
 // unreadableFileProblem returns the problem for an unreadable file or directory.
 func unreadableFileProblem(name string, err error) *workflows.Problem {
-	p := &workflows.Problem{Pos: workflows.Pos{File: filepath.ToSlash(name)}, Code: "unreadable", Hint: "let it be read here, or take it away"}
+	p := &workflows.Problem{Pos: workflows.Pos{File: filepath.ToSlash(name)}, Code: "unreadable", Hint: "make it readable, or remove it"}
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		err = e.Err
 	}
-	p.Message = fmt.Sprintf("this cannot be read: %v", err)
+	p.Message = fmt.Sprintf("cannot read this path: %v", err)
 	if link, bad := os.Readlink(name); bad == nil && errors.Is(err, fs.ErrNotExist) {
-		p.Message = fmt.Sprintf("this is a link to %s, which is not there", link)
+		p.Message = fmt.Sprintf("broken symbolic link to %s", link)
 	}
 	return p
 }

@@ -127,13 +127,13 @@ func splitFiles(files []File) (sources []fileSource, unread []Document, found []
 	for _, f := range files {
 		if len(f.Content) > MaxFile {
 			whole(f, workflows.Problem{Pos: workflows.Pos{File: f.Name}, Code: "too-large",
-				Message: fmt.Sprintf("the file is larger than %d bytes", MaxFile), Hint: "split it up"})
+				Message: fmt.Sprintf("the file is larger than %d bytes", MaxFile), Hint: "split the file"})
 			continue
 		}
 		docs := splitDocuments(f.Name, f.Content)
 		if len(docs) > maxDocuments {
 			whole(f, docs[maxDocuments].newProblem(1, 1, "too-large", "",
-				fmt.Sprintf("a file has %d documents at most", maxDocuments), "split it up"))
+				fmt.Sprintf("a file can have at most %d documents", maxDocuments), "split the file"))
 			continue
 		}
 		for _, src := range docs {
@@ -215,7 +215,7 @@ func (u *documentUnit) checkAndCompile(catalog *workflows.Catalog, checker *work
 	}
 	defer func() {
 		if r := recover(); r != nil { // a bug here or in a library must not stop the other documents
-			u.dec.problems = append(u.dec.problems, u.src.newProblem(1, 1, "internal", "", fmt.Sprintf("the document cannot be checked: %v", r), "please report this"))
+			u.dec.problems = append(u.dec.problems, u.src.newProblem(1, 1, "internal", "", fmt.Sprintf("cannot check the document: %v", r), "this is a bug in Penstock; please report it"))
 		}
 		u.rejected = u.value == nil || Failed(u.dec.problems) && !(u.active && u.compiled)
 	}()
@@ -252,10 +252,10 @@ func rejectDuplicates(units []*documentUnit) {
 			place := u.dec.nodesByPath["metadata.name"]
 			at, other := first.doc.Origin.Pos.String(), first.doc.Origin.Source
 			if other != "" && other != u.doc.Origin.Source {
-				at += " of " + other
+				at += " in " + other
 			}
 			u.dec.errorAt(place.value, "metadata.name", "duplicate-document",
-				fmt.Sprintf("%s %s is already defined at %s", u.doc.Kind, u.doc.Name, at), "rename one of them, or take it out")
+				fmt.Sprintf("%s %s is already defined at %s", u.doc.Kind, u.doc.Name, at), "rename or remove one of them")
 			continue
 		}
 		seen[key] = u
@@ -288,7 +288,7 @@ func dropDependents(catalog *workflows.Catalog, units []*documentUnit) {
 				}
 				u.loadKeyNodes()
 				u.dec.problems = append(u.dec.problems, u.locateProblems([]workflows.Problem{{Path: need.Path, Code: "needs-refused", AtValue: true,
-					Message: fmt.Sprintf("%s %s has problems of its own (%s)", need.Kind, need.Name, first.doc.Origin.Pos), Hint: "they come first"}})...)
+					Message: fmt.Sprintf("%s %s has errors (%s)", need.Kind, need.Name, first.doc.Origin.Pos), Hint: "fix those first"}})...)
 				if u.active {
 					u.dependsOnRejected = true
 					break

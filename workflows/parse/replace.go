@@ -53,7 +53,7 @@ func Replace(file []byte, path string, change func(value string) (string, error)
 	out = append(out, file[at:]...)
 	after, err := parseDocuments(out)
 	if err != nil || !slices.EqualFunc(docs, after, equalTrees) {
-		return nil, fmt.Errorf("%s cannot be set without a change to the rest of the file; write its value in quotes on a line of its own", path)
+		return nil, fmt.Errorf("cannot set %s without changing the rest of the file; put its value in quotes on its own line", path)
 	}
 	return out, nil
 }
@@ -71,7 +71,7 @@ func parseDocuments(file []byte) ([]*yaml.Node, error) {
 	if errors.Is(err, io.EOF) {
 		return list, nil
 	}
-	return nil, fmt.Errorf("the file is not YAML: %w", err)
+	return nil, fmt.Errorf("invalid YAML: %w", err)
 }
 
 // equalTrees reports whether two YAML trees are equivalent. A node of a without a
@@ -134,11 +134,11 @@ func (l *lineIndex) offset(n *yaml.Node) int {
 func (l *lineIndex) planEdit(n *yaml.Node, change func(string) (string, error)) (scalarEdit, error) {
 	switch {
 	case n.Kind == yaml.AliasNode:
-		return scalarEdit{}, fmt.Errorf("*%s is a value that stands elsewhere, and that others use; write it out here", n.Value)
+		return scalarEdit{}, fmt.Errorf("*%s is an alias of a shared value; replace it with a literal value", n.Value)
 	case n.Kind != yaml.ScalarNode:
-		return scalarEdit{}, errors.New("there is a mapping or a list, not a single value")
+		return scalarEdit{}, errors.New("the value is a mapping or a list, not a scalar")
 	case n.Anchor != "":
-		return scalarEdit{}, fmt.Errorf("others use the value &%s; write it out where it is to change", n.Anchor)
+		return scalarEdit{}, fmt.Errorf("the value has the anchor &%s and may be shared; use a literal value where it should change", n.Anchor)
 	}
 	e := scalarEdit{node: n, start: l.offset(n)}
 	var err error
@@ -165,7 +165,7 @@ func (l *lineIndex) scalarEnd(n *yaml.Node, start int) (int, error) {
 		return start + len(n.Value), nil
 	}
 	if quote == 0 || len(text) == 0 || text[0] != quote {
-		return 0, errors.New("the value has several lines or a tag; write it as a plain text on one line")
+		return 0, errors.New("the value spans multiple lines or has a tag; use a plain string on one line")
 	}
 	for i := 1; i < len(text) && text[i] != '\r' && text[i] != '\n'; i++ {
 		switch {
@@ -175,7 +175,7 @@ func (l *lineIndex) scalarEnd(n *yaml.Node, start int) (int, error) {
 			return start + i + 1, nil
 		}
 	}
-	return 0, errors.New("the value has several lines; write it on one")
+	return 0, errors.New("the value spans multiple lines; put it on one line")
 }
 
 func quoteChar(n *yaml.Node) byte {
@@ -222,12 +222,12 @@ func parsePath(path string) (segments []pathSegment, err error) {
 	for rest := path; rest != ""; {
 		m := pathSegmentPattern.FindStringSubmatch(rest)
 		if m == nil || m[1] == "." && len(segments) == 0 || m[1] == "" && m[2] != "" && len(segments) > 0 {
-			return nil, fmt.Errorf("%q is no path to a value at %q; write it like images[name=shop].digest", path, rest)
+			return nil, fmt.Errorf("invalid path %q at %q; use a path such as images[name=shop].digest", path, rest)
 		}
 		h := pathSegment{key: m[2] + m[3], recursive: m[1] == "..", filterValue: m[6]}
 		if m[4] != "" {
 			if h.index, err = strconv.Atoi(m[4]); err != nil {
-				return nil, fmt.Errorf("%q: %s is too high", path, m[4])
+				return nil, fmt.Errorf("invalid path %q: index %s is too large", path, m[4])
 			}
 		}
 		if m[5] != "" {
@@ -236,7 +236,7 @@ func parsePath(path string) (segments []pathSegment, err error) {
 		segments, rest = append(segments, h), rest[len(m[0]):]
 	}
 	if len(segments) == 0 {
-		return nil, fmt.Errorf("the path to the value is empty; write it like images[name=shop].digest")
+		return nil, fmt.Errorf("the path is empty; use a path such as images[name=shop].digest")
 	}
 	return segments, nil
 }

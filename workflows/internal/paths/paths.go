@@ -25,9 +25,9 @@ type Edge struct {
 func (e *Edge) How() string {
 	switch {
 	case e.Cancelled:
-		return " (the run is cancelled)"
+		return " (run canceled)"
 	case e.Event != "":
-		return " (" + e.Event + " comes)"
+		return " (on " + e.Event + ")"
 	case e.Outcome == "succeeded":
 		return ""
 	}
