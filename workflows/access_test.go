@@ -6,8 +6,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestAnAnswerNamesTheLineThatDecides(t *testing.T) {
-	c := catalog(t, company)
+func TestExplain_CitesDecidingPermission(t *testing.T) {
+	c := parseCatalog(t, companyYAML)
 	run := func(name string) workflows.Resource { return workflows.RunOf(c.Workflows[name]) }
 	env, doc := workflows.EnvironmentOf, workflows.DocumentOf
 	for _, row := range []struct {
@@ -51,10 +51,10 @@ func TestAnAnswerNamesTheLineThatDecides(t *testing.T) {
 	}
 }
 
-// Without an owner lines that are limited to workflows alone reach further, and
-// sources bring everything.
-func TestAnAnswerTellsWhatAnOwnerWouldEnd(t *testing.T) {
-	c := catalog(t, `
+// Without an owner, permissions limited only by workflows are broader, and sources
+// can apply everything.
+func TestExplain_WithoutOwner(t *testing.T) {
+	c := parseCatalog(t, `
 kind: Roles
 metadata: {name: people}
 spec:
@@ -86,8 +86,8 @@ metadata: {name: payroll}
 	}
 }
 
-func TestAnAnswerNamesAPoolOfWhichNoLineSpeaks(t *testing.T) {
-	c := catalog(t, company+`
+func TestExplain_UnclaimedPool(t *testing.T) {
+	c := parseCatalog(t, companyYAML+`
 ---
 kind: Workflow
 metadata: {name: shop-fast}

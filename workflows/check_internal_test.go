@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// What is not looked at any more may be wrong, so a document is refused where there
-// are more warnings than are told.
-func TestMoreWarningsThanAreToldAreAFault(t *testing.T) {
+// The unchecked rest of a document may have errors, so exceeding the problem limit
+// is an error even if all problems are warnings.
+func TestAddProblem_TooManyWarningsIsError(t *testing.T) {
 	k := &docChecker{}
 	for range maxProblems + 5 {
 		k.warnAtKey("spec", "doubtful", "", "this may be meant otherwise")

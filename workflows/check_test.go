@@ -9,8 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// minimal is a catalog with one workflow: an approval with these seats.
-func minimal(roles map[string]*workflows.Role, exclude []string, seats ...*workflows.Seat) *workflows.Catalog {
+// approvalCatalog returns a catalog with one workflow that has an approval with
+// these seats.
+func approvalCatalog(roles map[string]*workflows.Role, exclude []string, seats ...*workflows.Seat) *workflows.Catalog {
 	w := &workflows.Workflow{Metadata: workflows.Metadata{Name: "w"}, Spec: workflows.WorkflowSpec{Initial: "a", States: map[string]*workflows.State{
 		"a":    {Name: "a", Approval: &workflows.Approval{Quorum: seats, Exclude: exclude, Expires: 1}, Next: "done", OnFail: "done"},
 		"done": {Name: "done", Index: 1, Final: "succeeded"},
@@ -19,7 +20,7 @@ func minimal(roles map[string]*workflows.Role, exclude []string, seats ...*workf
 		Roles: []*workflows.Roles{{Metadata: workflows.Metadata{Name: "r"}, Spec: workflows.RolesSpec{Roles: roles}}}}
 }
 
-func codes(problems []workflows.Problem) []string {
+func problemCodes(problems []workflows.Problem) []string {
 	var out []string
 	for _, p := range problems {
 		out = append(out, p.Code)
@@ -27,7 +28,7 @@ func codes(problems []workflows.Problem) []string {
 	return out
 }
 
-func TestAQuorumThatNobodyCanFillIsFound(t *testing.T) {
+func TestCheck_UnsatisfiableQuorum(t *testing.T) {
 	type roles = map[string]*workflows.Role
 	seat := func(role string, count int) *workflows.Seat { return &workflows.Seat{Role: role, Count: count} }
 	ab := roles{"lead": {Users: []string{"ana"}}, "dev": {Users: []string{"ana", "li"}}, "many": {Groups: []string{"oidc:x"}}, "both": {Users: []string{"li"}, Groups: []string{"oidc:x"}}, "nobody": {}}
@@ -49,14 +50,14 @@ func TestAQuorumThatNobodyCanFillIsFound(t *testing.T) {
 		"an unknown role":              {nil, []*workflows.Seat{seat("boss", 1)}, []string{"unknown-role"}},
 	}
 	for name, tt := range tests {
-		got := codes(workflows.Check(minimal(ab, tt.exclude, tt.seats...)))
+		got := problemCodes(workflows.Check(approvalCatalog(ab, tt.exclude, tt.seats...)))
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s: want -, got +:\n%s", name, diff)
 		}
 	}
 }
 
-func TestShippedKindsAreProperKinds(t *testing.T) {
+func TestShippedKinds_Valid(t *testing.T) {
 	for name, kind := range workflows.ShippedKinds() {
 		for _, declared := range []map[string]string{kind.Spec.Inputs, kind.Spec.Outputs} {
 			for field, text := range declared {
@@ -68,7 +69,7 @@ func TestShippedKindsAreProperKinds(t *testing.T) {
 	}
 }
 
-func TestNearestGuessesWhatWasMeant(t *testing.T) {
+func TestNearest(t *testing.T) {
 	names := []string{"commit", "command", "next", "onFail", "build", "id"}
 	for text, want := range map[string]string{"comit": "commit", "commti": "commit", "nxet": "next", "on_fail": "onFail", "onfail": "onFail",
 		"zebra": "", "x": "", "biuld": "build", "idd": "id", "": ""} {
@@ -78,7 +79,7 @@ func TestNearestGuessesWhatWasMeant(t *testing.T) {
 	}
 }
 
-func TestPathsNameOnePlace(t *testing.T) {
+func TestJoinAndParent(t *testing.T) {
 	tests := []struct{ parent, key, want string }{
 		{"", "spec", "spec"}, {"spec", "states", "spec.states"}, {"spec.tasks", "verify.test", `spec.tasks["verify.test"]`},
 		{"spec.x[3]", "to", "spec.x[3].to"}, {"spec", "", `spec[""]`}, {`spec["a.b"]`, "c", `spec["a.b"].c`},
@@ -116,14 +117,14 @@ func TestConform(t *testing.T) {
 	}
 }
 
-func TestPatterns(t *testing.T) {
+func TestMatch(t *testing.T) {
 	for _, tt := range []struct {
 		pattern, name string
 		want          bool
 	}{
 		{"*-release", "checkout-release", true}, {"*-release", "release", false}, {"a*b*c", "axxbyyc", true}, {"a*b*c", "axxbyy", false},
 		{"*", "", true}, {"", "", true}, {"", "a", false}, {"a", "a*", false}, {"a**", "a", true}, {"*ab", "aab", true}, {"*aab*", "aaab", true},
-		{strings.Repeat("*e", 40) + "x", strings.Repeat("e", 63), false}, // and at once
+		{strings.Repeat("*e", 40) + "x", strings.Repeat("e", 63), false}, // must not take exponential time
 	} {
 		if got := workflows.Match(tt.pattern, tt.name); got != tt.want {
 			t.Errorf("%s and %s: %v", tt.pattern, tt.name, got)

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestAnIdentityIsFoundHoweverItIsWritten(t *testing.T) {
+func TestUserByIdentity_Normalizes(t *testing.T) {
 	for _, written := range []string{"git:ana@acme.example", "git:Ana@Acme.Example", "git: ana@acme.example ", "Git:ana@acme.example", "git:Ana Meier <Ana@acme.example>"} {
 		c := &workflows.Catalog{Roles: []*workflows.Roles{{Spec: workflows.RolesSpec{Users: map[string]*workflows.User{"ana": {Identities: []string{written}}}}}}}
 		if got := c.UserByIdentity("git:ana@acme.example"); got != "ana" {
@@ -22,7 +22,7 @@ func TestAnIdentityIsFoundHoweverItIsWritten(t *testing.T) {
 	}
 }
 
-func TestAllNamesOfAPersonAreThatPerson(t *testing.T) {
+func TestPerson_ResolvesAliases(t *testing.T) {
 	c := &workflows.Catalog{Roles: []*workflows.Roles{
 		{Spec: workflows.RolesSpec{Users: map[string]*workflows.User{"mary": {Identities: []string{"git:mary@acme.example", "Penstock: marta", "penstock:admin"}}, "li": nil}}},
 		{Spec: workflows.RolesSpec{Roles: map[string]*workflows.Role{"lead": {Users: []string{"marta", "mary", "li"}}, "dev": {Users: []string{"mary"}}, "guest": {Users: []string{"zoe"}}}}},
@@ -42,7 +42,7 @@ func TestAllNamesOfAPersonAreThatPerson(t *testing.T) {
 	}
 }
 
-func TestUsersAreFoundInTheRolesThatThereAre(t *testing.T) {
+func TestUserByIdentity_IgnoresStaleIndex(t *testing.T) {
 	roles := func(name string) []*workflows.Roles {
 		user := &workflows.User{Identities: []string{"git:ana@acme.example"}}
 		return []*workflows.Roles{{Spec: workflows.RolesSpec{Users: map[string]*workflows.User{name: user, "zoe": user, "li": nil}}}, {Spec: workflows.RolesSpec{Users: map[string]*workflows.User{"al": user}}}}

@@ -9,8 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// company is a platform team, product teams, auditors and production workers.
-const company = `
+// companyYAML defines a platform team, product teams, auditors and production
+// workers.
+const companyYAML = `
 kind: Roles
 metadata: {name: acme}
 spec:
@@ -74,8 +75,8 @@ spec:
   states: {go: {task: command, with: {run: [make]}, environment: pay-production, next: done}, done: {final: succeeded}}
 `
 
-// catalog reads definitions that are written without their apiVersion.
-func catalog(t *testing.T, text string) *workflows.Catalog {
+// parseCatalog parses definitions that omit apiVersion.
+func parseCatalog(t *testing.T, text string) *workflows.Catalog {
 	t.Helper()
 	set, problems := parse.Files([]parse.File{{Name: "acme.yaml", Content: []byte("apiVersion: penstock/v1" + strings.ReplaceAll(text, "\n---\n", "\n---\napiVersion: penstock/v1\n"))}})
 	for _, p := range problems {
@@ -86,8 +87,8 @@ func catalog(t *testing.T, text string) *workflows.Catalog {
 	return set.Catalog()
 }
 
-func TestLinesReachWhatTheyNameAndNothingElse(t *testing.T) {
-	c := catalog(t, company)
+func TestPermits_RespectsLimits(t *testing.T) {
+	c := parseCatalog(t, companyYAML)
 	run := func(name string) workflows.Resource { return workflows.RunOf(c.Workflows[name]) }
 	env := workflows.EnvironmentOf
 	for _, row := range []struct {
@@ -99,9 +100,9 @@ func TestLinesReachWhatTheyNameAndNothingElse(t *testing.T) {
 		{"li", "event.publish", workflows.Resource{}, true},
 		{"marta", "run.approve", workflows.ApprovalOf(c.Workflows["shop-release"], []string{"shop-production"}), true},
 		{"marta", "run.approve", workflows.ApprovalOf(c.Workflows["shop-release"], []string{"shop-staging"}), false},
-		{"marta", "run.approve", run("shop-release"), false}, // it enters staging as well
+		{"marta", "run.approve", run("shop-release"), false}, // it also enters staging
 		{"marta", "run.approve", run("shop-last"), true},
-		{"marta", "run.approve", run("shop-tidy"), false}, // nothing names it
+		{"marta", "run.approve", run("shop-tidy"), false}, // it enters no environment
 		{"marta", "run.start", run("shop-last"), false},
 		{"aino", "run.read", run("shop-tidy"), true},
 		{"ana", "run.start", run("shop-release"), true},
@@ -113,7 +114,7 @@ func TestLinesReachWhatTheyNameAndNothingElse(t *testing.T) {
 		{"ana", "environment.free", env("shop-production"), false},
 		{"ana", "event.publish", workflows.Resource{}, false},
 		{"kim", "run.start", run("shop-preview"), true},
-		{"kim", "run.start", run("shop-release"), false}, // it goes on to production, by a run that it starts
+		{"kim", "run.start", run("shop-release"), false}, // a child run enters production
 		{"kim", "environment.hold", env("shop-staging"), true},
 		{"kim", "environment.hold", env("shop-production"), false},
 	} {
@@ -143,15 +144,15 @@ func TestLinesReachWhatTheyNameAndNothingElse(t *testing.T) {
 	}
 }
 
-// The company of the page is what its table says.
-func TestTheCompanyOfThePageOnPermissions(t *testing.T) {
+// The example in docs/permissions.md must grant what the page's table says.
+func TestPermissionsPage_MatchesTable(t *testing.T) {
 	page, err := os.ReadFile("../docs/permissions.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, example, _ := strings.Cut(string(page), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
-	_, others, _ := strings.Cut(company, "\n---\n")
+	_, others, _ := strings.Cut(companyYAML, "\n---\n")
 	set, problems := parse.Files([]parse.File{{Name: "acme.yaml", Content: []byte(example)},
 		{Name: "others.yaml", Content: []byte("apiVersion: penstock/v1\n" + strings.ReplaceAll(others, "\n---\n", "\n---\napiVersion: penstock/v1\n"))}})
 	if parse.Failed(problems) {
@@ -189,7 +190,7 @@ func TestTheCompanyOfThePageOnPermissions(t *testing.T) {
 	}
 }
 
-func TestLinesOfWorkflowsReachFurtherWithoutAnOwner(t *testing.T) {
+func TestPermitsWidely_WorkflowOnlyLimit(t *testing.T) {
 	c := &workflows.Catalog{Roles: []*workflows.Roles{{Spec: workflows.RolesSpec{
 		Roles:       map[string]*workflows.Role{"shop": {Users: []string{"ana"}}},
 		Permissions: []*workflows.Permission{{Roles: []string{"shop"}, Allow: []string{"*"}, Workflows: []string{"shop*"}}},

@@ -43,7 +43,7 @@ spec:
 `
 
 func TestDeploysTo_NamedArtifacts(t *testing.T) {
-	c := catalog(t, twoServices)
+	c := parseCatalog(t, twoServices)
 	var got []string
 	for _, p := range c.DeploysTo(c.Workflows["release"].Ordered()) {
 		got = append(got, strings.Join(p.Artifact.Refs()[0], ".")+" to "+strings.Join(p.Environments, ","))
@@ -54,7 +54,7 @@ func TestDeploysTo_NamedArtifacts(t *testing.T) {
 }
 
 func TestRollbackRoles_GrantAndRead(t *testing.T) {
-	c := catalog(t, twoServices)
+	c := parseCatalog(t, twoServices)
 	if got := c.GrantsOf("otto"); len(got) != 1 || !slices.Equal(got[0].May, []string{events.VerbEnvRollback}) || got[0].For != "environments production" {
 		t.Errorf("otto has %+v, want the rollback of production", got)
 	}
@@ -69,7 +69,7 @@ func TestRollbackRoles_GrantAndRead(t *testing.T) {
 }
 
 func TestEnvironmentWords_Rollback(t *testing.T) {
-	c := catalog(t, twoServices)
+	c := parseCatalog(t, twoServices)
 	for name, want := range map[string]string{
 		"production": "oncall may roll production back to its previous version without waiting for approvals or windows, with a review within 1d",
 		"network":    "network cannot be rolled back or restarted: apply a new plan",

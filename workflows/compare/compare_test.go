@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write what is told as what is wanted")
 
 const casesFile = "testdata/changes.txt"
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	p, err := os.ReadFile(path)
 	if err != nil {
@@ -28,7 +28,7 @@ func read(t *testing.T, path string) string {
 	return string(p)
 }
 
-func catalog(t *testing.T, text string) *workflows.Catalog {
+func parseCatalog(t *testing.T, text string) *workflows.Catalog {
 	t.Helper()
 	set, problems := parse.Look([]parse.File{{Name: "base.yaml", Content: []byte(text)}})
 	if len(problems) > 0 {
@@ -37,33 +37,34 @@ func catalog(t *testing.T, text string) *workflows.Catalog {
 	return set.Catalog()
 }
 
-// edit is a text of the base and what stands in its place.
-type edit struct{ from, to string }
+// textEdit is a replacement in the base file.
+type textEdit struct{ from, to string }
 
-type example struct {
-	head  []string // its lines up to what is told
-	edits []edit
+type diffCase struct {
+	head  []string // the title and the edit lines
+	edits []textEdit
 	want  string
 }
 
-// examples reads the cases: "- " lines, "+ " lines, and then what is told.
-func examples(t *testing.T) (preamble string, all []*example) {
+// readCases parses the cases file. Each case has "- " lines, "+ " lines and the
+// expected changes.
+func readCases(t *testing.T) (preamble string, all []*diffCase) {
 	t.Helper()
-	preamble, rest, _ := strings.Cut(read(t, casesFile), "\n== ")
+	preamble, rest, _ := strings.Cut(readFile(t, casesFile), "\n== ")
 	for _, block := range strings.Split(rest, "\n== ") {
 		lines := strings.Split(strings.TrimRight(block, "\n"), "\n")
-		e := &example{head: lines[:1]}
-		var told []string
+		e := &diffCase{head: lines[:1]}
+		var wantLines []string
 		last := byte(0)
 		for _, line := range lines[1:] {
 			if line == "" || line[0] != '-' && line[0] != '+' {
-				told = append(told, line)
+				wantLines = append(wantLines, line)
 				continue
 			}
 			e.head = append(e.head, line)
 			text := strings.TrimPrefix(line[1:], " ")
 			if line[0] == '-' && last != '-' {
-				e.edits = append(e.edits, edit{})
+				e.edits = append(e.edits, textEdit{})
 			}
 			now := &e.edits[len(e.edits)-1]
 			switch {
@@ -78,17 +79,17 @@ func examples(t *testing.T) (preamble string, all []*example) {
 			}
 			last = line[0]
 		}
-		e.want = strings.Trim(strings.Join(told, "\n"), "\n")
+		e.want = strings.Trim(strings.Join(wantLines, "\n"), "\n")
 		all = append(all, e)
 	}
 	return preamble, all
 }
 
-// TestChangesAreToldInWords compares what is told of each change with the file
-// that holds the cases.
-func TestChangesAreToldInWords(t *testing.T) {
-	base := read(t, "testdata/base.yaml")
-	preamble, all := examples(t)
+// TestCatalogs_Golden compares the changes reported for each case with the cases
+// file.
+func TestCatalogs_Golden(t *testing.T) {
+	base := readFile(t, "testdata/base.yaml")
+	preamble, all := readCases(t)
 	var out strings.Builder
 	out.WriteString(strings.TrimRight(preamble, "\n") + "\n")
 	for _, e := range all {
@@ -99,7 +100,7 @@ func TestChangesAreToldInWords(t *testing.T) {
 			}
 			changed = strings.Replace(changed, ed.from, ed.to, 1)
 		}
-		got := tell(Catalogs(catalog(t, base), catalog(t, changed)))
+		got := formatChanges(Catalogs(parseCatalog(t, base), parseCatalog(t, changed)))
 		if diff := cmp.Diff(e.want, got); diff != "" && !*update {
 			t.Errorf("%s (-want +got):\n%s", e.head[0], diff)
 		}
@@ -115,7 +116,7 @@ func TestChangesAreToldInWords(t *testing.T) {
 	}
 }
 
-func tell(changes []Change) string {
+func formatChanges(changes []Change) string {
 	var lines []string
 	for _, c := range changes {
 		mark := "  "
@@ -127,12 +128,12 @@ func tell(changes []Change) string {
 	return strings.Join(lines, "\n")
 }
 
-// TestEveryKeyHasACase holds the list of cases complete: a key that is added
-// to the language needs one.
-func TestEveryKeyHasACase(t *testing.T) {
+// TestCatalogs_EveryKeyHasCase fails if a key is added to the language without a
+// test case.
+func TestCatalogs_EveryKeyHasCase(t *testing.T) {
 	meaningless := []string{"name", "metadata", "spec", "title", "description", "message", "template", "mode", "queue", "lock", "approval", "states", "wait",
 		"notify", "inputs", "outputs", "roles", "users", "workflow", "parallel", "triggers", "schedule", "forEach", "gate", "finally", "invariants", "permissions"}
-	text := read(t, casesFile)
+	text := readFile(t, casesFile)
 	var missing []string
 	seen := map[reflect.Type]bool{}
 	var visit func(reflect.Type)
@@ -163,23 +164,23 @@ func TestEveryKeyHasACase(t *testing.T) {
 	}
 }
 
-func TestADocumentComparedWithItselfMeansTheSame(t *testing.T) {
-	base := read(t, "testdata/base.yaml")
-	if got := Catalogs(catalog(t, base), catalog(t, base)); len(got) != 0 {
+func TestCatalogs_IdenticalAndEmpty(t *testing.T) {
+	base := readFile(t, "testdata/base.yaml")
+	if got := Catalogs(parseCatalog(t, base), parseCatalog(t, base)); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
-	none := catalog(t, "")
-	if got := Catalogs(none, catalog(t, base)); len(got) < 8 || slices.ContainsFunc(got, func(c Change) bool { return c.Weaker && c.Kind != "Roles" }) {
+	none := parseCatalog(t, "")
+	if got := Catalogs(none, parseCatalog(t, base)); len(got) < 8 || slices.ContainsFunc(got, func(c Change) bool { return c.Weaker && c.Kind != "Roles" }) {
 		t.Errorf("everything is new: %v", got)
 	}
-	if got := Catalogs(catalog(t, base), none); len(got) < 8 {
+	if got := Catalogs(parseCatalog(t, base), none); len(got) < 8 {
 		t.Errorf("everything is gone: %v", got)
 	}
 }
 
 func TestRollbackSettings_Weaker(t *testing.T) {
 	environment := func(rollback string) *workflows.Catalog {
-		return catalog(t, "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: people}\nspec: {roles: {a: {users: [ana]}, b: {users: [ben]}}}\n---\n"+
+		return parseCatalog(t, "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: people}\nspec: {roles: {a: {users: [ana]}, b: {users: [ben]}}}\n---\n"+
 			"apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: production}\nspec: {rollback: {"+rollback+"}}\n")
 	}
 	for _, pair := range [][2]string{ // the second of each is weaker

@@ -23,7 +23,7 @@ var update = flag.Bool("update", false, "write what is drawn as what is wanted")
 
 var formats = map[string]func(*workflows.Workflow, Trace) string{"mmd": Mermaid, "dot": DOT, "svg": SVG}
 
-func read(t *testing.T, name string) *workflows.Workflow {
+func loadWorkflow(t *testing.T, name string) *workflows.Workflow {
 	t.Helper()
 	files, err := parse.Dir(filepath.Join("testdata", name+".yaml"))
 	if err != nil {
@@ -37,8 +37,8 @@ func read(t *testing.T, name string) *workflows.Workflow {
 	return nil
 }
 
-// TestDrawings compares each format with a file that people look at.
-func TestDrawings(t *testing.T) {
+// TestRender_Golden compares each format with its golden file.
+func TestRender_Golden(t *testing.T) {
 	for _, c := range []struct {
 		workflow, name string
 		trace          Trace
@@ -50,13 +50,14 @@ func TestDrawings(t *testing.T) {
 		{"hostile", "hostile", Trace{}},
 	} {
 		for ext, draw := range formats {
-			compare(t, filepath.Join("testdata", c.name+"."+ext), draw(read(t, c.workflow), c.trace))
+			checkGolden(t, filepath.Join("testdata", c.name+"."+ext), draw(loadWorkflow(t, c.workflow), c.trace))
 		}
 	}
 }
 
-// TestTheReadmeShowsARunOfItsWorkflow keeps the picture fresh.
-func TestTheReadmeShowsARunOfItsWorkflow(t *testing.T) {
+// TestReadmeImage_UpToDate checks that docs/run.svg matches the workflow in the
+// README.
+func TestReadmeImage_UpToDate(t *testing.T) {
 	page, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -68,11 +69,11 @@ func TestTheReadmeShowsARunOfItsWorkflow(t *testing.T) {
 	if w == nil {
 		t.Fatal("the README has no workflow release")
 	}
-	compare(t, "../../docs/run.svg", SVG(w, Trace{Path: []string{"build", "verify", "approve"}, Current: "approve"}))
+	checkGolden(t, "../../docs/run.svg", SVG(w, Trace{Path: []string{"build", "verify", "approve"}, Current: "approve"}))
 }
 
-// compare compares a drawing with a file; -update writes it.
-func compare(t *testing.T, path, got string) {
+// checkGolden compares got with a golden file, or rewrites the file with -update.
+func checkGolden(t *testing.T, path, got string) {
 	t.Helper()
 	if *update {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
@@ -88,12 +89,12 @@ func compare(t *testing.T, path, got string) {
 	}
 }
 
-func TestNamesAreNoMarkup(t *testing.T) {
-	w := read(t, "hostile")
+func TestRender_EscapesNames(t *testing.T) {
+	w := loadWorkflow(t, "hostile")
 	for ext, bad := range map[string][]string{
 		"mmd": {"<script", "<img", "%%{", "javascript:alert(1)\"", "\u202e", "<x>", "`**", "]] -->"},
 		"svg": {"<script", "<img", "\u202e", "<x>"},
-		"dot": {"\u202e"}, // in its quoted strings nothing but \" and \\ means anything
+		"dot": {"\u202e"}, // only \" and \\ are special in DOT strings
 	} {
 		text := formats[ext](w, Trace{Run: "<x>", Path: []string{"end", "class"}, Current: "class"})
 		for _, b := range bad {
@@ -109,9 +110,9 @@ func TestNamesAreNoMarkup(t *testing.T) {
 	}
 }
 
-func TestSVGIsWellFormedAndSaysInWordsWhatItShows(t *testing.T) {
+func TestSVG_WellFormedWithAltText(t *testing.T) {
 	for _, name := range []string{"release", "loops", "hostile"} {
-		d := xml.NewDecoder(strings.NewReader(SVG(read(t, name), Trace{})))
+		d := xml.NewDecoder(strings.NewReader(SVG(loadWorkflow(t, name), Trace{})))
 		for {
 			_, err := d.Token()
 			if errors.Is(err, io.EOF) {
@@ -122,7 +123,7 @@ func TestSVGIsWellFormedAndSaysInWordsWhatItShows(t *testing.T) {
 			}
 		}
 	}
-	text := SVG(read(t, "release"), Trace{Run: "k3f9", Path: []string{"build"}, Current: "build"})
+	text := SVG(loadWorkflow(t, "release"), Trace{Run: "k3f9", Path: []string{"build"}, Current: "build"})
 	for _, want := range []string{"<title id=\"t\">The workflow checkout-release, and the way of run k3f9</title>", "A run begins in build.",
 		"build, task, where the run is, leads to verify; stopped (otherwise).", "needsHuman, final, ends the run failed."} {
 		if !strings.Contains(text, want) {
@@ -131,11 +132,11 @@ func TestSVGIsWellFormedAndSaysInWordsWhatItShows(t *testing.T) {
 	}
 }
 
-func TestAnEndThatManyArmsShareIsNamedAtTheArms(t *testing.T) {
-	w := read(t, "release")
+func TestSVG_SharedTargetUsesStubs(t *testing.T) {
+	w := loadWorkflow(t, "release")
 	for name, c := range map[string]struct {
 		trace Trace
-		lines []string // that lead to stopped
+		lines []string // states with a line to stopped
 	}{
 		"workflow":   {Trace{}, []string{"approve"}},
 		"failed run": {Trace{Path: []string{"build", "stopped"}}, []string{"build", "approve"}},
@@ -156,9 +157,9 @@ func TestAnEndThatManyArmsShareIsNamedAtTheArms(t *testing.T) {
 	}
 }
 
-func TestAnEmbeddedDrawingHasClassesLinksAndTimesAndNoColours(t *testing.T) {
+func TestSVGIn_Embedded(t *testing.T) {
 	trace := Trace{Run: "k3f9", Path: []string{"build", "verify"}, Current: "verify", Took: map[string]string{"build": "1 min 52 s <b>"}}
-	text := SVGIn(read(t, "release"), trace, Frame{Embedded: true, Link: func(state string) string {
+	text := SVGIn(loadWorkflow(t, "release"), trace, Frame{Embedded: true, Link: func(state string) string {
 		if state == "build" {
 			return `#"><script>`
 		}
@@ -177,7 +178,7 @@ func TestAnEmbeddedDrawingHasClassesLinksAndTimesAndNoColours(t *testing.T) {
 	}
 }
 
-func TestTheTraceOfARunSaysHowLongItWasWhere(t *testing.T) {
+func TestTraceOf_Durations(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
 	until := func(s int) *time.Time { x := at(s); return &x }
 	path := []events.Step{{State: "build", EnteredAt: at(0), LeftAt: until(50)}, {State: "ask", EnteredAt: at(50), LeftAt: until(60)},
@@ -197,11 +198,10 @@ func TestTheTraceOfARunSaysHowLongItWasWhere(t *testing.T) {
 	}
 }
 
-// TestBoxesAndLinesKeepApart looks at the places that the layout gives: no two
-// states overlap, and no line runs through a state.
-func TestBoxesAndLinesKeepApart(t *testing.T) {
+// TestLayout_NoOverlaps checks that no two boxes overlap and no line crosses a box.
+func TestLayout_NoOverlaps(t *testing.T) {
 	for _, name := range []string{"release", "loops"} {
-		c := newChart(read(t, name), Trace{Path: []string{"build", "stopped"}, Took: map[string]string{"production": "1 min 52 s"}})
+		c := newChart(loadWorkflow(t, name), Trace{Path: []string{"build", "stopped"}, Took: map[string]string{"production": "1 min 52 s"}})
 		l := newLayout(c)
 		for i, a := range l.boxes {
 			for j, b := range l.boxes[:i] {
@@ -224,7 +224,7 @@ func TestBoxesAndLinesKeepApart(t *testing.T) {
 	}
 }
 
-func TestALargeWorkflowIsDrawnInTime(t *testing.T) {
+func TestRender_LargeWorkflow(t *testing.T) {
 	w := &workflows.Workflow{Spec: workflows.WorkflowSpec{Initial: "s0", States: map[string]*workflows.State{}}}
 	const n = 3000
 	for i := range n {

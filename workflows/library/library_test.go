@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "write the page of the documentation")
 
-func read(t *testing.T, s library.Starter) ([]library.File, *workflows.Catalog) {
+func loadStarter(t *testing.T, s library.Starter) ([]library.File, *workflows.Catalog) {
 	t.Helper()
 	files, err := s.Files()
 	if err != nil {
@@ -38,13 +38,13 @@ func read(t *testing.T, s library.Starter) ([]library.File, *workflows.Catalog) 
 	return files, set.Catalog()
 }
 
-// TestStartersAreSoundAndTheirScenariosComeThroughAllOfThem holds each starter
-// to what it promises: no problem and no warning, every scenario passes, and no
-// state, transition or clause of a rule is left out.
-func TestStartersAreSoundAndTheirScenariosComeThroughAllOfThem(t *testing.T) {
+// TestStarters_ValidAndFullyCovered checks that each starter has no errors or
+// warnings, and that its scenarios pass and cover every state, transition and rule
+// clause.
+func TestStarters_ValidAndFullyCovered(t *testing.T) {
 	for _, s := range library.List() {
 		t.Run(s.Name, func(t *testing.T) {
-			_, catalog := read(t, s)
+			_, catalog := loadStarter(t, s)
 			if catalog.Workflows[s.Workflow] == nil {
 				t.Fatalf("it has no workflow %s", s.Workflow)
 			}
@@ -70,12 +70,12 @@ func TestStartersAreSoundAndTheirScenariosComeThroughAllOfThem(t *testing.T) {
 	}
 }
 
-// TestWrittenOutTheyMeanTheSame holds that what show --expanded prints reads
-// back without a problem and means what the file means.
-func TestWrittenOutTheyMeanTheSame(t *testing.T) {
+// TestStarters_ExpandedFormIsEquivalent checks that the output of show --expanded is
+// valid and equivalent to the original.
+func TestStarters_ExpandedFormIsEquivalent(t *testing.T) {
 	for _, s := range library.List() {
 		t.Run(s.Name, func(t *testing.T) {
-			files, catalog := read(t, s)
+			files, catalog := loadStarter(t, s)
 			var sources []parse.File
 			for _, f := range files {
 				sources = append(sources, parse.File{Name: f.Name, Content: f.Content})
@@ -96,7 +96,7 @@ func TestWrittenOutTheyMeanTheSame(t *testing.T) {
 				for _, c := range compare.Catalogs(catalog, over.Catalog()) {
 					t.Errorf("document %d: %s", i, c)
 				}
-				again, err := parse.Annotate(documentOf(t, over, d.Name), workflows.Expand(over.Catalog(), over.Catalog().Workflows[d.Name]))
+				again, err := parse.Annotate(findWorkflowDocument(t, over, d.Name), workflows.Expand(over.Catalog(), over.Catalog().Workflows[d.Name]))
 				if err != nil || strings.Count(string(again), "transitions:") != strings.Count(string(text), "transitions:") {
 					t.Errorf("written out twice it is something else: %v\n%s", err, again)
 				}
@@ -105,7 +105,7 @@ func TestWrittenOutTheyMeanTheSame(t *testing.T) {
 	}
 }
 
-func documentOf(t *testing.T, set *parse.Set, name string) parse.Document {
+func findWorkflowDocument(t *testing.T, set *parse.Set, name string) parse.Document {
 	t.Helper()
 	for _, d := range set.Documents {
 		if d.Kind == workflows.KindWorkflow && d.Name == name {
@@ -116,7 +116,7 @@ func documentOf(t *testing.T, set *parse.Set, name string) parse.Document {
 	return parse.Document{}
 }
 
-func TestEveryFolderIsListedAndEveryFileSaysWhatItIs(t *testing.T) {
+func TestStarters_ListedWithSchemaHeaders(t *testing.T) {
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)
@@ -157,16 +157,16 @@ func TestEveryFolderIsListedAndEveryFileSaysWhatItIs(t *testing.T) {
 	}
 }
 
-func TestThePageShowsTheStartersAsTheyAre(t *testing.T) {
+func TestLibraryPage_ListsStarters(t *testing.T) {
 	var rows [][]string
 	for _, s := range library.List() {
-		_, catalog := read(t, s)
-		rows = append(rows, []string{"`" + s.Name + "`", s.About, strings.Join(ownKinds(catalog), ", ")})
+		_, catalog := loadStarter(t, s)
+		rows = append(rows, []string{"`" + s.Name + "`", s.About, strings.Join(customTaskKinds(catalog), ", ")})
 	}
 	pages.Holds(t, "docs/library.md", "starters", pages.Table([]string{"starter", "does", "you write workers for"}, rows...), *update)
 }
 
-func ownKinds(c *workflows.Catalog) (own []string) {
+func customTaskKinds(c *workflows.Catalog) (own []string) {
 	for _, name := range slices.Sorted(maps.Keys(c.Kinds)) {
 		if c.Kinds[name].Origin.Digest != "" {
 			own = append(own, "`"+name+"`")

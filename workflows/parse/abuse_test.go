@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// abusive gives files that would take for ever, or all memory, if nothing
-// bounded them.
-func abusive() map[string]string {
+// pathologicalFiles returns files that would exhaust time or memory without limits.
+func pathologicalFiles() map[string]string {
 	var distinct, keys, list strings.Builder
 	for i := range 60_000 {
 		fmt.Fprintf(&distinct, "${{ x%d }}é", i)
@@ -91,13 +90,13 @@ func abusive() map[string]string {
 		"a wide list":      rule("[" + strings.Repeat("1,", 30_000) + "1].all(x, x > 0)"),
 		"a wide map":       rule("{" + strings.Repeat(`"a":1,`, 10_000) + `"b":1} != {}`),
 		"words":            strings.Replace(states(1, "wait: {for: 1s}, next: NEXT"), "spec:", "spec:\n  invariants: ["+strings.Repeat("{never: '!entered(\"x\") && outcome() == \"y\"'}, ", 10_000)+"]", 1),
-		"inputs":           strings.Replace(states(1, "wait: {for: 1s}, next: NEXT"), "spec:", "spec:\n  inputs: {"+many(20_000, "i%d: {type: string, pattern: '^(a{1,50}){1,20}$'}, ")+"}", 1),
+		"inputs":           strings.Replace(states(1, "wait: {for: 1s}, next: NEXT"), "spec:", "spec:\n  inputs: {"+repeatNumbered(20_000, "i%d: {type: string, pattern: '^(a{1,50}){1,20}$'}, ")+"}", 1),
 		"a dear pattern":   strings.Replace(states(1, "wait: {for: 1s}, next: NEXT"), "spec:", "spec:\n  inputs: {a: {type: string, pattern: '"+strings.Repeat("(a{1,99}", 100)+strings.Repeat("){1,99}", 100)+"'}}", 1),
 	}
 }
 
-// many writes a text for each number.
-func many(n int, format string) string {
+// repeatNumbered concatenates format for each number from 0 to n-1.
+func repeatNumbered(n int, format string) string {
 	var b strings.Builder
 	for i := range n {
 		fmt.Fprintf(&b, format, i)
@@ -105,29 +104,28 @@ func many(n int, format string) string {
 	return b.String()
 }
 
-// TestAbuseIsRefusedSoonAndSmall reads each of them: what is refused says why,
-// and neither that nor what is large and sound takes much memory. All that is
-// allocated on the way counts, though most of it is free again at once: it bounds
-// the work as well, whatever else the machine does.
-func TestAbuseIsRefusedSoonAndSmall(t *testing.T) {
+// TestFiles_PathologicalInputIsBounded checks that each file is accepted or rejected
+// with a reason, within a memory budget. It measures total allocation, which also
+// bounds the work regardless of machine load.
+func TestFiles_PathologicalInputIsBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("large files")
 	}
-	sound := []string{"a wide list", "a wide map", "yaml keys", "yaml list", "negations", "ors", "full of events", "invariants"}
-	for name, text := range abusive() {
+	valid := []string{"a wide list", "a wide map", "yaml keys", "yaml list", "negations", "ors", "full of events", "invariants"}
+	for name, text := range pathologicalFiles() {
 		t.Run(name, func(t *testing.T) {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			set, problems := Files([]File{{Name: "f.yaml", Content: []byte(text)}})
 			runtime.ReadMemStats(&after)
-			most := uint64(256)
-			if slices.Contains(sound, name) || strings.HasPrefix(name, "full of") {
-				most = 2048 // what is proved of a workflow that is as large as one can be
+			maxMiB := uint64(256)
+			if slices.Contains(valid, name) || strings.HasPrefix(name, "full of") {
+				maxMiB = 2048 // path analysis of the largest allowed workflow
 			}
-			if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > most {
+			if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > maxMiB {
 				t.Errorf("it took %d MiB", allocated)
 			}
-			if slices.Contains(sound, name) != (len(problems) == 0 && len(set.Documents) == 1) || len(problems) > 2*maxProblems {
+			if slices.Contains(valid, name) != (len(problems) == 0 && len(set.Documents) == 1) || len(problems) > 2*maxProblems {
 				t.Errorf("%d documents, %d problems", len(set.Documents), len(problems))
 			}
 			for _, p := range problems {
@@ -139,12 +137,12 @@ func TestAbuseIsRefusedSoonAndSmall(t *testing.T) {
 	}
 }
 
-// TestAThousandFilesAreAllGood leaves their time to BenchmarkFiles.
-func TestAThousandFilesAreAllGood(t *testing.T) {
+// TestFiles_ThousandFiles checks only the result. BenchmarkFiles measures the time.
+func TestFiles_ThousandFiles(t *testing.T) {
 	if testing.Short() || os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("many files: PENSTOCK_LONG=1 runs it")
 	}
-	if set, problems := Files(thousand(t)); len(problems) > 0 || len(set.Documents) != 1004 {
+	if set, problems := Files(thousandWorkflowFiles(t)); len(problems) > 0 || len(set.Documents) != 1004 {
 		t.Fatalf("%d documents\n%s", len(set.Documents), Text(problems))
 	}
 }

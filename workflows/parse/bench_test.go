@@ -10,9 +10,9 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// thousand gives 1,000 files, each with a workflow of ten states, and the
+// thousandWorkflowFiles returns 1,000 files with a ten-state workflow each, plus the
 // documents that they share.
-func thousand(t testing.TB) []File {
+func thousandWorkflowFiles(t testing.TB) []File {
 	t.Helper()
 	content, err := os.ReadFile("testdata/good/release.yaml")
 	if err != nil {
@@ -27,10 +27,10 @@ func thousand(t testing.TB) []File {
 	return files
 }
 
-// BenchmarkFiles reads and checks 1,000 files. Beside the time it shows how
-// many times that is of the floor: reading their YAML and nothing else.
+// BenchmarkFiles parses and checks 1,000 files. It also reports the time as a
+// multiple of only parsing their YAML.
 func BenchmarkFiles(b *testing.B) {
-	files := thousand(b)
+	files := thousandWorkflowFiles(b)
 	began := time.Now()
 	for _, f := range files {
 		for _, src := range splitDocuments(f.Name, f.Content) {

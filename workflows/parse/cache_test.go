@@ -13,9 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// variants are documents that look at each other, each in several versions, some
-// of them bad. An empty one is a document that is not there.
-var variants = [][]string{
+// documentVariants lists several versions, some invalid, of documents that depend on
+// each other. An empty string means that the document is absent.
+var documentVariants = [][]string{
 	{"kind: Roles\nmetadata: {name: people}\nspec:\n  users: {ana: {}, ben: {}}\n  roles: {lead: {users: [ana, ben]}, oncall: {users: [ben]}}\n  permissions: [{roles: [lead, oncall], allow: [run.approve]}]",
 		"kind: Roles\nmetadata: {name: people}\nspec:\n  users: {ana: {}}\n  roles: {lead: {users: [ana]}, oncall: {}}\n  permissions: [{roles: [lead, oncall], allow: [run.approve]}]",
 		"kind: Roles\nmetadata: {name: people}\nspec: {users: {ana: {}}, roles: {lead: {users: [ana]}}}"},
@@ -40,19 +40,19 @@ var variants = [][]string{
 	{"kind: Scenario\nmetadata: {name: s}\nspec:\n  workflow: ship\n  environments: {prod: {}}\n  people: [{at: 1m, user: ben, approves: ok}]\n  expect: {notified: [{channel: chat, times: 0}]}", ""},
 }
 
-func TestACacheFindsWhatCompilingEverythingFinds(t *testing.T) {
+func TestCache_MatchesUncachedResults(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 11))
-	cache, chosen := &parse.Cache{}, make([]int, len(variants))
-	var alive []*parse.Set // so that the cache has something to find
+	cache, chosen := &parse.Cache{}, make([]int, len(documentVariants))
+	var alive []*parse.Set // keeps cache entries alive
 	seen := map[string]bool{}
 	for round := range 250 {
 		for range 1 + random.IntN(2) {
-			i := random.IntN(len(variants))
-			chosen[i] = random.IntN(len(variants[i]))
+			i := random.IntN(len(documentVariants))
+			chosen[i] = random.IntN(len(documentVariants[i]))
 		}
 		var files []parse.File
 		for i, v := range chosen {
-			if text := variants[i][v]; text != "" { // sometimes the line and the file are others
+			if text := documentVariants[i][v]; text != "" { // occasionally vary the file name and the line
 				files = append(files, parse.File{Name: fmt.Sprintf("%d%d.yaml", i, random.IntN(10)/9), Content: []byte(strings.Repeat("\n", random.IntN(10)/9) + "apiVersion: penstock/v1\n" + text + "\n"), Source: "test"})
 			}
 		}
@@ -83,7 +83,7 @@ func TestACacheFindsWhatCompilingEverythingFinds(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatDependsOnAChangeIsCompiledAgain(t *testing.T) {
+func TestCache_RecompilesOnlyAffectedDocuments(t *testing.T) {
 	cache := &parse.Cache{}
 	doc := func(name, state string) parse.File {
 		return parse.File{Name: name + ".yaml", Content: []byte("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: " + name + "}\nspec: {initial: " + state + ", states: {" + state + ": {final: succeeded}}}\n")}
@@ -95,7 +95,7 @@ func TestOnlyWhatDependsOnAChangeIsCompiledAgain(t *testing.T) {
 	}
 }
 
-func TestWhatExtendsATemplateIsCompiledForEachVersionOfItOnce(t *testing.T) {
+func TestCache_CompilesOncePerTemplateVersion(t *testing.T) {
 	cache := &parse.Cache{}
 	lay := func(last string) *parse.Set {
 		text := "apiVersion: penstock/v1\nkind: WorkflowTemplate\nmetadata: {name: base}\nspec: {initial: a, states: {a: {final: " + last + "}}}\n" +
@@ -115,11 +115,11 @@ func TestWhatExtendsATemplateIsCompiledForEachVersionOfItOnce(t *testing.T) {
 	if again.Catalog().Workflows["w"] != b || lay("succeeded").Catalog().Workflows["w"] != a {
 		t.Error("it was compiled again for a template that had not changed")
 	}
-	runtime.KeepAlive([]*parse.Set{one, two}) // the cache forgets what nobody has any more
+	runtime.KeepAlive([]*parse.Set{one, two}) // the cache holds its entries weakly
 }
 
-// A stricter check, or a change of another document, takes nothing out of force.
-func TestADocumentInForceStaysThereWhateverIsFoundWrongWithIt(t *testing.T) {
+// A stricter check, or a change to another document, must not deactivate a document.
+func TestCache_KeepsActiveDocumentWithErrors(t *testing.T) {
 	cache := &parse.Cache{}
 	text := "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: old}\nspec:\n  initial: a\n  title: '${{ nobody.knows }}'\n" +
 		"  states:\n    a: {approval: {quorum: [{role: gone, count: 1}], rule: 'approvals.all('}, next: b, onFail: b}\n    b: {final: succeeded}\n"
@@ -143,7 +143,7 @@ func TestADocumentInForceStaysThereWhateverIsFoundWrongWithIt(t *testing.T) {
 	if again, _ := cache.Load(bad.Given, bad.Given); again.Catalog().Workflows["old"] != w {
 		t.Error("it is compiled again, though nothing has changed")
 	}
-	runtime.KeepAlive(set) // the cache forgets what nobody has any more
+	runtime.KeepAlive(set) // the cache holds its entries weakly
 	if today, _ := cache.Load(bad.Given, nil); today.Catalog().Workflows["old"] != nil {
 		t.Error("one that is not in force comes into force")
 	}

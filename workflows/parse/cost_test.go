@@ -14,8 +14,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// everywhere has the expression X at every position where one can stand.
-const everywhere = `
+// allPositionsYAML has the placeholder X at every position that accepts an
+// expression.
+const allPositionsYAML = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w, labels: {tried: 'no'}}
@@ -84,28 +85,28 @@ metadata: {name: n}
 spec: {templates: {t: '${{ X }}!'}}
 `
 
-// put gives every program of a catalog in which the expression stands
-// everywhere. How much it may cost is not looked at when it is checked.
-func put(t *testing.T, expression string) map[string]workflows.Program {
+// compileAtAllPositions returns the programs for an expression at every position. It
+// disables the cost estimate check.
+func compileAtAllPositions(t *testing.T, expression string) map[string]workflows.Program {
 	t.Helper()
 	maxEstimatedCost = math.MaxUint64
 	defer func() { maxEstimatedCost = CostLimit }()
-	text := strings.ReplaceAll(everywhere, "X", expression)
+	text := strings.ReplaceAll(allPositionsYAML, "X", expression)
 	set, problems := Files([]File{{Name: "w.yaml", Content: []byte(text)}})
 	if Failed(problems) {
 		t.Fatal(Text(problems))
 	}
 	programs := map[string]workflows.Program{}
 	c := set.Catalog()
-	programsIn("", reflect.ValueOf([]any{c.Workflows, c.Environments, c.Policies, c.Channels}), func(path string, p workflows.Program) { programs[path] = p })
+	walkPrograms("", reflect.ValueOf([]any{c.Workflows, c.Environments, c.Policies, c.Channels}), func(path string, p workflows.Program) { programs[path] = p })
 	if want := strings.Count(text, expression); len(programs) != want {
 		t.Fatalf("%d programs, the file has %d expressions", len(programs), want)
 	}
 	return programs
 }
 
-// programsIn finds every program that a definition holds, whatever its field is called.
-func programsIn(path string, v reflect.Value, found func(string, workflows.Program)) {
+// walkPrograms calls found for every program in a definition, using reflection.
+func walkPrograms(path string, v reflect.Value, found func(string, workflows.Program)) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		if v.Kind() == reflect.Interface && !v.IsNil() {
@@ -115,28 +116,28 @@ func programsIn(path string, v reflect.Value, found func(string, workflows.Progr
 			}
 		}
 		if !v.IsNil() {
-			programsIn(path, v.Elem(), found)
+			walkPrograms(path, v.Elem(), found)
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if v.Type().Field(i).IsExported() {
-				programsIn(path+"."+v.Type().Field(i).Name, v.Field(i), found)
+				walkPrograms(path+"."+v.Type().Field(i).Name, v.Field(i), found)
 			}
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
-			programsIn(fmt.Sprintf("%s[%d]", path, i), v.Index(i), found)
+			walkPrograms(fmt.Sprintf("%s[%d]", path, i), v.Index(i), found)
 		}
 	case reflect.Map:
 		for _, key := range v.MapKeys() {
-			programsIn(path+"."+key.String(), v.MapIndex(key), found)
+			walkPrograms(path+"."+key.String(), v.MapIndex(key), found)
 		}
 	}
 }
 
-// dear costs more than any expression may, and gets there fast: it doubles a
-// text until it is 6.5 MB long.
-var dear = func() string {
+// expensiveExpr quickly exceeds the cost limit by doubling a string until it is 6.5
+// MB long.
+var expensiveExpr = func() string {
 	e := "size(a11) > 0"
 	for i := 11; i > 0; i-- {
 		e = fmt.Sprintf("cel.bind(a%d, a%d + a%d, %s)", i, i-1, i-1, e)
@@ -144,9 +145,9 @@ var dear = func() string {
 	return fmt.Sprintf("cel.bind(a0, %q, %s)", strings.Repeat("x", 3200), e)
 }()
 
-func TestTheCostLimitFiresForEveryProgram(t *testing.T) {
-	for path, p := range put(t, dear) {
-		if _, err := p.Eval(t.Context(), map[string]any{}); !limited(err) {
+func TestCostLimit_AppliesAtAllPositions(t *testing.T) {
+	for path, p := range compileAtAllPositions(t, expensiveExpr) {
+		if _, err := p.Eval(t.Context(), map[string]any{}); !isCostLimitError(err) {
 			t.Errorf("%s: %v, want the cost limit", path, err)
 		}
 		parts := []any{p}
@@ -157,19 +158,19 @@ func TestTheCostLimitFiresForEveryProgram(t *testing.T) {
 		}
 		for _, part := range parts {
 			if p, ok := part.(*program); ok {
-				explains(t, path, p)
+				checkExplainHitsCostLimit(t, path, p)
 			}
 		}
 	}
 }
 
-func limited(err error) bool {
+func isCostLimitError(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "cost limit exceeded")
 }
 
-// explains evaluates through each path of an explanation: with the values of
-// parts kept, and with names left open.
-func explains(t *testing.T, path string, p *program) {
+// checkExplainHitsCostLimit checks the cost limit in both explanation programs:
+// tracking and partial.
+func checkExplainHitsCostLimit(t *testing.T, path string, p *program) {
 	t.Helper()
 	if x := p.Explain(t.Context(), map[string]any{}); !strings.Contains(x.Error, "cost limit exceeded") {
 		t.Errorf("%s: explained as %v, %q, want the cost limit", path, x.Value, x.Error)
@@ -182,15 +183,15 @@ func explains(t *testing.T, path string, p *program) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := e.partial.ContextEval(t.Context(), vars); !limited(err) {
+	if _, _, err := e.partial.ContextEval(t.Context(), vars); !isCostLimitError(err) {
 		t.Errorf("%s: partially evaluated: %v, want the cost limit", path, err)
 	}
 }
 
-func TestACancelledContextStopsEveryProgram(t *testing.T) {
+func TestCanceledContext_StopsAllPositions(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	for path, p := range put(t, `lists.range(2000).all(i, i >= 0)`) {
+	for path, p := range compileAtAllPositions(t, `lists.range(2000).all(i, i >= 0)`) {
 		if v, err := p.Eval(ctx, map[string]any{}); err == nil {
 			t.Errorf("%s went on and gave %v", path, v)
 		}
@@ -202,15 +203,16 @@ func TestACancelledContextStopsEveryProgram(t *testing.T) {
 	}
 }
 
-// withInputs is a workflow with a condition over inputs.
-func withInputs(inputs, condition string) []workflows.Problem {
+// checkConditionWithInputs returns the problems of a workflow with the given inputs
+// and condition.
+func checkConditionWithInputs(inputs, condition string) []workflows.Problem {
 	text := "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: w}\nspec:\n  inputs: {" + inputs + "}\n  initial: a\n  states:\n    a:\n      wait: {for: 1m}\n" +
 		"      transitions:\n        - when: >-\n            " + condition + "\n          to: b\n        - {to: b}\n    b: {final: succeeded}\n"
 	_, problems := Files([]File{{Name: "w.yaml", Content: []byte(text)}})
 	return problems
 }
 
-func TestWhatMayCostTooMuchIsRefused(t *testing.T) {
+func TestCostEstimate_RejectsExpensiveExpressions(t *testing.T) {
 	tests := []struct {
 		name, inputs, condition string
 		refused                 bool
@@ -221,7 +223,7 @@ func TestWhatMayCostTooMuchIsRefused(t *testing.T) {
 		{"a loop in a loop in a loop", "l: {type: list(int)}", `inputs.l.all(x, inputs.l.exists(y, inputs.l.exists(z, x + y + z > 0)))`, true},
 		{"a loop over a part in a loop", "l: {type: list(string)}", `inputs.l.all(x, inputs.l.slice(0, 20).exists(y, y == x))`, false},
 		{"a loop of 100 in a loop of 1,000", "l: {type: list(int)}", `inputs.l.all(x, lists.range(100).exists(y, y == x))`, false},
-		{"a text that doubles", "s: {type: string}", dear, true},
+		{"a text that doubles", "s: {type: string}", expensiveExpr, true},
 		{"a large range", "n: {type: int}", `lists.range(1000000).all(i, i != inputs.n)`, true},
 		{"10^9", "n: {type: int}", `lists.range(1000).all(a, lists.range(1000).all(b, lists.range(1000).all(c, a + b + c != inputs.n)))`, true},
 		{"contains on long texts in a loop", "l: {type: list(string)}, s: {type: string}", `inputs.l.exists(x, inputs.s.contains(x))`, true},
@@ -238,15 +240,16 @@ func TestWhatMayCostTooMuchIsRefused(t *testing.T) {
 		{"contains on one of few", "l: {type: list(string)}, s: {type: string, enum: [red, green]}", `inputs.l.exists(x, x.contains(inputs.s))`, false},
 	}
 	for _, tt := range tests {
-		problems := withInputs(tt.inputs, tt.condition)
+		problems := checkConditionWithInputs(tt.inputs, tt.condition)
 		if tt.refused != (len(problems) == 1 && problems[0].Code == "too-expensive" && problems[0].Pos.Line == 12) || !tt.refused && len(problems) > 0 {
 			t.Errorf("%s: refused %v, want %v\n%s", tt.name, len(problems) > 0, tt.refused, Text(problems))
 		}
 	}
 }
 
-// verified is a workflow whose inputs and tasks hold texts and lists.
-const verified = `
+// stringsAndListsYAML is a workflow whose inputs and task outputs are strings and
+// lists.
+const stringsAndListsYAML = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -261,9 +264,9 @@ spec:
     end: {final: succeeded}
 `
 
-// filled is what its expressions read, as large as an estimate reckons with.
-// The texts of a list differ at their end only.
-func filled() map[string]any {
+// maxSizeScope returns values of the largest size that estimates assume. The strings
+// in a list differ only at the end.
+func maxSizeScope() map[string]any {
 	words := func(of string) (list []any) {
 		for i := range assumedListItems {
 			list = append(list, strings.Repeat("x", assumedNameBytes-5)+fmt.Sprint(of, i*7919%9000+1000))
@@ -291,14 +294,14 @@ func filled() map[string]any {
 	}
 }
 
-// What people write of texts and lists is cheap enough, and what it costs in the
-// end is no more than was estimated.
-func TestTextsAndListsCostNoMoreThanEstimated(t *testing.T) {
-	set, problems := Files([]File{{Name: "w.yaml", Content: []byte(verified)}})
+// Typical string and list expressions are accepted, and their actual cost does not
+// exceed the estimate.
+func TestCostEstimate_BoundsActualCost(t *testing.T) {
+	set, problems := Files([]File{{Name: "w.yaml", Content: []byte(stringsAndListsYAML)}})
 	if Failed(problems) {
 		t.Fatal(Text(problems))
 	}
-	c, values := set.Catalog(), filled()
+	c, values := set.Catalog(), maxSizeScope()
 	for _, source := range []string{
 		`verify.test.failures.join(", ")`,
 		`string(verify.test.failed) + " failed: " + verify.test.failures.sort().join("\n")`,
@@ -361,9 +364,10 @@ func TestTextsAndListsCostNoMoreThanEstimated(t *testing.T) {
 	}
 }
 
-// A text that nothing could pay for is not made before it is charged.
-func TestEndlessTextsAreNotMade(t *testing.T) {
-	set, _ := Files([]File{{Name: "w.yaml", Content: []byte(verified)}})
+// An oversized string must be rejected before it is built, because cost is charged
+// only afterward.
+func TestEval_RejectsOversizedStrings(t *testing.T) {
+	set, _ := Files([]File{{Name: "w.yaml", Content: []byte(stringsAndListsYAML)}})
 	c := set.Catalog()
 	long := strings.Repeat("a", 100_000)
 	values := map[string]any{"inputs": map[string]any{"known": make([]any, 40_000), "branch": long, "from": long}}
@@ -383,25 +387,25 @@ func TestEndlessTextsAreNotMade(t *testing.T) {
 	}
 }
 
-func TestMacrosInMacrosAreLimitedInDepth(t *testing.T) {
+func TestMacros_NestingLimit(t *testing.T) {
 	bind, all := "a0 > 0", "true"
 	for i := range 40 {
 		bind = fmt.Sprintf("cel.bind(a%d, inputs.n, %s)", i, bind)
 		all = fmt.Sprintf("[1].all(a%d, %s)", i, all)
 	}
 	for _, condition := range []string{bind, all} {
-		if problems := withInputs("n: {type: int}", condition); len(problems) != 1 || problems[0].Code != "too-deep" {
+		if problems := checkConditionWithInputs("n: {type: int}", condition); len(problems) != 1 || problems[0].Code != "too-deep" {
 			t.Error(Text(problems))
 		}
 	}
 	chain := "[1]" + strings.Repeat(".map(x, x + 1)", 40) + ".size() > 0"
-	if problems := withInputs("n: {type: int}", chain); len(problems) > 0 {
+	if problems := checkConditionWithInputs("n: {type: int}", chain); len(problems) > 0 {
 		t.Error(Text(problems))
 	}
 }
 
-// What people write about approvals must not be refused.
-func TestRulesAboutPeopleAreCheapEnough(t *testing.T) {
+// Typical approval rules must be accepted.
+func TestCostEstimate_AcceptsApprovalRules(t *testing.T) {
 	for _, rule := range []string{
 		`approvals.exists(a, a.user != run.requestedBy && !(a.user in run.authors))`,
 		`approvals.filter(a, "dba" in a.roles).size() >= 2 && rejections.size() == 0`,
@@ -419,8 +423,8 @@ func TestRulesAboutPeopleAreCheapEnough(t *testing.T) {
 	}
 }
 
-// What makes a program gives it its limits, so there is one place that does.
-func TestProgramsAreMadeInOnePlace(t *testing.T) {
+// Limits are set when a program is created, so only one place may create programs.
+func TestPrograms_CreatedInOnePlace(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -440,9 +444,10 @@ func TestProgramsAreMadeInOnePlace(t *testing.T) {
 	}
 }
 
-// What is asked is evaluated as it was written, spaces and lines included.
-func TestAnExpressionOfNoFileIsTakenAsItIs(t *testing.T) {
-	c := good(t).Catalog()
+// A standalone expression is evaluated as written, including whitespace and line
+// breaks.
+func TestExpression_PreservesWhitespace(t *testing.T) {
+	c := loadValidSet(t).Catalog()
 	for source, want := range map[string]any{
 		`"a  b".size()`:                 int64(4),
 		"1 + // one\n 2":                int64(3),
@@ -463,24 +468,24 @@ func TestAnExpressionOfNoFileIsTakenAsItIs(t *testing.T) {
 	}
 }
 
-// Expressions that stand in no file, and variants of those that do, have the
-// same limit.
-func TestTheCostLimitFiresForExpressionsOfNoFile(t *testing.T) {
+// The cost limit also applies to standalone expressions and to those from
+// Program.Compile.
+func TestCostLimit_AppliesToStandaloneExpressions(t *testing.T) {
 	maxEstimatedCost = math.MaxUint64
 	defer func() { maxEstimatedCost = CostLimit }()
-	c := good(t).Catalog()
-	p, problems := Expression(c, c.Workflows["checkout-release"], dear)
+	c := loadValidSet(t).Catalog()
+	p, problems := Expression(c, c.Workflows["checkout-release"], expensiveExpr)
 	if p == nil {
 		t.Fatal(Text(problems))
 	}
-	variant, err := p.(*program).Compile(dear)
+	variant, err := p.(*program).Compile(expensiveExpr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, p := range map[string]workflows.Program{"asked": p, "variant": variant} {
-		if _, err := p.Eval(t.Context(), map[string]any{}); !limited(err) {
+		if _, err := p.Eval(t.Context(), map[string]any{}); !isCostLimitError(err) {
 			t.Errorf("%s: %v, want the cost limit", name, err)
 		}
-		explains(t, name, p.(*program))
+		checkExplainHitsCostLimit(t, name, p.(*program))
 	}
 }

@@ -24,8 +24,8 @@ kind: Environment
 metadata: {name: payroll}
 `
 
-// promotion also uses deployed as the name of a state, a branch and a member.
-const promotion = `
+// promotionYAML also uses deployed as the name of a state, a branch and a member.
+const promotionYAML = `
 apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: promote}
@@ -60,7 +60,7 @@ spec:
 
 func promotionCatalog(t *testing.T, more ...File) *workflows.Catalog {
 	t.Helper()
-	set, problems := Files(append(more, File{Name: "environments.yaml", Content: []byte(deployedEnvironments)}, File{Name: "promote.yaml", Content: []byte(promotion)}))
+	set, problems := Files(append(more, File{Name: "environments.yaml", Content: []byte(deployedEnvironments)}, File{Name: "promote.yaml", Content: []byte(promotionYAML)}))
 	if Failed(problems) {
 		t.Fatal(Text(problems))
 	}
@@ -189,7 +189,7 @@ func TestCache_RechecksDeployedEnvironments(t *testing.T) {
 		if !present {
 			environments = strings.Replace(environments, "name: staging, formerly: [stage]", "name: other", 1)
 		}
-		set, problems := cache.Lay(nil, []File{{Name: "environments.yaml", Content: []byte(environments)}, {Name: "promote.yaml", Content: []byte(promotion)}}, nil)
+		set, problems := cache.Lay(nil, []File{{Name: "environments.yaml", Content: []byte(environments)}, {Name: "promote.yaml", Content: []byte(promotionYAML)}}, nil)
 		sets = append(sets, set)
 		if got := sets[i].Catalog().Workflows["promote"] != nil; got != present {
 			t.Errorf("step %d: workflow accepted: %t, environment present: %t\n%s", i, got, present, Text(problems))

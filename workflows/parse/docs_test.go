@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-const manual = "../../docs/language.md"
+const languagePage = "../../docs/language.md"
 
 func readPage(t *testing.T, path string) string {
 	t.Helper()
@@ -30,8 +30,8 @@ func readPage(t *testing.T, path string) string {
 
 var yamlBlock = regexp.MustCompile("(?ms)^ *```yaml ?([^\n]*)\n(.*?)^ *```$")
 
-// examples gives the YAML blocks of a page that are marked with word.
-func examples(t *testing.T, path, word string) (found []string) {
+// yamlExamples returns the YAML blocks of a page whose fence is marked with word.
+func yamlExamples(t *testing.T, path, word string) (found []string) {
 	t.Helper()
 	for _, m := range yamlBlock.FindAllStringSubmatch(readPage(t, path), -1) {
 		if m[1] == word {
@@ -41,8 +41,9 @@ func examples(t *testing.T, path, word string) (found []string) {
 	return found
 }
 
-// beside are the documents that the workflow of the README names and does not show.
-const beside = `
+// readmeDependencies are the documents that the README's workflow refers to but does
+// not show.
+const readmeDependencies = `
 ---
 apiVersion: penstock/v1
 kind: Environment
@@ -54,9 +55,9 @@ metadata: {name: people}
 spec: {roles: {release-manager: {users: [marta, li, jonas]}}}
 `
 
-func TestEveryDefinitionInTheDocumentationIsSound(t *testing.T) {
-	for path, more := range map[string]string{manual: "", "../../docs/events.md": "", "../../docs/forges.md": "", "../../docs/permissions.md": "", "../../docs/workers.md": "", "../../docs/tools.md": "", "../../docs/gitops.md": "", "../../docs/kubernetes.md": "", "../../README.md": beside} {
-		found := examples(t, path, "")
+func TestDocumentation_DefinitionsAreValid(t *testing.T) {
+	for path, more := range map[string]string{languagePage: "", "../../docs/events.md": "", "../../docs/forges.md": "", "../../docs/permissions.md": "", "../../docs/workers.md": "", "../../docs/tools.md": "", "../../docs/gitops.md": "", "../../docs/kubernetes.md": "", "../../README.md": readmeDependencies} {
+		found := yamlExamples(t, path, "")
 		if len(found) == 0 {
 			t.Errorf("%s has no example", path)
 		}
@@ -69,9 +70,9 @@ func TestEveryDefinitionInTheDocumentationIsSound(t *testing.T) {
 	}
 }
 
-// frame holds the states of an example that is no whole file; it stands beside
-// the whole file of the page.
-const frame = `apiVersion: penstock/v1
+// stateWrapper is a workflow that wraps examples that show only states. It is
+// checked together with the page's complete example.
+const stateWrapper = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: frame}
 spec:
@@ -83,15 +84,15 @@ spec:
     stopped: {final: failed}
 `
 
-func TestEveryStateInThePageIsSound(t *testing.T) {
-	whole, flag := examples(t, manual, "")[0], examples(t, "../../docs/flags.md", "")[0]
-	found := examples(t, manual, "state")
+func TestLanguagePage_StatesAreValid(t *testing.T) {
+	whole, flag := yamlExamples(t, languagePage, "")[0], yamlExamples(t, "../../docs/flags.md", "")[0]
+	found := yamlExamples(t, languagePage, "state")
 	if len(found) == 0 {
 		t.Fatal("there are none")
 	}
 	for i, text := range found {
 		first, _, _ := strings.Cut(text, ":")
-		content := strings.Replace(frame, "FIRST", first, 1) + "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
+		content := strings.Replace(stateWrapper, "FIRST", first, 1) + "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
 		_, problems := Files([]File{{Name: "page", Content: []byte(whole)}, {Name: "flag", Content: []byte(flag)}, {Name: fmt.Sprintf("state %d", i+1), Content: []byte(content)}})
 		if len(problems) > 0 {
 			t.Errorf("%s", Text(problems))
@@ -99,7 +100,7 @@ func TestEveryStateInThePageIsSound(t *testing.T) {
 	}
 }
 
-func TestEveryKeyOfTheLanguageIsInThePages(t *testing.T) {
+func TestPages_CoverEveryKey(t *testing.T) {
 	text := ""
 	for _, page := range []string{"language", "permissions", "testing", "workers", "flags"} {
 		text += readPage(t, "../../docs/"+page+".md")
@@ -135,13 +136,13 @@ func TestEveryKeyOfTheLanguageIsInThePages(t *testing.T) {
 	}
 }
 
-func TestThePageOfTasksListsTheShippedKinds(t *testing.T) {
+func TestTasksPage_ListsBuiltinKinds(t *testing.T) {
 	var text strings.Builder
 	shipped := workflows.ShippedKinds()
 	for _, name := range slices.Sorted(maps.Keys(shipped)) {
 		spec := shipped[name].Spec
 		inputs := slices.Sorted(maps.Keys(spec.Inputs))
-		slices.SortStableFunc(inputs, func(a, b string) int { // what must be given comes first
+		slices.SortStableFunc(inputs, func(a, b string) int { // required inputs first
 			return strings.Count(spec.Inputs[a], "?") - strings.Count(spec.Inputs[b], "?")
 		})
 		var rows [][]string
@@ -152,12 +153,12 @@ func TestThePageOfTasksListsTheShippedKinds(t *testing.T) {
 			}
 			rows = append(rows, []string{"`" + input + ": " + spec.Inputs[input] + "`", strings.ReplaceAll(is, "*", `\*`)})
 		}
-		fmt.Fprintf(&text, "## %s\n\n`runs: %s`. Outputs: %s.\n\n%s\n", name, spec.Runs, declaredAs(spec.Outputs), pages.Table([]string{"input", "meaning"}, rows...))
+		fmt.Fprintf(&text, "## %s\n\n`runs: %s`. Outputs: %s.\n\n%s\n", name, spec.Runs, formatDeclarations(spec.Outputs), pages.Table([]string{"input", "meaning"}, rows...))
 	}
 	pages.Holds(t, "docs/tasks.md", "kinds", text.String(), *update)
 }
 
-func declaredAs(declared map[string]string) string {
+func formatDeclarations(declared map[string]string) string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		all = append(all, "`"+name+": "+declared[name]+"`")
@@ -165,12 +166,12 @@ func declaredAs(declared map[string]string) string {
 	return strings.Join(all, ", ")
 }
 
-func TestTheExamplesOfExpressionsGiveWhatThePageSays(t *testing.T) {
+func TestExpressionsPage_ExampleResults(t *testing.T) {
 	_, text, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "In the examples, ")
 	names, table, _ := strings.Cut(text, "| example | result |\n| --- | --- |\n")
 	values := regexp.MustCompile("`([^`]+)` is `([^`]+)`").FindAllStringSubmatch(names, -1)
 	table, _, _ = strings.Cut(table, "\n\n")
-	c, event := good(t).Catalog(), map[string]any{}
+	c, event := loadValidSet(t).Catalog(), map[string]any{}
 	for _, v := range values {
 		var value any
 		if err := json.Unmarshal([]byte(v[2]), &value); err != nil {
@@ -197,45 +198,46 @@ func TestTheExamplesOfExpressionsGiveWhatThePageSays(t *testing.T) {
 	}
 }
 
-// positions are documents with an expression X, or several, at the positions
-// of the table in docs/expressions.md. build stands for states, test for branches.
-var positions = map[string][]string{
-	"title, concurrency: key": {in("  title: 'x ${{ X }}'", ""), in("  concurrency: {key: 'x ${{ X }}'}", "")},
-	"triggers: when, inputs":  {in("  triggers: [{event: a, when: 'X'}]", ""), in("  inputs: {any: {type: any}}\n  triggers: [{event: a, inputs: {any: '${{ X }}'}}]", "")},
-	"with, undo: with": {in("", "    s: {task: command, environment: prod, with: {run: ['${{ X }}']}, next: done, onFail: done}"),
-		in("", "    s: {task: command, environment: prod, with: {run: [a]}, undo: {task: command, with: {run: ['${{ X }}']}}, next: done, onFail: done}")},
-	"deploy: artifact, artifacts, with": {in("", "    s: {deploy: {environment: prod, strategy: recreate, artifacts: {web: 'x${{ X }}'}}, next: done, onFail: done}"),
-		in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: 'x${{ X }}'}, next: done, onFail: done}"), in("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: x, with: {env: {A: 'x${{ X }}'}}}, next: done, onFail: done}")},
-	"workflow: inputs; forEach: in; wait: until": {in("", "    s: {workflow: {name: child, inputs: {any: '${{ X }}'}}, next: done, onFail: done}"),
-		in("", "    s: {forEach: {in: 'X ? [\"a\"] : [\"b\"]', as: m, do: {task: command, with: {run: [a]}}}, next: done, onFail: done}"),
-		in("", "    s: {wait: {until: 'timestamp(string(X))'}, next: done}")},
-	"wait: when; events: when":     {in("", "    s: {wait: {event: a, when: 'X'}, next: done}"), in("", "    s: {wait: {for: 1h}, events: [{event: a, when: 'X', to: done}], next: done}")},
-	"gate: require, warn, message": {gated("require: 'X'"), gated("warn: 'X'"), gated("require: 'true', message: 'x ${{ X }}'")},
-	"transitions: when":            {in("", "    s: {wait: {for: 1s}, transitions: [{when: 'X', to: done}, {to: done}]}")},
-	"retry: when":                  {in("", "    s: {task: command, with: {run: [a]}, retry: {attempts: 2, when: 'X'}, next: done, onFail: done}")},
-	"analysis: pass, fail":         {analyzed("pass: 'X'"), analyzed("pass: 'true', fail: 'X'")},
-	"approval: rule, reject, auto": {asked("rule: 'X'"), asked("rule: 'true', reject: 'X'"), asked("rule: 'true', auto: 'X'")},
-	"approval: message; final: message; finally: when; outputs: value": {asked("rule: 'true', message: 'x ${{ X }}'"), strings.Replace(in("", ""), "{final: succeeded}", "{final: succeeded, message: 'x ${{ X }}'}", 1), in("  outputs: {any: {type: any, value: '${{ X }}'}}", "")},
-	"environment, policy: expression, message":                         {required("Environment", "expression: 'X'"), required("Environment", "expression: 'true', message: 'x ${{ X }}'"), required("Policy", "expression: 'X'"), required("Policy", "expression: 'true', message: 'x ${{ X }}'")},
-	"notify: when":                    {in("  notify: [{when: 'X', channel: c}]", "")},
-	"invariants: never":               {in("  invariants: [{never: 'X'}]", "")},
+// documentsByPosition has, for each position in the table in docs/expressions.md,
+// documents with the placeholder X there. build represents states, and test
+// represents branches.
+var documentsByPosition = map[string][]string{
+	"title, concurrency: key": {workflowWith("  title: 'x ${{ X }}'", ""), workflowWith("  concurrency: {key: 'x ${{ X }}'}", "")},
+	"triggers: when, inputs":  {workflowWith("  triggers: [{event: a, when: 'X'}]", ""), workflowWith("  inputs: {any: {type: any}}\n  triggers: [{event: a, inputs: {any: '${{ X }}'}}]", "")},
+	"with, undo: with": {workflowWith("", "    s: {task: command, environment: prod, with: {run: ['${{ X }}']}, next: done, onFail: done}"),
+		workflowWith("", "    s: {task: command, environment: prod, with: {run: [a]}, undo: {task: command, with: {run: ['${{ X }}']}}, next: done, onFail: done}")},
+	"deploy: artifact, artifacts, with": {workflowWith("", "    s: {deploy: {environment: prod, strategy: recreate, artifacts: {web: 'x${{ X }}'}}, next: done, onFail: done}"),
+		workflowWith("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: 'x${{ X }}'}, next: done, onFail: done}"), workflowWith("", "    s: {deploy: {environment: prod, strategy: recreate, artifact: x, with: {env: {A: 'x${{ X }}'}}}, next: done, onFail: done}")},
+	"workflow: inputs; forEach: in; wait: until": {workflowWith("", "    s: {workflow: {name: child, inputs: {any: '${{ X }}'}}, next: done, onFail: done}"),
+		workflowWith("", "    s: {forEach: {in: 'X ? [\"a\"] : [\"b\"]', as: m, do: {task: command, with: {run: [a]}}}, next: done, onFail: done}"),
+		workflowWith("", "    s: {wait: {until: 'timestamp(string(X))'}, next: done}")},
+	"wait: when; events: when":     {workflowWith("", "    s: {wait: {event: a, when: 'X'}, next: done}"), workflowWith("", "    s: {wait: {for: 1h}, events: [{event: a, when: 'X', to: done}], next: done}")},
+	"gate: require, warn, message": {gateWorkflow("require: 'X'"), gateWorkflow("warn: 'X'"), gateWorkflow("require: 'true', message: 'x ${{ X }}'")},
+	"transitions: when":            {workflowWith("", "    s: {wait: {for: 1s}, transitions: [{when: 'X', to: done}, {to: done}]}")},
+	"retry: when":                  {workflowWith("", "    s: {task: command, with: {run: [a]}, retry: {attempts: 2, when: 'X'}, next: done, onFail: done}")},
+	"analysis: pass, fail":         {analysisWorkflow("pass: 'X'"), analysisWorkflow("pass: 'true', fail: 'X'")},
+	"approval: rule, reject, auto": {approvalWorkflow("rule: 'X'"), approvalWorkflow("rule: 'true', reject: 'X'"), approvalWorkflow("rule: 'true', auto: 'X'")},
+	"approval: message; final: message; finally: when; outputs: value": {approvalWorkflow("rule: 'true', message: 'x ${{ X }}'"), strings.Replace(workflowWith("", ""), "{final: succeeded}", "{final: succeeded, message: 'x ${{ X }}'}", 1), workflowWith("  outputs: {any: {type: any, value: '${{ X }}'}}", "")},
+	"environment, policy: expression, message":                         {ruleDocument("Environment", "expression: 'X'"), ruleDocument("Environment", "expression: 'true', message: 'x ${{ X }}'"), ruleDocument("Policy", "expression: 'X'"), ruleDocument("Policy", "expression: 'true', message: 'x ${{ X }}'")},
+	"notify: when":                    {workflowWith("  notify: [{when: 'X', channel: c}]", "")},
+	"invariants: never":               {workflowWith("  invariants: [{never: 'X'}]", "")},
 	"targeting of a [flag](flags.md)": {"apiVersion: penstock/v1\nkind: Flag\nmetadata: {name: f}\nspec: {targeting: [{when: 'X', variant: on}]}\n"},
 	"channel: templates":              {"apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: d}\nspec: {templates: {a: 'x ${{ X }}'}}\n"},
 }
 
-func required(kind, line string) string {
+func ruleDocument(kind, line string) string {
 	return "apiVersion: penstock/v1\nkind: " + kind + "\nmetadata: {name: e}\nspec: {require: [{name: a, " + line + "}]}\n"
 }
 
-func asked(line string) string {
-	return in("", "    s: {approval: {expires: 1h, "+line+"}, next: done, onFail: done}")
+func approvalWorkflow(line string) string {
+	return workflowWith("", "    s: {approval: {expires: 1h, "+line+"}, next: done, onFail: done}")
 }
 
-func analyzed(line string) string {
-	return in("", "    s: {deploy: {environment: prod, strategy: canary, artifact: x, steps: [{weight: 5}, {analyze: 1h}, {weight: 100}], analysis: [{name: a, query: {prometheus: q}, every: 1m, "+line+"}]}, next: done, onFail: done}")
+func analysisWorkflow(line string) string {
+	return workflowWith("", "    s: {deploy: {environment: prod, strategy: canary, artifact: x, steps: [{weight: 5}, {analyze: 1h}, {weight: 100}], analysis: [{name: a, query: {prometheus: q}, every: 1m, "+line+"}]}, next: done, onFail: done}")
 }
 
-func in(spec, state string) string {
+func workflowWith(spec, state string) string {
 	initial := "s"
 	if state == "" {
 		initial, state = "done", ""
@@ -246,24 +248,24 @@ func in(spec, state string) string {
 		"---\napiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: child}\nspec: {inputs: {any: {type: any}}, initial: done, states: {done: {final: succeeded}}}\n"
 }
 
-func gated(line string) string {
-	return in("", "    s:\n      parallel: {test: {task: test, with: {repository: r, commit: c}}}\n      gate: [{name: a, "+line+"}]\n      next: done\n      onFail: done")
+func gateWorkflow(line string) string {
+	return workflowWith("", "    s:\n      parallel: {test: {task: test, with: {repository: r, commit: c}}}\n      gate: [{name: a, "+line+"}]\n      next: done\n      onFail: done")
 }
 
-// everyName are all names that some position knows.
-var everyName = []string{"inputs", "run", "event", "env", "outcome", "error", "attempt", "approvals", "rejections", "artifact", "state", "why", "visits()", "build", "test", "now",
+// allScopeNames lists every name that is available at some position.
+var allScopeNames = []string{"inputs", "run", "event", "env", "outcome", "error", "attempt", "approvals", "rejections", "artifact", "state", "why", "visits()", "build", "test", "now",
 	"attestations", "value", "samples", "baseline", "elapsed", "labels", "entered()", "approved()", "outcome()", "context", "deployed()"}
 
-func TestEachPositionKnowsTheNamesOfTheTableAndNoOthers(t *testing.T) {
+func TestScopes_MatchDocumentedTable(t *testing.T) {
 	_, table, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "| position | names |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := strings.Split(table, "\n")[1:]
-	if len(rows) != len(positions) {
-		t.Errorf("the table has %d rows, %d are known here", len(rows), len(positions))
+	if len(rows) != len(documentsByPosition) {
+		t.Errorf("the table has %d rows, %d are known here", len(rows), len(documentsByPosition))
 	}
 	for _, row := range rows {
 		cells := strings.Split(strings.Trim(row, "| "), " | ")
-		documents := positions[cells[0]]
+		documents := documentsByPosition[cells[0]]
 		if documents == nil {
 			t.Errorf("the position %q is not known here", cells[0])
 			continue
@@ -283,17 +285,17 @@ func TestEachPositionKnowsTheNamesOfTheTableAndNoOthers(t *testing.T) {
 			want = append(want, "test")
 		}
 		for _, text := range documents {
-			if diff := cmp.Diff(slices.Sorted(slices.Values(want)), known(t, text)); diff != "" {
+			if diff := cmp.Diff(slices.Sorted(slices.Values(want)), availableNames(t, text)); diff != "" {
 				t.Errorf("%s: page -, compiler +:\n%s\n%s", cells[0], diff, text)
 			}
 		}
 	}
 }
 
-// known tries every name at the place of X and gives those that are known.
-func known(t *testing.T, text string) (names []string) {
+// availableNames substitutes each name for X and returns those that are in scope.
+func availableNames(t *testing.T, text string) (names []string) {
 	t.Helper()
-	for _, name := range everyName {
+	for _, name := range allScopeNames {
 		expression := "size([" + name + "]) > 0"
 		switch name {
 		case "visits()":

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestAScenarioThatIsWrittenReadsBackAsTheSame(t *testing.T) {
+func TestEncodeScenario_RoundTrip(t *testing.T) {
 	const text = `apiVersion: penstock/v1
 kind: Scenario
 metadata: {name: 'all: of it'}

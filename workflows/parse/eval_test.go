@@ -13,16 +13,16 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-var started = time.Date(2026, 11, 23, 10, 0, 0, 0, time.UTC)
+var runStartTime = time.Date(2026, 11, 23, 10, 0, 0, 0, time.UTC)
 
-// full is a scope with everything that any position may read.
-func full() map[string]any {
+// fullScope returns a scope with everything that any position can read.
+func fullScope() map[string]any {
 	return map[string]any{
-		"now": started.Add(time.Hour),
+		"now": runStartTime.Add(time.Hour),
 		"inputs": map[string]any{"commit": "1f2e3d4c5b6a79880123456789abcdef01234567", "repository": "https://git.acme.example/checkout.git",
 			"drain": "10s", "suites": []any{"unit"}},
 		"run": map[string]any{"id": "run-1", "workflow": "checkout-release", "title": "release of 1f2e3d4", "requestedBy": "event:git",
-			"authors": []any{"ana"}, "labels": map[string]any{"team": "payments"}, "startedAt": started, "done": true, "outcome": "succeeded",
+			"authors": []any{"ana"}, "labels": map[string]any{"team": "payments"}, "startedAt": runStartTime, "done": true, "outcome": "succeeded",
 			"visit": int64(1)},
 		"build":      map[string]any{"digest": "sha256:aa", "size": int64(5)},
 		"verify":     map[string]any{"test": map[string]any{"passed": int64(9), "failed": int64(0)}, "scan": map[string]any{"critical": int64(0), "high": int64(2)}},
@@ -36,7 +36,7 @@ func full() map[string]any {
 		"error":      map[string]any{"code": "clone_failed", "message": "no route", "retryable": true},
 		"attempt":    int64(2),
 		"visits__":   map[string]int64{"production": 1},
-		"approvals":  []any{map[string]any{"user": "marta", "roles": []any{"release-manager"}, "comment": "", "at": started, "via": "cli"}},
+		"approvals":  []any{map[string]any{"user": "marta", "roles": []any{"release-manager"}, "comment": "", "at": runStartTime, "via": "cli"}},
 		"rejections": []any{},
 		"artifact":   map[string]any{"digest": "sha256:aa"},
 		"why": map[string]any{"short": "two approvals are missing", "reason": "", "deadline": "", "command": "", "link": "", "details": "",
@@ -47,8 +47,8 @@ func full() map[string]any {
 	}
 }
 
-func TestEveryPositionOfAGoodFileEvaluates(t *testing.T) {
-	c := good(t).Catalog()
+func TestEval_AllReleasePositions(t *testing.T) {
+	c := loadValidSet(t).Catalog()
 	w := c.Workflows["checkout-release"]
 	states := w.Spec.States
 	prod := c.Environments["production"]
@@ -70,7 +70,7 @@ func TestEveryPositionOfAGoodFileEvaluates(t *testing.T) {
 		"artifact":    {prod.Spec.Require[1].Expression, true},
 	}
 	for name, tt := range conditions {
-		got, err := tt.e.Bool(t.Context(), full())
+		got, err := tt.e.Bool(t.Context(), fullScope())
 		if err != nil || got != tt.want {
 			t.Errorf("%s: %v, %v, want %v", name, got, err, tt.want)
 		}
@@ -94,7 +94,7 @@ func TestEveryPositionOfAGoodFileEvaluates(t *testing.T) {
 		"template":      {c.Channels["releases"].Spec.Templates["approval-request"], "release of 1f2e3d4 waits: two approvals are missing"},
 	}
 	for name, tt := range datas {
-		got, err := tt.d.Eval(t.Context(), full())
+		got, err := tt.d.Eval(t.Context(), fullScope())
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -104,8 +104,9 @@ func TestEveryPositionOfAGoodFileEvaluates(t *testing.T) {
 	}
 }
 
-// rule compiles an expression as the condition of a transition that sees much.
-func rule(t testing.TB, source string) *workflows.Expr {
+// compileTestCondition compiles source as a transition condition, which has most
+// names in scope.
+func compileTestCondition(t testing.TB, source string) *workflows.Expr {
 	t.Helper()
 	text := "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: w}\nspec:\n" +
 		"  inputs: {s: {type: string}, n: {type: int}, d: {type: duration}, l: {type: list(string)}, m: {type: map(any)}}\n" +
@@ -124,7 +125,7 @@ func rule(t testing.TB, source string) *workflows.Expr {
 	return set.Catalog().Workflows["w"].Spec.States["after"].Transitions[0].When
 }
 
-var expressions = []struct {
+var refsCases = []struct {
 	source string
 	refs   [][]string
 }{
@@ -153,7 +154,7 @@ var expressions = []struct {
 }
 
 func ruleScope() map[string]any {
-	s := full()
+	s := fullScope()
 	s["inputs"] = map[string]any{"s": "x", "n": int64(3), "d": "1d", "l": []any{"x", "y"},
 		"m": map[string]any{"a": map[string]any{"b": int64(1), "other": "noise"}, "x": int64(1)}}
 	s["build"] = map[string]any{"passed": int64(4), "failed": int64(1)}
@@ -161,11 +162,10 @@ func ruleScope() map[string]any {
 	return s
 }
 
-// prune gives the part of a scope that lies on the paths that an expression
-// reads (Program.Refs). What is not there stays away; a value on the way that
-// is no map is kept whole.
-func prune(scope map[string]any, refs [][]string) map[string]any {
-	rest := map[string][][]string{} // name → where its paths go on
+// pruneScope returns the part of a scope that is on the paths in refs. Missing
+// values stay missing, and a non-map value along a path is kept whole.
+func pruneScope(scope map[string]any, refs [][]string) map[string]any {
+	rest := map[string][][]string{} // the remaining paths under each name
 	whole := map[string]bool{}      // names at which some path ends
 	for _, path := range refs {
 		if len(path) == 0 {
@@ -178,7 +178,7 @@ func prune(scope map[string]any, refs [][]string) map[string]any {
 	for name, paths := range rest {
 		v, ok := scope[name]
 		if m, isMap := v.(map[string]any); isMap && !whole[name] {
-			out[name] = prune(m, paths)
+			out[name] = pruneScope(m, paths)
 		} else if ok {
 			out[name] = v
 		}
@@ -186,14 +186,14 @@ func prune(scope map[string]any, refs [][]string) map[string]any {
 	return out
 }
 
-func TestRefsAreEnough(t *testing.T) {
-	for _, tt := range expressions {
-		e := rule(t, tt.source)
+func TestRefs_Sufficient(t *testing.T) {
+	for _, tt := range refsCases {
+		e := compileTestCondition(t, tt.source)
 		if diff := cmp.Diff(tt.refs, e.Program.Refs()); diff != "" {
 			t.Errorf("%s: want -, got +:\n%s", tt.source, diff)
 		}
 		want, wantErr := e.Program.Eval(t.Context(), ruleScope())
-		pruned := prune(ruleScope(), e.Program.Refs())
+		pruned := pruneScope(ruleScope(), e.Program.Refs())
 		got, gotErr := e.Program.Eval(t.Context(), pruned)
 		if diff := cmp.Diff(want, got); diff != "" || (wantErr == nil) != (gotErr == nil) {
 			t.Errorf("%s on a pruned scope: %v, %v; on the whole one: %v, %v", tt.source, got, gotErr, want, wantErr)
@@ -204,12 +204,12 @@ func TestRefsAreEnough(t *testing.T) {
 	}
 }
 
-// A record is stored as JSON and evaluated again years later.
-func TestAScopeThatWasStoredGivesTheSameValue(t *testing.T) {
+// Records are stored as JSON and may be evaluated again years later.
+func TestEval_ScopeSurvivesJSON(t *testing.T) {
 	sources := []string{`now - run.startedAt > duration("59m")`, `now > timestamp("2026-01-01T00:00:00Z")`, `run.startedAt.getFullYear() == 2026`, `run == run && now != run.startedAt`}
 	for _, source := range sources {
-		e := rule(t, source)
-		text, err := json.Marshal(prune(ruleScope(), e.Program.Refs()))
+		e := compileTestCondition(t, source)
+		text, err := json.Marshal(pruneScope(ruleScope(), e.Program.Refs()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -221,10 +221,10 @@ func TestAScopeThatWasStoredGivesTheSameValue(t *testing.T) {
 			t.Errorf("%s: %v, %v", source, got, err)
 		}
 	}
-	c := good(t).Catalog()
+	c := loadValidSet(t).Catalog()
 	e := c.Environments["production"].Spec.Require[0].Expression
 	e = &workflows.Expr{Source: e.Source, Program: e.Program}
-	text, _ := json.Marshal(prune(full(), e.Program.Refs()))
+	text, _ := json.Marshal(pruneScope(fullScope(), e.Program.Refs()))
 	var stored map[string]any
 	if err := json.Unmarshal(text, &stored); err != nil {
 		t.Fatal(err)
@@ -234,42 +234,42 @@ func TestAScopeThatWasStoredGivesTheSameValue(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotThereIsAnError(t *testing.T) {
+func TestEval_MissingValueIsError(t *testing.T) {
 	for _, source := range []string{`build.passed > 3`, `inputs.m.nope == 1`, `error.retryable`, `inputs.n / 0 == 1`, `inputs.l[7] == ""`, `1 / (inputs.n - 3) == 1`} {
 		scope := ruleScope()
 		delete(scope, "build")
 		delete(scope, "error")
-		if got, err := rule(t, source).Bool(t.Context(), scope); err == nil || got {
+		if got, err := compileTestCondition(t, source).Bool(t.Context(), scope); err == nil || got {
 			t.Errorf("%s: %v, %v, want an error", source, got, err)
 		}
 	}
 	scope := ruleScope()
 	scope["build"] = map[string]any{}
-	if got, err := rule(t, `build.?passed.orValue(7) == 7`).Bool(t.Context(), scope); err != nil || !got {
+	if got, err := compileTestCondition(t, `build.?passed.orValue(7) == 7`).Bool(t.Context(), scope); err != nil || !got {
 		t.Errorf("a state that has not run: %v, %v", got, err)
 	}
 }
 
-// A value of a type that CEL does not know must not stop the program.
-func TestAStrangeScopeIsAnErrorAndNoPanic(t *testing.T) {
+// A value of a type that CEL does not support must not cause a panic.
+func TestEval_UnsupportedValueIsError(t *testing.T) {
 	for _, v := range []any{struct{ X chan int }{}, make(chan int), func() {}, (*int)(nil), map[any]any{1: 2}} {
 		scope := ruleScope()
 		scope["build"] = v
-		if got, err := rule(t, `build.passed > 3`).Bool(t.Context(), scope); err == nil || got {
+		if got, err := compileTestCondition(t, `build.passed > 3`).Bool(t.Context(), scope); err == nil || got {
 			t.Errorf("%T: %v, %v", v, got, err)
 		}
 	}
 }
 
-func TestACancelledContextStopsAnEvaluation(t *testing.T) {
+func TestEval_CanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("enough"))
-	if _, err := rule(t, `lists.range(2000).all(i, i >= 0)`).Bool(ctx, ruleScope()); err == nil {
+	if _, err := compileTestCondition(t, `lists.range(2000).all(i, i >= 0)`).Bool(ctx, ruleScope()); err == nil {
 		t.Error("it went on")
 	}
 }
 
-func TestDataKeepsTypesAndWritesText(t *testing.T) {
+func TestData_TypesAndInterpolation(t *testing.T) {
 	tests := map[string]any{
 		`'${{ inputs.n }}'`:                 int64(3),
 		`' ${{ inputs.n }} '`:               " 3 ",

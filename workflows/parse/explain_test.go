@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// partsText writes the parts of an explanation one a line.
-func partsText(x *workflows.Explanation) string {
+// formatParts formats the parts of an explanation, one per line.
+func formatParts(x *workflows.Explanation) string {
 	var b strings.Builder
 	for _, p := range x.Parts {
 		value, _ := json.Marshal(p.Value)
@@ -25,7 +25,7 @@ func partsText(x *workflows.Explanation) string {
 	return b.String()
 }
 
-func TestAnExplanationShowsThePartsFromTheOutsideIn(t *testing.T) {
+func TestExplain_PartsOutermostFirst(t *testing.T) {
 	tests := map[string]string{
 		`build.passed > 3 && (inputs.n == 4 || inputs.l.exists(s, s == inputs.s && inputs.n > 0))`: `
 build.passed > 3 && (inputs.n == 4 || inputs.l.exists(s, s == inputs.s && inputs.n > 0)) = true
@@ -68,8 +68,8 @@ build.coverage > 0.5 || run.startedAt + duration("1h") < now = error no such key
 `,
 	}
 	for source, want := range tests {
-		x := rule(t, source).Explain(t.Context(), ruleScope())
-		if diff := cmp.Diff(strings.TrimPrefix(want, "\n"), partsText(x)); diff != "" {
+		x := compileTestCondition(t, source).Explain(t.Context(), ruleScope())
+		if diff := cmp.Diff(strings.TrimPrefix(want, "\n"), formatParts(x)); diff != "" {
 			t.Errorf("%s: want -, got +:\n%s", source, diff)
 		}
 		if len(x.Parts) == 0 || x.Source != source || x.Error != x.Parts[0].Error || x.Residual != "" {
@@ -78,7 +78,7 @@ build.coverage > 0.5 || run.startedAt + duration("1h") < now = error no such key
 	}
 }
 
-func TestAResidualIsWhatIsStillToBeDecided(t *testing.T) {
+func TestExplain_Residual(t *testing.T) {
 	tests := []struct {
 		source string
 		open   []string
@@ -88,30 +88,30 @@ func TestAResidualIsWhatIsStillToBeDecided(t *testing.T) {
 		{`inputs.l.exists(s, s == inputs.s) && build.passed > inputs.n`, []string{"build.passed"}, `build.passed > 3`},
 		{`inputs.l.exists(s, s == inputs.s) && build.passed > inputs.n`, []string{"inputs.l"}, `inputs.l.exists(s, s == "x")`},
 		{`inputs.l.filter(s, s != inputs.s && !(s in run.authors)).size() >= 2`, []string{"inputs.l"}, `inputs.l.filter(s, s != "x" && !(s in ["ana"])).size() >= 2`},
-		{`inputs.n == 4 && build.passed > 3`, []string{"build"}, ``}, // false already
-		{`inputs.n == 3 || build.passed > 3`, []string{"build"}, ``}, // true already
+		{`inputs.n == 4 && build.passed > 3`, []string{"build"}, ``}, // already false
+		{`inputs.n == 3 || build.passed > 3`, []string{"build"}, ``}, // already true
 		{`build.passed > 3`, []string{"error"}, ``},                  // not read
 		{`inputs.n == 3 ? build.passed > 3 : now > run.startedAt`, []string{"build", "now"}, `build.passed > 3`},
 		{`visits("build") < 3 && outcome == "failed"`, []string{"outcome"}, `outcome == "failed"`},
 		{`1 / (inputs.n - 3) == 1 && build.passed > 3`, []string{"build"}, `1 / 0 == 1 && build.passed > 3`},
 	}
 	for _, tt := range tests {
-		if x := rule(t, tt.source).Explain(t.Context(), ruleScope(), tt.open...); x.Residual != tt.want {
+		if x := compileTestCondition(t, tt.source).Explain(t.Context(), ruleScope(), tt.open...); x.Residual != tt.want {
 			t.Errorf("%s with %v open: %q, want %q", tt.source, tt.open, x.Residual, tt.want)
 		}
 	}
 }
 
-func TestWhatAnApprovalStillNeedsIsInItsResidual(t *testing.T) {
-	e := good(t).Catalog().Environments["production"].Spec.Require[0].Expression
-	x := e.Explain(t.Context(), full(), "approvals")
+func TestExplain_ApprovalResidual(t *testing.T) {
+	e := loadValidSet(t).Catalog().Environments["production"].Spec.Require[0].Expression
+	x := e.Explain(t.Context(), fullScope(), "approvals")
 	want := `approvals.exists(a, a.user != "event:git" && !(a.user in ["ana"]))`
 	if x.Residual != want || x.Value != true {
 		t.Errorf("residual %q, want %q; value %v, %s", x.Residual, want, x.Value, x.Error)
 	}
 }
 
-func TestAnExplanationIsBounded(t *testing.T) {
+func TestExplain_LimitsOutputSize(t *testing.T) {
 	var rows []string
 	for i := range 300 {
 		rows = append(rows, fmt.Sprintf("inputs.n + %d > %d", i, i))
@@ -123,7 +123,7 @@ func TestAnExplanationIsBounded(t *testing.T) {
 	}
 	scope["inputs"].(map[string]any)["l"] = list
 	for _, source := range []string{strings.Join(rows, " && "), `size(inputs.l) > 0 && inputs.l[0] != ""`} {
-		x := rule(t, source).Explain(t.Context(), scope, "inputs")
+		x := compileTestCondition(t, source).Explain(t.Context(), scope, "inputs")
 		x.Source = ""
 		text, err := json.Marshal(x)
 		if err != nil || len(text) > 200_000 || len(x.Parts) > maxParts || x.Value != true {
@@ -132,17 +132,17 @@ func TestAnExplanationIsBounded(t *testing.T) {
 	}
 }
 
-func TestAnExplanationNeverPanicsAndIsLimitedAsTheExpressionIs(t *testing.T) {
+func TestExplain_InvalidScopeAndCancellation(t *testing.T) {
 	for _, v := range []any{struct{ X chan int }{}, make(chan int), func() {}, (*int)(nil), map[any]any{1: 2}} {
 		scope := ruleScope()
 		scope["build"] = v
-		if x := rule(t, `build.passed > 3`).Explain(t.Context(), scope, "inputs", ""); x.Error == "" || x.Value != nil {
+		if x := compileTestCondition(t, `build.passed > 3`).Explain(t.Context(), scope, "inputs", ""); x.Error == "" || x.Value != nil {
 			t.Errorf("%T: %+v", v, x)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if x := rule(t, `lists.range(2000).all(i, i >= 0)`).Explain(ctx, ruleScope(), "inputs"); x.Error == "" {
+	if x := compileTestCondition(t, `lists.range(2000).all(i, i >= 0)`).Explain(ctx, ruleScope(), "inputs"); x.Error == "" {
 		t.Errorf("it went on: %v", x.Value)
 	}
 }

@@ -11,8 +11,9 @@ import (
 
 var update = flag.Bool("update", false, "write what the faults give as what is wanted")
 
-// TestFaultsAreTold compares the whole text that each fault gives.
-func TestFaultsAreTold(t *testing.T) {
+// TestDiagnostics_Golden compares the full output for each invalid input with its
+// golden file.
+func TestDiagnostics_Golden(t *testing.T) {
 	folders, err := filepath.Glob("testdata/faults/*/input.yaml")
 	if err != nil || len(folders) < 30 {
 		t.Fatalf("%d faults, %v", len(folders), err)

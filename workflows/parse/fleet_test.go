@@ -9,9 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// fleet is a scope with everything that testdata/good/fleet.yaml reads, as it
-// is after it was stored: times are text, and 2.0 is 2.
-func fleet() map[string]any {
+// fleetScope returns a scope with everything that testdata/good/fleet.yaml reads, in
+// stored form: times are strings, and 2.0 is 2.
+func fleetScope() map[string]any {
 	decision := func(user string, roles ...any) map[string]any {
 		return map[string]any{"user": user, "roles": roles, "comment": "", "at": "2026-11-23T10:00:00Z", "via": "cli"}
 	}
@@ -42,8 +42,8 @@ func fleet() map[string]any {
 	}
 }
 
-func TestEveryPositionOfTheWholeLanguageEvaluates(t *testing.T) {
-	c := good(t).Catalog()
+func TestEval_AllFleetPositions(t *testing.T) {
+	c := loadValidSet(t).Catalog()
 	w := c.Workflows["fleet-release"]
 	s := w.Spec.States
 	policy := c.Policies["signed"].Spec.Require[0]
@@ -65,7 +65,7 @@ func TestEveryPositionOfTheWholeLanguageEvaluates(t *testing.T) {
 		"policy":                {policy.Expression, true},
 	}
 	for name, tt := range conditions {
-		got, err := tt.e.Bool(t.Context(), fleet())
+		got, err := tt.e.Bool(t.Context(), fleetScope())
 		if err != nil || got != tt.want {
 			t.Errorf("%s: %v, %v, want %v", name, got, err, tt.want)
 		}
@@ -87,7 +87,7 @@ func TestEveryPositionOfTheWholeLanguageEvaluates(t *testing.T) {
 		"message":       {policy.Message.Program, "sha256:aa is not signed"},
 	}
 	for name, tt := range values {
-		got, err := tt.e.Eval(t.Context(), fleet())
+		got, err := tt.e.Eval(t.Context(), fleetScope())
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -97,30 +97,30 @@ func TestEveryPositionOfTheWholeLanguageEvaluates(t *testing.T) {
 	}
 }
 
-// What an expression reads must be all it needs: the engine gives it no more.
-func TestTheWholeLanguageNeedsOnlyWhatItSaysThatItReads(t *testing.T) {
-	w := good(t).Catalog().Workflows["fleet-release"]
+// Refs must be complete, because the engine supplies only those values.
+func TestRefs_SufficientForFleet(t *testing.T) {
+	w := loadValidSet(t).Catalog().Workflows["fleet-release"]
 	s := w.Spec.States
 	for _, e := range []*workflows.Expr{s["signal"].Wait.When, s["approve"].Approval.Rule, s["approve"].Approval.Reject, s["approve"].Approval.Auto,
 		s["canary"].Deploy.Analysis[1].Pass, s["canary"].Events[0].When, s["each"].Transitions[0].When, w.Spec.Invariants[0].Never} {
-		if ok, err := e.Bool(t.Context(), prune(fleet(), e.Program.Refs())); err != nil || !ok {
+		if ok, err := e.Bool(t.Context(), pruneScope(fleetScope(), e.Program.Refs())); err != nil || !ok {
 			t.Errorf("%s: %v, %v", e.Source, ok, err)
 		}
 	}
 }
 
-func TestABaselineThatIsNotThereNeverPasses(t *testing.T) {
-	pass := good(t).Catalog().Workflows["fleet-release"].Spec.States["canary"].Deploy.Analysis[1].Pass
-	scope := fleet()
+func TestEval_MissingBaselineFails(t *testing.T) {
+	pass := loadValidSet(t).Catalog().Workflows["fleet-release"].Spec.States["canary"].Deploy.Analysis[1].Pass
+	scope := fleetScope()
 	delete(scope, "baseline")
 	if ok, err := pass.Bool(t.Context(), scope); ok || err == nil {
 		t.Errorf("%v, %v", ok, err)
 	}
 }
 
-// What is stored as JSON comes back as it is declared, and the scope that was
-// given stays as it is.
-func TestStoredValuesAreAsDeclared(t *testing.T) {
+// Values stored as JSON get their declared types back, and the caller's scope is not
+// modified.
+func TestEval_RestoresDeclaredTypes(t *testing.T) {
 	tests := map[string]struct {
 		scope map[string]any
 		want  bool
@@ -143,7 +143,7 @@ func TestStoredValuesAreAsDeclared(t *testing.T) {
 	}
 	for source, tt := range tests {
 		before := cmp.Diff(tt.scope, map[string]any{})
-		got, err := rule(t, source).Bool(t.Context(), tt.scope)
+		got, err := compileTestCondition(t, source).Bool(t.Context(), tt.scope)
 		if err != nil || got != tt.want {
 			t.Errorf("%s: %v, %v", source, got, err)
 		}
@@ -152,7 +152,7 @@ func TestStoredValuesAreAsDeclared(t *testing.T) {
 		}
 	}
 	for _, source := range []string{`semver(inputs.s) < semver("1.0.0")`, `semver("99999999999999999999.0.0").major() > 0`} {
-		if got, err := rule(t, source).Bool(t.Context(), map[string]any{"inputs": map[string]any{"s": "1.2"}}); err == nil {
+		if got, err := compileTestCondition(t, source).Bool(t.Context(), map[string]any{"inputs": map[string]any{"s": "1.2"}}); err == nil {
 			t.Errorf("%s: %v, want an error", source, got)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func write(t *testing.T, dir, name, content string) string {
+func writeFile(t *testing.T, dir, name, content string) string {
 	t.Helper()
 	at := filepath.Join(dir, name)
 	if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
@@ -22,8 +22,8 @@ func write(t *testing.T, dir, name, content string) string {
 	return at
 }
 
-// texts gives the names and contents of files, below a directory.
-func texts(dir string, files []parse.File) string {
+// formatFiles lists files as NAME=CONTENT, with names relative to dir.
+func formatFiles(dir string, files []parse.File) string {
 	var out []string
 	for _, f := range files {
 		out = append(out, strings.TrimPrefix(f.Name, filepath.ToSlash(dir)+"/")+"="+string(f.Content))
@@ -31,11 +31,11 @@ func texts(dir string, files []parse.File) string {
 	return strings.Join(out, " ")
 }
 
-func TestWhatEditorsAndSystemsLeaveInAFolderHidesNoDefinition(t *testing.T) {
+func TestFolder_ToleratesStrayFiles(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"release.yaml": "1", "RELEASE.YAML": "2", "sub/a b.Yml": "3", "._release.yaml": "\x00", ".git/x.yaml": "4",
 		"..data/k8s.yaml": "5", "notes.txt": "6", "release.yaml~": "7"} {
-		write(t, dir, name, content)
+		writeFile(t, dir, name, content)
 	}
 	for link, to := range map[string]string{".#release.yaml": "ana@host.4711:1", "gone.yaml": "nowhere", "k8s.yaml": "..data/k8s.yaml"} {
 		if err := os.Symlink(to, filepath.Join(dir, link)); err != nil {
@@ -43,7 +43,7 @@ func TestWhatEditorsAndSystemsLeaveInAFolderHidesNoDefinition(t *testing.T) {
 		}
 	}
 	files, problems, err := parse.NewFolder(dir).Read()
-	if got := texts(dir, files); err != nil || got != "RELEASE.YAML=2 k8s.yaml=5 release.yaml=1 sub/a b.Yml=3" {
+	if got := formatFiles(dir, files); err != nil || got != "RELEASE.YAML=2 k8s.yaml=5 release.yaml=1 sub/a b.Yml=3" {
 		t.Errorf("%s, %v", got, err)
 	}
 	if len(problems) != 1 || !strings.HasSuffix(problems[0].Pos.File, "gone.yaml") || !strings.Contains(problems[0].Message, "a link to nowhere") {
@@ -54,9 +54,9 @@ func TestWhatEditorsAndSystemsLeaveInAFolderHidesNoDefinition(t *testing.T) {
 	}
 }
 
-func TestAFileIsReadAgainWhenItHasChanged(t *testing.T) {
+func TestFolder_RereadsChangedFiles(t *testing.T) {
 	dir := t.TempDir()
-	at, long := write(t, dir, "a.yaml", "1"), time.Now().Add(-time.Hour)
+	at, long := writeFile(t, dir, "a.yaml", "1"), time.Now().Add(-time.Hour)
 	if err := os.Chtimes(at, long, long); err != nil {
 		t.Fatal(err)
 	}
@@ -71,11 +71,11 @@ func TestAFileIsReadAgainWhenItHasChanged(t *testing.T) {
 	if one, two := read(), read(); &one.Content[0] != &two.Content[0] {
 		t.Error("an old file that has not changed was read again")
 	}
-	write(t, dir, "a.yaml", "2")
+	writeFile(t, dir, "a.yaml", "2")
 	if got := read(); string(got.Content) != "2" {
 		t.Errorf("written in place: %q", got.Content)
 	}
-	other := write(t, t.TempDir(), "a.yaml", "3") // with the size and time of the first one, as some programs leave them
+	other := writeFile(t, t.TempDir(), "a.yaml", "3") // same size and modification time as the first, which some programs preserve
 	if err := os.Chtimes(at, long, long); err != nil {
 		t.Fatal(err)
 	}

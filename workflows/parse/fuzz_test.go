@@ -15,9 +15,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// FuzzFiles reads anything: it must not panic, every problem must lie within
-// the file, what is good must load again, and whatever stands in it evaluates
-// without a panic.
+// FuzzFiles checks that no input causes a panic, that every problem is positioned
+// within the file, and that accepted documents load again and evaluate without a
+// panic.
 func FuzzFiles(f *testing.F) {
 	seeds, _ := filepath.Glob("testdata/faults/*/input.yaml")
 	more, _ := filepath.Glob("testdata/good/*.yaml")
@@ -31,7 +31,7 @@ func FuzzFiles(f *testing.F) {
 			f.Add([]byte(document))
 		}
 	}
-	f.Add([]byte(strings.ReplaceAll(everywhere, "X", "1 == 1")))
+	f.Add([]byte(strings.ReplaceAll(allPositionsYAML, "X", "1 == 1")))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		set, problems := Files([]File{{Name: "f.yaml", Content: content}})
 		lines := strings.Split(string(content), "\n")
@@ -52,19 +52,18 @@ func FuzzFiles(f *testing.F) {
 			t.Fatalf("what was good does not load again:\n%s", Text(more))
 		}
 		c := set.Catalog()
-		programsIn("", reflect.ValueOf([]any{c.Workflows, c.Environments, c.Policies, c.Channels}), func(path string, p workflows.Program) {
-			for _, scope := range []map[string]any{{}, full(), fleet()} {
-				sound(t, path, p, scope)
+		walkPrograms("", reflect.ValueOf([]any{c.Workflows, c.Environments, c.Policies, c.Channels}), func(path string, p workflows.Program) {
+			for _, scope := range []map[string]any{{}, fullScope(), fleetScope()} {
+				checkProgramConsistency(t, path, p, scope)
 			}
 		})
 	})
 }
 
-// FuzzExpression reads anything as an expression that sees much. What is
-// accepted must evaluate without a panic, give the same again, need no more
-// than it says that it reads, and explain itself alike.
+// FuzzExpression checks that an accepted expression evaluates without a panic, needs
+// only the values in its Refs, and has an explanation that agrees with its result.
 func FuzzExpression(f *testing.F) {
-	for _, tt := range expressions {
+	for _, tt := range refsCases {
 		f.Add(tt.source)
 	}
 	for _, seed := range []string{
@@ -78,7 +77,7 @@ func FuzzExpression(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
-	c := good(f).Catalog()
+	c := loadValidSet(f).Catalog()
 	f.Fuzz(func(t *testing.T, source string) {
 		text := "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: w}\nspec:\n" +
 			"  inputs: {s: {type: string}, n: {type: int}, d: {type: duration}, l: {type: list(string)}, m: {type: map(any)}}\n" +
@@ -94,24 +93,25 @@ func FuzzExpression(f *testing.F) {
 			}
 		}
 		if w := set.Catalog().Workflows["w"]; w != nil && w.Spec.Outputs["o"].Value.Program != nil {
-			sound(t, "output", w.Spec.Outputs["o"].Value.Program, ruleScope())
-			sound(t, "output", w.Spec.Outputs["o"].Value.Program, map[string]any{})
+			checkProgramConsistency(t, "output", w.Spec.Outputs["o"].Value.Program, ruleScope())
+			checkProgramConsistency(t, "output", w.Spec.Outputs["o"].Value.Program, map[string]any{})
 		}
 		if p, _ := Expression(c, c.Workflows["checkout-release"], source); p != nil {
-			sound(t, "expression", p, full())
+			checkProgramConsistency(t, "expression", p, fullScope())
 		}
 	})
 }
 
-// sound evaluates a program in every way.
-func sound(t *testing.T, path string, p workflows.Program, scope map[string]any) {
+// checkProgramConsistency compares a program's result on the full scope, on the
+// pruned scope and through Explain.
+func checkProgramConsistency(t *testing.T, path string, p workflows.Program, scope map[string]any) {
 	t.Helper()
 	got, err := p.Eval(t.Context(), scope)
 	if err != nil && strings.Contains(err.Error(), "panicked") {
 		t.Fatalf("%s: %v", path, err)
 	}
 	same := cmp.Options{cmpopts.EquateNaNs()}
-	pruned, prunedErr := p.Eval(t.Context(), prune(scope, p.Refs()))
+	pruned, prunedErr := p.Eval(t.Context(), pruneScope(scope, p.Refs()))
 	if (err == nil) != (prunedErr == nil) || !cmp.Equal(got, pruned, same) {
 		t.Fatalf("%s: %v, %v on all; %v, %v on what it says that it reads, %v", path, got, err, pruned, prunedErr, p.Refs())
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// The kind image was shipped after people had declared their own.
-func TestAFileMayHaveItsOwnKindCalledImage(t *testing.T) {
+// Users had declared their own image kind before it became built in.
+func TestTaskKind_CustomImageKindOverridesBuiltin(t *testing.T) {
 	set, problems := parse.Files([]parse.File{{Name: "k.yaml", Content: []byte(`
 apiVersion: penstock/v1
 kind: TaskKind
@@ -34,7 +34,7 @@ spec:
 	}
 }
 
-func TestABuildThatNamesAnImageHasOne(t *testing.T) {
+func TestBuild_ImageOutputSetWithImageInput(t *testing.T) {
 	for with, sure := range map[string]bool{", image: registry.acme.example/shop": true, "": false} {
 		_, problems := parse.Files([]parse.File{{Name: "w.yaml", Content: []byte(`
 apiVersion: penstock/v1

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-func TestNumbersOfLists(t *testing.T) {
-	c := good(t).Catalog()
+func TestMathFunctions(t *testing.T) {
+	c := loadValidSet(t).Catalog()
 	values := map[string]any{"event": map[string]any{"none": []any{}, "mixed": []any{int64(1), 2.5, int64(4)}, "texts": []any{"a"}}}
 	for source, want := range map[string]any{
 		`math.sum([1, 2])`:                       int64(3),

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func good(t testing.TB) *Set {
+func loadValidSet(t testing.TB) *Set {
 	t.Helper()
 	files, err := Dir("testdata/good")
 	if err != nil {
@@ -28,8 +28,8 @@ func good(t testing.TB) *Set {
 	return set
 }
 
-func TestAGoodFileIsClean(t *testing.T) {
-	set := good(t)
+func TestFiles_Valid(t *testing.T) {
+	set := loadValidSet(t)
 	if got := len(set.Documents); got != 14 {
 		t.Errorf("%d documents, want 14", got)
 	}
@@ -48,14 +48,14 @@ const (
 		"    a: {deploy: {environment: prod, strategy: recreate, artifact: x}, next: b, onFail: b}\n    b: {final: succeeded}\n"
 )
 
-func read1(t *testing.T, content string) (*Set, []workflows.Problem) {
+func parseOneFile(t *testing.T, content string) (*Set, []workflows.Problem) {
 	t.Helper()
 	return Files([]File{{Name: "f.yaml", Content: []byte(content), Commit: "c0ffee", Author: "ana"}})
 }
 
-func TestDefinitionsAreReadAsEditorsSaveThem(t *testing.T) {
-	alone, _ := read1(t, envDoc)
-	if set, _ := read1(t, strings.ReplaceAll(envDoc, "\n", "\r")); len(set.Documents) != 1 || set.Documents[0].Digest != alone.Documents[0].Digest {
+func TestFiles_EncodingsAndLineEndings(t *testing.T) {
+	alone, _ := parseOneFile(t, envDoc)
+	if set, _ := parseOneFile(t, strings.ReplaceAll(envDoc, "\n", "\r")); len(set.Documents) != 1 || set.Documents[0].Digest != alone.Documents[0].Digest {
 		t.Errorf("CR at the ends of lines: %d documents", len(set.Documents))
 	}
 	for _, encoding := range []struct {
@@ -66,15 +66,15 @@ func TestDefinitionsAreReadAsEditorsSaveThem(t *testing.T) {
 		for _, unit := range utf16.Encode([]rune("# 🚀 über\r\n---\r\n" + strings.ReplaceAll(envDoc, "\n", "\r\n"))) {
 			content = encoding.order.AppendUint16(content, unit)
 		}
-		set, problems := read1(t, string(content))
+		set, problems := parseOneFile(t, string(content))
 		if len(problems) > 0 || len(set.Documents) != 1 || set.Documents[0].Digest != alone.Documents[0].Digest {
 			t.Errorf("%s: %d documents\n%s", encoding.order, len(set.Documents), Text(problems))
 		}
 	}
 }
 
-func TestADocumentIsTheSameWhereverItStands(t *testing.T) {
-	alone, _ := read1(t, envDoc)
+func TestFiles_DigestIgnoresPosition(t *testing.T) {
+	alone, _ := parseOneFile(t, envDoc)
 	for name, content := range map[string]string{
 		"second":          workflowDoc + "---\n" + envDoc,
 		"marker before":   "---\n" + envDoc,
@@ -84,7 +84,7 @@ func TestADocumentIsTheSameWhereverItStands(t *testing.T) {
 		"no last newline": strings.TrimSpace(envDoc),
 		"directive":       "%YAML 1.2\n---\n" + envDoc,
 	} {
-		set, problems := read1(t, content)
+		set, problems := parseOneFile(t, content)
 		if len(problems) > 0 {
 			t.Errorf("%s:\n%s", name, Text(problems))
 			continue
@@ -100,7 +100,7 @@ func TestADocumentIsTheSameWhereverItStands(t *testing.T) {
 	}
 }
 
-func TestABadDocumentHidesAndStopsNoGoodOne(t *testing.T) {
+func TestFiles_InvalidDocumentDoesNotBlockOthers(t *testing.T) {
 	for name, bad := range map[string]string{
 		"syntax":      "apiVersion: [\n",
 		"open quote":  "a: 'x\n",
@@ -108,7 +108,7 @@ func TestABadDocumentHidesAndStopsNoGoodOne(t *testing.T) {
 		"not YAML":    "\x00\xff\n",
 		"unknown key": "apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c}\nspec: {uri: x}\n",
 	} {
-		set, problems := read1(t, envDoc+"---\n"+bad+"---\n"+workflowDoc)
+		set, problems := parseOneFile(t, envDoc+"---\n"+bad+"---\n"+workflowDoc)
 		if len(problems) == 0 {
 			t.Errorf("%s: no problem", name)
 		}
@@ -118,8 +118,8 @@ func TestABadDocumentHidesAndStopsNoGoodOne(t *testing.T) {
 	}
 }
 
-func TestWhatNeedsARefusedDocumentIsRefused(t *testing.T) {
-	set, problems := read1(t, strings.Replace(envDoc, "config", "konfig", 1)+"---\n"+workflowDoc)
+func TestFiles_RejectsDependents(t *testing.T) {
+	set, problems := parseOneFile(t, strings.Replace(envDoc, "config", "konfig", 1)+"---\n"+workflowDoc)
 	if len(set.Documents) != 0 || len(set.Catalog().Workflows) != 0 {
 		t.Errorf("%d documents are left\n%s", len(set.Documents), Text(problems))
 	}
@@ -128,8 +128,8 @@ func TestWhatNeedsARefusedDocumentIsRefused(t *testing.T) {
 	}
 }
 
-func TestStoredDocumentsGiveTheSameDefinitions(t *testing.T) {
-	set := good(t)
+func TestLoad_RoundTrip(t *testing.T) {
+	set := loadValidSet(t)
 	catalog, problems := Load(set.Documents)
 	if len(problems) > 0 {
 		t.Fatal(Text(problems))
@@ -149,14 +149,14 @@ func TestStoredDocumentsGiveTheSameDefinitions(t *testing.T) {
 		t.Errorf("want -, got +:\n%s", diff)
 	}
 	e := catalog.Workflows["checkout-release"].Spec.States["verify"].Gate[1].Require
-	if ok, err := e.Bool(t.Context(), full()); err != nil || !ok {
+	if ok, err := e.Bool(t.Context(), fullScope()); err != nil || !ok {
 		t.Errorf("a loaded expression: %v, %v", ok, err)
 	}
 }
 
-func TestPositionsOfStoredDocumentsAreThoseOfTheirFiles(t *testing.T) {
+func TestLoad_KeepsFilePositions(t *testing.T) {
 	text := "---\n" + envDoc + "---\n" + workflowDoc
-	set, _ := read1(t, text)
+	set, _ := parseOneFile(t, text)
 	_, problems := Load(set.Documents[1:]) // without the environment
 	if len(problems) != 1 || problems[0].Pos.Line != 13 || problems[0].Pos.File != "f.yaml" {
 		t.Errorf("problems:\n%s", Text(problems))
@@ -166,8 +166,8 @@ func TestPositionsOfStoredDocumentsAreThoseOfTheirFiles(t *testing.T) {
 	}
 }
 
-func TestFilesAreLaidOverWhatStands(t *testing.T) {
-	standing, _ := read1(t, envDoc)
+func TestOver_ReplacesExistingDocuments(t *testing.T) {
+	standing, _ := parseOneFile(t, envDoc)
 	set, problems := Over(standing.Documents, []File{{Name: "w.yaml", Content: []byte(workflowDoc)}})
 	if len(problems) > 0 || len(set.Documents) != 2 {
 		t.Fatalf("%d documents\n%s", len(set.Documents), Text(problems))
@@ -183,33 +183,33 @@ func TestFilesAreLaidOverWhatStands(t *testing.T) {
 	if next.Catalog().Digest == set.Catalog().Digest {
 		t.Error("the digest is still that of the older set")
 	}
-	// A change that breaks what stands is told where that stands.
+	// If a change breaks an existing document, the problem is reported in that document.
 	_, problems = Over(next.Documents, []File{{Name: "k.yaml", Content: []byte(strings.Replace(envDoc, "spec:", "spec: {require: [{name: x, expression: '1'}]}\n#", 1))}})
 	if !Failed(problems) || problems[0].Pos.File != "w.yaml" {
 		t.Errorf("problems:\n%s", Text(problems))
 	}
 }
 
-func TestLargeFilesAreRefusedAndOthersRead(t *testing.T) {
+func TestFiles_RejectsOnlyOversizedFile(t *testing.T) {
 	set, problems := Files([]File{{Name: "big.yaml", Content: make([]byte, MaxFile+1)}, {Name: "e.yaml", Content: []byte(envDoc)}})
 	if len(problems) != 1 || problems[0].Code != "too-large" || len(set.Documents) != 1 {
 		t.Errorf("%d documents\n%s", len(set.Documents), Text(problems))
 	}
 }
 
-func TestAnAliasBombIsRefused(t *testing.T) {
+func TestFiles_RejectsAliasBomb(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: prod}\nspec:\n  config:\n    a0: &a0 [x, x, x, x, x, x, x, x]\n")
 	for i := 1; i < 9; i++ {
 		fmt.Fprintf(&b, "    a%d: &a%d [*a%d, *a%d, *a%d, *a%d, *a%d, *a%d]\n", i, i, i-1, i-1, i-1, i-1, i-1, i-1)
 	}
-	set, problems := read1(t, b.String())
+	set, problems := parseOneFile(t, b.String())
 	if !Failed(problems) || len(set.Documents) != 0 || len(problems) > 3 {
 		t.Errorf("%d documents\n%s", len(set.Documents), Text(problems))
 	}
 }
 
-func TestDirFindsYAMLBelowAndLeavesOutDotFolders(t *testing.T) {
+func TestDir_RecursesAndSkipsDotDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml", "sub/b.yml", ".git/c.yaml", "d.txt", "sub/.e/f.yaml"} {
 		path := filepath.Join(dir, name)
@@ -240,7 +240,7 @@ func TestDirFindsYAMLBelowAndLeavesOutDotFolders(t *testing.T) {
 	}
 }
 
-func TestLookingAsksNotWhetherDocumentsFitTogether(t *testing.T) {
+func TestLook_SkipsChecks(t *testing.T) {
 	text := `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: one}

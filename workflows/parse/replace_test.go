@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOnlyTheValueChanges(t *testing.T) {
+func TestReplace_PreservesRestOfFile(t *testing.T) {
 	const file = "# the shop\r\napiVersion: v1\r\nkind: Kustomization # ours\r\nimages:\r\n" +
 		"  - name:   café   # Ünïcode\r\n    digest:    'sha256:1' # set by a robot\r\n" +
 		"  - {name: \"shop\",  digest: sha256:2,newTag: \"1\"}\r\n  - name: web\r\n    digest:\r\n    newTag: 1.10\r\n" +
@@ -34,7 +34,7 @@ func TestOnlyTheValueChanges(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeReplacedIsSaid(t *testing.T) {
+func TestReplace_Errors(t *testing.T) {
 	for _, c := range []struct{ file, path, want string }{
 		{"a: &x 1\nb: *x\n", "a", "line 1: others use the value &x"},
 		{"a: &x 1\nb: *x\n", "b", "line 2: *x is a value that stands elsewhere"},
@@ -56,7 +56,7 @@ func TestWhatCannotBeReplacedIsSaid(t *testing.T) {
 	}
 }
 
-func TestALongLineTakesNoLongerThanManyShortOnes(t *testing.T) {
+func TestReplace_LongLine(t *testing.T) {
 	const many = 10_000
 	file := "{a: [" + strings.Repeat("{image: shop:1}, ", many) + "]}"
 	got, err := Replace([]byte(file), "..image", func(string) (string, error) { return "shop:2", nil })

@@ -13,12 +13,12 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// root is the top of the repository.
-const root = "../.."
+// repoRoot is the root of the repository.
+const repoRoot = "../.."
 
-func schemaOf(t *testing.T) *jsonschema.Schema {
+func loadSchema(t *testing.T) *jsonschema.Schema {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "cmd/penstock/internal/schema/penstock.schema.json"))
+	text, err := os.ReadFile(filepath.Join(repoRoot, "cmd/penstock/internal/schema/penstock.schema.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,8 +38,9 @@ func schemaOf(t *testing.T) *jsonschema.Schema {
 	return s
 }
 
-// misfits gives the fault that the schema finds in each document of a file.
-func misfits(t *testing.T, s *jsonschema.Schema, content string) (faults []error) {
+// validateDocuments returns the schema validation result for each document in a
+// file.
+func validateDocuments(t *testing.T, s *jsonschema.Schema, content string) (faults []error) {
 	t.Helper()
 	for _, text := range regexp.MustCompile(`(?m)^---.*$`).Split(content, -1) {
 		var v any
@@ -47,28 +48,28 @@ func misfits(t *testing.T, s *jsonschema.Schema, content string) (faults []error
 			t.Fatalf("%v\n%s", err, text)
 		}
 		if v != nil {
-			faults = append(faults, s.Validate(asJSON(v)))
+			faults = append(faults, s.Validate(normalizeForJSON(v)))
 		}
 	}
 	return faults
 }
 
-// asJSON gives a value as JSON has it.
-func asJSON(v any) any {
+// normalizeForJSON converts a decoded YAML value to JSON types.
+func normalizeForJSON(v any) any {
 	switch x := v.(type) {
 	case map[string]any:
 		for k := range x {
-			x[k] = asJSON(x[k])
+			x[k] = normalizeForJSON(x[k])
 		}
 	case map[any]any:
 		m := map[string]any{}
 		for k := range x {
-			m[fmt.Sprint(k)] = asJSON(x[k])
+			m[fmt.Sprint(k)] = normalizeForJSON(x[k])
 		}
 		return m
 	case []any:
 		for i := range x {
-			x[i] = asJSON(x[i])
+			x[i] = normalizeForJSON(x[i])
 		}
 	case nil, string, bool, int, int64, float64:
 	default:
@@ -77,13 +78,13 @@ func asJSON(v any) any {
 	return v
 }
 
-// goodFiles gives every good definition there is: the tests' own, those of the
-// library and of init, and the examples of the pages.
-func goodFiles(t *testing.T) map[string]string {
+// validFiles returns all known valid definitions: test data, starters and
+// documentation examples.
+func validFiles(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	for _, pattern := range []string{"workflows/parse/testdata/good/*.yaml", "workflows/library/*.yaml", "workflows/library/*/*.yaml", "engine/scenario/testdata/*.yaml"} {
-		files, err := filepath.Glob(filepath.Join(root, pattern))
+		files, err := filepath.Glob(filepath.Join(repoRoot, pattern))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +96,7 @@ func goodFiles(t *testing.T) map[string]string {
 			out[name] = string(content)
 		}
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs/language.md"))
+	page, err := os.ReadFile(filepath.Join(repoRoot, "docs/language.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,10 +106,10 @@ func goodFiles(t *testing.T) map[string]string {
 	return out
 }
 
-func TestEveryGoodDefinitionFitsTheSchema(t *testing.T) {
-	s, documents := schemaOf(t), 0
-	for name, content := range goodFiles(t) {
-		for i, fault := range misfits(t, s, content) {
+func TestSchema_AcceptsValidDefinitions(t *testing.T) {
+	s, documents := loadSchema(t), 0
+	for name, content := range validFiles(t) {
+		for i, fault := range validateDocuments(t, s, content) {
 			if documents++; fault != nil {
 				t.Errorf("%s, document %d: %v", name, i+1, fault)
 			}
@@ -119,15 +120,15 @@ func TestEveryGoodDefinitionFitsTheSchema(t *testing.T) {
 	}
 }
 
-func TestTheSchemaRefusesWhatNoEditorShouldAccept(t *testing.T) {
+func TestSchema_RejectsInvalidDefinitions(t *testing.T) {
 	workflow := func(spec string) string {
 		return "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: w}\nspec: {initial: a, states: {a: {final: succeeded}}" + spec + "}\n"
 	}
 	state := func(body string) string {
 		return strings.Replace(workflow(""), "a: {final: succeeded}", "a: {"+body+"}", 1)
 	}
-	s := schemaOf(t)
-	if faults := misfits(t, s, workflow("")); faults[0] != nil {
+	s := loadSchema(t)
+	if faults := validateDocuments(t, s, workflow("")); faults[0] != nil {
 		t.Fatal(faults[0])
 	}
 	for name, content := range map[string]string{
@@ -156,7 +157,7 @@ func TestTheSchemaRefusesWhatNoEditorShouldAccept(t *testing.T) {
 		"a policy without rules": "apiVersion: penstock/v1\nkind: Policy\nmetadata: {name: p}\nspec: {require: []}\n",
 		"a run that is neither":  "apiVersion: penstock/v1\nkind: TaskKind\nmetadata: {name: k}\nspec: {runs: twice}\n",
 	} {
-		faults := misfits(t, s, content)
+		faults := validateDocuments(t, s, content)
 		if faults[len(faults)-1] == nil {
 			t.Errorf("%s is accepted", name)
 		}

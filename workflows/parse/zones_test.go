@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-func TestTimesAreWrittenForPeople(t *testing.T) {
-	c := good(t).Catalog()
+func TestHumanize(t *testing.T) {
+	c := loadValidSet(t).Catalog()
 	values := map[string]any{"now": time.Date(2026, 7, 1, 22, 5, 59, 0, time.UTC), "event": map[string]any{"zone": "Asia/Tokyo", "local": "Local"}}
 	for source, want := range map[string]string{
 		`now.humanize()`:                                       "1 Jul 2026, 22:05 UTC",

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestComponentsAreWhatReachesEachOther compares with the slow way: two nodes
-// are together when each reaches the other.
-func TestComponentsAreWhatReachesEachOther(t *testing.T) {
+// TestComponents_MatchesBruteForce checks that two nodes share a component exactly
+// when each reaches the other.
+func TestComponents_MatchesBruteForce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		to := make([][]int, 1+r.IntN(9))
@@ -56,13 +56,13 @@ func reaches(to [][]int, from, node int) bool {
 	return visit(from)
 }
 
-// TestOutputsAreThereOnEveryPathOrNot compares what is surely assigned with
-// the slow way: walking at random, for long.
-func TestOutputsAreThereOnEveryPathOrNot(t *testing.T) {
+// TestFollow_MatchesRandomWalks compares Follow with the facts observed on long
+// random walks.
+func TestFollow_MatchesRandomWalks(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 300 {
-		f := randomFlow(r)
-		may := make([][2][]bool, len(f.Names)) // by state read, by value, by place
+		f := randomGraph(r)
+		may := make([][2][]bool, len(f.Names)) // indexed by source state, fact value and current state
 		for i := range may {
 			may[i] = [2][]bool{make([]bool, len(f.Names)), make([]bool, len(f.Names))}
 		}
@@ -97,7 +97,7 @@ func TestOutputsAreThereOnEveryPathOrNot(t *testing.T) {
 						t.Fatalf("s%d has outputs (%d) at s%d on some path, which is not seen", i, value, at)
 					}
 					if sp.May(at, value == 1) {
-						checkWay(t, f, i, at, value, sp.Way(at, value == 1))
+						checkPath(t, f, i, at, value, sp.Way(at, value == 1))
 					}
 				}
 			}
@@ -105,8 +105,9 @@ func TestOutputsAreThereOnEveryPathOrNot(t *testing.T) {
 	}
 }
 
-// checkWay walks a way and looks at what it leads to.
-func checkWay(t *testing.T, f *Graph, state, at, value int, way []*Edge) {
+// checkPath verifies that a path is connected and ends in the expected state with
+// the expected fact.
+func checkPath(t *testing.T, f *Graph, state, at, value int, way []*Edge) {
 	t.Helper()
 	here, has := f.Initial, false
 	for _, e := range way {
@@ -123,7 +124,7 @@ func checkWay(t *testing.T, f *Graph, state, at, value int, way []*Edge) {
 	}
 }
 
-func randomFlow(r *rand.Rand) *Graph {
+func randomGraph(r *rand.Rand) *Graph {
 	n := 2 + r.IntN(5)
 	f := &Graph{From: make([][]*Edge, n)}
 	for i := range n {
@@ -135,13 +136,13 @@ func randomFlow(r *rand.Rand) *Graph {
 	return f
 }
 
-// TestNoLoopWithoutEndIsTakenForBounded compares with the slow way: all
-// situations of small workflows, with how often each state was visited.
-func TestNoLoopWithoutEndIsTakenForBounded(t *testing.T) {
+// TestLoops_NeverMissesUnboundedLoop compares Loops with an exhaustive search over
+// the states and visit counts of small graphs.
+func TestLoops_NeverMissesUnboundedLoop(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	bounded := 0
 	for range 2000 {
-		f := randomFlow(r)
+		f := randomGraph(r)
 		f.Names, f.From = f.Names[:min(len(f.Names), 4)], f.From[:min(len(f.Names), 4)]
 		bound := map[*Edge][]int{}
 		for _, out := range f.From {
@@ -160,10 +161,10 @@ func TestNoLoopWithoutEndIsTakenForBounded(t *testing.T) {
 			}
 		}
 		if len(f.Loops(maps.Clone(bound)).Parts()) > 0 {
-			continue // it may be too careful
+			continue // false positives are allowed
 		}
 		bounded++
-		if endless(f, bound) {
+		if hasInfinitePath(f, bound) {
 			t.Fatalf("%v is taken for bounded, with %v", f.From, bound)
 		}
 	}
@@ -172,9 +173,9 @@ func TestNoLoopWithoutEndIsTakenForBounded(t *testing.T) {
 	}
 }
 
-// endless reports whether some path goes on for ever, when an edge can be taken
-// as long as each of its states was visited fewer than three times.
-func endless(f *Graph, bound map[*Edge][]int) bool {
+// hasInfinitePath reports whether a path can continue forever if each edge is
+// disabled once one of its states has three visits.
+func hasInfinitePath(f *Graph, bound map[*Edge][]int) bool {
 	type here struct {
 		state  int
 		visits [4]int
@@ -208,11 +209,11 @@ func endless(f *Graph, bound map[*Edge][]int) bool {
 	return visit(start)
 }
 
-// TestEveryEdgeCountsAsWork holds the limit of the work on loops: a graph may have many
-// more edges than states.
-func TestEveryEdgeCountsAsWork(t *testing.T) {
+// TestLoops_CountsEdgesTowardLimit checks that the work limit counts edges, because
+// a graph can have far more edges than states.
+func TestLoops_CountsEdgesTowardLimit(t *testing.T) {
 	const states, each = 10, 50
-	g := &Graph{From: make([][]*Edge, states+1)} // a ring, and a state beside it
+	g := &Graph{From: make([][]*Edge, states+1)} // a ring, plus one isolated state
 	l := &Loops{graph: g, boundingStates: map[*Edge][]int{}}
 	for from := range states {
 		for range each {

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// misspelt writes a title and a condition into a file; § stands before the
-// place of the field that there is not.
-func misspelt(t *testing.T, name, title, condition string) {
+// checkUnknownFieldPosition builds a file with a title and a condition, and checks
+// that an unknown field is reported at the § marker.
+func checkUnknownFieldPosition(t *testing.T, name, title, condition string) {
 	t.Helper()
 	text := "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: w}\nspec:\n" + title + "\n  inputs: {commit: {type: string}, n: {type: int}}\n  initial: a\n  states:\n    a:\n      wait: {for: 1m}\n" +
 		"      transitions:\n" + condition + "\n        - {to: b}\n    b: {final: succeeded}\n"
@@ -26,7 +26,7 @@ func misspelt(t *testing.T, name, title, condition string) {
 	}
 }
 
-func TestAMisspeltFieldIsFoundWhereItStands(t *testing.T) {
+func TestUnknownField_PositionInCondition(t *testing.T) {
 	tests := map[string]string{
 		"plain":                          `        - {when: inputs.§comit == "x", to: b}`,
 		"plain behind others":            `        - {when: inputs.commit != "" && inputs.n > 0 && inputs.§comit == "x", to: b}`,
@@ -56,11 +56,11 @@ func TestAMisspeltFieldIsFoundWhereItStands(t *testing.T) {
 		"within a macro":                 `        - {when: '["a"].exists(x, x == inputs.§comit)', to: b}`,
 	}
 	for name, condition := range tests {
-		misspelt(t, name, "", condition)
+		checkUnknownFieldPosition(t, name, "", condition)
 	}
 }
 
-func TestAMisspeltFieldInTextIsFoundWhereItStands(t *testing.T) {
+func TestUnknownField_PositionInInterpolation(t *testing.T) {
 	tests := map[string]string{
 		"plain":                     `  title: release ${{ inputs.§comit }}`,
 		"plain over lines":          "  title: release\n    of ${{ inputs.n }}\n    ${{ inputs.§comit }}",
@@ -74,6 +74,6 @@ func TestAMisspeltFieldInTextIsFoundWhereItStands(t *testing.T) {
 		"behind an escaped newline": `  title: "a\n${{ inputs.§comit }}"`,
 	}
 	for name, title := range tests {
-		misspelt(t, name, title, "")
+		checkUnknownFieldPosition(t, name, title, "")
 	}
 }

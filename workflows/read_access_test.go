@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// beside the company there are glass, a policy, a channel and a scenario, and people
-// and what somebody is a member of without being allowed anything.
-const beside = `---
+// extraYAML adds to companyYAML: break-glass access, templates, a policy, a channel,
+// a scenario, and roles with no effective permissions.
+const extraYAML = `---
 kind: Roles
 metadata: {name: beside}
 spec:
@@ -49,8 +49,8 @@ metadata: {name: preview-works}
 spec: {workflow: shop-preview, expect: {outcome: succeeded}}
 `
 
-func TestReadingFollowsWhatSomebodyMayDo(t *testing.T) {
-	c := catalog(t, company+beside)
+func TestReader_FollowsPermissions(t *testing.T) {
+	c := parseCatalog(t, companyYAML+extraYAML)
 	runs := []string{"glazing", "shop-last", "shop-preview", "shop-release", "shop-thief", "shop-tidy"}
 	documents := []string{"Channel/shop-chat", "Environment/glass-house", "Environment/pay-production", "Environment/shop-production", "Environment/shop-staging",
 		"Policy/careful", "Roles/acme", "Scenario/preview-works", "TaskKind/command", "Workflow/glazing", "Workflow/shop-last", "Workflow/shop-preview", "Workflow/shop-release", "Workflow/shop-thief", "Workflow/shop-tidy",
@@ -98,9 +98,9 @@ func TestReadingFollowsWhatSomebodyMayDo(t *testing.T) {
 	}
 }
 
-func TestAReaderAnswersManyAtOnce(t *testing.T) {
+func TestReader_Concurrent(t *testing.T) {
 	t.Parallel()
-	r := catalog(t, company+beside).Reader([]string{"on-call"}, false)
+	r := parseCatalog(t, companyYAML+extraYAML).Reader([]string{"on-call"}, false)
 	var asking sync.WaitGroup
 	for range 8 {
 		asking.Go(func() {

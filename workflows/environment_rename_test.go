@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// environments are documents of environments, by their metadata.
-func environments(metadata ...string) parse.File {
+// environmentsFile returns a file with one Environment for each metadata value.
+func environmentsFile(metadata ...string) parse.File {
 	var docs []string
 	for _, m := range metadata {
 		docs = append(docs, "apiVersion: penstock/v1\nkind: Environment\nmetadata: "+m+"\n")
@@ -17,8 +17,8 @@ func environments(metadata ...string) parse.File {
 	return parse.File{Name: "e.yaml", Content: []byte(strings.Join(docs, "---\n"))}
 }
 
-func TestAnEnvironmentIsFoundByEachOfItsNames(t *testing.T) {
-	set, problems := parse.Files([]parse.File{environments("{name: live, labels: {tier: last}, formerly: [prod, production]}", "{name: staging}"),
+func TestEnvironment_FoundByFormerNames(t *testing.T) {
+	set, problems := parse.Files([]parse.File{environmentsFile("{name: live, labels: {tier: last}, formerly: [prod, production]}", "{name: staging}"),
 		{Name: "w.yaml", Content: []byte(`apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: w}
@@ -59,15 +59,15 @@ spec:
 	}
 }
 
-func TestAFormerNameIsOfOneEnvironment(t *testing.T) {
+func TestCheck_FormerNameConflicts(t *testing.T) {
 	for name, tt := range map[string]struct {
 		file parse.File
 		want string
 	}{
-		"renamed back":        {environments("{name: prod, formerly: [prod, live]}"), ""},
-		"its own":             {environments("{name: live, formerly: [live]}"), "live is its present name"},
-		"another one's":       {environments("{name: live, formerly: [prod]}", "{name: prod}"), "there is another environment prod"},
-		"claimed twice":       {environments("{name: live, formerly: [prod]}", "{name: main, formerly: [prod]}"), "the environment live was called prod as well"},
+		"renamed back":        {environmentsFile("{name: prod, formerly: [prod, live]}"), ""},
+		"its own":             {environmentsFile("{name: live, formerly: [live]}"), "live is its present name"},
+		"another one's":       {environmentsFile("{name: live, formerly: [prod]}", "{name: prod}"), "there is another environment prod"},
+		"claimed twice":       {environmentsFile("{name: live, formerly: [prod]}", "{name: main, formerly: [prod]}"), "the environment live was called prod as well"},
 		"of another document": {parse.File{Name: "c.yaml", Content: []byte("apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c, formerly: [d]}\nspec: {}\n")}, "only an Environment has former names"},
 	} {
 		_, problems := parse.Files([]parse.File{tt.file})
@@ -77,8 +77,8 @@ func TestAFormerNameIsOfOneEnvironment(t *testing.T) {
 	}
 }
 
-func TestWhoBringsAnEnvironmentMayBringItByEachOfItsNames(t *testing.T) {
-	set, problems := parse.Files([]parse.File{environments("{name: shop-live, formerly: [shop-old]}", "{name: shop-new, formerly: [pay]}"), {Name: "r.yaml", Content: []byte(`apiVersion: penstock/v1
+func TestSourceBrings_MustCoverFormerNames(t *testing.T) {
+	set, problems := parse.Files([]parse.File{environmentsFile("{name: shop-live, formerly: [shop-old]}", "{name: shop-new, formerly: [pay]}"), {Name: "r.yaml", Content: []byte(`apiVersion: penstock/v1
 kind: Roles
 metadata: {name: r}
 spec: {permissions: [{sources: [shop], definitions: ['Environment/shop-*']}]}
