@@ -15,29 +15,29 @@ func TestExplain_CitesDecidingPermission(t *testing.T) {
 		on          workflows.Resource
 		want        string
 	}{
-		{"ana", "environment.hold", env("pay-production"), "no: acme.yaml:17 gives ana environment.hold for shop-* only; li may (acme.yaml:12)"},
+		{"ana", "environment.hold", env("pay-production"), "no: acme.yaml:17 gives ana environment.hold for shop-* only; allowed for li (acme.yaml:12)"},
 		{"ana", "environment.hold", env("shop-production"), "yes: acme.yaml:17 gives ana environment.hold for shop-*"},
 		{"li", "environment.hold", env("pay-production"), "yes: acme.yaml:12 gives li environment.hold"},
-		{"ana", "environment.free", env("pay-production"), "no: acme.yaml:20 gives ana environment.free for environments with team: shop only; li may (acme.yaml:12)"},
+		{"ana", "environment.free", env("pay-production"), "no: acme.yaml:20 gives ana environment.free for environments with team: shop only; allowed for li (acme.yaml:12)"},
 		{"ana", "run.start", run("shop-release"), "yes: acme.yaml:17 gives ana run.start for workflows shop-* and environments shop-*"},
-		{"ana", "run.start", run("shop-thief"), "no: acme.yaml:17 gives ana run.start for workflows shop-* and environments shop-* only, and shop-thief can enter pay-production; li may (acme.yaml:12)"},
-		{"kim", "run.start", run("shop-release"), "no: acme.yaml:18 gives kim run.start for environments shop-staging only, and shop-release can enter shop-production; li may (acme.yaml:12), ana may (acme.yaml:17)"},
-		{"kim", "run.start", run("shop-tidy"), "no: acme.yaml:18 gives kim run.start for environments shop-staging only, and shop-tidy enters no environment; li may (acme.yaml:12), ana may (acme.yaml:17)"},
-		{"kim", "run.cancel", run("shop-preview"), "no: no permission gives kim run.cancel; li may (acme.yaml:12), ana may (acme.yaml:17)"},
+		{"ana", "run.start", run("shop-thief"), "no: acme.yaml:17 gives ana run.start for workflows shop-* and environments shop-* only, and shop-thief can enter pay-production; allowed for li (acme.yaml:12)"},
+		{"kim", "run.start", run("shop-release"), "no: acme.yaml:18 gives kim run.start for environments shop-staging only, and shop-release can enter shop-production; allowed for li (acme.yaml:12), ana (acme.yaml:17)"},
+		{"kim", "run.start", run("shop-tidy"), "no: acme.yaml:18 gives kim run.start for environments shop-staging only, and shop-tidy enters no environment; allowed for li (acme.yaml:12), ana (acme.yaml:17)"},
+		{"kim", "run.cancel", run("shop-preview"), "no: no permission gives kim run.cancel; allowed for li (acme.yaml:12), ana (acme.yaml:17)"},
 		{"marta", "run.approve", run("shop-release"), "yes: acme.yaml:13 gives marta run.approve for environments *-production"},
-		{"marta", "run.approve", run("shop-preview"), "no: acme.yaml:13 gives marta run.approve for environments *-production only, and shop-preview can enter shop-staging; li may (acme.yaml:12)"},
+		{"marta", "run.approve", run("shop-preview"), "no: acme.yaml:13 gives marta run.approve for environments *-production only, and shop-preview can enter shop-staging; allowed for li (acme.yaml:12)"},
 		{"marta", "run.read", run("shop-release"), "yes: acme.yaml:13 gives marta run.approve for environments *-production, which includes reading the run"},
 		{"aino", "run.read", run("shop-release"), "yes: acme.yaml:14 gives aino run.read"},
-		{"marta", "run.read", run("shop-preview"), "no: acme.yaml:13 gives marta run.approve for environments *-production only, and shop-preview can enter shop-staging; li may (acme.yaml:12), aino may (acme.yaml:14), and others"},
-		{"ana", "event.publish", workflows.Resource{}, "no: no permission gives ana event.publish; li may (acme.yaml:12)"},
-		{"ana", "definitions.apply", doc(c.Workflows["shop-tidy"]), "no: no permission gives ana definitions.apply; li may (acme.yaml:12)"},
+		{"marta", "run.read", run("shop-preview"), "no: acme.yaml:13 gives marta run.approve for environments *-production only, and shop-preview can enter shop-staging; allowed for li (acme.yaml:12), aino (acme.yaml:14), and others"},
+		{"ana", "event.publish", workflows.Resource{}, "no: no permission gives ana event.publish; allowed for li (acme.yaml:12)"},
+		{"ana", "definitions.apply", doc(c.Workflows["shop-tidy"]), "no: no permission gives ana definitions.apply; allowed for li (acme.yaml:12)"},
 		{"li", "definitions.apply", doc(c.Roles[0]), "yes: acme.yaml:12 gives li definitions.apply"},
-		{"zoe", "run.start", run("shop-release"), "no: no permission gives zoe run.start; li may (acme.yaml:12), ana may (acme.yaml:17)"},
+		{"zoe", "run.start", run("shop-release"), "no: no permission gives zoe run.start; allowed for li (acme.yaml:12), ana (acme.yaml:17)"},
 		{"shop", "definitions.apply", doc(c.Workflows["shop-tidy"]), "yes: acme.yaml:19 gives shop definitions.apply for definitions Channel/shop-*, Scenario/*, Workflow/shop-* and environments shop-*"},
-		{"shop", "definitions.apply", doc(c.Workflows["shop-thief"]), "no: acme.yaml:19 gives shop definitions.apply for definitions Channel/shop-*, Scenario/*, Workflow/shop-* and environments shop-* only, and shop-thief can enter pay-production; li may (acme.yaml:12)"},
-		{"shop", "definitions.apply", doc(c.Environments["shop-staging"]), "no: acme.yaml:19 gives shop definitions.apply for Workflow/shop-*, Scenario/*, Channel/shop-* only; li may (acme.yaml:12)"},
-		{"shop", "definitions.apply", doc(c.Roles[0]), "no: acme.yaml:19 gives shop definitions.apply for Workflow/shop-*, Scenario/*, Channel/shop-* only, and only those with all permissions may bring Roles; li may (acme.yaml:12)"},
-		{"tool", "definitions.apply", doc(c.Workflows["shop-tidy"]), "no: acme.yaml:16, limited to nothing, does not give tool definitions.apply; li may (acme.yaml:12)"},
+		{"shop", "definitions.apply", doc(c.Workflows["shop-thief"]), "no: acme.yaml:19 gives shop definitions.apply for definitions Channel/shop-*, Scenario/*, Workflow/shop-* and environments shop-* only, and shop-thief can enter pay-production; allowed for li (acme.yaml:12)"},
+		{"shop", "definitions.apply", doc(c.Environments["shop-staging"]), "no: acme.yaml:19 gives shop definitions.apply for Workflow/shop-*, Scenario/*, Channel/shop-* only; allowed for li (acme.yaml:12)"},
+		{"shop", "definitions.apply", doc(c.Roles[0]), "no: acme.yaml:19 gives shop definitions.apply for Workflow/shop-*, Scenario/*, Channel/shop-* only, and only users with all permissions can apply Roles; allowed for li (acme.yaml:12)"},
+		{"tool", "definitions.apply", doc(c.Workflows["shop-tidy"]), "no: acme.yaml:16 is limited to nothing and does not give tool definitions.apply; allowed for li (acme.yaml:12)"},
 	} {
 		q := workflows.Question{Who: row.who, Roles: c.RolesOf(row.who), Action: row.action, On: row.on, Source: row.who == "shop" || row.who == "tool"}
 		a := c.Explain(q)
@@ -72,9 +72,9 @@ metadata: {name: payroll}
 		own  string
 	}{
 		{hold, "acme.yaml:6 gives ana environment.hold everywhere, not only for shop-*, until this installation has an owner",
-			"acme.yaml:6, limited to workflows shop-*, does not give ana environment.hold; only administrators may"},
-		{bring, "every source may bring every definition until this installation has an owner",
-			"no permission names folder:/srv/shop, so it may bring only Workflows, WorkflowTemplates and Scenarios; only administrators may"},
+			"acme.yaml:6 is limited to workflows shop-* and does not give ana environment.hold; allowed only for administrators"},
+		{bring, "any source can apply any definition until this installation has an owner",
+			"no permission mentions folder:/srv/shop, so it can apply only Workflows, WorkflowTemplates and Scenarios; allowed only for administrators"},
 	} {
 		if a := c.Explain(row.q); !a.Allowed || a.String() != row.wide {
 			t.Errorf("%t: %s", a.Allowed, a)
@@ -97,7 +97,7 @@ spec:
 `)
 	on := workflows.DocumentOf(c.Workflows["shop-fast"])
 	a := c.Explain(workflows.Question{Who: "shop", Source: true, Action: workflows.ActApply, On: on})
-	want := "acme.yaml:19 gives shop definitions.apply for definitions Channel/shop-*, Scenario/*, Workflow/shop-* and environments shop-* only, and shop-fast uses pool fast, and no permission says what that pool accepts; li may (acme.yaml:12)"
+	want := "acme.yaml:19 gives shop definitions.apply for definitions Channel/shop-*, Scenario/*, Workflow/shop-* and environments shop-* only, and shop-fast uses pool fast, which no permission mentions; allowed for li (acme.yaml:12)"
 	if a.Allowed || a.String() != want {
 		t.Errorf("%t: %s", a.Allowed, a)
 	}

@@ -67,7 +67,7 @@ func (k *docChecker) checkPromotion(e *Environment) {
 			path = indexPath("spec.promotesFrom.environments", i)
 		}
 		if slices.Contains(p.Environments[:i], from) {
-			k.errorAtValue(path, "repeated-name", "remove one of them", "%s is listed twice", from)
+			k.errorAtValue(path, "repeated-name", "remove one of them", "%q is listed twice", from)
 		}
 		if !requireKnownKey(k, path, refEnvironment, from, k.catalog.Environments) {
 			return

@@ -56,7 +56,7 @@ func (k *docChecker) rejectMisplacedKeys(path, what, kind string, of any) {
 		if !limited || slices.Contains(kinds, kind) || kinds == nil && kind != "final" {
 			continue
 		}
-		hint := "it is valid only with " + strings.Join(kinds, ", ")
+		hint := "it is valid only with these kinds: " + strings.Join(kinds, ", ")
 		switch {
 		case kind == "final":
 			hint = "the run ends in a final state; remove the key"
@@ -71,7 +71,7 @@ func (k *docChecker) rejectMisplacedKeys(path, what, kind string, of any) {
 		case kind == "forEach" && slices.Contains([]string{"timeout", "startTimeout", "retry", "retryOn", "environment", "with", "undo", "secrets"}, key):
 			hint = "move it to the body under do"
 		}
-		k.errorAtKey(path+"."+key, "misplaced-key", hint, "%[3]s is not allowed in a %[1]s with %[2]s", what, kind, key)
+		k.errorAtKey(path+"."+key, "misplaced-key", hint, "%[3]s is not allowed in a %[1]s of kind %[2]s", what, kind, key)
 	}
 }
 

@@ -1,6 +1,7 @@
 package workflows_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -114,6 +115,21 @@ func TestConform(t *testing.T) {
 		if diff := cmp.Diff(tt.want, got); diff != "" || (err == nil) != tt.ok {
 			t.Errorf("%s of %v: %v, %v", tt.t, tt.v, got, err)
 		}
+	}
+}
+
+func TestConform_TypeError(t *testing.T) {
+	_, err := workflows.Type("map(list(int))").Conform(map[string]any{"a": []any{1, "x"}})
+	mismatch, ok := errors.AsType[*workflows.TypeError](err)
+	if !ok || !errors.Is(err, workflows.ErrType) {
+		t.Fatalf("got %v, want a TypeError that wraps ErrType", err)
+	}
+	// Runs store this text in their records, and replay compares it.
+	if got, want := err.Error(), `key "a": element 1: wrong type: string "x" where int is declared`; got != want {
+		t.Errorf("Error() = %s, want %s", got, want)
+	}
+	if got, want := mismatch.Detail(), `key "a": element 1: expected int, got string "x"`; got != want {
+		t.Errorf("Detail() = %s, want %s", got, want)
 	}
 }
 

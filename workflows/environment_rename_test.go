@@ -65,10 +65,10 @@ func TestCheck_FormerNameConflicts(t *testing.T) {
 		want string
 	}{
 		"renamed back":        {environmentsFile("{name: prod, formerly: [prod, live]}"), ""},
-		"its own":             {environmentsFile("{name: live, formerly: [live]}"), "live is its present name"},
-		"another one's":       {environmentsFile("{name: live, formerly: [prod]}", "{name: prod}"), "there is another environment prod"},
-		"claimed twice":       {environmentsFile("{name: live, formerly: [prod]}", "{name: main, formerly: [prod]}"), "the environment live was called prod as well"},
-		"of another document": {parse.File{Name: "c.yaml", Content: []byte("apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c, formerly: [d]}\nspec: {}\n")}, "only an Environment has former names"},
+		"its own":             {environmentsFile("{name: live, formerly: [live]}"), `"live" is the environment's current name`},
+		"another one's":       {environmentsFile("{name: live, formerly: [prod]}", "{name: prod}"), `environment "prod" already exists`},
+		"claimed twice":       {environmentsFile("{name: live, formerly: [prod]}", "{name: main, formerly: [prod]}"), `environment "live" also lists "prod" as a former name`},
+		"of another document": {parse.File{Name: "c.yaml", Content: []byte("apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c, formerly: [d]}\nspec: {}\n")}, "formerly is valid only for an Environment"},
 	} {
 		_, problems := parse.Files([]parse.File{tt.file})
 		if text := parse.Text(problems); tt.want == "" && text != "" || !strings.Contains(text, tt.want) {

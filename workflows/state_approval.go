@@ -135,7 +135,7 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 			}
 		}
 		if slices.Contains(a.Environments[:i], name) {
-			k.errorAtValue(indexPath(at+".environments", i), "repeated-name", "", "%s is listed twice", name)
+			k.errorAtValue(indexPath(at+".environments", i), "repeated-name", "", "%q is listed twice", name)
 		}
 	}
 	if len(a.Quorum) == 0 && a.Rule == nil && rules == 0 {

@@ -24,7 +24,7 @@ func (s compensateState) check(k *docChecker, w *Workflow, path string) {
 			continue
 		}
 		if seen[name] {
-			k.errorAtValue(at, "repeated-name", "list each state once; they are undone in reverse order of execution", "%s is listed twice", name)
+			k.errorAtValue(at, "repeated-name", "list each state once; they are undone in reverse order of execution", "%q is listed twice", name)
 		}
 		seen[name] = true
 		switch of := w.Spec.States[name]; {

@@ -62,7 +62,7 @@ type Metadata struct {
 	Formerly    []string          `yaml:"formerly" json:"formerly,omitempty"`           // for an Environment: its former names, oldest first
 }
 
-// Origin says where a document came from. It is not part of its digest.
+// Origin records where a document came from. It is not part of its digest.
 type Origin struct {
 	Digest string `yaml:"-" json:"digest"`           // sha256:<hex> of the document's source text
 	Pos    Pos    `yaml:"-" json:"pos"`              // where the document begins
@@ -320,7 +320,7 @@ func (k *docChecker) checkInput(path, name string, in *Input) {
 	case in.Type != "string":
 		k.errorAtKey(path+".pattern", "pattern-of-no-text", "", "pattern is valid only for string inputs, but this input is %s", in.Type)
 	case err != nil:
-		k.errorAtValue(path+".pattern", "bad-pattern", "use RE2 syntax", "%s", strings.TrimPrefix(err.Error(), "error parsing regexp: "))
+		k.errorAtValue(path+".pattern", "bad-pattern", "use RE2 syntax", "invalid pattern: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 	default:
 		if text, ok := in.Default.(string); ok && !pattern.MatchString(text) {
 			k.errorAtValue(path+".default", "default-breaks-pattern", "", "the default %q does not match the pattern", text)

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write what is told as what is wanted")
+var update = flag.Bool("update", false, "rewrite the expected changes in testdata/changes.txt")
 
 const casesFile = "testdata/changes.txt"
 
@@ -175,6 +175,22 @@ func TestCatalogs_IdenticalAndEmpty(t *testing.T) {
 	}
 	if got := Catalogs(parseCatalog(t, base), none); len(got) < 8 {
 		t.Errorf("everything is gone: %v", got)
+	}
+}
+
+func TestCatalogs_MarksPermissionChanges(t *testing.T) {
+	roles := func(spec string) *workflows.Catalog {
+		return parseCatalog(t, "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: people}\nspec: "+spec+"\n")
+	}
+	before := roles("{roles: {dev: {users: [ana]}}, permissions: [{roles: [dev], allow: [run.read]}]}")
+	after := roles("{roles: {dev: {users: [ana, ben]}}, permissions: [{roles: [dev], allow: [run.start]}]}")
+	got := map[string]bool{}
+	for _, c := range Catalogs(before, after) {
+		got[c.Text] = c.Permission
+	}
+	want := map[string]bool{"member ben added": false, "permission added: may run.start": true, "permission removed: may no longer run.read": true}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write what is drawn as what is wanted")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 var formats = map[string]func(*workflows.Workflow, Trace) string{"mmd": Mermaid, "dot": DOT, "svg": SVG}
 
@@ -124,8 +124,8 @@ func TestSVG_WellFormedWithAltText(t *testing.T) {
 		}
 	}
 	text := SVG(loadWorkflow(t, "release"), Trace{Run: "k3f9", Path: []string{"build"}, Current: "build"})
-	for _, want := range []string{"<title id=\"t\">The workflow checkout-release, and the way of run k3f9</title>", "A run begins in build.",
-		"build, task, where the run is, leads to verify; stopped (otherwise).", "needsHuman, final, ends the run failed."} {
+	for _, want := range []string{"<title id=\"t\">Workflow checkout-release, with the path of run k3f9</title>", "A run starts in build.",
+		"build, task, current state, leads to verify; stopped (otherwise).", "needsHuman, final, ends the run as failed."} {
 		if !strings.Contains(text, want) {
 			t.Errorf("it does not say %q", want)
 		}

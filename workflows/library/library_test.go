@@ -19,7 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write the page of the documentation")
+var update = flag.Bool("update", false, "rewrite the table in docs/library.md")
 
 func loadStarter(t *testing.T, s library.Starter) ([]library.File, *workflows.Catalog) {
 	t.Helper()

@@ -211,7 +211,7 @@ func (c *compiler) compileActivity(wf *workflowEnv, members []string, a *workflo
 	if a.Environment != "" {
 		names = append(names, "env")
 	}
-	c.compileTaskInputs(a.With, a.Task, wf.scopeAt("with", wf.states, names...), path+".with")
+	c.compileTaskInputs(a.With, a.Task, wf.scopeAt("a task's with", wf.states, names...), path+".with")
 	if a.Retry != nil {
 		c.compileCondition(a.Retry.When, retryScope(), path+".retry.when")
 	}

@@ -212,7 +212,7 @@ func (sc *scope) translateCELError(message, source string) (code, text, hint str
 		if displayName(m[1]) == m[1] && (strings.HasPrefix(source, "(") || strings.HasPrefix(source, m[1]+"(")) {
 			return "unknown-function", fmt.Sprintf("unknown function %q", m[1]), suggestFunction(m[1])
 		}
-		return "unknown-name", fmt.Sprintf("%s is not available in %s", displayName(m[1]), sc.position), sc.unknownNameHint(m[1])
+		return "unknown-name", fmt.Sprintf(`"%s" is not available in %s`, displayName(m[1]), sc.position), sc.unknownNameHint(m[1])
 	}
 	if m := celUndefinedFieldPattern.FindStringSubmatch(message); m != nil {
 		return "unknown-field", fmt.Sprintf("unknown field %q", m[1]), suggestOr(m[1], sc.types.fieldNames(), "")
@@ -387,7 +387,7 @@ func (in *exprLinter) reportUnknownName(root ast.Expr, name string) {
 			place = e
 		}
 	}))
-	in.errorAt(place, "unknown-name", fmt.Sprintf("%s is not available in %s", displayName(name), in.sc.position), in.sc.unknownNameHint(name))
+	in.errorAt(place, "unknown-name", fmt.Sprintf(`"%s" is not available in %s`, displayName(name), in.sc.position), in.sc.unknownNameHint(name))
 }
 
 // hiddenVariableNouns names what the values of each hidden variable are, for

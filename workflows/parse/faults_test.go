@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var update = flag.Bool("update", false, "write what the faults give as what is wanted")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // TestDiagnostics_Golden compares the full output for each invalid input with its
 // golden file.

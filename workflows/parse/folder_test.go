@@ -46,7 +46,7 @@ func TestFolder_ToleratesStrayFiles(t *testing.T) {
 	if got := formatFiles(dir, files); err != nil || got != "RELEASE.YAML=2 k8s.yaml=5 release.yaml=1 sub/a b.Yml=3" {
 		t.Errorf("%s, %v", got, err)
 	}
-	if len(problems) != 1 || !strings.HasSuffix(problems[0].Pos.File, "gone.yaml") || !strings.Contains(problems[0].Message, "a link to nowhere") {
+	if len(problems) != 1 || !strings.HasSuffix(problems[0].Pos.File, "gone.yaml") || !strings.Contains(problems[0].Message, "broken symbolic link to nowhere") {
 		t.Errorf("%v", problems)
 	}
 	if _, err := parse.Dir(dir); err == nil || !strings.Contains(err.Error(), "gone.yaml") {

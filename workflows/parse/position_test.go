@@ -21,7 +21,7 @@ func checkUnknownFieldPosition(t *testing.T, name, title, condition string) {
 		t.Errorf("%s: want one unknown field at %d:%d, got\n%s", name, line, column, Text(problems))
 		return
 	}
-	if !strings.HasPrefix(problems[0].Message, "there is no field comit") || !strings.Contains(problems[0].Hint, "commit") {
+	if !strings.HasPrefix(problems[0].Message, `unknown field "comit"`) || !strings.Contains(problems[0].Hint, "commit") {
 		t.Errorf("%s: %s", name, problems[0])
 	}
 }

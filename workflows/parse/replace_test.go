@@ -36,18 +36,18 @@ func TestReplace_PreservesRestOfFile(t *testing.T) {
 
 func TestReplace_Errors(t *testing.T) {
 	for _, c := range []struct{ file, path, want string }{
-		{"a: &x 1\nb: *x\n", "a", "line 1: others use the value &x"},
-		{"a: &x 1\nb: *x\n", "b", "line 2: *x is a value that stands elsewhere"},
-		{"a: |\n  1\n", "a", "several lines"},
-		{"a: 'x\n  y'\n", "a", "several lines"},
-		{"a: x\n  y\n", "a", "several lines"},
+		{"a: &x 1\nb: *x\n", "a", "line 1: the value has the anchor &x"},
+		{"a: &x 1\nb: *x\n", "b", "line 2: *x is an alias"},
+		{"a: |\n  1\n", "a", "multiple lines"},
+		{"a: 'x\n  y'\n", "a", "multiple lines"},
+		{"a: x\n  y\n", "a", "multiple lines"},
 		{"a: !!str 1\n", "a", "a tag"},
 		{"a: {b: 1}\n", "a", "a mapping"},
-		{"a: [b\n", "a", "not YAML"},
-		{"a: b\n", "a..", "no path"},
+		{"a: [b\n", "a", "invalid YAML"},
+		{"a: b\n", "a..", "invalid path"},
 		{"a: b\n", "", "empty"},
-		{"a: b\n", ".a", "no path"},
-		{"a: b\n", "a[0", "no path"},
+		{"a: b\n", ".a", "invalid path"},
+		{"a: b\n", "a[0", "invalid path"},
 	} {
 		got, err := Replace([]byte(c.file), c.path, func(string) (string, error) { return "z", nil })
 		if err == nil || !strings.Contains(err.Error(), c.want) {
